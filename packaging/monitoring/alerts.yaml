@@ -112,7 +112,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses over 80% of its quota"
-          description: Compact, delete keys, or raise --quota-backend-bytes.
+          description: Compact, delete keys, or run quorate ctl settings set quota-backend-bytes SIZE.
 
       - alert: QuorateOutOfQuota
         expr: max without (server_id) (etcd_debugging_server_alarms{job=~".*quorate.*", alarm_type="NOSPACE"}) == 1

@@ -100,6 +100,9 @@ mod runbooks;
 #[path = "programs/server.rs"]
 mod server;
 #[cfg(test)]
+#[path = "programs/settings.rs"]
+mod settings;
+#[cfg(test)]
 #[path = "programs/sites.rs"]
 mod sites;
 #[cfg(test)]

@@ -37,7 +37,6 @@ pub(crate) struct Driver {
     vfs: Arc<dyn Vfs>,
     metrics: Arc<Metrics>,
     data_dir: PathBuf,
-    quota_bytes: u64,
     knobs: MemberKnobs,
     counters: Counters,
     /// This member's vitals at the last tick.
@@ -63,7 +62,6 @@ impl Driver {
             this: Arc::clone(this),
             metrics: Arc::clone(metrics),
             data_dir: config.data_dir.clone(),
-            quota_bytes: config.quota_bytes(),
             knobs: MemberKnobs::new(config),
             counters: Counters::read(this, metrics),
             own: Vitals::default(),
@@ -115,7 +113,7 @@ impl Driver {
     async fn tick(&mut self) {
         let this = Arc::clone(&self.this);
         let (mut own, write_latency) =
-            self.counters.advance(&this, &self.metrics, self.data_dir.as_path(), self.quota_bytes);
+            self.counters.advance(&this, &self.metrics, self.data_dir.as_path());
         self.hear_peers(&own, |_| true).await;
         let (now_ms, mut adviser) = (this.now_ms(), this.adviser.lock());
         adviser.complete(now_ms, &mut own);

@@ -98,7 +98,6 @@ impl Counters {
         adviser: &MemberAdviser,
         metrics: &Metrics,
         data_dir: &Path,
-        quota_bytes: u64,
     ) -> (Vitals, LatencyBuckets) {
         let handle = &adviser.handle;
         let earlier = std::mem::replace(self, Self::read(adviser, metrics));
@@ -129,7 +128,7 @@ impl Counters {
             (Series::BatchEntries, batches.mean()),
             (Series::MemoryBytes, amount(of_process(adviser, process_resident_bytes))),
             (Series::DataBytes, status.db_size_bytes as f64),
-            (Series::QuotaShare, status.db_size_bytes as f64 / quota_bytes as f64),
+            (Series::QuotaShare, status.db_size_bytes as f64 / status.quota_bytes as f64),
             (Series::Connections, metrics.transport.connections.get() as f64),
             (Series::Watchers, handle.watches().stats().watchers as f64),
             (Series::RoundTrip, round_trips.iter().sum::<f64>() / round_trips.len() as f64),

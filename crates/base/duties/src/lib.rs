@@ -42,5 +42,5 @@ pub use process::{HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
 pub use quorum::{QuorumMember, QuorumView};
 pub use registry::SubsystemRegistry;
 pub use safety::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
-pub use subsystem::{BackupPart, ClusterSetting, OwnedFile, SpaceUse, Subsystem};
+pub use subsystem::{BackupPart, ClusterSetting, OwnedFile, SettingOrigin, SpaceUse, Subsystem};
 pub use task::BackgroundTask;

@@ -7,7 +7,8 @@ use std::{
 };
 
 use crate::{
-    BackupPart, ClusterSetting, HealthFinding, HealthReport, Severity, Subsystem, UnsafeStep, codes,
+    BackupPart, ClusterSetting, HealthFinding, HealthReport, SettingOrigin, Severity, Subsystem,
+    UnsafeStep, codes,
 };
 
 /// The one place that answers for all subsystems of a process.
@@ -72,11 +73,19 @@ impl SubsystemRegistry {
 }
 
 fn overruled_flag(setting: &ClusterSetting) -> Option<HealthFinding> {
-    let ClusterSetting { name, value, flag } = setting;
-    let flag = flag.as_ref().filter(|flag| *flag != value)?;
-    let what = format!(
-        "--{name} is {flag}, but the cluster's setting is {value}, which takes precedence."
-    );
+    let ClusterSetting { name, value, flag, origin } = setting;
+    let what = match origin {
+        SettingOrigin::Cluster => {
+            let flag = flag.as_ref().filter(|flag| *flag != value)?;
+            format!(
+                "--{name} is {flag}, but the cluster's setting is {value}, which takes precedence."
+            )
+        }
+        SettingOrigin::Fallback => {
+            format!("The cluster's setting {name} can't be read, so {value} is in force.")
+        }
+        SettingOrigin::Flag | SettingOrigin::Default | SettingOrigin::Members => return None,
+    };
     Some(codes::process::SETTING_DIFFERS.finding(Severity::Warning, what))
 }
 

@@ -65,10 +65,30 @@ pub enum BackupPart {
 /// A replicated setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSetting {
-    /// The name of the flag that seeds it, without the dashes.
+    /// The name of the flag that it overrides, without the dashes.
     pub name: String,
     /// The value in force.
     pub value: String,
     /// The value of this process's flag, in the same form. `None`: the flag is not given.
     pub flag: Option<String>,
+    /// The source of the value.
+    #[serde(default)]
+    pub origin: SettingOrigin,
+}
+
+/// The source of a setting's value in force.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SettingOrigin {
+    /// The cluster stores it.
+    #[default]
+    Cluster,
+    /// This process's flag.
+    Flag,
+    /// The default of that flag.
+    Default,
+    /// The flags of all members, on which Byzantine-safe members agree.
+    Members,
+    /// A safe value in place of a stored one that this process cannot read.
+    Fallback,
 }

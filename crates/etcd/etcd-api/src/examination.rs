@@ -12,6 +12,7 @@ use quorate_duties::{
         setup::COMPACTION_OFF,
     },
 };
+use quorate_etcd_kv::StoredSetting;
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
 
 use crate::{dyn_backend::DynBackend, metrics::Metrics};
@@ -42,6 +43,14 @@ pub fn member_health(backend: &(impl DynBackend + ?Sized), metrics: &Metrics) ->
     let table = backend.reader().store_table().ok().flatten();
     let joined = table.iter().flat_map(|table| &table.stores).filter(|row| row.member == 0);
     let mut process = ProcessHealth::of(&metrics.subsystems);
+    // The checklist knows only the flags.
+    if let (StoredSetting::Set(compaction), Some(checklist)) =
+        (backend.reader().storage_settings().compaction, &mut process.checklist)
+    {
+        checklist.findings.retain(|it| it.code != COMPACTION_OFF.name);
+        let off = || COMPACTION_OFF.finding(Warning, "Automatic compaction is off.");
+        checklist.findings.extend(compaction.is_off().then(off));
+    }
     if backend.reader().compact_revision() > 0 {
         let findings = process.checklist.iter_mut().flat_map(|it| &mut it.findings);
         for finding in findings.filter(|it| it.code == COMPACTION_OFF.name) {
@@ -72,7 +81,6 @@ pub fn listed_members(members: &[Member]) -> Vec<ListedMember> {
 pub fn examine_key_space(
     backend: &impl DynBackend,
     metrics: &Metrics,
-    quota_bytes: u64,
     votes_needed: Option<usize>,
     report: &mut HealthReport,
 ) {
@@ -101,7 +109,7 @@ pub fn examine_key_space(
         code.finding(Critical, format!("The alarm {kind} is raised for {name}."))
     };
     report.check("alarms", backend.alarms().unwrap_or_default().iter().map(alarm));
-    report.check("quota", quota(status.db_size_bytes, quota_bytes));
+    report.check("quota", quota(status.db_size_bytes, status.quota_bytes));
 }
 
 fn refusal(name: &str, kind: &str) -> HealthFinding {

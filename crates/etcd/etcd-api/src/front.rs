@@ -59,8 +59,6 @@ pub struct Settings {
     pub reporting: Reporting,
     /// The receiver of the calls' spans; `None`: nothing is traced.
     pub tracer: Option<Arc<Tracer>>,
-    /// The store's quota, reported in status and metrics.
-    pub quota_backend_bytes: u64,
     /// The Raft election timeout. The minimum lease TTL and the timeouts of streams that require a
     /// leader derive from it.
     pub election_timeout: Duration,
@@ -94,7 +92,6 @@ impl Default for Settings {
             max_txn_ops: 128,
             reporting: Reporting::default(),
             tracer: None,
-            quota_backend_bytes: 2 << 30,
             election_timeout: Duration::from_secs(1),
             watch_progress_notify_interval: Duration::from_mins(10),
             serializable_age_max: Duration::ZERO,

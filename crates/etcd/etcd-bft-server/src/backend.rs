@@ -130,6 +130,7 @@ impl Backend for BftHandle {
             commit_index: published.report.height,
             applied_index: published.report.height,
             db_size_bytes: published.live_bytes,
+            quota_bytes: published.quota_bytes,
             view_bytes: published.file_bytes,
             file_bytes: published.file_bytes.max(published.live_bytes),
             ..Status::default()

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Weak};
 
 use quorate_duties::{
-    BackupPart, ClusterSetting, FindingCode, HealthFinding, HealthReport, OwnedFile, Severity,
-    SpaceUse, Subsystem, UnsafeStep,
+    BackupPart, ClusterSetting, FindingCode, HealthFinding, HealthReport, OwnedFile, SettingOrigin,
+    Severity, SpaceUse, Subsystem, UnsafeStep,
     codes::{
         members::{ENTRIES_LOST, MEMBER_DOWN, NO_MAJORITY, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
         process::CLOCK_SKEW,
@@ -12,6 +12,8 @@ use quorate_duties::{
     span_text,
 };
 use quorate_etcd_api::{backend::Backend, examination::examine_key_space};
+use quorate_etcd_kv::StorageSettings;
+use quorate_etcd_member::quota_text;
 
 use crate::shared::{BftHandle, Shared};
 
@@ -76,8 +78,7 @@ impl Subsystem for BftKeySpace {
     fn examine(&self, report: &mut HealthReport) {
         let Some(handle) = self.0.upgrade().map(BftHandle) else { return };
         let needed = handle.members().len().saturating_sub(handle.report().faults_tolerated);
-        let quota_bytes = handle.0.published.lock().quota_bytes;
-        examine_key_space(&handle, &handle.0.metrics, quota_bytes, Some(needed), report);
+        examine_key_space(&handle, &handle.0.metrics, Some(needed), report);
         for finding in &mut report.findings {
             let is_default = |code: &FindingCode| finding.remedy == code.remedy;
             if is_default(&MEMBER_DOWN) {
@@ -124,7 +125,11 @@ impl Subsystem for BftKeySpace {
         Some(BackupPart::Keys)
     }
 
+    /// The cluster stores none, since one faulty member could change it.
     fn settings(&self) -> Vec<ClusterSetting> {
-        Vec::new()
+        let Some(shared) = self.0.upgrade() else { return Vec::new() };
+        let [quota, mode, retention] = shared.config.storage_settings(StorageSettings::UNSET);
+        let value = quota_text(shared.published.lock().quota_bytes);
+        vec![ClusterSetting { value, origin: SettingOrigin::Members, ..quota }, mode, retention]
     }
 }

@@ -66,6 +66,7 @@ mod schema;
 mod settings;
 pub mod standby;
 mod state_check;
+mod storage_settings;
 mod store;
 mod store_table;
 mod stream;
@@ -105,6 +106,9 @@ pub use reader::Reader;
 pub use schema::{INSERT_ONLY_TABLES, REPLICATED, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
 pub use settings::{SETTING_BYTES_MAX, SETTING_PATH, Setting, SettingChange, SettingRequest};
 pub use state_check::StateCheck;
+pub use storage_settings::{
+    AutoCompaction, COMPACTION_SETTING, QUOTA_SETTING, StorageSettings, StoredSetting,
+};
 pub use store::{Rewritten, Store, StoreLimits};
 pub use store_table::{
     JOINED_STORES_MAX, JoinedStore, StoreAdoption, StoreChange, StoreCommand, StoreFounding,

@@ -1,6 +1,6 @@
 //! Named settings of the cluster, which change by compare-and-set.
 //!
-//! The key space does not interpret a value. Clients do not see the settings among their keys, and
+//! No command depends on a value. Clients do not see the settings among their keys, and
 //! a change moves no revision and no hash. No backup, archive or standby carries them.
 
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use quorate_engine::{Staged, View};
 
 use crate::{
     Error, ReadError, Reader,
-    schema::{self, META, SETTING_ROWS},
+    schema::{META, SETTING_ROWS},
 };
 
 /// The gRPC method that answers a [`SettingRequest`] with the [`Setting`] after it.
@@ -72,7 +72,7 @@ impl Reader {
     /// # Errors
     /// [`ReadError::Store`] only.
     pub fn setting(&self, name: &str) -> Result<Setting, ReadError> {
-        Ok(read(&**self.view(), &key(name))?)
+        Ok(read(&**self.view(), name)?)
     }
 }
 
@@ -80,12 +80,11 @@ pub(crate) fn apply(staged: &mut Staged, change: &SettingChange) -> Result<(), E
     if !change.fits() {
         return Ok(());
     }
-    let key = key(&change.name);
-    let version = read(&*staged, &key)?.version;
+    let version = read(&*staged, &change.name)?.version;
     let has_room = version > 0 || SETTING_ROWS.read(&*staged)?.len() < SETTING_ROWS_MAX;
     if has_room && version == change.version {
-        let setting = Setting { version: version + 1, value: change.value.clone() };
-        staged.put(META, key, setting.encode_to_vec());
+        let setting = Setting { version: version.saturating_add(1), value: change.value.clone() };
+        staged.put(META, key(&change.name), setting.encode_to_vec());
     }
     Ok(())
 }
@@ -94,9 +93,10 @@ fn key(name: &str) -> Vec<u8> {
     [SETTING_ROWS.prefix, name.as_bytes()].concat()
 }
 
-fn read(view: &dyn View, key: &[u8]) -> Result<Setting, Error> {
-    let stored = view.get(META, key)?.unwrap_or_default();
-    Setting::decode(stored).map_err(|_| schema::malformed(META, "setting", key))
+/// A row that is no [`Setting`] counts as an unreadable value, which a change can replace.
+pub(crate) fn read(view: &dyn View, name: &str) -> Result<Setting, Error> {
+    let stored = view.get(META, &key(name))?.unwrap_or_default();
+    Ok(Setting::decode(stored).unwrap_or(Setting { version: 0, value: Bytes::from_static(b"?") }))
 }
 
 #[cfg(test)]

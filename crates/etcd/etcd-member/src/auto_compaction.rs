@@ -2,10 +2,9 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use quorate_etcd_kv::AutoCompaction;
 use quorate_host::nanoseconds;
 use quorate_raft::Mono;
-
-use crate::config::AutoCompaction;
 
 /// How often revisions are counted when only a number of them is kept (etcd: `revInterval`).
 const REVISION_INTERVAL: Duration = Duration::from_mins(5);
@@ -35,6 +34,13 @@ impl AutoCompactor {
         Self { mode, samples: VecDeque::new(), next_look: now, asked: 0, asked_at: now }
     }
 
+    /// Changes what is kept. The samples stay true, but the last target may now be too high.
+    pub fn configure(&mut self, mode: AutoCompaction, now: Mono) {
+        if mode != self.mode {
+            (self.mode, self.next_look, self.asked) = (mode, now, 0);
+        }
+    }
+
     /// The revision to compact now, if any, given the current and the compacted revision. Call it
     /// at each tick; it keeps its own interval.
     pub fn due(&mut self, now: Mono, revision: i64, compacted: i64) -> Option<i64> {
@@ -42,7 +48,7 @@ impl AutoCompactor {
             return None;
         }
         let target = match self.mode {
-            AutoCompaction::Off => None,
+            AutoCompaction::Off | AutoCompaction::Revision(0) => None,
             AutoCompaction::Revision(kept) => {
                 self.next_look = now.after(nanoseconds(REVISION_INTERVAL));
                 Some(revision - kept)
@@ -103,6 +109,17 @@ mod tests {
         assert_eq!(compactor.due(Mono(600 * SECOND), 150, 50), None);
         assert_eq!(compactor.due(Mono(900 * SECOND), 151, 50), Some(51));
         assert_eq!(compactor.due(Mono(1_200 * SECOND), 151, 50), Some(51), "it was lost");
+    }
+
+    #[test]
+    fn longer_retention_drops_a_target_that_was_not_reached() {
+        let hour = AutoCompaction::Periodic(Duration::from_hours(1));
+        for longer in [AutoCompaction::Off, AutoCompaction::Revision(0), hour] {
+            let mut compactor = AutoCompactor::new(AutoCompaction::Revision(10), Mono(0));
+            assert_eq!(compactor.due(Mono(0), 50, -1), Some(40));
+            compactor.configure(longer, Mono(SECOND));
+            assert_eq!(compactor.due(Mono(900 * SECOND), 50, -1), None);
+        }
     }
 
     #[test]

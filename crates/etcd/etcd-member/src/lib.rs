@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `config` | [`ServerConfig`], the parsed settings |
 //! | `identity` | member and cluster ids, computed as etcd does |
+//! | `in_force` | the quota and the retention: the cluster's, or else the flags' |
 //! | `auto_compaction` | when old revisions are compacted |
 //! | `backup_metrics` | the metrics of scheduled backups |
 //! | `respondent` | the port for the console's questions |
@@ -15,6 +16,7 @@ mod auto_compaction;
 mod backup_metrics;
 mod config;
 mod identity;
+mod in_force;
 mod respondent;
 
 pub use auto_compaction::AutoCompactor;
@@ -22,9 +24,10 @@ pub use backup_metrics::BackupMetrics;
 #[cfg(feature = "mutants")]
 pub use config::Breaks;
 pub use config::{
-    ArchiveSettings, AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings,
-    EngineSettings, FEED_BUFFER_BYTES_DEFAULT, LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig,
-    TikvSettings,
+    ArchiveSettings, BackupSchedule, Bug, CorruptionChecks, DiskSettings, EngineSettings,
+    FEED_BUFFER_BYTES_DEFAULT, LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig, TikvSettings,
 };
 pub use identity::{InitialClusterError, identity, later_member_id, replacement_id, same_urls};
+pub use in_force::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, quota_text};
+pub use quorate_etcd_kv::AutoCompaction;
 pub use respondent::{Respond, Respondent};

@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_duties::DiskLevel;
-use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory};
+use quorate_duties::{ClusterSetting, DiskLevel, SettingOrigin};
+use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory, StorageSettings};
 use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_host::{Error, Inspection, Waiter, nanoseconds};
@@ -47,6 +47,8 @@ const COMPACTION_WAIT: Duration = Duration::from_hours(2);
 pub struct LeaderTasks {
     shared: Arc<Shared>,
     compactor: AutoCompactor,
+    /// The cluster's settings at the last tick.
+    settings: StorageSettings,
     compaction_wait: TroughWait,
     leader_monitor: LeaderMonitor,
     disk_monitor: DiskMonitor,
@@ -66,7 +68,7 @@ pub struct LeaderTasks {
 
 impl LeaderTasks {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        let compactor = AutoCompactor::new(shared.config.auto_compaction, shared.host.clock.now());
+        let compactor = AutoCompactor::new(shared.auto_compaction(), shared.host.clock.now());
         let (leader_monitor, disk_monitor) = (LeaderMonitor::default(), DiskMonitor::default());
         let members_monitor = MembersMonitor::default();
         let damage = shared.config.known_damage.as_ref().and(shared.state.reader.load().damage());
@@ -76,6 +78,7 @@ impl LeaderTasks {
             corruption_monitor: CorruptionMonitor::default(),
             shared,
             compactor,
+            settings: StorageSettings::UNSET,
             compaction_wait: TroughWait::new(COMPACTION_WAIT),
             leader_monitor,
             disk_monitor,
@@ -118,6 +121,9 @@ impl LeaderTasks {
         }
         let reader = self.shared.state.reader.load();
         let now = self.shared.host.clock.now();
+        self.follow_settings(reader.storage_settings(), now);
+        // Until then, an earlier leader's change of the retention may not be applied here.
+        let leads = leads.filter(|term| reader.applied().term >= term.0);
         let due = self.compactor.due(now, reader.revision(), reader.compact_revision());
         // A standby compacts where its source does.
         let due = due.filter(|_| reader.standby_refusal().is_none());
@@ -132,6 +138,28 @@ impl LeaderTasks {
         }
     }
 
+    /// Obeys a change of the cluster's settings, and logs each value that it changes.
+    fn follow_settings(&mut self, settings: StorageSettings, now: Mono) {
+        let before = std::mem::replace(&mut self.settings, settings);
+        if before == settings {
+            return;
+        }
+        let config = &self.shared.config;
+        self.compactor.configure(config.compaction_in_force(settings), now);
+        let rows =
+            config.storage_settings(settings).into_iter().zip(config.storage_settings(before));
+        for (row, _) in rows.filter(|(row, before)| row != before) {
+            let ClusterSetting { name, value, flag, origin } = row;
+            if origin == SettingOrigin::Cluster {
+                tracing::info!(name, value, flag, "the cluster's setting overrides the flag");
+            } else if origin == SettingOrigin::Fallback {
+                tracing::warn!(name, value, "the cluster's setting can't be read: set it again");
+            } else {
+                tracing::info!(name, value, "the cluster's setting was reset to the flag");
+            }
+        }
+    }
+
     /// Has the log shortened even if nothing is written any more.
     fn shorten_log_on_low_disk(&mut self) {
         let is_low = self.shared.config.disk.keys.level() != DiskLevel::Ok;
@@ -143,10 +171,10 @@ impl LeaderTasks {
     /// Whether compaction waits for a trough of the load. It does not once half of the quota is
     /// used.
     fn holds_compaction(&mut self) -> bool {
-        let Shared { config, state, host, trough_in_seconds, .. } = &*self.shared;
+        let Shared { state, host, trough_in_seconds, .. } = &*self.shared;
         let trough_in = Duration::from_secs(trough_in_seconds.load(Relaxed));
         self.compaction_wait.holds(host.clock.now(), trough_in)
-            && state.sizes.live.load(Relaxed) < config.quota_bytes() / 2
+            && state.sizes.live.load(Relaxed) < self.shared.quota_bytes() / 2
     }
 
     /// Whether this member was removed from its cluster. It should then stop soon, so that its
@@ -159,9 +187,9 @@ impl LeaderTasks {
     /// If the space held for old views has outgrown its bound, revokes those opened before.
     /// The space deleted since is freed by the next checkpoint.
     fn bound_state_file(&self) {
-        let Shared { config, state, views, metrics, .. } = &*self.shared;
+        let Shared { state, views, metrics, .. } = &*self.shared;
         let file_bytes = state.sizes.held_for_views();
-        let bound_bytes = config.quota_bytes().saturating_mul(STATE_FILE_QUOTAS_MAX);
+        let bound_bytes = self.shared.quota_bytes().saturating_mul(STATE_FILE_QUOTAS_MAX);
         if file_bytes <= bound_bytes || self.shared.makes(Bug::ViewsKept) {
             return;
         }

@@ -73,9 +73,9 @@ pub use metrics::RaftMetrics;
 #[cfg(feature = "mutants")]
 pub use quorate_etcd_member::Breaks;
 pub use quorate_etcd_member::{
-    AutoCompaction, BackupSchedule, Bug, CorruptionChecks, DiskSettings, InitialClusterError,
-    LowerLimits, QUOTA_BYTES_DEFAULT, Respond, Respondent, ServerConfig, TikvSettings, identity,
-    same_urls,
+    AutoCompaction, BackupSchedule, Bug, COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG,
+    CorruptionChecks, DiskSettings, InitialClusterError, LowerLimits, QUOTA_BYTES_DEFAULT, Respond,
+    Respondent, ServerConfig, TikvSettings, identity, same_urls,
 };
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
 pub use screen::ACCOUNTABLE_REQUEST_BYTES_MAX;

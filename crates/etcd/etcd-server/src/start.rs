@@ -148,7 +148,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let host = Arc::clone(opening.host());
     let (node, seed) = (node_config(&config, host.identity.me, opening.draw()), opening.draw());
     let pending = Arc::new(Pending::new(host.identity.me, opening.draw()));
-    let state = Arc::new(published(&store)?);
+    let state = Arc::new(published(&config, &store)?);
     let parts = Parts {
         dir: dir.clone(),
         unanswered: Arc::clone(&pending) as _,
@@ -263,11 +263,13 @@ fn commands(config: &ServerConfig) -> CommandPort {
     CommandPort { newest: COMMAND_VERSION, version_of, is_for_witnesses }
 }
 
-fn published(store: &Store) -> Result<Published, ServerStartError> {
+fn published(config: &ServerConfig, store: &Store) -> Result<Published, ServerStartError> {
     let size = store.size().map_err(ServerStartError::MeasureState)?;
     let sizes = Sizes { total: size.total.into(), live: size.in_use.into(), ..Sizes::default() };
     let level = store.feature_level().into();
-    Ok(Published { reader: ArcSwap::from_pointee(store.reader()), sizes, level })
+    let reader = store.reader();
+    let quota_bytes = config.quota_in_force(reader.storage_settings()).into();
+    Ok(Published { reader: ArcSwap::from_pointee(reader), sizes, level, quota_bytes })
 }
 
 fn share(

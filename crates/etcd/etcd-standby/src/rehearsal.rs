@@ -4,13 +4,14 @@ use std::{io, net::SocketAddr, path::Path};
 
 use quorate_etcd_api::serve::ListenAddress;
 use quorate_etcd_kv::standby::ClientTerms;
-use quorate_etcd_server::{AutoCompaction, ServerConfig};
+use quorate_etcd_server::{Handle, ServerConfig};
 use tokio::net::TcpSocket;
 
 /// The settings that a take-over depends on.
 #[derive(Debug)]
 pub(crate) struct Rehearsal {
-    pub(crate) terms: ClientTerms,
+    /// Those that only a restart changes.
+    terms: ClientTerms,
     takeover: Vec<ListenAddress>,
     /// The addresses at which the member already serves clients and metrics.
     taken: Vec<ListenAddress>,
@@ -22,14 +23,19 @@ impl Rehearsal {
         let terms = ClientTerms {
             requires_certificate: tls.is_some_and(|tls| tls.requires_client_cert()),
             certificate_names_user: server.auth.client_cert_auth,
-            quota_bytes: server.quota_bytes(),
             request_bytes_max: server.max_request_bytes.into(),
             txn_ops_max: server.max_txn_ops as u64,
-            compacts: server.auto_compaction != AutoCompaction::Off,
+            ..ClientTerms::default()
         };
         let taken = [&server.listen_client, &server.listen_client_http, &server.listen_metrics];
         let taken = taken.map(Vec::as_slice).concat();
         Self { terms, takeover: server.listen_takeover.clone(), taken }
+    }
+
+    /// The terms in force.
+    pub(crate) fn terms(&self, handle: &Handle) -> ClientTerms {
+        let (_, quota_bytes) = handle.quota_use();
+        ClientTerms { quota_bytes, compacts: !handle.auto_compaction().is_off(), ..self.terms }
     }
 
     /// The reasons why the member could not listen at its `--listen-takeover-urls` once the source

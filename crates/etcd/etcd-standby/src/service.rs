@@ -50,7 +50,7 @@ impl StandbyDriver {
             compact_revision: reader.compact_revision(),
             now_ms: self.runtime.wall_ms(),
             takeover_urls: self.handle.takeover_urls(),
-            terms: Some(self.rehearsal.terms),
+            terms: Some(self.rehearsal.terms(&self.handle)),
             obstacles: obstacles.unwrap_or_else(|| self.rehearsal.obstacles()),
             learner_url: self.learner_url().unwrap_or_default().to_owned(),
         })

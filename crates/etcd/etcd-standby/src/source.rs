@@ -87,7 +87,7 @@ impl From<ServerError> for SourceError {
         } else if matches!(error, ServerError::Request(RequestError::NoSpace)) {
             Self::new(
                 Fault::Local,
-                "the standby is out of space: free its disk or raise --quota-backend-bytes, and disarm its alarm",
+                "the standby is out of space: free its disk, or raise its quota with `quorate ctl settings set quota-backend-bytes SIZE`",
             )
         } else {
             Self::new(Fault::Local, format_args!("the standby cannot commit: {error}"))

@@ -99,7 +99,6 @@ impl Process {
             standby: None,
             reporting: config.reporting.clone(),
             tracer: None,
-            quota_backend_bytes: config.quota_bytes(),
             election_timeout: config.election_timeout,
             watch_progress_notify_interval: config.watch_progress_notify_interval,
             auth: config.auth.clone(),

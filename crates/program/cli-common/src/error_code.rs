@@ -117,7 +117,7 @@ const CODES: &[ErrorCode] = &[
         name: "out-of-quota",
         page: include_str!("../errors/out-of-quota.md"),
         signs: &["database space exceeded"],
-        help: "compact the history or delete keys, or raise --quota-backend-bytes",
+        help: "compact the history or delete keys, or raise the quota with quorate ctl settings set",
     },
     ErrorCode {
         name: "members-differ",

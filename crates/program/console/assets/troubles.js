@@ -16,7 +16,7 @@ const ADVICE = {
         code: "quota-alarm",
         title: "Out of quota (NOSPACE)",
         effect: "Puts are refused. Reads and deletes go on.",
-        remedy: "Delete keys that are not needed and compact the history. The alarm clears by itself at 90 % of the quota, unless it was raised by hand. Or restart the members with a larger --quota-backend-bytes, and disarm it.",
+        remedy: "Delete keys that are not needed and compact the history, or run quorate ctl settings set quota-backend-bytes SIZE. The alarm clears by itself at 90 % of the quota, unless it was raised by hand.",
         command: "quorate ctl compaction REVISION",
     },
     CORRUPT: {

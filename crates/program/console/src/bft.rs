@@ -53,7 +53,6 @@ pub struct BftConsole {
     metrics: Arc<Metrics>,
     settings: Vec<SettingInForce>,
     build: String,
-    quota_bytes: u64,
     disk: Arc<DiskRoom>,
     txn_ops_max: usize,
     opened: Instant,
@@ -75,7 +74,6 @@ impl BftConsole {
             metrics: Arc::clone(metrics),
             settings: settings.to_vec(),
             build: config.build.clone(),
-            quota_bytes: config.quota_bytes(),
             disk: Arc::clone(&config.disk.keys),
             txn_ops_max: config.max_txn_ops,
             opened: Instant::now(),
@@ -92,7 +90,7 @@ impl BftConsole {
         let (now, status) = (self.opened.elapsed(), self.handle.status());
         self.history.lock().note(now, &status, &self.metrics, || Readings {
             watchers: self.handle.watches().stats().watchers,
-            quota_bytes: self.quota_bytes,
+            quota_bytes: status.quota_bytes,
             ..Readings::default()
         });
         self.events.note_members(&self.handle);
@@ -121,7 +119,7 @@ impl BftConsole {
                 if calls::member_id(&member)? == self.handle.identity().member_id =>
             {
                 self.handle.confirm_root(visitor.caller.as_ref()).await?;
-                Ok(json!(self.settings))
+                Ok(member::settings(&self.settings, &self.metrics))
             }
             Call::Ask { member, question: Question::Clients { order } }
                 if calls::member_id(&member)? == self.handle.identity().member_id =>
@@ -193,7 +191,7 @@ impl BftConsole {
     /// Answers the questions that need the role `root` about this member, as no peer would.
     async fn ask_for_root(self: Arc<Self>, id: u64, question: Question) -> Result<Value, String> {
         match (question, id == self.handle.identity().member_id) {
-            (Question::Settings, true) => Ok(json!(self.settings)),
+            (Question::Settings, true) => Ok(member::settings(&self.settings, &self.metrics)),
             (Question::Process, true) => Ok(bundle::process(&self.handle, &self.metrics)),
             (question, _) => self.ask(id, question).await,
         }
@@ -243,7 +241,6 @@ impl Respondent for BftConsole {
                 &self.handle,
                 &self.metrics,
                 &self.build,
-                self.quota_bytes,
                 &self.disk,
                 history,
                 now,

@@ -75,7 +75,6 @@ pub struct Console {
     metrics: Arc<Metrics>,
     settings: Vec<SettingInForce>,
     build: String,
-    quota_bytes: u64,
     disk: Arc<DiskRoom>,
     txn_ops_max: usize,
     opened: Instant,
@@ -102,7 +101,8 @@ pub struct SettingInForce {
     pub name: &'static str,
     /// The value; `None` for a secret.
     pub value: Option<String>,
-    /// The flag, variable, or file and line that set it; `None` for the default.
+    /// The flag, variable, or file and line that set it, or `cluster`, `members` or `fallback`;
+    /// `None` for the default.
     pub origin: Option<String>,
     /// The setting's help text.
     pub help: String,
@@ -121,7 +121,6 @@ impl Console {
             metrics: Arc::clone(metrics),
             settings: settings.to_vec(),
             build: config.build.clone(),
-            quota_bytes: config.quota_bytes(),
             disk: Arc::clone(&config.disk.keys),
             txn_ops_max: config.max_txn_ops,
             opened: Instant::now(),
@@ -161,7 +160,7 @@ impl Console {
             let tikv = TikvCounts::of(&batch);
             self.workload.lock().push(now, batch);
             let watchers = self.handle.watches().stats().watchers;
-            Readings { watchers, quota_bytes: self.quota_bytes, tikv }
+            Readings { watchers, quota_bytes: status.quota_bytes, tikv }
         });
         self.events.note_members(&self.handle);
         self.recording.lock().take_if(|taken| taken.has_expired(now));

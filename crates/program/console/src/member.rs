@@ -6,7 +6,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_duties::DiskRoom;
+use quorate_duties::{ClusterSetting, DiskRoom, SettingOrigin};
 use quorate_etcd_api::{
     backend::Backend,
     handle::clients,
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    Console, archive, bundle,
+    Console, SettingInForce, archive, bundle,
     continuity::ArchiveFigures,
     flight::Taken,
     hex,
@@ -107,15 +107,7 @@ impl Console {
         match question {
             Question::Report => {
                 let now = self.opened.elapsed();
-                Ok(report(
-                    &self.handle,
-                    &self.metrics,
-                    &self.build,
-                    self.quota_bytes,
-                    &self.disk,
-                    &self.history,
-                    now,
-                ))
+                Ok(report(&self.handle, &self.metrics, &self.build, &self.disk, &self.history, now))
             }
             Question::History { seconds } => {
                 let span = Duration::from_secs(seconds);
@@ -135,7 +127,7 @@ impl Console {
             }
             Question::Events => Ok(json!(self.events.recent())),
             Question::Process => Ok(bundle::process(&self.handle, &self.metrics)),
-            Question::Settings => Ok(json!(self.settings)),
+            Question::Settings => Ok(settings(&self.settings, &self.metrics)),
             Question::Record => self.record(),
             Question::Steps { recording, from } => {
                 let taken = self.recording.lock().clone().filter(|taken| taken.id() == recording);
@@ -171,12 +163,28 @@ impl Console {
     }
 }
 
+/// The flags, with the cluster's values in place of those that it overrides.
+pub(crate) fn settings(flags: &[SettingInForce], metrics: &Metrics) -> Value {
+    let mut rows = flags.to_vec();
+    for ClusterSetting { name, value, origin, .. } in metrics.subsystems.settings() {
+        let origin = match origin {
+            SettingOrigin::Cluster => "cluster",
+            SettingOrigin::Members => "members",
+            SettingOrigin::Fallback => "fallback",
+            SettingOrigin::Flag | SettingOrigin::Default => continue,
+        };
+        if let Some(row) = rows.iter_mut().find(|row| row.name == name) {
+            (row.value, row.origin) = (Some(value), Some(origin.to_owned()));
+        }
+    }
+    json!(rows)
+}
+
 /// A member's current status.
 pub(crate) fn report(
     handle: &impl Backend,
     metrics: &Metrics,
     build: &str,
-    quota_bytes: u64,
     disk: &DiskRoom,
     history: &Mutex<History>,
     now: Duration,
@@ -196,7 +204,7 @@ pub(crate) fn report(
         "applied": status.applied_index.to_string(),
         "data_bytes": status.db_size_bytes,
         "file_bytes": status.file_bytes,
-        "quota_bytes": (quota_bytes < u64::MAX).then_some(quota_bytes),
+        "quota_bytes": (status.quota_bytes < u64::MAX).then_some(status.quota_bytes),
         // Only the pages of release 0.1.4 read `faults`.
         "faults": faults,
         "health": health,

@@ -1,11 +1,12 @@
-//! Runbooks that swap `DIR/member`, with real servers. `interop/moving.py` has those with etcd.
+//! Runbooks, with real servers. `interop/moving.py` has those with etcd.
 
 use std::{fs, path::Path};
 
+use quorate_test_support::wait_for;
 use rustix::process::Signal;
 
 use crate::{
-    process::{ctl_at_last, free_ports, quorate, text},
+    process::{Program, cluster_flag, ctl, ctl_at_last, free_ports, local_url, quorate, text},
     server::start_with,
 };
 
@@ -43,4 +44,56 @@ fn server_serves_what_member_holds() {
     fs::remove_dir_all(&member).unwrap();
     assert!(restore(&dir));
     assert_eq!(get(), "saved\n");
+}
+
+/// The remedy of `docs/book/authentication.md`. Its middle step is all that a cluster with
+/// `--client-cert-auth` needs.
+#[test]
+fn lost_password_of_root_is_replaced_through_one_member() {
+    let (home, ports) = (tempfile::tempdir().unwrap(), [free_ports(), free_ports(), free_ports()]);
+    let (home, [a, b, c]) = (home.path(), ports);
+    let all = cluster_flag(["a", "b", "c"].into_iter().zip(ports));
+    let start = |name, port, more| Program::server(home, name, port, &format!("{all} {more}"));
+    let (member, _others) = (start("a", a, ""), [start("b", b, ""), start("c", c, "")]);
+    let other = local_url(b);
+    ctl_at_last(&other, &["put", "k", "kept"]);
+    for line in ["user add root:lost", "user grant-role root root", "auth enable"] {
+        ctl(&other, &line.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    let succeeds = |line: &str| Program::start_in(home, line).ended().0.success();
+    for authority in ["rescue", "stranger"] {
+        assert!(succeeds(&format!("pki init {authority} --members rescue --clients root")));
+    }
+
+    assert!(member.end(Signal::TERM).success());
+    let flags = format!(
+        "--listen-client-urls=https://127.0.0.1:{a} --client-cert-auth \
+         --trusted-ca-file=rescue/ca.crt --cert-file=rescue/members/rescue/tls.crt \
+         --key-file=rescue/members/rescue/tls.key"
+    );
+    let member = start("a", a, &flags);
+    let as_root = |authority: &str| {
+        let (mut command, key) = (quorate(), format!("{authority}/clients/root/tls"));
+        command.current_dir(home).args(["ctl", "--cacert=rescue/ca.crt"]);
+        command.args([format!("--cert={key}.crt"), format!("--key={key}.key")]);
+        command.arg(format!("--endpoints=https://127.0.0.1:{a}"));
+        command
+    };
+    fs::write(home.join("password"), "new\n").unwrap();
+    wait_for(|| {
+        let mut command = as_root("rescue");
+        command.args(["user", "passwd", "root", "--interactive=false"]);
+        let output =
+            command.stdin(fs::File::open(home.join("password")).unwrap()).output().unwrap();
+        output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
+    });
+    let mut stranger = as_root("stranger");
+    assert!(!stranger.args(["--dial-timeout=1s", "get", "k"]).output().unwrap().status.success());
+    assert!(ctl(&other, &["get", "k"]).unwrap_err().contains("user name is empty"));
+
+    assert!(member.end(Signal::TERM).success());
+    let _member = start("a", a, "");
+    assert_eq!(ctl_at_last(&local_url(a), &["--user=root:new", "get", "k"]), "k\nkept\n");
+    let old = ctl(&local_url(a), &["--user=root:lost", "get", "k"]).unwrap_err();
+    assert!(old.contains("authentication failed"), "{old}");
 }

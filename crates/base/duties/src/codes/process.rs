@@ -2,7 +2,7 @@
 
 codes! {
     SETTING_DIFFERS = "setting-differs",
-        "A flag differs from the cluster's replicated setting. Flags only seed a setting, so the flag has no effect.",
+        "A flag differs from the cluster's replicated setting, so the flag has no effect; or that setting can't be read.",
         "Correct the flag, or change the setting with `quorate ctl settings set`.";
 
     CLOCK_SKEW = "clock-skew",

@@ -24,7 +24,7 @@ codes! {
 
     COMPACTION_OFF = "compaction-off",
         "Nothing compacts the history, so it grows until the quota stops writes.",
-        "Set --auto-compaction-retention, unless a client compacts, as kube-apiserver does.";
+        "Set --auto-compaction-retention, or run `quorate ctl settings set auto-compaction-retention 1h`, unless a client compacts, as kube-apiserver does.";
 
     OPEN_FILES_LOW = "open-files-low",
         "The limit of open files is low, and bounds the number of clients.",

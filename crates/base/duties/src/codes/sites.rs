@@ -31,7 +31,7 @@ codes! {
 
     SITE_HELD_BACK = "site-held-back",
         "A parent accepts no more of a site's writes: nine tenths of its quota are used, or the site's stranded writes are at their bound.",
-        "Delete keys at the site or the parent and run `quorate ctl compact` at the parent, or raise its --quota-backend-bytes. Recover or discard stranded writes, or raise their bound with `site add NAME --backlog-bytes BYTES`.";
+        "Delete keys at the site or the parent and run `quorate ctl compact` at the parent, or raise its quota with `quorate ctl settings set quota-backend-bytes SIZE`. Recover or discard stranded writes, or raise their bound with `site add NAME --backlog-bytes BYTES`.";
 
     WRITES_STRANDED = "writes-stranded",
         "Writes that a site acknowledged were not applied at the parent.",

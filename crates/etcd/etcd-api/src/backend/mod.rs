@@ -433,6 +433,8 @@ pub struct Status {
     pub is_learner: bool,
     /// Bytes of all stored keys and values, with their history. The quota counts these.
     pub db_size_bytes: u64,
+    /// The quota in force; `u64::MAX` for none.
+    pub quota_bytes: u64,
     /// Bytes that the state takes on disk. The free ones among them are reused, and do not count
     /// toward the quota.
     pub file_bytes: u64,

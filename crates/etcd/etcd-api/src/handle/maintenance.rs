@@ -49,7 +49,7 @@ pub fn status(front: &Front, _: StatusRequest) -> Result<StatusResponse, ServerE
         db_size_in_use: signed(status.db_size_bytes),
         is_learner: status.is_learner,
         storage_version: front.settings.minor_version(),
-        db_size_quota: signed(front.settings.quota_backend_bytes),
+        db_size_quota: signed(status.quota_bytes),
         downgrade_info: Some(DowngradeInfo::default()),
     })
 }

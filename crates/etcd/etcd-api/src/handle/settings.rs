@@ -1,6 +1,9 @@
 //! Quorate's own request about the cluster's replicated settings.
 
-use quorate_etcd_kv::{Command, FEATURE_LEVEL_PROMISES, Setting, SettingChange, SettingRequest};
+use quorate_etcd_kv::{
+    COMPACTION_SETTING, Command, FEATURE_LEVEL_PROMISES, QUOTA_SETTING, Setting, SettingChange,
+    SettingRequest,
+};
 
 use crate::{backend::ServerError, front::Front};
 
@@ -19,7 +22,12 @@ pub async fn call(front: &Front, request: SettingRequest) -> Result<Setting, Ser
         )));
     }
     if let Some(Setting { version, value }) = replace {
-        front.audit(format_args!("setting {name:?}"));
+        if [QUOTA_SETTING, COMPACTION_SETTING].contains(&&*name) {
+            let text = String::from_utf8_lossy(&value);
+            front.audit(format_args!("setting {name:?} to {:.64}", format!("{text:?}")));
+        } else {
+            front.audit(format_args!("setting {name:?}"));
+        }
         let change = SettingChange { name: name.clone(), version, value };
         if !change.fits() {
             return Err(ServerError::RequestTooLarge);

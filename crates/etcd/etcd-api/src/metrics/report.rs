@@ -79,7 +79,7 @@ fn server(page: &mut MetricsPage, front: &Front, status: &Status) {
     page.gauge(
         "etcd_server_quota_backend_bytes",
         "Current backend storage quota size in bytes.",
-        front.settings.quota_backend_bytes,
+        status.quota_bytes,
     );
     label(
         page,

@@ -135,8 +135,7 @@ fn odd_requests_are_answered_as_etcd_answers_them() {
 
 #[tokio::test]
 async fn metrics_have_etcds_names_and_true_values() {
-    let settings = Settings { quota_backend_bytes: 12_345, ..Settings::default() };
-    let home = Home::with(settings, WatchLimits::default());
+    let home = Home::with(Settings::default(), WatchLimits::default());
     let put = PutRequest { key: "a".into(), ..PutRequest::default() };
     let mut client = KvClient::new(home.channel().await);
     client.put(put.clone()).await.unwrap();
@@ -148,7 +147,7 @@ async fn metrics_have_etcds_names_and_true_values() {
         "# TYPE etcd_server_has_leader gauge".to_owned(),
         "etcd_server_has_leader 1".to_owned(),
         "etcd_server_is_leader 1".to_owned(),
-        "etcd_server_quota_backend_bytes 12345".to_owned(),
+        "etcd_server_quota_backend_bytes 2147483648".to_owned(),
         "etcd_server_proposals_applied_total 2".to_owned(),
         "etcd_debugging_mvcc_current_revision 2".to_owned(),
         "# TYPE etcd_disk_wal_fsync_duration_seconds histogram".to_owned(),

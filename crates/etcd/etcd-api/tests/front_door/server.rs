@@ -247,6 +247,7 @@ impl Backend for Memory {
             applied_index: applied,
             is_learner: false,
             db_size_bytes: size.in_use,
+            quota_bytes: 2 << 30,
             view_bytes: size.total,
             file_bytes: size.total,
             errors: Vec::new(),

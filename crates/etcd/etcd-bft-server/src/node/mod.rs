@@ -126,7 +126,7 @@ impl BftNode {
         let fits = config.max_request_bytes as usize <= most;
         ensure!(fits, "with --consensus bft, --max-request-bytes is at most {most}");
         let client_urls = config.advertise_client_urls.clone();
-        let largest = Announcement { client_urls, quota_bytes: config.quota_bytes() };
+        let largest = Announcement { client_urls, quota_bytes: config.quota_flag_bytes() };
         let fits = largest.with_disk_full(true).encoded_len() <= ANNOUNCEMENT_BYTES_MAX;
         ensure!(fits, "--advertise-client-urls is longer than {ANNOUNCEMENT_BYTES_MAX} bytes");
         Ok(())
@@ -164,7 +164,7 @@ impl BftNode {
             lease_clock_ms: 0,
             keys: 0,
             live_bytes: 0,
-            quota_bytes: config.quota_bytes(),
+            quota_bytes: config.quota_flag_bytes(),
             disk_alarms: Vec::new(),
             is_quota_closed: false,
             file_bytes: 0,

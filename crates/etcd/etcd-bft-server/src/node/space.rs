@@ -71,7 +71,7 @@ impl BftNode {
         let is_full = self.machine.requires_signatures() && config.disk.keys.level().is_full();
         let is_overrun = self.machine.overrun_bytes > OVERRUN_BYTES_MAX
             && !self.machine.disk_alarms(self.members.len()).is_empty();
-        let quota_bytes = if is_overrun { CLOSED_QUOTA_BYTES } else { config.quota_bytes() };
+        let quota_bytes = if is_overrun { CLOSED_QUOTA_BYTES } else { config.quota_flag_bytes() };
         let client_urls = config.advertise_client_urls.clone();
         Announcement { client_urls, quota_bytes }.with_disk_full(is_full)
     }

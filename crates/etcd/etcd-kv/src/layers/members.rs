@@ -4,8 +4,8 @@ use std::marker::PhantomData;
 
 use super::{Applier, Applying};
 use crate::{
-    Command, MemberDirectory, MemberInfo, ReadError, Reader, Reply, feature_level, member,
-    member_info, run::Run, settings, store_table,
+    Command, MemberDirectory, MemberInfo, ReadError, Reader, Reply, StorageSettings, feature_level,
+    member, member_info, run::Run, settings, store_table,
 };
 
 /// Applies the commands about the cluster itself. None is ever refused here.
@@ -34,7 +34,10 @@ impl<Next: Applier> Applier for Members<Next> {
                 output.accountable.push((state.applied.index + 1, change));
             }
             Command::RaiseLevel(level) => feature_level::raise(staged, level)?,
-            Command::Setting(change) => settings::apply(staged, &change)?,
+            Command::Setting(change) => {
+                settings::apply(staged, &change)?;
+                cx.layers.storage = StorageSettings::load(&*staged)?;
+            }
             other => return Next::apply(cx, other),
         }
         Ok(Reply::Members)

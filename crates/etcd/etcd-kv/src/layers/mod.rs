@@ -25,7 +25,8 @@ use self::{
     standby::Standby,
 };
 use crate::{
-    Command, Error, ReadError, Reply, auth::AuthStore, check, run::Run, standby::StandbyGate,
+    Command, Error, ReadError, Reply, StorageSettings, auth::AuthStore, check, run::Run,
+    standby::StandbyGate,
 };
 
 /// All layers, the outermost first.
@@ -53,6 +54,8 @@ pub(crate) struct LayerState {
     pub(crate) standby: StandbyGate,
     pub(crate) alarms: Raised,
     pub(crate) sites: SiteState,
+    /// The member checks commands against these before it proposes them.
+    pub(crate) storage: StorageSettings,
 }
 
 impl LayerState {
@@ -60,6 +63,7 @@ impl LayerState {
         Ok(Self {
             alarms: Raised::load(view)?,
             sites: SiteState::load(view)?,
+            storage: StorageSettings::load(view)?,
             standby: StandbyGate::of(crate::standby::read(view)?.as_ref()),
             auth: Arc::new(AuthStore::load(view)?),
         })

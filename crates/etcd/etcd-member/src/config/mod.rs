@@ -21,6 +21,5 @@ pub use disk::DiskSettings;
 pub use engine::EngineSettings;
 pub use lower_limits::LowerLimits;
 pub use settings::{
-    AutoCompaction, BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig,
-    TikvSettings,
+    BackupSchedule, CorruptionChecks, QUOTA_BYTES_DEFAULT, ServerConfig, TikvSettings,
 };

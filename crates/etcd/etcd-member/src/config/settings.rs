@@ -11,7 +11,7 @@ use std::{
 use quorate_etcd_api::{
     HttpAccess, Limits, auth::AuthSettings, metrics::Reporting, serve::ListenAddress,
 };
-use quorate_etcd_kv::lessor::CHECKPOINT_INTERVAL_SECONDS;
+use quorate_etcd_kv::{AutoCompaction, lessor::CHECKPOINT_INTERVAL_SECONDS};
 use quorate_tls::Tls;
 
 /// The settings of one server process.
@@ -188,8 +188,8 @@ impl ServerConfig {
         Duration::from_secs(5) + 2 * self.election_timeout
     }
 
-    /// The most that the state may hold, in bytes.
-    pub fn quota_bytes(&self) -> u64 {
+    /// The flag's quota in bytes, which [the cluster's](Self::quota_in_force) overrides.
+    pub fn quota_flag_bytes(&self) -> u64 {
         match self.quota_backend_bytes {
             0 => QUOTA_BYTES_DEFAULT,
             bytes => bytes,
@@ -268,17 +268,6 @@ impl Default for TikvSettings {
             given_flags: Vec::new(),
         }
     }
-}
-
-/// When old revisions are compacted automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// Never.
-    Off,
-    /// Revisions older than this.
-    Periodic(Duration),
-    /// All but this many latest revisions.
-    Revision(i64),
 }
 
 /// The quota when none is set: etcd's 2 GiB.

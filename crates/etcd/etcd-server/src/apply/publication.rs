@@ -108,6 +108,8 @@ impl Publication {
     fn publish(self, shared: &Shared) {
         match self {
             Self::State(reader, size) => {
+                let quota_bytes = shared.config.quota_in_force(reader.storage_settings());
+                shared.state.quota_bytes.store(quota_bytes, Relaxed);
                 shared.state.reader.store(Arc::clone(&reader));
                 offer(shared, ClientResult::State(reader));
                 shared.state.sizes.total.store(size.total, Relaxed);

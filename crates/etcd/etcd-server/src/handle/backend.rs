@@ -160,6 +160,7 @@ impl Backend for Handle {
             view_bytes: self.0.state.sizes.held_for_views(),
             file_bytes: self.0.state.sizes.total.load(Relaxed),
             db_size_bytes: self.0.state.sizes.live.load(Relaxed),
+            quota_bytes: self.0.quota_bytes(),
             errors,
             warnings: self.0.replica.losses(),
         }
@@ -438,7 +439,7 @@ impl Handle {
             return Err(RequestError::NoSpace.into());
         }
         let live_bytes = shared.state.sizes.live.load(Relaxed);
-        let quota_bytes = shared.config.quota_bytes();
+        let quota_bytes = shared.quota_bytes();
         // Requests are measured only near the quota, since that traverses each one.
         let kept = live_bytes + kept_bytes;
         if kept + u64::from(shared.config.max_request_bytes) <= quota_bytes

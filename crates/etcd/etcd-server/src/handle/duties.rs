@@ -15,7 +15,7 @@ use quorate_duties::{
 };
 use quorate_etcd_api::{backend::Backend, examination};
 use quorate_etcd_kv::COMMAND_VERSION;
-use quorate_etcd_member::{AutoCompaction, Respond, Respondent};
+use quorate_etcd_member::{Respond, Respondent};
 use quorate_raft::NodeId;
 
 use super::Handle;
@@ -80,7 +80,7 @@ impl Subsystem for KeySpace {
     fn examine(&self, report: &mut HealthReport) {
         let Some(handle) = self.0.upgrade().map(Handle) else { return };
         let Shared { config, metrics, replica, .. } = &*handle.0;
-        examination::examine_key_space(&handle, metrics, config.quota_bytes(), None, report);
+        examination::examine_key_space(&handle, metrics, None, report);
         let hangs = diagnostics::disk_error(&handle.0).map(|it| DISK_HANGS.finding(Critical, it));
         report.check("the log's disk", hangs);
         let refusal = replica.snapshot_without_room().map(|why| {
@@ -97,7 +97,7 @@ impl Subsystem for KeySpace {
         let losses = losses.into_iter().map(|it| ENTRIES_LOST.finding(Warning, it));
         report.check("agreement of the logs", conflicts.chain(losses));
         report.check("feature level", handle.unfinished_upgrade());
-        if !matches!(config.auto_compaction, AutoCompaction::Off) {
+        if !handle.auto_compaction().is_off() {
             report.check("automatic compaction", handle.failing_compaction());
         }
     }
@@ -132,7 +132,9 @@ impl Subsystem for KeySpace {
     }
 
     fn settings(&self) -> Vec<ClusterSetting> {
-        Vec::new()
+        let handle = self.0.upgrade().map(Handle).filter(|it| !it.is_witness());
+        let rows = handle.map(|it| it.0.config.storage_settings(it.reader().storage_settings()));
+        rows.into_iter().flatten().collect()
     }
 }
 

@@ -38,6 +38,9 @@ impl Handle {
         if command.is_refused_by_standby() {
             self.refuse_if_standby()?;
         }
+        if let Command::Setting(change) = command.without_caller() {
+            self.0.config.check_setting(change).map_err(ServerError::Refused)?;
+        }
         self.check_operations(command)
     }
 

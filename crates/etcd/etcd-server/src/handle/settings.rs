@@ -1,9 +1,9 @@
-//! The entry point for the tasks that keep a replicated setting.
+//! The entry point for the tasks that keep or follow a replicated setting.
 
 use std::sync::Arc;
 
 use quorate_etcd_api::backend::ServerError;
-use quorate_etcd_kv::{Command, SettingChange};
+use quorate_etcd_kv::{AutoCompaction, Command, SettingChange};
 use quorate_host::{
     Waiter,
     oneshot::{Slot, Wait},
@@ -14,6 +14,11 @@ use super::Handle;
 use crate::shared::reply;
 
 impl Handle {
+    /// The automatic compaction in force.
+    pub fn auto_compaction(&self) -> AutoCompaction {
+        self.0.auto_compaction()
+    }
+
     /// Proposes a change of a setting, on the server's own authority, and waits until this member
     /// has applied it. The setting then shows whether it took effect.
     ///

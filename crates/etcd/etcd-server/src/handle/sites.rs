@@ -24,7 +24,7 @@ impl Handle {
 
     /// The bytes that the quota counts on this member, and its quota.
     pub fn quota_use(&self) -> (u64, u64) {
-        (self.0.state.sizes.live.load(Relaxed), self.0.config.quota_bytes())
+        (self.0.state.sizes.live.load(Relaxed), self.0.quota_bytes())
     }
 
     /// Proposes a command of the layer of sites: as `root`, unless it names its caller.

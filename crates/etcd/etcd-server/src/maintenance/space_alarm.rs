@@ -18,8 +18,8 @@ use quorate_node::Scope;
 
 use crate::shared::{Shared, SpaceAlarm};
 
-/// There is room when the state is smaller than when the alarm was raised, and one part in this
-/// many of the quota is free.
+/// There is room when the state is smaller or the quota is larger than when the alarm was raised,
+/// and one part in this many of the quota is free.
 const FREE_PART: u64 = 10;
 /// The room must last this long, so that a script that frees space and then disarms the alarm still
 /// finds it.
@@ -31,16 +31,17 @@ pub(crate) fn raise(shared: &Arc<Shared>, live_bytes: u64) {
     if alarm.is_proposed || shared.state.reader.load().is_out_of_space() {
         return;
     }
-    let refused_at = (!is_nearly_full(shared, live_bytes))
+    let refused_at = (!is_nearly_full(live_bytes, shared.quota_bytes()))
         .then(|| shared.state.reader.load().compact_revision());
     *alarm = SpaceAlarm {
         is_proposed: true,
         refused_at,
         full_bytes: Some(live_bytes),
+        full_quota_bytes: shared.quota_bytes(),
         room_since: None,
     };
     drop(alarm);
-    tracing::warn!(live_bytes, quota_bytes = shared.config.quota_bytes(), "out of quota");
+    tracing::warn!(live_bytes, quota_bytes = shared.quota_bytes(), "out of quota");
     propose(shared, AlarmAction::Activate);
 }
 
@@ -55,13 +56,14 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
         *alarm = SpaceAlarm::default();
         return;
     }
-    let (live_bytes, quota_bytes) =
-        (shared.state.sizes.live.load(Relaxed), shared.config.quota_bytes());
-    if is_nearly_full(shared, live_bytes) {
+    let (live_bytes, quota_bytes) = (shared.state.sizes.live.load(Relaxed), shared.quota_bytes());
+    if is_nearly_full(live_bytes, quota_bytes) {
         (alarm.full_bytes, alarm.refused_at) = (Some(live_bytes), None);
+        alarm.full_quota_bytes = quota_bytes;
     }
-    let has_room =
+    let has_shrunk =
         Some(live_bytes) < alarm.full_bytes && alarm.refused_at < Some(reader.compact_revision());
+    let has_room = has_shrunk || alarm.full_bytes.is_some() && quota_bytes > alarm.full_quota_bytes;
     let clock = &shared.host.clock;
     alarm.room_since = has_room.then(|| alarm.room_since.unwrap_or(clock.now()));
     if alarm.room_since.take_if(|since| clock.elapsed(*since) >= ROOM_LASTED).is_some() {
@@ -72,8 +74,7 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
     }
 }
 
-fn is_nearly_full(shared: &Shared, live_bytes: u64) -> bool {
-    let quota_bytes = shared.config.quota_bytes();
+fn is_nearly_full(live_bytes: u64, quota_bytes: u64) -> bool {
     live_bytes > quota_bytes - quota_bytes / FREE_PART
 }
 

@@ -91,7 +91,7 @@ pub(super) fn is_exempt_from_quota(command: &Command) -> bool {
             | Command::Alarm(_)
             | Command::MemberInfo(_)
             | Command::Accountable(_)
-    )
+    ) || matches!(command, Command::Setting(change) if change.fits())
 }
 
 /// A committed command that must be judged on the state right before it.

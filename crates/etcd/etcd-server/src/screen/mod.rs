@@ -49,7 +49,7 @@ pub(crate) struct Screen {
     anomalies: Arc<Anomalies>,
     state: Arc<Published>,
     vfs: Arc<dyn Vfs>,
-    quota_bytes: u64,
+    quota_flag_bytes: u64,
 }
 
 impl Screen {
@@ -60,8 +60,14 @@ impl Screen {
             anomalies,
             state: Arc::clone(&shared.state),
             vfs: Arc::clone(&shared.host.vfs),
-            quota_bytes: shared.config.quota_bytes(),
+            quota_flag_bytes: shared.config.quota_flag_bytes(),
         }
+    }
+
+    /// The quota that peers are held to. It is never below the flag: a liar could lower the
+    /// setting, so that an honest leader is refused.
+    fn quota_bytes(&self) -> u64 {
+        self.state.quota_bytes.load(Relaxed).max(self.quota_flag_bytes)
     }
 }
 
@@ -74,7 +80,7 @@ impl PeerScreen for Screen {
         message: PeerMessage,
     ) -> Option<PeerMessage> {
         let (core, applied) = group;
-        let (live_bytes, quota_bytes) = (self.state.sizes.live.load(Relaxed), self.quota_bytes);
+        let (live_bytes, quota_bytes) = (self.state.sizes.live.load(Relaxed), self.quota_bytes());
         let situation = Situation { now, core, applied, live_bytes, quota_bytes };
         self.raft.lock().admit(&situation, from, message)
     }
@@ -93,7 +99,7 @@ impl PeerScreen for Screen {
     }
 
     fn snapshot_bytes_max(&self) -> u64 {
-        self.quota_bytes.saturating_mul(SNAPSHOT_QUOTAS_MAX).saturating_add(SNAPSHOT_SPARE_BYTES)
+        self.quota_bytes().saturating_mul(SNAPSHOT_QUOTAS_MAX).saturating_add(SNAPSHOT_SPARE_BYTES)
     }
 
     fn check_snapshot(

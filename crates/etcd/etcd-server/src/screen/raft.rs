@@ -91,13 +91,13 @@ pub(super) struct RaftScreen {
     peers: BTreeMap<NodeId, Usage>,
     /// The last term that had a leader. The core forgets a leader that falls silent.
     led: Option<(Term, NodeId)>,
-    /// How far the state was beyond the quota at the last message.
-    excess_bytes: Option<u64>,
+    /// The state's size at the last message.
+    live_bytes: Option<u64>,
 }
 
 impl RaftScreen {
     pub(super) fn new(anomalies: Arc<Anomalies>) -> Self {
-        Self { anomalies, peers: BTreeMap::new(), led: None, excess_bytes: None }
+        Self { anomalies, peers: BTreeMap::new(), led: None, live_bytes: None }
     }
 
     pub(super) fn note_leader(&mut self, view: &View<'_>) {
@@ -123,13 +123,15 @@ impl RaftScreen {
 
     fn note_growth(&mut self, at: &Situation<'_>) {
         let excess = at.live_bytes.saturating_sub(at.quota_bytes);
-        let before = self.excess_bytes.replace(excess).unwrap_or(excess);
+        // Both by today's quota, so that lowering it is not charged to the leader.
+        let before = self.live_bytes.replace(at.live_bytes).unwrap_or(at.live_bytes);
+        let before = before.saturating_sub(at.quota_bytes);
         if let Some((_, leader)) = self.led.filter(|_| excess != before) {
             let own = &mut self.peers.entry(leader).or_default().overshoot_bytes;
             *own = (*own + excess).saturating_sub(before);
-            for usage in self.peers.values_mut() {
-                usage.overshoot_bytes = usage.overshoot_bytes.min(excess);
-            }
+        }
+        for usage in self.peers.values_mut() {
+            usage.overshoot_bytes = usage.overshoot_bytes.min(excess);
         }
     }
 

@@ -21,6 +21,8 @@ pub(crate) struct SpaceAlarm {
     pub(crate) is_proposed: bool,
     /// The state's size when it was full; `None`: this member has no alarm to clear.
     pub(crate) full_bytes: Option<u64>,
+    /// The quota at that time.
+    pub(crate) full_quota_bytes: u64,
     /// The compacted revision when one large write was refused in a state that was not nearly full.
     /// Until another compaction, the state can shrink only by the bytes that were counted twice
     /// before a checkpoint.

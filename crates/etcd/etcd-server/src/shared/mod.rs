@@ -54,7 +54,7 @@ use quorate_etcd_kv::{
     Reply, RequestError, Requester, WITNESS_TABLES,
     auth::{Caller, ROOT},
 };
-use quorate_etcd_member::{Bug, Respondent, ServerConfig};
+use quorate_etcd_member::{AutoCompaction, Bug, Respondent, ServerConfig};
 use quorate_host::{
     Host, NewestState, Pending, Replica, StateSource, Waiter, WarningThrottle, oneshot::WakeBatch,
 };
@@ -141,6 +141,16 @@ impl Shared {
     /// Whether this bug is injected: never without the feature `mutants`.
     pub(crate) fn makes(&self, bug: Bug) -> bool {
         self.config.makes(bug)
+    }
+
+    /// The quota in force.
+    pub(crate) fn quota_bytes(&self) -> u64 {
+        self.state.quota_bytes.load(Relaxed)
+    }
+
+    /// The automatic compaction in force.
+    pub(crate) fn auto_compaction(&self) -> AutoCompaction {
+        self.config.compaction_in_force(self.state.reader.load().storage_settings())
     }
 
     /// Proposes one of the server's own commands. A `waiter` must return quickly.
@@ -249,6 +259,8 @@ pub(crate) struct Published {
     pub(crate) sizes: Sizes,
     /// The feature level, without a read.
     pub(crate) level: AtomicU8,
+    /// The quota in force in that state.
+    pub(crate) quota_bytes: AtomicU64,
 }
 
 /// How large the state is, as the apply side last saw it, in bytes.

@@ -1,13 +1,15 @@
 //! What is refused for want of room.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use quorate_etcd_api::{
     Front, Settings,
     backend::{Admitted, Backend, ServerError},
     handle::kv,
 };
-use quorate_etcd_kv::{Command, RequestError};
+use quorate_etcd_kv::{
+    AutoCompaction, COMPACTION_SETTING, Command, QUOTA_SETTING, RequestError, SettingChange,
+};
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
 
@@ -49,4 +51,63 @@ fn a_value_that_is_kept_counts_as_what_it_writes() {
     cluster.wait(kv::put(&front, kept.clone())).unwrap();
     let refused = cluster.wait(kv::put(&front, kept));
     assert!(matches!(refused, Err(ServerError::Request(RequestError::NoSpace))), "{refused:?}");
+}
+
+fn set(cluster: &mut Cluster, number: usize, name: &str, value: &str) {
+    let version = cluster.handle(number).reader().setting(name).unwrap().version;
+    let change = SettingChange { name: name.into(), version, value: value.to_owned().into() };
+    cluster.propose(number, &Command::Setting(change)).unwrap();
+}
+
+fn put(cluster: &mut Cluster, number: usize) -> bool {
+    let front = Arc::new(Front::new(cluster.handle(number), Settings::default(), Arc::default()));
+    let request = PutRequest { key: "k".into(), value: vec![7; 1_000].into(), ..<_>::default() };
+    cluster.wait(kv::put(&front, request)).is_ok()
+}
+
+#[test]
+fn raised_quota_clears_the_alarm_and_survives_a_snapshot_and_restarts() {
+    let config = ServerConfig {
+        quota_backend_bytes: 20_000,
+        snapshot_count: 10,
+        snapshot_catchup_entries: 1,
+        ..ServerConfig::default()
+    };
+    let mut cluster = Cluster::new(3, &config);
+    let leader = cluster.leader();
+    cluster.pass_ms(1_000);
+    cluster.cut.insert((leader + 1) % 3);
+    assert!((0..30).any(|_| !put(&mut cluster, leader)));
+    cluster.run_until(|it| it.handle(leader).reader().is_out_of_space());
+    set(&mut cluster, leader, QUOTA_SETTING, "100000");
+    cluster.run_until(|it| !it.handle(leader).reader().is_out_of_space());
+    assert!((0..30).all(|_| put(&mut cluster, leader)));
+    // The log is cut behind the next checkpoint.
+    cluster.pass_ms(6_000);
+    cluster.cut.clear();
+    let all_have = |bytes| {
+        move |it: &Cluster| (0..3).all(|number| it.handle(number).status().quota_bytes == bytes)
+    };
+    cluster.run_until(all_have(100_000));
+    cluster.crash_all();
+    let leader = cluster.leader();
+    cluster.run_until(all_have(100_000));
+    set(&mut cluster, leader, QUOTA_SETTING, "");
+    cluster.run_until(all_have(20_000));
+}
+
+#[test]
+fn retention_of_the_cluster_overrides_the_flag_and_an_unreadable_one_keeps_all() {
+    let auto_compaction = AutoCompaction::Periodic(Duration::from_secs(2));
+    let mut cluster = Cluster::new(1, &ServerConfig { auto_compaction, ..ServerConfig::default() });
+    cluster.leader();
+    cluster.pass_ms(500);
+    for keeps_all in ["periodic 3600000000000", "weekly 1"] {
+        set(&mut cluster, 0, COMPACTION_SETTING, keeps_all);
+        assert!((0..3).all(|_| put(&mut cluster, 0)));
+        cluster.pass_ms(6_000);
+        assert!(cluster.handle(0).reader().compact_revision() < 2);
+    }
+    set(&mut cluster, 0, COMPACTION_SETTING, "revision 2");
+    cluster.run_until(|it| it.handle(0).reader().compact_revision() == 5);
 }

@@ -2,12 +2,14 @@
 //!
 //! [`values`] parses numbers, durations and URLs in Go's syntax, and [`human`] the durations and
 //! times of backups. [`initial_cluster`] and [`peer_urls`] check the first members, and [`secrets`]
-//! keeps passwords out of messages.
+//! keeps passwords out of messages. [`sizes`] have units, and [`storage`] reads a retention.
 
 pub mod human;
 pub mod initial_cluster;
 pub mod peer_urls;
 pub mod secrets;
+pub mod sizes;
+pub mod storage;
 pub mod values;
 
 pub use initial_cluster::first_members;

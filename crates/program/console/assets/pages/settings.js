@@ -5,8 +5,14 @@ import { fill, h } from "../dom.js";
 import { state } from "../state.js";
 import { badge, card, empty, heading, memberChoice, problem, rootOnly, table, textInput } from "../widgets.js";
 
+const SHARED = new Map([
+    ["cluster", "The cluster (ctl settings)"],
+    ["members", "The members' flags"],
+    ["fallback", "A fallback: the cluster's value is unreadable"],
+]);
+
 export default async ({ member = state.cluster.serving }) => [
-    heading("Settings", "In force since the member started.", memberChoice("settings", member)),
+    heading("Settings", "The values in force at this member.", memberChoice("settings", member)),
     state.visitor.is_root ? await ask(member, "settings").then(filtered, problem) : rootOnly(),
 ];
 
@@ -44,6 +50,7 @@ function list(title, settings) {
 
 function source(origin) {
     if (!origin) return h("span.quiet", "Default");
+    if (SHARED.has(origin)) return SHARED.get(origin);
     if (origin.startsWith("--")) return "Command line";
     return [/^ETCD_\w+$/.test(origin) ? "Environment" : "File", h("small", origin)];
 }

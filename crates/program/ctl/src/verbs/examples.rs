@@ -51,6 +51,12 @@ pub(super) const MEMBER: &str = "Examples:
   quorate ctl member replace node3
   quorate ctl member remove node2";
 
+pub(super) const SETTINGS: &str = "Examples:
+  quorate ctl settings -w table
+  quorate ctl settings set quota-backend-bytes 8GiB
+  quorate ctl settings set auto-compaction-retention 12h
+  quorate ctl settings reset quota-backend-bytes";
+
 pub(super) const DOCTOR: &str = "Examples:
   quorate ctl doctor
   quorate ctl doctor --production

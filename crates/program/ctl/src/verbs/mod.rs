@@ -20,6 +20,7 @@ mod keys;
 pub(crate) mod maintenance;
 mod place;
 mod remedies;
+mod settings;
 pub(crate) mod sites;
 mod standby;
 mod support_bundle;
@@ -43,7 +44,7 @@ use self::{
     keys::{concurrency, du, history, kv, lease, mirror, txn, undo, watch},
     maintenance::{alarm, check, snapshot},
     remedies::Needs,
-    tikv::{backup, raw, settings, store, transaction},
+    tikv::{backup, raw, store, transaction},
 };
 use crate::{
     ETCDCTL_VERSION, Program, Work,
@@ -58,11 +59,11 @@ use crate::{
 const GROUPS: &[Group<'static>] = &[
     ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
     ("Who and what", &["history", "undo", "du", "clients"]),
-    ("Cluster", &["member", "endpoint", "move-leader", "upgrade", "downgrade"]),
+    ("Cluster", &["member", "endpoint", "move-leader", "settings", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
     ("Security", &["auth", "user", "role"]),
-    ("TiKV API", &["raw", "transaction", "region", "store", "settings"]),
+    ("TiKV API", &["raw", "transaction", "region", "store"]),
     ("Sites and placement", &["site", "device", "place"]),
     ("Advice", &["advice", "recovery"]),
     ("Other", &["version", "completion", "options"]),
@@ -234,7 +235,8 @@ enum Verb {
     /// Show, drain and recover stores
     #[command(subcommand)]
     Store(store::StoreVerb),
-    /// Show or change the settings that all stores share
+    /// Show or change the quota, the retention and TiKV's settings, without restarts
+    #[command(after_help = examples::SETTINGS)]
     Settings(settings::SettingsArgs),
     /// Show a TiKV transaction by its start timestamp, or read transactional keys
     Transaction(transaction::TransactionArgs),

@@ -58,7 +58,7 @@ fn default(flag: &Flag, server: &ServerConfig) -> String {
     match flag.name {
         "data-dir" => server.data_dir.display().to_string(),
         "initial-cluster" => String::new(),
-        "quota-backend-bytes" => server.quota_bytes().to_string(),
+        "quota-backend-bytes" => server.quota_flag_bytes().to_string(),
         "strict-reconfig-check" => server.changes_need_connections.to_string(),
         _ => flag.default.replace('\'', ""),
     }

@@ -21,7 +21,6 @@ pub(crate) mod of_etcd;
 mod post_quantum;
 mod quantum;
 mod settings;
-mod sizes;
 mod table;
 mod tls;
 mod unused;
@@ -33,7 +32,7 @@ use quorate_cli_common::{
     flags::{
         go_integer,
         secrets::{self, shown},
-        values,
+        sizes, values,
     },
     logging::LogConfig,
     terminal,

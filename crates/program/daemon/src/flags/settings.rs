@@ -8,7 +8,7 @@ use std::{
 
 use quorate_cli_common::{
     datadir::holds_member,
-    flags::{initial_cluster, values},
+    flags::{initial_cluster, storage::CompactionMode, values},
     logging::LogConfig,
 };
 use quorate_etcd_api::{HttpAccess, Limits, auth::AuthSettings};
@@ -104,13 +104,6 @@ pub(super) struct Draft {
     pub(super) tls_policy: Policy,
     pub(super) self_signed_years: u16,
     pub(super) log: LogConfig,
-}
-
-/// The unit of `--auto-compaction-retention`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CompactionMode {
-    Periodic,
-    Revision,
 }
 
 impl Default for Draft {
@@ -403,18 +396,8 @@ impl Draft {
 
     fn auto_compaction(&self) -> Result<AutoCompaction, String> {
         let text = self.compaction_retention.as_str();
-        let problem =
-            |problem| format!("invalid value {text:?} for --auto-compaction-retention: {problem}");
-        Ok(match self.compaction_mode {
-            CompactionMode::Revision => match values::number(text).map_err(problem)? {
-                0 => AutoCompaction::Off,
-                count if count > 0 => AutoCompaction::Revision(count),
-                _ => return Err(problem("must not be negative".to_owned())),
-            },
-            CompactionMode::Periodic => match periodic(text).map_err(problem)? {
-                Duration::ZERO => AutoCompaction::Off,
-                age => AutoCompaction::Periodic(age),
-            },
+        self.compaction_mode.with_retention(text).map_err(|problem| {
+            format!("invalid value {text:?} for --auto-compaction-retention: {problem}")
         })
     }
 }
@@ -422,15 +405,6 @@ impl Draft {
 /// The largest request that fits into a peer frame, together with its overhead.
 pub(super) fn request_bytes_max() -> usize {
     PeerLimits::default().frame_bytes_max - FRAME_OVERHEAD_BYTES
-}
-
-/// A plain number counts hours.
-fn periodic(text: &str) -> Result<Duration, values::ValueError> {
-    match text.parse::<u32>() {
-        _ if text.is_empty() => Ok(Duration::ZERO),
-        Ok(hours) => Ok(Duration::from_secs(u64::from(hours) * 3600)),
-        Err(_) => values::duration(text),
-    }
 }
 
 fn addresses<T>(

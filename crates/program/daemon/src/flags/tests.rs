@@ -350,3 +350,18 @@ fn stray_variable_stops_the_start_only_if_a_protection_would_be_lost() {
         assert!(problem.is_none_or(|it| it.contains("would not be in force")));
     }
 }
+
+#[test]
+fn every_flag_of_bytes_takes_a_unit_as_it_takes_the_number() {
+    let flags: Vec<_> = table::flags().filter(|flag| flag.value_name == "BYTES").collect();
+    assert!(flags.len() > 10);
+    for flag in flags {
+        let [plain, with_unit] = ["8388608", "8MiB"].map(|value| {
+            match read("etcd", vec![format!("--{}={value}", flag.name).into()], Vec::new()) {
+                Ok(Action::Serve(settings)) => Some(format!("{:?}", settings.server)),
+                _ => None,
+            }
+        });
+        assert_eq!(plain, with_unit, "{}", flag.name);
+    }
+}

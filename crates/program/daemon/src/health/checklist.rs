@@ -13,7 +13,7 @@ use quorate_duties::{
     },
 };
 use quorate_etcd_api::serve::ListenAddress;
-use quorate_etcd_server::{AutoCompaction, ServerConfig};
+use quorate_etcd_server::ServerConfig;
 use rustix::process::{Resource, getrlimit};
 
 /// A lower limit of open files leaves clients fewer than about 6,000 connections.
@@ -100,8 +100,7 @@ fn check_key_space(config: &ServerConfig, report: &mut HealthReport) {
     let open = || ORIGINS_OPEN.finding(Warning, "Any site's page may use the JSON gateway.");
     report.check("origins", is_open.then(open));
     let unbounded = || COMPACTION_OFF.finding(Warning, "Automatic compaction is off.");
-    let is_off = matches!(config.auto_compaction, AutoCompaction::Off);
-    report.check("automatic compaction", is_off.then(unbounded));
+    report.check("automatic compaction", config.auto_compaction.is_off().then(unbounded));
     report.check("scheduled backups", weak_backups(config));
 }
 

@@ -9,7 +9,7 @@ use super::sd_notify;
 
 pub(super) fn log_settings(config: &ServerConfig) {
     let auto_compaction = match config.auto_compaction {
-        AutoCompaction::Off => "off".to_owned(),
+        AutoCompaction::Off | AutoCompaction::Revision(0) => "off".to_owned(),
         AutoCompaction::Periodic(kept) => format!("keeps {kept:?}"),
         AutoCompaction::Revision(kept) => format!("keeps {kept} revisions"),
     };
@@ -22,7 +22,7 @@ pub(super) fn log_settings(config: &ServerConfig) {
         election_timeout = ?config.election_timeout,
         snapshot_count = config.snapshot_count,
         snapshot_catchup_entries = config.snapshot_catchup_entries,
-        quota_backend_bytes = config.quota_bytes(),
+        quota_backend_bytes = config.quota_flag_bytes(),
         auto_compaction,
         listen_client_urls = listed(&config.listen_client),
         listen_client_http_urls = listed(&config.listen_client_http),

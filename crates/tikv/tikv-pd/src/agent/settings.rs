@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate_duties::ClusterSetting;
+use quorate_duties::{ClusterSetting, SettingOrigin};
 use quorate_tikv_placement::{
     PlacementCommand, PlacementQuery, PlacementReply, ReplicatedSettings, SettingName, SettingSeed,
 };
@@ -25,6 +25,7 @@ impl PdAgent {
             name: name.flag().to_owned(),
             value: name.text(value),
             flag: config.given_flags.contains(&name).then(|| name.text(config.flag(name))),
+            origin: SettingOrigin::Cluster,
         };
         settings.values.into_iter().map(setting).collect()
     }

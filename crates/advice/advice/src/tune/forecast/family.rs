@@ -197,8 +197,8 @@ impl ForecastFamily {
             code: codes::members::QUOTA_LOW.name.to_owned(),
             severity: if hours < 24.0 { Severity::Critical } else { Severity::Warning },
             what: format!("at its present growth the state fills its quota in {}", span(hours)),
-            remedy: "compact old revisions (--auto-compaction-retention), delete keys, or raise \
-                     --quota-backend-bytes"
+            remedy: "delete keys, or change auto-compaction-retention or quota-backend-bytes with \
+                     `quorate ctl settings set`"
                 .to_owned(),
         });
         let saturation = self.capacity.and_then(|(capacity, why)| {

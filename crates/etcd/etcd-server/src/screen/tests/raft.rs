@@ -29,6 +29,7 @@ struct Follower {
     anomalies: Arc<Anomalies>,
     now: Mono,
     live_bytes: u64,
+    quota_bytes: u64,
 }
 
 fn voters(ids: &[u64]) -> Membership {
@@ -56,13 +57,13 @@ impl Follower {
         let core = Core::recover(config, recovered, Mono(0), 0).unwrap();
         let anomalies = Arc::<Anomalies>::default();
         let screen = RaftScreen::new(Arc::clone(&anomalies));
-        Self { core, screen, anomalies, now: Mono(1), live_bytes: 0 }
+        Self { core, screen, anomalies, now: Mono(1), live_bytes: 0, quota_bytes: QUOTA_BYTES }
     }
 
     fn admit(&mut self, from: NodeId, message: PeerMessage) -> Option<PeerMessage> {
-        let Self { now, live_bytes, .. } = *self;
+        let Self { now, live_bytes, quota_bytes, .. } = *self;
         let (core, applied) = (&self.core, Index(0));
-        let at = Situation { now, core, applied, live_bytes, quota_bytes: QUOTA_BYTES };
+        let at = Situation { now, core, applied, live_bytes, quota_bytes };
         self.screen.admit(&at, from, message)
     }
 
@@ -192,6 +193,16 @@ fn leader_that_writes_far_beyond_the_quota_is_refused_and_the_next_is_not() {
     assert_eq!(follower.counted(), [(LIAR, OverQuota)]);
     follower.live_bytes = QUOTA_BYTES;
     assert_eq!(follower.append(LIAR, 4, None, noops(4, 1), 4), 4);
+}
+
+#[test]
+fn leader_is_not_refused_because_the_quota_was_lowered() {
+    let mut follower = Follower::new();
+    (follower.live_bytes, follower.quota_bytes) = (4 << 30, 2 << 30);
+    assert_eq!(follower.append(HONEST, 1, None, noops(1, 1), 1), 1);
+    follower.quota_bytes = QUOTA_BYTES;
+    assert_eq!(follower.append(HONEST, 1, None, noops(1, 1), 2), 2);
+    assert_eq!(follower.counted(), []);
 }
 
 #[test]

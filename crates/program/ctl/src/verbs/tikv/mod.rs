@@ -9,6 +9,6 @@ pub(super) mod raw;
 mod recover;
 pub(super) mod region;
 mod request;
-pub(super) mod settings;
+mod safe_point;
 pub(super) mod store;
 pub(super) mod transaction;

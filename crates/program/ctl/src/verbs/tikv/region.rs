@@ -14,7 +14,7 @@ use super::{
     listing::{PdListing, key_text},
     load,
     plan::{self, PlanArgs, SchedulerArgs},
-    settings::{self, SafePointArgs},
+    safe_point::{self, SafePointArgs},
     store::ids_of,
 };
 use crate::{
@@ -82,7 +82,7 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
         RegionVerb::Load { limit } => return load::regions(session, &pd, limit).await,
         RegionVerb::Plan(args) => return plan::plan(session, &pd, args).await,
         RegionVerb::Scheduler(args) => return plan::scheduler(session, &pd, args).await,
-        RegionVerb::SafePoint(args) => return settings::safe_point(session, &pd, args).await,
+        RegionVerb::SafePoint(args) => return safe_point::run(session, &pd, args).await,
         RegionVerb::Split { keys, raw } => {
             if keys.iter().any(|key| key.is_empty()) {
                 return Err(bad_arguments("a region cannot be split at the empty key"));

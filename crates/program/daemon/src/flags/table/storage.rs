@@ -1,9 +1,12 @@
 //! Flags for the quota, history compaction, defragmentation and durability.
 
-use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_cli_common::flags::{
+    storage::CompactionMode,
+    values::{self, ValueError},
+};
 
 use super::{Flag, Modes, OLD_NAME, Protects, switch, text};
-use crate::flags::settings::{CompactionMode, Draft};
+use crate::flags::settings::Draft;
 
 pub(super) const FLAGS: &[Flag] = &[
     text(
@@ -14,7 +17,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Protects::Nothing,
         quota,
         "Raise the NOSPACE alarm when keys, values and history exceed this size. 0 means 2 GiB, \
-         and a negative value means no limit.",
+         and a negative value means no limit. `ctl settings` overrides it.",
     ),
     text(
         "disk-reserve-bytes",
@@ -44,7 +47,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Protects::Nothing,
         compaction_retention,
         "History that automatic compaction keeps: hours or a duration in periodic mode, \
-         revisions in revision mode. 0 disables it.",
+         revisions in revision mode. 0 disables it. `ctl settings` overrides it.",
     ),
     switch(
         "auto-defrag",
@@ -143,11 +146,7 @@ fn quota(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
 }
 
 fn compaction_mode(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
-    draft.compaction_mode = match value {
-        "periodic" => CompactionMode::Periodic,
-        "revision" => CompactionMode::Revision,
-        _ => return Err("neither periodic nor revision".to_owned()),
-    };
+    draft.compaction_mode = CompactionMode::parse(value)?;
     Ok(())
 }
 

@@ -191,7 +191,7 @@ impl Probes<'_> {
         match (quota, self.lowest(|own| own.quota_bytes)) {
             (Some(quota), Some((name, own))) if own < quota => {
                 let text = format!(
-                    "{url} has a quota of {quota} bytes, and the standby's member {name:?} of {own}: raise its --quota-backend-bytes"
+                    "{url} has a quota of {quota} bytes, and the standby's member {name:?} of {own}: raise its --quota-backend-bytes, or run `quorate ctl settings set quota-backend-bytes SIZE` there"
                 );
                 found.push((Difference::Quota, text));
             }

@@ -1,12 +1,19 @@
 //! Sizes with units, for the flags that count bytes.
 
-use quorate_cli_common::flags::values::ValueError;
+use std::{num::ParseIntError, str::FromStr};
+
+use super::values::{self, ValueError};
 
 const UNITS: &str =
     "give bytes, or a unit: KiB, MiB, GiB or TiB, or kB, MB, GB or TB for powers of 1,000";
 
+/// Reads a size, with or without a unit.
+pub fn bytes<T: FromStr<Err = ParseIntError>>(text: &str) -> Result<T, ValueError> {
+    values::number(&with_unit(text)?.map_or_else(|| text.to_owned(), |bytes| bytes.to_string()))
+}
+
 /// The bytes of a size such as `8GiB`, `512Mi` or `1.5 GB`; `None` if `text` has no unit.
-pub(super) fn with_unit(text: &str) -> Result<Option<u128>, ValueError> {
+pub fn with_unit(text: &str) -> Result<Option<u128>, ValueError> {
     let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = text.strip_prefix(number).unwrap_or_default();
     let number = number.strip_suffix(' ').unwrap_or(number);
@@ -41,7 +48,6 @@ pub(super) fn with_unit(text: &str) -> Result<Option<u128>, ValueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flags::{Action, read, table};
 
     #[test]
     fn units_are_read_or_refused() {
@@ -55,21 +61,6 @@ mod tests {
         }
         for text in ["8G", "8 bytes", "0.1B", &format!("{}TiB", "9".repeat(38))] {
             with_unit(text).unwrap_err();
-        }
-    }
-
-    #[test]
-    fn every_flag_of_bytes_takes_a_unit_as_it_takes_the_number() {
-        let flags: Vec<_> = table::flags().filter(|flag| flag.value_name == "BYTES").collect();
-        assert!(flags.len() > 10);
-        for flag in flags {
-            let [plain, with_unit] = ["8388608", "8MiB"].map(|value| {
-                match read("etcd", vec![format!("--{}={value}", flag.name).into()], Vec::new()) {
-                    Ok(Action::Serve(settings)) => Some(format!("{:?}", settings.server)),
-                    _ => None,
-                }
-            });
-            assert_eq!(plain, with_unit, "{}", flag.name);
         }
     }
 }

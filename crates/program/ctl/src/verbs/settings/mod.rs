@@ -1,0 +1,233 @@
+//! `settings`: the values that change while a cluster runs.
+//!
+//! A member's health report has the values in force in every mode. The key space stores the quota
+//! and automatic compaction ([`storage`]), and placement those of TiKV's API.
+
+mod storage;
+
+use anyhow::{Context, anyhow};
+use clap::{Args, Subcommand};
+use quorate_cli_common::{
+    CliError,
+    flags::{sizes, suggestion, values},
+    output,
+};
+use quorate_duties::{BackupPart, ProcessHealth, SettingOrigin};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use self::storage::StorageFlag;
+use super::tikv::listing::PdListing;
+use crate::{
+    args::bad_arguments,
+    client::{
+        channel::Channel,
+        health,
+        pd_http::{PdError, PdHttp},
+        session::{CallError, Session},
+    },
+    print::shown_text,
+};
+
+const HEAD: &[&str] = &["NAME", "VALUE", "FROM"];
+const PD_ROUTE: &str = "quorate/settings";
+const ARCHIVE_RETENTION: &str = "The archive's retention changes with --archive-retention: restart \
+    the members one at a time. A longer one counts at once, a shorter one when all have it; see \
+    `quorate ctl archive status`.";
+
+/// `settings`
+#[derive(Debug, Args)]
+pub(crate) struct SettingsArgs {
+    #[command(subcommand)]
+    verb: Option<SettingsVerb>,
+}
+
+#[derive(Debug, Subcommand)]
+enum SettingsVerb {
+    /// Change a setting in the whole cluster
+    Set {
+        /// The name of its flag, without the dashes
+        name: String,
+        /// As for the flag, such as 8GiB or 12h; a rate of 0 means no limit
+        #[arg(allow_negative_numbers = true)]
+        value: String,
+        /// Take a quota that is below the size of the data, which stops puts
+        #[arg(long)]
+        force: bool,
+    },
+    /// Let each member's flag count again
+    Reset {
+        /// The name of its flag, without the dashes
+        name: String,
+        /// Take a quota that is below the size of the data, which stops puts
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Deserialize, Serialize)]
+struct SettingRows {
+    settings: Vec<SettingRow>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct SettingRow {
+    name: String,
+    /// In bytes, milliseconds or a count; `None` for a word.
+    value: Option<u64>,
+    text: String,
+    #[serde(default)]
+    from: SettingOrigin,
+    /// The flag of the member that answered, if it is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    flag: Option<String>,
+}
+
+/// Shows the settings, optionally after changing one.
+pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), CliError> {
+    let (name, value, is_forced) = match args.verb {
+        None => return show(session, ask(session).await, None).await,
+        Some(SettingsVerb::Set { name, value, force }) => (name, Some(value), force),
+        Some(SettingsVerb::Reset { name, force }) => (name, None, force),
+    };
+    if name == "archive-retention" {
+        return Err(bad_arguments(ARCHIVE_RETENTION));
+    }
+    let Some(flag) = StorageFlag::named(&name) else {
+        return change_in_placement(session, &name, value.as_deref()).await;
+    };
+    let channel = session.connect().await?;
+    storage::change(&channel, flag, value.as_deref(), is_forced).await?;
+    let report = report(&channel).await;
+    // The change is made, so placement's trouble must not fail the command.
+    let of_tikv = if report.as_ref().is_ok_and(has_regions) {
+        of_placement(session).await.unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    show(session, report, Some(of_tikv)).await
+}
+
+async fn ask(session: &Session) -> Result<ProcessHealth, CallError> {
+    report(&session.connect().await?).await
+}
+
+async fn report(channel: &Channel) -> Result<ProcessHealth, CallError> {
+    Ok(health::report(channel, None).await?.0)
+}
+
+fn has_regions(report: &ProcessHealth) -> bool {
+    report.backup_parts.contains(&BackupPart::Regions)
+}
+
+async fn of_placement(session: &Session) -> anyhow::Result<Vec<SettingRow>> {
+    Ok(PdHttp::connect(session).await?.get::<SettingRows>(PD_ROUTE).await?.settings)
+}
+
+async fn change_in_placement(
+    session: &Session,
+    name: &str,
+    text: Option<&str>,
+) -> Result<(), CliError> {
+    let unknown = || {
+        let names = StorageFlag::ALL.map(|flag| flag.name().to_owned());
+        let (known, hint) = (names.join(", "), suggestion(name, names.iter().cloned()));
+        format!("{name:?} is none of {known}{hint}")
+    };
+    let Some(text) = text else {
+        let way_out = "Flags only seed the settings of TiKV's API: use `quorate ctl settings set`.";
+        return Err(bad_arguments(format!("{}\n{way_out}", unknown())));
+    };
+    let is_of_tikv = name.starts_with("tikv-");
+    let posted = async {
+        let change = placement_change(name, text)?;
+        let answer = PdHttp::connect(session).await?.post(PD_ROUTE, &change).await?;
+        anyhow::Ok(SettingRows::deserialize(&answer).context("read the settings")?.settings)
+    };
+    match posted.await {
+        Ok(rows) => show(session, ask(session).await, Some(rows)).await,
+        Err(error) if error.is::<BadValue>() && is_of_tikv => Err(bad_arguments(error.to_string())),
+        Err(error) if is_of_tikv => Err(error.into()),
+        // TiKV's settings may be named without their prefix.
+        Err(error) if matches!(error.downcast_ref(), Some(PdError::NotServed)) => {
+            Err(bad_arguments(unknown()))
+        }
+        Err(error) if error.is::<BadValue>() => {
+            Err(bad_arguments(format!("{}\nAs a setting of TiKV's API: {error}", unknown())))
+        }
+        Err(error) => Err(anyhow!("{}\nAs a setting of TiKV's API: {error:#}", unknown()).into()),
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct BadValue(String);
+
+/// Builds the request for a change. The route takes durations in milliseconds.
+fn placement_change(name: &str, text: &str) -> Result<Value, BadValue> {
+    let name = format!("tikv-{}", name.strip_prefix("tikv-").unwrap_or(name));
+    let value = if name.ends_with("-time") {
+        values::duration(text).map(|time| time.as_millis().try_into().unwrap_or(u64::MAX))
+    } else if name.ends_with("-size") {
+        sizes::bytes(text)
+    } else {
+        values::number::<u64>(text)
+    };
+    let value = value.map_err(|why| BadValue(format!("{text:?} for {name}: {why}")))?;
+    Ok(json!({ "name": name, "value": value }))
+}
+
+/// Prints the settings of both APIs. Each API admits callers by its own rules, so one that refuses
+/// this caller is left out, with a warning.
+async fn show(
+    session: &Session,
+    report: Result<ProcessHealth, CallError>,
+    of_tikv: Option<Vec<SettingRow>>,
+) -> Result<(), CliError> {
+    let own = report.as_ref().map(storage::rows).unwrap_or_default();
+    let of_tikv = match of_tikv {
+        Some(rows) => Ok(rows),
+        None if !own.is_empty() && !report.as_ref().is_ok_and(has_regions) => Ok(Vec::new()),
+        None => of_placement(session).await,
+    };
+    let mut settings = match of_tikv {
+        Ok(rows) => rows,
+        Err(error) => match error.downcast_ref() {
+            Some(PdError::NotServed) if own.is_empty() => {
+                return Err(storage::none_reported(&report?));
+            }
+            Some(PdError::NotServed) => Vec::new(),
+            Some(PdError::Rejected { status: 403, .. }) if !own.is_empty() => {
+                output::complain(format_args!("Warning: TiKV's settings are left out: {error}"));
+                Vec::new()
+            }
+            Some(PdError::Rejected { .. }) | None => return Err(error.into()),
+        },
+    };
+    settings.extend(own);
+    let report = report.unwrap_or_else(|error| {
+        output::complain(format_args!("Warning: etcd's settings are left out: {}", error.text));
+        ProcessHealth::default()
+    });
+    let member = report.members.iter().find(|it| it.id == report.member);
+    let member = shown_text(member.map_or("", |it| &it.name).as_bytes());
+    let rows = settings.iter().map(|row| row.cells(&member)).collect();
+    session.show(&PdListing { head: HEAD, rows, json: json!(SettingRows { settings }) })?;
+    if report.health.checked.iter().any(|subject| subject == "the archive") {
+        output::complain(format_args!("{ARCHIVE_RETENTION}"));
+    }
+    Ok(())
+}
+
+impl SettingRow {
+    fn cells(&self, member: &str) -> Vec<String> {
+        let from = match self.from {
+            SettingOrigin::Cluster => "the cluster".to_owned(),
+            SettingOrigin::Flag => format!("the flag of {member}"),
+            SettingOrigin::Default => format!("the default of {member}"),
+            SettingOrigin::Members => "the members' flags".to_owned(),
+            SettingOrigin::Fallback => "a fallback: the cluster's value is unreadable".to_owned(),
+        };
+        vec![shown_text(self.name.as_bytes()), shown_text(self.text.as_bytes()), from]
+    }
+}

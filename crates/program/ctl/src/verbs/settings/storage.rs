@@ -1,0 +1,204 @@
+//! The quota and automatic compaction, which the key space stores.
+
+use anyhow::anyhow;
+use quorate_cli_common::{
+    CliError,
+    flags::{sizes, storage::CompactionMode, values::ValueError},
+    output,
+};
+use quorate_duties::{ClusterSetting, ProcessHealth, SettingOrigin};
+use quorate_etcd_kv::{
+    AutoCompaction, COMPACTION_SETTING, QUOTA_SETTING, Setting, SettingRequest, StoredSetting,
+};
+use quorate_etcd_proto::etcdserverpb::StatusRequest;
+use quorate_etcd_server::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, QUOTA_BYTES_DEFAULT};
+
+use super::{SettingRow, report};
+use crate::{args::bad_arguments, client::channel::Channel};
+
+/// The attempts to change a setting, if another change comes first.
+const CHANGE_ATTEMPTS: usize = 5;
+
+/// A flag that a setting of the key space overrides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StorageFlag {
+    Quota,
+    Mode,
+    Retention,
+}
+
+impl StorageFlag {
+    pub(super) const ALL: [Self; 3] = [Self::Quota, Self::Mode, Self::Retention];
+
+    pub(super) fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|flag| flag.name() == name)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Quota => QUOTA_SETTING,
+            Self::Mode => COMPACTION_MODE_FLAG,
+            Self::Retention => COMPACTION_RETENTION_FLAG,
+        }
+    }
+
+    fn find(self, report: &ProcessHealth) -> Option<&ClusterSetting> {
+        report.settings.iter().find(|it| it.name == self.name())
+    }
+
+    /// The value of the member's flag, or its default.
+    fn given(self, report: &ProcessHealth) -> &str {
+        let default = if self == Self::Mode { "periodic" } else { "0" };
+        self.find(report).and_then(|it| it.flag.as_deref()).unwrap_or(default)
+    }
+
+    fn invalid(self, text: &str) -> impl Fn(ValueError) -> CliError {
+        move |why| bad_arguments(format!("{text:?} for {}: {why}", self.name()))
+    }
+}
+
+/// The values in force at the member that made the report.
+pub(super) fn rows(report: &ProcessHealth) -> Vec<SettingRow> {
+    let mode = StorageFlag::Mode.find(report).and_then(|it| CompactionMode::parse(&it.value).ok());
+    let number = |flag, text: &str| match flag {
+        StorageFlag::Quota => quota_bytes(text).ok(),
+        StorageFlag::Mode => None,
+        StorageFlag::Retention => match mode?.with_retention(text).ok()? {
+            AutoCompaction::Off => Some(0),
+            AutoCompaction::Periodic(age) => age.as_millis().try_into().ok(),
+            AutoCompaction::Revision(count) => count.try_into().ok(),
+        },
+    };
+    let row = |of: StorageFlag| {
+        let ClusterSetting { name, value, flag, origin } = of.find(report)?.clone();
+        Some(SettingRow { name, value: number(of, &value), text: value, from: origin, flag })
+    };
+    StorageFlag::ALL.into_iter().filter_map(row).collect()
+}
+
+/// The error for a report without these settings.
+pub(super) fn none_reported(report: &ProcessHealth) -> CliError {
+    let why = if report.is_codes_only {
+        "this member is catching up: try again, or ask another one"
+    } else {
+        "this is a witness, a joined store or an older release: ask a member of this release"
+    };
+    anyhow!("no quota and no retention were reported; {why}").into()
+}
+
+/// Stores `text` as the flag's value in the cluster; `None` removes the cluster's value.
+pub(super) async fn change(
+    channel: &Channel,
+    flag: StorageFlag,
+    text: Option<&str>,
+    is_forced: bool,
+) -> Result<(), CliError> {
+    let mut report = report(channel).await?;
+    let name = if flag == StorageFlag::Quota { QUOTA_SETTING } else { COMPACTION_SETTING };
+    let request = |replace| SettingRequest { name: name.to_owned(), replace };
+    if StorageFlag::Quota.find(&report).is_some_and(|it| it.origin == SettingOrigin::Members) {
+        return Err(refused_under_bft(flag, report.members.len()));
+    }
+    // Unlike the report, this call waits for a member that is catching up.
+    let mut stored = channel.unary(&request(None)).await?;
+    if report.is_codes_only {
+        report = super::report(channel).await?;
+    }
+    flag.find(&report).ok_or_else(|| none_reported(&report))?;
+    for _ in 0..CHANGE_ATTEMPTS {
+        let value = match (flag, text) {
+            (StorageFlag::Quota, _) => {
+                let wanted = text.unwrap_or_else(|| flag.given(&report));
+                let bytes = quota_bytes(wanted).map_err(flag.invalid(wanted))?;
+                check_size(channel, bytes, is_forced).await?;
+                text.map(|_| bytes.to_string())
+            }
+            (_, None) => None,
+            (_, Some(text)) => Some(compaction(flag, text, &stored, &report)?.to_setting()),
+        };
+        let wanted = Setting { version: stored.version, value: value.unwrap_or_default().into() };
+        stored = channel.unary(&request(Some(wanted.clone()))).await?;
+        if stored.value == wanted.value {
+            return Ok(());
+        }
+    }
+    Err(anyhow!("the setting keeps changing: see `quorate ctl settings`, and try again").into())
+}
+
+/// Reads a value of `--quota-backend-bytes`.
+fn quota_bytes(text: &str) -> Result<u64, ValueError> {
+    Ok(match sizes::bytes::<i64>(text)? {
+        0 => QUOTA_BYTES_DEFAULT,
+        bytes => bytes.try_into().unwrap_or(u64::MAX),
+    })
+}
+
+async fn check_size(channel: &Channel, quota_bytes: u64, is_forced: bool) -> Result<(), CliError> {
+    let size_bytes = channel.unary(&StatusRequest::default()).await?.db_size.cast_unsigned();
+    if size_bytes < quota_bytes {
+        return Ok(());
+    }
+    let what = format!(
+        "the data takes {size_bytes} bytes, so a quota of {quota_bytes} bytes stops all puts"
+    );
+    if !is_forced {
+        return Err(anyhow!("{what}: give a larger one, or confirm with --force").into());
+    }
+    output::complain(format_args!("Warning: {what}"));
+    Ok(())
+}
+
+/// The automatic compaction after `flag` has changed to `text`.
+fn compaction(
+    flag: StorageFlag,
+    text: &str,
+    stored: &Setting,
+    report: &ProcessHealth,
+) -> Result<AutoCompaction, CliError> {
+    let before = match StoredSetting::compaction(&stored.value) {
+        StoredSetting::Set(before) => before,
+        StoredSetting::Unreadable => AutoCompaction::Off,
+        StoredSetting::Unset => CompactionMode::parse(StorageFlag::Mode.given(report))
+            .and_then(|mode| mode.with_retention(StorageFlag::Retention.given(report)))
+            .map_err(|why| anyhow!("the member's flags can't be read: {why}"))?,
+    };
+    if flag == StorageFlag::Retention {
+        let mode = before.mode();
+        let after = CompactionMode::parse(mode).and_then(|it| it.with_retention(text));
+        return after
+            .map_err(|why| format!("{why}; the mode is {mode}"))
+            .map_err(flag.invalid(text));
+    }
+    let after = CompactionMode::parse(text).and_then(|mode| mode.with_retention("0"));
+    let after = after.map_err(flag.invalid(text))?;
+    if after.mode() == before.mode() {
+        Ok(before)
+    } else if before.is_off() {
+        Ok(after)
+    } else {
+        // A retention of 1 hour must not become one of 1 revision.
+        Err(anyhow!(
+            "the mode is the retention's unit: set {COMPACTION_RETENTION_FLAG} to 0, then the \
+             mode, then the new retention"
+        )
+        .into())
+    }
+}
+
+fn refused_under_bft(flag: StorageFlag, members: usize) -> CliError {
+    let faulty = members.saturating_sub(1) / 3;
+    let when = if flag == StorageFlag::Quota {
+        let (larger, smaller) = (faulty + 1, members - faulty);
+        format!(
+            ". A larger quota counts once {larger} have it, and a smaller one once {smaller} do"
+        )
+    } else {
+        String::new()
+    };
+    anyhow!(
+        "with --consensus bft the cluster stores no settings, so that no single member decides \
+         them: restart the members one at a time with --{}{when}",
+        flag.name()
+    )
+    .into()
+}

@@ -1,0 +1,89 @@
+//! `ctl settings` on real members. `region_backup` has the settings of TiKV's API.
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::process::{
+    Program, cluster, ctl, ctl_at_last, free_ports, local_url, signing_flags, wait_logged,
+};
+
+fn run(endpoint: &str, line: &str) -> Result<String, String> {
+    ctl(endpoint, &line.split(' ').collect::<Vec<_>>())
+}
+
+#[track_caller]
+fn assert_refused(endpoint: &str, line: &str, why: &str) {
+    let error = run(endpoint, line).unwrap_err();
+    assert!(error.contains(why), "{line}: {error}");
+}
+
+#[test]
+fn settings_override_the_flags_until_they_are_reset() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let flags = "--quota-backend-bytes=1MiB --auto-compaction-retention=1 --tikv";
+    let (server, at) = (Program::server(home.path(), "a", port, flags), &local_url(port));
+    ctl_at_last(at, &["put", "k", &"v".repeat(5_000)]);
+    let shown = ctl_at_last(at, &["settings"]);
+    assert!(shown.contains("quota-backend-bytes, value 1MiB, from the flag of a\n"), "{shown}");
+    for (line, why) in [
+        ("set quota-backend-bytes 8G", "give bytes, or a unit"),
+        ("set quota-backend-bytes 1kB", "confirm with --force"),
+        ("set quota-backend-byte 8GiB", "did you mean quota-backend-bytes?"),
+        ("set auto-compaction-retention 5x", "the mode is periodic"),
+        ("set auto-compaction-mode revision", "set auto-compaction-retention to 0"),
+        ("set archive-retention 30d", "restart the members"),
+        ("reset tikv-replicas", "only seed"),
+    ] {
+        assert_refused(at, &format!("settings {line}"), why);
+    }
+    run(at, "settings set quota-backend-bytes 1kB --force").unwrap();
+    assert_refused(at, "put k v", "database space exceeded");
+    for line in [
+        "quota-backend-bytes -1",
+        "quota-backend-bytes 8GiB",
+        "auto-compaction-retention 0",
+        "auto-compaction-mode revision",
+        "auto-compaction-retention 1000",
+    ] {
+        run(at, &format!("settings set {line}")).unwrap();
+    }
+    let shown = ctl_at_last(at, &["settings", "set", "region-split-size", "64MiB"]);
+    assert!(shown.contains("tikv-region-split-size") && shown.contains("value 8GiB"), "{shown}");
+    assert!(server.end(Signal::TERM).success());
+
+    let _server = Program::server(home.path(), "a", port, flags);
+    wait_logged(&home.path().join("a.log"), "the cluster's setting overrides the flag");
+    let shown: Value = serde_json::from_str(&ctl_at_last(at, &["settings", "-wjson"])).unwrap();
+    let [.., quota, mode, retention] = shown["settings"].as_array().unwrap().as_slice() else {
+        panic!("{shown}")
+    };
+    let expected = json!({
+        "name": "quota-backend-bytes", "value": 8_u64 << 30, "text": "8GiB", "from": "cluster",
+        "flag": "1MiB",
+    });
+    assert_eq!(quota, &expected);
+    assert_eq!([&mode["text"], &retention["text"]], ["revision", "1000"]);
+    assert!(run(at, "endpoint status -w json").unwrap().contains(r#""dbSizeQuota":8589934592"#));
+    let shown = run(at, "settings reset auto-compaction-retention").unwrap();
+    assert!(
+        shown.ends_with("auto-compaction-retention, value 1h, from the flag of a\n"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn byzantine_safe_cluster_shows_its_settings_and_names_the_way_to_change_them() {
+    let (home, names) = (tempfile::tempdir().unwrap(), ["a", "b", "c", "d"]);
+    assert!(Program::start_in(home.path(), "pki init pki --members a,b,c,d").ended().0.success());
+    let flags = |name: &str| {
+        let quota = if name == "d" { "1GiB" } else { "3GiB" };
+        format!("--consensus=bft --quota-backend-bytes={quota} {}", signing_flags(name))
+    };
+    let (_members, at) = cluster(home.path(), &names, flags);
+    quorate_test_support::wait_for(|| match run(&at, "settings") {
+        Ok(shown) if shown.contains("value 3GiB, from the members' flags") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert_refused(&at, "settings set quota-backend-bytes 8GiB", "counts once 2 have it");
+    assert_refused(&at, "settings reset auto-compaction-mode", "with --auto-compaction-mode");
+}
