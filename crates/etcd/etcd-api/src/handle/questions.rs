@@ -57,8 +57,8 @@ pub(crate) async fn revision_at(
             "that time is compacted, or not known. Give a revision, or use a backup".to_owned()
         }
         Dated::Unknown { revision } => format!(
-            "the time of revision {revision} is not known, since it was restored or copied, or \
-             made before feature level 6. Give a revision, or use a backup"
+            "the time of revision {revision} is not known, since it was restored, copied from \
+             another cluster or site, or made below feature level 6 or with --consensus bft. Give a revision, or use a backup"
         ),
     };
     Err(ServerError::Refused(why))

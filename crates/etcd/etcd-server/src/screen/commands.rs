@@ -51,7 +51,7 @@ pub(crate) static REFUSED: LazyLock<Bytes> = LazyLock::new(|| {
 /// would lose a site's acknowledged writes.
 pub(super) fn decode(bytes: &[u8]) -> Option<Command> {
     if bytes.len() > SCREENED_COMMAND_BYTES_MAX
-        || Command::operations(bytes) > SCREENED_OPERATIONS_MAX
+        || Command::operations(quorate_etcd_kv::split_author(bytes).0) > SCREENED_OPERATIONS_MAX
     {
         return None;
     }

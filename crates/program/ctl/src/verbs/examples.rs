@@ -21,7 +21,7 @@ pub(super) const WATCH: &str = "Examples:
 
 pub(super) const HISTORY: &str = "Examples:
   quorate ctl history /app/mode --values
-  quorate ctl history /app/ --prefix --since 2026-12-28T13:05:00Z";
+  quorate ctl history /app/ --prefix --since 2025-12-28T13:05:00Z";
 
 pub(super) const UNDO: &str = "It shows the difference, and writes nothing until you confirm it.
 

@@ -1,6 +1,6 @@
 //! A point in the history of the keys, as a revision or a time.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use quorate_cli_common::{CliError, flags::human};
@@ -17,6 +17,8 @@ use crate::{
 
 /// A change that is this close to a time may fall on either side of it.
 const DATING_ERROR_MS_MAX: u64 = 1_000;
+/// A time may be ahead of this host's clock by as much as a member's clock may be.
+const FUTURE_MAX: Duration = Duration::from_mins(1);
 
 /// The value of a flag that takes `REVISION|TIME`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,11 +130,16 @@ impl Dating {
 
 /// Reads a time with its zone, or one such as `10m ago`. Returns Unix milliseconds.
 pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
-    let Some(age) = text.trim().strip_suffix("ago") else {
-        return human::time_ms(text)
-            .map_err(|why| format!("{why}; or an age, such as \"10m ago\""));
-    };
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let Some(age) = text.trim().strip_suffix("ago") else {
+        let time_ms =
+            human::time_ms(text).map_err(|why| format!("{why}; or an age, such as \"10m ago\""))?;
+        // It would stand for the present.
+        if u128::from(time_ms) > (now + FUTURE_MAX).as_millis() {
+            return Err("it is in the future: check its zone and this host's clock".to_owned());
+        }
+        return Ok(time_ms);
+    };
     let then = now.checked_sub(human::duration(age)?).ok_or("before 1970")?;
     Ok(u64::try_from(then.as_millis()).unwrap_or(u64::MAX))
 }
@@ -166,6 +173,7 @@ mod tests {
     fn number_is_a_revision_and_a_time_needs_its_zone() {
         assert_eq!(Moment::parse("17"), Ok(Moment::Revision(17)));
         assert_eq!(Moment::parse("@17"), Ok(Moment::Time(17_000)));
+        assert!(time_ms("9999-01-01T00:00:00Z").unwrap_err().contains("future"));
         assert!(time_ms("1d ago").unwrap() < time_ms("1h ago").unwrap());
         for (text, named) in [("0", "is 1"), ("2026-12-30 10:00", "no zone"), ("10m", "10m ago")] {
             assert!(Moment::parse(text).unwrap_err().contains(named), "{text}");
