@@ -59,6 +59,16 @@ export default {
     await tab.type("As of", "yesterday");
     await tab.submit("Find");
     await tab.see("Give a revision, a time");
+    await tab.type("As of", "2999-01-01 00:00");
+    await tab.submit("Find");
+    await tab.see("is in the future");
+    // One member's wrong clock leads the search to a revision that is too early.
+    const misled = (route) => route.fulfill({ json: { revision: "1" } });
+    await tab.page.route("**/revision-at", misled);
+    await tab.type("As of", new Date(Date.now() + 30_000).toJSON());
+    await tab.submit("Find");
+    await tab.see("as after a member's clock was wrong");
+    await tab.page.unroute("**/revision-at", misled);
     await tab.type("As of", new Date(Number(author.time_ms)).toJSON());
     await tab.submit("Find");
     await tab.seeRow("Keys", /^mode safe/);

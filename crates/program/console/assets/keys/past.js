@@ -5,6 +5,7 @@ import { fromText, spell } from "../bytes.js";
 import { h } from "../dom.js";
 import { dateTime, whole } from "../format.js";
 import { field, textInput } from "../widgets.js";
+import { readable } from "./rights.js";
 import { consistency, rangeOf } from "./store.js";
 
 /**
@@ -12,11 +13,17 @@ import { consistency, rangeOf } from "./store.js";
  * @typedef {{key: string, revision: string, is_deletion?: boolean, version?: string, value: string, author?: Author}} Change
  * @typedef {{changes: Change[], next?: {key: string, revision: string}, compacted: bigint, present: bigint}} Page
  * @typedef {{revision?: string, timeMs?: number}} Moment
+ * @typedef {{key: string, isFolder?: boolean}} Target
  */
 
 /** A change that is this close to a time may fall on either side of it. */
 const DATING_ERROR_MS_MAX = 1000;
+/** A time may be ahead of the browser's clock by as much as a member's clock may be. */
+const FUTURE_MS_MAX = 60_000;
 const UNIT_MS = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+
+/** @type {(target: Target) => string[][]} */
+export const spansOf = ({ key, isFolder }) => (isFolder ? readable(key) : [[key, `${key}\0`]]);
 
 /**
  * The changes of a span: by key, and each key's newest first.
@@ -67,18 +74,25 @@ export function parseMoment(text) {
 }
 
 /**
- * The newest revision at a moment.
- * @type {(moment: Moment) => Promise<string>}
+ * The newest revision at a moment. Refuses a time that is in the future, or that the target's own changes contradict.
+ * @type {(moment: Moment, target: Target, signal: AbortSignal) => Promise<string>}
  */
-export async function revisionAt({ revision, timeMs }) {
-    return revision ?? (await etcd("quorate/keys/revision-at", { time_ms: timeMs, ...consistency() })).revision;
+export async function revisionAt({ revision: given, timeMs }, target, signal) {
+    if (given) return given;
+    // The member would take it for the present.
+    if (timeMs > Date.now() + FUTURE_MS_MAX) {
+        throw new Error(`${dateTime(timeMs)} is in the future: check its zone and this computer's clock.`);
+    }
+    const { revision } = await etcd("quorate/keys/revision-at", { time_ms: timeMs, ...consistency() });
+    await checkDating(spansOf(target), revision, timeMs, signal);
+    return revision;
 }
 
 /**
  * Throws if the times of the spans' own changes contradict a time's revision. One member's wrong clock can lead the search far off.
  * @type {(spans: string[][], revision: string, timeMs: number, signal: AbortSignal) => Promise<void>}
  */
-export async function checkDating(spans, revision, timeMs, signal) {
+async function checkDating(spans, revision, timeMs, signal) {
     for (const span of spans) {
         // The last key whose version at the revision was seen. Its older ones do not matter.
         let [settled, from] = ["", undefined];

@@ -8,12 +8,12 @@ import { checkbox, dialog, go, warning } from "../widgets.js";
 import { checkWritable, lockWarning, review } from "./bulk.js";
 import { decodedChanges, drawn } from "./diff.js";
 import { glimpse } from "./kubernetes.js";
-import { checkDating, lastChanges, momentField, momentName, parseMoment, revisionAt } from "./past.js";
-import { mayReadAll, readable } from "./rights.js";
+import { lastChanges, momentField, momentName, parseMoment, revisionAt, spansOf } from "./past.js";
+import { mayReadAll } from "./rights.js";
 import { bytesOf, each, lookUp, put, remove, unchanged } from "./store.js";
 
 /**
- * @typedef {{key: string, isFolder?: boolean}} Target
+ * @typedef {import("./past.js").Target} Target
  * @typedef {{key: string, value: string, mod_revision: string, lease?: string}} Pair
  * @typedef {{key: string, old?: Pair, now?: Pair}} Difference
  */
@@ -23,9 +23,6 @@ const UNDO_BYTES_MAX = 64 << 20;
 
 /** More than the console takes on. */
 class TooMany extends Error {}
-
-/** @type {(target: Target) => string[][]} */
-const spansOf = ({ key, isFolder }) => (isFolder ? readable(key) : [[key, `${key}\0`]]);
 
 /**
  * Asks for the moment, which is `at` at first, and for the choices.
@@ -37,8 +34,7 @@ export async function undo(target, at = "", onlyDeleted = false) {
         fill(advice);
         const moment = parseMoment(text);
         try {
-            const revision = await revisionAt(moment);
-            if (moment.timeMs !== undefined) await checkDating(spansOf(target), revision, moment.timeMs, signal);
+            const revision = await revisionAt(moment, target, signal);
             // An age would mean a later revision at the next attempt.
             /** @type {Element} */ (asking).querySelector("input").value = revision;
             const found = await differences(target, revision, Boolean(deleted), signal);

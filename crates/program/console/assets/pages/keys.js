@@ -37,7 +37,7 @@ const MATCHES_MAX = 200;
 const LEAD_BYTES = 20;
 
 export default async (params, signal) => {
-    const past = await pastOf(params);
+    const past = await pastOf(params, signal);
     if (params.key) return detail(unspell(params.key), past, signal);
     const [prefix, from, search] = [params.prefix, params.from, params.search].map((text) => unspell(text ?? ""));
     const { revision } = past;
@@ -71,11 +71,12 @@ export default async (params, signal) => {
 };
 
 /** The `revision` that the parameter `at` means, and a `notice` that says so, or why it means none. */
-async function pastOf({ at: text, ...rest }) {
+async function pastOf({ at: text, ...rest }, signal) {
     if (!text) return {};
     try {
         const moment = parseMoment(text);
-        const revision = await revisionAt(moment);
+        const target = { key: unspell(rest.key || rest.prefix || ""), isFolder: !rest.key };
+        const revision = await revisionAt(moment, target, signal);
         const notice = h("p.notice.accent.row", `As of ${momentName(revision, moment)}.`, link("Show the present", "keys", rest));
         return { text, revision, notice };
     } catch (error) {
