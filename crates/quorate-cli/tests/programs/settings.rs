@@ -31,6 +31,7 @@ fn settings_override_the_flags_until_they_are_reset() {
         ("set quota-backend-byte 8GiB", "did you mean quota-backend-bytes?"),
         ("set auto-compaction-retention 5x", "the mode is periodic"),
         ("set auto-compaction-mode revision", "set auto-compaction-retention to 0"),
+        ("set auto-compaction-mode periodic", "set auto-compaction-retention to 0"),
         ("set archive-retention 30d", "restart the members"),
         ("reset tikv-replicas", "only seed"),
     ] {
@@ -64,11 +65,23 @@ fn settings_override_the_flags_until_they_are_reset() {
     assert_eq!(quota, &expected);
     assert_eq!([&mode["text"], &retention["text"]], ["revision", "1000"]);
     assert!(run(at, "endpoint status -w json").unwrap().contains(r#""dbSizeQuota":8589934592"#));
-    let shown = run(at, "settings reset auto-compaction-retention").unwrap();
+    assert_refused(at, "settings reset auto-compaction-mode", "this member's are periodic and 1h");
+    let shown = run(at, "settings reset auto-compaction-retention --force").unwrap();
     assert!(
         shown.ends_with("auto-compaction-retention, value 1h, from the flag of a\n"),
         "{shown}"
     );
+}
+
+#[test]
+fn mode_of_one_member_does_not_turn_hours_into_revisions_unasked() {
+    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let _server = Program::server(home.path(), "a", port, "--auto-compaction-mode=revision");
+    let at = &local_url(port);
+    ctl_at_last(at, &["put", "k", "v"]);
+    assert_refused(at, "settings set auto-compaction-retention 24", "keep only 24 revisions");
+    run(at, "settings set auto-compaction-retention 24 --force").unwrap();
+    run(at, "settings set auto-compaction-retention 48").unwrap();
 }
 
 #[test]

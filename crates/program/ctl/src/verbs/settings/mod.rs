@@ -51,7 +51,7 @@ enum SettingsVerb {
         /// As for the flag, such as 8GiB or 12h; a rate of 0 means no limit
         #[arg(allow_negative_numbers = true)]
         value: String,
-        /// Take a quota that is below the size of the data, which stops puts
+        /// Take a quota that stops puts, or a number of revisions by one member's mode
         #[arg(long)]
         force: bool,
     },
@@ -59,7 +59,7 @@ enum SettingsVerb {
     Reset {
         /// The name of its flag, without the dashes
         name: String,
-        /// Take a quota that is below the size of the data, which stops puts
+        /// Take a quota that stops puts, or the flags' retention, which can delete history
         #[arg(long)]
         force: bool,
     },

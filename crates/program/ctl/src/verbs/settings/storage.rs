@@ -16,9 +16,6 @@ use quorate_etcd_server::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, QUOTA
 use super::{SettingRow, report};
 use crate::{args::bad_arguments, client::channel::Channel};
 
-/// The attempts to change a setting, if another change comes first.
-const CHANGE_ATTEMPTS: usize = 5;
-
 /// A flag that a setting of the key space overrides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StorageFlag {
@@ -100,29 +97,63 @@ pub(super) async fn change(
         return Err(refused_under_bft(flag, report.members.len()));
     }
     // Unlike the report, this call waits for a member that is catching up.
-    let mut stored = channel.unary(&request(None)).await?;
+    let stored = channel.unary(&request(None)).await?;
     if report.is_codes_only {
         report = super::report(channel).await?;
     }
     flag.find(&report).ok_or_else(|| none_reported(&report))?;
-    for _ in 0..CHANGE_ATTEMPTS {
-        let value = match (flag, text) {
-            (StorageFlag::Quota, _) => {
-                let wanted = text.unwrap_or_else(|| flag.given(&report));
-                let bytes = quota_bytes(wanted).map_err(flag.invalid(wanted))?;
-                check_size(channel, bytes, is_forced).await?;
-                text.map(|_| bytes.to_string())
-            }
-            (_, None) => None,
-            (_, Some(text)) => Some(compaction(flag, text, &stored, &report)?.to_setting()),
-        };
-        let wanted = Setting { version: stored.version, value: value.unwrap_or_default().into() };
-        stored = channel.unary(&request(Some(wanted.clone()))).await?;
-        if stored.value == wanted.value {
-            return Ok(());
+    let value = match (flag, text) {
+        (StorageFlag::Quota, _) => {
+            let wanted = text.unwrap_or_else(|| flag.given(&report));
+            let bytes = quota_bytes(wanted).map_err(flag.invalid(wanted))?;
+            check_size(channel, bytes, is_forced).await?;
+            text.map(|_| bytes.to_string())
         }
+        (_, None) => {
+            check_reset(&stored, &report, is_forced)?;
+            None
+        }
+        (_, Some(text)) => {
+            let after = compaction(flag, text, &stored, &report)?;
+            check_unit(after, &stored, is_forced)?;
+            Some(after.to_setting())
+        }
+    };
+    let wanted = Setting { version: stored.version, value: value.unwrap_or_default().into() };
+    // No second attempt: after another change of the mode, the same number may mean far less.
+    if channel.unary(&request(Some(wanted.clone()))).await?.value == wanted.value {
+        return Ok(());
     }
-    Err(anyhow!("the setting keeps changing: see `quorate ctl settings`, and try again").into())
+    Err(anyhow!("another change came first: see `quorate ctl settings`, and try again").into())
+}
+
+/// A number that the other members' flags count in hours must not become revisions unnoticed.
+fn check_unit(after: AutoCompaction, stored: &Setting, is_forced: bool) -> Result<(), CliError> {
+    match after {
+        AutoCompaction::Revision(count @ 1..) if stored.value.is_empty() && !is_forced => {
+            Err(anyhow!(
+                "this member's flag has the mode revision, so the whole cluster would keep only \
+                 {count} revisions, whatever the other members' mode is: confirm with --force"
+            )
+            .into())
+        }
+        AutoCompaction::Revision(_) | AutoCompaction::Periodic(_) | AutoCompaction::Off => Ok(()),
+    }
+}
+
+/// Any member may lead, and then compacts by its own flags, which this member does not know.
+fn check_reset(stored: &Setting, report: &ProcessHealth, is_forced: bool) -> Result<(), CliError> {
+    if is_forced || stored.value.is_empty() {
+        return Ok(());
+    }
+    Err(anyhow!(
+        "this resets both the mode and the retention, and the leader's flags can then delete \
+         history at once; this member's are {} and {}: check every member's, and confirm with \
+         --force",
+        StorageFlag::Mode.given(report),
+        StorageFlag::Retention.given(report)
+    )
+    .into())
 }
 
 /// Reads a value of `--quota-backend-bytes`.
@@ -171,7 +202,8 @@ fn compaction(
     }
     let after = CompactionMode::parse(text).and_then(|mode| mode.with_retention("0"));
     let after = after.map_err(flag.invalid(text))?;
-    if after.mode() == before.mode() {
+    // One member's flag must not become the cluster's retention: the leader's may keep more.
+    if after.mode() == before.mode() && !stored.value.is_empty() {
         Ok(before)
     } else if before.is_off() {
         Ok(after)
