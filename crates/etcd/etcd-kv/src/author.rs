@@ -107,6 +107,11 @@ pub fn split_author(encoded: &[u8]) -> (&[u8], &[u8]) {
     find().unwrap_or((encoded, &[]))
 }
 
+/// The author of an encoded command, if it has one.
+pub fn author_of(encoded: &[u8]) -> Option<Author> {
+    decode(split_author(encoded).1)
+}
+
 /// Reads the author at the end of an index entry. `None` if there is none.
 pub(crate) fn decode(mut stored: &[u8]) -> Option<Author> {
     let flags = stored.try_get_u8().ok()?;

@@ -8,9 +8,25 @@
 
 mod overlap;
 
+use bytes::Bytes;
 use quorate_etcd_proto::etcdserverpb::{self as pb, range_request, request_op::Request};
 
 use crate::{Command, LEASE_TTL_MAX_SECONDS, RequestError};
+
+/// A key, and the end of its range if the request can have one.
+pub type Keys<'a> = (&'a Bytes, Option<&'a Bytes>);
+
+/// The key of the first operation, or else of the first comparison. Decoding has bounded the depth.
+pub fn first_keys(txn: &pb::TxnRequest) -> Option<Keys<'_>> {
+    let operation = txn.success.first().or(txn.failure.first());
+    let keys = operation.and_then(|operation| match operation.request.as_ref()? {
+        Request::RequestRange(range) => Some((&range.key, Some(&range.range_end))),
+        Request::RequestPut(put) => Some((&put.key, None)),
+        Request::RequestDeleteRange(delete) => Some((&delete.key, Some(&delete.range_end))),
+        Request::RequestTxn(nested) => first_keys(nested),
+    });
+    keys.or(txn.compare.first().map(|compare| (&compare.key, Some(&compare.range_end))))
+}
 
 /// Validates the request in a command of the log, whose number of operations has no limit.
 #[expect(clippy::wildcard_enum_match_arm, reason = "etcd validates no other request")]

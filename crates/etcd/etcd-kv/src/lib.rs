@@ -77,7 +77,7 @@ mod work;
 mod writer;
 
 pub use account::AccountRecords;
-pub use author::{AUTHOR_FIELD_BYTES_MAX, Requester, split_author};
+pub use author::{AUTHOR_FIELD_BYTES_MAX, Requester, author_of, split_author};
 pub use budget::Budget;
 pub use change_search::{ChangeSearch, LargeRevision, TakeEvent};
 pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command};

@@ -5,8 +5,10 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use quorate_etcd_api::metrics::{Counter, Gauge, Histogram, Metrics, families, success};
-use quorate_etcd_kv::ApplyOutput;
+use quorate_etcd_api::metrics::{
+    Counter, Gauge, Histogram, Metrics, families, logged_key, success,
+};
+use quorate_etcd_kv::{ApplyOutput, Command, Committed, author_of, check};
 use quorate_host::{Activity, Observed, Observer};
 use quorate_raft::NodeId;
 
@@ -35,6 +37,7 @@ pub(crate) fn count_leases(metrics: &Metrics, count: usize) {
 pub(crate) fn time_applied(
     metrics: &Metrics,
     expected_duration: Duration,
+    entries: &[Committed<'_>],
     output: &ApplyOutput,
     took: Duration,
 ) {
@@ -53,8 +56,50 @@ pub(crate) fn time_applied(
     if took > expected_duration {
         metrics.applies_slow.increment();
         let first = output.names.first();
-        tracing::warn!(?took, ?expected_duration, commands, first, "apply request took too long");
+        let (method, encoded) = heaviest(entries, output).unwrap_or_default();
+        let author = author_of(encoded).unwrap_or_default();
+        let (key, range_end) = logged_keys(encoded).unwrap_or_default();
+        tracing::warn!(
+            ?took,
+            ?expected_duration,
+            commands,
+            first,
+            method,
+            user = &*author.user,
+            remote = &*author.address,
+            key,
+            range_end,
+            "apply request took too long"
+        );
     }
+}
+
+/// The name and the bytes of the command that changed the most keys; among equals, of the largest.
+fn heaviest<'e>(
+    entries: &[Committed<'e>],
+    output: &ApplyOutput,
+) -> Option<(&'static str, &'e [u8])> {
+    let mut revisions = output.revisions.iter().peekable();
+    let commands = entries.iter().filter_map(|entry| entry.command);
+    let weighed = commands.zip(&output.names).zip(&output.reached).map(|((bytes, name), last)| {
+        let own = std::iter::from_fn(|| revisions.next_if(|it| it.revision <= *last));
+        (own.map(|it| it.changes()).sum::<usize>(), *name, bytes)
+    });
+    let (_, name, bytes) = weighed.max_by_key(|(changes, _, bytes)| (*changes, bytes.len()))?;
+    Some((name, bytes))
+}
+
+/// A command's first key and the end of its range, cut and in printable ASCII.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others name no key")]
+fn logged_keys(encoded: &[u8]) -> Option<(String, String)> {
+    let command = Command::decode(encoded).ok()?;
+    let (key, range_end) = match command.without_caller() {
+        Command::Put(put) => (&put.key, None),
+        Command::DeleteRange(delete) => (&delete.key, Some(&delete.range_end)),
+        Command::Txn(txn) => check::first_keys(txn)?,
+        _ => return None,
+    };
+    Some((logged_key(key), range_end.map(|end| logged_key(end)).unwrap_or_default()))
 }
 
 /// Records that a compaction is completely purged.

@@ -150,7 +150,7 @@ fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
 fn lines_about_requests_name_user_address_and_key_and_no_secret() {
     let home = tempfile::tempdir().unwrap();
     let flags = "--bcrypt-cost=4 --log-level=debug --warning-unary-request-duration=1ns \
-                 --max-request-bytes=2000";
+                 --warning-apply-duration=1ns --max-request-bytes=2000";
     let (_members, endpoint) = cluster(home.path(), &["a"], |_| flags.to_owned());
     let run = |line: &str| ctl(&endpoint, &line.split(' ').collect::<Vec<_>>());
     ctl_at_last(&endpoint, &["user", "add", "root:secret"]);
@@ -163,6 +163,13 @@ fn lines_about_requests_name_user_address_and_key_and_no_secret() {
     for line in ["put write secret", "get read --prefix", "watch watched", "user list"] {
         run(&format!("--user=ann:secret {line}")).unwrap_err();
     }
+    for line in ["role grant-permission app readwrite own", "user grant-role ann app"] {
+        run(&format!("--user=root:secret {line}")).unwrap();
+    }
+    let (mut txn, input) = (quorate(), home.path().join("txn"));
+    fs::write(&input, "\nput own secret\nput foreign secret\n\n\n").unwrap();
+    txn.args(["ctl", "--endpoints", &endpoint, "--user=ann:secret", "txn"]);
+    assert!(!txn.stdin(fs::File::open(input).unwrap()).output().unwrap().status.success());
     run("--user=ann:other-secret get key").unwrap_err();
     let path = home.path().join("a.log");
     wait_logged(&path, "log in as ann");
@@ -171,6 +178,8 @@ fn lines_about_requests_name_user_address_and_key_and_no_secret() {
     let lines: Vec<Value> = log.lines().flat_map(serde_json::from_str).collect();
     for (message, user, field, text) in [
         ("request stats", Some("root"), "key", r"slow\n"),
+        ("apply request took too long", Some("root"), "key", r"slow\n"),
+        ("request refused", Some("ann"), "key", "foreign"),
         ("request refused", Some("root"), "key", "large"),
         ("request refused", Some("ann"), "key", "write"),
         ("request refused", Some("ann"), "range-end", "reae"),

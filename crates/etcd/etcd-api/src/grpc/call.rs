@@ -371,7 +371,7 @@ impl EtcdCall<'_, '_> {
             });
             noting_waits.await?
         };
-        sampled::describe(timed, &message);
+        sampled::describe(front, timed, &message);
         has_waited &= !injected!(front.backend.makes(HandlerBug::CheckedAtHeadersOnly));
         if has_waited && front.backend.reader().auth().is_enabled() {
             Box::pin(front.enter_again(method)).await?;

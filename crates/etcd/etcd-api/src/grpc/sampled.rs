@@ -3,10 +3,9 @@
 
 use std::any::Any;
 
-use bytes::Bytes;
-use quorate_etcd_kv::check;
+use quorate_etcd_kv::check::{self, Keys};
 use quorate_etcd_proto::{
-    etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, request_op::Request},
+    etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest},
     inspect::{HistoryRequest, UsageRequest},
     v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest},
     v3lockpb::{LockRequest, UnlockRequest},
@@ -19,9 +18,6 @@ use quorate_rpc::{
 
 use super::method::Method;
 use crate::{errors::refusal_kind, front::Front};
-
-/// A key, and the end of its range if the request can have one.
-type Keys<'a> = (&'a Bytes, Option<&'a Bytes>);
 
 /// Starts timing a call. Streams and calls that wait for other clients have no meaningful latency,
 /// and are not sampled.
@@ -63,7 +59,7 @@ pub(super) fn end(
 }
 
 /// Records the key of a decoded request, if it has one.
-pub(super) fn describe<M: Any>(timed: &mut TimedRequest<'_>, request: &M) {
+pub(super) fn describe<M: Any>(front: &Front, timed: &mut TimedRequest<'_>, request: &M) {
     let request: &dyn Any = request;
     let keys = if let Some(range) = request.downcast_ref::<RangeRequest>() {
         Some((&range.key, Some(&range.range_end)))
@@ -71,7 +67,7 @@ pub(super) fn describe<M: Any>(timed: &mut TimedRequest<'_>, request: &M) {
         Some((&put.key, None))
     } else if let Some(txn) = request.downcast_ref::<TxnRequest>() {
         timed.is_write = !check::is_read_only(txn);
-        first_keys(txn)
+        denied_keys(front, txn).or_else(|| check::first_keys(txn))
     } else {
         rare_keys(request)
     };
@@ -79,6 +75,12 @@ pub(super) fn describe<M: Any>(timed: &mut TimedRequest<'_>, request: &M) {
         timed.key = Some(key.clone());
         timed.range_end = range_end.filter(|end| !end.is_empty()).cloned();
     }
+}
+
+/// They are found beforehand, since a proposal takes its request with it.
+fn denied_keys<'t>(front: &Front, txn: &'t TxnRequest) -> Option<Keys<'t>> {
+    let caller = front.caller.as_ref()?;
+    front.backend.reader().access(Some(caller)).ok()?.denied_keys(txn)
 }
 
 /// A lock and an election count by their name.
@@ -97,16 +99,4 @@ fn rare_keys(request: &dyn Any) -> Option<Keys<'_>> {
         .or_else(|| Some(&request.downcast_ref::<ProclaimRequest>()?.leader.as_ref()?.key))
         .or_else(|| Some(&request.downcast_ref::<ResignRequest>()?.leader.as_ref()?.key));
     Some((key?, None))
-}
-
-/// The key of the first operation, or else of the first comparison. Decoding has bounded the depth.
-fn first_keys(txn: &TxnRequest) -> Option<Keys<'_>> {
-    let operation = txn.success.first().or(txn.failure.first());
-    let keys = operation.and_then(|operation| match operation.request.as_ref()? {
-        Request::RequestRange(range) => Some((&range.key, Some(&range.range_end))),
-        Request::RequestPut(put) => Some((&put.key, None)),
-        Request::RequestDeleteRange(delete) => Some((&delete.key, Some(&delete.range_end))),
-        Request::RequestTxn(nested) => first_keys(nested),
-    });
-    keys.or(txn.compare.first().map(|compare| (&compare.key, Some(&compare.range_end))))
 }

@@ -174,3 +174,8 @@ impl Default for PeerMetrics {
         }
     }
 }
+
+/// The beginning of a key, as the log lines about requests show it.
+pub fn logged_key(key: &[u8]) -> String {
+    quorate_rpc::activity::LoggedKey(key).to_string()
+}

@@ -5,13 +5,14 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
+use bytes::Bytes;
 use quorate_engine::View;
 use quorate_etcd_proto::etcdserverpb::{
     self as pb, alarm_request::AlarmAction, request_op::Request,
 };
 
 use super::{AuthError, AuthStore, Caller, ROOT, User, spans::End, steps::name_steps};
-use crate::{Command, KeyRange, ReadError, lease};
+use crate::{Command, KeyRange, ReadError, check::Keys, lease};
 
 /// The kind of access to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,6 +126,31 @@ impl<'a> Access<'a> {
             Request::RequestPut(put) => self.put(put),
             Request::RequestDeleteRange(delete) => self.delete_range(delete),
             Request::RequestTxn(inner) => self.txn(inner),
+        })
+    }
+
+    /// The keys of the first part of a transaction that [`txn`](Self::txn) denies.
+    pub fn denied_keys<'t>(&self, txn: &'t pb::TxnRequest) -> Option<Keys<'t>> {
+        if self.is_unlimited {
+            return None;
+        }
+        let read = |key: &'t Bytes, end: &'t Bytes| {
+            self.keys(Right::Read, key, end).is_err().then_some((key, Some(end)))
+        };
+        let compared = txn.compare.iter().find_map(|it| read(&it.key, &it.range_end));
+        let mut operations = txn.success.iter().chain(&txn.failure);
+        compared.or_else(|| {
+            operations.find_map(|it| match it.request.as_ref()? {
+                Request::RequestRange(range) => read(&range.key, &range.range_end),
+                // Its lease would take a read of the state.
+                Request::RequestPut(put) => {
+                    self.write(&put.key, &[], put.prev_kv).is_err().then_some((&put.key, None))
+                }
+                Request::RequestDeleteRange(it) => {
+                    self.delete_range(it).is_err().then_some((&it.key, Some(&it.range_end)))
+                }
+                Request::RequestTxn(inner) => self.denied_keys(inner),
+            })
         })
     }
 

@@ -136,11 +136,11 @@ impl StateMachine for KvMachine {
             anyhow::Error::new(error).context(what)
         })?;
         self.layers_applied(&run, &committed, &output)?;
-        let applied = self.store.applied();
-        let rest = run.split_off(run.partition_point(|(index, _)| index.0 <= applied.index));
         let took = self.shared.host.clock.elapsed(begun);
         let slow_apply = self.shared.config.reporting.slow_apply;
-        metrics::time_applied(&self.shared.metrics, slow_apply, &output, took);
+        metrics::time_applied(&self.shared.metrics, slow_apply, &committed, &output, took);
+        let applied = self.store.applied();
+        let rest = run.split_off(run.partition_point(|(index, _)| index.0 <= applied.index));
         self.owes_rewrite_step = true;
         if output.compacted.is_some() {
             self.purging = true;

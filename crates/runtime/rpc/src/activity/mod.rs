@@ -278,7 +278,8 @@ impl ClientConnection {
 }
 
 /// The beginning of a key, in printable ASCII.
-struct LoggedKey<'a>(&'a [u8]);
+#[derive(Debug)]
+pub struct LoggedKey<'a>(pub &'a [u8]);
 
 impl fmt::Display for LoggedKey<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
