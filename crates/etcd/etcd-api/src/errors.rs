@@ -17,6 +17,9 @@ use tonic::{Code, Status};
 
 use crate::backend::{MembersError, ServerError};
 
+/// The start of the refusal of a time that is known to be older than the compacted revision.
+pub const TIME_COMPACTED: &str = "that time is compacted: the history begins";
+
 /// The start of the error of a member that has approved a membership change which too few others
 /// have. `ctl` recognizes it.
 pub const AWAITS_APPROVALS: &str = "the change awaits approvals";

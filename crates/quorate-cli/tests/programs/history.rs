@@ -50,6 +50,8 @@ fn history_says_who_and_when_and_obeys_permissions() {
     run(&format!("--user=root:pw compaction {}", changes[0][0])).unwrap();
     let refusal = run(&format!("--user=ann:pw get /app/mode --at {}", changes[2][1])).unwrap_err();
     assert!(refusal.contains("that time is compacted"), "{refusal}");
+    let left = run(&format!("--user=ann:pw history /app/mode --since {}", changes[2][1])).unwrap();
+    assert!(left.contains(" delete "), "{left}");
 }
 
 #[test]

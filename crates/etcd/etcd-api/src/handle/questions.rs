@@ -16,6 +16,7 @@ use quorate_etcd_proto::{
 use crate::{
     admission::long_work::{Roomy, Slices},
     backend::ServerError,
+    errors::TIME_COMPACTED,
     front::Front,
     layers::{self, KeyRead},
 };
@@ -50,7 +51,7 @@ pub(crate) async fn revision_at(
             return Ok(RevisionAtResponse { header: Some(front.header()), revision, time_ms });
         }
         Dated::Compacted { oldest_ms: Some(oldest_ms) } => format!(
-            "that time is compacted: the history begins {} s after it. Use a later time, or a backup",
+            "{TIME_COMPACTED} {} s after it. Use a later time, or a backup",
             oldest_ms.saturating_sub(time_ms).div_ceil(1000)
         ),
         Dated::Compacted { oldest_ms: None } => {

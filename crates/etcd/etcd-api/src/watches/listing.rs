@@ -84,9 +84,12 @@ impl ClientWatches {
     }
 }
 
+/// Without a stream, it is only a bound of a client's range.
+type StreamKey = (ClientId, Option<StreamId>);
+
 /// The summaries of all open streams.
 #[derive(Debug, Default)]
-pub(super) struct StreamList(Mutex<BTreeMap<(ClientId, Option<StreamId>), Arc<StreamSummary>>>);
+pub(super) struct StreamList(Mutex<BTreeMap<StreamKey, Arc<StreamSummary>>>);
 
 impl StreamList {
     pub(super) fn insert(&self, client: ClientId, stream: StreamId) -> Arc<StreamSummary> {

@@ -286,7 +286,10 @@ impl Session {
         let (connector, is_secure) = (Connector::new(&target), target.is_secure());
         let (mut greeting, address) =
             (connector.greeting(), target.tcp_address().map(str::to_owned));
-        let mut target = target.endpoint().connect_timeout(self.global.dial_timeout);
+        let named =
+            target.endpoint().user_agent(concat!("quorate-ctl/", env!("CARGO_PKG_VERSION")));
+        let mut target = named.unwrap_or_else(|_| target.endpoint());
+        target = target.connect_timeout(self.global.dial_timeout);
         if !self.global.keepalive_time.is_zero() {
             target = target
                 .http2_keep_alive_interval(self.global.keepalive_time)

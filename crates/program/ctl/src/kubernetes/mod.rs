@@ -51,14 +51,12 @@ impl Decoded {
         } else {
             ("json", json(value))
         };
-        match content {
-            Ok(Some(content)) => Self { encoding, problem: None, content },
-            Ok(None) | Err(_) => {
-                let plain = Node::of_bytes(value);
-                let encoding = if matches!(plain, Node::Text(_)) { "text" } else { "bytes" };
-                Self { encoding, problem: content.err(), content: plain }
-            }
+        if let Ok(Some(content)) = content {
+            return Self { encoding, problem: None, content };
         }
+        let plain = Node::of_bytes(value);
+        let encoding = if matches!(plain, Node::Text(_)) { "text" } else { "bytes" };
+        Self { encoding, problem: content.err(), content: plain }
     }
 
     /// The value as lines that are safe for a terminal, each after `indent` blanks.

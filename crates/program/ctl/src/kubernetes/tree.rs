@@ -68,7 +68,9 @@ impl Node {
             Self::List(items) if !items.is_empty() => {
                 lines.push(lead);
                 let indent = if is_item { indent + 2 } else { indent };
-                items.iter().for_each(|it| it.write(format!("{:indent$}-", ""), indent, lines));
+                for item in items {
+                    item.write(format!("{:indent$}-", ""), indent, lines);
+                }
             }
             Self::Text(text)
                 if text.contains('\n') && is_printable(text) && indent <= BLOCK_INDENT_MAX =>

@@ -44,7 +44,7 @@ pub(crate) fn explain(error: &clap::Error) -> String {
         );
     }
     // etcdctl 2's `set` parses as an abbreviation of `settings`.
-    if usage.contains("ctl settings") {
+    if usage.contains("ctl settings") && !["get", "list", "show"].contains(&&*word) {
         return format!("{error}To set a key, did you mean quorate ctl put?");
     }
     match verb(&word).filter(|_| usage.contains("quorate ctl [")) {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_api::errors::TIME_COMPACTED;
 use quorate_etcd_kv::{Budget, Dated, Reader};
 use quorate_etcd_proto::inspect::{Author, HistoryRequest, HistoryResponse, KeyChange};
 use serde::Serialize;
@@ -26,7 +27,7 @@ use crate::{
 /// The work in a backup between two looks for a signal: some milliseconds.
 const SLICE_STEPS: usize = 50_000;
 const UNKNOWN: &str = "unknown";
-const HEAD: [&str; 7] = ["REVISION", "TIME", "CHANGE", "SIZE", "USER", "ADDRESS", "KEY"];
+const HEAD: [&str; 7] = ["REVISION", "TIME", "CHANGE", "STORED", "USER", "ADDRESS", "KEY"];
 
 /// `history`
 #[derive(Debug, Args)]
@@ -113,11 +114,20 @@ async fn list(
     let key = bytes(args.name);
     let (key, range_end) = if args.prefix { prefix_range(&key) } else { (key, <_>::default()) };
     let range = (key.clone(), range_end.clone());
+    // With a time that is compacted, the changes that are left are chosen by their own times.
+    let mut after_ms = 0;
     let since = match (args.since, &backup) {
         (Some(Moment::Revision(revision)), _) => revision,
         (Some(Moment::Time(time_ms)), Some(backup)) => revision_in(backup, time_ms, range).await?,
         (Some(Moment::Time(time_ms)), None) => {
-            moment::revision_at(&session.connect().await?, time_ms, range, serializable).await?
+            let channel = session.connect().await?;
+            match moment::revision_at(&channel, time_ms, range, serializable).await {
+                Err(CliError::Coded(_, text)) if text.contains(TIME_COMPACTED) => {
+                    after_ms = time_ms;
+                    0
+                }
+                found => found?,
+            }
         }
         (None, _) => 0,
     };
@@ -132,20 +142,27 @@ async fn list(
     };
     let (mut left, mut is_first) = (args.limit as usize, true);
     let compacted = loop {
-        let response = match &backup {
+        let mut response = match &backup {
             Some(backup) => page_in(backup, &request).await?,
             None => session.unary(&request).await?,
         };
+        response.changes.retain(|it| it.author.as_ref().is_none_or(|by| by.time_ms > after_ms));
+        let has_changes = !response.changes.is_empty();
         left = left.saturating_sub(response.changes.len());
         request.limit = u32::try_from(left).unwrap_or(u32::MAX);
         request.from.clone_from(&response.next);
         let page = Page { response, is_first, with_values: args.values };
         session.show(&page)?;
+        is_first &= !has_changes;
         if request.from.is_none() || (args.limit > 0 && left == 0) {
             break page.response.compact_revision;
         }
-        is_first = false;
     };
+    if is_first && !args.prefix {
+        output::complain(
+            "note: no change of exactly this key; --prefix includes the keys below it",
+        );
+    }
     if compacted > since.max(1) {
         let hint = if backup.is_none() { "; an archive has them: give --from BACKUP" } else { "" };
         output::complain(format_args!(
@@ -232,7 +249,15 @@ impl Answer for Page {
     }
 
     fn table(&self) -> Option<Table> {
-        Some(Table::new(&HEAD, self.response.changes.iter().map(row)))
+        let changes = self.response.changes.iter();
+        if !self.with_values {
+            return Some(Table::new(&HEAD, changes.map(row)));
+        }
+        let with_value = |it: &KeyChange| {
+            let value = if it.is_deletion { "-".to_owned() } else { shown_text(&it.value) };
+            [row(it), vec![value]].concat()
+        };
+        Some(Table::new(&[&HEAD[..], &["VALUE"]].concat(), changes.map(with_value)))
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {

@@ -130,6 +130,11 @@ impl Dating {
 
 /// Reads a time with its zone, or one such as `10m ago`. Returns Unix milliseconds.
 pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
+    if text.parse::<i64>().is_ok() {
+        return Err(
+            "a number is no time: give a revision with --rev, or Unix seconds after @".into()
+        );
+    }
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let Some(age) = text.trim().strip_suffix("ago") else {
         let time_ms =
