@@ -6,7 +6,7 @@ import re
 import shutil
 from pathlib import Path
 
-from harness.builds import build
+from harness.builds import build, locked
 from harness.processes import until
 
 from .packages import block, release
@@ -15,6 +15,7 @@ from .programs import need, run, run_block, running
 CONFIGURATION = "/etc/quorate/quorate.yaml"
 
 
+@locked("clean-root")
 def bootstrap(base):
     """Of this machine's Debian release, whose glibc the binary needs, and from the mirror that its apt uses."""
     assert os.geteuid() == 0, "--clean-root needs root"
