@@ -1,4 +1,4 @@
-"""From etcd to Quorate and back, by the commands of docs/book/migrate-from-etcd.md, and etcd's own for backups.
+"""From etcd to Quorate and back, by the commands of docs/book/import-etcd.md, and etcd's own for backups.
 
 At each stop etcd's own etcdctl must see the same: HashKV, pairs now and at the compacted revision, leases with their keys, users and roles.
 """
