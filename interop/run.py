@@ -170,8 +170,13 @@ def rust_program(name):
     """The build script of the crate etcd-client needs a protobuf compiler; that one finds its own definitions beside itself."""
     if prebuilt := os.environ.get("INTEROP_RUST_PROGRAMS"):
         return Path(prebuilt).resolve() / name
+    cargo = ["cargo", "build", "--profile", "ci", "--target-dir", TARGET, "--locked"]
+    if name == "libquake_clock.so":
+        # The rest of that workspace takes minutes, and some turns of CI need only this.
+        sh(*cargo, "--package", "quake-clock", cwd=HERE / "rust")
+        return TARGET / "ci" / name
     protoc = program_in_crate("rust", "protoc-bin-vendored-linux", "protoc")
-    sh("cargo", "build", "--profile", "ci", "--target-dir", TARGET, "--locked", "--workspace", cwd=HERE / "rust", env={**os.environ, "PROTOC": str(protoc)})
+    sh(*cargo, "--workspace", cwd=HERE / "rust", env={**os.environ, "PROTOC": str(protoc)})
     return TARGET / "ci" / name
 
 
