@@ -3,11 +3,13 @@
     python3 bench/history_cost.py target/release/quorate
 
 Two clusters of three members run the same build: one at feature level 5, which records no authors, and one at 6.
-Both are loaded at the same time, so that the machine's noise hits both alike. It takes about three minutes.
+Both are loaded at the same time, so that the machine's noise hits both alike. A round has new clusters, and is long
+enough for several compactions of files in each. It takes about four minutes.
 """
 import base64
 import json
 import os
+import shutil
 import statistics
 import subprocess
 import sys
@@ -19,7 +21,7 @@ from pathlib import Path
 
 PROGRAM = str(Path(sys.argv[1]).resolve())
 FIRST_PORT = 24100
-ROUNDS, SECONDS = 12, 5
+ROUNDS, SECONDS = 8, 20
 KEYS, KEYS_EACH_TXN = 1_000_000, 125
 
 
@@ -60,19 +62,29 @@ def work(port: int, pids: list[int]) -> tuple[float, int]:
     return ticks * 1e6 / os.sysconf("SC_CLK_TCK"), json.loads(ctl(port, "get", "ready", "-w=json"))["header"]["revision"]
 
 
-def put_cost(clusters: list[tuple[list[int], list[int]]]) -> None:
-    ratios = []
-    for _ in range(ROUNDS):
-        before = [work(ports[0], pids) for ports, pids in clusters]
-        endpoints = [",".join(f"127.0.0.1:{it}" for it in ports) for ports, _ in clusters]
+def put_microseconds(levels: list[int]) -> dict[int, float]:
+    """The CPU of a put at each level, in clusters that are started and loaded in this order."""
+    with ExitStack() as stack:
+        ports = {level: [FIRST_PORT + 10 * level + 2 * nth for nth in range(3)] for level in levels}
+        pids = {level: start(stack, ports[level], level) for level in levels}
+        before = {level: work(ports[level][0], pids[level]) for level in levels}
+        endpoints = [",".join(f"127.0.0.1:{it}" for it in ports[level]) for level in levels]
         flags = ["--load=put,clients=100", "--rounds=1", f"--seconds={SECONDS}"]
         loads = [subprocess.Popen([PROGRAM, "bench", f"--endpoints={it}", *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for it in endpoints]
         if any(load.wait() for load in loads):
             sys.exit("a load has failed")
-        after = [work(ports[0], pids) for ports, pids in clusters]
-        without, with_authors = ((new[0] - old[0]) / (new[1] - old[1]) for old, new in zip(before, after, strict=True))
-        print(f"µs of CPU for a put: {without:.1f} without authors, {with_authors:.1f} with them")
-        ratios.append(100 * (with_authors / without - 1))
+        after = {level: work(ports[level][0], pids[level]) for level in levels}
+    for port in sum(ports.values(), []):
+        shutil.rmtree(f"n{port}")
+    return {level: (after[level][0] - before[level][0]) / (after[level][1] - before[level][1]) for level in levels}
+
+
+def put_cost() -> None:
+    ratios = []
+    for number in range(ROUNDS):
+        cost = put_microseconds([6, 5] if number % 2 else [5, 6])
+        print(f"µs of CPU for a put: {cost[5]:.1f} without authors, {cost[6]:.1f} with them")
+        ratios.append(100 * (cost[6] / cost[5] - 1))
     print(f"authors cost {statistics.median(ratios):+.1f} % in the median, from {min(ratios):+.1f} to {max(ratios):+.1f}")
 
 
@@ -98,9 +110,7 @@ def main() -> None:
         os.chdir(home)
         start(alone, [FIRST_PORT], None)
         ctl(FIRST_PORT, "snapshot", "save", "empty.db")
-        with ExitStack() as stack:
-            ports = {level: [FIRST_PORT + 10 * level + 2 * nth for nth in range(3)] for level in (5, 6)}
-            put_cost([(ports[level], start(stack, ports[level], level)) for level in ports])
+        put_cost()
         du_time(FIRST_PORT)
 
 
