@@ -207,6 +207,17 @@ def signatures() -> None:
         run(f"ctl --endpoints={','.join(map(endpoint, servers))} {keys} {line}")
 
 
+def settings() -> None:
+    """Changes with their authors, stored settings, and a repository with a full copy."""
+    start("m0", founders("m0"))
+    ctl("m0", "settings set quota-backend-bytes 3GiB")
+    Path("settings.txt").write_text(ctl("m0", "settings set auto-compaction-retention 12h"))
+    put_keys("m0")
+    for key in ("early", "late"):
+        Path(f"{key}.txt").write_text(ctl("m0", f"history /{key}"))
+    run(f"backup save copies --endpoints={endpoint('m0')}")
+
+
 def pack(mode: str) -> None:
     Path("servers").write_text("".join(f"{name} {flags}\n" for name, (flags, _) in servers.items()))
     for path in [path for path in Path().rglob("*") if not path.is_symlink()]:
@@ -233,7 +244,7 @@ def scratch() -> Iterator[None]:
 
 
 TARGET.mkdir(parents=True, exist_ok=True)
-for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures):
+for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures, settings):
     if write.__name__ in sys.argv[3:] or not sys.argv[3:]:
         with scratch():
             try:

@@ -26,10 +26,14 @@ struct Release {
 }
 
 /// 0.1.4 is named by its commit.
-const RELEASES: [Release; 2] = [Release { folder: "8b1d4e8c", feature_level: 4 }, RELEASE_0_2_0];
+const RELEASES: [Release; 3] =
+    [Release { folder: "8b1d4e8c", feature_level: 4 }, RELEASE_0_2_0, RELEASE_0_3_0];
+const SINCE_0_2_0: [Release; 2] = [RELEASE_0_2_0, RELEASE_0_3_0];
 
 /// The first release with archives, whole backups, standbys and signed requests.
 const RELEASE_0_2_0: Release = Release { folder: "0.2.0", feature_level: 5 };
+/// The first release with authors of changes, stored settings and repositories of backups.
+const RELEASE_0_3_0: Release = Release { folder: "0.3.0", feature_level: 6 };
 
 /// The unpacked archive of one mode, and the servers that run in it.
 struct ModeFixture {
@@ -297,77 +301,109 @@ fn site_and_device_deliver_what_they_had_kept() {
 
 #[test]
 fn archive_and_whole_backups_are_restored_with_their_regions() {
-    let mut fixture = ModeFixture::unpack(RELEASE_0_2_0, "archived");
-    fixture.expect("hashkv whole/keys.db", &fixture.read("hashkv.txt"));
-    for (name, command) in [
-        ("a", "archive restore archive --to-latest --decrypt-with=backup.key"),
-        ("b", "backup restore whole"),
-        ("c", "backup restore whole-encrypted --decrypt-with=backup.key"),
-    ] {
-        fixture.restore_with_regions(name, command);
-        fixture.assert_lease_and_user(name);
-        fixture.assert_keys(&[name]);
-        fixture.assert_regions(name);
-        fixture.servers.clear();
+    for release in SINCE_0_2_0 {
+        let mut fixture = ModeFixture::unpack(release, "archived");
+        fixture.expect("hashkv whole/keys.db", &fixture.read("hashkv.txt"));
+        for (name, command) in [
+            ("a", "archive restore archive --to-latest --decrypt-with=backup.key"),
+            ("b", "backup restore whole"),
+            ("c", "backup restore whole-encrypted --decrypt-with=backup.key"),
+        ] {
+            fixture.restore_with_regions(name, command);
+            fixture.assert_lease_and_user(name);
+            fixture.assert_keys(&[name]);
+            fixture.assert_regions(name);
+            fixture.servers.clear();
+        }
     }
 }
 
 #[test]
 fn archive_is_continued_and_keeps_its_past() {
-    let mut fixture = ModeFixture::serve(RELEASE_0_2_0, "archived");
-    fixture.assert_keys(&["m0"]);
-    fixture.assert_nothing_was_repaired();
-    for (name, revision, keys) in
-        [("a", 3, "/early\n1\n"), ("b", 5, "/early\n1\n/late\n2\n/new\n3\n")]
-    {
-        let restore = "archive restore archive --skip-regions --decrypt-with=backup.key";
-        fixture
-            .expect(&format!("{restore} --to-revision={revision} {}", lone_member_flags(name)), "");
-        fixture.start_alone(name, "");
-        assert_eq!(fixture.ctl(name, "get /e /o", ""), keys);
+    for release in SINCE_0_2_0 {
+        let mut fixture = ModeFixture::serve(release, "archived");
+        fixture.assert_keys(&["m0"]);
+        fixture.assert_nothing_was_repaired();
+        for (name, revision, keys) in
+            [("a", 3, "/early\n1\n"), ("b", 5, "/early\n1\n/late\n2\n/new\n3\n")]
+        {
+            let restore = "archive restore archive --skip-regions --decrypt-with=backup.key";
+            fixture.expect(
+                &format!("{restore} --to-revision={revision} {}", lone_member_flags(name)),
+                "",
+            );
+            fixture.start_alone(name, "");
+            assert_eq!(fixture.ctl(name, "get /e /o", ""), keys);
+        }
     }
 }
 
 #[test]
 fn standby_follows_its_source_again() {
-    let fixture = ModeFixture::serve(RELEASE_0_2_0, "standby");
-    fixture.assert_hash("source");
-    fixture.assert_keys(&["source"]);
-    fixture.ctl("copy", "get /new --consistency=s", "/new\n3\n");
-    fixture.ctl("copy", "standby status --compare", "agrees");
-    fixture.assert_nothing_was_repaired();
+    for release in SINCE_0_2_0 {
+        let fixture = ModeFixture::serve(release, "standby");
+        fixture.assert_hash("source");
+        fixture.assert_keys(&["source"]);
+        fixture.ctl("copy", "get /new --consistency=s", "/new\n3\n");
+        fixture.ctl("copy", "standby status --compare", "agrees");
+        fixture.assert_nothing_was_repaired();
+    }
 }
 
 /// The source never starts, so all data comes from the standby's own files.
 #[test]
 fn standby_takes_over_from_a_lost_source() {
-    let mut fixture = ModeFixture::unpack(RELEASE_0_2_0, "standby");
-    fixture.start_alone("copy", &format!("--standby-of-quorate={}", local_url(free_ports())));
-    fixture.ctl("copy", "standby take-over --force --own-addresses", "");
-    fixture.assert_lease_and_user("copy");
-    fixture.assert_keys(&["copy"]);
-    fixture.assert_nothing_was_repaired();
+    for release in SINCE_0_2_0 {
+        let mut fixture = ModeFixture::unpack(release, "standby");
+        fixture.start_alone("copy", &format!("--standby-of-quorate={}", local_url(free_ports())));
+        fixture.ctl("copy", "standby take-over --force --own-addresses", "");
+        fixture.assert_lease_and_user("copy");
+        fixture.assert_keys(&["copy"]);
+        fixture.assert_nothing_was_repaired();
+    }
 }
 
 #[test]
 fn signed_cluster_still_refuses_unsigned_requests_and_a_revoked_key() {
-    let fixture = ModeFixture::serve(RELEASE_0_2_0, "signatures");
-    let unsigned = "ctl --endpoints=@m0,@m1,@m2,@m3";
-    let signed = |user: &str| {
-        let key = format!("--signing-key-file=pki/users/{user}/signing.key");
-        format!("{unsigned} --trusted-root-file=pki/root.pub {key}")
-    };
-    fixture.expect(&format!("{} put /new 3", signed("alice")), "OK");
-    for (client, cause) in [(unsigned.to_owned(), "only signed"), (signed("eve"), "revoked")] {
-        let line = fixture.with_addresses(&format!("{client} put /new forged"));
-        // A member that is still catching up refuses for that reason.
-        wait_for(|| {
-            let (status, error) = Program::start_in(fixture.home.path(), &line).ended();
-            assert!(!status.success(), "{line}");
-            if error.contains(cause) { Ok(()) } else { Err(error) }
-        });
+    for release in SINCE_0_2_0 {
+        let fixture = ModeFixture::serve(release, "signatures");
+        let unsigned = "ctl --endpoints=@m0,@m1,@m2,@m3";
+        let signed = |user: &str| {
+            let key = format!("--signing-key-file=pki/users/{user}/signing.key");
+            format!("{unsigned} --trusted-root-file=pki/root.pub {key}")
+        };
+        fixture.expect(&format!("{} put /new 3", signed("alice")), "OK");
+        for (client, cause) in [(unsigned.to_owned(), "only signed"), (signed("eve"), "revoked")] {
+            let line = fixture.with_addresses(&format!("{client} put /new forged"));
+            // A member that is still catching up refuses for that reason.
+            wait_for(|| {
+                let (status, error) = Program::start_in(fixture.home.path(), &line).ended();
+                assert!(!status.success(), "{line}");
+                if error.contains(cause) { Ok(()) } else { Err(error) }
+            });
+        }
+        fixture.expect(
+            &format!("{} get / --prefix", signed("alice")),
+            "/early\n1\n/late\n2\n/new\n3\n",
+        );
+        fixture.assert_nothing_was_repaired();
     }
-    fixture
-        .expect(&format!("{} get / --prefix", signed("alice")), "/early\n1\n/late\n2\n/new\n3\n");
+}
+
+#[test]
+fn authors_and_settings_are_kept() {
+    let fixture = ModeFixture::serve(RELEASE_0_3_0, "settings");
+    for key in ["early", "late"] {
+        fixture.ctl("m0", &format!("history /{key}"), &fixture.read(&format!("{key}.txt")));
+    }
+    fixture.ctl("m0", "settings", &fixture.read("settings.txt"));
     fixture.assert_nothing_was_repaired();
+}
+
+#[test]
+fn full_copies_in_a_repository_are_restored() {
+    let mut fixture = ModeFixture::unpack(RELEASE_0_3_0, "settings");
+    fixture.expect(&format!("backup restore copies {}", lone_member_flags("a")), "");
+    fixture.start_alone("a", "");
+    fixture.assert_keys(&["a"]);
 }

@@ -6,8 +6,8 @@
 //! `testdata/8b1d4e8c` is the lone member 1 of `Numbers`. Its snapshot file holds the numbers 0 to
 //! 9, and the session of the request in the file `request`, which brought 0. 10 is in its log only.
 //!
-//! `testdata/710ba911` is the same, and also has group 7 with the numbers 0 to 2 in its snapshot
-//! file and 3 in the log. Its folder `backup` is a backup of both groups.
+//! `testdata/710ba911` and `testdata/0.3.0` are the same, and also have group 7 with the numbers 0
+//! to 2 in its snapshot file and 3 in the log. Their folder `backup` is a backup of both groups.
 
 use std::fs;
 
@@ -58,7 +58,7 @@ async fn a_directory_of_a_release_takes_a_new_member() {
 
 #[tokio::test]
 async fn snapshot_file_and_session_of_a_release_are_served() {
-    for release in ["testdata/8b1d4e8c", "testdata/710ba911"] {
+    for release in ["testdata/8b1d4e8c", "testdata/710ba911", "testdata/0.3.0"] {
         let home = tempfile::tempdir().unwrap();
         unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
         let request = fs::read_to_string(home.path().join("request")).unwrap();
@@ -74,18 +74,20 @@ async fn snapshot_file_and_session_of_a_release_are_served() {
 
 #[tokio::test]
 async fn groups_of_a_release_are_served_from_its_directory_and_its_backup() {
-    let home = tempfile::tempdir().unwrap();
-    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/710ba911"), home.path());
-    let config = |dir: &str| Config::founder(home.path().join(dir), 1, [(1, address(195))]);
-    let backup = home.path().join("backup");
-    let restore = Start::Restore(backup, quorate::RestoreOptions::default());
-    for (dir, start) in [("1", Start::Resume), ("restored", restore)] {
-        let config = config(dir).request_timeout(PATIENCE);
-        let member = config.open(start, cluster::Numbers::default()).await.unwrap();
-        cluster::has(&member, 11).await;
-        let group = cluster::open(&member, 7).await;
-        cluster::add(&group, 4..5).await;
-        cluster::has(&group, 5).await;
-        member.stop().unwrap();
+    for release in ["testdata/710ba911", "testdata/0.3.0"] {
+        let home = tempfile::tempdir().unwrap();
+        unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
+        let config = |dir: &str| Config::founder(home.path().join(dir), 1, [(1, address(195))]);
+        let backup = home.path().join("backup");
+        let restore = Start::Restore(backup, quorate::RestoreOptions::default());
+        for (dir, start) in [("1", Start::Resume), ("restored", restore)] {
+            let config = config(dir).request_timeout(PATIENCE);
+            let member = config.open(start, cluster::Numbers::default()).await.unwrap();
+            cluster::has(&member, 11).await;
+            let group = cluster::open(&member, 7).await;
+            cluster::add(&group, 4..5).await;
+            cluster::has(&group, 5).await;
+            member.stop().unwrap();
+        }
     }
 }
