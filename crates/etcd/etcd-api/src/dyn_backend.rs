@@ -8,7 +8,7 @@ use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_etcd_kv::{Command, HashKv, Reader, Reply, auth::Caller};
+use quorate_etcd_kv::{Command, HashKv, Reader, Reply, Setting, SettingRequest, auth::Caller};
 use quorate_etcd_proto::{
     etcdserverpb::Member,
     inspect::{MemberBuild, RaftResponse},
@@ -100,6 +100,9 @@ dyn_backend! {
     async fn purged(revision: i64) -> Result<(), ServerError>;
     async fn examine_peer(member: u64, question: &'static [u8]) -> Option<Bytes>;
     async fn builds() -> Vec<MemberBuild>;
+    async fn own_setting(
+        caller: Option<&'a Caller>, request: &'a SettingRequest
+    ) -> Result<Option<Setting>, ServerError>;
     async fn raise_level(caller: Option<&'a Caller>, level: u32) -> Result<(), ServerError>;
 }
 

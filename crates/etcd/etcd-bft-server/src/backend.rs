@@ -19,7 +19,9 @@ use quorate_etcd_api::{
     watches::Watches,
 };
 use quorate_etcd_disk::backup::Export;
-use quorate_etcd_kv::{Command, HashKv, Reader, Reply, auth::Caller};
+use quorate_etcd_kv::{
+    Command, HashKv, Reader, Reply, Setting, SettingChange, SettingRequest, auth::Caller,
+};
 use quorate_etcd_proto::{
     etcdserverpb::{AlarmMember, Member},
     inspect::RaftResponse,
@@ -31,6 +33,7 @@ use crate::{
     founding::claims_on,
     members::{Listing, MEMBERS_MIN, faulty, id_from},
     request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
+    settings,
     shared::{Approval, BftHandle, Shared, Submission},
     state::{
         BLOCK_OPERATIONS_MAX, Outcome, announcements, merge_alarms, needs_no_signature,
@@ -264,6 +267,29 @@ impl Backend for BftHandle {
         Err(ServerError::LevelRefused(level, "--consensus bft has no feature levels".into()))
     }
 
+    async fn own_setting(
+        &self,
+        caller: Option<&Caller>,
+        request: &SettingRequest,
+    ) -> Result<Option<Setting>, ServerError> {
+        let SettingRequest { name, replace } = request;
+        let Setting { version, value } = replace.clone().unwrap_or_default();
+        let change = SettingChange { name: name.clone(), version, value };
+        settings::check(&change)?;
+        if replace.is_some() {
+            self.read_barrier().await?;
+            self.reader().access(caller)?.root()?;
+            if self.requires_signatures() {
+                return Err(settings::unsigned());
+            }
+            self.refuse_member(caller, "a setting")?;
+            let (answerer, answer) = oneshot::channel();
+            self.0.tell(|inbox| inbox.settings.push((change, answerer)));
+            answer.await.unwrap_or(Err(ServerError::Timeout))?;
+        }
+        Ok(Some(self.0.settings.lock().get(name)))
+    }
+
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {
         let mut export = Export::new(self.reader(), self.provenance().map_err(internal)?);
         let next =
@@ -326,14 +352,18 @@ impl BftHandle {
         if self.0.outcomes.are_required.load(Relaxed) {
             return Err(unsigned());
         }
+        self.refuse_member(caller, "the members")
+    }
+
+    /// Refuses a member's own certificate for a change of `what`.
+    fn refuse_member(&self, caller: Option<&Caller>, what: &str) -> Result<(), ServerError> {
         let is_caller =
             |it: &bft::Member| caller == Some(&Caller::certified(&Listing::of(it).name));
         if self.reader().auth().is_enabled() && self.listed().iter().any(is_caller) {
-            return Err(ServerError::Refused(
-                "with --consensus bft, a member's own certificate cannot change the members: use \
-                 an operator's"
-                    .into(),
-            ));
+            return Err(ServerError::Refused(format!(
+                "with --consensus bft, a member's own certificate cannot change {what}: use an \
+                 operator's"
+            )));
         }
         Ok(())
     }

@@ -12,7 +12,6 @@ use quorate_duties::{
     span_text,
 };
 use quorate_etcd_api::{backend::Backend, examination::examine_key_space};
-use quorate_etcd_kv::StorageSettings;
 use quorate_etcd_member::quota_text;
 
 use crate::shared::{BftHandle, Shared};
@@ -34,8 +33,8 @@ const SIGN: &str = " Give these commands a user's key with --signing-key-file.";
 
 fn make_room(handle: &BftHandle) -> String {
     format!(
-        "Delete keys and run `quorate ctl compaction REVISION`, or raise --quota-backend-bytes on \
-         at least {} members.",
+        "Delete keys and run `quorate ctl compaction REVISION`, or raise the quota on at least {} \
+         members with `quorate ctl settings set quota-backend-bytes SIZE`.",
         handle.report().faults_tolerated + 1
     )
 }
@@ -125,11 +124,12 @@ impl Subsystem for BftKeySpace {
         Some(BackupPart::Keys)
     }
 
-    /// The cluster stores none, since one faulty member could change it.
+    /// This member's own values, and last the quota that the members agree on.
     fn settings(&self) -> Vec<ClusterSetting> {
         let Some(shared) = self.0.upgrade() else { return Vec::new() };
-        let [quota, mode, retention] = shared.config.storage_settings(StorageSettings::UNSET);
+        let [quota, mode, retention] = shared.config.storage_settings(shared.own_settings());
         let value = quota_text(shared.published.lock().quota_bytes);
-        vec![ClusterSetting { value, origin: SettingOrigin::Members, ..quota }, mode, retention]
+        let agreed = ClusterSetting { value, origin: SettingOrigin::Members, ..quota.clone() };
+        vec![quota, mode, retention, agreed]
     }
 }

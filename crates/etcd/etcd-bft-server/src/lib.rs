@@ -33,6 +33,7 @@
 //! | `founding` | how a member finds its genesis |
 //! | `approvals` | when a member gives and withdraws its approval of a change of the members |
 //! | `state` | the state machine, its digest and its files |
+//! | `settings` | this member's own quota and automatic compaction |
 //! | `log`, `request`, `members`, `crypto` | the engine's records, requests, members and keys |
 //! | `mutant` | the injected bugs |
 //!
@@ -56,6 +57,7 @@ mod outcomes;
 mod request;
 mod revocations;
 mod revoking;
+mod settings;
 mod shared;
 mod signed;
 #[doc(hidden)]

@@ -138,6 +138,7 @@ fn held_bytes(executed: &Executed) -> usize {
         Step::Done(Ok(Outcome::Reply(Reply::Txn(it)))) => it.encoded_len(),
         Step::Done(Ok(Outcome::Reply(Reply::Cut(it)))) => it.held_bytes(),
         Step::Read(action) => action.encoded_len(),
+        Step::Setting(change) => change.encoded_len(),
         Step::ReadTxn(txn) => txn.encoded_len(),
         Step::Done(_) | Step::Renewed(..) | Step::ChangeMembers(_) | Step::Adopted => 0,
     };

@@ -39,8 +39,8 @@ pub(crate) const PASSWORD_HASH_BYTES_MAX: usize = 128;
 /// with keys of megabytes it would outgrow its limit, which stops a member, within the quota.
 pub(crate) const PUT_KEY_BYTES_MAX: usize = 32 << 10;
 
-/// The client URLs and the quota that a member announces at each start, and when its disk becomes
-/// full or has room again.
+/// The client URLs and the quota that a member announces at each start, when its quota changes, and
+/// when its disk becomes full or has room again.
 #[derive(Clone, PartialEq, Message)]
 pub struct Announcement {
     #[prost(string, repeated, tag = "1")]

@@ -15,6 +15,7 @@ use arc_swap::ArcSwap;
 use bytes::{Buf, Bytes};
 use parking_lot::{Condvar, Mutex};
 use quorate_bft as bft;
+use quorate_duties::{ClusterSetting, SettingOrigin};
 use quorate_etcd_api::{
     backend::{Admitted, ServerError},
     examination,
@@ -22,7 +23,7 @@ use quorate_etcd_api::{
     open_views::OpenViews,
     watches::Watches,
 };
-use quorate_etcd_kv::Reader;
+use quorate_etcd_kv::{Reader, SettingChange, StorageSettings};
 use quorate_etcd_member::{Respondent, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmRequest};
 use quorate_keys::signing::MemberKeys;
@@ -34,6 +35,7 @@ use crate::{
     outcomes::Outcomes,
     request::Request,
     revocations::Revocations,
+    settings::OwnSettings,
     state::{Outcome, announcements},
 };
 
@@ -135,12 +137,15 @@ pub(crate) struct Inbox {
     pub(crate) approval: Option<(Approval, Answerer)>,
     /// Calls that wait until the revocations so far are durable.
     pub(crate) revokers: Vec<oneshot::Sender<()>>,
+    /// Unsigned changes of this member's settings.
+    pub(crate) settings: Vec<(SettingChange, Answerer)>,
     pub(crate) stops: bool,
 }
 
 impl Inbox {
     pub(crate) fn is_empty(&self) -> bool {
-        let has_own = !self.submissions.is_empty() || self.approval.is_some();
+        let has_own =
+            !self.submissions.is_empty() || self.approval.is_some() || !self.settings.is_empty();
         self.messages.is_empty() && self.revokers.is_empty() && !has_own && !self.stops
     }
 
@@ -229,6 +234,8 @@ pub(crate) struct Shared {
     pub(crate) wake: Condvar,
     pub(crate) refusals: Mutex<BTreeMap<(u64, &'static str), u64>>,
     pub(crate) revocations: Mutex<Revocations>,
+    /// Only the loop changes them, after it has stored them.
+    pub(crate) settings: Mutex<OwnSettings>,
     pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
     pub(crate) questions: Mutex<BTreeMap<(u64, u64), oneshot::Sender<Bytes>>>,
     pub(crate) next_question: AtomicU64,
@@ -239,6 +246,22 @@ impl Shared {
     /// How long the engine waits for a leader.
     pub(crate) fn view_timeout(config: &ServerConfig) -> Duration {
         2 * config.election_timeout
+    }
+
+    /// The values that override this member's flags.
+    pub(crate) fn own_settings(&self) -> StorageSettings {
+        self.settings.lock().values()
+    }
+
+    pub(crate) fn log_settings(&self) {
+        for setting in self.config.storage_settings(self.own_settings()) {
+            let ClusterSetting { name, value, flag, origin } = setting;
+            if origin == SettingOrigin::Cluster {
+                tracing::info!(name, value, flag, "this member's setting overrides the flag");
+            } else if origin == SettingOrigin::Fallback {
+                tracing::warn!(name, value, "this member's setting cannot be read: set it again");
+            }
+        }
     }
 
     /// Whether this member may order a request that adds `bytes` to the state.

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorate_dial::Target;
 use quorate_etcd_api::backend::ServerError;
+use quorate_etcd_kv::SettingChange;
 use quorate_keys::{
     pki::read_key_file,
     signing::{RootPublicKey, SigningError, SigningKey, UserCertificate, UserKeys, VerifyingKey},
@@ -30,7 +31,8 @@ use crate::{
     signers::{Signers, ViewRequest},
     wire::{
         Action, Answers, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope,
-        Operations, REVOKED_BODY, REVOKED_TEXT, STREAM_SESSION_BYTES, Statement, View, view_id,
+        Operations, REVOKED_BODY, REVOKED_TEXT, STREAM_SESSION_BYTES, SettingOperation, Statement,
+        View, view_id,
     },
 };
 
@@ -238,6 +240,15 @@ impl Client {
     pub async fn revoke_key(&self, key: &VerifyingKey) -> Result<(), Status> {
         let fingerprint = Bytes::copy_from_slice(&key.fingerprint());
         self.submit(Action::RevokeKey(fingerprint), 1).await.map(drop)
+    }
+
+    /// Changes a setting at every member that executes the request. It needs an administrator.
+    pub async fn change_setting(&self, change: SettingChange) -> Result<(), Status> {
+        // Members order changes by their deadlines, so the view's clock must be the present one.
+        let view = self.view_within(Duration::ZERO).await?;
+        let operation = SettingOperation { change: Some(change) }.encode_to_vec().into();
+        let answers = self.execute(&view, &mut Session::new()?, vec![operation]).await?;
+        answers.into_iter().try_for_each(|answer| answer.map(drop))
     }
 
     /// Runs one operation, and returns its encoded response. `weight`: see [`WEIGHT_MAX`].

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
+use quorate_etcd_kv::SettingChange;
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_keys::signing::{SigningError, SigningKey, UserKeys, VerifyingKey, sha256};
 
@@ -173,6 +174,18 @@ impl Action {
     pub fn into_bytes(self) -> Bytes {
         Operation { action: Some(self) }.encode_to_vec().into()
     }
+}
+
+/// An entry of [`Operations`] that changes a setting of each member, and nothing that is
+/// replicated. Returns a header.
+///
+/// It is no [`Action`], since bytes that have both must run as in release 0.2.0, which knows only
+/// the action.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SettingOperation {
+    /// Its version is ignored.
+    #[prost(message, optional, tag = "18")]
+    pub change: Option<SettingChange>,
 }
 
 /// The start of one watch at one member.

@@ -29,6 +29,7 @@ fn settings_override_the_flags_until_they_are_reset() {
         ("set quota-backend-bytes 8G", "give bytes, or a unit"),
         ("set quota-backend-bytes 1kB", "confirm with --force"),
         ("set quota-backend-byte 8GiB", "did you mean quota-backend-bytes?"),
+        ("set quota 1GiB", "; did you mean quota-backend-bytes?"),
         ("set auto-compaction-retention 5x", "the mode is periodic"),
         ("set auto-compaction-mode revision", "set auto-compaction-retention to 0"),
         ("set auto-compaction-mode periodic", "set auto-compaction-retention to 0"),
@@ -85,7 +86,7 @@ fn mode_of_one_member_does_not_turn_hours_into_revisions_unasked() {
 }
 
 #[test]
-fn byzantine_safe_cluster_shows_its_settings_and_names_the_way_to_change_them() {
+fn byzantine_safe_cluster_takes_a_change_at_every_member() {
     let (home, names) = (tempfile::tempdir().unwrap(), ["a", "b", "c", "d"]);
     assert!(Program::start_in(home.path(), "pki init pki --members a,b,c,d").ended().0.success());
     let flags = |name: &str| {
@@ -94,9 +95,26 @@ fn byzantine_safe_cluster_shows_its_settings_and_names_the_way_to_change_them() 
     };
     let (_members, at) = cluster(home.path(), &names, flags);
     quorate_test_support::wait_for(|| match run(&at, "settings") {
-        Ok(shown) if shown.contains("value 3GiB, from the members' flags") => Ok(()),
+        Ok(shown) if shown.contains("value 3GiB, from the members") => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    assert_refused(&at, "settings set quota-backend-bytes 8GiB", "counts once 2 have it");
-    assert_refused(&at, "settings reset auto-compaction-mode", "with --auto-compaction-mode");
+    assert_refused(&at, "settings set quota-backend-bytes 8GiB", "name every member");
+    let all = quorate_test_support::wait_for(|| {
+        let listed: Value = serde_json::from_str(&run(&at, "member list -wjson")?).unwrap();
+        let urls = listed["members"].as_array().unwrap().iter();
+        let urls: Option<Vec<_>> = urls.map(|it| it["clientURLs"][0].as_str()).collect();
+        urls.map(|urls| urls.join(",")).ok_or_else(|| "a member has not started".to_owned())
+    });
+    for (line, wanted) in [
+        ("set quota-backend-bytes 8GiB", "value 8GiB, from the members"),
+        ("set auto-compaction-retention 12h", "value 12h, from the setting of"),
+        ("reset quota-backend-bytes", "value 3GiB, from the members"),
+    ] {
+        let shown = ctl_at_last(&all, &format!("settings {line}").split(' ').collect::<Vec<_>>());
+        assert!(shown.contains(wanted), "{line}: {shown}");
+    }
+    assert_refused(&all, "settings set quota-backend-bytes 2", "confirm with --force");
+    assert_refused(&all, "settings reset auto-compaction-mode", "confirm with --force");
+    let (three, _) = all.rsplit_once(',').unwrap();
+    assert_refused(three, "settings set auto-compaction-retention 24h", "whenever it leads");
 }

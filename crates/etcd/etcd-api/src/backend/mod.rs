@@ -12,7 +12,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_etcd_kv::{
-    Command, HashKv, Reader, Reply, Requester,
+    Command, HashKv, Reader, Reply, Requester, Setting, SettingRequest,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_proto::{
@@ -326,6 +326,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
                 "this server does not support feature levels".to_owned(),
             ))
         }
+    }
+
+    /// Serves the request if each member keeps its own settings. `None`: the cluster stores them.
+    ///
+    /// # Errors
+    /// `caller` may not make the change, or the member has no such setting or value.
+    fn own_setting(
+        &self,
+        caller: Option<&Caller>,
+        request: &SettingRequest,
+    ) -> impl Future<Output = Result<Option<Setting>, ServerError>> + Send {
+        let _ = (caller, request);
+        std::future::ready(Ok(None))
     }
 
     /// Adds the families that only this kind of server has to `/metrics`.

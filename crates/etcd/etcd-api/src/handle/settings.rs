@@ -1,4 +1,4 @@
-//! Quorate's own request about the cluster's replicated settings.
+//! Quorate's own request about the cluster's settings.
 
 use quorate_etcd_kv::{
     COMPACTION_SETTING, Command, FEATURE_LEVEL_PROMISES, QUOTA_SETTING, Setting, SettingChange,
@@ -12,8 +12,19 @@ use crate::{backend::ServerError, front::Front};
 /// # Errors
 /// The feature level is too low, the change is beyond a limit, and those of a proposal.
 pub async fn call(front: &Front, request: SettingRequest) -> Result<Setting, ServerError> {
-    let SettingRequest { name, replace } = request;
     front.confirm_root().await?;
+    if let SettingRequest { name, replace: Some(Setting { value, .. }) } = &request {
+        if [QUOTA_SETTING, COMPACTION_SETTING].contains(&&**name) {
+            let text = String::from_utf8_lossy(value);
+            front.audit(format_args!("setting {name:?} to {:.64}", format!("{text:?}")));
+        } else {
+            front.audit(format_args!("setting {name:?}"));
+        }
+    }
+    if let Some(own) = front.backend.own_setting(front.caller.as_ref(), &request).await? {
+        return Ok(own);
+    }
+    let SettingRequest { name, replace } = request;
     let level = front.look_up(&(), |front, ()| front.backend.reader().feature_level());
     if level.await?? < FEATURE_LEVEL_PROMISES {
         return Err(ServerError::Refused(format!(
@@ -22,12 +33,6 @@ pub async fn call(front: &Front, request: SettingRequest) -> Result<Setting, Ser
         )));
     }
     if let Some(Setting { version, value }) = replace {
-        if [QUOTA_SETTING, COMPACTION_SETTING].contains(&&*name) {
-            let text = String::from_utf8_lossy(&value);
-            front.audit(format_args!("setting {name:?} to {:.64}", format!("{text:?}")));
-        } else {
-            front.audit(format_args!("setting {name:?}"));
-        }
         let change = SettingChange { name: name.clone(), version, value };
         if !change.fits() {
             return Err(ServerError::RequestTooLarge);

@@ -4,12 +4,13 @@
 //! are sent, blocks are applied, the new state becomes visible, watches are notified, and then
 //! clients are answered. A block whose purge is large takes several rounds; meanwhile the member
 //! votes, and later blocks wait. `catch_up` fetches and serves snapshots; `waiters` holds this
-//! member's requests; `clock` gives the time of its votes; `keys` acts on revocations, and `space`
-//! on a full disk.
+//! member's requests; `clock` gives the time of its votes; `keys` acts on revocations,
+//! `settings` on changed settings, and `space` on a full disk.
 
 mod catch_up;
 mod clock;
 mod keys;
+mod settings;
 mod signed;
 mod space;
 mod waiters;
@@ -126,7 +127,7 @@ impl BftNode {
         let fits = config.max_request_bytes as usize <= most;
         ensure!(fits, "with --consensus bft, --max-request-bytes is at most {most}");
         let client_urls = config.advertise_client_urls.clone();
-        let largest = Announcement { client_urls, quota_bytes: config.quota_flag_bytes() };
+        let largest = Announcement { client_urls, quota_bytes: u64::MAX };
         let fits = largest.with_disk_full(true).encoded_len() <= ANNOUNCEMENT_BYTES_MAX;
         ensure!(fits, "--advertise-client-urls is longer than {ANNOUNCEMENT_BYTES_MAX} bytes");
         Ok(())
@@ -151,6 +152,7 @@ impl BftNode {
         let mut log =
             RecordLog::open(Arc::clone(&directory.vfs), &directory.path.join("wal"), wal)?;
         let revocations = directory.stored_revocations()?;
+        let settings = directory.stored_settings()?;
         origin.note_root(&keys, &mut directory)?;
         let (files, certified) = StateFiles::start(directory)?;
         let mut machine = machine_at(&certified, &metrics)?;
@@ -164,7 +166,7 @@ impl BftNode {
             lease_clock_ms: 0,
             keys: 0,
             live_bytes: 0,
-            quota_bytes: config.quota_flag_bytes(),
+            quota_bytes: config.quota_in_force(settings.values()),
             disk_alarms: Vec::new(),
             is_quota_closed: false,
             file_bytes: 0,
@@ -191,6 +193,7 @@ impl BftNode {
             wake: Condvar::new(),
             refusals: Mutex::default(),
             revocations: Mutex::new(revocations),
+            settings: Mutex::new(settings),
             respondent: OnceLock::new(),
             questions: Mutex::default(),
             next_question: AtomicU64::new(0),
@@ -198,6 +201,7 @@ impl BftNode {
         });
         shared.outcomes.are_required.store(machine.requires_signatures(), Relaxed);
         crate::duties::register(&shared);
+        shared.log_settings();
         let mut effects = Vec::new();
         let engine = start_engine(&shared, &certified, &mut log, &mut effects)?;
         let status = engine.status();
@@ -270,6 +274,7 @@ impl BftNode {
         }
         self.take_messages(inbox.messages)?;
         self.store_revocations(inbox.revokers)?;
+        self.take_settings(inbox.settings)?;
         if let Some((approval, answerer)) = inbox.approval {
             drop(answerer.send(self.approve(approval).map(|()| Outcome::Done)));
         }
@@ -351,6 +356,7 @@ impl BftNode {
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
         let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
+        self.compactor.configure(shared.config.compaction_in_force(shared.own_settings()), mono);
         let due = self.compactor.due(mono, reader.revision(), reader.compact_revision());
         // With signed requests, a compaction takes effect when f+1 members have asked for it.
         let asks = status.leader == shared.origin.member_id() || self.machine.requires_signatures();
@@ -451,6 +457,7 @@ impl BftNode {
         self.publish_state(block.height)?;
         shared.published.lock().committed_at = Some(begun);
         shared.watches.publish(&revisions);
+        self.take_signed_settings(&executed, block.height)?;
         self.publish_outcomes(executed);
         for (origin_and_reason, count) in skipped {
             *shared.refusals.lock().entry(origin_and_reason).or_default() += count;

@@ -9,7 +9,7 @@ use quorate_duties::DiskRoom;
 
 use super::BftNode;
 use crate::{
-    request::{Announcement, CLOSED_QUOTA_BYTES, Request, is_quota_closed},
+    request::{Announcement, CLOSED_QUOTA_BYTES, Request},
     state::OVERRUN_BYTES_MAX,
 };
 
@@ -71,7 +71,8 @@ impl BftNode {
         let is_full = self.machine.requires_signatures() && config.disk.keys.level().is_full();
         let is_overrun = self.machine.overrun_bytes > OVERRUN_BYTES_MAX
             && !self.machine.disk_alarms(self.members.len()).is_empty();
-        let quota_bytes = if is_overrun { CLOSED_QUOTA_BYTES } else { config.quota_flag_bytes() };
+        let own_bytes = config.quota_in_force(self.handle.0.own_settings());
+        let quota_bytes = if is_overrun { CLOSED_QUOTA_BYTES } else { own_bytes };
         let client_urls = config.advertise_client_urls.clone();
         Announcement { client_urls, quota_bytes }.with_disk_full(is_full)
     }
@@ -88,10 +89,10 @@ impl BftNode {
     fn space_request(&self) -> Option<Request> {
         let shared = &self.handle.0;
         let room = &shared.config.disk.keys;
-        let space_of = |it: &Announcement| (it.is_disk_full(), is_quota_closed(it.quota_bytes));
         let (due, last) =
             (self.announcement(), self.machine.announcement_of(shared.origin.member_id()));
-        if space_of(&due) != last.map(space_of).unwrap_or_default() {
+        // The quota has the marks of a full disk too.
+        if last.is_some_and(|last| last.quota_bytes != due.quota_bytes) {
             Some(Request::Announce(due))
         } else if !room.level().is_full() {
             None

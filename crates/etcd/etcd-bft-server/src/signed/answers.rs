@@ -81,6 +81,7 @@ pub(crate) async fn body(
             Step::ChangeMembers(change) => {
                 Box::pin(replier.change(member, change, executed.deadline_ms)).await?
             }
+            Step::Setting(_) => Ok(replier.bare()),
             Step::Adopted => {
                 member.unsigned_approvals_voided().await?;
                 Ok(replier.bare())

@@ -22,6 +22,7 @@ use quorate_lsm::{IngestFiles, IngestWriter, Lsm, LsmConfig, LsmResources, Table
 use quorate_vfs::Vfs;
 
 use super::{StateDigest, tables};
+use crate::settings::{self, OwnSettings};
 
 /// The table of this member's local data, which no snapshot contains.
 const LOCAL: Table = Table("bft_local");
@@ -32,6 +33,8 @@ const HEIGHT_KEY: &[u8] = b"height";
 /// Present from the start of a restore until its end.
 const RESTORING_KEY: &[u8] = b"restoring";
 const REVOCATIONS_KEY: &[u8] = b"revocations";
+/// A setting's name follows it.
+const SETTING_PREFIX: &str = "setting/";
 /// The pause of the compaction thread. Its jobs also remove the files that views have released.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(500);
 
@@ -158,6 +161,17 @@ impl BftDirectory {
         Ok(self.lsm.view()?.get(LOCAL, REVOCATIONS_KEY)?.unwrap_or_default())
     }
 
+    pub(crate) fn stored_settings(&self) -> Result<OwnSettings> {
+        let (view, mut loaded) = (self.lsm.view()?, OwnSettings::default());
+        for name in settings::NAMES {
+            let stored = view.get(LOCAL, format!("{SETTING_PREFIX}{name}").as_bytes());
+            if let Some(record) = stored.context("read this member's settings")? {
+                loaded.load(name, &record);
+            }
+        }
+        Ok(loaded)
+    }
+
     pub(crate) fn stored_origin(&self) -> Result<Option<Bytes>> {
         Ok(self.lsm.view()?.get(LOCAL, ORIGIN_KEY)?)
     }
@@ -258,6 +272,13 @@ impl StateFiles {
         let mut batch = Batch::new();
         batch.put(LOCAL, REVOCATIONS_KEY, encoded);
         self.lsm.lock().commit(batch, Durability::Durable).context("store a revocation")
+    }
+
+    /// Replaces the record of one of this member's settings, durably.
+    pub(crate) fn store_setting(&self, name: &str, record: Vec<u8>) -> Result<()> {
+        let mut batch = Batch::new();
+        batch.put(LOCAL, format!("{SETTING_PREFIX}{name}").into_bytes(), record);
+        self.lsm.lock().commit(batch, Durability::Durable).context("store a setting")
     }
 
     /// Begins to ingest the pairs of a snapshot.

@@ -10,7 +10,9 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
-use quorate_etcd_kv::{Command, auth::Caller};
+use quorate_etcd_kv::{
+    COMPACTION_SETTING, Command, QUOTA_SETTING, Setting, SettingRequest, auth::Caller,
+};
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_keys::signing::{MemberKeys, SignatureSuite};
@@ -22,7 +24,7 @@ use super::{apply, empty_machine, put, request};
 use crate::{
     BftChannel, BftDirectory, BftFounding, BftHandle, BftNode, BftOrigin, BftPeers, BftStop,
     log::RecordLog,
-    request::{Announcement, PUT_KEY_BYTES_MAX, Request},
+    request::PUT_KEY_BYTES_MAX,
     shared::{CONSOLE_MESSAGE_BYTES_MAX, PEER_INBOX_BYTES_MAX},
 };
 
@@ -196,6 +198,48 @@ async fn the_approval_that_completes_a_change_is_answered_with_success() {
     }
 }
 
+pub(super) fn new_quota(bytes: u64) -> SettingRequest {
+    let replace = Some(Setting { version: 0, value: bytes.to_string().into() });
+    SettingRequest { name: QUOTA_SETTING.into(), replace }
+}
+
+async fn await_state(member: &BftHandle, holds: impl Fn() -> bool) {
+    let wait = async {
+        while !holds() {
+            member.read_barrier().await.unwrap();
+        }
+    };
+    tokio::time::timeout(PATIENCE, wait).await.unwrap();
+}
+
+pub(super) async fn await_quota(member: &BftHandle, bytes: u64) {
+    await_state(member, || member.status().quota_bytes == bytes).await;
+}
+
+#[tokio::test]
+async fn own_settings_count_without_a_restart_and_after_one() {
+    let (network, disks) = (Network::default(), NAMES.map(|_| Arc::new(MemoryVfs::new())));
+    let start = |at: usize| Running::start(NAMES[at], &disks[at], &network);
+    let first = [0, 1, 2].map(start);
+    let replace = Some(Setting { version: 0, value: "periodic 100000000".into() });
+    let retention = SettingRequest { name: COMPACTION_SETTING.into(), replace };
+    for (Running(member, _), gib) in first.iter().zip([9, 8, 7]) {
+        member.ready().await.unwrap();
+        member.own_setting(None, &new_quota(gib << 30)).await.unwrap();
+        member.own_setting(None, &retention).await.unwrap();
+    }
+    let member = &first[0].0;
+    await_quota(member, 8 << 30).await;
+    member.order(put("k", "v", 0), async { Ok(None) }).await.unwrap();
+    await_state(member, || member.reader().compact_revision() == 2).await;
+    let stored = member.0.own_settings();
+    for member in first {
+        member.stop(&network);
+    }
+    let restarted = node("a", &disks[0], &network);
+    assert_eq!(restarted.handle().0.own_settings(), stored);
+}
+
 #[tokio::test]
 async fn full_quota_is_a_finding_whose_remedy_works() {
     let network = Network::default();
@@ -203,8 +247,7 @@ async fn full_quota_is_a_finding_whose_remedy_works() {
     // The first member's own quota is the default, and does not count.
     for Running(member, _) in &members[1..] {
         member.ready().await.unwrap();
-        let small = Announcement { client_urls: Vec::new(), quota_bytes: 1 << 20 };
-        member.order(Request::Announce(small), async { Ok(None) }).await.unwrap();
+        member.own_setting(None, &new_quota(1 << 20)).await.unwrap();
     }
     let member = &members[0].0;
     member.ready().await.unwrap();
@@ -213,11 +256,9 @@ async fn full_quota_is_a_finding_whose_remedy_works() {
         let all = member.0.metrics.subsystems.examine().findings.into_iter();
         all.filter(|it| it.code.starts_with("quota")).collect::<Vec<_>>()
     };
+    await_quota(member, 1 << 20).await;
     order(put("k", vec![7; 1 << 20], 0)).await.unwrap();
     order(put("l", "v", 0)).await.unwrap_err();
-    while member.0.published.lock().quota_bytes != 1 << 20 {
-        member.read_barrier().await.unwrap();
-    }
     let [alarm, low] = findings().try_into().unwrap();
     assert!(alarm.remedy.contains("does not clear by itself"), "{alarm:?}");
     assert!(low.remedy.contains("at least 2 members"), "{low:?}");

@@ -12,7 +12,10 @@ use quorate_etcd_api::{
     backend::{Backend, MembersChange, ServerError},
     serve::{ListenAddress, Running, ServeConfig},
 };
-use quorate_etcd_kv::auth::{AuthChange, Caller, ROOT};
+use quorate_etcd_kv::{
+    QUOTA_SETTING, SettingChange,
+    auth::{AuthChange, Caller, ROOT},
+};
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::{
     authpb::User,
@@ -556,5 +559,21 @@ async fn puts_that_a_liar_orders_during_the_disk_alarm_are_bounded() {
     let disarm = pb::AlarmRequest { action, member_id, alarm };
     call::<pb::AlarmResponse>(&client, "Maintenance/Alarm", disarm).await.unwrap();
     write(client, "l".into()).await.unwrap();
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn only_an_administrator_changes_a_setting_once_signatures_are_required() {
+    let cluster = Cluster::with_liar().await;
+    let member = &cluster.members[1].0;
+    let change = SettingChange { name: QUOTA_SETTING.into(), version: 0, value: "7000000".into() };
+    let unsigned = member.own_setting(None, &cluster::new_quota(1)).await.unwrap_err();
+    assert!(unsigned.to_string().contains("only signed changes"), "{unsigned}");
+    let of_user = cluster.client("ann").change_setting(change.clone()).await.unwrap_err();
+    assert!(of_user.message().contains("administrator's signature"), "{of_user}");
+    member.read_barrier().await.unwrap();
+    assert!(member.0.settings.lock().get(QUOTA_SETTING).value.is_empty());
+    cluster.client("admin").change_setting(change).await.unwrap();
+    cluster::await_quota(member, 7_000_000).await;
     cluster.stop();
 }

@@ -311,3 +311,26 @@ fn restore_keeps_the_protections_and_carries_each_kind_of_row_as_declared() {
     assert_eq!(output.skipped, [((HONEST, "forged"), 1), ((HONEST, "unsigned"), 1)].into());
     assert_eq!(machine.keys, 1);
 }
+
+#[test]
+fn a_setting_leaves_the_state_of_a_release_that_does_not_know_it() {
+    let name = quorate_etcd_kv::QUOTA_SETTING.into();
+    let change = Some(quorate_etcd_kv::SettingChange { name, version: 0, value: "7".into() });
+    let setting = quorate_etcd_signed::wire::SettingOperation { change }.encode_to_vec();
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let (put, admin) = (action(Command::Put(put)).into_bytes(), user("admin"));
+    let state_after = |list: Vec<Bytes>| {
+        let operations = Operations { list }.encode_to_vec().into();
+        let statement = Statement { operations, ..statement(&admin, 2, 0, vec![]) };
+        let adoption = signed(&admin, 1, 0, vec![Action::RequireSignatures(())]);
+        let mut machine = trusting(empty_machine());
+        apply(&mut machine, HONEST, 0, &[adoption, ordered(&statement.seal(&admin).unwrap())]);
+        assert_eq!(machine.keys, 1);
+        machine.checkpoint(1).unwrap().hash
+    };
+    let both = [&*put, &*setting].concat();
+    assert_eq!(
+        state_after(vec![setting.into(), both.into()]),
+        state_after(vec![Bytes::new(), put])
+    );
+}

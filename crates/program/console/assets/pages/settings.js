@@ -7,7 +7,7 @@ import { badge, card, empty, heading, memberChoice, problem, rootOnly, table, te
 
 const SHARED = new Map([
     ["cluster", "The cluster (ctl settings)"],
-    ["members", "The members' flags"],
+    ["members", "The members"],
     ["fallback", "A fallback: the cluster's value is unreadable"],
 ]);
 

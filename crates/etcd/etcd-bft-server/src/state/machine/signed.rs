@@ -11,14 +11,14 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_api::backend::{MembersChange, ServerError};
 use quorate_etcd_kv::{
-    Command,
+    Command, SettingChange,
     auth::{AuthChange, AuthCommand, Caller, ROOT, Right},
     check,
 };
 use quorate_etcd_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_etcd_signed::wire::{
     Action, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope, Operation, Operations,
-    REPLY_BYTES_MAX, RequestId, Statement,
+    REPLY_BYTES_MAX, RequestId, SettingOperation, Statement,
 };
 use quorate_keys::signing::UserClaims;
 
@@ -27,6 +27,7 @@ use crate::{
     members::faulty,
     mutant::SignedBug,
     request::{PUT_KEY_BYTES_MAX, Traits},
+    settings,
     state::{
         ADOPTED_ROOT, BLOCK_OPERATIONS_MAX,
         signers::{Certificates, REVOKED_KEYS_MAX, session_of},
@@ -98,6 +99,8 @@ pub(crate) enum Step {
     ReadTxn(pb::TxnRequest),
     /// An administrator asks for it. Each member approves it when the client asks for its answer.
     ChangeMembers(MembersChange),
+    /// An administrator asks for it. Each member stores it beside the state, before it confirms.
+    Setting(SettingChange),
     /// Signatures are required. It is confirmed once the earlier approvals are withdrawn.
     Adopted,
 }
@@ -193,7 +196,7 @@ impl Machine {
         let list = Operations::decode(operations).map(|it| it.list).unwrap_or_default();
         // An envelope with too many gets one answer, the refusal of a malformed operation.
         let list = if list.len() > ENVELOPE_OPERATIONS_MAX { vec![Bytes::new()] } else { list };
-        let actions = list.into_iter().map(|it| Operation::decode(it).ok()?.action);
+        let actions = list.iter().map(|it| Operation::decode(it.clone()).ok()?.action);
         let count = |it: &Option<Action>| {
             if let Some(Action::Command(command)) = it { Command::operations(command) } else { 1 }
         };
@@ -219,6 +222,11 @@ impl Machine {
                      comparisons and operations, and a change of users at most {} bytes",
                     4 * BLOCK_OPERATIONS_MAX
                 )))
+            } else if action.is_none()
+                && let Some(Ok(SettingOperation { change: Some(change) })) =
+                    list.get(step).cloned().map(SettingOperation::decode)
+            {
+                Some(self.setting(change, &claims))
             } else {
                 self.operation(action, &claims, slot, origin, members)?
             };
@@ -343,6 +351,23 @@ impl Machine {
                 Err(_) => refusal("a key's fingerprint has 32 bytes"),
             },
         }))
+    }
+
+    /// Changes nothing here, so the state stays that of a member of 0.2.0, which refuses it.
+    fn setting(&self, change: SettingChange, claims: &UserClaims) -> Step {
+        if let Err(error) = settings::check(&change) {
+            return Step::Done(Err(error));
+        }
+        let value = String::from_utf8_lossy(&change.value);
+        let audited = format!("setting {} to {value:.64}", change.name);
+        if self.administers(claims, &audited) {
+            Step::Setting(change)
+        } else {
+            refusal(
+                "a change of a setting needs an administrator's signature: `quorate pki issue \
+                 --administrator` makes such a key",
+            )
+        }
     }
 
     /// Whether the signer may make an administrator's change. Logs it if so.

@@ -1,8 +1,10 @@
 //! `settings`: the values that change while a cluster runs.
 //!
 //! A member's health report has the values in force in every mode. The key space stores the quota
-//! and automatic compaction ([`storage`]), and placement those of TiKV's API.
+//! and automatic compaction ([`storage`]), and placement those of TiKV's API. With
+//! `--consensus bft` each member stores its own ([`members`]).
 
+mod members;
 mod storage;
 
 use anyhow::{Context, anyhow};
@@ -13,6 +15,7 @@ use quorate_cli_common::{
     output,
 };
 use quorate_duties::{BackupPart, ProcessHealth, SettingOrigin};
+use quorate_etcd_kv::SettingRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -86,7 +89,13 @@ struct SettingRow {
 /// Shows the settings, optionally after changing one.
 pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), CliError> {
     let (name, value, is_forced) = match args.verb {
-        None => return show(session, ask(session).await, None).await,
+        None => {
+            let report = ask(session).await;
+            if report.as_ref().is_ok_and(storage::is_of_bft) {
+                members::warn_of_differences(session).await;
+            }
+            return show(session, report, None).await;
+        }
         Some(SettingsVerb::Set { name, value, force }) => (name, Some(value), force),
         Some(SettingsVerb::Reset { name, force }) => (name, None, force),
     };
@@ -97,7 +106,17 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
         return change_in_placement(session, &name, value.as_deref()).await;
     };
     let channel = session.connect().await?;
-    storage::change(&channel, flag, value.as_deref(), is_forced).await?;
+    let mut before = report(&channel).await?;
+    if before.is_codes_only {
+        // Unlike the report, this call waits for a member that is catching up.
+        channel.unary(&SettingRequest { name: flag.setting().to_owned(), replace: None }).await?;
+        before = report(&channel).await?;
+    }
+    if storage::is_of_bft(&before) || session.signer.is_some() {
+        let after = Box::pin(members::change(session, flag, value.as_deref(), is_forced)).await?;
+        return show(session, Ok(after), Some(Vec::new())).await;
+    }
+    storage::change(&channel, &before, flag, value.as_deref(), is_forced).await?;
     let report = report(&channel).await;
     // The change is made, so placement's trouble must not fail the command.
     let of_tikv = if report.as_ref().is_ok_and(has_regions) {
@@ -129,42 +148,45 @@ async fn change_in_placement(
     name: &str,
     text: Option<&str>,
 ) -> Result<(), CliError> {
-    let unknown = || {
-        let names = StorageFlag::ALL.map(|flag| flag.name().to_owned());
-        let (known, hint) = (names.join(", "), suggestion(name, names.iter().cloned()));
-        format!("{name:?} is none of {known}{hint}")
-    };
     let Some(text) = text else {
         let way_out = "Flags only seed the settings of TiKV's API: use `quorate ctl settings set`.";
-        return Err(bad_arguments(format!("{}\n{way_out}", unknown())));
+        let hint = if name.starts_with("tikv-") { format!("\n{way_out}") } else { String::new() };
+        return Err(bad_arguments(unknown(name, &[]) + &hint));
     };
-    let is_of_tikv = name.starts_with("tikv-");
-    let posted = async {
-        let change = placement_change(name, text)?;
-        let answer = PdHttp::connect(session).await?.post(PD_ROUTE, &change).await?;
-        anyhow::Ok(SettingRows::deserialize(&answer).context("read the settings")?.settings)
-    };
-    match posted.await {
-        Ok(rows) => show(session, ask(session).await, Some(rows)).await,
-        Err(error) if error.is::<BadValue>() && is_of_tikv => Err(bad_arguments(error.to_string())),
-        Err(error) if is_of_tikv => Err(error.into()),
-        // TiKV's settings may be named without their prefix.
-        Err(error) if matches!(error.downcast_ref(), Some(PdError::NotServed)) => {
-            Err(bad_arguments(unknown()))
+    // TiKV's settings may be named without their prefix.
+    if !name.starts_with("tikv-") {
+        let known = match of_placement(session).await {
+            Ok(rows) => rows,
+            Err(error) if matches!(error.downcast_ref(), Some(PdError::NotServed)) => Vec::new(),
+            Err(error) => {
+                let unknown = unknown(name, &[]);
+                return Err(anyhow!("{unknown}\nNo other names could be read: {error:#}").into());
+            }
+        };
+        if known.iter().all(|row| row.name.strip_prefix("tikv-") != Some(name)) {
+            return Err(bad_arguments(unknown(name, &known)));
         }
-        Err(error) if error.is::<BadValue>() => {
-            Err(bad_arguments(format!("{}\nAs a setting of TiKV's API: {error}", unknown())))
-        }
-        Err(error) => Err(anyhow!("{}\nAs a setting of TiKV's API: {error:#}", unknown()).into()),
     }
+    let change = placement_change(name, text).map_err(bad_arguments)?;
+    let answer = PdHttp::connect(session).await?.post(PD_ROUTE, &change).await?;
+    let rows = SettingRows::deserialize(&answer).context("read the settings")?.settings;
+    show(session, ask(session).await, Some(rows)).await
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct BadValue(String);
+/// The error's text for a name that no setting has.
+fn unknown(name: &str, of_tikv: &[SettingRow]) -> String {
+    let mut names = StorageFlag::ALL.map(|flag| flag.name().to_owned()).to_vec();
+    names.extend(of_tikv.iter().map(|row| shown_text(row.name.as_bytes())));
+    let containing: Vec<_> = names.iter().filter(|known| known.contains(name)).collect();
+    let hint = match containing.as_slice() {
+        [only] => format!("; did you mean {only}?"),
+        _ => suggestion(name, names.iter().cloned()),
+    };
+    format!("{name:?} is none of {}{hint}", names.join(", "))
+}
 
 /// Builds the request for a change. The route takes durations in milliseconds.
-fn placement_change(name: &str, text: &str) -> Result<Value, BadValue> {
+fn placement_change(name: &str, text: &str) -> Result<Value, String> {
     let name = format!("tikv-{}", name.strip_prefix("tikv-").unwrap_or(name));
     let value = if name.ends_with("-time") {
         values::duration(text).map(|time| time.as_millis().try_into().unwrap_or(u64::MAX))
@@ -173,7 +195,7 @@ fn placement_change(name: &str, text: &str) -> Result<Value, BadValue> {
     } else {
         values::number::<u64>(text)
     };
-    let value = value.map_err(|why| BadValue(format!("{text:?} for {name}: {why}")))?;
+    let value = value.map_err(|why| format!("{text:?} for {name}: {why}"))?;
     Ok(json!({ "name": name, "value": value }))
 }
 
@@ -211,7 +233,7 @@ async fn show(
     });
     let member = report.members.iter().find(|it| it.id == report.member);
     let member = shown_text(member.map_or("", |it| &it.name).as_bytes());
-    let rows = settings.iter().map(|row| row.cells(&member)).collect();
+    let rows = settings.iter().map(|row| row.cells(&member, storage::is_of_bft(&report))).collect();
     session.show(&PdListing { head: HEAD, rows, json: json!(SettingRows { settings }) })?;
     if report.health.checked.iter().any(|subject| subject == "the archive") {
         output::complain(format_args!("{ARCHIVE_RETENTION}"));
@@ -220,13 +242,14 @@ async fn show(
 }
 
 impl SettingRow {
-    fn cells(&self, member: &str) -> Vec<String> {
+    fn cells(&self, member: &str, is_own: bool) -> Vec<String> {
         let from = match self.from {
+            SettingOrigin::Cluster if is_own => format!("the setting of {member}"),
             SettingOrigin::Cluster => "the cluster".to_owned(),
             SettingOrigin::Flag => format!("the flag of {member}"),
             SettingOrigin::Default => format!("the default of {member}"),
-            SettingOrigin::Members => "the members' flags".to_owned(),
-            SettingOrigin::Fallback => "a fallback: the cluster's value is unreadable".to_owned(),
+            SettingOrigin::Members => "the members".to_owned(),
+            SettingOrigin::Fallback => "a fallback: the stored value is unreadable".to_owned(),
         };
         vec![shown_text(self.name.as_bytes()), shown_text(self.text.as_bytes()), from]
     }

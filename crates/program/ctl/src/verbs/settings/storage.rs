@@ -13,8 +13,11 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::etcdserverpb::StatusRequest;
 use quorate_etcd_server::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, QUOTA_BYTES_DEFAULT};
 
-use super::{SettingRow, report};
-use crate::{args::bad_arguments, client::channel::Channel};
+use super::SettingRow;
+use crate::{
+    args::bad_arguments,
+    client::{channel::Channel, session::CallError},
+};
 
 /// A flag that a setting of the key space overrides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +42,36 @@ impl StorageFlag {
         }
     }
 
+    /// The name of the setting that holds it.
+    pub(super) fn setting(self) -> &'static str {
+        if self == Self::Quota { QUOTA_SETTING } else { COMPACTION_SETTING }
+    }
+
+    /// Its value in force. A Byzantine-safe member reports the agreed quota after its own.
     fn find(self, report: &ProcessHealth) -> Option<&ClusterSetting> {
+        report.settings.iter().rfind(|it| it.name == self.name())
+    }
+
+    /// The member's own value.
+    pub(super) fn own(self, report: &ProcessHealth) -> Option<&ClusterSetting> {
         report.settings.iter().find(|it| it.name == self.name())
+    }
+
+    /// The setting that the member has stored, as far as its report tells.
+    pub(super) fn stored(self, report: &ProcessHealth) -> Setting {
+        let text = |flag: Self| flag.own(report).map_or("", |it| it.value.as_str());
+        let value = match self.own(report).map(|it| it.origin) {
+            Some(SettingOrigin::Flag | SettingOrigin::Default) => Some(String::new()),
+            Some(SettingOrigin::Cluster) if self == Self::Quota => {
+                quota_bytes(text(self)).ok().map(|bytes| bytes.to_string())
+            }
+            Some(SettingOrigin::Cluster) => CompactionMode::parse(text(Self::Mode))
+                .and_then(|mode| mode.with_retention(text(Self::Retention)))
+                .ok()
+                .map(AutoCompaction::to_setting),
+            Some(SettingOrigin::Members | SettingOrigin::Fallback) | None => None,
+        };
+        Setting { version: 0, value: value.unwrap_or_else(|| "unreadable".to_owned()).into() }
     }
 
     /// The value of the member's flag, or its default.
@@ -73,51 +104,46 @@ pub(super) fn rows(report: &ProcessHealth) -> Vec<SettingRow> {
     StorageFlag::ALL.into_iter().filter_map(row).collect()
 }
 
-/// The error for a report without these settings.
-pub(super) fn none_reported(report: &ProcessHealth) -> CliError {
-    let why = if report.is_codes_only {
+/// Whether the report is that of a Byzantine-safe member.
+pub(super) fn is_of_bft(report: &ProcessHealth) -> bool {
+    StorageFlag::Quota.find(report).is_some_and(|it| it.origin == SettingOrigin::Members)
+}
+
+pub(super) fn quota_in_force(report: &ProcessHealth) -> Option<u64> {
+    quota_bytes(&StorageFlag::Quota.find(report)?.value).ok()
+}
+
+/// Why a report lacks these settings.
+pub(super) fn why_none(report: &ProcessHealth) -> &'static str {
+    if report.is_codes_only {
         "this member is catching up: try again, or ask another one"
     } else {
         "this is a witness, a joined store or an older release: ask a member of this release"
-    };
-    anyhow!("no quota and no retention were reported; {why}").into()
+    }
+}
+
+/// The error for a report without these settings.
+pub(super) fn none_reported(report: &ProcessHealth) -> CliError {
+    anyhow!("no quota and no retention were reported; {}", why_none(report)).into()
 }
 
 /// Stores `text` as the flag's value in the cluster; `None` removes the cluster's value.
 pub(super) async fn change(
     channel: &Channel,
+    report: &ProcessHealth,
     flag: StorageFlag,
     text: Option<&str>,
     is_forced: bool,
 ) -> Result<(), CliError> {
-    let mut report = report(channel).await?;
-    let name = if flag == StorageFlag::Quota { QUOTA_SETTING } else { COMPACTION_SETTING };
-    let request = |replace| SettingRequest { name: name.to_owned(), replace };
-    if StorageFlag::Quota.find(&report).is_some_and(|it| it.origin == SettingOrigin::Members) {
-        return Err(refused_under_bft(flag, report.members.len()));
-    }
-    // Unlike the report, this call waits for a member that is catching up.
+    let request = |replace| SettingRequest { name: flag.setting().to_owned(), replace };
     let stored = channel.unary(&request(None)).await?;
-    if report.is_codes_only {
-        report = super::report(channel).await?;
-    }
-    flag.find(&report).ok_or_else(|| none_reported(&report))?;
-    let value = match (flag, text) {
-        (StorageFlag::Quota, _) => {
-            let wanted = text.unwrap_or_else(|| flag.given(&report));
-            let bytes = quota_bytes(wanted).map_err(flag.invalid(wanted))?;
-            check_size(channel, bytes, is_forced).await?;
-            text.map(|_| bytes.to_string())
-        }
-        (_, None) => {
-            check_reset(&stored, &report, is_forced)?;
-            None
-        }
-        (_, Some(text)) => {
-            let after = compaction(flag, text, &stored, &report)?;
-            check_unit(after, &stored, is_forced)?;
-            Some(after.to_setting())
-        }
+    flag.find(report).ok_or_else(|| none_reported(report))?;
+    let value = if flag == StorageFlag::Quota {
+        let bytes = wanted_quota(text, report)?;
+        check_size(data_bytes(channel).await?, bytes, is_forced)?;
+        text.map(|_| bytes.to_string())
+    } else {
+        wanted_compaction(flag, text, &stored, report, is_forced)?
     };
     let wanted = Setting { version: stored.version, value: value.unwrap_or_default().into() };
     // No second attempt: after another change of the mode, the same number may mean far less.
@@ -125,6 +151,26 @@ pub(super) async fn change(
         return Ok(());
     }
     Err(anyhow!("another change came first: see `quorate ctl settings`, and try again").into())
+}
+
+/// The quota that `text` names, or else the member's flag.
+pub(super) fn wanted_quota(text: Option<&str>, report: &ProcessHealth) -> Result<u64, CliError> {
+    let wanted = text.unwrap_or_else(|| StorageFlag::Quota.given(report));
+    quota_bytes(wanted).map_err(StorageFlag::Quota.invalid(wanted))
+}
+
+/// The value that replaces `stored` when `flag` changes to `text`; `None` for a reset.
+pub(super) fn wanted_compaction(
+    flag: StorageFlag,
+    text: Option<&str>,
+    stored: &Setting,
+    report: &ProcessHealth,
+    is_forced: bool,
+) -> Result<Option<String>, CliError> {
+    let Some(text) = text else { return check_reset(stored, report, is_forced).map(|()| None) };
+    let after = compaction(flag, text, stored, report)?;
+    check_unit(after, stored, is_forced)?;
+    Ok(Some(after.to_setting()))
 }
 
 /// A number that the other members' flags count in hours must not become revisions unnoticed.
@@ -164,8 +210,15 @@ fn quota_bytes(text: &str) -> Result<u64, ValueError> {
     })
 }
 
-async fn check_size(channel: &Channel, quota_bytes: u64, is_forced: bool) -> Result<(), CliError> {
-    let size_bytes = channel.unary(&StatusRequest::default()).await?.db_size.cast_unsigned();
+pub(super) async fn data_bytes(channel: &Channel) -> Result<u64, CallError> {
+    Ok(channel.unary(&StatusRequest::default()).await?.db_size.cast_unsigned())
+}
+
+pub(super) fn check_size(
+    size_bytes: u64,
+    quota_bytes: u64,
+    is_forced: bool,
+) -> Result<(), CliError> {
     if size_bytes < quota_bytes {
         return Ok(());
     }
@@ -215,22 +268,4 @@ fn compaction(
         )
         .into())
     }
-}
-
-fn refused_under_bft(flag: StorageFlag, members: usize) -> CliError {
-    let faulty = members.saturating_sub(1) / 3;
-    let when = if flag == StorageFlag::Quota {
-        let (larger, smaller) = (faulty + 1, members - faulty);
-        format!(
-            ". A larger quota counts once {larger} have it, and a smaller one once {smaller} do"
-        )
-    } else {
-        String::new()
-    };
-    anyhow!(
-        "with --consensus bft the cluster stores no settings, so that no single member decides \
-         them: restart the members one at a time with --{}{when}",
-        flag.name()
-    )
-    .into()
 }
