@@ -19,6 +19,8 @@ use crate::backend::{MembersError, ServerError};
 
 /// The start of the refusal of a time that is known to be older than the compacted revision.
 pub const TIME_COMPACTED: &str = "that time is compacted: the history begins";
+/// Part of the refusal of a time whose revision has no author.
+pub const TIME_UNKNOWN: &str = "is not known, since it was restored";
 
 /// The start of the error of a member that has approved a membership change which too few others
 /// have. `ctl` recognizes it.

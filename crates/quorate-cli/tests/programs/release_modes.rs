@@ -191,6 +191,8 @@ fn plain_member_keeps_its_keys_lease_users_and_history() {
         fixture.assert_lease_and_user("m0");
         fixture.finalize("m0");
         fixture.assert_keys(&["m0"]);
+        // The revisions before this one may have no time.
+        fixture.ctl("m0", "history /new --since=@1", "/new");
         fixture.ctl("m0", "advice status", "");
         fixture.assert_nothing_was_repaired();
     }

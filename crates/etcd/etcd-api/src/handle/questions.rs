@@ -16,7 +16,7 @@ use quorate_etcd_proto::{
 use crate::{
     admission::long_work::{Roomy, Slices},
     backend::ServerError,
-    errors::TIME_COMPACTED,
+    errors::{TIME_COMPACTED, TIME_UNKNOWN},
     front::Front,
     layers::{self, KeyRead},
 };
@@ -58,8 +58,9 @@ pub(crate) async fn revision_at(
             "that time is compacted, or not known. Give a revision, or use a backup".to_owned()
         }
         Dated::Unknown { revision } => format!(
-            "the time of revision {revision} is not known, since it was restored, copied from \
-             another cluster or site, or made below feature level 6 or with --consensus bft. Give a revision, or use a backup"
+            "the time of revision {revision} {TIME_UNKNOWN}, copied from another cluster or \
+             site, or made below feature level 6 or with --consensus bft. \
+             Give a revision, or use a backup"
         ),
     };
     Err(ServerError::Refused(why))

@@ -98,6 +98,13 @@ impl From<Status> for CallError {
             format!("the connection broke: {}", dial_error::root_cause(&status))
         } else if status.message().starts_with("etcdserver") {
             status.message().to_owned()
+        } else if status.message().starts_with("unknown service quorate.") {
+            format!(
+                "rpc error: code = {:?} desc = {}. This server is etcd, a proxy or an older \
+                 release: ask a member of this release",
+                status.code(),
+                status.message()
+            )
         } else {
             format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
         };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
-use quorate_etcd_api::errors::TIME_COMPACTED;
+use quorate_etcd_api::errors::{TIME_COMPACTED, TIME_UNKNOWN};
 use quorate_etcd_kv::{Budget, Dated, Reader};
 use quorate_etcd_proto::inspect::{Author, HistoryRequest, HistoryResponse, KeyChange};
 use serde::Serialize;
@@ -114,7 +114,7 @@ async fn list(
     let key = bytes(args.name);
     let (key, range_end) = if args.prefix { prefix_range(&key) } else { (key, <_>::default()) };
     let range = (key.clone(), range_end.clone());
-    // With a time that is compacted, the changes that are left are chosen by their own times.
+    // If the time's revision is compacted or unknown, the changes are chosen by their own times.
     let mut after_ms = 0;
     let since = match (args.since, &backup) {
         (Some(Moment::Revision(revision)), _) => revision,
@@ -122,7 +122,9 @@ async fn list(
         (Some(Moment::Time(time_ms)), None) => {
             let channel = session.connect().await?;
             match moment::revision_at(&channel, time_ms, range, serializable).await {
-                Err(CliError::Coded(_, text)) if text.contains(TIME_COMPACTED) => {
+                Err(CliError::Coded(_, text))
+                    if text.contains(TIME_COMPACTED) || text.contains(TIME_UNKNOWN) =>
+                {
                     after_ms = time_ms;
                     0
                 }
