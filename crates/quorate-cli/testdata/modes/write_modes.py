@@ -145,6 +145,7 @@ def accountable() -> None:
 def bft() -> None:
     signed("bft", ["m0", "m1", "m2", "m3"])
     put_keys("m0")
+    run(f"ctl --endpoints={','.join(map(endpoint, servers))} settings set auto-compaction-retention 12h")
 
 
 def sites() -> None:

@@ -279,6 +279,9 @@ fn byzantine_safe_members_keep_their_keys_and_metrics() {
         let fixture = ModeFixture::serve(release, "bft");
         fixture.assert_keys(&["m0", "m3"]);
         fixture.expect("ctl --endpoints=@m0,@m1,@m2,@m3 get /late --verify", "/late\n2\n");
+        if release.feature_level >= RELEASE_0_3_0.feature_level {
+            fixture.ctl("m0", "settings", "auto-compaction-retention, value 12h");
+        }
         let released = include_str!("../../testdata/released/bft-metrics.txt");
         assert_metrics(&fixture.with_addresses("@m0"), released);
         fixture.assert_nothing_was_repaired();
