@@ -106,7 +106,7 @@ def client_refusals(both: Clusters, _: Load) -> None:
     await_agreement(both)
 
     # No snapshot can be stored, so the users stay behind, and the keys must not.
-    blocked = both.home / f"n{both.standbys[0]}" / "standby-base"
+    blocked = both.home / f"n{both.standbys[0]}" / "member/quorate/standby-base"
     blocked.mkdir()
     both.must(0, "auth/role/add", name="late")
     says(both, "lacks a change of etcd's users", "status")
