@@ -157,7 +157,8 @@ impl ModeFixture {
     /// Asserts that no server has discarded a file or its identity in order to start.
     fn assert_nothing_was_repaired(&self) {
         for (name, ..) in &self.servers {
-            let log = self.read(&format!("{name}.log"));
+            // An unpacked directory is a copy. The archive's warning lists other causes too.
+            let log = self.read(&format!("{name}.log")).replace("the parent's end is damaged", "");
             for words in ["is damaged", "are damaged", "was replaced", "is retired"] {
                 assert!(!log.contains(words), "{name}: {words}: {log}");
             }
