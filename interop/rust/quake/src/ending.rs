@@ -87,11 +87,13 @@ pub async fn given_back(cluster: &Cluster, at_the_start: &[Held]) -> Vec<String>
 async fn kept(cluster: &Cluster, at_the_start: &[Held]) -> Vec<String> {
     let mut kept = Vec::new();
     let held = cluster.held();
-    for (member, (now, before)) in cluster.members.iter().zip(held.iter().zip(at_the_start)) {
-        let is_too_much = now.files > before.files + MORE.files
-            || now.threads > before.threads + MORE.threads
-            || now.resident_kib > before.resident_kib + MORE.resident_kib;
-        if is_too_much {
+    for (at, (member, now)) in cluster.members.iter().zip(&held).enumerate() {
+        let is_too_much = |before: &&Held| {
+            now.files > before.files + MORE.files
+                || now.threads > before.threads + MORE.threads
+                || now.resident_kib > before.resident_kib + MORE.resident_kib
+        };
+        if let Some(before) = at_the_start.get(at).filter(is_too_much) {
             kept.push(format!("{} held {before:?} at the start and keeps {now:?}", member.name));
         }
         let gauges = metrics(member.client).await;

@@ -108,7 +108,8 @@ async fn shake(options: &Options) -> Result<Vec<String>> {
     println!("seed {}, {} members", options.seed, options.members);
     let mut dice = Dice::new(options.seed);
     let mut cluster = Cluster::start(options).await?;
-    let at_the_start = cluster.held();
+    // After an upgrade a member is another program, with other threads.
+    let at_the_start = if options.upgrade_from.is_some() { Vec::new() } else { cluster.held() };
     let world = Arc::new(World::new(cluster.endpoints(), options.upgrade_from.is_some()));
     let mut first = Session::new(0, 0, dice.split(), Arc::clone(&world)).await?;
     open_accounts(&mut first).await?;
