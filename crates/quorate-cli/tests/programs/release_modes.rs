@@ -330,14 +330,18 @@ fn archive_is_continued_and_keeps_its_past() {
         let mut fixture = ModeFixture::serve(release, "archived");
         fixture.assert_keys(&["m0"]);
         fixture.assert_nothing_was_repaired();
-        for (name, revision, keys) in
-            [("a", 3, "/early\n1\n"), ("b", 5, "/early\n1\n/late\n2\n/new\n3\n")]
-        {
+        // From 0.3.0 on, a copied directory continues in a history of its own.
+        let listed = fixture.expect("backup list archive", " to 5\n");
+        let (newer, older): (Vec<_>, Vec<_>) =
+            listed.split("history ").skip(1).partition(|it| it.contains(" to 5\n"));
+        for (name, history, revision, keys) in [
+            ("a", older.first().unwrap_or(&newer[0]), 3, "/early\n1\n"),
+            ("b", &newer[0], 5, "/early\n1\n/late\n2\n/new\n3\n"),
+        ] {
+            let history = history.split_once(':').unwrap().0;
             let restore = "archive restore archive --skip-regions --decrypt-with=backup.key";
-            fixture.expect(
-                &format!("{restore} --to-revision={revision} {}", lone_member_flags(name)),
-                "",
-            );
+            let goal = format!("--history={history} --to-revision={revision}");
+            fixture.expect(&format!("{restore} {goal} {}", lone_member_flags(name)), "");
             fixture.start_alone(name, "");
             assert_eq!(fixture.ctl(name, "get /e /o", ""), keys);
         }
