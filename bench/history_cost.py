@@ -7,6 +7,7 @@ Both are loaded at the same time, so that the machine's noise hits both alike. A
 enough for several compactions of files in each. It takes about four minutes.
 """
 import base64
+import itertools
 import json
 import os
 import shutil
@@ -74,7 +75,7 @@ def put_microseconds(levels: list[int]) -> dict[int, float]:
         if any(load.wait() for load in loads):
             sys.exit("a load has failed")
         after = {level: work(ports[level][0], pids[level]) for level in levels}
-    for port in sum(ports.values(), []):
+    for port in itertools.chain(*ports.values()):
         shutil.rmtree(f"n{port}")
     return {level: (after[level][0] - before[level][0]) / (after[level][1] - before[level][1]) for level in levels}
 
