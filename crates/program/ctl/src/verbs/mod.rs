@@ -286,7 +286,10 @@ pub(crate) fn run(
 fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<Vec<OsString>> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     let flag = arguments.iter().position(is_flag)?;
-    let verb = arguments.iter().position(|word| grammar.find_subcommand(word).is_some())?;
+    // The value in `--consistency s` is also a verb's alias.
+    let value = arguments.windows(2).position(|it| it == ["--consistency", "s"]).map(|at| at + 1);
+    let is_verb = |(at, word)| Some(at) != value && grammar.find_subcommand(word).is_some();
+    let verb = arguments.iter().enumerate().position(is_verb)?;
     let passed = arguments.get_mut(flag..=verb)?;
     // A word right after a flag may be that flag's value.
     let [.., before, _] = &*passed else { return None };
@@ -388,5 +391,12 @@ mod tests {
         {
             assert!(help.contains(part), "{help}");
         }
+    }
+
+    #[test]
+    fn verb_is_found_behind_a_serializable_read() {
+        let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+        let moved = verb_first(&Program::Etcdctl.grammar(), words("etcdctl --consistency s get a"));
+        assert_eq!(moved, Some(words("etcdctl get --consistency s a")));
     }
 }
