@@ -2,7 +2,7 @@
 
     python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
 
-It wants a quiet machine for about seven minutes, and Go. It counts system calls if it has `perf` and root.
+Every round starts a fresh cluster and fills it. It wants a quiet machine, and Go. It counts system calls if it has `perf` and root.
 It rewrites `docs/beside-etcd.jsonl`, the chart `docs/beside-etcd.svg`, the marked tables of
 `docs/performance.md` and the README's lines on rate, failover and memory.
 """
@@ -42,6 +42,8 @@ RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*?(?= By etcd's own)", re.MULTIL
 FAILOVER_LINE = re.compile(r"(?<=^- \*\*Failover:\*\* ).*", re.MULTILINE)
 MEMORY_LINE = re.compile(r"(?<=^- \*\*Memory:\*\* ).*", re.MULTILINE)
 PLACES = {"docs/performance.md": (TABLES,), "README.md": (RATE_LINE, FAILOVER_LINE, MEMORY_LINE)}
+# The median of two rounds is their mean, which one outlier moves.
+ROUNDS_MIN = 3
 # One line of `docs/beside-etcd.jsonl`.
 Result = dict[str, Any]
 
@@ -52,20 +54,19 @@ class Size:
 
     loads: tuple[str, ...] = ("put,clients=100", "get", "put,tls=1", "get,tls=1", "put,clients=1", "put,clients=1000", "get,span=1000")
     counted_loads: tuple[str, ...] = ("put,clients=100", "get", "swap", "put,clients=1")
-    rounds: int = 3
+    rounds: int = ROUNDS_MIN
     seconds: int = 2
     kubernetes_megabytes: int = 200
-    kubernetes_rounds: int = 2
     kubernetes_seconds: int = 10
-    kills: int = 3
-    silences: int = 3
+    kills: int = ROUNDS_MIN
+    silences: int = ROUNDS_MIN
 
 
-SMOKE = Size(("put,keys=100", "get,keys=100,tls=1"), ("put,keys=100",), 1, 1, 1, 1, 1, 1, 1)
+SMOKE = Size(("put,keys=100", "get,keys=100,tls=1"), ("put,keys=100",), 1, 1, 1, 1, 1, 1)
 
 
 def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds: int, *flags: str) -> list[Result]:
-    command = [str(servers["Quorate"]), "bench", *(f"{name}={path}" for name, path in servers.items()), "--fill-once", "-w", "json"]
+    command = [str(servers["Quorate"]), "bench", *(f"{name}={path}" for name, path in servers.items()), "-w", "json"]
     command += [f"--rounds={rounds}", f"--seconds={seconds}", *(f"--load={load}" for load in loads), *flags]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
@@ -121,9 +122,9 @@ def machine() -> str:
 
 
 def tables(loads: list[Result], counts: list[Result], ends: list[Result], size: Size, version: str) -> str:
-    rounds = f"{size.rounds} alternating rounds of {size.seconds} s, and for `kubernetes` of {size.kubernetes_rounds} of {size.kubernetes_seconds} s"
+    rounds = f"{size.rounds} alternating rounds of {size.seconds} s, and for `kubernetes` of {size.kubernetes_seconds} s"
     lines = [
-        f"Cells are **etcd / Quorate** ({version}), on {machine()}: medians of {rounds}.",
+        f"Cells are **etcd / Quorate** ({version}), on {machine()}: medians of {rounds}, each on a fresh cluster.",
         "",
         row(["Load", "Ratio of rates", *(title for _, title in COLUMNS)]),
         "|---" * (len(COLUMNS) + 2) + "|",
@@ -151,7 +152,7 @@ def readme_lines(loads: list[Result], ends: list[Result], size: Size) -> dict[re
     resumed = f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s."
     pauses = f"{silent['Quorate'] / 1000:.1f} s, against {silent['etcd'] / 1000:.1f}"
     theirs, ours = medians(loads[-1], "peak_anonymous_memory_mb")
-    memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of that load's objects, against {theirs:.0f} MB."
+    memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of objects like Kubernetes', against {theirs:.0f} MB."
     return {
         RATE_LINE: rate,
         FAILOVER_LINE: f"{resumed} A leader that only falls silent costs {pauses}.",
@@ -181,14 +182,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("quorate", type=Path, help="a release build")
     parser.add_argument("etcd", type=Path, help="etcd 3.7.2")
-    parser.add_argument("--megabytes", type=int, default=Size.kubernetes_megabytes, help="of Kubernetes' objects; 2000 takes 15 minutes more")
+    parser.add_argument("--megabytes", type=int, default=Size.kubernetes_megabytes, help="of Kubernetes' objects")
+    parser.add_argument("--rounds", type=int, default=Size.rounds, help=f"of each load; at least {ROUNDS_MIN}")
     parser.add_argument("--smoke", action="store_true", help="run each step briefly, and write no file")
     options = parser.parse_args()
+    if options.rounds < ROUNDS_MIN:
+        parser.error(f"a median needs at least {ROUNDS_MIN} rounds, and --rounds is {options.rounds}")
     servers = dict(zip(NAMES, (options.etcd.resolve(), options.quorate.resolve()), strict=True))
     for server in servers.values():
         if not server.is_file():
             parser.error(f"there is no program {server}")
-    size = SMOKE if options.smoke else replace(Size(), kubernetes_megabytes=options.megabytes)
+    size = SMOKE if options.smoke else replace(Size(), kubernetes_megabytes=options.megabytes, rounds=options.rounds)
     printed = subprocess.run([str(servers["Quorate"]), "--version"], capture_output=True, text=True, check=True).stdout
     commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False).stdout.strip()
     version, killer, begun = printed.split()[1].rstrip(",") + (f", commit {commit}" if commit else ""), build_killer(), time.monotonic()
@@ -201,7 +205,7 @@ def main() -> None:
     announce("loads")
     results = bench(servers, size.loads, size.rounds, size.seconds)
     announce("Kubernetes' load")
-    results += bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.kubernetes_rounds, size.kubernetes_seconds)
+    results += bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.rounds, size.kubernetes_seconds)
     announce("counts")
     counts = [result | {"counted": True} for result in bench(servers, size.counted_loads, 1, 1, "--count") if "load" in result]
     announce("failovers")

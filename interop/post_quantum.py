@@ -1,6 +1,6 @@
 """Moves three members to post-quantum certificates one at a time, and checks the result against OpenSSL 3.5 or later.
 
-Run by itself, it prints crates/trust/keys/testdata/openssl.txt: keys and signatures that OpenSSL makes by docs/formats/signing.md.
+Run by itself, it prints crates/runtime/keys/testdata/openssl.txt: keys and signatures that OpenSSL makes by docs/formats/signing.md.
 """
 import base64
 import hmac

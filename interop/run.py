@@ -92,7 +92,7 @@ import standby
 import syscalls
 import tikv_clients
 import version_before
-from harness import jobs
+from harness import jobs, profiles
 from harness.builds import BUILD, build, locked
 from harness.processes import member_flags, spawn, until
 from shipping import chart, clean_root, migrate, monitoring, packages, setup, traces, undo
@@ -170,7 +170,7 @@ def rust_program(name):
     """The build script of the crate etcd-client needs a protobuf compiler; that one finds its own definitions beside itself."""
     if prebuilt := os.environ.get("INTEROP_RUST_PROGRAMS"):
         return Path(prebuilt).resolve() / name
-    cargo = ["cargo", "build", "--profile", "ci", "--target-dir", TARGET, "--locked"]
+    cargo = ["cargo", "build", "--profile", "ci", "--target-dir", TARGET, "--locked", *profiles.settings(HERE / "rust")]
     if name == "libquake_clock.so":
         # The rest of that workspace takes minutes, and some turns of CI need only this.
         sh(*cargo, "--package", "quake-clock", cwd=HERE / "rust")

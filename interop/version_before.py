@@ -1,10 +1,11 @@
 """Builds the releases that version-before.txt names, for the upgrade job."""
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
-from harness import builds
+from harness import builds, profiles
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
@@ -25,7 +26,7 @@ def binaries(wanted, seed, home, shared):
 def feature_level(binary):
     """The level of the clusters that a release founds."""
     flags = subprocess.run([binary, "server", "--help"], capture_output=True, text=True).stdout
-    return 5 if "--archive-to" in flags else 4 if "--tikv" in flags else 2
+    return 6 if "--initial-auth" in flags else 5 if "--archive-to" in flags else 4 if "--tikv" in flags else 2
 
 
 def build(commit, home, shared):
@@ -39,8 +40,8 @@ def build(commit, home, shared):
     if binary.exists():
         return binary
     unpack(commit, tree)
-    # The release's own profile would win over this tree's, and its dependencies would be built again.
-    settings = [f"--config={ROOT / '.cargo' / 'config.toml'}"]
+    drop_profiles(tree)
+    settings = [f"--config={ROOT / '.cargo' / 'config.toml'}", *profiles.settings(tree)]
     settings += [f"--config=profile.ci.package.{name}.opt-level=0" for name in packages(tree)]
     settings.append("--config=profile.ci.debug-assertions=false")
     environment = {**os.environ, "CARGO_BUILD_BUILD_DIR": str(shared), "CARGO_TARGET_DIR": str(tree / "target")}
@@ -52,10 +53,17 @@ def build(commit, home, shared):
     return binary
 
 
+def drop_profiles(tree):
+    """A release's own settings would be merged with this tree's, and its dependencies would be built again."""
+    for path in (tree / "Cargo.toml", tree / ".cargo" / "config.toml"):
+        path.write_text(re.sub(r"^\[profile\..*?(?=^\[|\Z)", "", path.read_text(), flags=re.MULTILINE | re.DOTALL))
+
+
 def packages(tree):
     """The names of a tree's packages, whether they stand directly in `crates/` or in a subject's folder."""
     direct = [manifest.parent.name for manifest in tree.glob("crates/*/Cargo.toml")]
-    grouped = [f"quorate-{manifest.parent.name}" for manifest in tree.glob("crates/*/*/Cargo.toml")]
+    manifests = [*tree.glob("crates/*/*/Cargo.toml"), *tree.glob("crates/extensions/*/*/Cargo.toml")]
+    grouped = [f"quorate-{manifest.parent.name}" for manifest in manifests]
     return sorted(direct + grouped)
 
 

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 
 // Node takes a .js file outside of a package for CommonJS.
-const source = await readFile(new URL("../../crates/program/console/assets/keys/importfile.js", import.meta.url));
+const source = await readFile(new URL("../../crates/extensions/console/console/assets/keys/importfile.js", import.meta.url));
 const { readImport } = await import(`data:text/javascript;base64,${source.toString("base64")}`);
 
 const file = (entries) => Buffer.from(`{"kvs": [${entries}]}`);

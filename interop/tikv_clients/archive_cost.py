@@ -31,6 +31,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=8, help="of each round, on either cluster")
     options = parser.parse_args()
+    if options.rounds < 3:
+        parser.error(f"a median needs at least 3 rounds, and --rounds is {options.rounds}")
     rounds = [[micros_per_put(options.binary.resolve(), options.port, it, options.seconds) for it in (False, True)] for _ in range(options.rounds)]
     for plain, archiving in rounds:
         print(f"CPU of three members for each raw put: {plain:.1f} us plain, {archiving:.1f} us archiving")

@@ -2,7 +2,7 @@
 import re
 from pathlib import Path
 
-CRATE = Path(__file__).resolve().parents[2] / "crates" / "tikv" / "tikv-proto"
+CRATE = Path(__file__).resolve().parents[2] / "crates" / "extensions" / "tikv" / "tikv-proto"
 
 # The number, or "rpc", and the message that is the type, or "-", by the message or service and the name.
 Members = dict[tuple[str, str], tuple[str, str]]

@@ -106,6 +106,14 @@ class Upgrade:
         self.cluster.merge(account(50), account(100))
         self.roll(self.before, [1, 2])
         self.roll(self.binary, [0, 1, 2])
+        if level < 6:
+            self.finalize(level)
+        else:
+            self.roll(self.binary, [JOINED])
+        self.roll(self.binary, [0])
+
+    def finalize(self, level: int) -> None:
+        """A store of the earlier build keeps the level down, and is refused once it has risen."""
         self.expect(f"supports level {level} at most", "upgrade", "finalize", "6")
         self.roll(self.binary, [JOINED])
         self.expect("feature level 6\n", "upgrade", "finalize", "6")
@@ -115,7 +123,6 @@ class Upgrade:
         assert "supports feature level 6" in (self.cluster.home / f"n{JOINED}.log").read_text()
         self.restart(self.binary, JOINED)
         self.cluster.await_health(JOINED)
-        self.roll(self.binary, [0])
 
 
 def check(before: Path, level: int, binary: Path, bank: list[str | Path], port: int) -> None:

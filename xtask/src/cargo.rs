@@ -1,8 +1,9 @@
 //! The checks, fixes and tests that cargo runs.
 
-use std::{env, process::Command};
+use std::{env, path::PathBuf, process::Command};
 
 use anyhow::{Context, Result, bail};
+use serde::Deserialize;
 
 use crate::source;
 
@@ -70,6 +71,44 @@ pub(crate) fn metadata() -> Result<String> {
         bail!("cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
     }
     Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The workspace's packages and their targets.
+#[derive(Deserialize)]
+pub(crate) struct Metadata {
+    pub(crate) packages: Vec<Package>,
+    pub(crate) target_directory: PathBuf,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Package {
+    pub(crate) name: String,
+    pub(crate) version: String,
+    pub(crate) manifest_path: PathBuf,
+    pub(crate) targets: Vec<Target>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Target {
+    pub(crate) name: String,
+    kind: Vec<String>,
+    pub(crate) src_path: PathBuf,
+    pub(crate) test: bool,
+    pub(crate) doctest: bool,
+}
+
+impl Metadata {
+    pub(crate) fn read() -> Result<Self> {
+        Ok(serde_json::from_str(&metadata()?)?)
+    }
+}
+
+impl Target {
+    /// `bin`, `test`, `example`, `bench`, `custom-build`, or `lib` for any kind of library.
+    pub(crate) fn kind(&self) -> &str {
+        let others = ["bin", "test", "example", "bench", "custom-build"];
+        others.into_iter().find(|kind| self.kind.iter().any(|it| it == kind)).unwrap_or("lib")
+    }
 }
 
 fn cargo(arguments: &[&str]) -> Result<()> {

@@ -20,6 +20,7 @@ const CRATES: &[&str] = &[
     "quorate-daemon",
     "quorate-host",
     "quorate-node",
+    "quorate-etcd-api",
     "quorate-etcd-server",
 ];
 

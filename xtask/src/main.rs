@@ -1,10 +1,11 @@
-//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | ci | codegen`.
+//! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | sizes | ci |
+//! codegen`.
 //!
 //! `check` only reads; `fix` writes. Each check has a file: [`layers`] for the dependencies between
 //! crates, [`purity`] for the APIs that pure code may use, [`tidy`] for recurring review comments,
 //! [`pages`] for references between pages and code, [`folders`] for import cycles inside a crate,
-//! [`lean`] for the library's smallest build, [`api`] for the public API. Only Rust needs to be
-//! installed.
+//! [`targets`] for tests that no program runs, [`profiles`] for the list of hot crates, [`lean`] for
+//! the library's smallest build, [`api`] for the public API. The checks need only Rust.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
 
@@ -16,8 +17,11 @@ mod lean;
 mod links;
 mod packages;
 mod pages;
+mod profiles;
 mod purity;
+mod sizes;
 mod source;
+mod targets;
 mod test;
 mod tidy;
 mod uses;
@@ -28,13 +32,14 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "Usage: cargo xtask <task>
 
-  check [NAME...]  Read only: layers, folders, purity, tidy, pages, locks, fmt, package, lean, api, clippy, doc; with --codegen also whether generated code is current
+  check [NAME...]  Read only: layers, folders, purity, tidy, targets, profiles, pages, locks, fmt, package, lean, api, clippy, doc; with --codegen also whether generated code is current
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
   fix              Format, apply clippy's fixes, and list the libraries' public API in docs/api
   api              Only list the libraries' public API in docs/api
   promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
-  test             All tests that need only Rust and a C compiler; --campaigns[=PART/PARTS] runs all cases of the seeded ones, or of a share of them
+  test             All tests that need only Rust and a C compiler; --campaigns[=PART/PARTS] runs all cases of the seeded ones, or of a share of them; --jobs=N runs N programs at once
+  sizes PROFILE    Print the machine code of each crate in the last build of a profile; needs binutils
   ci               All checks that must pass before a change lands: `.ci/run`; --turn NAME for another day's stages, --all for all
   codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
@@ -45,11 +50,13 @@ struct Check {
 }
 
 /// From the quickest to the slowest.
-const CHECKS: [Check; 12] = [
+const CHECKS: [Check; 14] = [
     Check { name: "layers", run: layers::check },
     Check { name: "folders", run: folders::check },
     Check { name: "purity", run: purity::check },
     Check { name: "tidy", run: tidy::check },
+    Check { name: "targets", run: targets::check },
+    Check { name: "profiles", run: profiles::check },
     Check { name: "pages", run: pages::check },
     Check { name: "locks", run: cargo::locks },
     Check { name: "fmt", run: cargo::fmt_check },
@@ -84,6 +91,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "promise" => api::release(),
         "outside" => packages::outside(rest),
         "test" => test::run(rest),
+        "sizes" => sizes::show(rest),
         "ci" => cargo::ci(rest),
         "codegen" => cargo::codegen(&[]),
         _ => bail!("{USAGE}"),

@@ -74,11 +74,13 @@ fn read(path: &Path) -> Result<Source> {
 }
 
 /// The crate that `path` belongs to. `crates/etcd/etcd-kv` holds `quorate-etcd-kv`; a promised
-/// crate stands directly under `crates/`, by its full name.
+/// crate stands directly under `crates/`, by its full name, and an extension's in its feature's
+/// folder below `crates/extensions/`.
 pub(crate) fn package_of(path: &str) -> Option<String> {
     let mut folders = path.strip_prefix("crates/")?.split('/');
     match folders.next()? {
         name if name.starts_with("quorate") => Some(name.to_owned()),
+        "extensions" => Some(format!("quorate-{}", folders.nth(1)?)),
         _ => Some(format!("quorate-{}", folders.next()?)),
     }
 }
@@ -150,6 +152,8 @@ mod tests {
         assert_eq!(source.tests().len(), 4);
         assert_eq!(source.package().unwrap(), "quorate-lsm");
         assert_eq!(package_of("crates/quorate-raft/src/lib.rs").unwrap(), "quorate-raft");
+        let extension = package_of("crates/extensions/tikv/tikv-pd/src/lib.rs");
+        assert_eq!(extension.unwrap(), "quorate-tikv-pd");
     }
 
     #[test]

@@ -30,7 +30,7 @@ const NOT_IN_TESTS: [(&str, &str); 4] = [
 const USE_WAIT: &str = "use simulated time, or wait for a condition with quorate_test_support";
 
 /// Examples that measure in real time, and that no test runs.
-const REAL_TIME_BENCHMARKS: [&str; 1] = ["crates/tikv/tikv-pd/examples/failover.rs"];
+const REAL_TIME_BENCHMARKS: [&str; 1] = ["crates/extensions/tikv/tikv-pd/examples/failover.rs"];
 
 /// Words that mark something unfinished, in comments too.
 const MARKS: [&str; 3] = ["TODO", "FIXME", "XXX"];

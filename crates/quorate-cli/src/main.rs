@@ -7,14 +7,21 @@
 //! This file only selects the command; `quorate-daemon` and `quorate-ctl` implement them.
 //! Exit codes: 0 success, 1 failure, 2 usage error.
 
+#[cfg(all(feature = "accountable", feature = "bft"))]
 mod equivocate;
+mod extensions;
+#[cfg(test)]
+#[cfg(feature = "default")]
+mod flag_tests;
 mod manual;
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use quorate_cli_common::{CliError, output};
-use quorate_ctl::{Program, bench, connect_discovery, log, offline, run_ctl, top};
-use quorate_daemon::{configured_member, demo, pki, proxy, qkd, run_server, version};
+use quorate_ctl::{Program, connect_discovery, log, offline, run_ctl, top};
+use quorate_daemon::{configured_member, demo, run_server, version};
+
+use self::extensions::tools;
 
 // Built without transparent huge pages: they double a server's memory, and a request that touches a
 // fresh one waits while 2 MiB are zeroed (decision 25).
@@ -22,6 +29,7 @@ use quorate_daemon::{configured_member, demo, pki, proxy, qkd, run_server, versi
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    extensions::install();
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();
     let arguments: Vec<OsString> = arguments.collect();
@@ -45,8 +53,9 @@ fn main() -> ExitCode {
 
 fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliError> {
     if Path::new(program).file_name().is_some_and(|name| name == "etcd") {
-        if arguments.first().is_some_and(|verb| proxy::COMMANDS.iter().any(|name| verb == name)) {
-            return proxy::run("etcd", &arguments);
+        let first = arguments.first().and_then(|it| it.to_str()).unwrap_or_default();
+        if let Some(command) = quorate_daemon::command(first)?.filter(|it| it.is_in_etcd) {
+            return (command.run)("etcd", arguments.split_off(1));
         }
         return run_server("etcd", arguments, connect_discovery);
     }
@@ -60,22 +69,17 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
         return Err(CliError::Usage(manual::usage()));
     }
     let verb = arguments.remove(0);
+    if let Some(command) = quorate_daemon::command(&verb.to_string_lossy())? {
+        return (command.run)("quorate", arguments);
+    }
     match verb.to_str() {
         Some("server") => run_server("quorate server", arguments, connect_discovery),
-        Some("init") => quorate_daemon::init::run(arguments),
         Some("check-config") => quorate_daemon::check_config::run(arguments),
         Some("demo") => demo::run(arguments),
-        Some(name) if proxy::COMMANDS.contains(&name) => {
-            proxy::run("quorate", &[vec![verb], arguments].concat())
-        }
-        Some("pki") => pki::run(arguments),
-        Some("bench") => bench::run(arguments),
         Some("ctl") => run_ctl(Program::Quorate, arguments, manual::grammar),
-        Some(name) if offline::VERBS.contains(&name) => {
+        Some(name) if offline::is_command(name) => {
             offline::run("quorate", [vec![verb], arguments].concat(), configured_member)
         }
-        Some("qkd") => qkd::run(arguments),
-        Some("audit") => quorate_ctl::run_audit(arguments),
         Some("top") => top::run(arguments),
         Some("log") => log::run(arguments),
         Some("completion" | "equivocate" | "explain" | "manual") => {
@@ -86,6 +90,8 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
             dispatch(program, [arguments, vec!["--help".into()]].concat())
         }
         Some("help" | "--help" | "-h") => Ok(output::line(manual::usage())?),
-        _ => Err(CliError::Usage(manual::unknown_command(&verb.to_string_lossy()))),
+        name => name.and_then(|name| tools::run(name, arguments)).unwrap_or_else(|| {
+            Err(CliError::Usage(manual::unknown_command(&verb.to_string_lossy())))
+        }),
     }
 }

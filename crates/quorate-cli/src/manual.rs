@@ -16,8 +16,10 @@ use clap::{Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use quorate_cli_common::{CliError, error_code::ErrorCode, flags::suggestion, help, output};
-use quorate_ctl::{bench, log, offline, print_completion, top, verb_meant_by, verbs};
-use quorate_daemon::{check_config, demo, init, pki, proxy, qkd, server_grammar, version};
+use quorate_ctl::{log, offline, print_completion, top, verb_meant_by, verbs};
+use quorate_daemon::{check_config, demo, server_grammar, version};
+
+use crate::extensions::tools;
 
 /// The commands under their headings, in the order of the help.
 const GROUPS: &[help::Group<'_>] = &[
@@ -55,19 +57,16 @@ enum Task {
 
 /// Every command that `quorate` takes.
 pub(crate) fn grammar() -> Command {
+    crate::extensions::install();
     let program = Command::new("quorate")
         .subcommand(server_grammar())
         .subcommand(demo::grammar().name("demo"))
-        .subcommand(init::grammar().name("init"))
         .subcommand(check_config::grammar().name("check-config"))
-        .subcommands(proxy::grammars())
-        .subcommand(pki::grammar().name("pki"))
+        .subcommands(quorate_daemon::commands().map(|it| (it.grammar)().name(it.name)))
         .subcommand(verbs::grammar().name("ctl"))
         .subcommand(top::grammar().name("top"))
-        .subcommand(bench::grammar().name("bench"))
-        .subcommand(quorate_ctl::audit_grammar())
+        .subcommands(tools::grammars())
         .subcommand(log::grammar().name("log"))
-        .subcommand(qkd::grammar().name("qkd"))
         .subcommands(offline::grammars());
     Task::augment_subcommands(program)
         .subcommand(Command::new("version").about("Print the version"))
@@ -103,7 +102,10 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let matches = grammar().try_get_matches_from([vec!["quorate".into()], arguments].concat());
     match matches.and_then(|matches| Task::from_arg_matches(&matches)) {
         Ok(Task::Completion { shell }) => print_completion(shell, grammar()),
+        #[cfg(all(feature = "accountable", feature = "bft"))]
         Ok(Task::Equivocate) => Ok(output::line(crate::equivocate::report()?)?),
+        #[cfg(not(all(feature = "accountable", feature = "bft")))]
+        Ok(Task::Equivocate) => Ok(tools::require("equivocate", &["accountable", "bft"])?),
         Ok(Task::Explain { code }) => explain(code.as_deref()),
         Ok(Task::Manual { directory }) => Ok(write_manual(&directory)
             .with_context(|| format!("write manual pages to {}", directory.display()))?),
@@ -146,6 +148,7 @@ fn write_manual(directory: &Path) -> std::io::Result<()> {
 }
 
 #[cfg(test)]
+#[cfg(feature = "default")]
 mod tests {
     use super::*;
 

@@ -1,22 +1,24 @@
 //! The programs as users start them: real processes on loopback ports.
+//!
+//! An extension's tests stand in its folder, and run here because they need the binary.
 
 #[cfg(test)]
-#[path = "programs/accountable.rs"]
+#[path = "../../extensions/accountable/accountable-daemon/tests/programs/accountable.rs"]
 mod accountable;
 #[cfg(test)]
-#[path = "programs/accountable_members.rs"]
+#[path = "../../extensions/accountable/accountable-daemon/tests/programs/accountable_members.rs"]
 mod accountable_members;
 #[cfg(test)]
-#[path = "programs/advice.rs"]
+#[path = "../../extensions/advice/advice-daemon/tests/programs/advice.rs"]
 mod advice;
 #[cfg(test)]
-#[path = "programs/backup_save.rs"]
+#[path = "../../extensions/backups/backups-daemon/tests/programs/backup_save.rs"]
 mod backup_save;
 #[cfg(test)]
-#[path = "programs/bench.rs"]
+#[path = "../../extensions/bench/bench/tests/programs/bench.rs"]
 mod bench;
 #[cfg(test)]
-#[path = "programs/bft_recovery.rs"]
+#[path = "../../extensions/bft/bft-daemon/tests/programs/bft_recovery.rs"]
 mod bft_recovery;
 #[cfg(test)]
 #[path = "programs/chart.rs"]
@@ -55,16 +57,16 @@ mod features;
 #[path = "programs/history.rs"]
 mod history;
 #[cfg(test)]
-#[path = "programs/init.rs"]
+#[path = "../../extensions/setup/setup/tests/programs/init.rs"]
 mod init;
 #[cfg(test)]
 #[path = "programs/invariants.rs"]
 mod invariants;
 #[cfg(test)]
-#[path = "programs/joined_stores.rs"]
+#[path = "../../extensions/tikv/tikv-daemon/tests/programs/joined_stores.rs"]
 mod joined_stores;
 #[cfg(test)]
-#[path = "programs/liar/mod.rs"]
+#[path = "../../extensions/accountable/accountable-daemon/tests/programs/liar/mod.rs"]
 mod liar;
 #[cfg(test)]
 #[path = "programs/listeners.rs"]
@@ -82,10 +84,10 @@ mod process;
 #[path = "programs/promises.rs"]
 mod promises;
 #[cfg(test)]
-#[path = "programs/quantum.rs"]
+#[path = "../../extensions/qkd/qkd-daemon/tests/programs/quantum.rs"]
 mod quantum;
 #[cfg(test)]
-#[path = "programs/region_backup/mod.rs"]
+#[path = "../../extensions/backups/backups-daemon/tests/programs/region_backup/mod.rs"]
 mod region_backup;
 #[cfg(test)]
 #[path = "programs/release_modes.rs"]
@@ -103,16 +105,16 @@ mod server;
 #[path = "programs/settings.rs"]
 mod settings;
 #[cfg(test)]
-#[path = "programs/sites.rs"]
+#[path = "../../extensions/sites/sites-daemon/tests/programs/sites.rs"]
 mod sites;
 #[cfg(test)]
 #[path = "programs/terminal.rs"]
 mod terminal;
 #[cfg(test)]
-#[path = "programs/tikv.rs"]
+#[path = "../../extensions/tikv/tikv-daemon/tests/programs/tikv.rs"]
 mod tikv;
 #[cfg(test)]
-#[path = "programs/tikv_gate.rs"]
+#[path = "../../extensions/tikv/tikv-daemon/tests/programs/tikv_gate.rs"]
 mod tikv_gate;
 #[cfg(test)]
 #[path = "programs/undo.rs"]

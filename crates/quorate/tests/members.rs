@@ -10,6 +10,8 @@ mod deprecated;
 mod examples;
 #[path = "members/founding.rs"]
 mod founding;
+#[path = "members/further_groups/mod.rs"]
+mod further_groups;
 #[path = "members/groups.rs"]
 mod groups;
 #[path = "members/machines.rs"]

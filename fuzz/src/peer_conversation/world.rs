@@ -130,6 +130,9 @@ fn config(name: &str) -> ServerConfig {
         name: name.to_owned(),
         data_dir: "data".into(),
         initial_cluster,
+        // As in the shipped program. Without them, any command of an extension stops the member.
+        account_mode: Some(quorate_accountable_member::ACCOUNT_MODE),
+        site_rules: Some(quorate_sites::RULES),
         ..ServerConfig::default()
     }
 }

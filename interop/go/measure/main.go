@@ -24,7 +24,7 @@ var (
 	binary        = flag.String("binary", "", "the server, which takes etcd's flags")
 	more          = flag.String("flags", "", "further flags for it, with spaces between")
 	port          = flag.Int("port", 24890, "the first of nine ports")
-	rounds        = flag.Int("rounds", 3, "how often two sides take turns")
+	rounds        = flag.Int("rounds", 3, "how often two sides take turns; at least 3, for a median")
 	duration      = flag.Duration("duration", 4*time.Second, "how long each load is measured")
 	megabits      = flag.Int("megabits", 100, "compression, generators: the rate of the slow links, in Mb/s; 0 for none")
 	keys          = flag.Int("keys", 1<<20, "catch-up: how many values of 1 KiB the state has")
@@ -44,7 +44,7 @@ func main() {
 	flag.Parse()
 	run := map[string]func(){"compression": compression, "catch-up": catchUp, "beside": beside, "generators": generators,
 		"resume": resume, "fill": fillForJoin, "join": join}[flag.Arg(0)]
-	if run == nil || *binary == "" || *rounds < 1 {
+	if run == nil || *binary == "" || *rounds < 3 {
 		fmt.Fprintln(os.Stderr, "usage: measure -binary SERVER [flags] compression|catch-up|beside|generators|resume|fill|join")
 		flag.PrintDefaults()
 		os.Exit(2)

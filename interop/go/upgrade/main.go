@@ -71,7 +71,9 @@ func main() {
 		t.roll(*before, t.Members[:1])
 		t.roll(*binary, t.Members[:1])
 	}
-	t.expect("feature level 6\n", "upgrade", "finalize", "6")
+	if *level < 6 {
+		t.expect("feature level 6\n", "upgrade", "finalize", "6")
+	}
 	t.roll(*binary, t.Members[:1])
 
 	t.over.Store(true)

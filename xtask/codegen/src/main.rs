@@ -51,7 +51,7 @@ const WITH_KEY_ERROR: [&str; 14] = [
 fn main() -> Result<()> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     let finish = if std::env::args().any(|argument| argument == "--check") { check } else { write };
-    let (etcd, tikv) = (crates.join("etcd/etcd-proto"), crates.join("tikv/tikv-proto"));
+    let (etcd, tikv) = (crates.join("etcd/etcd-proto"), crates.join("extensions/tikv/tikv-proto"));
     finish(&etcd.join("src/generated"), &generate(&etcd)?)?;
     finish(&tikv.join("src/generated"), &generate_kvproto(&tikv)?)
 }

@@ -16,6 +16,7 @@
 //! | [`codes`] | every code, by topic |
 //! | `features` | the optional features, and which of them do not combine |
 //! | `disk` | the reserve of a disk, and when growth stops |
+//! | `replacement` | when a damaged member may be replaced, and what becomes of its files |
 //! | `safety` | [`check_step`], which decides whether a replica may be added, removed or lost |
 //!
 //! This crate observes nothing itself: it has no clock, disk or socket.
@@ -29,6 +30,7 @@ mod finding;
 mod process;
 mod quorum;
 mod registry;
+mod replacement;
 mod safety;
 mod subsystem;
 mod task;
@@ -41,6 +43,7 @@ pub use finding::{FindingCode, HealthFinding, HealthReport, Severity, span_text}
 pub use process::{HEALTH_CALL, HEALTH_CODES_CALL, ListedMember, ProcessHealth};
 pub use quorum::{QuorumMember, QuorumView};
 pub use registry::SubsystemRegistry;
+pub use replacement::{keeps_replaced_files, may_replace_again};
 pub use safety::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
 pub use subsystem::{BackupPart, ClusterSetting, OwnedFile, SettingOrigin, SpaceUse, Subsystem};
 pub use task::BackgroundTask;

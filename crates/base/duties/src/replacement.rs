@@ -1,7 +1,6 @@
 //! A member that has itself replaced, since its files of etcd's key space are damaged.
 //!
-//! The leader decides about the members, and hands the store over first
-//! ([`StoreTable::handover`](quorate_etcd_kv::StoreTable::handover)).
+//! The leader decides about the members, and hands the store over first.
 
 use std::time::Duration;
 

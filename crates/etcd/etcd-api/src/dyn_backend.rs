@@ -8,7 +8,7 @@ use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_etcd_kv::{Command, HashKv, Reader, Reply, Setting, SettingRequest, auth::Caller};
+use quorate_etcd_kv::{Command, HashKv, Reader, Reply, auth::Caller};
 use quorate_etcd_proto::{
     etcdserverpb::Member,
     inspect::{MemberBuild, RaftResponse},
@@ -16,12 +16,12 @@ use quorate_etcd_proto::{
 use quorate_rpc::metrics::MetricsPage;
 
 use crate::{
-    admission::open_views::OpenViews,
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, ServerError, SnapshotStream,
         Status,
     },
     bugs::HandlerBug,
+    open_views::OpenViews,
     watches::Watches,
 };
 
@@ -71,14 +71,12 @@ dyn_backend! {
     fn leaderless_for() -> Option<Duration>;
     fn is_witness() -> bool;
     fn members() -> Vec<Member>;
-    fn replicates_lease_clock() -> bool;
-    fn stored_time_to_live(id: i64) -> Result<Option<LeaseTimeToLive>, ServerError>;
     fn lease_count() -> usize;
     fn alarms() -> Result<Vec<quorate_etcd_proto::etcdserverpb::AlarmMember>, ServerError>;
     fn key_count() -> Option<i64>;
     fn watches() -> &Arc<Watches>;
     fn views() -> &Arc<OpenViews>;
-    fn layers() -> Option<&dyn crate::layers::BackendLayers>;
+    fn layers() -> Option<&dyn crate::backend::layers::BackendLayers>;
     fn compaction_hash(revision: i64) -> Option<HashKv>;
     fn write_metrics(page: &mut MetricsPage) -> ();
     fn snapshot() -> Result<SnapshotStream, ServerError>;
@@ -100,9 +98,6 @@ dyn_backend! {
     async fn purged(revision: i64) -> Result<(), ServerError>;
     async fn examine_peer(member: u64, question: &'static [u8]) -> Option<Bytes>;
     async fn builds() -> Vec<MemberBuild>;
-    async fn own_setting(
-        caller: Option<&'a Caller>, request: &'a SettingRequest
-    ) -> Result<Option<Setting>, ServerError>;
     async fn raise_level(caller: Option<&'a Caller>, level: u32) -> Result<(), ServerError>;
 }
 

@@ -1,4 +1,4 @@
-//! A member's [feed](quorate_etcd_kv::feed): the buffer that its threads share, and the RPC.
+//! A member's [feed](quorate_etcd_kv::feed): the buffer that its threads share.
 
 use std::{
     fmt::Debug,
@@ -13,20 +13,12 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_duties::{Feature, Features};
 use quorate_etcd_kv::{
     ApplyOutput, Committed, ReadError, Reader,
-    feed::{FeedBuffer, FeedMiss, FeedOutcome, FeedPosition, FeedReply, FeedRequest, FeedSlice},
+    feed::{FeedBuffer, FeedPosition},
 };
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
 };
-use tonic::Status;
-
-use crate::{backend::ServerError, front::Front, layers::BackendLayers};
-
-/// The entries of one reply, which one chunk of the buffer may exceed.
-const REPLY_BYTES: usize = 900 << 10;
-/// The longest wait of one call.
-const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The newest changes of a member.
 #[derive(Debug)]
@@ -100,9 +92,10 @@ impl Feed {
     }
 
     /// Returns when the log has advanced beyond `index`, or after `wait`.
-    async fn wait(&self, index: u64, wait: Duration) {
+    pub(crate) async fn wait(&self, index: u64, wait: Duration) {
         let deadline = Instant::now() + wait;
         loop {
+            // Created before the look at the head, so that a change in between still wakes it.
             let advanced = self.advanced.notified();
             let head = self.buffer().head();
             if head.index > index || timeout_at(deadline, advanced).await.is_err() {
@@ -122,47 +115,4 @@ pub fn stored_features(reader: &Reader) -> Result<Features, ReadError> {
         .set(Feature::Parent, reader.is_parent()?)
         .set(Feature::Standby, reader.standby_refusal().is_some())
         .set(Feature::Regions, reader.store_table()?.is_some()))
-}
-
-/// Returns the changes after a position. A reply without news is confirmed by a quorum.
-pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Status> {
-    let other_mode = || Status::failed_precondition("the feed needs --consensus raft");
-    let feed = front.backend.layers().and_then(BackendLayers::feed).ok_or_else(other_mode)?;
-    feed.buffer().start();
-    let index = request.after.map_or(u64::MAX, |after| after.index);
-    if request.after.is_some() && request.wait_ms > 0 {
-        feed.wait(index, Duration::from_millis(request.wait_ms.into()).min(WAIT_MAX)).await;
-    }
-    let has_news = feed.buffer().head().index > index;
-    if !has_news {
-        front.backend.read_barrier().await?;
-    }
-    let (head, slice) = {
-        let buffer = feed.buffer();
-        (buffer.head(), request.after.map(|after| buffer.read(after, REPLY_BYTES)).transpose())
-    };
-    // The state that permits the call must not be older than the changes that are sent.
-    if front.backend.reader().applied().index < head.index {
-        front.backend.read_barrier().await?;
-    }
-    front.check_token()?;
-    let reader = front.permitted(|access| access.root()).map_err(ServerError::from)?;
-    let features = front.look_up(&reader, |_, reader| stored_features(reader)).await?;
-    let features = features.map_err(ServerError::from)?;
-    if features.admit(Feature::StandbySource).is_ok() {
-        feed.note_standby();
-    }
-    let (outcome, slice) = match slice {
-        _ if features.has(Feature::Site) || features.has(Feature::Parent) => {
-            (FeedOutcome::Sites, None)
-        }
-        Ok(slice) => (FeedOutcome::Changes, slice),
-        Err(FeedMiss::Gone) => (FeedOutcome::Gone, None),
-        Err(FeedMiss::Ahead | FeedMiss::Diverged) => (FeedOutcome::Diverged, None),
-    };
-    let batch = slice.map(FeedSlice::into_batch).transpose();
-    let batch = batch.map_err(|error| Status::internal(error.to_string()))?;
-    let cluster_id = front.backend.identity().cluster_id;
-    let has_stores = features.has(Feature::Regions);
-    Ok(FeedReply { cluster_id, outcome: outcome.into(), head, batch, has_stores })
 }

@@ -4,21 +4,30 @@
 //! including its error texts. It does not know Raft, disks or peers; sockets and framing are in
 //! `quorate-rpc`.
 //!
-//! - [`serve`]: the API as a service on the client port;
-//! - `grpc` and `http`: the dispatch of requests; [`json`]: messages as the gateway spells them;
-//! - [`handle`]: the request handlers, message to message;
-//! - [`auth`]: the caller and its permissions;
-//! - `admission`: [`Limits`], long reads in slices, the [`Readers`] that wait for the disk, and
-//!   [`open_views`] that a server can end;
-//! - [`layers`]: the optional features around a request, which are [`sites`], [`standby`] and [`feed`];
-//! - [`watches`]: the hub that all watch streams share;
-//! - [`examination`]: a member's findings and its report of health;
-//! - [`errors`]: the table of codes and texts; [`metrics`] and [`trace`]: monitoring.
+//! Each module imports only those listed after it:
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | [`serve`] | the API as a service on the client port |
+//! | `http`, `grpc` | the dispatch of requests |
+//! | [`handle`] | the request handlers, message to message |
+//! | `front` | [`Front`]: the steps that handlers share, such as permissions and proposals |
+//! | `settings` | [`Settings`], with the [`Layers`] of extensions |
+//! | [`sites`], [`standby`], `tikv`, `console` | the traits that extensions implement |
+//! | [`auth`] | tokens and passwords |
+//! | `admission` | [`Limits`], long reads in slices, the [`Readers`] that wait for the disk |
+//! | [`examination`] | a member's findings and its report of health |
+//! | [`errors`] | the table of codes and texts |
+//! | `dyn_backend`, [`backend`] | the server, as the handlers see it |
+//! | [`watches`], [`feed`], [`open_views`] | what a server shares with the streams of its clients |
+//! | [`metrics`], [`trace`] | monitoring |
+//! | `method`, `bugs` | the table of methods; injected bugs |
 
 mod admission;
 pub mod auth;
 pub mod backend;
 mod bugs;
+mod console;
 mod dyn_backend;
 pub mod errors;
 pub mod examination;
@@ -27,24 +36,29 @@ mod front;
 mod grpc;
 pub mod handle;
 mod http;
-pub mod json;
-pub mod layers;
+mod method;
 pub mod metrics;
+pub mod open_views;
 pub mod serve;
+mod settings;
 pub mod sites;
 pub mod standby;
+mod tikv;
 pub mod trace;
 pub mod watches;
 
 pub use admission::{
     limits::{Limits, PROPOSAL_BYTES},
-    open_views,
     readers::{ReaderThreads, Readers},
 };
+pub use backend::layers;
 pub use bugs::HandlerBug;
+pub use console::{ConsolePages, ConsoleVisitor, JsonAnswer};
 pub use dyn_backend::DynBackend;
-pub use front::{Front, MESSAGE_OVERHEAD_BYTES, Settings};
+pub use front::Front;
 pub use grpc::in_process;
-pub use handle::tikv_clients::{SAFE_POINT_KEY, TikvSide};
-pub use http::{HttpAccess, Site, SiteAnswer, SiteVisitor};
+pub use handle::tikv_clients::SAFE_POINT_KEY;
+pub use quorate_etcd_common::json;
 pub use quorate_rpc::admission::Load;
+pub use settings::{HttpAccess, Layers, MESSAGE_OVERHEAD_BYTES, Settings};
+pub use tikv::TikvSide;

@@ -14,12 +14,8 @@ use quorate_rpc::{
 use quorate_tls::Tls;
 
 use crate::{
-    admission::readers::ReaderThreads,
-    backend::Backend,
-    front::{Front, Settings},
-    grpc::{call, method::Method},
-    http as endpoints,
-    metrics::Metrics,
+    admission::readers::ReaderThreads, backend::Backend, front::Front, grpc::call,
+    http as endpoints, method::Method, metrics::Metrics, settings::Settings,
 };
 
 /// The configuration of the client-facing server.

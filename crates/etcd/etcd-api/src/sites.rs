@@ -2,24 +2,21 @@
 //! and at which level it is served. The protocol is in `quorate-sites`, and its driver implements
 //! [`SiteLayer`].
 
-use std::{fmt, pin::Pin, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
-use quorate_etcd_kv::{Command, Reply, auth::Caller, sites::SiteRefusal};
+use quorate_etcd_kv::{Command, Reply, auth::Caller};
 use quorate_etcd_proto::etcdserverpb::{RangeRequest, TxnRequest};
-use quorate_rpc::grpc::{CallReply, Segments, metadata_value};
-use quorate_tls::Tls;
-use tonic::{Code, Status};
+use quorate_rpc::grpc::metadata_value;
+use tonic::Status;
 
-use crate::{backend::ServerError, front::Front, grpc::method::Method};
+pub use crate::backend::layers::LayerFuture;
+use crate::{backend::ServerError, method::Method};
 
 /// The metadata by which a call asks for consistency levels.
 pub const LEVEL_HEADER: &str = "quorate-consistency";
-
-/// The future that a method of [`SiteLayer`] returns.
-pub type LayerFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ServerError>> + Send + 'a>>;
 
 /// Checks that a request may be answered. It is first polled once the request has been executed.
 pub type Confirmation<'a> = LayerFuture<'a, ()>;
@@ -62,17 +59,6 @@ pub struct AdminMessage {
     /// A question.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub listing: Option<Bytes>,
-}
-
-/// The settings with which a site reaches its parent.
-#[derive(Clone, Debug)]
-pub struct UplinkConfig {
-    /// The site's name.
-    pub name: String,
-    /// Client URLs of the parent's members, `http://host:port` or `https://host:port`.
-    pub urls: Vec<String>,
-    /// For `https`.
-    pub tls: Option<Arc<Tls>>,
 }
 
 /// A request that only reads keys.
@@ -132,39 +118,5 @@ impl LevelMetadata {
     }
 }
 
-pub(crate) fn status_of(refusal: SiteRefusal) -> Status {
-    let code = match refusal {
-        SiteRefusal::NotOwner | SiteRefusal::NotGiven | SiteRefusal::CrossesOwners => {
-            Code::FailedPrecondition
-        }
-        SiteRefusal::Moving | SiteRefusal::TermOver => Code::Unavailable,
-        SiteRefusal::BacklogFull => Code::ResourceExhausted,
-    };
-    Status::new(code, format!("etcdserver: {refusal}"))
-}
-
-const NO_LAYER: ServerError = ServerError::Unimplemented("this server has no sites");
-
-impl Front {
-    /// The layer, if it concerns this call.
-    pub(crate) fn site_layer(&self) -> Result<Option<&Arc<dyn SiteLayer>>, ServerError> {
-        match &self.settings.sites {
-            None if self.levels.is_some() => Err(NO_LAYER),
-            layer => Ok(layer.as_ref().filter(|it| self.levels.is_some() || it.is_active())),
-        }
-    }
-}
-
-/// Serves the request of an operator with the `root` role.
-pub(crate) async fn admin(front: &Front, request: AdminMessage) -> Result<CallReply, ServerError> {
-    let layer = front.settings.sites.as_ref().ok_or(NO_LAYER)?;
-    match layer.describe_order(&request) {
-        Some(change) => front.audit(format_args!("site {change}")),
-        None => front.confirm_root().await?,
-    }
-    let reply = layer.admin(front.caller.clone(), request).await?;
-    let mut framed = Segments::default();
-    framed.push_prefix(reply.len());
-    framed.push_shared(&reply);
-    Ok(CallReply::framed(framed))
-}
+/// The refusal of a server without the layer.
+pub(crate) const NO_LAYER: ServerError = ServerError::Unimplemented("this server has no sites");

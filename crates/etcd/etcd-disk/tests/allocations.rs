@@ -87,7 +87,7 @@ fn apply(store: &mut Store, commands: &[Command], run: usize, is_foreign: bool) 
         payloads.iter().map(|it| EntrySource { buffer: Some(it), is_foreign }).collect();
     measure(|| {
         for (entries, sources) in entries.chunks(run).zip(sources.chunks(run)) {
-            let account = |_, _: &_| AccountRecords::default();
+            let account = |_, _: &_| Ok(AccountRecords::default());
             let output = store.apply_accounted(entries, sources, Durability::Relaxed, account);
             assert_eq!(output.unwrap().revisions.len(), entries.len());
         }

@@ -7,8 +7,14 @@ use quorate_engine::View;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
-    Applied, Budget, LeaseRecord, RangeStream, ReadError, RevisionEvents, history, known::Caches,
-    layers::LayerState, lease, range, read_view::ReadView, schema::State, txn,
+    Applied, Budget, LeaseRecord, RangeStream, ReadError, RevisionEvents,
+    layers::LayerState,
+    lease,
+    mvcc::{history, read_view::ReadView},
+    read::range,
+    schema::State,
+    store::known::Caches,
+    txn,
 };
 
 /// A view of one applied state. Cheap to clone; holding one pins the space of what was purged

@@ -389,7 +389,8 @@ impl KeyMeta {
     }
 }
 
-/// The encoded [author](crate::author) in the value of an `idx` entry; empty if it has none.
+/// The encoded [author](crate::command::author) in the value of an `idx` entry; empty if it has
+/// none.
 pub(crate) fn author_in(value: &[u8]) -> &[u8] {
     let numbers = if is_tombstone(value) { 2 } else { 5 };
     let mut rest = value.get(1..).unwrap_or_default();

@@ -3,17 +3,14 @@
 use std::time::Duration;
 
 use quorate_duties::{ClusterSetting, SettingOrigin};
+pub use quorate_etcd_common::COMPACTION_MODE_FLAG;
+pub use quorate_etcd_common::COMPACTION_RETENTION_FLAG;
 use quorate_etcd_kv::{
     AutoCompaction, COMPACTION_SETTING, QUOTA_SETTING, SettingChange, StorageSettings,
     StoredSetting::{self, Set, Unreadable, Unset},
 };
 
 use crate::config::{QUOTA_BYTES_DEFAULT, ServerConfig};
-
-/// The flag of the mode of automatic compaction.
-pub const COMPACTION_MODE_FLAG: &str = "auto-compaction-mode";
-/// The flag of its retention.
-pub const COMPACTION_RETENTION_FLAG: &str = "auto-compaction-retention";
 
 /// An accountable member's quota is at most this many times its flag. A liar can change the setting,
 /// and must not lift the bound on its own writes; and a member that has not applied the change yet

@@ -6,12 +6,14 @@
 //! | `config` | [`ServerConfig`], the parsed settings |
 //! | `identity` | member and cluster ids, computed as etcd does |
 //! | `in_force` | the quota and the retention: the cluster's, or else the flags' |
+//! | [`account`] | the port of accountable mode |
 //! | `auto_compaction` | when old revisions are compacted |
 //! | `backup_metrics` | the metrics of scheduled backups |
 //! | `respondent` | the port for the console's questions |
 //!
 //! Left out: consensus, the key space, and the parsing of flags.
 
+pub mod account;
 mod auto_compaction;
 mod backup_metrics;
 mod config;
@@ -24,10 +26,13 @@ pub use backup_metrics::BackupMetrics;
 #[cfg(feature = "mutants")]
 pub use config::Breaks;
 pub use config::{
-    ArchiveSettings, BackupSchedule, Bug, CorruptionChecks, DiskSettings, EngineSettings,
-    FEED_BUFFER_BYTES_DEFAULT, LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig, TikvSettings,
+    Bug, CorruptionChecks, DiskSettings, EngineSettings, ExtensionConfig, ExtensionConfigs,
+    FEED_BUFFER_BYTES_DEFAULT, LowerLimits, QUOTA_BYTES_DEFAULT, ServerConfig,
 };
-pub use identity::{InitialClusterError, identity, later_member_id, replacement_id, same_urls};
+pub use identity::identity;
 pub use in_force::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, quota_text};
+pub use quorate_etcd_disk::identity::{
+    InitialClusterError, later_member_id, replacement_id, same_urls,
+};
 pub use quorate_etcd_kv::AutoCompaction;
 pub use respondent::{Respond, Respondent};

@@ -31,7 +31,7 @@
 //! | `readiness`, `diagnostics` | when a member serves clients, and reports of why it cannot |
 //! | `initial_auth` | turns authentication on before the first client is served |
 //! | `leases`, `members`, `maintenance` | the leader's work on leases, membership, upkeep |
-//! | `screen` | what a member of an accountable cluster refuses of its peers |
+//! | `extensions` | stops a member whose data needs an extension that it lacks |
 //! | `shared` | the state that the sides share |
 //! | `messages`, `metrics` | plain values |
 //!
@@ -41,6 +41,7 @@
 
 mod apply;
 mod diagnostics;
+mod extensions;
 mod forced_revision;
 mod handle;
 mod initial_auth;
@@ -54,17 +55,17 @@ mod metrics;
 mod new_cluster;
 mod peer_calls;
 mod readiness;
-mod screen;
 mod serve;
 mod shared;
 mod start;
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
 pub use apply::{ApplyLoop, KvMachine};
+pub use extensions::MissingExtension;
 pub use handle::{Handle, Held, held_by_apply, held_by_raft, made_by_apply};
 pub use leader_tasks::LeaderTasks;
 pub use maintenance::TroughWait;
@@ -73,12 +74,11 @@ pub use metrics::RaftMetrics;
 #[cfg(feature = "mutants")]
 pub use quorate_etcd_member::Breaks;
 pub use quorate_etcd_member::{
-    AutoCompaction, BackupSchedule, Bug, COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG,
-    CorruptionChecks, DiskSettings, InitialClusterError, LowerLimits, QUOTA_BYTES_DEFAULT, Respond,
-    Respondent, ServerConfig, TikvSettings, identity, same_urls,
+    AutoCompaction, Bug, COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, CorruptionChecks,
+    DiskSettings, ExtensionConfig, ExtensionConfigs, InitialClusterError, LowerLimits,
+    QUOTA_BYTES_DEFAULT, Respond, Respondent, ServerConfig, account, identity, same_urls,
 };
 pub use quorate_host::{LogLoop, RaftLoop, SYSTEM_GROUP};
-pub use screen::ACCOUNTABLE_REQUEST_BYTES_MAX;
 pub use serve::serve_clients;
-pub use shared::{TICK, account::ChainObserver};
+pub use shared::TICK;
 pub use start::{ServerStartError, Started, start, start_with};

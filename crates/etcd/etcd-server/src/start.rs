@@ -10,7 +10,10 @@ use quorate_etcd_kv::{
     COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, Lessor, Store, feed::FeedPosition,
     watch::WatchLimits,
 };
-use quorate_etcd_member::{Bug, ServerConfig};
+use quorate_etcd_member::{
+    Bug, ServerConfig,
+    account::{Account, AccountMode, AccountedMember, OpenAccount},
+};
 use quorate_host::{
     AlreadyBootstrapped, DataDirError, Env, HostBuilder, HostConfig, Identity, LogLoop, OpenState,
     Parts, Pending, RaftLoop, Replica, SYSTEM_GROUP, StartError, StateMachine, nanoseconds,
@@ -19,12 +22,12 @@ use quorate_node::{CommandPort, GroupConfig, NodeConfig};
 use quorate_raft::{Config, NodeId};
 use quorate_storage::{EngineConfig, WalConfig, snapshot::CHUNK_BYTES};
 
-use crate::apply::{ApplyLoop, Chain, KvMachine, directory};
+use crate::apply::{ApplyLoop, KvMachine, directory};
+use crate::extensions::{self, MissingExtension};
 use crate::handle::Handle;
 use crate::leader_tasks::LeaderTasks;
 use crate::metrics::MetricsObserver;
 use crate::readiness;
-use crate::screen::{self, Screen};
 use crate::shared::{
     AuthIndex, Calls, CompactionHashes, Connections, Defragments, HealthChecks, Published,
     Readiness, Shared, SharedKeyCount, Sizes,
@@ -74,8 +77,11 @@ pub enum ServerStartError {
     #[error("read the hash chain")]
     ReadChain(#[source] anyhow::Error),
     /// A parent or a site was started in accountable mode.
-    #[error("{}", crate::shared::account::HAS_SITES)]
+    #[error("{}", extensions::HAS_SITES)]
     HasSites,
+    /// The flags or the data need an extension that the member does not run.
+    #[error(transparent)]
+    Extension(MissingExtension),
     /// A flag conflicts with a feature that the cluster uses.
     #[error("this member's flags do not fit its cluster, so start it as before: {0}")]
     Conflict(quorate_duties::FeatureConflict),
@@ -113,6 +119,7 @@ pub fn start_with<T, E: From<ServerStartError>>(
     metrics: Arc<Metrics>,
     open: impl FnOnce(&mut HostBuilder) -> Result<T, E>,
 ) -> Result<(Started, T), E> {
+    let mode = account_mode(&config).map_err(ServerStartError::Extension)?;
     let mut wal = WalConfig::default();
     wal.segment_bytes = config.wal_segment_bytes.unwrap_or(wal.segment_bytes);
     let observer = Arc::new(MetricsObserver {
@@ -134,6 +141,11 @@ pub fn start_with<T, E: From<ServerStartError>>(
     }
     let store = Store::open(engine).map_err(ServerStartError::OpenState)?.with_limits(limits);
     let store = store.with_sites(config.site_rules);
+    // Before the bump, which writes.
+    let records = store.reader().account_records();
+    let has_chain = records.map_err(|it| ServerStartError::ReadChain(it.into()))?.chain.is_some();
+    extensions::check_state(&config, has_chain, store.reader().has_sites())
+        .map_err(ServerStartError::Extension)?;
     let store =
         crate::forced_revision::bump(&mut opening, &config, limits, installed.as_ref(), store)
             .map_err(ServerStartError::BumpRevision)?;
@@ -158,14 +170,29 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let applied = store.applied().index;
     let replica = Replica::new(host, SYSTEM_GROUP, applied, parts, || opening.draw());
     let replica = Arc::new(replica);
-    let group = group_config(&config);
-    let shared = Arc::new(share(config, metrics, &replica, pending, state)?);
-    if shared.config.is_accountable {
-        shared.host.screen_peers(Arc::new(Screen::new(&shared)));
+    let group = group_config(&config, mode);
+    let (account, mut chain) = match mode {
+        Some(mode) => {
+            let member = AccountedMember {
+                replica: Arc::clone(&replica),
+                state: Arc::clone(&state) as _,
+                quota_flag_bytes: config.quota_flag_bytes(),
+            };
+            let OpenAccount { account, screen, chain } =
+                (mode.open)(member).map_err(ServerStartError::ReadChain)?;
+            replica.host.screen_peers(screen);
+            (Some(account), Some(chain))
+        }
+        None => (None, None),
+    };
+    let shared = Arc::new(share(config, metrics, &replica, pending, state, account)?);
+    if let Some(chain) = &mut chain {
+        shared.publish_chain(&mut **chain);
     }
-    let mut chain = Chain::load(&store.reader()).map_err(ServerStartError::ReadChain)?;
-    chain.publish(&shared);
-    check_features(&shared)?;
+    // A cluster that is accountable already has no other mode to go back to.
+    if !has_chain {
+        check_features(&shared)?;
+    }
     let machine = KvMachine::new(Arc::clone(&shared), store, dir, chain);
     opening.add(&replica, machine.applied(), installed, group);
     let further = open(&mut opening)?;
@@ -183,12 +210,16 @@ pub fn start_with<T, E: From<ServerStartError>>(
     Ok((started, further))
 }
 
+/// The implementation of accountable mode, if the member is to run it.
+fn account_mode(config: &ServerConfig) -> Result<Option<&'static AccountMode>, MissingExtension> {
+    config
+        .is_accountable
+        .then(|| config.account_mode.ok_or(MissingExtension::Accountable))
+        .transpose()
+}
+
 /// Refuses flags that would have no effect in this cluster, or would end one of its features.
 fn check_features(shared: &Shared) -> Result<(), ServerStartError> {
-    // A cluster that is accountable already has no other mode to go back to.
-    if shared.account.registry.lock().is_some() {
-        return Ok(());
-    }
     let in_use = shared.cluster_features().map_err(ServerStartError::ReadFeatures)?;
     let configured = shared.configured_features();
     // Release 0.2.0 gave sites to clusters with an archive, and their members must still start.
@@ -240,9 +271,9 @@ fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfi
     NodeConfig { apply_bytes_max: config.apply_bytes_max.unwrap_or(usual.apply_bytes_max), ..usual }
 }
 
-fn group_config(config: &ServerConfig) -> GroupConfig {
+fn group_config(config: &ServerConfig, mode: Option<&AccountMode>) -> GroupConfig {
     GroupConfig {
-        commands: commands(config),
+        commands: commands(config, mode),
         snapshot_count: config.snapshot_count,
         snapshot_catchup_entries: config.snapshot_catchup_entries,
         flight_bytes_max: config.flight_recorder_bytes,
@@ -250,14 +281,16 @@ fn group_config(config: &ServerConfig) -> GroupConfig {
 }
 
 /// The functions that validate this state machine's commands.
-fn commands(config: &ServerConfig) -> CommandPort {
+fn commands(config: &ServerConfig, mode: Option<&AccountMode>) -> CommandPort {
     if config.makes(Bug::CommandsUnexamined) {
         return CommandPort::default();
     }
-    let version_of = match config.site_rules {
-        _ if config.is_accountable => screen::commands::version_of,
-        Some(rules) => rules.version_of,
-        None => Command::version_of,
+    let version_of = match (mode, config.site_rules) {
+        (Some(mode), _) => mode.version_of,
+        (None, Some(rules)) => rules.version_of,
+        // A follower that dropped the commands of sites as malformed would fall behind in silence.
+        // So they enter the log unread, and stop the member by name when they are applied.
+        (None, None) => |bytes: &_| Command::version_with_sites(bytes, |_| true),
     };
     let is_for_witnesses = Command::is_for_witnesses;
     CommandPort { newest: COMMAND_VERSION, version_of, is_for_witnesses }
@@ -278,6 +311,7 @@ fn share(
     replica: &Arc<Replica>,
     pending: Arc<Pending<crate::shared::Answered, quorate_etcd_api::backend::Admitted>>,
     state: Arc<Published>,
+    account: Option<Arc<dyn Account>>,
 ) -> Result<Shared, ServerStartError> {
     let reader = state.reader.load_full();
     let leases = reader.leases().map_err(ServerStartError::ReadLeases)?;
@@ -295,7 +329,7 @@ fn share(
     let host = Arc::clone(&replica.host);
     let readiness = Readiness::new(host.clock.now(), config.cluster_ready_wait);
     let feed = Feed::new(FeedPosition::of(&reader), config.feed_buffer_bytes);
-    if config.backups.archive.to.is_some() {
+    if config.features().has(quorate_duties::Feature::Archive) {
         feed.buffer().start();
     }
     Ok(Shared {
@@ -307,6 +341,7 @@ fn share(
         state,
         machine: Mutex::default(),
         calls: Calls::default(),
+        has_source: config.features().has(quorate_duties::Feature::Standby),
         advice: crate::shared::advice::AdviceHooks::default(),
         respondent: std::sync::OnceLock::new(),
         health: std::sync::OnceLock::new(),
@@ -323,8 +358,7 @@ fn share(
         readiness,
         founding: Mutex::default(),
         joined_levels: Mutex::default(),
-        account: crate::shared::account::AccountLink::new(&reader, config.is_accountable)
-            .map_err(ServerStartError::ReadChain)?,
+        account,
         certified: crate::shared::certified::CertifiedState::default(),
         auth_index: AuthIndex::default(),
         raft_metrics: metrics.registry.group(),

@@ -1,6 +1,14 @@
 //! Servers for tests, on disks in memory and driven by hand: one member alone, or a few with a wire
 //! between them.
 
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::missing_panics_doc,
+    reason = "only tests run it, and a panic is how they fail"
+)]
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
@@ -16,7 +24,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_etcd_api::backend::{Backend, ServerError};
-use quorate_etcd_kv::{Command, Reply};
+use quorate_etcd_kv::{Command, Reader, Reply};
 use quorate_etcd_member::{ServerConfig, identity};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{
@@ -29,14 +37,15 @@ use quorate_vfs::{CrashStyle, MemoryVfs, Vfs};
 
 use crate::handle::Handle;
 use crate::members::join;
-use crate::shared::{MachineInput, reply};
+use crate::messages::{Answer, Call};
+use crate::shared::{CallGuard, MachineInput, certified, reply};
 use crate::start;
 use crate::start::Started;
 
 /// How many rounds a busy apply side has in a millisecond.
 const ROUNDS_MAX: usize = 8;
 /// One millisecond, in nanoseconds.
-pub(crate) const MS: u64 = 1_000_000;
+pub const MS: u64 = 1_000_000;
 
 /// No peers, and jobs that are done at once.
 #[derive(Debug)]
@@ -57,7 +66,7 @@ impl Jobs for Alone {
 
 /// Jobs that run only on request.
 #[derive(Default)]
-pub(crate) struct Later(Mutex<Vec<Job>>);
+pub struct Later(Mutex<Vec<Job>>);
 
 impl std::fmt::Debug for Later {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -74,7 +83,7 @@ impl Jobs for Later {
 
 impl Later {
     /// Runs all queued jobs and returns their number.
-    pub(crate) fn begin(&self) -> usize {
+    pub fn begin(&self) -> usize {
         let jobs = std::mem::take(&mut *self.0.lock());
         let count = jobs.len();
         for job in jobs {
@@ -86,24 +95,69 @@ impl Later {
 
 impl Started {
     /// Writes the pending records and runs one round of the Raft side.
-    pub(crate) fn turn(&mut self) -> anyhow::Result<bool> {
+    pub fn turn(&mut self) -> anyhow::Result<bool> {
         self.log.round();
         self.raft.round()
     }
 }
 
+/// The most results and the most bytes that wait for a certificate.
+pub const UNCERTIFIED_LIMITS: (usize, usize) =
+    (certified::UNCERTIFIED_RESULTS_MAX, certified::UNCERTIFIED_BYTES_MAX);
+
+/// The internals of a member that the tests of extensions look at.
+#[derive(Debug)]
+pub struct Internals<'a>(pub &'a Handle);
+
+impl Internals<'_> {
+    /// The member's settings.
+    pub fn config(&self) -> &ServerConfig {
+        &self.0.0.config
+    }
+
+    /// The newest applied state, whether or not clients see it.
+    pub fn applied(&self) -> Arc<Reader> {
+        self.0.0.state.reader.load_full()
+    }
+
+    /// Whether the member leads.
+    pub fn leads(&self) -> bool {
+        self.0.0.replica.status.leads().is_some()
+    }
+
+    /// Proposes a command without waiting. `then` hears whether it was answered.
+    pub fn propose(&self, command: &Command, then: impl FnOnce(bool) + Send + 'static) {
+        let waiter = Waiter::Call(Box::new(move |reply| then(reply.is_ok())));
+        self.0.0.propose(command, Scope::Anywhere, Some(waiter));
+    }
+
+    /// The number of results that wait for a certificate.
+    pub fn uncertified_results(&self) -> usize {
+        self.0.0.certified.waiting()
+    }
+
+    /// Calls `callee`, and runs `meanwhile` with the call's id and a reply that would end the call.
+    pub fn during_call(&self, callee: NodeId, meanwhile: impl FnOnce(u64, PeerMessage)) {
+        let (shared, slot) = (&self.0.0, Slot::anywhere());
+        let (mut asked, id) = (CallGuard::new(shared), shared.calls.next_id() + 1);
+        shared.calls.ask(shared, callee, &Call::Hash { revision: 1 }, &slot, &mut asked);
+        meanwhile(id, PeerMessage::ServiceReply { id, body: Answer::TryAgain.encode() });
+    }
+
+    /// The member that owes the answer to a call.
+    pub fn callee(&self, call: u64) -> Option<NodeId> {
+        self.0.0.calls.callee(call)
+    }
+}
+
 /// Starts a member with these settings, but with small log segments.
-pub(crate) fn started(vfs: &Arc<MemoryVfs>, now: &Arc<AtomicU64>, config: ServerConfig) -> Started {
+pub fn started(vfs: &Arc<MemoryVfs>, now: &Arc<AtomicU64>, config: ServerConfig) -> Started {
     let config = ServerConfig { wal_segment_bytes: Some(1 << 20), ..config };
     try_start(Arc::clone(vfs) as _, now, config).unwrap()
 }
 
 /// The same, with jobs that run only on request.
-pub(crate) fn started_with_jobs(
-    vfs: &Arc<MemoryVfs>,
-    now: &Arc<AtomicU64>,
-    jobs: &Arc<Later>,
-) -> Started {
+pub fn started_with_jobs(vfs: &Arc<MemoryVfs>, now: &Arc<AtomicU64>, jobs: &Arc<Later>) -> Started {
     let config = ServerConfig { wal_segment_bytes: Some(1 << 20), ..ServerConfig::default() };
     let identity = identity(&config).unwrap();
     start_among(
@@ -118,7 +172,7 @@ pub(crate) fn started_with_jobs(
 }
 
 /// Starts a member with these settings, and returns the error of a bad disk.
-pub(crate) fn try_start(
+pub fn try_start(
     vfs: Arc<dyn Vfs>,
     now: &Arc<AtomicU64>,
     config: ServerConfig,
@@ -155,11 +209,7 @@ fn start_among(
 ///
 /// # Panics
 /// It does not hold after ten seconds.
-pub(crate) fn run_until(
-    server: &mut Started,
-    now: &Arc<AtomicU64>,
-    is_so: impl Fn(&Started) -> bool,
-) {
+pub fn run_until(server: &mut Started, now: &Arc<AtomicU64>, is_so: impl Fn(&Started) -> bool) {
     for _ in 0..10_000 {
         if is_so(server) {
             return;
@@ -202,54 +252,55 @@ fn peer_url(number: usize) -> String {
 }
 
 /// The settings of a cluster that stays at an older feature level until a test raises it.
-pub(crate) fn at_level(new_cluster_level: u8) -> ServerConfig {
+pub fn at_level(new_cluster_level: u8) -> ServerConfig {
     ServerConfig { new_cluster_level, ..ServerConfig::default() }
 }
 
 /// A few members with one clock.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     now: Arc<AtomicU64>,
     wire: Arc<Wire>,
     disks: Vec<Arc<MemoryVfs>>,
     configs: Vec<ServerConfig>,
     identities: Vec<Identity>,
     met: Arc<Met>,
-    pub(crate) members: Vec<Started>,
+    /// The members, by their numbers.
+    pub members: Vec<Started>,
     jobs: Vec<Arc<Later>>,
     numbers: BTreeMap<NodeId, usize>,
     /// The members that are partitioned from all others.
-    pub(crate) cut: BTreeSet<usize>,
+    pub cut: BTreeSet<usize>,
     /// The members whose apply side is stalled.
-    pub(crate) hung: BTreeSet<usize>,
+    pub hung: BTreeSet<usize>,
     /// Keeps the apply sides busy in every round.
-    pub(crate) busy: bool,
+    pub busy: bool,
     /// No job runs.
-    pub(crate) holds_jobs: bool,
+    pub holds_jobs: bool,
     /// The largest answer of a leader to another member, in bytes.
-    pub(crate) leader_answer_bytes_max: usize,
+    pub leader_answer_bytes_max: usize,
 }
 
 impl Cluster {
     /// `size` members with these settings. They have met, and none leads yet.
-    pub(crate) fn new(size: usize, config: &ServerConfig) -> Self {
+    pub fn new(size: usize, config: &ServerConfig) -> Self {
         Self::at(size, peer_url, config)
     }
 
     /// The same, with these peer URLs.
-    pub(crate) fn at(size: usize, url: impl Fn(usize) -> String, config: &ServerConfig) -> Self {
+    pub fn at(size: usize, url: impl Fn(usize) -> String, config: &ServerConfig) -> Self {
         let cluster = Self::unmet_at(size, url, config);
         cluster.shake_hands();
         cluster
     }
 
     /// Members that have had no handshake, so the feature level cannot rise yet.
-    pub(crate) fn unmet(size: usize, config: &ServerConfig) -> Self {
+    pub fn unmet(size: usize, config: &ServerConfig) -> Self {
         Self::unmet_at(size, peer_url, config)
     }
 
     /// Every member admits every other one, as at the start of a connection.
-    pub(crate) fn shake_hands(&self) {
+    pub fn shake_hands(&self) {
         for (me, one) in &self.numbers {
             for (peer, other) in self.numbers.iter().filter(|(peer, _)| *peer != me) {
                 self.members[*one].handle.admits(*peer, self.members[*other].handle.peer_info());
@@ -298,12 +349,12 @@ impl Cluster {
     }
 
     /// Starts the member that was added as `mN` with the member list of `asked`, and returns N.
-    pub(crate) fn join(&mut self, asked: usize) -> usize {
+    pub fn join(&mut self, asked: usize) -> usize {
         self.join_as(asked, &format!("m{}", self.members.len()))
     }
 
     /// Starts one that was added at `http://NAME:2380`.
-    pub(crate) fn join_as(&mut self, asked: usize, name: &str) -> usize {
+    pub fn join_as(&mut self, asked: usize, name: &str) -> usize {
         let own = vec![format!("http://{name}:2380")];
         let is_own = |member: &Member| member.peer_ur_ls == own;
         self.run_until(|cluster| cluster.members[asked].handle.members().iter().any(is_own));
@@ -327,12 +378,12 @@ impl Cluster {
     }
 
     /// The addresses passed to a member's transport, including its own.
-    pub(crate) fn met(&self, number: usize) -> BTreeMap<NodeId, String> {
+    pub fn met(&self, number: usize) -> BTreeMap<NodeId, String> {
         self.met.lock().get(&self.identities[number].me).cloned().unwrap_or_default()
     }
 
     /// All processes die and start again. What the disks have not synced is gone.
-    pub(crate) fn crash_all(&mut self) {
+    pub fn crash_all(&mut self) {
         self.disks.iter().for_each(|disk| disk.crash(CrashStyle::LoseAll, 0));
         self.members.clear();
         self.jobs.fill_with(Arc::default);
@@ -341,19 +392,19 @@ impl Cluster {
     }
 
     /// One process dies and starts again. What its disk has not synced is gone.
-    pub(crate) fn crash(&mut self, number: usize) {
+    pub fn crash(&mut self, number: usize) {
         self.disks[number].crash(CrashStyle::LoseAll, 0);
         self.jobs[number] = Arc::default();
         self.members[number] = self.start(number);
     }
 
     /// The settings of a member's next start.
-    pub(crate) fn config_mut(&mut self, number: usize) -> &mut ServerConfig {
+    pub fn config_mut(&mut self, number: usize) -> &mut ServerConfig {
         &mut self.configs[number]
     }
 
     /// Kills a process and restarts it on its directory as the member that replaced it.
-    pub(crate) fn go_on_as(&mut self, number: usize, successor: Identity) {
+    pub fn go_on_as(&mut self, number: usize, successor: Identity) {
         self.disks[number].crash(CrashStyle::KeepAll, 0);
         let disk = Arc::clone(&self.disks[number]) as Arc<dyn Vfs>;
         let data_dir = &self.configs[number].data_dir;
@@ -366,24 +417,24 @@ impl Cluster {
     }
 
     /// A copy of a member's disk as it is now.
-    pub(crate) fn copy_disk(&self, number: usize) -> MemoryVfs {
+    pub fn copy_disk(&self, number: usize) -> MemoryVfs {
         self.disks[number].crashed_copy(CrashStyle::KeepAll, 0)
     }
 
     /// The disk that a member runs on.
-    pub(crate) fn disk(&self, number: usize) -> &MemoryVfs {
+    pub fn disk(&self, number: usize) -> &MemoryVfs {
         &self.disks[number]
     }
 
     /// One process dies, and starts again with this disk.
-    pub(crate) fn put_back(&mut self, number: usize, disk: MemoryVfs) {
+    pub fn put_back(&mut self, number: usize, disk: MemoryVfs) {
         self.disks[number] = Arc::new(disk);
         self.jobs[number] = Arc::default();
         self.members[number] = self.start(number);
     }
 
     /// Starts a member alone from a copy of its disk that lacks these parts of the data directory.
-    pub(crate) fn start_without(&self, number: usize, gone: &[&str]) -> anyhow::Result<Started> {
+    pub fn start_without(&self, number: usize, gone: &[&str]) -> anyhow::Result<Started> {
         let (disk, config) = (&self.disks[number], self.configs[number].clone());
         let copy = disk.crashed_copy(CrashStyle::KeepAll, 0);
         let is_gone =
@@ -405,7 +456,7 @@ impl Cluster {
 
     /// Runs all sides of all members and advances time by a millisecond. A Raft side must not use
     /// the disk.
-    pub(crate) fn step(&mut self) {
+    pub fn step(&mut self) {
         for (number, member) in self.members.iter_mut().enumerate() {
             let disk = &self.disks[number];
             while member.raft.is_ready() || member.log.is_ready() {
@@ -448,22 +499,22 @@ impl Cluster {
     }
 
     /// How much time has passed.
-    pub(crate) fn now_ms(&self) -> u64 {
+    pub fn now_ms(&self) -> u64 {
         self.now.load(SeqCst) / MS
     }
 
     /// Moves the clock ahead while no member runs.
-    pub(crate) fn skip(&self, time: std::time::Duration) {
+    pub fn skip(&self, time: std::time::Duration) {
         self.now.fetch_add(quorate_host::nanoseconds(time), SeqCst);
     }
 
     /// Lets time pass.
-    pub(crate) fn pass_ms(&mut self, ms: u64) {
+    pub fn pass_ms(&mut self, ms: u64) {
         (0..ms).for_each(|_| self.step());
     }
 
     /// Advances time until a connected member leads, for at most 20 s, and returns its number.
-    pub(crate) fn leader(&mut self) -> usize {
+    pub fn leader(&mut self) -> usize {
         for _ in 0..20_000 {
             let leads =
                 |number: &usize| self.members[*number].handle.0.replica.status.leads().is_some();
@@ -477,12 +528,12 @@ impl Cluster {
     }
 
     /// Lets time pass until there is an answer, for 20 s at most. Looks after every millisecond.
-    pub(crate) fn wait<T>(&mut self, answer: impl Future<Output = T>) -> T {
+    pub fn wait<T>(&mut self, answer: impl Future<Output = T>) -> T {
         self.wait_while(answer, |_| {})
     }
 
     /// The same, and does something before each millisecond.
-    pub(crate) fn wait_while<T>(
+    pub fn wait_while<T>(
         &mut self,
         answer: impl Future<Output = T>,
         mut meanwhile: impl FnMut(&mut Self),
@@ -500,7 +551,7 @@ impl Cluster {
     }
 
     /// Advances time until the condition holds, for at most 20 s.
-    pub(crate) fn run_until(&mut self, is_so: impl Fn(&Self) -> bool) {
+    pub fn run_until(&mut self, is_so: impl Fn(&Self) -> bool) {
         for _ in 0..20_000 {
             if is_so(self) {
                 return;
@@ -511,11 +562,7 @@ impl Cluster {
     }
 
     /// Has a member propose a command, and waits for its answer.
-    pub(crate) fn propose(
-        &mut self,
-        number: usize,
-        command: &Command,
-    ) -> Result<Reply, ServerError> {
+    pub fn propose(&mut self, number: usize, command: &Command) -> Result<Reply, ServerError> {
         let slot = Slot::here();
         let waiter = Waiter::Task(Arc::clone(&slot));
         self.members[number].handle.0.propose(command, Scope::Anywhere, Some(waiter));
@@ -523,7 +570,7 @@ impl Cluster {
     }
 
     /// A member's handle.
-    pub(crate) fn handle(&self, number: usize) -> Handle {
+    pub fn handle(&self, number: usize) -> Handle {
         self.members[number].handle.clone()
     }
 }

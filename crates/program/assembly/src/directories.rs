@@ -49,7 +49,7 @@ const FILES: &[OwnedFile] = &[
 
 /// The known state of one process's directory.
 #[derive(Debug)]
-pub(super) struct Directories {
+pub struct Directories {
     volumes: Arc<dyn Volumes>,
     dir: PathBuf,
     closed_store: Mutex<Option<HealthFinding>>,
@@ -63,7 +63,7 @@ pub(super) struct Directories {
 
 impl Directories {
     /// Registers the subsystem for the files in `dir`.
-    pub(super) fn register(
+    pub fn register(
         volumes: &Arc<dyn Volumes>,
         dir: &Path,
         registry: &SubsystemRegistry,
@@ -82,7 +82,7 @@ impl Directories {
     }
 
     /// Sets or clears the reason why the store is closed. Returns whether it has changed.
-    pub(super) fn report_store(&self, finding: Option<HealthFinding>) -> bool {
+    pub fn report_store(&self, finding: Option<HealthFinding>) -> bool {
         let mut known = self.closed_store.lock();
         let is_change = *known != finding;
         *known = finding;
@@ -90,7 +90,7 @@ impl Directories {
     }
 
     /// Reports that a missing store is given up. A volume that was not mounted looks the same.
-    pub(super) fn report_lost_store(&self, store: u32) {
+    pub fn report_lost_store(&self, store: u32) {
         *self.lost_store.lock() = Some(store);
     }
 

@@ -3,18 +3,23 @@
 use std::{io, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quorate_console::EventLog;
 use quorate_duties::{
     BackgroundTask, ClockJumps, FindingChange, FindingChanges, HealthFinding, Severity,
 };
 use quorate_etcd_api::metrics::Metrics;
 use quorate_tasks::{Runtime, Task};
 
+use crate::Extension;
+
 /// The interval between health checks for the log.
 const EXAMINE_EVERY: Duration = Duration::from_secs(1);
 
 /// Logs findings as they appear and clear.
-pub(crate) fn watch(runtime: &Runtime, metrics: &Arc<Metrics>) -> io::Result<Task> {
+pub(crate) fn watch(
+    runtime: &Runtime,
+    metrics: &Arc<Metrics>,
+    extensions: Vec<&'static dyn Extension>,
+) -> io::Result<Task> {
     let clock = runtime.clone();
     let began = clock.now();
     let jumps = Mutex::new(ClockJumps::default());
@@ -27,13 +32,12 @@ pub(crate) fn watch(runtime: &Runtime, metrics: &Arc<Metrics>) -> io::Result<Tas
     metrics.subsystems.register(BackgroundTask::new("clock", move |it| it.check("clocks", jump())));
     let metrics = Arc::clone(metrics);
     let mut changes = FindingChanges::default();
-    let events = EventLog::of(&metrics);
     runtime.repeat("health", EXAMINE_EVERY, move || {
-        for change in changes.observe(&metrics.subsystems.examine().findings) {
-            events.note_finding(&change);
-            log(change);
+        let changed = Vec::from_iter(changes.observe(&metrics.subsystems.examine().findings));
+        for extension in &extensions {
+            extension.observe_findings(&metrics, &changed);
         }
-        events.note_backups(&metrics);
+        changed.into_iter().for_each(log);
     })
 }
 

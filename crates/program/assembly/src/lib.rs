@@ -1,9 +1,9 @@
-//! Wires the features of a server process together. The daemon and the simulator both call it, and
-//! differ only in their [`Ports`]: clock, spawner, disk and dialler.
+//! Wires a server process together. The daemon and the simulator both call it, and differ only in
+//! their [`Ports`]: clock, spawner, disk and diallers.
 //!
-//! Every kind of process starts as a [`Process`]. A [`Member`] or a [`JoinedStore`] is built on
-//! that; a Byzantine-safe member needs only the process. The caller drives the loops of consensus,
-//! and carries the requests of clients and peers to what is assembled here.
+//! Every kind of process starts as a [`Process`]. A [`Member`] is built on that, and starts each
+//! [`Extension`] that it was given; this crate knows none of them. The caller drives the loops of
+//! consensus, and carries the requests of clients and peers to what is assembled here.
 //!
 //! | Task | Owns | Waits for |
 //! |---|---|---|
@@ -12,44 +12,28 @@
 //! | `disk` | the measurements of free space, and their alarm | time, the disk |
 //! | `names` | the log's names of members | time, the disk |
 //! | `directories` | the data that is set aside | time, the disk |
-//! | `advice`, `advice-files` | the adviser; its files | time, peers; the disk |
-//! | `archive*` | the continuous backup, and its promise | time, its target |
-//! | `sites` | a site's connection to its parent; a parent's terms | time, the parent |
-//! | `standby*` | a standby's connections to its source | time, the source |
-//! | `tikv`, `store*` | placement's and TiKV's timers; the store | time; peers, clients, the disk |
 
-mod archive;
 mod directories;
 mod engines;
+mod extension;
 mod health;
 mod member;
-mod memory;
+mod memory_volumes;
 mod peers;
 mod ports;
 mod process;
-mod regions;
-mod space;
-#[cfg(test)]
-mod tests;
-mod volumes;
+pub mod space;
+pub mod volumes;
 
-pub use quorate_advice_runner::RebuildHook;
-pub use quorate_etcd_standby::SourceDialer;
-pub use quorate_sites_uplink::{CallError, ParentLink, SiteDriver};
 pub use quorate_tasks::{BoxFuture, Runtime, SteppedTasks};
-pub use quorate_tikv_store::LinkEvent;
 
 pub use crate::{
-    archive::{ArchiveMetrics, OwnCluster, RegionArchiveMetrics},
-    directories::{REPLACED_FILE, REPLACED_FILES, superseded_stores},
-    member::Member,
-    memory::{BucketFault, BucketFaults, MemoryNetwork},
+    directories::{Directories, REPLACED_FILE, REPLACED_FILES, superseded_stores},
+    extension::{Attachments, Extension, MemberPart, StopStage, Stopping},
+    member::{Member, RebuildHook},
     peers::peer_hints,
-    ports::{Dialer, Ports, StoreInbox, StorePeers},
+    ports::{Ports, StoreAnswers, StoreInbox, StorePeers},
     process::Process,
-    regions::{
-        Backends, Regions, StoreAdmission, check_directory,
-        joined::{JoinedPeer, JoinedStore, Retired},
-    },
+    space::AlarmPort,
     volumes::{DiskFigures, Volumes},
 };

@@ -1,16 +1,11 @@
 //! What a process needs from its environment.
 
-use std::{collections::BTreeMap, fmt, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, io, sync::Arc};
 
-use quorate_archive_target::Target;
-use quorate_etcd_api::{sites::UplinkConfig, standby::StandbyConfig};
-use quorate_etcd_standby::SourceDialer;
 use quorate_net::{Lane, PeerEvent, StorePacket};
 use quorate_node::{Admission, PeerInfo};
 use quorate_raft::NodeId;
-use quorate_sites_uplink::ParentLink;
 use quorate_tasks::{BoxFuture, Runtime, Task};
-use quorate_tikv_store::LinkEvent;
 use quorate_vfs::Vfs;
 
 use crate::Volumes;
@@ -24,8 +19,9 @@ pub struct Ports {
     pub data_vfs: Arc<dyn Vfs>,
     /// The same disk, for folders and for the small files that identify them.
     pub volumes: Arc<dyn Volumes>,
-    /// Its outgoing calls.
-    pub dialer: Arc<dyn Dialer>,
+    /// A simulator's stand-ins for the extensions' outgoing calls, by their types. An extension that
+    /// finds none here uses sockets.
+    pub dialers: http::Extensions,
     /// The connections of its store of regions.
     pub stores: Arc<dyn StorePeers>,
     /// Called when a task fails that the process cannot do without. The process must then end.
@@ -34,10 +30,10 @@ pub struct Ports {
 
 impl Ports {
     /// Runs a task whose error or panic ends the process.
-    pub(crate) fn spawn_vital(
+    pub fn spawn_vital(
         &self,
         name: &'static str,
-        work: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+        work: BoxFuture<anyhow::Result<()>>,
     ) -> io::Result<Task> {
         let report = FailureReport { name, ports: self.clone() };
         self.runtime.spawn(name, async move {
@@ -68,26 +64,8 @@ impl fmt::Debug for Ports {
     }
 }
 
-/// Reaches other processes, outside the standing connections between peers.
-pub trait Dialer: Send + Sync {
-    /// Sends a question about stores to a peer port, and returns the answer. `timeout` bounds each
-    /// step of that.
-    fn ask_store(
-        &self,
-        address: &str,
-        question: Vec<u8>,
-        timeout: Duration,
-    ) -> BoxFuture<anyhow::Result<Vec<u8>>>;
-
-    /// The target of `--archive-to`.
-    fn archive(&self, url: &str) -> anyhow::Result<Arc<dyn Target>>;
-
-    /// A site's link to its parent.
-    fn parent(&self, config: &UplinkConfig) -> Arc<dyn ParentLink>;
-
-    /// A standby's way to a source that runs Quorate.
-    fn source(&self, config: &StandbyConfig) -> Arc<dyn SourceDialer>;
-}
+/// Takes the encoded question of a store, and returns the encoded answer in a bounded time.
+pub type StoreAnswers = Arc<dyn Fn(Vec<u8>) -> BoxFuture<Vec<u8>> + Send + Sync>;
 
 /// The peer connections, as a store uses them. No call blocks.
 pub trait StorePeers: fmt::Debug + Send + Sync {
@@ -106,26 +84,9 @@ pub trait StoreInbox: Send + Sync {
     /// Whether the joined store that presents `info` may connect.
     fn admits(&self, store: NodeId, info: PeerInfo) -> Admission;
 
-    /// Delivers a packet from the store of member `from`.
-    fn packet(&self, from: NodeId, packet: StorePacket);
-
-    /// Reports a change of the connection to `member`.
-    fn link(&self, member: NodeId, event: LinkEvent);
-
     /// Runs `deliver`, then one round of the store for the delivered packets.
     fn deliver_within(&self, deliver: &mut dyn FnMut());
 
-    /// Forwards the events that concern a store.
-    fn take(&self, from: NodeId, event: PeerEvent) {
-        match event {
-            PeerEvent::Store(packet) => self.packet(from, packet),
-            PeerEvent::Connected(_) => self.link(from, LinkEvent::Up),
-            PeerEvent::Disconnected(_) => self.link(from, LinkEvent::Down),
-            PeerEvent::Gone => self.link(from, LinkEvent::Gone),
-            PeerEvent::Message(_)
-            | PeerEvent::KnowsOtherDirectory
-            | PeerEvent::Removed
-            | PeerEvent::FoundAt(_) => {}
-        }
-    }
+    /// Takes an event of the transport, and ignores it unless it concerns a store.
+    fn take(&self, from: NodeId, event: PeerEvent);
 }

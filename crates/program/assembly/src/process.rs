@@ -1,16 +1,15 @@
 //! The part of the assembly that every kind of process has.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use anyhow::Context;
 use quorate_duties::DiskUser;
 use quorate_etcd_api::{Settings, feed::FeedClock, metrics::Metrics};
-use quorate_etcd_bft_server::{BftDirectory, BftHandle};
 use quorate_etcd_server::{ServerConfig, Started, start_with};
 use quorate_host::{Env, HostBuilder, Identity, Jobs, Peers, Turns};
 use quorate_tasks::{Runtime, Task};
 
-use crate::{Ports, engines, health, regions, space};
+use crate::{AlarmPort, Attachments, Extension, Ports, engines, health, space};
 
 /// A server process, with its log of findings and its scrub. Its tasks end when it is dropped.
 #[derive(Debug)]
@@ -22,8 +21,10 @@ pub struct Process {
     /// Its environment.
     pub ports: Ports,
     /// The tasks that end as soon as a stop begins, which they would report as a fault.
-    pub(crate) observers: Vec<Task>,
-    pub(crate) tasks: Vec<Task>,
+    pub observers: Vec<Task>,
+    /// The tasks that run to the end.
+    pub tasks: Vec<Task>,
+    pub(crate) extensions: Vec<&'static dyn Extension>,
 }
 
 impl Process {
@@ -32,11 +33,14 @@ impl Process {
         config: &ServerConfig,
         metrics: Arc<Metrics>,
         ports: Ports,
+        extensions: Vec<&'static dyn Extension>,
     ) -> anyhow::Result<Self> {
         let config = space::fit_keys(&*ports.volumes, config);
-        let findings = health::watch(&ports.runtime, &metrics).context("start a thread")?;
+        let findings = health::watch(&ports.runtime, &metrics, extensions.clone())
+            .context("start a thread")?;
         let scrub = engines::watch(&ports.runtime, &config, &metrics)?;
-        Ok(Self { config, metrics, ports, observers: vec![findings], tasks: Vec::from_iter(scrub) })
+        let tasks = Vec::from_iter(scrub);
+        Ok(Self { config, metrics, ports, observers: vec![findings], tasks, extensions })
     }
 
     /// Opens the log and the state of a member that runs Raft; `open` may add further groups. The
@@ -49,7 +53,11 @@ impl Process {
         turns: Arc<dyn Turns>,
         open: impl FnOnce(&mut HostBuilder) -> anyhow::Result<T>,
     ) -> anyhow::Result<(Started, T)> {
-        regions::check_directory(&self.ports.volumes, &self.config)?;
+        let mut config = self.config.clone();
+        for extension in &self.extensions {
+            extension.check_directory(&self.ports.volumes, &self.config)?;
+            extension.prepare_member(&mut config)?;
+        }
         let runtime = self.ports.runtime.clone();
         let env = Env {
             vfs: Arc::clone(&self.ports.data_vfs),
@@ -60,7 +68,6 @@ impl Process {
             random: Box::new(move || runtime.random()),
         };
         let metrics = Arc::clone(&self.metrics);
-        let config = ServerConfig { site_rules: Some(quorate_sites::RULES), ..self.config.clone() };
         let (started, groups) = start_with(config, identity, env, metrics, open)?;
         started.handle.wait_out_pauses();
         if let Some(feed) = started.handle.feed() {
@@ -69,34 +76,26 @@ impl Process {
         Ok((started, groups))
     }
 
-    /// Opens the directory of a Byzantine-safe member.
-    pub fn open_bft_directory(&self) -> anyhow::Result<BftDirectory> {
-        let config = &self.config;
-        let factor = space::shrink_factor(&*self.ports.volumes, config, &config.data_dir);
-        let vfs = Arc::clone(&self.ports.data_vfs);
-        BftDirectory::open_shrunk(vfs, &config.data_dir, factor, &config.engine.keys)
-    }
-
-    /// Keeps the reserve of a Byzantine-safe member's disk.
-    pub fn watch_bft_disk(&mut self, handle: &BftHandle) -> anyhow::Result<()> {
-        let dir = self.config.data_dir.join(BftDirectory::FOLDER);
-        self.tasks.push(space::watch(self, &dir, DiskUser::BftKeys, handle.clone())?);
+    /// Keeps the reserve of the disk of `dir`, for a member in another mode of consensus.
+    pub fn watch_disk(
+        &mut self,
+        dir: &Path,
+        user: DiskUser,
+        member: Box<dyn AlarmPort>,
+    ) -> anyhow::Result<()> {
+        self.tasks.push(space::watch(self, dir, user, member)?);
         Ok(())
     }
 
-    /// The settings of etcd's API, without any optional layer.
-    pub fn settings(&self) -> Settings {
+    /// The settings of etcd's API, with the attached layers.
+    pub fn settings(&self, attachments: &Attachments) -> Settings {
         let config = &self.config;
         Settings {
             version: config.reported_version.clone(),
             max_request_bytes: config.max_request_bytes as usize,
             http: config.http.clone(),
-            console: None,
-            advice: None,
-            tikv: None,
+            layers: attachments.layers.clone(),
             max_txn_ops: config.max_txn_ops,
-            sites: None,
-            standby: None,
             reporting: config.reporting.clone(),
             tracer: None,
             election_timeout: config.election_timeout,

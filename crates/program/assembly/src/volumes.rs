@@ -81,7 +81,7 @@ impl Volumes for RealVfs {
 }
 
 /// The content of a small file.
-pub(crate) fn read_small(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_small(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     let file = vfs.open(path, Open::Read)?;
     let size_bytes = file.size_bytes()?.min(SMALL_FILE_BYTES);
     let mut bytes = vec![0; usize::try_from(size_bytes).unwrap_or_default()];
@@ -89,11 +89,12 @@ pub(crate) fn read_small(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Durably creates an empty file.
-pub(crate) fn create_marker(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
+pub fn create_marker(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
     vfs.open(path, Open::Create)?;
     sync_parent(vfs, path)
 }
 
-pub(crate) fn sync_parent(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
+/// Makes the name `path` durable in its folder.
+pub fn sync_parent(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |dir| vfs.sync_dir(dir))
 }

@@ -27,3 +27,11 @@ impl From<std::io::Error> for CliError {
         anyhow::Error::from(error).into()
     }
 }
+
+/// The refusal of `what`, in a build without the `extension` that it needs.
+pub fn lacks(what: impl std::fmt::Display, extension: &str) -> String {
+    format!(
+        "{what}: this build lacks the extension {extension}: use the released binary, or build \
+         with --features {extension}"
+    )
+}

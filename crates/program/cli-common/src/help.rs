@@ -9,17 +9,23 @@ pub type Group<'a> = (&'a str, &'a [&'a str]);
 
 /// Lists the subcommands of `command` with their summaries, one paragraph per group.
 ///
-/// Subcommands that are in no group are left out; test for them with [`misplaced`].
+/// Subcommands that are in no group are left out; test for them with [`misplaced`]. So is a
+/// group without a visible subcommand, as in a build that lacks an extension.
 pub fn subcommand_list(command: &Command, groups: &[Group<'_>]) -> String {
     let width = command.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or_default();
     let row = |name: &&str| {
-        let about = command.find_subcommand(name)?.get_about().map(ToString::to_string);
+        let about = command
+            .find_subcommand(name)
+            .filter(|it| !it.is_hide_set())?
+            .get_about()
+            .map(ToString::to_string);
         Some(format!("\n  {name:width$}  {}", about.unwrap_or_default()))
     };
     let paragraph = |(heading, names): &Group<'_>| {
-        format!("{heading}:{}", names.iter().filter_map(row).collect::<String>())
+        let rows: String = names.iter().filter_map(row).collect();
+        (!rows.is_empty()).then(|| format!("{heading}:{rows}"))
     };
-    groups.iter().map(paragraph).collect::<Vec<_>>().join("\n\n")
+    groups.iter().filter_map(paragraph).collect::<Vec<_>>().join("\n\n")
 }
 
 /// Makes the help of `command` show [`subcommand_list`] in place of clap's flat list.

@@ -9,7 +9,6 @@
 //! | [`configured_member`] | the member that a configuration file describes, for a restore |
 //! | [`datadir`] | the layout of a data directory, and the import of etcd's |
 //! | [`discovery`], [`dns`] | the client interface of a discovery service; SRV lookups |
-//! | [`evidence`] | the keys that sign and check accountable mode's statements |
 //! | [`flags`] | flag values in Go's syntax, and which of them are secret |
 //! | [`logging`] | the log in etcd's format |
 //! | [`output`], [`terminal`], [`progress`], [`go`], [`help`] | printing |
@@ -21,7 +20,6 @@ pub mod discovery;
 pub mod dns;
 mod error;
 pub mod error_code;
-pub mod evidence;
 pub mod flags;
 pub mod go;
 pub mod help;
@@ -29,6 +27,5 @@ pub mod logging;
 pub mod output;
 pub mod progress;
 pub mod terminal;
-pub mod topology_file;
 
-pub use error::CliError;
+pub use error::{CliError, lacks};

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
-use quorate_archive_target::TargetUrl;
 use quorate_cli_common::progress::files;
 use quorate_etcd_disk::backup::Database;
 use quorate_text::FileKind;
@@ -11,7 +10,7 @@ use quorate_vfs::{Open, RealVfs, Vfs};
 use tempfile::NamedTempFile;
 
 /// The file that makes a directory a whole backup.
-pub(crate) const MANIFEST: &str = "manifest.json";
+pub const MANIFEST: &str = "manifest.json";
 
 /// The bytes of a page that show a magic number.
 const SIGN_BYTES: u64 = 20;
@@ -34,7 +33,7 @@ pub(crate) fn check_hash(disk: &dyn Vfs, file: &Path) -> anyhow::Result<bool> {
 }
 
 /// Rejects a directory, which could be opened and would look like a truncated backup.
-pub(crate) fn refuse_directory(file: &Path) -> anyhow::Result<()> {
+pub fn refuse_directory(file: &Path) -> anyhow::Result<()> {
     let shown = file.display();
     ensure!(
         !file.join(MANIFEST).is_file(),
@@ -54,7 +53,7 @@ pub(crate) fn refuse_directory(file: &Path) -> anyhow::Result<()> {
 
 /// Rejects a file that shows no sign of ever having been a backup of etcd's keys, which would
 /// otherwise be called damaged. Read errors are left for the file's reader to report.
-pub(crate) fn refuse_foreign(disk: &dyn Vfs, path: &Path) -> anyhow::Result<()> {
+pub fn refuse_foreign(disk: &dyn Vfs, path: &Path) -> anyhow::Result<()> {
     let Some(file) = path.is_file().then(|| disk.open(path, Open::Read).ok()).flatten() else {
         return Ok(());
     };
@@ -85,10 +84,10 @@ pub(crate) fn refuse_foreign(disk: &dyn Vfs, path: &Path) -> anyhow::Result<()> 
 }
 
 /// Refuses a path at which no file can be [published](publish).
-pub(crate) fn check_target(path: &Path) -> anyhow::Result<()> {
+pub fn check_target(path: &Path) -> anyhow::Result<()> {
     // etcdctl takes any name with a colon. A bucket's URL then fails below, for its directory.
     if !quorate_cli_common::terminal::stands_in_for_etcd() {
-        TargetUrl::local_path(path).map_err(anyhow::Error::msg)?;
+        quorate_text::check_local_path(&path.to_string_lossy()).map_err(anyhow::Error::msg)?;
     }
     // The rename would replace a device, such as /dev/null.
     ensure!(path.is_file() || !path.exists(), "{} is not a regular file", path.display());
@@ -104,14 +103,14 @@ pub(crate) fn check_target(path: &Path) -> anyhow::Result<()> {
 
 /// Creates an owner-only temporary file next to `path`. It is deleted unless it is
 /// [published](publish).
-pub(crate) fn draft_of(path: &Path) -> anyhow::Result<NamedTempFile> {
+pub fn draft_of(path: &Path) -> anyhow::Result<NamedTempFile> {
     check_target(path)?;
     let draft = NamedTempFile::with_suffix_in(".part", directory_of(path));
     draft.with_context(|| format!("make a file beside {}", path.display()))
 }
 
 /// Syncs a draft and renames it to `path`.
-pub(crate) fn publish(draft: NamedTempFile, path: &Path) -> anyhow::Result<()> {
+pub fn publish(draft: NamedTempFile, path: &Path) -> anyhow::Result<()> {
     let publish = || {
         draft.as_file().sync_data()?;
         draft.persist(path)?;
@@ -120,6 +119,7 @@ pub(crate) fn publish(draft: NamedTempFile, path: &Path) -> anyhow::Result<()> {
     publish().with_context(|| format!("write {}", path.display()))
 }
 
-pub(crate) fn directory_of(path: &Path) -> &Path {
+/// The directory that holds `path`, which is `.` for a bare name.
+pub fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|dir| *dir != "").unwrap_or(Path::new("."))
 }

@@ -1,119 +1,135 @@
-//! The flags that encrypt and decrypt backups, and the readers and writers that they select.
+//! The flags that encrypt and decrypt backups, and the hook that implements them.
 
 use std::{
+    any::Any,
     fs::File,
-    io::{self, BufReader, BufWriter, Read, Seek, Write},
+    io::{Read, Write},
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use clap::Args;
-use quorate_age::{
-    AgeFile, AgeWriter, BackupIdentities, BackupRecipients, DecryptingVfs, ReadBackKey,
-};
-use quorate_cli_common::progress::{
-    ProgressReporter, ProgressUnit,
-    files::{self, Metered},
-};
+use quorate_cli_common::progress::files::Metered;
 use quorate_text::FileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use sha2::{Digest, Sha256};
 
-use crate::backup_file::{refuse_directory, refuse_foreign};
+use crate::{
+    backup_file::{refuse_directory, refuse_foreign},
+    slot::Slot,
+};
 
 const HASH_BYTES: usize = 32;
 
+pub(crate) static ENCRYPTION: Slot<Encryption> = Slot::new();
+
+/// An implementation of encrypted backups.
+#[derive(Clone, Copy, Debug)]
+pub struct Encryption {
+    /// Reads a file of public keys.
+    pub encryptor: fn(&Path) -> anyhow::Result<Box<dyn Encryptor>>,
+    /// Opens an encrypted backup of etcd's keys.
+    pub disk: OpenEncrypted,
+}
+
+/// Authenticates all of the backup at the first path with the private key at the second. Returns a
+/// metered disk on which the backup reads as its plaintext.
+pub type OpenEncrypted = fn(&Path, &Path) -> anyhow::Result<Box<dyn Vfs>>;
+
+/// The public keys to which backups are encrypted.
+pub trait Encryptor {
+    /// Begins an encrypted backup in `file`.
+    fn begin<'f>(&self, file: &'f File) -> anyhow::Result<Box<dyn EncryptedWriter + 'f>>;
+}
+
+/// The writer of one encrypted backup.
+pub trait EncryptedWriter: Write {
+    /// Finishes the file. Returns the key that reads it back, whose type only the extension knows.
+    fn finish(self: Box<Self>) -> anyhow::Result<Box<dyn Any>>;
+}
+
+/// `--encrypt-to`
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
-pub(crate) struct EncryptionArgs {
+pub struct EncryptionArgs {
     /// Encrypt the backup to the public keys in this file (see `quorate backup keygen`)
     #[arg(long, value_name = "FILE")]
     encrypt_to: Vec<PathBuf>,
 }
 
 impl EncryptionArgs {
-    pub(crate) fn recipients(&self) -> anyhow::Result<Option<BackupRecipients>> {
-        anyhow::ensure!(
+    /// The file of public keys, if one is given.
+    pub fn key_file(&self) -> anyhow::Result<Option<&Path>> {
+        ensure!(
             self.encrypt_to.len() <= 1,
             "--encrypt-to is given more than once: put all public keys into one file"
         );
-        Ok(self.encrypt_to.first().map(|path| BackupRecipients::read(path)).transpose()?)
+        Ok(self.encrypt_to.first().map(PathBuf::as_path))
+    }
+
+    pub(crate) fn encryptor(&self) -> anyhow::Result<Option<Box<dyn Encryptor>>> {
+        self.key_file()?
+            .map(|file| (ENCRYPTION.require("--encrypt-to")?.encryptor)(file))
+            .transpose()
     }
 }
 
+/// `--decrypt-with`
 #[derive(Clone, Debug, Args)]
-pub(crate) struct DecryptionArgs {
+pub struct DecryptionArgs {
     /// Decrypt the backup with the private key in this file
     #[arg(long, value_name = "FILE")]
-    decrypt_with: Option<PathBuf>,
+    pub decrypt_with: Option<PathBuf>,
 }
 
 impl DecryptionArgs {
-    pub(crate) fn is_given(&self) -> bool {
+    /// Whether a private key is given.
+    pub fn is_given(&self) -> bool {
         self.decrypt_with.is_some()
     }
 
-    pub(crate) fn identities(&self) -> anyhow::Result<Option<BackupIdentities>> {
-        Ok(self.decrypt_with.as_deref().map(BackupIdentities::read).transpose()?)
-    }
-
-    /// Authenticates all of an encrypted file and returns its plaintext; `None` for an unencrypted
-    /// file. A file of a known kind other than `wanted` is rejected with an error that names it.
-    pub(crate) fn open(&self, path: &Path, wanted: FileKind) -> anyhow::Result<Option<AgeFile>> {
-        let refuse_other = |kind: Option<FileKind>| match kind.filter(|kind| *kind != wanted) {
-            Some(kind) => Err(anyhow!("{} is {kind}", path.display())),
-            None => Ok(()),
-        };
-        refuse_other(kind_of(path).filter(|kind| !is_age(*kind)))?;
-        let Some(mut file) = self.decrypt(path)? else { return Ok(None) };
-        refuse_other(kind_at_start(&mut file)).context("after decryption")?;
-        file.rewind()?;
-        Ok(Some(file))
-    }
-
-    /// The kind of an encrypted file's plaintext.
-    pub(crate) fn kind_inside(&self, path: &Path) -> anyhow::Result<Option<FileKind>> {
-        Ok(self.decrypt(path)?.and_then(|mut file| kind_at_start(&mut file)))
-    }
-
     /// These flags if `is_needed`, and none otherwise.
-    pub(crate) fn only_if(&self, is_needed: bool) -> Self {
+    #[must_use]
+    pub fn only_if(&self, is_needed: bool) -> Self {
         Self { decrypt_with: self.decrypt_with.clone().filter(|_| is_needed) }
     }
 
-    fn decrypt(&self, path: &Path) -> anyhow::Result<Option<AgeFile>> {
-        let (shown, kind) = (path.display(), kind_of(path));
-        let Some(key_file) = &self.decrypt_with else {
-            ensure!(
-                !kind.is_some_and(is_age),
-                "{shown} is encrypted: give its private key with --decrypt-with FILE"
-            );
-            return Ok(None);
-        };
-        let identities = BackupIdentities::read(key_file)?;
-        let mut file = File::open(path).with_context(|| format!("read {shown}"))?;
-        if kind == Some(FileKind::ArmoredAge) {
-            // Decryption needs random access. The temporary copy is still encrypted.
-            let binary = tempfile::tempfile().context("make a temporary file")?;
-            quorate_age::dearmor(&mut BufReader::new(file), &mut BufWriter::new(&binary))
-                .with_context(|| format!("read {shown}"))?;
-            file = binary;
-        }
-        let progress =
-            ProgressReporter::begin("authenticate", ProgressUnit::Bytes, files::size_bytes(path));
-        let opened = AgeFile::open(Box::new(file), &identities, &|bytes| progress.add(bytes));
-        Ok(Some(progress.end(opened).with_context(|| format!("decrypt {shown}"))?))
+    /// The file of the private key that is to open `path`.
+    ///
+    /// # Errors
+    /// `path` is encrypted, and no key is given.
+    pub fn key_file(&self, path: &Path) -> anyhow::Result<Option<&Path>> {
+        ensure!(
+            self.is_given() || !kind_of(path).is_some_and(is_age),
+            "{} is encrypted: give its private key with --decrypt-with FILE",
+            path.display()
+        );
+        Ok(self.decrypt_with.as_deref())
     }
 
     /// A metered disk on which `path`, a backup of etcd's keys, reads as its plaintext.
     pub(crate) fn disk_of_keys(&self, path: &Path) -> anyhow::Result<Box<dyn Vfs>> {
         refuse_directory(path)?;
-        let disk: Box<dyn Vfs> = match self.open(path, FileKind::KeysBackup)? {
-            Some(file) => Box::new(Metered(DecryptingVfs::new(path, file))),
+        refuse_other_plain(path, FileKind::KeysBackup)?;
+        let disk: Box<dyn Vfs> = match self.key_file(path)? {
+            Some(key_file) => (ENCRYPTION.require("--decrypt-with")?.disk)(path, key_file)?,
             None => Box::new(Metered(RealVfs)),
         };
         refuse_foreign(&*disk, path)?;
         Ok(disk)
     }
+}
+
+/// Rejects a file of a known kind other than `wanted`, with an error that names it.
+pub fn refuse_other(path: &Path, kind: Option<FileKind>, wanted: FileKind) -> anyhow::Result<()> {
+    match kind.filter(|kind| *kind != wanted) {
+        Some(kind) => Err(anyhow!("{} is {kind}", path.display())),
+        None => Ok(()),
+    }
+}
+
+/// [`refuse_other`] before decryption, which lets an encrypted file pass.
+pub fn refuse_other_plain(path: &Path, wanted: FileKind) -> anyhow::Result<()> {
+    refuse_other(path, kind_of(path).filter(|kind| !is_age(*kind)), wanted)
 }
 
 fn is_age(kind: FileKind) -> bool {
@@ -122,57 +138,15 @@ fn is_age(kind: FileKind) -> bool {
 
 /// Detects a file's kind. Read errors are left for the file's reader to report. A pipe is not
 /// inspected, since reading would consume it.
-pub(crate) fn kind_of(path: &Path) -> Option<FileKind> {
+pub fn kind_of(path: &Path) -> Option<FileKind> {
     kind_at_start(&mut path.is_file().then(|| File::open(path))?.ok()?)
 }
 
-fn kind_at_start(file: &mut dyn Read) -> Option<FileKind> {
+/// Detects the kind of a stream by its first bytes, which it consumes.
+pub fn kind_at_start(file: &mut dyn Read) -> Option<FileKind> {
     let mut start = Vec::new();
     file.take(FileKind::START_BYTES as u64).read_to_end(&mut start).ok()?;
     FileKind::of(&start)
-}
-
-/// A writer for a backup file, encrypted or not.
-pub(crate) enum BackupSink<'f> {
-    Plain(BufWriter<&'f File>),
-    Encrypted(Box<AgeWriter<&'f File>>),
-}
-
-impl<'f> BackupSink<'f> {
-    pub(crate) fn begin(
-        file: &'f File,
-        recipients: Option<&BackupRecipients>,
-    ) -> anyhow::Result<Self> {
-        Ok(match recipients {
-            Some(recipients) => Self::Encrypted(AgeWriter::begin(file, recipients)?.into()),
-            None => Self::Plain(BufWriter::new(file)),
-        })
-    }
-
-    /// Finishes the file. For an encrypted one, returns the key that reads it back.
-    pub(crate) fn finish(self) -> anyhow::Result<Option<ReadBackKey>> {
-        match self {
-            Self::Plain(mut out) => Ok(out.flush().map(|()| None)?),
-            Self::Encrypted(out) => Ok(Some(out.finish()?)),
-        }
-    }
-
-    fn out(&mut self) -> &mut dyn Write {
-        match self {
-            Self::Plain(out) => out,
-            Self::Encrypted(out) => out,
-        }
-    }
-}
-
-impl Write for BackupSink<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.out().write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out().flush()
-    }
 }
 
 /// Verifies the SHA-256 at the end of a streamed backup.

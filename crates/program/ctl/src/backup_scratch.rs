@@ -18,13 +18,14 @@ const REMOVAL_TRIES: usize = 10;
     "{} has {} free, and about {} are needed: make room, or choose another disk",
     dir.display(), go::size(*free_bytes), go::size(*needed_bytes)
 )]
-pub(crate) struct NoRoom {
+pub struct NoRoom {
     dir: PathBuf,
     free_bytes: u64,
     needed_bytes: u64,
 }
 
-pub(crate) fn check_room(dir: &Path, needed_bytes: u64) -> Result<(), NoRoom> {
+/// Fails if `dir` is known to have fewer than `needed_bytes` free.
+pub fn check_room(dir: &Path, needed_bytes: u64) -> Result<(), NoRoom> {
     match RealVfs.free_bytes(dir).filter(|free_bytes| *free_bytes < needed_bytes) {
         Some(free_bytes) => Err(NoRoom { dir: dir.to_owned(), free_bytes, needed_bytes }),
         None => Ok(()),
@@ -65,8 +66,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Runs `work` with a [`Scratch`] below `parent`, which is also removed at `SIGINT` and `SIGTERM`.
-pub(crate) fn with_scratch(
+/// Runs `work` with a private directory below `parent`, which is also removed at `SIGINT` and `SIGTERM`.
+pub fn with_scratch(
     parent: &Path,
     work: impl FnOnce(&Path) -> Result<(), CliError> + Send + 'static,
 ) -> Result<(), CliError> {

@@ -4,58 +4,73 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_cli_common::CliError;
-use quorate_etcd_archive::Goal;
 use quorate_etcd_kv::Store;
 
-use crate::{args::bad_arguments, backup_keys::DecryptionArgs, backup_scratch::Scratch};
+use crate::{
+    args::bad_arguments, backup_keys::DecryptionArgs, backup_scratch::Scratch, slot::Slot,
+};
 
-/// Restores a backup's keys below a directory. `offline` has it, and depends on `verbs`, so the
-/// crate's root passes it to them.
-pub(crate) type RestoreKeys =
-    fn(&SourceArgs, Reach, &std::path::Path) -> anyhow::Result<RestoredKeys>;
+pub(crate) static RESTORE_KEYS: Slot<RestoreKeys> = Slot::new();
 
+/// Restores a backup's keys below a directory.
+pub type RestoreKeys = fn(&SourceArgs, Reach, &std::path::Path) -> anyhow::Result<RestoredKeys>;
+
+/// `--from`, and the flags that select and open its backup.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "From a backup")]
-pub(crate) struct SourceArgs {
+pub struct SourceArgs {
     /// Read the past from this backup: a repository (a directory or a bucket's URL), or a file
     #[arg(long, value_name = "BACKUP")]
-    pub(crate) from: Option<PathBuf>,
+    pub from: Option<PathBuf>,
     /// This full copy of the repository, by its id or the name that it is kept under
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "history")]
-    pub(crate) copy: Option<String>,
+    pub copy: Option<String>,
     /// This history, if the repository has several (see `quorate backup list`)
     #[arg(long, value_name = "NAME", requires = "from")]
-    pub(crate) history: Option<String>,
+    pub history: Option<String>,
+    /// The key of an encrypted backup.
     #[command(flatten)]
-    pub(crate) decryption: DecryptionArgs,
+    pub decryption: DecryptionArgs,
     /// Where to keep temporary files, which hold unencrypted values [default: $TMPDIR]
     #[arg(long, value_name = "DIR")]
     scratch_dir: Option<PathBuf>,
 }
 
+/// The value of a flag that takes `REVISION|TIME`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// A revision.
+    Revision(i64),
+    /// A time, in Unix milliseconds.
+    Time(u64),
+}
+
 /// The part of a backup that is restored.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Reach {
+pub enum Reach<At = Moment> {
     /// The state at a moment, or else the backup's only one.
-    State(Option<Goal>),
+    State(Option<At>),
     /// All changes, or at least those after a moment.
-    Changes(Option<Goal>),
+    Changes(Option<At>),
 }
 
 /// A backup's key space.
 #[derive(Debug)]
-pub(crate) struct RestoredKeys {
-    pub(crate) store: Store,
+pub struct RestoredKeys {
+    /// The keys and their history.
+    pub store: Store,
     /// The name of the history or the copy.
-    pub(crate) name: String,
-    pub(crate) origin: Origin,
+    pub name: String,
+    /// The cluster that the backup is of.
+    pub origin: Origin,
     /// What the backup is known to lack.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// A backup's record of its cluster.
 #[derive(Debug)]
-pub(crate) enum Origin {
+pub enum Origin {
+    /// The cluster's id.
     Cluster(u64),
     /// A file has only its members' ids, and perhaps none.
     Members(Vec<u64>),
@@ -69,23 +84,21 @@ pub(crate) struct OpenBackup {
 }
 
 impl SourceArgs {
-    pub(crate) fn scratch_dir(&self) -> PathBuf {
+    /// `--scratch-dir`, or its default.
+    pub fn scratch_dir(&self) -> PathBuf {
         self.scratch_dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
     /// Restores the backup, if one is given. The caller must catch `SIGINT` and `SIGTERM`, since
     /// the scratch space holds plaintext.
-    pub(crate) async fn open(
-        &self,
-        restore: RestoreKeys,
-        reach: Reach,
-    ) -> Result<Option<OpenBackup>, CliError> {
+    pub(crate) async fn open(&self, reach: Reach) -> Result<Option<OpenBackup>, CliError> {
         if self.from.is_none() {
             if self.decryption.is_given() {
                 return Err(bad_arguments("--decrypt-with needs --from BACKUP"));
             }
             return Ok(None);
         }
+        let restore = *RESTORE_KEYS.require("--from")?;
         let (scratch, args) = (Scratch::new(&self.scratch_dir())?, self.clone());
         let keys = scratch.run(move |dir| Ok(restore(&args, reach, dir)?)).await?;
         Ok(Some(OpenBackup { keys, _scratch: scratch }))

@@ -1,38 +1,37 @@
-//! The command-line tools: `quorate ctl`, `top`, `bench`, `log` and the offline commands.
+//! The command-line tools of the core: `quorate ctl`, `top`, `log` and the offline commands.
+//!
+//! Other features add their verbs through [`extension`], and build them from the public modules.
 //!
 //! | Module | Holds |
 //! |---|---|
 //! | [`verbs`] | `quorate ctl`: etcdctl's verbs |
 //! | [`offline`] | commands on backups and stopped members: etcdutl's verbs, `import`, `export` |
-//! | [`top`], [`mod@bench`], [`log`] | the commands of those names |
-//! | `args` | the flags of all commands, and etcdctl's command-line syntax |
-//! | `backup_copy`, `backup_upload` | fetching a full copy from a repository, and storing one |
-//! | `backup_file` | checking backup files, and writing them atomically |
-//! | `backup_keys` | the flags that encrypt and decrypt backups, and opening one by them |
-//! | `backup_manifest` | the directory of a whole backup |
-//! | `backup_scratch`, `backup_source` | scratch space for restores, and `--from BACKUP` |
-//! | `backup_settings` | the regions' settings and zone rules in a whole backup |
-//! | `client` | connections, credentials and calls |
+//! | [`top`], [`log`] | the commands of those names |
+//! | [`extension`] | the interface of extensions |
+//! | `verb_table`, `slot` | their verbs in a grammar; their hooks, and the refusal of absent ones |
+//! | [`args`] | the flags of all commands, and etcdctl's command-line syntax |
+//! | [`backup_file`] | checking backup files, and writing them atomically |
+//! | [`backup_keys`] | the flags that encrypt and decrypt backups, and opening one by them |
+//! | [`backup_scratch`], [`backup_source`] | scratch space for restores, and `--from BACKUP` |
+//! | [`client`] | connections, credentials and calls |
 //! | `kubernetes` | decoding the values that kube-apiserver stores |
-//! | `print` | output formats |
+//! | [`mod@print`] | output formats |
 
-mod args;
-mod backup_copy;
-mod backup_file;
-mod backup_keys;
-mod backup_manifest;
-mod backup_scratch;
-mod backup_settings;
-mod backup_source;
-mod backup_upload;
-pub mod bench;
-mod client;
+pub mod args;
+pub mod backup_file;
+pub mod backup_keys;
+pub mod backup_scratch;
+pub mod backup_source;
+pub mod client;
+pub mod extension;
 mod kubernetes;
 pub mod log;
 pub mod offline;
-mod print;
-mod signals;
+pub mod print;
+pub mod signals;
+mod slot;
 pub mod top;
+mod verb_table;
 pub mod verbs;
 
 use std::{ffi::OsString, pin::Pin};
@@ -43,7 +42,7 @@ use clap_complete::Shell;
 use quorate_cli_common::{CliError, output};
 
 pub use client::discovery::connect_discovery;
-pub use verbs::audit::verify::{grammar as audit_grammar, run as run_audit};
+pub use extension::Extension;
 use verbs::hints;
 pub use verbs::hints::verb as verb_meant_by;
 
@@ -51,19 +50,19 @@ pub use verbs::hints::verb as verb_meant_by;
 const ETCDCTL_VERSION: &str = "etcdctl version: 3.7.1\nAPI version: 3.7";
 
 /// etcdctl's exit codes other than 1, and one of Quorate's own.
-mod exit {
+pub mod exit {
     /// The lease to keep alive does not exist, or the password is wrong.
-    pub(crate) const CONNECTION: u8 = 2;
+    pub const CONNECTION: u8 = 2;
     /// Standard input is invalid.
-    pub(crate) const INPUT: u8 = 3;
+    pub const INPUT: u8 = 3;
     /// A flag has an unsupported value.
-    pub(crate) const FEATURE: u8 = 4;
+    pub const FEATURE: u8 = 4;
     /// The server ended a watch.
-    pub(crate) const INTERRUPTED: u8 = 5;
+    pub const INTERRUPTED: u8 = 5;
     /// No fault was found, but the check is incomplete. etcdctl does not have this code.
-    pub(crate) const UNKNOWN: u8 = 7;
+    pub const UNKNOWN: u8 = 7;
     /// Wrong number or form of arguments.
-    pub(crate) const ARGUMENTS: u8 = 128;
+    pub const ARGUMENTS: u8 = 128;
 }
 
 /// The name under which the binary was called.
@@ -85,7 +84,7 @@ pub fn run_ctl(
     arguments: Vec<OsString>,
     whole_grammar: fn() -> Command,
 ) -> Result<(), CliError> {
-    verbs::run(program, arguments, whole_grammar, offline::restore_keys)
+    verbs::run(program, arguments, whole_grammar)
 }
 
 /// Prints the completion script for `grammar`.
@@ -99,7 +98,7 @@ pub fn print_completion(shell: Shell, mut grammar: Command) -> Result<(), CliErr
 }
 
 /// Prints the requested help, or returns the usage error.
-fn not_run(program: Program, error: &clap::Error) -> Result<(), CliError> {
+pub fn not_run(program: Program, error: &clap::Error) -> Result<(), CliError> {
     let text = error.to_string();
     match (program, text.strip_prefix("error: ")) {
         (Program::Quorate, _) if error.use_stderr() => Err(CliError::Usage(hints::explain(error))),
@@ -108,10 +107,11 @@ fn not_run(program: Program, error: &clap::Error) -> Result<(), CliError> {
     }
 }
 
-/// The future of a whole command.
-type Work<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
+/// The future of a command, or of a large part of one.
+pub type Work<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, CliError>> + 'a>>;
 
-fn block_on(work: Work<'_>) -> Result<(), CliError> {
+/// Runs a command on a runtime of its own.
+pub fn block_on(work: Work<'_>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

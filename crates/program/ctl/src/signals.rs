@@ -10,14 +10,14 @@ use crate::args::coded;
 /// Catches `SIGINT` and `SIGTERM`. Once it exists, they no longer end the process, and none is
 /// missed.
 #[derive(Debug)]
-pub(crate) struct StopSignals {
+pub struct StopSignals {
     terminated: Signal,
     interrupted: Signal,
 }
 
 impl StopSignals {
     /// Installs handlers for both signals.
-    pub(crate) fn listen() -> io::Result<Self> {
+    pub fn listen() -> io::Result<Self> {
         Ok(Self {
             terminated: signal(SignalKind::terminate())?,
             interrupted: signal(SignalKind::interrupt())?,
@@ -25,7 +25,7 @@ impl StopSignals {
     }
 
     /// Waits for either signal.
-    pub(crate) async fn asked(&mut self) {
+    pub async fn asked(&mut self) {
         tokio::select! {
             _ = self.terminated.recv() => {}
             _ = self.interrupted.recv() => {}
@@ -33,7 +33,7 @@ impl StopSignals {
     }
 
     /// Runs `work`, and cancels it if a signal arrives first.
-    pub(crate) async fn cancels<T>(
+    pub async fn cancels<T>(
         &mut self,
         work: impl Future<Output = Result<T, CliError>>,
     ) -> Result<T, CliError> {

@@ -6,7 +6,7 @@ use quorate_keys::signing::MemberKeys;
 
 /// The value of `--consensus`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum ConsensusMode {
+pub enum ConsensusMode {
     /// Raft: tolerates crashed members, but not lying ones
     #[default]
     Raft,
@@ -17,7 +17,8 @@ pub(crate) enum ConsensusMode {
 }
 
 impl ConsensusMode {
-    pub(crate) fn name(self) -> &'static str {
+    /// The value of the flag. Except for Raft, it is the name of the extension that runs the mode.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Raft => "raft",
             Self::Accountable => "accountable",
@@ -26,19 +27,21 @@ impl ConsensusMode {
     }
 }
 
-/// The mode, with keys that are certified for this member's name and cluster.
-#[derive(Clone, Debug)]
-pub(crate) enum Consensus {
-    Raft,
-    Accountable(AccountKeys),
-    /// With whether `--require-signed-requests` is set.
-    Bft(MemberKeys, bool),
-}
-
 /// A member's keys, and the files that are reread at a key rotation.
 #[derive(Clone, Debug)]
-pub(crate) struct AccountKeys {
-    pub(crate) keys: MemberKeys,
-    pub(crate) key_file: PathBuf,
-    pub(crate) cert_file: PathBuf,
+pub struct SigningKeys {
+    /// They are certified for this member's name and cluster.
+    pub keys: MemberKeys,
+    /// `--signing-key-file`.
+    pub key_file: PathBuf,
+    /// `--signing-cert-file`.
+    pub cert_file: PathBuf,
+}
+
+impl SigningKeys {
+    /// The suite's name for metrics; `mixed` is a hybrid key certified by a classical root.
+    pub(crate) fn evidence(&self) -> &'static str {
+        let suite = self.keys.key.suite();
+        if suite.is_post_quantum() == self.keys.is_post_quantum() { suite.name() } else { "mixed" }
+    }
 }

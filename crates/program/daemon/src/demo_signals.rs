@@ -9,7 +9,7 @@ use signal_hook::{
 
 /// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Task {
+pub(crate) enum Task {
     /// Stop the demo and all nodes.
     Stop,
     /// Make every node save a flight recording.
@@ -20,21 +20,21 @@ pub(super) enum Task {
 
 /// The pending signals.
 #[derive(Debug)]
-pub(super) struct Signals(iterator::Signals);
+pub struct Signals(iterator::Signals);
 
 impl Signals {
     /// Installs the handlers. SIGHUP stays ignored if it already is, as under `nohup`.
     ///
     /// # Errors
     /// A handler cannot be installed.
-    pub(super) fn listen() -> io::Result<Self> {
+    pub(crate) fn listen() -> io::Result<Self> {
         let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
         let all = [SIGINT, SIGTERM, SIGUSR1, SIGUSR2].into_iter().chain(hangup);
         iterator::Signals::new(all).map(Self)
     }
 
     /// The actions requested since the last call.
-    pub(super) fn take(&mut self) -> Vec<Task> {
+    pub(crate) fn take(&mut self) -> Vec<Task> {
         let task = |signal| match signal {
             SIGUSR1 => Task::KeepRecordings,
             SIGUSR2 => Task::Restart,

@@ -1,31 +1,34 @@
 //! The server process: `quorate server`, and `quorate demo`, which starts several of them.
 //!
-//! [`run_server`] reads the settings (`flags`, `tls`), discovers the initial members (`discovery`)
-//! and starts the threads and sockets of one member (`server`). `consensus` selects the mode,
-//! `traces` exports spans, [`pki`] generates keys, and [`proxy`] runs etcd's two proxies.
-//! [`init`] writes a new cluster's files, and [`check_config`] reads one as a start would.
+//! [`run_server`] reads the settings ([`flags`], [`tls`]), discovers the initial members
+//! (`discovery`) and starts the threads and sockets of one member ([`server`]). `traces` exports
+//! spans, and [`check_config`] reads a file as a start would.
+//!
+//! It knows an extension only as a [`DaemonExtension`], which the program [`install`]s.
 
 pub mod check_config;
-mod consensus;
+pub mod consensus;
 pub mod demo;
+mod demo_signals;
 mod discovery;
-mod flags;
-mod health;
-pub mod init;
-pub mod pki;
-pub mod proxy;
-pub mod qkd;
-mod quantum;
-mod server;
-mod tls;
-mod traces;
+mod event;
+mod extension;
+pub mod flags;
+pub mod health;
+pub mod peers;
+pub mod server;
+pub mod tls;
+pub mod traces;
 pub mod version;
 
 use std::ffi::OsString;
 
 use quorate_cli_common::{CliError, discovery::DiscoveryConnector, error_code, logging, output};
 
-use consensus::Consensus;
+pub use extension::{
+    AbsentExtension, Command, DaemonExtension, Extensions, OpenedMember, OtherMember,
+    absent_extensions, command, commands, extensions, install,
+};
 pub use flags::{configured_member, grammar as server_grammar};
 
 /// Runs a server until it stops, or prints its help or version. `program` is the name for messages.
@@ -49,7 +52,6 @@ pub fn run_server(
     for warning in &settings.warnings {
         tracing::warn!(warning, "a setting has no effect");
     }
-    quantum::start_entropy(settings.entropy.clone())?;
     settings.discovery.complete(&mut settings.server, connect)?;
     run_mode(&settings).map_err(|error| {
         let error = format!("{error:#}");
@@ -61,15 +63,8 @@ pub fn run_server(
 
 /// Runs a server of the configured mode until it stops.
 fn run_mode(settings: &flags::Settings) -> anyhow::Result<()> {
-    let flags::Settings { server, join_urls, tls, console, traces, .. } = settings;
-    match &settings.consensus {
-        Consensus::Accountable(keys) => {
-            server::accountable::check_settings(server)?;
-            let server =
-                &quorate_etcd_server::ServerConfig { is_accountable: true, ..server.clone() };
-            server::run(server, join_urls, tls, Some(keys), console.as_deref(), traces)
-        }
-        Consensus::Raft => server::run(server, join_urls, tls, None, console.as_deref(), traces),
-        Consensus::Bft(keys, is_signed) => server::bft::run(settings, keys, *is_signed),
-    }
+    server::check_data_dir(&settings.server.data_dir)?;
+    extensions().iter().try_for_each(|it| it.prepare_process(settings))?;
+    let other = extensions().iter().find_map(|it| it.run_instead(settings));
+    other.unwrap_or_else(|| server::run(settings))
 }

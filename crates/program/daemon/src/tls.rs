@@ -2,16 +2,21 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use quorate_tls::{Tls, TlsConfig, TlsError, self_signed};
+use quorate_tls::{LinkLayer, Tls, TlsConfig, TlsError, self_signed};
 
-use crate::quantum::QkdPlan;
+/// Starts an extension's layer inside the TLS of a port.
+pub trait LinkLayerPlan: std::fmt::Debug + Send + Sync {
+    /// Called once, when the port's files have been read.
+    fn start(&self) -> Result<Arc<dyn LinkLayer>, TlsError>;
+}
 
 /// The TLS settings of one port.
 #[derive(Clone, Debug)]
-pub(crate) struct TlsPlan {
-    pub(crate) config: TlsConfig,
-    /// The quantum keys that are mixed into peer links.
-    pub(crate) qkd: Option<QkdPlan>,
+pub struct TlsPlan {
+    /// The files and the rules.
+    pub config: TlsConfig,
+    /// The layer inside its connections.
+    pub link_layer: Option<Arc<dyn LinkLayerPlan>>,
     /// A self-signed certificate to generate, unless it exists.
     pub(crate) self_signed: Option<SelfSigned>,
     /// No configured URL needs it: it is for peers that move to `https` while this member runs.
@@ -42,7 +47,7 @@ impl TlsPlan {
         }
     }
 
-    /// Reads the files that a start needs, but generates none and asks no key manager.
+    /// Reads the files that a start needs, but generates none and starts no layer.
     pub(crate) fn check(&self) -> Result<(), TlsError> {
         if self.is_optional || self.self_signed.is_some() {
             return Ok(());
@@ -56,7 +61,7 @@ impl TlsPlan {
             config.identity = Some(self_signed(directory, hosts, *validity)?);
         }
         let tls = Tls::open(config)?;
-        let Some(qkd) = &self.qkd else { return Ok(Arc::new(tls)) };
-        Ok(Arc::new(tls.with_link_layer(Arc::new(qkd.start()?))))
+        let Some(layer) = &self.link_layer else { return Ok(Arc::new(tls)) };
+        Ok(Arc::new(tls.with_link_layer(layer.start()?)))
     }
 }

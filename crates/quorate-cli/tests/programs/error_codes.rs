@@ -22,7 +22,7 @@ use crate::{
 /// Texts that are too costly to provoke, although others of their codes are provoked; each with the
 /// file that must contain it.
 const LOOKED_UP: &[(&str, &str)] = &[
-    ("request timed out", "etcd/etcd-api/src/errors.rs"),
+    ("request timed out", "etcd/etcd-common/src/errors.rs"),
     ("has already been bootstrapped", "runtime/host/src/peers/admission.rs"),
     ("written by a later version", "etcd/etcd-server/src/apply/kv_machine.rs"),
     ("a build that supports feature level", "etcd/etcd-kv/src/error.rs"),

@@ -1,31 +1,53 @@
 //! Opens the connections of a tonic channel.
 
 use std::{
-    io,
+    fmt, io,
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
-use tonic::codegen::{BoxFuture, Service};
+use tonic::{
+    codegen::Service,
+    transport::{Channel, Endpoint, Error},
+};
 
 use crate::{
-    FirstReply, Greeting, Stream, Target,
+    BoxFuture, FirstReply, Greeting, Stream, Target,
     greeting::{Reporter, tls_error},
 };
 
 /// A tonic connector that dials one [`Target`], whatever URI it is given.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Connector {
     target: Target,
     replies: watch::Sender<Option<FirstReply>>,
+    check: Option<Arc<dyn Fn() -> io::Result<()> + Send + Sync>>,
 }
 
 impl Connector {
     /// A connector for [`Target::endpoint`].
     pub fn new(target: &Target) -> Self {
-        Self { target: target.clone(), replies: watch::Sender::new(None) }
+        Self { target: target.clone(), replies: watch::Sender::new(None), check: None }
+    }
+
+    /// Calls `check` whenever a connection is made, before it is used. An error closes it.
+    #[must_use]
+    pub fn checked_by(self, check: impl Fn() -> io::Result<()> + Send + Sync + 'static) -> Self {
+        Self { check: Some(Arc::new(check)), ..self }
+    }
+
+    /// Opens a channel with these settings. Tonic's own methods for that are generic, and would
+    /// compile its HTTP/2 client into the caller's crate.
+    pub fn connect(self, settings: &Endpoint) -> BoxFuture<'_, Result<Channel, Error>> {
+        Box::pin(settings.connect_with_connector(self))
+    }
+
+    /// Like [`Connector::connect`], but the channel is dialled by its first call.
+    pub fn connect_lazy(self, settings: &Endpoint) -> Channel {
+        settings.connect_with_connector_lazy(self)
     }
 
     /// An observer of the server's first reply.
@@ -34,10 +56,16 @@ impl Connector {
     }
 }
 
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connector").field("target", &self.target).finish_non_exhaustive()
+    }
+}
+
 impl Service<Uri> for Connector {
     type Response = TokioIo<Stream>;
     type Error = io::Error;
-    type Future = BoxFuture<Self::Response, Self::Error>;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -45,9 +73,13 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, _: Uri) -> Self::Future {
         let (target, reporter) = (self.target.clone(), Reporter::begin(&self.replies));
+        let check = self.check.clone();
         Box::pin(async move {
             match target.connect().await {
-                Ok(stream) => Ok(TokioIo::new(stream.reporting_to(reporter))),
+                Ok(stream) => {
+                    check.map_or(Ok(()), |check| check())?;
+                    Ok(TokioIo::new(stream.reporting_to(reporter)))
+                }
                 Err(error) => {
                     let reply = tls_error(&error).map(FirstReply::HandshakeFailed);
                     reporter.report(reply.unwrap_or(FirstReply::Closed));
@@ -60,7 +92,7 @@ impl Service<Uri> for Connector {
 
 #[cfg(test)]
 mod tests {
-    use std::{path::Path, sync::Arc, time::Duration};
+    use std::{path::Path, time::Duration};
 
     use quorate_tls::{Tls, TlsConfig, self_signed};
     use tokio::{

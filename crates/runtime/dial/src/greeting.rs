@@ -11,6 +11,8 @@ use std::io;
 use tokio::sync::watch;
 use tokio_rustls::rustls::{self, AlertDescription};
 
+use crate::BoxFuture;
+
 /// The first event on a connection that came from the server.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FirstReply {
@@ -69,9 +71,11 @@ impl Greeting {
     }
 
     /// Waits for the reply.
-    pub async fn wait(&mut self) -> FirstReply {
-        let reply = self.0.wait_for(Option::is_some).await;
-        reply.ok().and_then(|reply| reply.clone()).unwrap_or(FirstReply::Closed)
+    pub fn wait(&mut self) -> BoxFuture<'_, FirstReply> {
+        Box::pin(async move {
+            let reply = self.0.wait_for(Option::is_some).await;
+            reply.ok().and_then(|reply| reply.clone()).unwrap_or(FirstReply::Closed)
+        })
     }
 }
 

@@ -18,7 +18,7 @@ use prost::Message;
 use tokio::time::{sleep, timeout};
 pub use tonic::Code;
 
-use crate::Target;
+use crate::{BoxFuture, Target};
 
 /// The bytes before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
@@ -83,8 +83,11 @@ impl Channel {
     ///
     /// # Errors
     /// As [`Target::connect`].
-    pub async fn connect(target: &Target) -> io::Result<Self> {
-        Self::handshake(target, h2::client::Builder::new().data_frame_budget(1 << 30), false).await
+    pub fn connect(target: &Target) -> BoxFuture<'_, io::Result<Self>> {
+        Box::pin(async move {
+            Self::handshake(target, h2::client::Builder::new().data_frame_budget(1 << 30), false)
+                .await
+        })
     }
 
     /// Connects to a server that may try to exhaust this process's memory, and bounds what HTTP/2
@@ -92,10 +95,12 @@ impl Channel {
     ///
     /// # Errors
     /// As [`Target::connect`].
-    pub async fn connect_untrusted(target: &Target) -> io::Result<Self> {
-        let mut builder = h2::client::Builder::new();
-        builder.enable_push(false).max_header_list_size(UNTRUSTED_HEADER_BYTES_MAX);
-        Self::handshake(target, builder.data_frame_budget(64 << 20), true).await
+    pub fn connect_untrusted(target: &Target) -> BoxFuture<'_, io::Result<Self>> {
+        Box::pin(async move {
+            let mut builder = h2::client::Builder::new();
+            builder.enable_push(false).max_header_list_size(UNTRUSTED_HEADER_BYTES_MAX);
+            Self::handshake(target, builder.data_frame_budget(64 << 20), true).await
+        })
     }
 
     async fn handshake(
@@ -142,15 +147,17 @@ impl Channel {
     }
 
     /// Makes a unary call with a request from [`frame`], and returns the encoded response.
-    pub async fn unary_framed(
+    pub fn unary_framed(
         &self,
         path: &'static str,
         request: Bytes,
-    ) -> Result<Bytes, CallError> {
-        let mut call = self.begin(path, request, true).await?;
-        let response = call.next_encoded().await?;
-        call.finish().await?;
-        Ok(response)
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            let mut call = self.begin(path, request, true).await?;
+            let response = call.next_encoded().await?;
+            call.drain().await?;
+            Ok(response)
+        })
     }
 
     /// Begins a call with one request.
@@ -159,7 +166,7 @@ impl Channel {
         path: &'static str,
         request: &impl Message,
     ) -> Result<Call, CallError> {
-        self.begin(path, frame(request)?, true).await
+        self.begin_boxed(path, frame(request)?, true).await
     }
 
     /// Begins a bidirectional stream with its first request.
@@ -168,27 +175,39 @@ impl Channel {
         path: &'static str,
         first: &impl Message,
     ) -> Result<Call, CallError> {
-        self.begin(path, frame(first)?, false).await
+        self.begin_boxed(path, frame(first)?, false).await
     }
 
     /// Posts JSON to an HTTP route. Quorate serves those on the same connection as gRPC.
-    pub async fn post_json(
+    pub fn post_json(
         &self,
         path: &'static str,
         json: Bytes,
-    ) -> Result<Response<Vec<u8>>, CallError> {
-        let head = self.head(path, "application/json").body(()).map_err(CallError::invalid)?;
-        let (response, mut body) = self.sender.clone().ready().await?.send_request(head, false)?;
-        body.send_data(json, true)?;
-        let ((head, mut parts), mut whole) = (response.await?.into_parts(), Vec::new());
-        while let Some(part) = parts.data().await.transpose()? {
-            parts.flow_control().release_capacity(part.len())?;
-            whole.extend_from_slice(&part);
-            if whole.len() > self.response_bytes_max {
-                return Err(CallError::TooLarge(self.response_bytes_max));
+    ) -> BoxFuture<'_, Result<Response<Vec<u8>>, CallError>> {
+        Box::pin(async move {
+            let head = self.head(path, "application/json").body(()).map_err(CallError::invalid)?;
+            let (response, mut body) =
+                self.sender.clone().ready().await?.send_request(head, false)?;
+            body.send_data(json, true)?;
+            let ((head, mut parts), mut whole) = (response.await?.into_parts(), Vec::new());
+            while let Some(part) = parts.data().await.transpose()? {
+                parts.flow_control().release_capacity(part.len())?;
+                whole.extend_from_slice(&part);
+                if whole.len() > self.response_bytes_max {
+                    return Err(CallError::TooLarge(self.response_bytes_max));
+                }
             }
-        }
-        Ok(Response::from_parts(head, whole))
+            Ok(Response::from_parts(head, whole))
+        })
+    }
+
+    fn begin_boxed(
+        &self,
+        path: &'static str,
+        first: Bytes,
+        is_last: bool,
+    ) -> BoxFuture<'_, Result<Call, CallError>> {
+        Box::pin(self.begin(path, first, is_last))
     }
 
     async fn begin(
@@ -242,36 +261,48 @@ impl Call {
 
     /// Waits for the next response. The end of the stream is an error.
     pub async fn next<A: Message + Default>(&mut self) -> Result<A, CallError> {
-        decode(self.next_encoded().await?)
+        decode(self.next_boxed().await?)
+    }
+
+    fn next_boxed(&mut self) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(self.next_encoded())
     }
 
     /// Waits for the size of the next response, without reading the response. A compressed one is
     /// refused, since its size is unknown.
-    pub async fn next_bytes(&mut self) -> Result<usize, CallError> {
-        self.fill(PREFIX_BYTES).await?;
-        let mut prefix = &*self.unread;
-        match (prefix.get_u8(), prefix.get_u32() as usize) {
-            (0, bytes) if bytes <= self.bytes_max => Ok(bytes),
-            (0, _) => Err(CallError::TooLarge(self.bytes_max)),
-            _ => Err(CallError::Invalid("it is compressed".to_owned())),
-        }
+    pub fn next_bytes(&mut self) -> BoxFuture<'_, Result<usize, CallError>> {
+        Box::pin(async move {
+            self.fill(PREFIX_BYTES).await?;
+            let mut prefix = &*self.unread;
+            match (prefix.get_u8(), prefix.get_u32() as usize) {
+                (0, bytes) if bytes <= self.bytes_max => Ok(bytes),
+                (0, _) => Err(CallError::TooLarge(self.bytes_max)),
+                _ => Err(CallError::Invalid("it is compressed".to_owned())),
+            }
+        })
     }
 
     /// Waits for more bytes of the responses, with their prefixes, and returns them uncopied as
     /// HTTP/2 delivers them. Returns `None` once the call has ended successfully.
-    pub async fn next_part(&mut self) -> Result<Option<Bytes>, CallError> {
-        if !self.unread.is_empty() {
-            return Ok(Some(self.unread.split().freeze()));
-        }
-        let Some(data) = self.responses.data().await.transpose()? else {
-            return self.check_end().await.map(|()| None);
-        };
-        self.responses.flow_control().release_capacity(data.len())?;
-        Ok(Some(data))
+    pub fn next_part(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, CallError>> {
+        Box::pin(async move {
+            if !self.unread.is_empty() {
+                return Ok(Some(self.unread.split().freeze()));
+            }
+            let Some(data) = self.responses.data().await.transpose()? else {
+                return self.check_end().await.map(|()| None);
+            };
+            self.responses.flow_control().release_capacity(data.len())?;
+            Ok(Some(data))
+        })
     }
 
     /// Waits for the call's status, and drops any further responses.
-    pub async fn finish(&mut self) -> Result<(), CallError> {
+    pub fn finish(&mut self) -> BoxFuture<'_, Result<(), CallError>> {
+        Box::pin(self.drain())
+    }
+
+    async fn drain(&mut self) -> Result<(), CallError> {
         while self.responses.data().await.transpose()?.is_some() {}
         self.check_end().await
     }

@@ -8,14 +8,24 @@
 //!
 //! The crate does not retry, choose among endpoints or authenticate users, and callers set the
 //! timeouts. Members reach their peers through `quorate-net` instead.
+//!
+//! Entry points are plain functions that return a [`BoxFuture`]. An `async fn` would be compiled
+//! again, with the HTTP/2 and TLS code below it, in every crate that awaits it.
 
+mod codec;
 mod connector;
 mod greeting;
 pub mod grpc;
 mod stream;
 mod target;
 
+use std::pin::Pin;
+
+pub use codec::Encoded;
 pub use connector::Connector;
 pub use greeting::{FirstReply, Greeting};
 pub use stream::Stream;
 pub use target::{EndpointError, Target};
+
+/// A future whose code is compiled once, in the crate that returns it.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -11,7 +11,10 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 use tonic::transport::Endpoint;
 
-use crate::stream::{Socket, Stream};
+use crate::{
+    BoxFuture,
+    stream::{Socket, Stream},
+};
 
 /// The reason why an endpoint cannot be dialled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -125,7 +128,11 @@ impl Target {
     ///
     /// # Errors
     /// The connection or the handshake fails.
-    pub async fn connect(&self) -> io::Result<Stream> {
+    pub fn connect(&self) -> BoxFuture<'_, io::Result<Stream>> {
+        Box::pin(self.open())
+    }
+
+    async fn open(&self) -> io::Result<Stream> {
         let host = match self.socket_path.as_deref().map(file_name) {
             Some(name) => name.rsplit_once(':').map_or(name, |(host, _port)| host),
             None => self.host(),

@@ -64,7 +64,6 @@ mod stats;
 mod store_packet;
 #[cfg_attr(not(feature = "tls"), path = "plain_stream.rs")]
 mod stream;
-mod tcp_listener;
 mod unauthenticated;
 pub mod wire;
 
@@ -84,11 +83,11 @@ pub use joined_stores::{STORE_QUESTION_BYTES_MAX, ask_member, is_store_node, sto
 pub use queue::SendError;
 use quorate_node::{Admission, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
+pub use quorate_socket::{canonical_address, listen_tcp};
 pub use refusals::RefusalCount;
 pub use stats::PeerStats;
 pub use store_packet::StorePacket;
 pub use stream::Tls;
-pub use tcp_listener::{canonical_address, listen_tcp};
 
 use crate::{
     address::Security,

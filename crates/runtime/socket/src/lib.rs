@@ -1,4 +1,7 @@
 //! Opens the TCP listener of any port.
+//!
+//! The peer transport and the client port both listen this way. It is a crate of its own so that
+//! the client port does not depend on the transport, and through it on Raft.
 
 use std::{
     io,

@@ -85,7 +85,10 @@ fn run(words: &[String]) -> Result<bool, String> {
     if let Some(seed) = failed.iter().min() {
         shrink(plan.seeded(*seed));
     }
-    println!("{}", quorate_sim_marks::report(&["trust/bft", "etcd/etcd-bft-server"]));
+    println!(
+        "{}",
+        quorate_sim_marks::report(&["extensions/bft/bft", "extensions/bft/etcd-bft-server"])
+    );
     println!("{} seeds, {} failed", seeds.all().count(), failed.len());
     Ok(failed.is_empty())
 }

@@ -11,6 +11,7 @@ pub mod elections;
 pub mod explore;
 pub mod locality;
 pub mod mutants;
+pub mod network;
 pub mod replay;
 pub mod rng;
 mod verdict;

@@ -170,7 +170,7 @@ fn campaign(seeds: &Seeds) -> Result<(), String> {
     check_histories(seeds)?;
     check_restores(seeds)?;
     check_deliveries(seeds)?;
-    println!("{}", quorate_sim_marks::report(&["sites/sites"]));
+    println!("{}", quorate_sim_marks::report(&["extensions/sites/sites"]));
     Ok(())
 }
 

@@ -30,10 +30,10 @@ use quorate_etcd_proto::{
     etcdserverpb::{RangeResponse, TxnResponse},
     mvccpb::KeyValue,
 };
-use quorate_rpc::admission::{Acquire, Permit, QueueFull, yield_to_io};
+use quorate_rpc::admission::{Acquire, ClientId, Permit, QueueFull, yield_to_io};
 
 use super::limits::Admission;
-use crate::{backend::ServerError, front::Front};
+use crate::backend::ServerError;
 
 /// A response of this size waits for memory.
 pub(crate) const LARGE_BYTES: usize = 256 * 1024;
@@ -51,7 +51,7 @@ pub(crate) trait Slices: Send + 'static {
 }
 
 /// Work after a slice, and its result once that is complete.
-pub(super) type Sliced<W> = (W, Option<<W as Slices>::Answer>);
+pub(crate) type Sliced<W> = (W, Option<<W as Slices>::Answer>);
 
 /// A sink for the pairs of a range.
 pub(crate) trait Pairs: Default + Send + 'static {
@@ -211,73 +211,13 @@ where
 
 /// A response and, if it is large, its memory permit. The sender releases the permit.
 #[derive(Debug)]
-pub(crate) struct Roomy<T> {
-    pub(crate) answer: T,
-    pub(crate) room: Option<Permit>,
-}
-
-impl Front {
-    /// The budget of one slice.
-    pub(crate) fn slice(&self) -> Budget {
-        Budget::new(self.settings.limits.slice_steps)
-    }
-
-    /// Runs admitted work that may need the disk, each slice in turn.
-    pub(crate) async fn in_turn<W: Slices>(&self, mut work: W) -> Result<W::Answer, ServerError> {
-        loop {
-            work = match self.cold_slice(work).await? {
-                (_, Some(answer)) => return Ok(answer),
-                (work, None) => work,
-            };
-        }
-    }
-
-    /// Waits for a turn, runs a slice on this thread, and yields. `None` if it needs the disk.
-    pub(super) async fn warm_slice<W: Slices>(
-        &self,
-        mut work: W,
-    ) -> Result<Option<Sliced<W>>, ServerError> {
-        let turn = self.admission.slices.acquire(self.client, 1)?.await;
-        let outcome = self.in_memory(|| work.advance(&mut self.slice())).transpose()?;
-        if matches!(outcome, Some(None)) {
-            give_way(turn).await;
-        }
-        Ok(outcome.map(|answer| (work, answer)))
-    }
-
-    /// Waits for a reader and a turn, and runs a slice that may wait for the disk.
-    pub(super) async fn cold_slice<W: Slices>(
-        &self,
-        mut work: W,
-    ) -> Result<Sliced<W>, ServerError> {
-        let Admission { long_readers, slices, .. } = &*self.admission;
-        if self.has_readers() {
-            let reader = long_readers.acquire(self.client, 1)?.await;
-            let turn = slices.acquire(self.client, 1)?.await;
-            return self.slice_on_reader(reader, Some(Turn(turn)), work, self.slice()).await;
-        }
-        let turn = slices.acquire(self.client, 1)?.await;
-        let answer = work.advance(&mut self.slice())?;
-        if answer.is_none() {
-            give_way(turn).await;
-        }
-        Ok((work, answer))
-    }
-
-    pub(super) async fn slice_on_reader<W: Slices>(
-        &self,
-        reader: Permit,
-        turn: Option<Turn>,
-        mut work: W,
-        mut budget: Budget,
-    ) -> Result<Sliced<W>, ServerError> {
-        let slice = move || work.advance(&mut budget).map(|answer| (work, answer));
-        Ok(self.on_reader(reader, turn, slice).await??)
-    }
+pub(crate) struct PermittedResponse<T> {
+    pub(crate) response: T,
+    pub(crate) permit: Option<Permit>,
 }
 
 /// Ends a turn that was used on this thread.
-async fn give_way(turn: Permit) {
+pub(crate) async fn give_way(turn: Permit) {
     if let Some(turn) = pass_on(turn) {
         tokio::task::yield_now().await;
         drop(turn);
@@ -312,7 +252,12 @@ pub(crate) struct Turns {
 
 impl Turns {
     /// Waits for a turn. It is to be passed on after the slice.
-    pub(crate) fn poll(&mut self, front: &Front, cx: &mut Context<'_>) -> Poll<Turn> {
+    pub(crate) fn poll(
+        &mut self,
+        admission: &Admission,
+        client: ClientId,
+        cx: &mut Context<'_>,
+    ) -> Poll<Turn> {
         if std::mem::take(&mut self.rests) {
             yield_to_io(cx);
             return Poll::Pending;
@@ -320,7 +265,7 @@ impl Turns {
         let asked = self
             .asked
             .take()
-            .map_or_else(|| front.admission.slices.acquire(front.client, 1), Ok::<_, QueueFull>);
+            .map_or_else(|| admission.slices.acquire(client, 1), Ok::<_, QueueFull>);
         // The queue is unbounded, so this does not fail.
         let Ok(mut asked) = asked else { return Poll::Pending };
         match Pin::new(&mut asked).poll(cx) {
@@ -347,7 +292,7 @@ impl Turns {
 
 /// A stream's turn.
 #[derive(Debug)]
-pub(crate) struct Turn(Permit);
+pub(crate) struct Turn(pub(crate) Permit);
 
 impl From<QueueFull> for ServerError {
     fn from(_: QueueFull) -> Self {

@@ -1,7 +1,7 @@
 //! The readers: threads that wait for the disk, so that serving threads do not.
 //!
-//! A serving thread tries a read [in memory](Front::in_memory), which includes the system's page
-//! cache. Only a read that fails there pays for the trip to a reader and back.
+//! A serving thread tries a read [in memory](crate::Front::in_memory), which includes the system's
+//! page cache. Only a read that fails there pays for the trip to a reader and back.
 //!
 //! A front without readers, as in the simulators, waits for its files on the caller's thread.
 
@@ -9,16 +9,13 @@ use std::{
     fmt,
     future::Future,
     pin::Pin,
-    sync::Arc,
     task::{Context, Poll, ready},
 };
 
 use quorate_rpc::admission::{Acquire, ClientId, FairSemaphore, Permit, QueueFull};
-use quorate_vfs::disk_wait;
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::long_work::Turn;
-use crate::{backend::ServerError, front::Front};
+use crate::backend::ServerError;
 
 /// Runs the reads that may wait for the disk.
 pub trait Readers: fmt::Debug + Send + Sync {
@@ -42,7 +39,7 @@ impl Readers for ReaderThreads {
 
 /// The result of a job on a reader. Dropping it cancels a job that has not begun.
 #[derive(Debug)]
-pub(crate) struct ReadJob<T>(oneshot::Receiver<T>);
+pub(crate) struct ReadJob<T>(pub(crate) oneshot::Receiver<T>);
 
 impl<T> Future for ReadJob<T> {
     type Output = Result<T, ServerError>;
@@ -86,52 +83,6 @@ impl ReaderQueue {
 }
 
 /// The error of a job that panicked, or that a stopping server dropped.
-pub(super) fn abandoned() -> ServerError {
+pub(crate) fn abandoned() -> ServerError {
     ServerError::Internal("a read of the disk was abandoned".into())
-}
-
-impl Front {
-    /// Gives the reads that would wait for the disk to `readers`, for all clients of this server.
-    /// Only the first call has an effect.
-    #[must_use]
-    pub fn with_readers(self, readers: Arc<dyn Readers>) -> Self {
-        self.admission.pool.get_or_init(|| readers);
-        self
-    }
-
-    pub(crate) fn has_readers(&self) -> bool {
-        self.admission.pool.get().is_some()
-    }
-
-    /// Runs `read` on this thread. `None` if it needs a reader.
-    #[inline]
-    pub(crate) fn in_memory<T, E>(
-        &self,
-        read: impl FnOnce() -> Result<T, E>,
-    ) -> Option<Result<T, E>> {
-        if self.has_readers() { disk_wait::memory_only(read) } else { Some(read()) }
-    }
-
-    /// Runs `read` on the reader that the permit stands for. The job releases both permits by
-    /// itself, the `turn` as soon as it waits for the disk: turns share the processors.
-    pub(crate) fn on_reader<T: Send + 'static>(
-        &self,
-        reader: Permit,
-        turn: Option<Turn>,
-        read: impl FnOnce() -> T + Send + 'static,
-    ) -> ReadJob<T> {
-        let (sender, result) = oneshot::channel();
-        let job = move || {
-            if !sender.is_closed() {
-                let outcome = disk_wait::holding(turn, read);
-                drop(reader);
-                drop(sender.send(outcome));
-            }
-        };
-        match self.admission.pool.get() {
-            Some(readers) => readers.run(Box::new(job)),
-            None => job(),
-        }
-        ReadJob(result)
-    }
 }

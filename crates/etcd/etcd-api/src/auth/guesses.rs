@@ -22,7 +22,7 @@ pub(crate) struct Guesses(Mutex<Recent<Instant>>);
 
 /// The bucket of one address and user.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Guesser {
+pub(crate) struct Guesser {
     bucket: Digest,
     /// The time to earn one more attempt.
     interval: Duration,
@@ -30,7 +30,7 @@ pub(super) struct Guesser {
 
 impl Guesser {
     /// `None` if `failures_max` is 0: failures are unlimited.
-    pub(super) fn new(address: Option<IpAddr>, user: &str, failures_max: u32) -> Option<Self> {
+    pub(crate) fn new(address: Option<IpAddr>, user: &str, failures_max: u32) -> Option<Self> {
         let interval = PERIOD.checked_div(failures_max)?;
         let bucket = digest(&SHA256, format!("{address:?} {user}").as_bytes());
         Some(Self { bucket: bucket.as_ref().try_into().ok()?, interval })
@@ -40,7 +40,7 @@ impl Guesser {
 impl Guesses {
     /// Returns the result of `fits`, or `None` without calling it when the bucket is empty.
     /// Concurrent attempts may overdraw the bucket, which then takes longer to refill.
-    pub(super) fn judge(
+    pub(crate) fn judge(
         &self,
         Guesser { bucket, interval }: Guesser,
         now: Instant,

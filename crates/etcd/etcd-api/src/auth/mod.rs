@@ -1,19 +1,16 @@
 //! Authentication and authorization of callers.
 //!
 //! The rules are replicated state ([`quorate_etcd_kv::auth`]). This module has what that state may
-//! not: cryptography, clocks and threads. Every call passes the `gate`, which identifies its caller
-//! by token or certificate and checks it against the `policy` of its method. Handlers then check
-//! key permissions, against the state that they read or before they propose, and the state machine
-//! checks again at the command's position in the log. A call that waits, for its message, in a
-//! queue or for a lock, is checked again afterwards. Logging in writes nothing to the log, and no
-//! password reaches it. Why: `docs/decisions/0021-tokens-are-signed.md`.
+//! not: cryptography, clocks and threads. Every call passes `front/gate.rs`, which identifies its
+//! caller by token or certificate and checks the [`MethodPolicy`] of its method. Handlers then
+//! check key permissions, against the state that they read or before they propose, and the state
+//! machine checks again at the command's position in the log. A call that waits, for its message,
+//! in a queue or for a lock, is checked again afterwards. Logging in writes nothing to the log, and
+//! no password reaches it. Why: `docs/decisions/0021-tokens-are-signed.md`.
 
-pub(crate) mod audit;
-pub(crate) mod gate;
-mod guesses;
+pub(crate) mod guesses;
 mod jwt;
 pub(crate) mod passwords;
-mod policy;
 mod recent;
 pub(crate) mod tokens;
 
@@ -21,7 +18,8 @@ use std::{sync::Arc, time::Duration};
 
 pub use jwt::{Jwt, JwtError};
 pub use passwords::PASSWORD_BYTES_MAX;
-pub use policy::{MethodPolicy, policies};
+
+pub use crate::method::{MethodPolicy, policies};
 
 /// Authentication settings. Names and defaults are etcd's.
 #[derive(Clone, Debug)]
@@ -55,7 +53,7 @@ impl Default for AuthSettings {
 pub(crate) struct Authenticator {
     pub(crate) tokens: tokens::Tokens,
     pub(crate) passwords: passwords::Passwords,
-    guesses: guesses::Guesses,
+    pub(crate) guesses: guesses::Guesses,
 }
 
 static ENTROPY: std::sync::OnceLock<fn(&mut [u8])> = std::sync::OnceLock::new();

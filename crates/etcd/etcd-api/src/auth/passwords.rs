@@ -1,24 +1,15 @@
-//! Password hashing with bcrypt, off the serving threads, a few at a time and fairly across
-//! connections. A password that was verified is cached, and skips bcrypt.
+//! The cache of verified passwords, which skip bcrypt.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Instant,
-};
+use std::sync::OnceLock;
 
 use aws_lc_rs::hmac;
-use base64::{Engine, prelude::BASE64_STANDARD};
-use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_etcd_kv::auth::AuthError;
-use zeroize::Zeroizing;
 
 use super::{
-    guesses::Guesser,
     random,
     recent::{Digest, Recent},
 };
-use crate::{backend::ServerError, front::Front};
+use crate::backend::ServerError;
 
 /// The maximum password length: bcrypt ignores the rest.
 pub const PASSWORD_BYTES_MAX: usize = 72;
@@ -32,7 +23,7 @@ pub(crate) struct Passwords {
 }
 
 impl Passwords {
-    fn verify(&self, digest: Digest, hash: &[u8], password: &[u8]) -> bool {
+    pub(crate) fn verify(&self, digest: Digest, hash: &[u8], password: &[u8]) -> bool {
         let is_known = self.right.lock().get(&digest).is_some();
         let fits =
             is_known || bcrypt::verify(password, &String::from_utf8_lossy(hash)).unwrap_or(false);
@@ -42,7 +33,7 @@ impl Passwords {
         fits
     }
 
-    fn digest(&self, hash: &[u8], password: &[u8]) -> Result<Digest, ServerError> {
+    pub(crate) fn digest(&self, hash: &[u8], password: &[u8]) -> Result<Digest, ServerError> {
         let drawn = random::<32>()?;
         let mut mac = hmac::Context::with_key(
             self.key.get_or_init(|| hmac::Key::new(hmac::HMAC_SHA256, &drawn)),
@@ -54,81 +45,6 @@ impl Passwords {
     }
 }
 
-/// The hash to store for a new password. A client may supply a hash instead, in Base64.
-pub(crate) async fn hash(
-    front: &Front,
-    password: String,
-    brought: &str,
-) -> Result<Bytes, ServerError> {
-    let password = Zeroizing::new(password);
-    let chars_min = front.settings.auth.password_chars_min;
-    if password.chars().count() < chars_min.into() {
-        return Err(AuthError::PasswordTooShort(chars_min).into());
-    }
-    if password.is_empty() && !brought.is_empty() {
-        let hash = BASE64_STANDARD.decode(brought).ok().and_then(|it| String::from_utf8(it).ok());
-        let hash = hash.filter(|hash| hash.parse::<bcrypt::HashParts>().is_ok());
-        return Ok(hash.ok_or(AuthError::NoPasswordUser)?.into());
-    }
-    if password.len() > PASSWORD_BYTES_MAX {
-        return Err(AuthError::PasswordTooLong.into());
-    }
-    let (cost, salt) = (front.settings.auth.bcrypt_cost, random()?);
-    let parts = aside(front, move || bcrypt::hash_with_salt(&*password, cost, salt)).await?;
-    Ok(parts.map_err(internal)?.format_for_version(bcrypt::Version::TwoA).into())
-}
-
-/// Whether a password matches a hash. Without a hash it fails in the same time, so that timing does
-/// not reveal which users exist.
-pub(crate) async fn fits(
-    front: &Front,
-    user: &str,
-    password: Zeroizing<Vec<u8>>,
-    hash: Option<Bytes>,
-) -> Result<bool, ServerError> {
-    let (shared, cost) = (Arc::clone(&front.authenticator), front.settings.auth.bcrypt_cost);
-    let digest = shared.passwords.digest(hash.as_deref().unwrap_or_default(), &password)?;
-    let address = front.connection.info.remote.map(|remote| remote.ip().to_canonical());
-    let guesser = Guesser::new(address, user, front.settings.limits.failed_logins_max);
-    // The whole check runs in turn: an earlier answer would let a client that fills the queue try
-    // passwords at no cost.
-    let verdict = aside(front, move || {
-        let fits = || {
-            let Some(hash) = hash else {
-                drop(std::hint::black_box(bcrypt::hash_with_salt(&*password, cost, [0; 16])));
-                return false;
-            };
-            shared.passwords.verify(digest, &hash, &password)
-        };
-        match guesser {
-            Some(guesser) => shared.guesses.judge(guesser, Instant::now(), fits),
-            None => Some(fits()),
-        }
-    });
-    verdict
-        .await?
-        .ok_or(ServerError::TooManyRequests)
-        .inspect_err(|_| front.metrics.hit("failed_logins"))
-}
-
-/// The part of a password that bcrypt uses; the whole password is zeroized.
-pub(crate) fn significant(password: String) -> Zeroizing<Vec<u8>> {
-    Zeroizing::new(Zeroizing::new(password).bytes().take(PASSWORD_BYTES_MAX).collect())
-}
-
-/// The turn lasts as long as the work, also when its client has gone.
-async fn aside<T: Send + 'static>(
-    front: &Front,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ServerError> {
-    let turn = front.admission.passwords.acquire(front.client, 1)?.await;
-    let work = move || {
-        let _turn = turn;
-        work()
-    };
-    tokio::task::spawn_blocking(work).await.map_err(internal)
-}
-
-fn internal(error: impl std::fmt::Display) -> ServerError {
+pub(crate) fn internal(error: impl std::fmt::Display) -> ServerError {
     ServerError::Internal(format!("hashing a password: {error}"))
 }

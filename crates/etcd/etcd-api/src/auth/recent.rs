@@ -7,7 +7,7 @@ use std::collections::HashMap;
 const GENERATION_ENTRIES_MAX: usize = 65_536;
 
 /// SHA-256, keyed or not.
-pub(super) type Digest = [u8; 32];
+pub(crate) type Digest = [u8; 32];
 
 /// Two generations: when the young one is full, the old one is dropped.
 #[derive(Debug)]

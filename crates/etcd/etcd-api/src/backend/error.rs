@@ -57,7 +57,7 @@ pub enum ServerError {
     #[error("request timed out, possibly due to previous leader failure")]
     TimeoutDueToLeaderFail,
     /// The member has not caught up since its start, for this reason; nothing was done.
-    #[error("member is catching up: {0}")]
+    #[error("{prefix}{0}", prefix = quorate_etcd_common::errors::CATCHING_UP)]
     CatchingUp(String),
     /// A queue is full; nothing was done.
     #[error("too many requests")]
@@ -115,7 +115,7 @@ pub enum ServerError {
     #[error("request timed out, leader transfer took too long")]
     TransferTimeout,
     /// This member is a witness and has no data: the client should ask another one.
-    #[error("member is a witness and has no data")]
+    #[error("{}", quorate_etcd_common::errors::WITNESS)]
     Witness,
     /// A learner serves only serializable reads.
     #[error("not supported for a learner")]

@@ -7,12 +7,13 @@
 //! once. Watches follow [`Watches`].
 
 mod error;
+pub mod layers;
 
 use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_etcd_kv::{
-    Command, HashKv, Reader, Reply, Requester, Setting, SettingRequest,
+    Command, HashKv, Reader, Reply, Requester,
     auth::{Caller, ROOT},
 };
 use quorate_etcd_proto::{
@@ -22,7 +23,7 @@ use quorate_etcd_proto::{
 use quorate_rpc::admission::Permit;
 
 pub use self::error::{MembersError, ServerError};
-use crate::{admission::open_views::OpenViews, trace::SpanParent, watches::Watches};
+use crate::{open_views::OpenViews, trace::SpanParent, watches::Watches};
 
 /// A running member of a cluster, as its clients' requests see it. Cloning is cheap: clones share
 /// one server.
@@ -228,21 +229,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
         id: i64,
     ) -> impl Future<Output = Result<Option<LeaseTimeToLive>, ServerError>> + Send;
 
-    /// Whether the replicated state holds the leases' clock. Then a read barrier and
-    /// [`Backend::stored_time_to_live`] take the place of [`Backend::lease_time_to_live`].
-    fn replicates_lease_clock(&self) -> bool {
-        false
-    }
-
-    /// The lease's remaining time by that clock. It may wait for the disk.
-    ///
-    /// # Errors
-    /// The state cannot be read, or holds no clock.
-    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
-        let _ = id;
-        Err(ServerError::Unimplemented("this server does not replicate the leases' clock"))
-    }
-
     /// The number of leases.
     fn lease_count(&self) -> usize;
 
@@ -281,7 +267,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn views(&self) -> &Arc<OpenViews>;
 
     /// The optional features, if this kind of server has any.
-    fn layers(&self) -> Option<&dyn crate::layers::BackendLayers> {
+    fn layers(&self) -> Option<&dyn layers::BackendLayers> {
         None
     }
 
@@ -326,19 +312,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
                 "this server does not support feature levels".to_owned(),
             ))
         }
-    }
-
-    /// Serves the request if each member keeps its own settings. `None`: the cluster stores them.
-    ///
-    /// # Errors
-    /// `caller` may not make the change, or the member has no such setting or value.
-    fn own_setting(
-        &self,
-        caller: Option<&Caller>,
-        request: &SettingRequest,
-    ) -> impl Future<Output = Result<Option<Setting>, ServerError>> + Send {
-        let _ = (caller, request);
-        std::future::ready(Ok(None))
     }
 
     /// Adds the families that only this kind of server has to `/metrics`.

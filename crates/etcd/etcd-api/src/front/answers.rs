@@ -1,8 +1,8 @@
 //! The admission of reads that have one answer: by their length, their size and their source.
 //!
 //! A read is *warm* until it needs the disk. Then it gives up all that it holds, and starts over on
-//! the [readers](super::readers) as a *cold* one. Each kind has a [`Lane`] of its own, so a warm
-//! read never waits for anything that a cold one holds.
+//! the [readers](crate::admission::readers) as a *cold* one. Each kind has a [`Lane`] of its own,
+//! so a warm read never waits for anything that a cold one holds.
 //!
 //! Large answers are built side by side, each within bytes that it has reserved, and beyond them
 //! while its lane has room. One at a time may overdraw the lane. No read waits with a half-built
@@ -12,11 +12,14 @@
 use quorate_etcd_kv::{Budget, ReadError};
 use quorate_rpc::admission::Permit;
 
-use super::{
-    limits::Lane,
-    long_work::{LARGE_BYTES, Roomy, Sliced, Slices},
+use crate::{
+    admission::{
+        limits::Lane,
+        long_work::{LARGE_BYTES, PermittedResponse, Sliced, Slices},
+    },
+    backend::ServerError,
+    front::Front,
 };
-use crate::{backend::ServerError, front::Front};
 
 /// The first slice of a cold read is this many times shorter than others, so that lists soon leave
 /// the readers of short reads.
@@ -32,7 +35,7 @@ enum Source {
 }
 
 /// The answer of a read; `None` if it is warm and needs the disk.
-type Built<W> = Option<Roomy<<W as Slices>::Answer>>;
+type Built<W> = Option<PermittedResponse<<W as Slices>::Answer>>;
 
 impl Front {
     /// Runs work that is usually short: its first slice at once, the others in turn. Work that must
@@ -40,11 +43,11 @@ impl Front {
     pub(crate) async fn short_or_long<W: Slices>(
         &self,
         begin: impl Fn() -> Result<W, ReadError>,
-    ) -> Result<Roomy<W::Answer>, ServerError> {
+    ) -> Result<PermittedResponse<W::Answer>, ServerError> {
         let long = {
             let mut work = begin()?;
             let warm = match self.in_memory(|| work.advance(&mut self.slice())).transpose()? {
-                Some(Some(answer)) => return Ok(Roomy { answer, room: None }),
+                Some(Some(response)) => return Ok(PermittedResponse { response, permit: None }),
                 Some(None) => Some(work),
                 None => None,
             };
@@ -58,7 +61,7 @@ impl Front {
         &self,
         mut warm: Option<W>,
         begin: impl Fn() -> Result<W, ReadError>,
-    ) -> Result<Roomy<W::Answer>, ServerError> {
+    ) -> Result<PermittedResponse<W::Answer>, ServerError> {
         loop {
             let (source, work) = if let Some(work) = warm.take() {
                 (Source::Memory, work)
@@ -68,7 +71,7 @@ impl Front {
                 let steps = self.settings.limits.slice_steps.div_ceil(FIRST_COLD_SLICE_DIVISOR);
                 let slice = self.slice_on_reader(reader, None, begin()?, Budget::new(steps));
                 match slice.await? {
-                    (_, Some(answer)) => return Ok(Roomy { answer, room: None }),
+                    (_, Some(response)) => return Ok(PermittedResponse { response, permit: None }),
                     (work, None) => (Source::Disk, work),
                 }
             };
@@ -96,7 +99,9 @@ impl Front {
         while work.held_bytes() < LARGE_BYTES {
             work = match self.slice_from(source, work).await? {
                 Some((work, None)) => work,
-                Some((_, Some(answer))) => return Ok(Some(Roomy { answer, room: None })),
+                Some((_, Some(response))) => {
+                    return Ok(Some(PermittedResponse { response, permit: None }));
+                }
                 None => return Ok(None),
             };
         }
@@ -115,22 +120,22 @@ impl Front {
         let reserved = limits.reserved_answer_bytes();
         let first = lane.entrance.try_acquire(self.client, 1);
         let at_once = first.and_then(|_first| lane.bytes.try_acquire(self.client, reserved));
-        let mut room = if let Some(room) = at_once {
-            room
+        let mut permit = if let Some(permit) = at_once {
+            permit
         } else {
             drop(work);
             let _first = lane.entrance.acquire(self.client, 1)?.await;
-            let room = lane.bytes.acquire(self.client, reserved)?.await;
+            let permit = lane.bytes.acquire(self.client, reserved)?.await;
             work = begin()?;
-            room
+            permit
         };
         let mut overdraft: Option<Permit> = None;
         loop {
             work = match self.slice_from(source, work).await? {
                 Some((work, None)) => work,
-                Some((work, Some(answer))) => {
-                    room.set_weight(work.held_bytes() as u64);
-                    return Ok(Some(Roomy { answer, room: Some(room) }));
+                Some((work, Some(response))) => {
+                    permit.set_weight(work.held_bytes() as u64);
+                    return Ok(Some(PermittedResponse { response, permit: Some(permit) }));
                 }
                 None => return Ok(None),
             };
@@ -142,7 +147,7 @@ impl Front {
             if held <= reserved {
                 continue;
             }
-            room.set_weight(held);
+            permit.set_weight(held);
             let used = lane.bytes.load().used;
             if used <= limits.answer_bytes_max || overdraft.is_some() {
                 continue;
@@ -152,9 +157,9 @@ impl Front {
                 overdraft = lane.overdraft.try_acquire(self.client, 1);
             }
             if overdraft.is_none() {
-                drop((work, room));
+                drop((work, permit));
                 overdraft = Some(lane.overdraft.acquire(self.client, 1)?.await);
-                room = lane.bytes.acquire(self.client, reserved)?.await;
+                permit = lane.bytes.acquire(self.client, reserved)?.await;
                 work = begin()?;
             }
         }

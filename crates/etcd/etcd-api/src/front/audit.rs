@@ -6,8 +6,11 @@ use std::sync::{Arc, OnceLock};
 use quorate_rpc::activity::RequestFacts;
 use tonic::{Code, Status};
 
-use super::policy::MethodPolicy;
-use crate::{errors::refusal_kind, front::Front, grpc::method::Method};
+use crate::{
+    errors::refusal_kind,
+    front::Front,
+    method::{Method, MethodPolicy},
+};
 
 /// The maximum logged length of a subject or a name.
 const TOLD_CHARS_MAX: usize = 512;

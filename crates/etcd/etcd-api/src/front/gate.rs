@@ -9,8 +9,13 @@ use quorate_etcd_kv::{
 };
 use quorate_rpc::grpc::metadata_value;
 
-use super::{policy::MethodPolicy, tokens};
-use crate::{backend::ServerError, front::Front, grpc::method::Method};
+use crate::{
+    auth::tokens,
+    backend::ServerError,
+    console::ConsoleVisitor,
+    front::Front,
+    method::{Method, MethodPolicy},
+};
 
 /// A check of permissions for `S`.
 type Check<S> = fn(Access<'_>, &S) -> Result<(), ReadError>;
@@ -188,5 +193,23 @@ impl Front {
     fn owner(&self, reader: &Reader, token: &str) -> Caller {
         let known = &self.authenticator.tokens;
         known.caller(&self.settings.auth, reader, token, tokens::now()).unwrap_or_default()
+    }
+
+    /// This call's caller, if it may use the console.
+    pub(crate) async fn visitor(&self) -> Result<ConsoleVisitor, ServerError> {
+        // A witness has no keys, and cannot authorize access to other members' details.
+        if self.backend.is_witness() {
+            return Err(ServerError::Witness);
+        }
+        self.enter(Method::Status).await?;
+        let is_root = self.permitted(|access| access.root()).is_ok();
+        let caller = self.caller.as_ref().filter(|_| self.backend.reader().auth().is_enabled());
+        let user = caller.map(|caller| caller.user.clone());
+        Ok(ConsoleVisitor {
+            user,
+            remote: self.connection.info.remote,
+            is_root,
+            caller: self.caller.clone(),
+        })
     }
 }

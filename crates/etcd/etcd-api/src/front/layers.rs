@@ -1,24 +1,25 @@
 //! The optional features around a request for keys. Handlers call these functions, and know none of
 //! the features.
 
+use std::sync::Arc;
+
 use quorate_etcd_kv::{Command, ReadError, auth::Access};
 
-pub(crate) use crate::sites::{KeyRead, LevelMetadata, WriteRoute};
-use crate::{backend::ServerError, feed::Feed, front::Front, sites::Confirmation};
-
-/// The optional features of a [`Backend`](crate::backend::Backend).
-pub trait BackendLayers: Send + Sync {
-    /// Checks that the applied state may answer a client's read of keys.
-    ///
-    /// # Errors
-    /// The member is a standby's, and its state is not good enough for this read.
-    fn admit_read(&self, serializable: bool) -> Result<(), ServerError>;
-
-    /// The member's newest changes, if its mode of consensus offers them.
-    fn feed(&self) -> Option<&Feed>;
-}
+use super::Front;
+use crate::{
+    backend::{ServerError, layers::LeaseClock},
+    sites::{Confirmation, KeyRead, NO_LAYER, SiteLayer, WriteRoute},
+};
 
 impl Front {
+    /// The layer of sites, if it concerns this call.
+    pub(crate) fn site_layer(&self) -> Result<Option<&Arc<dyn SiteLayer>>, ServerError> {
+        match &self.settings.sites {
+            None if self.levels.is_some() => Err(NO_LAYER),
+            layer => Ok(layer.as_ref().filter(|it| self.levels.is_some() || it.is_active())),
+        }
+    }
+
     /// Waits until the newest reader may answer a read of keys: as [`Front::settle`] does, unless
     /// the call asks for a level or sites are involved.
     pub(crate) async fn settle_keys(
@@ -40,6 +41,11 @@ impl Front {
         let Some(layer) = self.site_layer()? else { return Ok(None) };
         self.permitted(wanted)?;
         Ok(Some(layer.admit_read(read, self.levels.as_deref()).await?))
+    }
+
+    /// The backend's clock of leases, if that is replicated.
+    pub(crate) fn lease_clock(&self) -> Option<&dyn LeaseClock> {
+        self.backend.layers()?.lease_clock()
     }
 
     /// Finds the cluster that executes a permitted command.

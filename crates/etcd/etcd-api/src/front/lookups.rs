@@ -1,6 +1,6 @@
 //! Reads outside the key space and its [lanes](super::answers): of leases, alarms and members, and
-//! those of other services. They run in memory, and start over on a [reader](super::readers) if
-//! they need the disk.
+//! those of other services. They run in memory, and start over on a
+//! [reader](crate::admission::readers) if they need the disk.
 //!
 //! Some of them take a failed read for an empty one. So any refused wait discards the result.
 

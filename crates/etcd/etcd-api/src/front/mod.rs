@@ -1,4 +1,22 @@
-//! The context of every request handler: the backend, the settings, the metrics.
+//! [`Front`], the context of every request handler, and the steps that the handlers share.
+//!
+//! | File | Step |
+//! |---|---|
+//! | `gate`, `passwords`, `audit` | identifies the caller, checks its permissions, logs what it changes |
+//! | `layers` | asks the optional features around a request for keys |
+//! | `freshness` | bounds the age of what a serializable read sees |
+//! | `answers`, `lookups`, `stream_work` | admits a read: of keys, of anything else, for a stream |
+//! | `slices` | runs a slice of such a read, on this thread or on a reader |
+
+mod answers;
+pub(crate) mod audit;
+mod freshness;
+pub(crate) mod gate;
+pub(crate) mod layers;
+mod lookups;
+pub(crate) mod passwords;
+mod slices;
+pub(crate) mod stream_work;
 
 use std::{
     collections::VecDeque,
@@ -7,135 +25,44 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use parking_lot::Mutex;
 use quorate_etcd_kv::{Command, Cost, Reply, auth::Caller};
 use quorate_etcd_proto::etcdserverpb::ResponseHeader;
 use quorate_rpc::{
-    CallReporting, ClientConnection, ClientInfo, ClientTransport, ServiceLimits, Status,
+    CallReporting, ClientConnection, ClientInfo, ClientTransport, Status,
     activity::RequestFacts,
     admission::{ClientId, Load, Permit},
     trace::OpenSpan,
 };
 
+use self::{audit::Subject, freshness::Freshness};
 use crate::{
     admission::{
-        limits::{Admission, Limits, PROPOSAL_BYTES},
-        long_work::{LARGE_BYTES, Roomy},
+        limits::{Admission, PROPOSAL_BYTES},
+        long_work::{LARGE_BYTES, PermittedResponse},
     },
-    auth::{AuthSettings, Authenticator, audit::Subject},
+    auth::Authenticator,
     backend::{Admitted, Backend, ServerError},
     dyn_backend::DynBackend,
-    errors::{EtcdError, refusal_kind},
-    handle::{advice::AdviceService, freshness::Freshness, tikv_clients::TikvSide},
-    http::{HttpAccess, Site},
-    layers::{self, LevelMetadata, WriteRoute},
-    metrics::{Metrics, Reporting},
-    sites::SiteLayer,
-    trace::{SpanParent, Tracer},
+    errors::refusal_kind,
+    metrics::Metrics,
+    settings::{ResolvedSettings, Settings},
+    sites::{LevelMetadata, WriteRoute},
+    trace::SpanParent,
 };
-
-/// The bytes by which a gRPC message may exceed the request limit, for its overhead. Source: etcd
-/// `server/embed/config.go`.
-pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 
 /// A write of at most this many steps costs about as much as a few puts, and does not queue behind
 /// heavier ones.
 const LIGHT_STEPS_MAX: u64 = 128;
 
-/// The settings for validating and serving requests. Names and defaults are etcd's.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The version reported to clients, as three numbers. They parse it to learn what a server can
-    /// do.
-    pub version: String,
-    /// The largest request, encoded; gRPC messages may be [`MESSAGE_OVERHEAD_BYTES`] larger.
-    pub max_request_bytes: usize,
-    /// The maximum number of operations in one list of a transaction.
-    pub max_txn_ops: usize,
-    /// The level of detail in metrics and in the log.
-    pub reporting: Reporting,
-    /// The receiver of the calls' spans; `None`: nothing is traced.
-    pub tracer: Option<Arc<Tracer>>,
-    /// The Raft election timeout. The minimum lease TTL and the timeouts of streams that require a
-    /// leader derive from it.
-    pub election_timeout: Duration,
-    /// The interval of progress notifications for idle watches that ask for them; at least 100 ms.
-    pub watch_progress_notify_interval: Duration,
-    /// The maximum age of the state that serializable reads may see; zero: unlimited.
-    pub serializable_age_max: Duration,
-    /// The plain HTTP endpoints that are served, and their allowed origins and hosts.
-    pub http: HttpAccess,
-    /// The console, served under `/ui` wherever the JSON gateway is.
-    pub console: Option<Arc<dyn Site>>,
-    /// The adviser, unless it is off.
-    pub advice: Option<Arc<dyn AdviceService>>,
-    /// TiKV's API, if it is served on the same port.
-    pub tikv: Option<Arc<dyn TikvSide>>,
-    /// The layer of sites; without it, consistency levels are refused.
-    pub sites: Option<Arc<dyn SiteLayer>>,
-    /// The follower of a standby; without it, `quorate.Standby` is refused.
-    pub standby: Option<Arc<dyn crate::standby::StandbyLayer>>,
-    /// The limits on clients' resource use.
-    pub limits: Limits,
-    /// The authentication settings.
-    pub auth: AuthSettings,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            version: "3.7.1".into(),
-            max_request_bytes: 3 << 19,
-            max_txn_ops: 128,
-            reporting: Reporting::default(),
-            tracer: None,
-            election_timeout: Duration::from_secs(1),
-            watch_progress_notify_interval: Duration::from_mins(10),
-            serializable_age_max: Duration::ZERO,
-            http: HttpAccess::default(),
-            console: None,
-            advice: None,
-            tikv: None,
-            sites: None,
-            standby: None,
-            limits: Limits::default(),
-            auth: AuthSettings::default(),
-        }
-    }
-}
-
-impl Settings {
-    /// The version up to its minor number, as etcd reports it for a cluster and a store: `3.7.1`
-    /// gives `3.7.0`.
-    pub(crate) fn minor_version(&self) -> String {
-        format!("{}.0", self.cluster_version())
-    }
-
-    /// The same in two numbers: `3.7`.
-    pub(crate) fn cluster_version(&self) -> &str {
-        self.version.rsplit_once('.').map_or(self.version.as_str(), |(minor, _)| minor)
-    }
-
-    /// The limits of etcd's gRPC calls.
-    pub(crate) fn service_limits(&self) -> ServiceLimits {
-        let overloaded = || EtcdError::TooManyRequests.into();
-        ServiceLimits { message_bytes_max: self.message_bytes_max(), overloaded }
-    }
-
-    /// The largest gRPC message.
-    pub(crate) fn message_bytes_max(&self) -> usize {
-        self.max_request_bytes.saturating_add(MESSAGE_OVERHEAD_BYTES)
-    }
-}
-
 /// One client's handle on the server. It shares the backend, the settings and the metrics with all
 /// others, and has a client id of its own for fair scheduling.
 pub struct Front {
     pub(crate) backend: Arc<dyn DynBackend>,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) settings: Arc<ResolvedSettings>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) client: ClientId,
@@ -208,7 +135,7 @@ impl Front {
         Self {
             backend,
             admission,
-            settings: Arc::new(settings),
+            settings: Arc::new(ResolvedSettings::new(settings)),
             metrics,
             client: connection.id,
             connection,
@@ -287,8 +214,8 @@ impl Front {
         Self { freshness: None, is_for_probe: true, ..self.for_client() }
     }
 
-    /// The clients' current use of each of the [`Limits`], by its name. All are zero when no client
-    /// has a request.
+    /// The clients' current use of each of the [`Limits`](crate::Limits), by its name. All are zero
+    /// when no client has a request.
     pub fn loads(&self) -> Vec<(&'static str, Load)> {
         let watches = self.backend.watches();
         let streams = watches.stats().streams;
@@ -337,7 +264,10 @@ impl Front {
 
     /// Proposes a command when it is its client's turn, unless it is too large or would block the
     /// apply thread for too long. A large reply comes with its memory permit.
-    pub(crate) async fn propose(&self, command: Command) -> Result<Roomy<Reply>, ServerError> {
+    pub(crate) async fn propose(
+        &self,
+        command: Command,
+    ) -> Result<PermittedResponse<Reply>, ServerError> {
         let admitting = self.span("front.admit");
         let bytes = command.record_len();
         if bytes > self.settings.max_request_bytes {
@@ -348,19 +278,22 @@ impl Front {
         self.permit_stored(&command, |access, command| access.command(command)).await?;
         let ticket = match self.route(&command).await? {
             WriteRoute::Here(ticket) => ticket,
-            WriteRoute::Forwarded(reply) => return Ok(Roomy { answer: *reply, room: None }),
+            WriteRoute::Forwarded(reply) => {
+                return Ok(PermittedResponse { response: *reply, permit: None });
+            }
         };
         let command = match &self.caller {
             Some(caller) => Command::By(caller.clone(), Box::new(command)),
             None => command,
         };
-        let mut room = None;
+        // The backend polls `admit`, so that the wait for admission counts toward its timeout.
+        let mut permit = None;
         let admit = async {
             let _ends_with_this_block = admitting;
             let mut weighed = Weighed::default();
             if quorate_etcd_kv::is_costly(&command) {
                 weighed = Box::pin(self.weigh(&command)).await?;
-                room = weighed.answer.take();
+                permit = weighed.answer.take();
             }
             let weight = PROPOSAL_BYTES + bytes as u64 + weighed.cost.kept_bytes;
             let permit = self.admission.proposals.acquire(self.client, weight)?.await;
@@ -368,16 +301,20 @@ impl Front {
         };
         let timer = self.metrics.time_request(command.name());
         let answer = timer.end(self.backend.propose(&command, pin!(admit)).await)?;
+        // The command has been applied, so no later error may read as a refusal.
         layers::confirm(ticket).await.map_err(ServerError::after_apply)?;
-        let Reply::Cut(cut) = answer else { return Ok(Roomy { answer, room }) };
+        let Reply::Cut(cut) = answer else {
+            return Ok(PermittedResponse { response: answer, permit });
+        };
         // The ranges have outgrown the estimate, and wait for memory as a large read does.
-        drop(room);
+        drop(permit);
         let completed = Box::pin(self.short_or_long(|| Ok(cut.complete()))).await;
-        let Roomy { answer, room } = completed.map_err(ServerError::after_apply)?;
-        Ok(Roomy { answer: Reply::Txn(answer), room })
+        let PermittedResponse { response: answer, permit } =
+            completed.map_err(ServerError::after_apply)?;
+        Ok(PermittedResponse { response: Reply::Txn(answer), permit })
     }
 
-    fn admitted(&self, room: Permit, Weighed { cost, heavy, .. }: Weighed) -> Admitted {
+    fn admitted(&self, permit: Permit, Weighed { cost, heavy, .. }: Weighed) -> Admitted {
         // The pairs that it reads may have grown a little by the time it is applied. Beyond this
         // they are read afterwards.
         let told = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
@@ -387,7 +324,7 @@ impl Front {
         Admitted {
             address: *remote,
             common_name: common_name.as_ref().filter(|_| !is_named).cloned(),
-            _room: room,
+            _room: permit,
             _heavy: heavy,
             reply_bytes_max,
             kept_bytes: cost.kept_bytes,
@@ -408,7 +345,7 @@ impl Front {
             ..Cost::default()
         };
         let begin = || Ok(self.backend.reader().long_cost(command, most));
-        let cost = self.short_or_long(begin).await?.answer;
+        let cost = self.short_or_long(begin).await?.response;
         if cost.keys > most.keys {
             return Err(ServerError::TxnTooHeavy(most.keys));
         }
@@ -481,9 +418,9 @@ fn first_lease_id(member_id: u64) -> u64 {
 
 /// Proposes a command and yields the reply of its kind, with a complete header and, if it is large,
 /// its memory permit. On an error it returns from the caller.
-macro_rules! proposed_with_room {
+macro_rules! proposed_with_permit {
     ($front:expr, $kind:ident, $request:expr) => {{
-        let $crate::admission::long_work::Roomy { answer, room } =
+        let $crate::admission::long_work::PermittedResponse { response: answer, permit } =
             $front.propose(quorate_etcd_kv::Command::$kind($request)).await?;
         let quorate_etcd_kv::Reply::$kind(mut response) = answer else {
             return Err($crate::backend::ServerError::Internal(
@@ -491,15 +428,15 @@ macro_rules! proposed_with_room {
             ));
         };
         $front.complete(&mut response.header);
-        $crate::admission::long_work::Roomy { answer: response, room }
+        $crate::admission::long_work::PermittedResponse { response, permit }
     }};
 }
-pub(crate) use proposed_with_room;
+pub(crate) use proposed_with_permit;
 
 /// The same, for a reply that is never large.
 macro_rules! proposed {
     ($front:expr, $kind:ident, $request:expr) => {
-        $crate::front::proposed_with_room!($front, $kind, $request).answer
+        $crate::front::proposed_with_permit!($front, $kind, $request).response
     };
 }
 pub(crate) use proposed;
@@ -507,13 +444,6 @@ pub(crate) use proposed;
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_minor_version_ends_in_zero() {
-        assert_eq!(Settings::default().minor_version(), "3.7.0");
-        let odd = Settings { version: "nightly".into(), ..Settings::default() };
-        assert_eq!(odd.minor_version(), "nightly.0");
-    }
 
     #[test]
     fn members_pick_different_lease_ids() {

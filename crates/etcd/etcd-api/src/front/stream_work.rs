@@ -1,7 +1,7 @@
 //! The long work of a stream, which cannot start over once its client has a part of it.
 //!
 //! Its slices run on the serving thread until one needs the disk. That slice and all later ones run
-//! on [readers](super::readers), and the work moves there and back with each.
+//! on [readers](crate::admission::readers), and the work moves there and back with each.
 
 use std::{
     fmt,
@@ -12,11 +12,14 @@ use std::{
 
 use quorate_etcd_kv::{Budget, ReadError};
 
-use super::{
-    long_work::Turns,
-    readers::{ReadJob, ReaderQueue, abandoned},
+use crate::{
+    admission::{
+        long_work::Turns,
+        readers::{ReadJob, ReaderQueue, abandoned},
+    },
+    backend::ServerError,
+    front::Front,
 };
-use crate::{backend::ServerError, front::Front};
 
 /// Runs one slice of `W`.
 type Slice<W, T> = fn(&mut W, &mut Budget) -> Result<T, ReadError>;
@@ -61,7 +64,7 @@ impl<W: Send + 'static, T: Send + 'static> StreamWork<W, T> {
             if self.is_cold && front.has_readers() {
                 ready!(self.reader.poll(&front.admission.long_readers, front.client, cx))?;
             }
-            let turn = ready!(self.turns.poll(front, cx));
+            let turn = ready!(self.turns.poll(&front.admission, front.client, cx));
             let (slice, mut budget) = (self.slice, front.slice());
             if let Some(reader) = self.reader.take() {
                 let mut work = self.work.take().ok_or_else(abandoned)?;

@@ -18,7 +18,6 @@ use tonic::{Code, Status};
 use super::{
     huge_range,
     leader::{self, LeaderGuard},
-    method::Method,
     reply::{self, stream},
     sampled,
     segments::PushEtcd,
@@ -26,20 +25,20 @@ use super::{
 };
 use crate::{
     HandlerBug,
-    admission::long_work::Roomy,
-    auth::{audit::Audited, gate::Credentials},
+    admission::long_work::PermittedResponse,
     backend::ServerError,
     errors::EtcdError,
-    front::Front,
+    front::{Front, audit::Audited, gate::Credentials},
     handle::{
-        advice, auth, clients, cluster, election, get, health, inspect, kv,
+        advice, auth, clients, cluster, election, feed, get, health, inspect, kv,
         lease::{self, KeepAlives},
         lock, maintenance, questions, range_stream,
         reflection::Reflection,
-        settings, snapshot, tikv_clients, upgrade,
+        settings, sites, snapshot, standby, tikv_clients, upgrade,
         watch::WatchSession,
     },
-    sites::{self, LevelMetadata},
+    method::Method,
+    sites::LevelMetadata,
 };
 
 /// Serves a call that did not come over a socket: one of the gateway or of the simulator.
@@ -186,7 +185,7 @@ impl EtcdCall<'_, '_> {
             }
             Method::Put => Ok(done(&kv::put(front, self.message().await?).await?)),
             Method::Txn => {
-                Ok(done_roomy(front, kv::txn_with_room(front, self.message().await?).await?))
+                Ok(done_permitted(front, kv::txn_with_permit(front, self.message().await?).await?))
             }
             Method::Watch => {
                 let guard = self.guard();
@@ -212,17 +211,17 @@ impl EtcdCall<'_, '_> {
         Ok(match method {
             Method::DeleteRange => {
                 let request = self.message().await?;
-                done_roomy(front, kv::delete_range_with_room(front, request).await?)
+                done_permitted(front, kv::delete_range_with_permit(front, request).await?)
             }
             Method::Compact => done(&kv::compact(front, self.message().await?).await?),
             Method::LeaseGrant => done(&lease::grant(front, self.message().await?).await?),
             Method::LeaseRevoke => done(&lease::revoke(front, self.message().await?).await?),
             Method::LeaseTimeToLive => {
                 let request = self.message().await?;
-                done_roomy(front, lease::time_to_live_with_room(front, request).await?)
+                done_permitted(front, lease::time_to_live_with_permit(front, request).await?)
             }
             Method::LeaseLeases => {
-                done_roomy(front, lease::leases(front, self.message().await?).await?)
+                done_permitted(front, lease::leases(front, self.message().await?).await?)
             }
             Method::Status => {
                 let request = self.message().await?;
@@ -232,12 +231,12 @@ impl EtcdCall<'_, '_> {
             Method::Defragment => {
                 done(&maintenance::defragment(front, self.message().await?).await?)
             }
-            Method::FeedRead => done(&crate::feed::read(front, self.message().await?).await?),
+            Method::FeedRead => done(&feed::read(front, self.message().await?).await?),
             Method::UpgradeStatus => done(&upgrade::status(front, self.message().await?).await?),
             Method::UpgradeFinalize => {
                 done(&upgrade::finalize(front, self.message().await?).await?)
             }
-            Method::StandbyCall => done(&crate::standby::call(front, self.message().await?).await?),
+            Method::StandbyCall => done(&standby::call(front, self.message().await?).await?),
             Method::SettingsCall => done(&settings::call(front, self.message().await?).await?),
             Method::SitesAdmin => sites::admin(front, self.message().await?).await?,
             Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
@@ -279,13 +278,13 @@ impl EtcdCall<'_, '_> {
             }
             Method::ClientsList => done(&clients::list(front, self.message().await?).await?),
             Method::KeysHistory => {
-                done_roomy(front, questions::history(front, self.message().await?).await?)
+                done_permitted(front, questions::history(front, self.message().await?).await?)
             }
             Method::KeysRevisionAt => {
                 done(&questions::revision_at(front, self.message().await?).await?)
             }
             Method::KeysUsage => {
-                done_roomy(front, questions::usage(front, self.message().await?).await?)
+                done_permitted(front, questions::usage(front, self.message().await?).await?)
             }
             Method::Lock => done(&lock::lock(front, self.message().await?).await?),
             Method::Unlock => done(&lock::unlock(front, self.message().await?).await?),
@@ -400,18 +399,22 @@ async fn range(
         return Box::pin(safe_point(front, is_direct, request)).await;
     }
     let kept_bytes_max = front.settings.limits.range_kept_bytes_max;
-    let Roomy { answer, room } = kv::range_into(front, request, kept_bytes_max).await?;
+    let PermittedResponse { response: answer, permit } =
+        kv::range_into(front, request, kept_bytes_max).await?;
     Ok(match answer.rest {
-        None => roomy(front, Segments::into_range(answer.pairs, &answer.end), room),
-        Some(rest) => huge_range::reply(front, answer.pairs, *rest, &answer.end, room)?,
+        None => permitted_reply(front, Segments::into_range(answer.pairs, &answer.end), permit),
+        Some(rest) => huge_range::reply(front, answer.pairs, *rest, &answer.end, permit)?,
     })
 }
 
 /// Encodes the answer to a get. A large value is shared, as in any range.
-fn got(front: &Front, Roomy { answer, room }: Roomy<GetResponse>) -> CallReply {
+fn got(
+    front: &Front,
+    PermittedResponse { response: answer, permit }: PermittedResponse<GetResponse>,
+) -> CallReply {
     let is_large = answer.kv.as_ref().is_some_and(|kv| kv.value.len() >= SHARED_BYTES_MIN);
     let message = if is_large { framed(&pb::RangeResponse::from(answer)) } else { framed(&answer) };
-    roomy(front, message, room)
+    permitted_reply(front, message, permit)
 }
 
 async fn safe_point(
@@ -429,8 +432,11 @@ fn done<M: Message + 'static>(answer: &M) -> CallReply {
 }
 
 /// The same for a response that may be large.
-fn done_roomy<M: Message + 'static>(front: &Front, Roomy { answer, room }: Roomy<M>) -> CallReply {
-    roomy(front, framed(&answer), room)
+fn done_permitted<M: Message + 'static>(
+    front: &Front,
+    PermittedResponse { response: answer, permit }: PermittedResponse<M>,
+) -> CallReply {
+    permitted_reply(front, framed(&answer), permit)
 }
 
 fn framed<M: Message + 'static>(message: &M) -> Segments {
@@ -440,9 +446,9 @@ fn framed<M: Message + 'static>(message: &M) -> Segments {
 }
 
 /// The encoded answer to a unary call, which may be large.
-fn roomy(front: &Front, message: Segments, room: Option<Permit>) -> CallReply {
-    match room {
-        Some(room) => reply::large(message, room, front.stall_policy()),
+fn permitted_reply(front: &Front, message: Segments, permit: Option<Permit>) -> CallReply {
+    match permit {
+        Some(permit) => reply::large(message, permit, front.stall_policy()),
         None => CallReply::framed(message),
     }
 }

@@ -23,9 +23,9 @@ use tonic::Status;
 
 use super::segments::PushEtcd;
 use crate::{
-    admission::{long_work::Rest, stream_work::StreamWork},
+    admission::long_work::Rest,
     backend::ServerError,
-    front::Front,
+    front::{Front, stream_work::StreamWork},
     handle::stall::StallGuard,
 };
 

@@ -1,4 +1,4 @@
-//! etcd's gRPC methods: their table, the dispatch to handlers, and the encoding of large replies.
+//! etcd's gRPC methods: the dispatch to handlers, and the encoding of large replies.
 //!
 //! Framing, deadlines and compression are in [`quorate_rpc::grpc`].
 
@@ -6,7 +6,6 @@ pub(crate) mod call;
 mod huge_range;
 pub mod in_process;
 pub(crate) mod leader;
-pub(crate) mod method;
 mod reply;
 mod sampled;
 mod segments;

@@ -16,12 +16,13 @@ use quorate_rpc::{
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
-use super::{leader::LeaderGuard, method::Method, segments::PushEtcd};
+use super::{leader::LeaderGuard, segments::PushEtcd};
 use crate::{
     admission::long_work::Paced,
     backend::ServerError,
     front::Front,
     handle::stall::{StallGuard, StallPolicy},
+    method::Method,
 };
 
 /// A reply with one large message. Its memory permit is released as the client reads it, and

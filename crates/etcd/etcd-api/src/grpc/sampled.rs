@@ -16,8 +16,7 @@ use quorate_rpc::{
     sampling::{SampledApi, TimedRequest},
 };
 
-use super::method::Method;
-use crate::{errors::refusal_kind, front::Front};
+use crate::{errors::refusal_kind, front::Front, method::Method};
 
 /// Starts timing a call. Streams and calls that wait for other clients have no meaningful latency,
 /// and are not sampled.

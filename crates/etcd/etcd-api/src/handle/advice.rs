@@ -4,26 +4,22 @@
 use std::{fmt::Debug, sync::Arc};
 
 use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
+pub use quorate_etcd_common::BUNDLE_CALL;
 use quorate_etcd_proto::inspect::{AdviceRequest, AdviceResponse};
 use tonic::Status;
 
 use crate::{
-    SiteAnswer,
-    auth::gate::Credentials,
     backend::ServerError,
+    console::{ConsolePages, JsonAnswer},
     examination::{REPORT_QUESTION, member_health},
-    front::Front,
-    grpc::method::Method,
+    front::{Front, gate::Credentials},
+    method::Method,
 };
-
-/// The call that asks for a support bundle, here as at the console. Over gRPC a certificate names
-/// its user.
-pub const BUNDLE_CALL: &str = "\"support_bundle\"";
 
 /// The advisers of the members.
 pub trait AdviceService: Debug + Send + Sync {
     /// Answers with JSON. Without `may_change` it refuses what is not a plain read.
-    fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> SiteAnswer;
+    fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> JsonAnswer;
 }
 
 /// Returns a member's health, a support bundle, or its adviser's reports.
@@ -59,7 +55,11 @@ pub(crate) async fn read(
 }
 
 async fn support_bundle(front: &Front) -> Result<AdviceResponse, Status> {
-    let console = front.settings.console.clone().filter(|_| front.settings.http.has_gateway);
+    let console = front
+        .settings
+        .layer::<dyn ConsolePages>()
+        .cloned()
+        .filter(|_| front.settings.http.has_gateway);
     let console = console.ok_or_else(|| Status::not_found("this member serves no console"))?;
     let bundle = console.call(front.visitor().await?, BUNDLE_CALL.into()).await?;
     // The role may have been revoked meanwhile.
@@ -112,7 +112,7 @@ async fn ask(
     may_change: bool,
 ) -> Result<AdviceResponse, Status> {
     let off = || Status::failed_precondition("this member runs with --advice off");
-    let service = front.settings.advice.clone().ok_or_else(off)?;
+    let service = front.settings.layer::<dyn AdviceService>().cloned().ok_or_else(off)?;
     let answer = String::from_utf8_lossy(&service.call(request, may_change).await?).into_owned();
     Ok(AdviceResponse { header: Some(front.header()), answer })
 }

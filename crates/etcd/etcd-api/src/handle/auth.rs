@@ -5,9 +5,9 @@ use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, ROOT};
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 
 use crate::{
-    auth::{passwords, random, tokens},
+    auth::{random, tokens},
     backend::ServerError,
-    front::Front,
+    front::{Front, passwords},
 };
 
 /// Every change is answered with a header alone, so one message stands for all of their responses.

@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
+pub use quorate_etcd_common::LISTED_CLIENTS_MAX;
 use quorate_etcd_proto::{
     inspect::{
         Client, ClientCall, ClientRefusals, ClientsRequest, ClientsResponse, clients_request::Order,
@@ -23,14 +24,12 @@ use serde_json::Value;
 use crate::{
     backend::ServerError,
     front::Front,
-    grpc::method::Method,
     json::{self, JsonDialect},
+    method::Method,
     metrics::Metrics,
     watches::{Watches, listing::ClientWatches},
 };
 
-/// The most connections in each list of an answer.
-pub const LISTED_CLIENTS_MAX: u32 = 500;
 /// The most connections in each list of the console.
 const CONSOLE_CLIENTS_MAX: u32 = 50;
 

@@ -11,18 +11,18 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 
 use crate::{
-    admission::long_work::{RangeInto, RangeParts, Roomy},
+    admission::long_work::{PermittedResponse, RangeInto, RangeParts},
     backend::ServerError,
-    front::Front,
-    layers::{self, KeyRead},
+    front::{Front, layers},
     metrics::success,
+    sites::KeyRead,
 };
 
 /// Answers a range that [is a get](quorate_etcd_kv::is_get).
 pub(crate) async fn get(
     front: &Front,
     request: &RangeRequest,
-) -> Result<Roomy<GetResponse>, ServerError> {
+) -> Result<PermittedResponse<GetResponse>, ServerError> {
     check::range(request)?;
     let timer = front.metrics.time_request("Range");
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &[]);
@@ -32,7 +32,7 @@ pub(crate) async fn get(
     let at_once = |reader: Reader| front.in_memory(|| reader.get(request)).unwrap_or(Ok(None));
     let found = 'found: {
         match front.permitted(wanted).and_then(at_once) {
-            Ok(Some(answer)) => break 'found Ok(Roomy { answer, room: None }),
+            Ok(Some(response)) => break 'found Ok(PermittedResponse { response, permit: None }),
             Err(error) => break 'found Err(error.into()),
             Ok(None) => {}
         }
@@ -41,15 +41,15 @@ pub(crate) async fn get(
             let range = front.permitted(wanted)?.long_range(request)?;
             Ok(RangeInto::<Vec<KeyValue>>::new(range, usize::MAX))
         };
-        Box::pin(front.short_or_long(begin)).await.map(|Roomy { answer, room }| {
-            let RangeParts { end, mut pairs, .. } = answer;
-            let answer = GetResponse { header: end.header, kv: pairs.pop(), count: end.count };
-            Roomy { answer, room }
+        Box::pin(front.short_or_long(begin)).await.map(|PermittedResponse { response, permit }| {
+            let RangeParts { end, mut pairs, .. } = response;
+            let response = GetResponse { header: end.header, kv: pairs.pop(), count: end.count };
+            PermittedResponse { response, permit }
         })
     };
     front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
     let mut found = timer.end(found)?;
     layers::confirm(ticket).await?;
-    front.complete(&mut found.answer.header);
+    front.complete(&mut found.response.header);
     Ok(found)
 }

@@ -12,11 +12,11 @@ use quorate_etcd_proto::etcdserverpb::{
 };
 
 use crate::{
-    admission::long_work::{Pairs, RangeInto, RangeParts, Roomy},
+    admission::long_work::{Pairs, PermittedResponse, RangeInto, RangeParts},
     backend::ServerError,
-    front::{Front, proposed, proposed_with_room},
-    layers::{self, KeyRead},
+    front::{Front, layers, proposed, proposed_with_permit},
     metrics::success,
+    sites::KeyRead,
 };
 
 /// Answers a range; a linearizable one after a read barrier.
@@ -25,7 +25,7 @@ use crate::{
 /// Those of [`check::range`], of a read barrier and of the read; [`ServerError::TooManyRequests`]
 /// when too many long reads wait.
 pub async fn range(front: &Front, request: RangeRequest) -> Result<RangeResponse, ServerError> {
-    let RangeParts { end, pairs: kvs, .. } = range_into(front, request, usize::MAX).await?.answer;
+    let RangeParts { end, pairs: kvs, .. } = range_into(front, request, usize::MAX).await?.response;
     Ok(RangeResponse { kvs, ..end })
 }
 
@@ -34,7 +34,7 @@ pub(crate) async fn range_into<P: Pairs>(
     front: &Front,
     request: RangeRequest,
     kept_bytes_max: usize,
-) -> Result<Roomy<RangeParts<P>>, ServerError> {
+) -> Result<PermittedResponse<RangeParts<P>>, ServerError> {
     check::range(&request)?;
     let timer = front.metrics.time_request("Range");
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
@@ -49,7 +49,7 @@ pub(crate) async fn range_into<P: Pairs>(
     front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
     let mut found = timer.end(found)?;
     layers::confirm(ticket).await?;
-    front.complete(&mut found.answer.end.header);
+    front.complete(&mut found.response.end.header);
     Ok(found)
 }
 
@@ -70,16 +70,16 @@ pub async fn delete_range(
     front: &Front,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, ServerError> {
-    Ok(delete_range_with_room(front, request).await?.answer)
+    Ok(delete_range_with_permit(front, request).await?.response)
 }
 
 /// The same, with the memory permit of a large response.
-pub(crate) async fn delete_range_with_room(
+pub(crate) async fn delete_range_with_permit(
     front: &Front,
     request: DeleteRangeRequest,
-) -> Result<Roomy<DeleteRangeResponse>, ServerError> {
+) -> Result<PermittedResponse<DeleteRangeResponse>, ServerError> {
     check::delete_range(&request)?;
-    Ok(proposed_with_room!(front, DeleteRange, request))
+    Ok(proposed_with_permit!(front, DeleteRange, request))
 }
 
 /// Runs a transaction: one of ranges alone as a read, every other through the log.
@@ -87,14 +87,14 @@ pub(crate) async fn delete_range_with_room(
 /// # Errors
 /// Those of [`check::txn`], of a read barrier and read, or of a proposal.
 pub async fn txn(front: &Front, request: TxnRequest) -> Result<TxnResponse, ServerError> {
-    Ok(txn_with_room(front, request).await?.answer)
+    Ok(txn_with_permit(front, request).await?.response)
 }
 
 /// The same, with the memory permit of a large response.
-pub(crate) async fn txn_with_room(
+pub(crate) async fn txn_with_permit(
     front: &Front,
     request: TxnRequest,
-) -> Result<Roomy<TxnResponse>, ServerError> {
+) -> Result<PermittedResponse<TxnResponse>, ServerError> {
     check::txn(&request, front.settings.max_txn_ops)?;
     if check::is_read_only(&request) {
         let timer = front.metrics.time_request("ReadonlyTxn");
@@ -106,10 +106,10 @@ pub(crate) async fn txn_with_room(
         let begin = || front.permitted(wanted)?.long_txn(&request);
         let mut found = timer.end(front.short_or_long(begin).await)?;
         layers::confirm(ticket).await?;
-        front.complete(&mut found.answer.header);
+        front.complete(&mut found.response.header);
         return Ok(found);
     }
-    Ok(proposed_with_room!(front, Txn, request))
+    Ok(proposed_with_permit!(front, Txn, request))
 }
 
 /// Discards history below a revision. A physical compaction is answered once this member has

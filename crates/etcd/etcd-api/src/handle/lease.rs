@@ -23,7 +23,7 @@ use quorate_rpc::admission::Charge;
 use tokio_stream::Stream;
 
 use crate::{
-    admission::long_work::{Listing, Paced, Roomy},
+    admission::long_work::{Listing, Paced, PermittedResponse},
     backend::ServerError,
     front::{Front, proposed},
 };
@@ -156,27 +156,30 @@ pub async fn time_to_live(
     front: &Front,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, ServerError> {
-    Ok(time_to_live_with_room(front, request).await?.answer)
+    Ok(time_to_live_with_permit(front, request).await?.response)
 }
 
 /// The same, with the memory permit for many keys. They are read from this member's state.
-pub(crate) async fn time_to_live_with_room(
+pub(crate) async fn time_to_live_with_permit(
     front: &Front,
     request: LeaseTimeToLiveRequest,
-) -> Result<Roomy<LeaseTimeToLiveResponse>, ServerError> {
+) -> Result<PermittedResponse<LeaseTimeToLiveResponse>, ServerError> {
     let id = request.id;
     let may_ask = |access: Access<'_>, request: &LeaseTimeToLiveRequest| {
         if request.keys { access.lease(Right::Read, request.id) } else { Ok(()) }
     };
     front.permit_stored(&request, may_ask).await?;
-    let mut known = if front.backend.replicates_lease_clock() {
+    let mut known = if front.lease_clock().is_some() {
         front.backend.read_barrier().await?;
-        front.look_up(&id, |front, id| front.backend.stored_time_to_live(*id)).await??
+        let stored = |front: &Front, id: &i64| {
+            front.lease_clock().map_or(Ok(None), |clock| clock.stored_time_to_live(*id))
+        };
+        front.look_up(&id, stored).await??
     } else {
         front.backend.lease_time_to_live(id).await?
     };
     front.check_user()?;
-    let mut keys = Roomy { answer: Vec::new(), room: None };
+    let mut keys = PermittedResponse { response: Vec::new(), permit: None };
     if request.keys && known.is_some() {
         front.backend.read_barrier().await?;
         let begin = || {
@@ -190,7 +193,7 @@ pub(crate) async fn time_to_live_with_room(
             }))
         };
         keys = front.short_or_long(begin).await?;
-        if keys.answer.is_empty() && !front.look_up(&[id][..], ended_leases).await??.is_empty() {
+        if keys.response.is_empty() && !front.look_up(&[id][..], ended_leases).await??.is_empty() {
             known = None;
         }
     }
@@ -201,9 +204,9 @@ pub(crate) async fn time_to_live_with_room(
         id,
         ttl,
         granted_ttl,
-        keys: keys.answer,
+        keys: keys.response,
     };
-    Ok(Roomy { answer, room: keys.room })
+    Ok(PermittedResponse { response: answer, permit: keys.permit })
 }
 
 /// Lists all leases. Linearizable, whereas etcd lists the member's local state.
@@ -213,7 +216,7 @@ pub(crate) async fn time_to_live_with_room(
 pub(crate) async fn leases(
     front: &Front,
     _: LeaseLeasesRequest,
-) -> Result<Roomy<LeaseLeasesResponse>, ServerError> {
+) -> Result<PermittedResponse<LeaseLeasesResponse>, ServerError> {
     front.settle(false).await?;
     let begin = || {
         let reader = front.permitted(|_| Ok(()))?;
@@ -227,9 +230,12 @@ pub(crate) async fn leases(
             Ok(is_whole)
         }))
     };
-    let Roomy { answer, room } = front.short_or_long(begin).await?;
+    let PermittedResponse { response: answer, permit } = front.short_or_long(begin).await?;
     let leases = answer.into_iter().map(|id| LeaseStatus { id }).collect();
-    Ok(Roomy { answer: LeaseLeasesResponse { header: Some(front.header()), leases }, room })
+    Ok(PermittedResponse {
+        response: LeaseLeasesResponse { header: Some(front.header()), leases },
+        permit,
+    })
 }
 
 /// The maximum batch of one client's renewals: as many as one response of the leader holds.

@@ -14,25 +14,25 @@ use quorate_etcd_proto::{
 };
 
 use crate::{
-    admission::long_work::{Roomy, Slices},
+    admission::long_work::{PermittedResponse, Slices},
     backend::ServerError,
     errors::{TIME_COMPACTED, TIME_UNKNOWN},
-    front::Front,
-    layers::{self, KeyRead},
+    front::{Front, layers},
+    sites::KeyRead,
 };
 
 /// Answers with a page of a range's changes.
 pub(crate) async fn history(
     front: &Front,
     request: HistoryRequest,
-) -> Result<Roomy<HistoryResponse>, ServerError> {
+) -> Result<PermittedResponse<HistoryResponse>, ServerError> {
     let (key, range_end) = (request.key.clone(), request.range_end.clone());
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
     let wanted = |access: Access<'_>| access.keys(Right::Read, &range.key, &range.range_end);
     let ticket = front.settle_keys(request.serializable, KeyRead::Range(&range), wanted).await?;
     let mut page = front.short_or_long(|| front.permitted(wanted)?.long_history(&request)).await?;
     layers::confirm(ticket).await?;
-    front.complete(&mut page.answer.header);
+    front.complete(&mut page.response.header);
     Ok(page)
 }
 
@@ -70,7 +70,7 @@ pub(crate) async fn revision_at(
 pub(crate) async fn usage(
     front: &Front,
     request: UsageRequest,
-) -> Result<Roomy<UsageResponse>, ServerError> {
+) -> Result<PermittedResponse<UsageResponse>, ServerError> {
     if request.separator.len() > 1 {
         return Err(ServerError::Refused("a separator is one byte".to_owned()));
     }
@@ -81,7 +81,7 @@ pub(crate) async fn usage(
     let mut usage =
         front.short_or_long(|| Ok(front.permitted(wanted)?.long_usage(&request))).await?;
     layers::confirm(ticket).await?;
-    front.complete(&mut usage.answer.header);
+    front.complete(&mut usage.response.header);
     Ok(usage)
 }
 

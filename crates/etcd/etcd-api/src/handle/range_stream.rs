@@ -18,10 +18,10 @@ use tokio_stream::Stream;
 
 use super::stall::StallGuard;
 use crate::{
-    admission::{long_work::Paced, stream_work::StreamWork},
+    admission::long_work::Paced,
     backend::ServerError,
-    front::Front,
-    layers::{self, KeyRead},
+    front::{Front, layers, stream_work::StreamWork},
+    sites::KeyRead,
 };
 
 /// The target size of a chunk. Large enough that framing is negligible, small enough for many

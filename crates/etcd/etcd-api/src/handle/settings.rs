@@ -21,8 +21,9 @@ pub async fn call(front: &Front, request: SettingRequest) -> Result<Setting, Ser
             front.audit(format_args!("setting {name:?}"));
         }
     }
-    if let Some(own) = front.backend.own_setting(front.caller.as_ref(), &request).await? {
-        return Ok(own);
+    let layers = front.backend.layers();
+    if let Some(own) = layers.and_then(|it| it.member_setting(front.caller.as_ref(), &request)) {
+        return own.await;
     }
     let SettingRequest { name, replace } = request;
     let level = front.look_up(&(), |front, ()| front.backend.reader().feature_level());

@@ -26,9 +26,9 @@ use tokio_stream::Stream;
 use super::stall::StallGuard;
 use crate::{
     HandlerBug,
-    admission::{long_work::Paced, stream_work::StreamWork},
+    admission::long_work::Paced,
     backend::{ServerError, SnapshotStream},
-    front::Front,
+    front::{Front, stream_work::StreamWork},
 };
 
 /// Bytes in each piece but the last. Source: etcd's `snapshotSendBufferSize`.
@@ -40,8 +40,8 @@ type Item = Result<SnapshotResponse, ServerError>;
 /// The stream ends if its caller loses the role `root`.
 ///
 /// # Errors
-/// Those of a read barrier and of [`Backend::snapshot`](crate::backend::Backend::snapshot); the caller is refused;
-/// [`ServerError::TooManyRequests`] when too many wait.
+/// Those of a read barrier and of [`Backend::snapshot`](crate::backend::Backend::snapshot); the
+/// caller is refused; [`ServerError::TooManyRequests`] when too many wait.
 pub async fn snapshot(
     front: &Arc<Front>,
     _: SnapshotRequest,

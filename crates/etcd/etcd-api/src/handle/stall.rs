@@ -23,10 +23,10 @@ use tokio_stream::Stream;
 
 use crate::{
     admission::long_work::Paced,
-    admission::open_views::{HoldsView, NotedView, OpenViews},
     backend::ServerError,
     front::Front,
     metrics::Metrics,
+    open_views::{HoldsView, NotedView, OpenViews},
 };
 
 /// The error text for a client that was too slow.

@@ -5,32 +5,17 @@
 //!
 //! Source: client-go `tikv/kv.go` (`createEtcdKV`) and `tikv/safepoint.go`.
 
-use std::fmt;
-
 use quorate_etcd_kv::auth::{Caller, ROOT};
 use quorate_etcd_proto::{
     etcdserverpb::{RangeRequest, RangeResponse},
     mvccpb::KeyValue,
 };
-use quorate_rpc::{ClientInfo, metrics::MetricsPage};
 
 use super::kv;
 use crate::{backend::ServerError, front::Front};
 
 /// The key that holds the safe point, in decimal.
 pub const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
-
-/// The view that etcd's API has of TiKV's, when both are served on one port.
-pub trait TikvSide: fmt::Debug + Send + Sync {
-    /// Whether a client that is connected like this may use TiKV's API now.
-    fn admits(&self, client: &ClientInfo) -> bool;
-
-    /// The safe point of garbage collection; 0 before the first.
-    fn safe_point(&self) -> u64;
-
-    /// Adds its metrics to the member's page.
-    fn write_metrics(&self, page: &mut MetricsPage);
-}
 
 /// The front for one of the two calls, if this gRPC client may use TiKV's API.
 pub(crate) fn exempt(front: &Front) -> Option<Front> {

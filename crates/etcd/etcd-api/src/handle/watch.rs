@@ -512,8 +512,11 @@ where
             let queue = if reads_history { long_readers } else { readers };
             ready!(self.reader.poll(queue, self.front.client, cx)).map_err(ServerError::from)?;
         }
-        let mut turn =
-            if reads_history { Some(ready!(self.turns.poll(&self.front, cx))) } else { None };
+        let mut turn = if reads_history {
+            Some(ready!(self.turns.poll(&self.front.admission, self.front.client, cx)))
+        } else {
+            None
+        };
         self.woken = false;
         let made = self.make_ready(&mut turn);
         if self.job.is_some() {

@@ -1,17 +1,11 @@
-//! `/ui`: the console's endpoint. This module authorizes callers, as for gRPC; a [`Site`] provides
+//! `/ui`: the console's endpoint. This module authorizes callers, as for gRPC; a [`ConsolePages`] provides
 //! the files and calls.
 //!
 //! No other web page can make a call: it needs a header that a browser sends across origins only
 //! after a preflight, and no answer under `/ui` has CORS headers. Only a token identifies a user,
 //! never a cookie or a certificate: an HTTP proxy would lend its own to all its clients.
 
-use std::{
-    fmt::{Debug, Display},
-    net::SocketAddr,
-    pin::{Pin, pin},
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt::Display, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{
@@ -21,15 +15,18 @@ use http::{
 };
 use http_body_util::BodyExt;
 use hyper::body::Body;
-use quorate_etcd_kv::auth::{AuthError, Caller};
+use quorate_etcd_kv::auth::AuthError;
 use quorate_rpc::{ReplyBody, admission::Charge};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::{JSON, NOSNIFF, answer, gateway, redirect};
 use crate::{
-    auth::gate::Credentials, backend::ServerError, front::Front, grpc::method::Method,
+    backend::ServerError,
+    console::{ConsolePages, ConsoleVisitor},
+    front::{Front, gate::Credentials},
     handle::advice::own_health,
+    method::Method,
 };
 
 /// The header that every call has.
@@ -37,32 +34,7 @@ const CALL_HEADER: &str = "x-quorate-console";
 /// The timeout for the body of a call to arrive.
 const CALL_BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The JSON that answers a call.
-pub type SiteAnswer = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
-
-/// Public files, and calls for authenticated users.
-pub trait Site: Debug + Send + Sync {
-    /// Answers a request for `/ui/NAME`.
-    fn file(&self, name: &str, request: &Parts) -> Response<Bytes>;
-
-    /// Answers `POST /ui/api` for a caller that may read a member's status.
-    fn call(self: Arc<Self>, visitor: SiteVisitor, body: Vec<u8>) -> SiteAnswer;
-}
-
-/// The caller of a console call.
-#[derive(Clone, Debug)]
-pub struct SiteVisitor {
-    /// `None`: authentication is off.
-    pub user: Option<String>,
-    /// The browser's address, over TCP.
-    pub remote: Option<SocketAddr>,
-    /// Whether the caller may do what needs the `root` role.
-    pub is_root: bool,
-    /// For [`Backend::confirm_root`](crate::backend::Backend::confirm_root), which precedes work that needs that role.
-    pub caller: Option<Caller>,
-}
-
-/// Whether a request is the site's. Reading `/` leads to it.
+/// Whether a request is the console's. Reading `/` leads to it.
 pub(super) fn owns(request: &Parts) -> bool {
     let path = request.uri.path();
     let is_read = request.method == http::Method::GET || request.method == http::Method::HEAD;
@@ -89,7 +61,7 @@ pub(super) fn is_own_page(request: &Parts) -> bool {
 
 pub(super) async fn serve(
     front: &Front,
-    site: &Arc<dyn Site>,
+    site: &Arc<dyn ConsolePages>,
     head: &Parts,
     body: impl Body<Data = Bytes, Error: Display>,
 ) -> Response<ReplyBody> {
@@ -120,7 +92,7 @@ async fn findings(front: &Front) -> Result<String, ServerError> {
 
 async fn call(
     front: &Front,
-    site: &Arc<dyn Site>,
+    site: &Arc<dyn ConsolePages>,
     head: &Parts,
     body: impl Body<Data = Bytes, Error: Display>,
 ) -> Result<Bytes, Status> {
@@ -147,32 +119,12 @@ async fn call(
     Ok(answer)
 }
 
-async fn admit(front: &Front, head: &Parts) -> Result<SiteVisitor, ServerError> {
+async fn admit(front: &Front, head: &Parts) -> Result<ConsoleVisitor, ServerError> {
     // The page asks every second, and shows the reason.
     if let Some(reason) = front.backend.catching_up() {
         return Err(ServerError::CatchingUp(reason));
     }
     front.for_call(Method::Status, Credentials::of(&head.headers, None)).await.visitor().await
-}
-
-impl Front {
-    /// This call's caller, if it may use the console.
-    pub(crate) async fn visitor(&self) -> Result<SiteVisitor, ServerError> {
-        // A witness has no keys, and cannot authorize access to other members' details.
-        if self.backend.is_witness() {
-            return Err(ServerError::Witness);
-        }
-        self.enter(Method::Status).await?;
-        let is_root = self.permitted(|access| access.root()).is_ok();
-        let caller = self.caller.as_ref().filter(|_| self.backend.reader().auth().is_enabled());
-        let user = caller.map(|caller| caller.user.clone());
-        Ok(SiteVisitor {
-            user,
-            remote: self.connection.info.remote,
-            is_root,
-            caller: self.caller.clone(),
-        })
-    }
 }
 
 async fn read(

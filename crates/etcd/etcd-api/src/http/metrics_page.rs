@@ -1,10 +1,14 @@
 //! The page behind `/metrics`.
 
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, Member};
-use quorate_rpc::metrics::Families;
+use quorate_rpc::metrics::{Families, MetricsPage};
 
-use super::{Counter, Feature, Gauge, Metrics, MetricsPage, PeerMetrics, process};
-use crate::{backend::Status, front::Front, grpc::method::Method};
+use crate::{
+    backend::Status,
+    front::Front,
+    method::Method,
+    metrics::{Counter, Feature, Gauge, Metrics, PeerMetrics, process},
+};
 
 /// Writes all metrics of the member.
 pub(crate) async fn render(front: &Front) -> String {
@@ -27,7 +31,7 @@ pub(crate) async fn render(front: &Front) -> String {
     front.metrics.transport.write(&mut page);
     network(&mut page, &front.metrics, me);
     admission(&mut page, front);
-    super::tls::write(&mut page, &front.metrics);
+    crate::metrics::tls::write(&mut page, &front.metrics);
     front.metrics.registry.write(&mut page);
     front.metrics.write_findings(&mut page);
     front.metrics.transport.grpc.write(&mut page);

@@ -8,13 +8,13 @@
 //!
 //! Source: etcd `server/etcdserver/api/etcdhttp/`.
 
-mod access;
+mod console;
 mod gateway;
 mod health;
+mod metrics_page;
 mod path;
 mod probe;
 mod query;
-mod site;
 
 use std::sync::Arc;
 
@@ -27,10 +27,8 @@ use http::{
 use quorate_rpc::{ListenerRole, ReplyBody, RequestBody};
 use tonic::Status;
 
-pub use self::access::HttpAccess;
 use self::query::Query;
-pub use self::site::{Site, SiteAnswer, SiteVisitor};
-use crate::{front::Front, metrics};
+use crate::{console::ConsolePages, front::Front};
 
 /// The content type of plain text.
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -54,12 +52,13 @@ pub(crate) async fn serve(front: Arc<Front>, request: Request<RequestBody>) -> R
     let path = request.uri.path();
     let has_gateway = access.has_gateway && front.connection.info.role != ListenerRole::Metrics;
     let call = gateway::route_of(path).filter(|_| has_gateway && path::cleaned(path).is_none());
-    let console = front.settings.console.as_ref().filter(|_| has_gateway && site::owns(&request));
+    let is_console = has_gateway && console::owns(&request);
+    let console = if is_console { front.settings.layer::<dyn ConsolePages>() } else { None };
     let is_for_gateway = call.is_some() || console.is_some();
     let mut response = if let Some(refusal) = refusal(&front, &request, is_for_gateway) {
         refusal
     } else if let Some(console) = console {
-        Box::pin(site::serve(&front, console, &request, body)).await
+        Box::pin(console::serve(&front, console, &request, body)).await
     } else if request.method == Method::OPTIONS {
         Response::new(ReplyBody::Empty)
     } else if let Some(call) = call {
@@ -102,7 +101,8 @@ fn refusal(front: &Front, request: &Parts, is_for_gateway: bool) -> Option<Respo
     // The console knows that only its token counts. The refusal stays for other sites' pages, to
     // which a browser would lend its certificate.
     let is_console = || {
-        front.settings.console.is_some() && (site::is_file(request) || site::is_own_page(request))
+        front.settings.layer::<dyn ConsolePages>().is_some()
+            && (console::is_file(request) || console::is_own_page(request))
     };
     if names_user && front.backend.reader().auth().is_enabled() && !is_console() {
         return Some(answer(StatusCode::BAD_REQUEST, TEXT, COMMON_NAME_IGNORED));
@@ -149,7 +149,7 @@ async fn route(front: &Front, request: &Parts) -> Response<ReplyBody> {
     }
     // Prometheus' handler answers whatever the method.
     if path == "/metrics" {
-        return answer(StatusCode::OK, METRICS, metrics::render(front).await);
+        return answer(StatusCode::OK, METRICS, metrics_page::render(front).await);
     }
     if !matches!(path, "/health" | "/version" | "/debug/vars") && probe.is_none() {
         return answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");

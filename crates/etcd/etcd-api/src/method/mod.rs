@@ -1,8 +1,10 @@
-//! Every gRPC method of etcd's API, and our own: its path and its kind.
+//! Every gRPC method of etcd's API, and our own: its path, its kind and its access policy.
+
+mod policy;
 
 use quorate_rpc::grpc::MethodSpec;
 
-use crate::auth::MethodPolicy;
+pub use self::policy::{MethodPolicy, policies};
 
 macro_rules! methods {
     ($($service:literal { $($variant:ident $name:literal $kind:ident;)* })*) => {

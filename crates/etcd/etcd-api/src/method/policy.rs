@@ -1,7 +1,7 @@
 //! The table of the access policy of each method while authentication is on. A method that is not
 //! in it does not compile.
 
-use crate::grpc::method::Method;
+use super::Method;
 
 /// The requirement that a method puts on its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

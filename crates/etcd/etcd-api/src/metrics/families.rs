@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorate_rpc::metrics::{MethodMetrics, Registry, TransportMetrics};
 
 use super::{Counter, Gauge, Histogram, Labelled, PeerMetrics, families};
-use crate::grpc::method::Method;
+use crate::method::Method;
 
 families! {
     /// The metrics of one member. Any thread may feed them.
@@ -175,7 +175,7 @@ families! {
         pub subsystems: quorate_duties::SubsystemRegistry;
         /// This member's signature suite; `None`: it signs nothing.
         pub evidence: Mutex<Option<&'static str>>;
-        pub(super) peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>;
+        pub(crate) peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>;
         pub(super) tls_ports: super::tls::Ports;
         pub(super) peer_refusals: super::tls::PeerRefusals;
         pub(super) refused_peers: super::tls::RefusedPeers;

@@ -6,7 +6,7 @@ use super::{Metrics, MetricsPage};
 
 impl Metrics {
     /// Writes how many findings there are of each code and severity.
-    pub(super) fn write_findings(&self, page: &mut MetricsPage) {
+    pub(crate) fn write_findings(&self, page: &mut MetricsPage) {
         let mut counts = BTreeMap::<_, u64>::new();
         for finding in self.subsystems.examine().findings {
             *counts.entry((finding.code, finding.severity.name())).or_default() += 1;

@@ -17,9 +17,8 @@ mod applied;
 mod calls;
 mod families;
 mod findings;
-mod process;
-mod report;
-mod tls;
+pub(crate) mod process;
+pub(crate) mod tls;
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,12 +29,11 @@ pub use quorate_rpc::{
     metrics::{Counter, Gauge, Histogram, Labelled, success},
 };
 
-pub(crate) use self::report::render;
 pub use self::{
     families::Metrics,
     process::{process_cpu_seconds, process_resident_bytes},
 };
-use crate::{grpc::method::Method, trace::TraceSettings};
+use crate::{method::Method, trace::TraceSettings};
 
 /// The detail of a member's metrics, log and traces.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use super::MetricsPage;
 const CLOCK_TICKS: f64 = 100.0;
 
 /// Writes the `process_*` families that could be read.
-pub(super) fn write(page: &mut MetricsPage) {
+pub(crate) fn write(page: &mut MetricsPage) {
     if let Some(bytes) = process_resident_bytes() {
         page.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", bytes);
     }

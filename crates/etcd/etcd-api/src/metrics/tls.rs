@@ -55,7 +55,7 @@ impl Metrics {
     }
 }
 
-pub(super) fn write(page: &mut MetricsPage, metrics: &Metrics) {
+pub(crate) fn write(page: &mut MetricsPage, metrics: &Metrics) {
     write_files(page, metrics);
     write_key_exchanges(page, metrics);
     write_protection(page, metrics);

@@ -49,7 +49,7 @@ impl HttpAccess {
     }
 
     /// Adds the CORS headers that let a page read the response, if its origin is allowed.
-    pub(super) fn add_cors_headers(&self, request: &Parts, response: &mut HeaderMap) {
+    pub(crate) fn add_cors_headers(&self, request: &Parts, response: &mut HeaderMap) {
         let origin = if allows_all(&self.origins) {
             Some(HeaderValue::from_static("*"))
         } else {

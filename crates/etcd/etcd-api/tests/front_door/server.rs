@@ -19,6 +19,7 @@ use quorate_etcd_api::{
         Admitted, Backend, Identity, LeaseTimeToLive, ServerError, SnapshotStream,
         Status as ServerStatus,
     },
+    layers::{BackendLayers, LeaseClock},
     open_views::OpenViews,
     serve::{ListenAddress, Running, ServeConfig, serve},
     watches::Watches,
@@ -185,6 +186,21 @@ impl Memory {
     }
 }
 
+impl BackendLayers for Memory {
+    fn lease_clock(&self) -> Option<&dyn LeaseClock> {
+        Some(self)
+    }
+}
+
+impl LeaseClock for Memory {
+    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
+        let reader = self.reader();
+        let Some(record) = reader.lease(id)? else { return Ok(None) };
+        let remaining_ttl = self.0.lessor.lock().unwrap().remaining(self.now_ns(), id).unwrap();
+        Ok(Some(LeaseTimeToLive { remaining_ttl, granted_ttl: record.ttl }))
+    }
+}
+
 impl Backend for Memory {
     fn identity(&self) -> Identity {
         IDENTITY
@@ -293,15 +309,8 @@ impl Backend for Memory {
         self.stored_time_to_live(id)
     }
 
-    fn replicates_lease_clock(&self) -> bool {
-        true
-    }
-
-    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
-        let reader = self.reader();
-        let Some(record) = reader.lease(id)? else { return Ok(None) };
-        let remaining_ttl = self.0.lessor.lock().unwrap().remaining(self.now_ns(), id).unwrap();
-        Ok(Some(LeaseTimeToLive { remaining_ttl, granted_ttl: record.ttl }))
+    fn layers(&self) -> Option<&dyn BackendLayers> {
+        Some(self)
     }
 
     fn lease_count(&self) -> usize {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Response, request::Parts};
 use quorate_etcd_api::{
-    Front, Limits, Settings, Site, SiteAnswer, SiteVisitor,
+    ConsolePages, ConsoleVisitor, Front, JsonAnswer, Limits, Settings,
     auth::{MethodPolicy, policies},
     backend::ServerError,
     handle::{lock::lock, maintenance, range_stream::range_stream, snapshot::snapshot},
@@ -177,14 +177,14 @@ async fn lock_is_not_granted_to_a_waiter_that_may_only_read_by_then() {
 
 /// A console whose calls take until the test has answered them.
 #[derive(Debug)]
-struct SlowSite(mpsc::UnboundedSender<tokio::sync::oneshot::Sender<()>>);
+struct SlowConsole(mpsc::UnboundedSender<tokio::sync::oneshot::Sender<()>>);
 
-impl Site for SlowSite {
+impl ConsolePages for SlowConsole {
     fn file(&self, _: &str, _: &Parts) -> Response<Bytes> {
         Response::new("a page".into())
     }
 
-    fn call(self: Arc<Self>, _: SiteVisitor, _: Vec<u8>) -> SiteAnswer {
+    fn call(self: Arc<Self>, _: ConsoleVisitor, _: Vec<u8>) -> JsonAnswer {
         let (finish, finished) = tokio::sync::oneshot::channel();
         self.0.send(finish).unwrap();
         Box::pin(finished.map(|_| Ok("settings".into())))
@@ -211,7 +211,8 @@ async fn response(mut stream: TcpStream) -> String {
 #[tokio::test]
 async fn console_checks_its_caller_after_the_body_and_after_the_job() {
     let (sender, mut jobs) = mpsc::unbounded_channel();
-    let settings = Settings { console: Some(Arc::new(SlowSite(sender))), ..Settings::default() };
+    let settings =
+        Settings::default().with_layer::<dyn ConsolePages>(Some(Arc::new(SlowConsole(sender))));
     let home = Home::with(settings, WatchLimits::default());
     let grant = pb::AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() };
     as_root(&home.server, AuthChange::UserAdd(User { name: ROOT.into(), ..User::default() }));
@@ -236,8 +237,8 @@ async fn console_checks_its_caller_after_the_body_and_after_the_job() {
 #[tokio::test]
 async fn member_that_is_catching_up_answers_only_probes_metrics_and_version() {
     const REFUSAL: &str = "etcdserver: member is catching up: it lags";
-    let console = Arc::new(SlowSite(mpsc::unbounded_channel().0));
-    let settings = Settings { console: Some(console), ..Settings::default() };
+    let console = Arc::new(SlowConsole(mpsc::unbounded_channel().0));
+    let settings = Settings::default().with_layer::<dyn ConsolePages>(Some(console));
     let home = Home::with(settings, WatchLimits::default());
     home.server.set_catching_up(true);
     for (path, _) in policies() {

@@ -15,5 +15,7 @@ mod print;
 #[cfg(test)]
 mod tests;
 
-pub use self::print::{JsonDialect, PrintError, print};
-pub(crate) use self::{parse::parse, print::Printer};
+pub use self::{
+    parse::parse,
+    print::{JsonDialect, PrintError, Printer, print},
+};

@@ -25,7 +25,7 @@ const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 ///
 /// # Errors
 /// The parse error, with line and column. More than 128 levels of nesting are an error.
-pub(crate) fn parse(message: &'static MessageType, json: &[u8]) -> serde_json::Result<Vec<u8>> {
+pub fn parse(message: &'static MessageType, json: &[u8]) -> serde_json::Result<Vec<u8>> {
     serde_json::Deserializer::from_slice(json).deserialize_map(Object(message))
 }
 

@@ -51,7 +51,7 @@ pub fn print(
 
 /// Prints one message.
 #[derive(Debug)]
-pub(crate) struct Printer {
+pub struct Printer {
     dialect: JsonDialect,
     /// The number of bytes consumed.
     offset: usize,
@@ -72,7 +72,7 @@ struct OpenObject {
 
 impl Printer {
     /// Begins a `message` of `length` bytes.
-    pub(crate) fn begin(
+    pub fn begin(
         message: &'static MessageType,
         length: usize,
         dialect: JsonDialect,
@@ -82,13 +82,13 @@ impl Printer {
     }
 
     /// Whether all of it is printed.
-    pub(crate) fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.open.is_empty()
     }
 
     /// Prints the complete values at the start of `input`, and returns the number of bytes
     /// consumed. The caller must feed the rest again.
-    pub(crate) fn feed(&mut self, mut input: &[u8], out: &mut String) -> Result<usize, PrintError> {
+    pub fn feed(&mut self, mut input: &[u8], out: &mut String) -> Result<usize, PrintError> {
         let began = self.offset;
         loop {
             while let Some(ended) = self.open.pop_if(|object| object.end == self.offset) {

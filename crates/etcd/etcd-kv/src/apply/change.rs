@@ -10,19 +10,22 @@ use quorate_etcd_proto::{
     mvccpb::{Event, KeyValue, event::EventType},
 };
 
+use super::{cut_reply::PlacedRange, deletion};
 use crate::{
     Budget, Deletions, Error, KeyRange, Predecessor, ReadError, RequestError, RevisionEvents,
     cache::Cached,
-    check,
-    cut_reply::PlacedRange,
-    deletion, history,
-    index::{self, IndexRange, Scan},
-    known::Known,
-    lease, point,
-    range::{self, RangeWork},
-    read_view::{self, ReadView},
+    check, lease,
+    mvcc::{
+        history,
+        index::{self, IndexRange, Scan},
+        read_view::{self, ReadView},
+    },
+    read::{
+        point,
+        range::{self, RangeWork},
+    },
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev, State},
-    writer::Writer,
+    store::{known::Known, writer::Writer},
 };
 
 /// The slice size when a range is read for a reply, in steps of a [`Budget`]: about a megabyte.
@@ -161,12 +164,14 @@ impl<'r> Change<'r> {
     /// Applies a put. The request has been checked.
     pub(crate) fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
         let old = self.live(&request.key)?;
-        let is_told = request.prev_kv && self.reply.is_awaited();
+        let returns_prev_kv = request.prev_kv && self.reply.is_awaited();
         let old_pair = match old {
-            Some(meta) if is_told || request.ignore_value => Some(self.read_view().load(meta)?),
+            Some(meta) if returns_prev_kv || request.ignore_value => {
+                Some(self.read_view().load(meta)?)
+            }
             Some(_) | None => None,
         };
-        if let Some(old) = old_pair.as_ref().filter(|_| is_told) {
+        if let Some(old) = old_pair.as_ref().filter(|_| returns_prev_kv) {
             self.reply.tell(old);
         }
         let value = match &old_pair {
@@ -180,7 +185,7 @@ impl<'r> Change<'r> {
         self.set(key, value, lease, old);
         Ok(pb::PutResponse {
             header: Some(read_view::header(self.revision())),
-            prev_kv: old_pair.filter(|_| is_told),
+            prev_kv: old_pair.filter(|_| returns_prev_kv),
         })
     }
 
@@ -190,9 +195,9 @@ impl<'r> Change<'r> {
         request: &pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Error> {
         let key_range = KeyRange::new(&request.key, &request.range_end);
-        let is_told = request.prev_kv && self.reply.is_awaited();
+        let returns_prev_kv = request.prev_kv && self.reply.is_awaited();
         let prev_kvs =
-            if is_told { self.tell_gone(&IndexRange::new(key_range))? } else { Vec::new() };
+            if returns_prev_kv { self.tell_gone(&IndexRange::new(key_range))? } else { Vec::new() };
         let before = self.made.changes();
         match key_range.single() {
             Some(_) => self.delete(request.key.clone())?,

@@ -16,8 +16,8 @@ use quorate_etcd_proto::{
 
 use crate::{
     Budget, ReadError,
-    range::RangeWork,
-    read_view::ReadView,
+    mvcc::read_view::ReadView,
+    read::range::RangeWork,
     schema::{self, IDX, KeyMeta, Rev},
 };
 

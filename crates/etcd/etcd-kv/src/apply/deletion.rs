@@ -9,7 +9,7 @@ use quorate_engine::{Batch, View};
 
 use crate::{
     Budget, Error,
-    index::{IndexRange, Pause, Scan},
+    mvcc::index::{IndexRange, Pause, Scan},
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, Rev},
 };
 
@@ -151,7 +151,7 @@ mod tests {
     use quorate_engine::{Engine, MemoryEngine, Staged};
 
     use super::*;
-    use crate::index;
+    use crate::mvcc::index;
 
     #[test]
     fn close_keys_of_a_lease_are_found_without_lookups() {

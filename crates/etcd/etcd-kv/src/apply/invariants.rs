@@ -7,9 +7,9 @@ use prost::Message;
 use quorate_engine::View;
 use quorate_etcd_proto::mvccpb::KeyValue;
 
+use super::run::Run;
 use crate::{
     Applied, ApplyOutput, Committed, Error, LeaseChange, RequestError, lease,
-    run::Run,
     schema::{self, IDX, KeyMeta, LEASE_KEY, REV, State},
 };
 
@@ -129,7 +129,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        Command, EntrySource, ReadError, Reply, StoreLimits, known::Known, writer::Writer,
+        Command, EntrySource, ReadError, Reply, StoreLimits,
+        store::{known::Known, writer::Writer},
     };
 
     /// Applies a transaction of equal puts through one faulty layer.

@@ -6,8 +6,8 @@ use quorate_engine::View;
 use quorate_etcd_proto::mvccpb::KeyValue;
 
 use crate::{
-    Committed, Predecessor, history,
-    read_view::ReadView,
+    Committed, Predecessor,
+    mvcc::{history, read_view::ReadView},
     schema::{self, IDX, REV},
 };
 

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use quorate_engine::{Batch, Staged, View};
 use quorate_etcd_proto::etcdserverpb as pb;
 
-use crate::{
-    Applied, ApplyOutput, Command, Committed, EntrySource, Error, LeaseChange, ReadError, Reply,
-    RequestError, RevisionEvents,
+use super::{
     change::{Change, ReplyRoom},
     cut_reply::PlacedRange,
     invariants::{self, Progress},
-    known::Known,
-    lease,
-    read_view::{self, ReadView},
+};
+use crate::{
+    Applied, ApplyOutput, Command, Committed, EntrySource, Error, LeaseChange, ReadError, Reply,
+    RequestError, RevisionEvents, lease,
+    mvcc::read_view::{self, ReadView},
     schema::{META, STATE_KEY, State},
+    store::{known::Known, writer::Writer},
     txn,
-    writer::Writer,
 };
 
 /// Applies entries in order to staged writes that readers do not see yet.

@@ -10,7 +10,9 @@ use quorate_etcd_proto::authpb;
 
 use super::{AuthStore, Role, User};
 use crate::{
-    Error, FEATURE_LEVEL_RECOVERY, feature_level, lease,
+    Error, FEATURE_LEVEL_RECOVERY,
+    cluster::feature_level,
+    lease,
     schema::{self, AUTH, AUTH_ROLE, AUTH_TOKEN, AUTH_USER},
 };
 

@@ -6,6 +6,7 @@
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/key.go`.
 
+pub(crate) mod coverage;
 mod overlap;
 
 use bytes::Bytes;

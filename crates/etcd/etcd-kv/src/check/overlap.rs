@@ -12,10 +12,8 @@
 
 use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 
-use crate::{
-    KeyRange, RequestError,
-    coverage::{Coverage, Segment},
-};
+use super::coverage::{Coverage, Segment};
+use crate::{KeyRange, RequestError};
 
 /// For each key, the operations that put it and those that write it in any way.
 type Writes<K> = Coverage<K, 2>;

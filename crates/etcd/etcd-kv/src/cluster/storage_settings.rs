@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use quorate_engine::View;
 
-use crate::{Error, Reader, settings};
+use super::settings;
+use crate::{Error, Reader};
 
 /// The setting of the quota: bytes, in decimal.
 pub const QUOTA_SETTING: &str = "quota-backend-bytes";

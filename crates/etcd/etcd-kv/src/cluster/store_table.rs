@@ -8,8 +8,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_engine::{Staged, View};
 
+use super::member_info;
 use crate::{
-    Error, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, member_info,
+    Error, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES,
     schema::{self, META},
 };
 

@@ -5,6 +5,7 @@
 //! has it, so that older members can apply the commands that they know. Every version ever written
 //! keeps its decoder, since later builds replay the log. Format: `docs/formats/kv.md`.
 
+pub(crate) mod author;
 mod plain_put;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

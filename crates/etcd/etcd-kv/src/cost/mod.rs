@@ -15,6 +15,7 @@
 
 mod light;
 mod own_puts;
+pub(crate) mod work;
 
 use std::ops::{AddAssign, ControlFlow};
 
@@ -27,9 +28,9 @@ pub use self::light::is_costly;
 use crate::{
     Budget, Command, KeyRange, ReadError, Reader,
     budget::BYTES_PER_STEP,
-    coverage::{Coverage, Edge, Segment, Side},
-    index::{IndexRange, Pause, Scan},
-    range::RangeWork,
+    check::coverage::{Coverage, Edge, Segment, Side},
+    mvcc::index::{IndexRange, Pause, Scan},
+    read::range::RangeWork,
     schema,
 };
 

@@ -19,11 +19,14 @@ use quorate_engine::{Direction, KeyBounds, Table, View, Visitor};
 use quorate_etcd_proto::etcdserverpb::{self as pb, compare::CompareTarget, request_op::Request};
 
 use crate::{
-    Budget, Command, Error, KeyRange, Reader, alarm,
+    Budget, Command, Error, KeyRange, Reader,
     auth::Access,
     check::TXN_DEPTH_MAX,
-    index::{self, IndexRange, Scan},
-    read_view::{self, ReadView},
+    cluster::alarm,
+    mvcc::{
+        index::{self, IndexRange, Scan},
+        read_view::{self, ReadView},
+    },
     schema::KeyMeta,
 };
 

@@ -1,4 +1,4 @@
-//! The layer of [alarms](crate::alarm).
+//! The layer of [alarms](crate::cluster::alarm).
 
 use std::marker::PhantomData;
 
@@ -6,7 +6,7 @@ use quorate_engine::View;
 use quorate_etcd_proto::etcdserverpb::{self as pb, AlarmType};
 
 use super::{Applier, Applying};
-use crate::{Command, Error, ReadError, Reader, Reply, RequestError, alarm};
+use crate::{Command, Error, ReadError, Reader, Reply, RequestError, cluster::alarm};
 
 /// Raises and clears alarms, and refuses the commands that they block.
 pub(crate) struct Alarms<Next>(PhantomData<Next>);

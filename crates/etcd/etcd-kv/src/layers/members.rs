@@ -4,8 +4,9 @@ use std::marker::PhantomData;
 
 use super::{Applier, Applying};
 use crate::{
-    Command, MemberDirectory, MemberInfo, ReadError, Reader, Reply, StorageSettings, feature_level,
-    member, member_info, run::Run, settings, store_table,
+    Command, MemberDirectory, MemberInfo, ReadError, Reader, Reply, StorageSettings,
+    apply::run::Run,
+    cluster::{feature_level, member, member_info, settings, store_table},
 };
 
 /// Applies the commands about the cluster itself. None is ever refused here.

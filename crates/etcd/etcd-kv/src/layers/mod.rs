@@ -25,7 +25,7 @@ use self::{
     standby::Standby,
 };
 use crate::{
-    Command, Error, ReadError, Reply, StorageSettings, auth::AuthStore, check, run::Run,
+    Command, Error, ReadError, Reply, StorageSettings, apply::run::Run, auth::AuthStore, check,
     standby::StandbyGate,
 };
 

@@ -9,10 +9,13 @@ use std::ops::{Bound, ControlFlow, Range};
 use quorate_engine::{Direction, View};
 use quorate_etcd_proto::mvccpb::Event;
 
-use crate::{
-    Budget, Error, KeyRange, ReadError, RequestError, history,
+use super::{
+    history,
     index::{self, IndexRange},
     read_view::{ReadView, decode_pair},
+};
+use crate::{
+    Budget, Error, KeyRange, ReadError, RequestError,
     schema::{self, IDX, KeyMeta, REV, Rev},
 };
 

@@ -19,11 +19,15 @@ use std::ops::{Bound, ControlFlow};
 use prost::Message;
 use quorate_engine::{Direction, Table, View};
 
-use crate::{
-    Budget, Error, HashKv, KeyRange, ReadError, alarm, history,
+use super::{
+    history,
     index::{self, IndexRange, Pause, Scan},
-    lease, member,
     read_view::{ReadView, decode_pair},
+};
+use crate::{
+    Budget, Error, HashKv, KeyRange, ReadError,
+    cluster::{alarm, member},
+    lease,
     schema::{self, LEASE, LEASE_KEY, Rev},
 };
 

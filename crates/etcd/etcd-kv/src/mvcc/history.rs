@@ -9,9 +9,9 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use quorate_engine::{Direction, View};
 use quorate_etcd_proto::mvccpb::{Event, KeyValue, event::EventType};
 
+use super::read_view::{ReadView, decode_pair};
 use crate::{
     Error, Predecessor, ReadError, RequestError, RevisionEvents,
-    read_view::{ReadView, decode_pair},
     schema::{self, REV, Rev},
 };
 

@@ -7,8 +7,7 @@ use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
     Error, ReadError, RequestError,
-    key_counts::KeyCounts,
-    point::Resident,
+    read::{key_counts::KeyCounts, point::Resident},
     schema::{self, KeyMeta, REV},
 };
 

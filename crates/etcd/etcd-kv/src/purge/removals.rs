@@ -3,7 +3,8 @@
 use quorate_engine::{Batch, Table, View};
 
 use crate::{
-    Budget, Error, index,
+    Budget, Error,
+    mvcc::index,
     schema::{self, IDX, KeyMeta, REV},
 };
 

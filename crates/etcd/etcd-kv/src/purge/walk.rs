@@ -8,7 +8,8 @@ use quorate_engine::View;
 
 use super::Removals;
 use crate::{
-    Budget, Error, history, index,
+    Budget, Error,
+    mvcc::{history, index},
     schema::{self, KeyMeta, KeyOnly, REV, Rev, State},
 };
 

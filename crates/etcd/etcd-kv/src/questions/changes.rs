@@ -7,7 +7,9 @@ use quorate_etcd_proto::inspect::{HistoryCursor, HistoryRequest, HistoryResponse
 
 use super::{Version, Versions};
 use crate::{
-    Budget, Error, KeyRange, ReadError, Reader, RequestError, author, index::IndexRange, read_view,
+    Budget, Error, KeyRange, ReadError, Reader, RequestError,
+    command::author,
+    mvcc::{index::IndexRange, read_view},
     schema,
 };
 

@@ -5,7 +5,12 @@
 
 use std::ops::ControlFlow;
 
-use crate::{Error, ReadError, Reader, author, history, index, read_view::decode_pair, schema};
+use crate::{
+    Error, ReadError, Reader,
+    command::author,
+    mvcc::{history, index, read_view::decode_pair},
+    schema,
+};
 
 /// The state at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use quorate_engine::{Direction, View};
 pub use self::{changes::LongHistory, dating::Dated, usage::LongUsage};
 use crate::{
     Budget, Error,
-    index::{self, IndexRange},
+    mvcc::index::{self, IndexRange},
     schema::{self, IDX, KeyMeta, REV},
 };
 

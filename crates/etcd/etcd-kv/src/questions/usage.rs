@@ -11,7 +11,10 @@ use quorate_etcd_proto::inspect::{KeyUsage, PrefixUsage, Usage, UsageRequest, Us
 
 use super::{Version, Versions};
 use crate::{
-    Budget, Error, KeyRange, ReadError, Reader, author, index::IndexRange, read_view, schema,
+    Budget, Error, KeyRange, ReadError, Reader,
+    command::author,
+    mvcc::{index::IndexRange, read_view},
+    schema,
 };
 
 /// The most levels of prefixes, and the default.

@@ -1,9 +1,9 @@
-//! The usual get: one key with its value. It needs none of the state of a [range](crate::range)
-//! that is read in slices, and no list.
+//! The usual get: one key with its value. It needs none of the state of a
+//! [range](crate::read::range) that is read in slices, and no list.
 
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
-use crate::{ReadError, Reader, check, read_view};
+use crate::{ReadError, Reader, check, mvcc::read_view};
 
 /// The response to a range over one key. It is encoded as the same [`pb::RangeResponse`] is.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -9,7 +9,7 @@
 //! The writer reports every creation and deletion before any reader can see its revision. So one
 //! structure serves readers at all revisions: a reader neither uses nor overwrites a span that
 //! changed after its revision. The pages of a list at an older revision rely on
-//! [each other's counts](crate::page_counts) instead.
+//! [each other's counts](crate::read::page_counts) instead.
 //!
 //! Positions are keys of `idx` that lie between the versions of two user keys.
 
@@ -22,11 +22,13 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
+use super::page_counts::PageCounts;
 use crate::{
     Budget, Error,
-    index::{IndexRange, Pause, Scan, VisitFound},
-    page_counts::PageCounts,
-    read_view::ReadView,
+    mvcc::{
+        index::{IndexRange, Pause, Scan, VisitFound},
+        read_view::ReadView,
+    },
 };
 
 /// The approximate memory of a span, excluding its position.

@@ -4,10 +4,10 @@
 
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
+use super::range::RangeWork;
 use crate::{
     Budget, HashKv, ReadError, Reader,
-    hash::{Hash, HashWork},
-    range::RangeWork,
+    mvcc::hash::{Hash, HashWork},
     txn::ReadWork,
 };
 

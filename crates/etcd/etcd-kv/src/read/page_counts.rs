@@ -1,17 +1,17 @@
 //! The counts of recent pages, from which the next page of a list derives its own.
 //!
 //! Each page of a list counts the rest of the range at the list's revision. The
-//! [spans](crate::key_counts) that changed after that revision are of no use to it, so a list among
-//! creations would walk them again for every page. But a count at a revision never changes. So a
-//! page takes the count of an earlier one, and subtracts the keys between the two. The earlier page
-//! need not be the previous one: clients spread their pages over the members.
+//! [spans](crate::read::key_counts) that changed after that revision are of no use to it, so a list
+//! among creations would walk them again for every page. But a count at a revision never changes.
+//! So a page takes the count of an earlier one, and subtracts the keys between the two. The earlier
+//! page need not be the previous one: clients spread their pages over the members.
 
 use std::{
     collections::VecDeque,
     sync::{Mutex, MutexGuard},
 };
 
-use crate::index::IndexRange;
+use crate::mvcc::index::IndexRange;
 
 /// The memory of the remembered counts, in bytes.
 const PAGE_COUNTS_BYTES_MAX: usize = 256 << 10;

@@ -6,7 +6,7 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 
 use crate::{
     Budget, Error,
-    read_view::{ReadView, stored_pair},
+    mvcc::read_view::{ReadView, stored_pair},
     schema::{KeyMeta, REV, RevKey},
 };
 

@@ -7,8 +7,10 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 use crate::{
     Error,
     cache::{Cached, KeyCache},
-    index::{self, AtOnce, Buried},
-    read_view::{ReadView, stored_pair},
+    mvcc::{
+        index::{self, AtOnce, Buried},
+        read_view::{ReadView, stored_pair},
+    },
     schema::{self, KeyMeta, REV, Rev, RevKey},
 };
 

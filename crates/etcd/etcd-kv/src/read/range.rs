@@ -21,12 +21,13 @@ use quorate_etcd_proto::{
     mvccpb::KeyValue,
 };
 
+use super::{key_counts::CountedScan, pair_batch::PairBatch};
 use crate::{
     Budget, Error, KeyRange, ReadError, check,
-    index::{Found, IndexRange, Pause},
-    key_counts::CountedScan,
-    pair_batch::PairBatch,
-    read_view::{self, ReadView},
+    mvcc::{
+        index::{Found, IndexRange, Pause},
+        read_view::{self, ReadView},
+    },
     schema::KeyMeta,
 };
 

@@ -11,13 +11,17 @@ use std::ops::ControlFlow;
 use prost::Message;
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
-use crate::{
-    Budget, Error, KeyRange, ReadError, Reader, check,
-    index::{IndexRange, Pause},
+use super::{
     key_counts::CountedScan,
     pair_batch::PairBatch,
     range::{self, RangeWork},
-    read_view,
+};
+use crate::{
+    Budget, Error, KeyRange, ReadError, Reader, check,
+    mvcc::{
+        index::{IndexRange, Pause},
+        read_view,
+    },
 };
 
 /// Keys in the first chunk. Source: etcd, as above.

@@ -12,10 +12,10 @@ use quorate_engine::{Direction, Staged, Table, View};
 use super::{BaseRow, BaseStep, Loading, StandbyRecord, StandbyRefusal::OutOfOrder, require};
 use crate::{
     Error, ReadError,
-    known::Known,
     layers::Applying,
     lease,
     schema::{AUTH, AUTH_ROLE, AUTH_USER, LEASE, Rev},
+    store::known::Known,
     transfer::{self, LOADED_REVISION_MAX},
 };
 

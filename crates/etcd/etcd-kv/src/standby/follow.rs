@@ -11,11 +11,12 @@ use super::{
 };
 use crate::{
     Command, Error, FEATURE_LEVEL_PROMISES, ReadError, RequestError,
+    apply::change::ReplyRoom,
     auth::{AuthChange, AuthCommand, AuthError, EtcdAccess},
-    change::ReplyRoom,
-    check, feature_level,
+    check,
+    cluster::feature_level,
     layers::{Admitted, Applier, Applying, alarms::Raised},
-    read_view,
+    mvcc::read_view,
 };
 
 impl StandbyRecord {

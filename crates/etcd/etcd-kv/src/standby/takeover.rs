@@ -12,9 +12,9 @@ use super::{
 };
 use crate::{
     Error, ReadError,
-    known::Known,
     layers::Applying,
     lease,
+    store::known::Known,
     transfer::{self, LOADED_REVISION_MAX},
 };
 

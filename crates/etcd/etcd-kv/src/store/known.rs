@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use quorate_etcd_proto::etcdserverpb as pb;
 
+use super::event_bytes::EventBytes;
 use crate::{
-    StoreLimits, cache::KeyCache, event_bytes::EventBytes, key_counts::KeyCounts, point::Resident,
+    StoreLimits,
+    cache::KeyCache,
+    read::{key_counts::KeyCounts, point::Resident},
 };
 
 /// A transaction with longer lists does not leave them for the next one.
@@ -35,7 +38,7 @@ pub(crate) struct Known {
     /// A buffer for encoding.
     pub(crate) scratch: Vec<u8>,
     pub(crate) event_bytes: EventBytes,
-    /// The encoded [author](crate::author) of the current command; empty if it has none.
+    /// The encoded [author](crate::command::author) of the current command; empty if it has none.
     pub(crate) author: Vec<u8>,
     /// An empty transaction, into whose lists the next one is decoded.
     pub(crate) spare_txn: pb::TxnRequest,

@@ -1,21 +1,27 @@
 //! The single writer of the key space.
 
+mod event_bytes;
+pub(crate) mod known;
+pub(crate) mod writer;
+
 use std::sync::Arc;
 
 use quorate_engine::{
     Batch, CompactionStatus, Durability, Engine, Flush, MemoryEngine, Rewrite, SizeBytes, View,
 };
 
+use self::{known::Known, writer::Writer};
 use crate::{
     AccountRecords, Applied, ApplyOutput, Budget, Committed, CutReply, EntrySource, Error, Reader,
-    Reply, TABLES, invariants,
-    known::Known,
+    Reply, TABLES,
+    apply::{
+        invariants,
+        prefetch::{self, PREFETCHED_ENTRIES},
+        run::{Finished, Run},
+    },
     layers::{Applier, Applying, LayerState, Stack},
-    prefetch::{self, PREFETCHED_ENTRIES},
     purge::{self, Purge, Removals},
-    run::{Finished, Run},
     schema::{META, STATE_KEY, State},
-    writer::Writer,
 };
 
 /// The bytes that a row of the history has beyond those of the command that put it, about.
@@ -170,12 +176,12 @@ impl Store {
         run: &[Committed<'_>],
         durability: Durability,
     ) -> Result<ApplyOutput, Error> {
-        self.apply_accounted(run, &[], durability, |_, _| AccountRecords::default())
+        self.apply_accounted(run, &[], durability, |_, _| Ok(AccountRecords::default()))
     }
 
     /// As [`Store::apply`], with the `sources` of the run's entries as far as they are known.
     /// `account` sees how far the run was applied and with what output, and the records that it
-    /// returns are part of the same commit.
+    /// returns are part of the same commit. If it fails, nothing is committed.
     ///
     /// # Errors
     /// As [`Store::apply`].
@@ -184,7 +190,7 @@ impl Store {
         run: &[Committed<'_>],
         sources: &[EntrySource<'_>],
         durability: Durability,
-        account: impl FnOnce(Applied, &ApplyOutput) -> AccountRecords,
+        account: impl FnOnce(Applied, &ApplyOutput) -> Result<AccountRecords, Error>,
     ) -> Result<ApplyOutput, Error> {
         let durable_before = self.layers.durable_part();
         let run_bytes_max = self.known.limits.run_bytes_max.max(1);
@@ -209,7 +215,7 @@ impl Store {
         }
         let Finished { mut batch, state, mut output, cuts } = applying.finish();
         invariants::check_run(run, &state, &output);
-        account(state.applied, &output).write(&mut batch);
+        account(state.applied, &output)?.write(&mut batch);
         let is_same = durable_before == self.layers.durable_part();
         let durability = if is_same { durability } else { Durability::Durable };
         self.writer.commit(&mut batch, &[], durability)?;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use quorate_engine::{Batch, Durability, Engine, Rewrite, Staged, Table, View};
 
 use crate::{
-    Error, feature_level,
+    Error,
+    cluster::feature_level,
     schema::{META, SCHEMA_KEY, SCHEMA_VERSION, STATE_KEY},
 };
 

@@ -9,6 +9,8 @@
 //! Source: etcd `server/storage/schema`, `server/lease/lessor.go`. Byte for byte:
 //! `docs/formats/backup.md`.
 
+pub(crate) mod state_check;
+
 use std::{
     collections::VecDeque,
     ops::{Bound, ControlFlow},
@@ -20,12 +22,16 @@ use quorate_engine::{Direction, Durability, Engine, Staged, Table};
 use quorate_etcd_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 
 use crate::{
-    Applied, Budget, Error, Reader, Store, alarm,
+    Applied, Budget, Error, Reader, Store,
     auth::AuthStore,
     check,
-    hash::etcd_key,
-    index, lease,
-    read_view::{decode_pair, split},
+    cluster::alarm,
+    lease,
+    mvcc::{
+        hash::etcd_key,
+        index,
+        read_view::{decode_pair, split},
+    },
     schema::{
         self, AUTH, AUTH_ROLE, AUTH_USER, IDX, KeyMeta, LEASE, LEASE_KEY, META, REV, Rev,
         STATE_KEY, State,
@@ -369,7 +375,7 @@ impl Loader {
             let supported = crate::COMMAND_VERSION.into();
             return Err(Error::SchemaVersion { found: level.into(), supported });
         }
-        crate::feature_level::raise(&mut self.staged, level)
+        crate::cluster::feature_level::raise(&mut self.staged, level)
     }
 
     /// The number of changes left out because the same transaction changed their key again, which

@@ -11,7 +11,7 @@ use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Table};
 
 use crate::{
     Error, LEASE_TTL_MAX_SECONDS, Reader, Store, lease,
-    read_view::decode_pair,
+    mvcc::read_view::decode_pair,
     schema::{self, IDX, KeyMeta, LEASE, LEASE_KEY, META, REV, Rev, SITE, STATE_KEY},
 };
 
@@ -92,9 +92,9 @@ impl<H: BuildHasher> StateCheck<H> {
         engine.commit(self.small, Durability::Relaxed)?;
         let reader = Store::open(Box::new(engine))?.reader();
         let view = &**reader.view();
-        crate::member::all(view)?;
-        crate::member_info::all(view)?;
-        crate::store_table::read(view)?;
+        crate::cluster::member::all(view)?;
+        crate::cluster::member_info::all(view)?;
+        crate::cluster::store_table::read(view)?;
         let revision = reader.revision();
         if !(self.newest.max(1)..=COUNTER_END).contains(&revision)
             || !(-1..=COUNTER_END).contains(&reader.compact_revision())

@@ -19,9 +19,11 @@ use quorate_etcd_proto::etcdserverpb::{
 
 use crate::{
     Budget, Error, KeyRange,
-    change::Change,
-    index::{IndexRange, Pause, Scan},
-    read_view::ReadView,
+    apply::change::Change,
+    mvcc::{
+        index::{IndexRange, Pause, Scan},
+        read_view::ReadView,
+    },
     schema::KeyMeta,
 };
 

@@ -8,18 +8,20 @@
 //!
 //! Source: etcd `server/etcdserver/txn/txn.go`.
 
+mod compare;
+
 use quorate_etcd_proto::{
     etcdserverpb::{self as pb, request_op::Request, response_op::Response},
     mvccpb::KeyValue,
 };
 
+use self::compare::CompareWork;
 use crate::{
     Budget, Error, ReadError, RequestError,
-    change::Change,
+    apply::change::Change,
     check,
-    compare::{self, CompareWork},
-    range::RangeWork,
-    read_view::{self, ReadView},
+    mvcc::read_view::{self, ReadView},
+    read::range::RangeWork,
 };
 
 /// The branch that each nested transaction takes, in the order in which they begin.

@@ -87,7 +87,8 @@ pub use self::{
 };
 use crate::{
     Budget, ChangeSearch, KeyRange, LargeRevision, Predecessor, ReadError, Reader, RevisionEvents,
-    TakeEvent, change_search, history,
+    TakeEvent,
+    mvcc::{change_search, history},
 };
 
 /// Most revisions read from history in one step, and most put into one response.
@@ -240,7 +241,7 @@ impl History for Reader {
         &self,
         changes: &mut dyn Iterator<Item = (&KeyValue, Option<Predecessor>)>,
     ) {
-        crate::prefetch::values_before(&self.read_view(), changes);
+        crate::apply::prefetch::values_before(&self.read_view(), changes);
     }
 
     fn revision(&self) -> i64 {

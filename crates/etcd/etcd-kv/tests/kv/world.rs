@@ -60,7 +60,7 @@ impl World {
         let source =
             |(index, it)| EntrySource { buffer: (index % 2 == 0).then_some(it), is_foreign: false };
         let sources: Vec<_> = (first..).zip(&encoded).map(source).collect();
-        let account = |_, _: &_| AccountRecords::default();
+        let account = |_, _: &_| Ok(AccountRecords::default());
         let output =
             self.store.apply_accounted(&run, &sources, Durability::Relaxed, account).unwrap();
         self.log.extend(encoded);

@@ -3,14 +3,12 @@
 //!
 //! Names and defaults are etcd's (`etcd --help`), so that operators recognize their settings.
 
-use std::{
-    collections::BTreeMap, net::SocketAddr, num::NonZeroUsize, path::PathBuf, sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use quorate_etcd_api::{
     HttpAccess, Limits, auth::AuthSettings, metrics::Reporting, serve::ListenAddress,
 };
+pub use quorate_etcd_common::QUOTA_BYTES_DEFAULT;
 use quorate_etcd_kv::{AutoCompaction, lessor::CHECKPOINT_INTERVAL_SECONDS};
 use quorate_tls::Tls;
 
@@ -25,7 +23,7 @@ pub struct ServerConfig {
     pub listen_client: Vec<ListenAddress>,
     /// Where everything but gRPC is served; none: at `listen_client`.
     pub listen_client_http: Vec<ListenAddress>,
-    /// Where clients are also served once this standby has taken over: its source's addresses.
+    /// Where clients are also served once an extension opens these addresses.
     pub listen_takeover: Vec<ListenAddress>,
     /// What is served over plain HTTP, and to whom.
     pub http: HttpAccess,
@@ -55,22 +53,18 @@ pub struct ServerConfig {
     pub forced_bump_revisions: u64,
     /// The peers may lie, and what they send is screened (`--consensus accountable`).
     pub is_accountable: bool,
+    /// The implementation of that mode; `None` in a program without the extension `accountable`.
+    pub account_mode: Option<&'static crate::account::AccountMode>,
     /// A member with damaged files asks the others to replace it, and continues as the new member.
     /// Read by the program.
     pub replaces_damaged: bool,
-    /// The value of `--advice`. Read by the adviser.
-    pub advice: String,
-    /// The value of `--recovery-auto`. Read by the adviser.
-    pub recovery_auto: String,
-    /// The value of `--leader-preference`. Read by the adviser.
-    pub leader_preference: String,
-    /// How long another member has to be the better leader. Read by the adviser.
-    pub leader_hold_time: Duration,
     /// Describes a damaged file with which the member runs anyway, because the others cannot
     /// replace it. The member avoids leading, since a leader reads all of its state for snapshots.
     pub known_damage: Option<String>,
     /// TLS for clients at `https://` addresses. Read by the program.
     pub client_tls: Option<Arc<Tls>>,
+    /// TLS clients must show a certificate.
+    pub requires_client_certs: bool,
     /// TLS between members. Read by the program.
     pub peer_tls: Option<Arc<Tls>>,
     /// Compresses peer traffic where that saves bytes. Read by the program.
@@ -79,19 +73,13 @@ pub struct ServerConfig {
     pub compressed_round_trip_min: Duration,
     /// Sends peer messages as HTTP requests with JSON bodies. Read by the program.
     pub speaks_http_to_peers: bool,
-    /// The member's scheduled backups. Read by the program.
-    pub backups: BackupSchedule,
     /// The memory for the newest changes, once they are archived or a standby reads them.
     pub feed_buffer_bytes: usize,
-    /// The parent, if this cluster is a site. Read by the program.
-    pub uplink: Option<quorate_etcd_api::sites::UplinkConfig>,
     /// The protocol of sites, without which the member can be neither a parent nor a site.
     /// The assembly sets it.
     pub site_rules: Option<&'static quorate_etcd_kv::sites::SiteRules>,
-    /// The source, if this cluster is a standby. Read by the program.
-    pub standby: Option<quorate_etcd_api::standby::StandbyConfig>,
-    /// The store of regions and TiKV's API. Read by the program.
-    pub tikv: TikvSettings,
+    /// The settings of the extensions.
+    pub extensions: super::ExtensionConfigs,
     /// The most members that were added as learners (etcd: `--max-learners`).
     pub learners_max: usize,
     /// Members are added and removed only while a majority has been connected for some seconds, as
@@ -197,81 +185,8 @@ impl ServerConfig {
     }
 }
 
-/// Where and when a member takes backups.
-#[derive(Clone, Debug)]
-pub struct BackupSchedule {
-    /// `None`: it takes none.
-    pub dir: Option<PathBuf>,
-    /// From the end of one to the beginning of the next.
-    pub interval: Duration,
-    /// How many are kept.
-    pub keep: NonZeroUsize,
-    /// How many backups of regions are kept. `None`: as many as `keep`; 0: none are taken.
-    pub regions_keep: Option<usize>,
-    /// The file of the public keys that backups are encrypted to. `None`: they are plain.
-    pub encrypt_to: Option<PathBuf>,
-    /// The continuous backup.
-    pub archive: super::ArchiveSettings,
-}
-
-impl Default for BackupSchedule {
-    fn default() -> Self {
-        let keep = const { NonZeroUsize::new(24).unwrap() };
-        Self {
-            dir: None,
-            interval: Duration::from_hours(1),
-            keep,
-            regions_keep: None,
-            encrypt_to: None,
-            archive: super::ArchiveSettings::default(),
-        }
-    }
-}
-
-/// Whether a member has a store of regions, and how it serves TiKV's API.
-#[derive(Clone, Debug)]
-pub struct TikvSettings {
-    /// It has a store.
-    pub is_enabled: bool,
-    /// Any client may use TiKV's API, even while etcd's authentication is on.
-    pub ignores_auth: bool,
-    /// TLS clients must show a certificate.
-    pub requires_certificates: bool,
-    /// A larger region is split.
-    pub split_bytes: u64,
-    /// The store's labels, such as its zone.
-    pub labels: Vec<(String, String)>,
-    /// How long a store is down before its replicas are rebuilt on others.
-    pub store_down_time: Duration,
-    /// The most that the store should take of its disk.
-    pub capacity_bytes: Option<u64>,
-    /// How many replicas a region should have.
-    pub replicas: usize,
-    /// How long old versions of transactions' keys are kept.
-    pub gc_life_time: Duration,
-    /// The flags for these that were given, without their dashes.
-    pub given_flags: Vec<&'static str>,
-}
-
-impl Default for TikvSettings {
-    fn default() -> Self {
-        Self {
-            is_enabled: false,
-            ignores_auth: false,
-            requires_certificates: false,
-            split_bytes: 96 << 20,
-            labels: Vec::new(),
-            store_down_time: Duration::from_mins(30),
-            capacity_bytes: None,
-            replicas: 3,
-            gc_life_time: Duration::from_mins(10),
-            given_flags: Vec::new(),
-        }
-    }
-}
-
-/// The quota when none is set: etcd's 2 GiB.
-pub const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
+/// The default of [`ServerConfig::feed_buffer_bytes`].
+pub const FEED_BUFFER_BYTES_DEFAULT: usize = 64 << 20;
 
 impl Default for ServerConfig {
     fn default() -> Self {
@@ -297,22 +212,17 @@ impl Default for ServerConfig {
             forced_bump_revisions: 0,
             has_initial_auth: false,
             is_accountable: false,
+            account_mode: None,
             replaces_damaged: true,
-            advice: String::new(),
-            recovery_auto: "slow-disk:move-leader".into(),
-            leader_preference: "allow".into(),
-            leader_hold_time: Duration::from_mins(5),
             known_damage: None,
             client_tls: None,
+            requires_client_certs: false,
             peer_tls: None,
             compresses_for_peers: true,
             compressed_round_trip_min: Duration::from_millis(10),
             speaks_http_to_peers: false,
-            backups: BackupSchedule::default(),
-            feed_buffer_bytes: super::FEED_BUFFER_BYTES_DEFAULT,
-            uplink: None,
-            standby: None,
-            tikv: TikvSettings::default(),
+            feed_buffer_bytes: FEED_BUFFER_BYTES_DEFAULT,
+            extensions: super::ExtensionConfigs::default(),
             learners_max: 1,
             changes_need_connections: false,
             corruption_checks: CorruptionChecks::default(),

@@ -15,18 +15,20 @@ use std::{
 use anyhow::Context;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
-use quorate_etcd_kv::{Budget, Committed, EntrySource, PURGE_CHANGE_STEPS, Reader, Store};
-use quorate_etcd_member::Bug;
+use quorate_etcd_kv::{
+    AccountRecords, Budget, Committed, EntrySource, Error, PURGE_CHANGE_STEPS, Reader, Store,
+};
+use quorate_etcd_member::{Bug, account::HashChain};
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
 use quorate_storage::StateDir;
 
+use super::log_size;
 use super::publication::{Publication, Publications};
-use super::{Chain, log_size};
+use crate::extensions::{MissingExtension, fixes_account_mode};
 use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
-use crate::screen::commands::REFUSED;
 use crate::shared::{MachineInput, Shared, hashes, key_count};
 
 /// The [`Budget`] of one step of purging when idle: about half a millisecond, or 2 MiB.
@@ -41,13 +43,17 @@ const PURGE_BUSY_STEPS_MAX: usize = 65_536;
 const LATER_VERSION: &str =
     "the log was written by a later version of this program: start this member with that version";
 
+/// The name under which a run is refused that needs an account.
+const ACCOUNT_LAYER: &str = "Accountable";
+
 const NOT_COMPACTED: &str = "the state's files can't be compacted";
 
 /// The key space, and its results that are not yet visible.
 pub struct KvMachine {
     shared: Arc<Shared>,
     store: Store,
-    chain: Chain,
+    /// `None` unless the member is accountable.
+    chain: Option<Box<dyn HashChain>>,
     /// Results that are applied and not yet visible.
     publications: Publications,
     /// The term in which this node leads, until its first entry is applied.
@@ -103,7 +109,10 @@ impl StateMachine for KvMachine {
     }
 
     fn apply(&mut self, mut run: Run) -> anyhow::Result<Run> {
-        let (length, is_refused) = self.chain.screen(&self.shared, &self.store, &run)?;
+        let (length, substitute) = match &self.chain {
+            Some(chain) => chain.screen(&self.store, &run)?,
+            None => (run.len(), None),
+        };
         let mut committed = Vec::with_capacity(run.len());
         let mut sources = Vec::with_capacity(run.len());
         let mut mine = Vec::with_capacity(run.len());
@@ -123,18 +132,21 @@ impl StateMachine for KvMachine {
                 reply_bytes_max: self.reply_bytes_max(sequence),
             });
         }
-        if let Some(first) = committed.first_mut().filter(|_| is_refused) {
-            first.command = Some(&REFUSED);
+        if let Some(first) = committed.first_mut().filter(|_| substitute.is_some()) {
+            first.command = substitute;
         }
         let begun = self.shared.host.clock.now();
-        let me = self.shared.host.identity.me;
-        let account = |applied, output: &_| self.chain.extend(me, &run, applied, output);
+        let account = |applied, output: &_| match &mut self.chain {
+            Some(chain) => Ok(chain.extend(&run, applied, output)),
+            // The run must not be committed: the chain begins with this entry, and a later start in
+            // the right mode could not make up for it.
+            None if fixes_account_mode(&self.shared.config, output) => {
+                Err(Error::LayerMissing(ACCOUNT_LAYER))
+            }
+            None => Ok(AccountRecords::default()),
+        };
         let output = self.store.apply_accounted(&committed, &sources, Durability::Relaxed, account);
-        let output = output.map_err(|error| {
-            let is_later = matches!(error, quorate_etcd_kv::Error::CommandVersion { .. });
-            let what = if is_later { LATER_VERSION } else { "the state machine can't apply" };
-            anyhow::Error::new(error).context(what)
-        })?;
+        let output = output.map_err(|error| self.explain(error))?;
         self.layers_applied(&run, &committed, &output)?;
         let took = self.shared.host.clock.elapsed(begun);
         let slow_apply = self.shared.config.reporting.slow_apply;
@@ -213,7 +225,7 @@ impl StateMachine for KvMachine {
 
     /// Readers of the old state keep their views.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
-        self.shared.account.observer().map_or(Ok(()), |it| it.await_snapshot())?;
+        self.chain.as_ref().map_or(Ok(()), |chain| chain.before_snapshot())?;
         self.replaced.extend(self.migrator.restore(&self.shared, &mut self.store, install)?);
         (self.checkpointing, self.purged_durably) = (None, 0);
         self.shared.keys.forget();
@@ -341,7 +353,12 @@ impl StateMachine for KvMachine {
 }
 
 impl KvMachine {
-    pub(crate) fn new(shared: Arc<Shared>, store: Store, dir: StateDir, chain: Chain) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        store: Store,
+        dir: StateDir,
+        chain: Option<Box<dyn HashChain>>,
+    ) -> Self {
         Self {
             shared,
             store,
@@ -370,6 +387,21 @@ impl KvMachine {
     /// The most bytes that one run has written, and read for replies.
     pub(crate) fn made_bytes_most(&self) -> usize {
         self.made_bytes_most
+    }
+
+    /// Adds the cause or the remedy to the error of a run.
+    #[cold]
+    fn explain(&self, error: Error) -> anyhow::Error {
+        let config = &self.shared.config;
+        if matches!(error, Error::LayerMissing(ACCOUNT_LAYER)) {
+            return MissingExtension::of_account(config).into();
+        }
+        if matches!(error, Error::LayerMissing("Sites")) && config.site_rules.is_none() {
+            return MissingExtension::Sites.into();
+        }
+        let is_later = matches!(error, Error::CommandVersion { .. });
+        let what = if is_later { LATER_VERSION } else { "the state machine can't apply" };
+        anyhow::Error::new(error).context(what)
     }
 
     /// The most bytes that may be read for the reply to a proposal of this process.

@@ -3,12 +3,10 @@
 //! `kv_machine` applies committed entries, purges compacted revisions and takes checkpoints.
 //! `publication` makes the results visible in a fixed order.
 
-mod chain;
 mod kv_machine;
 mod log_size;
 mod publication;
 
-pub(crate) use chain::Chain;
 pub use kv_machine::KvMachine;
 pub(crate) use kv_machine::directory;
 

@@ -150,7 +150,7 @@ impl Backend for Handle {
         let mut errors = self.0.replica.errors();
         errors.extend(diagnostics::disk_error(&self.0));
         errors.extend(diagnostics::damage_error(&self.0));
-        errors.extend(self.0.account.alarms.lock().iter().cloned());
+        errors.extend(self.0.account.iter().flat_map(|account| account.alarms()));
         Status {
             leader: known.leader.map(|leader| leader.0),
             raft_term: known.term.0,
@@ -458,7 +458,7 @@ impl Handle {
         admitted: Admitted,
     ) -> Result<Reply, ServerError> {
         if admitted.kept_bytes() > 0 {
-            self.check_rewrite(command)?;
+            self.0.account.as_ref().map_or(Ok(()), |account| account.check_rewrite(command))?;
             self.check_room(command, admitted.kept_bytes())?;
         }
         let slot = Slot::here();

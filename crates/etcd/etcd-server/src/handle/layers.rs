@@ -41,7 +41,7 @@ impl Handle {
         if let Command::Setting(change) = command.without_caller() {
             self.0.config.check_setting(change).map_err(ServerError::Refused)?;
         }
-        self.check_operations(command)
+        self.0.account.as_ref().map_or(Ok(()), |account| account.check_command(command))
     }
 
     /// A standby's source keeps the time of its leases.

@@ -4,8 +4,8 @@
 //! |---|---|
 //! | `backend` | etcd's services: proposals, reads, leases, members, maintenance |
 //! | `layers` | `backend`, for the checks of optional features |
-//! | `account` | the accountant of accountable mode |
-//! | `forwarding` | the same, for calls that only the leader can answer |
+//! | `account` | the extension `accountable` |
+//! | `forwarding` | `backend`, for calls that only the leader can answer |
 //! | `peers` | the peer transport |
 //! | `stores` | the store of regions |
 //! | `advice` | the adviser |

@@ -10,17 +10,14 @@ use super::Handle;
 use crate::members;
 use crate::members::{found_at, health_check, replacement, roster};
 use crate::peer_calls::dispatch;
-use crate::screen::{hearsay, sizes};
 use crate::shared::connections;
 
 impl Handle {
     /// Takes a peer's message. Blocks only while a snapshot chunk is written.
     pub fn take_peer_message(&self, from: NodeId, message: PeerMessage) {
         let shared = &self.0;
-        if shared.config.is_accountable
-            && let Err(anomaly) = sizes::check(&message)
-        {
-            return shared.account.anomalies.count(from, anomaly);
+        if shared.account.as_ref().is_some_and(|account| !account.admits_message(from, &message)) {
+            return;
         }
         match shared.host.take_peer_message(from, message) {
             Some(ServiceMessage::Request { id, body }) => {
@@ -37,7 +34,9 @@ impl Handle {
 
     /// Reports that a peer is connected.
     pub fn peer_connected(&self, peer: NodeId) {
-        self.0.account.rejecting.lock().remove(&peer);
+        if let Some(account) = &self.0.account {
+            account.peer_connected(peer);
+        }
         connections::made(&self.0, peer);
         self.0.host.peer_connected(peer);
     }
@@ -62,11 +61,10 @@ impl Handle {
     /// Whether a peer may exchange messages with this member. Call it before the first message in
     /// either direction. Blocks on the disk at the first contact.
     pub fn admits(&self, peer: NodeId, peer_info: PeerInfo) -> Admission {
-        if !hearsay::may_meet(&self.0, peer, peer_info) {
-            return Admission::Unavailable;
-        }
-        if hearsay::has_signed_otherwise(&self.0, peer, peer_info) {
-            return Admission::OtherDirectory;
+        if let Some(refusal) =
+            self.0.account.as_ref().and_then(|it| it.refuse_peer(peer, peer_info))
+        {
+            return refusal;
         }
         let admission = self.0.host.admits(peer, peer_info);
         if admission == Admission::Admitted {
@@ -108,7 +106,7 @@ impl Handle {
 
     /// Reports that a peer considers this member removed. This member must stop.
     pub fn is_removed(&self, by: NodeId) {
-        if hearsay::believes(&self.0, by) {
+        if self.believes_rejection(by) {
             self.0.host.is_removed(by);
         }
     }
@@ -121,8 +119,13 @@ impl Handle {
 
     /// Reports that a peer knows this member with another data directory. This member must stop.
     pub fn is_known_from_elsewhere(&self, by: NodeId) {
-        if hearsay::believes(&self.0, by) {
+        if self.believes_rejection(by) {
             self.0.host.is_known_from_elsewhere(by);
         }
+    }
+
+    /// In plain Raft no peer lies, so the word of one is enough.
+    fn believes_rejection(&self, by: NodeId) -> bool {
+        self.0.account.as_ref().is_none_or(|account| account.believes_rejection(by))
     }
 }

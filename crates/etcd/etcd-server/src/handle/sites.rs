@@ -32,7 +32,11 @@ impl Handle {
     /// # Errors
     /// Those of a proposal, and a refusal if sites would conflict with a feature in use.
     pub async fn propose_for_sites(&self, command: &Command) -> Result<Reply, ServerError> {
-        let role = if self.0.config.uplink.is_some() { Feature::Site } else { Feature::Parent };
+        let role = if self.0.config.features().has(Feature::Site) {
+            Feature::Site
+        } else {
+            Feature::Parent
+        };
         if !self.0.cluster_features()?.has(role) && !self.0.makes(Bug::FeaturesUnchecked) {
             // The refusal reveals the members' settings.
             if let Command::By(caller, _) = command {

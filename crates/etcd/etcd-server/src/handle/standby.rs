@@ -53,8 +53,7 @@ impl Handle {
 
     /// The reason why `reader` takes no writes at this member.
     fn refusal_of(&self, reader: &Reader) -> Option<StandbyRefusal> {
-        let has_source = self.0.config.standby.is_some();
-        if has_source { reader.refusal_with_source() } else { reader.standby_refusal() }
+        if self.0.has_source { reader.refusal_with_source() } else { reader.standby_refusal() }
     }
 
     /// The URLs at which this member listens once its standby has taken over.

@@ -2,28 +2,22 @@
 //! the reports are consistent.
 //!
 //! `quorate ctl` fills a [`Survey`] through the client ports; [`Handle::survey`] fills one over the
-//! peer connections. `report` holds one member's report, and `checker` the invariants.
-
-mod checker;
-mod report;
+//! peer connections. The checker is in `quorate-etcd-common`.
 
 use std::time::Duration;
 
+pub use quorate_etcd_common::invariants::{
+    ASK_AGAIN_AFTER, RaftReport, Ruling, StateHash, Survey, Surveyed, judge,
+};
 use quorate_host::nanoseconds;
 use quorate_raft::NodeId;
 
-pub use self::{
-    checker::{Ruling, StateHash, Survey, Surveyed, judge},
-    report::RaftReport,
-};
 use crate::handle::Handle;
 use crate::members;
 use crate::messages::{Answer, Call};
 use crate::metrics::label;
 use crate::peer_calls::{call_once, inspection};
 
-/// The pause between the two rounds of reports.
-pub const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long a member may take to report its Raft state.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long it may take to hash its state.

@@ -28,7 +28,6 @@ use quorate_raft::{Membership, NodeId, PeerView, Role, Term};
 use super::{are_free, health_check};
 use crate::members;
 use crate::messages::{ChangeOutcome, ForwardedChange, Requester};
-use crate::screen::sizes::ACCOUNTABLE_MEMBERS_MAX;
 use crate::shared::{Failure, Healthy, Requirement, Shared};
 
 /// The most learners that await automatic promotion.
@@ -90,14 +89,14 @@ pub(crate) fn make(
 
 /// Refuses what the other members of an accountable cluster would not take or serve.
 fn check_screened(shared: &Shared, plan: Plan) -> Result<Plan, MembersError> {
-    if shared.config.is_accountable
+    if let Some(account) = &shared.account
         && let Some(target) = &plan.target
     {
         if plan.infos.iter().any(|info| NodeId(info.id).is_witness()) {
             return Err(MembersError::TooManyWitnesses);
         }
         // A joint configuration may name one more voter.
-        if target.members().len() >= ACCOUNTABLE_MEMBERS_MAX && plan.removed.is_none() {
+        if target.members().len() >= account.members_max() && plan.removed.is_none() {
             return Err(MembersError::TooManyLearners);
         }
     }

@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_accountable::{PACKET_TAG, PeerAnomaly};
+use quorate_etcd_member::account::ACCOUNT_PACKET_TAG;
 use quorate_host::{
     Waiter, nanoseconds,
     oneshot::{Slot, Wait, WakeBatch},
@@ -154,8 +154,8 @@ fn run_blocking<D: FnOnce(Answer) + Send + 'static>(
 /// Serves a peer's call.
 pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[u8]) {
     // An accountant takes its packets before they get here. The answer says that there is none.
-    if body.first() == Some(&PACKET_TAG) {
-        let body = Bytes::from_static(&[PACKET_TAG]);
+    if body.first() == Some(&ACCOUNT_PACKET_TAG) {
+        let body = Bytes::from_static(&[ACCOUNT_PACKET_TAG]);
         shared.host.send(from, PeerMessage::ServiceReply { id, body });
         return;
     }
@@ -172,9 +172,11 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
 
 /// Takes a peer's answer.
 pub(crate) fn take_reply(shared: &Shared, from: NodeId, id: u64, body: Bytes) {
-    if shared.config.is_accountable && shared.calls.callee(id) != Some(from) {
+    if let Some(account) = &shared.account
+        && shared.calls.callee(id) != Some(from)
+    {
         if shared.calls.callee(id).is_some() {
-            shared.account.anomalies.count(from, PeerAnomaly::Hearsay);
+            account.note_false_reply(from);
         }
         return;
     }

@@ -121,16 +121,10 @@ impl CertifiedState {
         queue.reads.push_back((applied, waiter));
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn waiting(&self) -> usize {
         self.queue.lock().results.len()
     }
-}
-
-/// Whether the member was restored from a cluster with certified commits, and they are still off.
-/// A restore refuses a feature level that lacks them.
-pub(crate) fn is_awaited(shared: &Shared) -> bool {
-    shared.account.inherited.certifies_from.is_some() && !shared.certified.is_required()
 }
 
 /// Delivers a result, or queues it for its certificate.

@@ -5,7 +5,6 @@
 //! `members`, `maintenance` and `hashes` to the folder `maintenance`, `readiness_gate` to
 //! `readiness`, and `calls` and `respondent` to `peer_calls`.
 
-pub(crate) mod account;
 pub(crate) mod advice;
 mod auth_index;
 mod calls;
@@ -54,7 +53,10 @@ use quorate_etcd_kv::{
     Reply, RequestError, Requester, WITNESS_TABLES,
     auth::{Caller, ROOT},
 };
-use quorate_etcd_member::{AutoCompaction, Bug, Respondent, ServerConfig};
+use quorate_etcd_member::{
+    AutoCompaction, Bug, Respondent, ServerConfig,
+    account::{Account, AppliedState, HashChain},
+};
 use quorate_host::{
     Host, NewestState, Pending, Replica, StateSource, Waiter, WarningThrottle, oneshot::WakeBatch,
 };
@@ -74,6 +76,8 @@ pub(crate) type Answered = Result<Reply, RequestError>;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: ServerConfig,
+    /// The configuration gives this cluster a source to follow. Every write asks.
+    pub(crate) has_source: bool,
     pub(crate) host: Arc<Host>,
     /// The group whose state is the key space.
     pub(crate) replica: Arc<Replica>,
@@ -106,7 +110,8 @@ pub(crate) struct Shared {
     pub(crate) founding: Mutex<Founding>,
     /// The highest feature level that each connected joined store supports, by the store's id.
     pub(crate) joined_levels: Mutex<BTreeMap<u32, u8>>,
-    pub(crate) account: account::AccountLink,
+    /// `None` unless the member is accountable.
+    pub(crate) account: Option<Arc<dyn Account>>,
     pub(crate) certified: certified::CertifiedState,
     pub(crate) auth_index: AuthIndex,
     pub(crate) metrics: Arc<Metrics>,
@@ -236,6 +241,15 @@ impl Shared {
             || self.state.reader.load().feature_level().is_ok_and(|level| needed <= level)
     }
 
+    /// Passes the committed part of the chain to the accountant.
+    pub(crate) fn publish_chain(&self, chain: &mut dyn HashChain) {
+        // Results are held back before the accountant hears of the entry that asks for that.
+        if chain.certifies() {
+            self.certified.require(self.state.reader.load_full());
+        }
+        chain.publish();
+    }
+
     /// Queues an input for the state machine and wakes it.
     pub(crate) fn tell_machine(&self, input: MachineInput) {
         self.machine.lock().push(input);
@@ -283,6 +297,20 @@ impl Sizes {
     /// its file.
     pub(crate) fn held_for_views(&self) -> u64 {
         if self.is_in_tables.load(Relaxed) { &self.retained } else { &self.total }.load(Relaxed)
+    }
+}
+
+impl AppliedState for Published {
+    fn reader(&self) -> Arc<Reader> {
+        self.reader.load_full()
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.sizes.live.load(Relaxed)
+    }
+
+    fn quota_bytes(&self) -> u64 {
+        self.quota_bytes.load(Relaxed)
     }
 }
 

@@ -199,44 +199,6 @@ fn finalize(cluster: &mut Cluster, leader: usize) {
 }
 
 #[test]
-fn restored_accountable_cluster_keeps_its_revocations_and_certifies_again() {
-    use quorate_accountable::RegistryChange::{CertifyCommits, Register, Revoke};
-
-    let fix_mode = |cluster: &mut Cluster| {
-        cluster.leader();
-        cluster.handle(0).declare_accountant(true).unwrap();
-        finalize(cluster, 0);
-        cluster.propose(0, &Command::Accountable(Register(Vec::new()).encode().into())).unwrap();
-        cluster.handle(0)
-    };
-    let certifies = |cluster: &Cluster| cluster.handle(0).0.certified.is_required();
-    let mut cluster = Cluster::new(1, &ServerConfig { is_accountable: true, ..small() });
-    let old = fix_mode(&mut cluster);
-    old.change_key_registry(&Revoke(vec![7]));
-    old.change_key_registry(&CertifyCommits);
-    cluster.run_until(certifies);
-    // No accountant runs here, so the member would serve only the state before the switch.
-    let state = quorate_etcd_kv::Reader::clone(&old.0.state.reader.load());
-    let disk = MemoryVfs::new();
-    let path = Path::new("backup");
-    quorate_etcd_disk::backup::Export::new(state, old.provenance()).save(&disk, path).unwrap();
-    restored(&disk, &old.0.config, &Database::open(&disk, path).unwrap(), 0).unwrap();
-    cluster.put_back(0, disk);
-
-    let new = cluster.handle(0);
-    new.declare_accountant(true).unwrap();
-    assert_eq!(new.inherited_revocations(), [[7]]);
-    cluster.pass_ms(5_000);
-    new.change_key_registry(&Register(Vec::new()));
-    cluster.pass_ms(1_000);
-    // The replicated registry is that of a member of 0.2.0, which inherits nothing.
-    assert!(new.key_registry().unwrap().revocations.is_empty());
-    assert!(!certifies(&cluster));
-    new.resume_certified_commits();
-    cluster.run_until(certifies);
-}
-
-#[test]
 fn forced_cluster_carries_each_kind_of_row_as_declared() {
     use quorate_etcd_kv::{REPLICATED, SettingChange, auth::AuthChange};
     use quorate_etcd_proto::{authpb::User, etcdserverpb::LeaseGrantRequest};

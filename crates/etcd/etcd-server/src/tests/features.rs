@@ -18,7 +18,7 @@ fn refusal_of_sites(cluster: &mut Cluster) -> String {
 #[test]
 fn first_site_is_refused_if_another_member_archives_or_is_silent() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
-    cluster.config_mut(2).backups.archive.to = Some("archive".into());
+    cluster.config_mut(2).extensions.set(Enables(Feature::Archive));
     cluster.crash(2);
     cluster.leader();
     let refusal = refusal_of_sites(&mut cluster);
@@ -37,7 +37,7 @@ fn standby_of_another_member_counts_across_a_restart_until_it_is_gone() {
     cluster.crash_all();
     assert!(refusal_of_sites(&mut cluster).contains("the source of a standby"));
     cluster.handle(0).check_feature(Feature::Regions).unwrap_err();
-    cluster.config_mut(0).tikv.is_enabled = true;
+    cluster.config_mut(0).extensions.set(Enables(Feature::Regions));
     let refusal = cluster.start_without(0, &[]).unwrap_err().to_string();
     assert!(refusal.contains("a standby does not carry regions"), "{refusal}");
 
@@ -54,5 +54,15 @@ fn standby_counts_before_the_next_tick() {
         cluster.leader();
         cluster.handle(serving).0.feed.note_standby();
         assert!(refusal_of_sites(&mut cluster).contains("the source of a standby"));
+    }
+}
+
+/// Stands in for the settings of an extension.
+#[derive(Clone, Debug)]
+struct Enables(Feature);
+
+impl crate::ExtensionConfig for Enables {
+    fn features(&self) -> quorate_duties::Features {
+        quorate_duties::Features::of(self.0)
     }
 }

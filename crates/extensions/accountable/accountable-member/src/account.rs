@@ -3,21 +3,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
-    sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use parking_lot::Mutex;
 use quorate_accountable::{ChainFeed, KeyRegistry, PeerAnomaly};
-use quorate_etcd_kv::Reader;
+use quorate_etcd_server::account::AccountedMember;
 use quorate_raft::NodeId;
-
-/// The error of a member that is started in accountable mode on a state with sites.
-pub(crate) const HAS_SITES: &str = "this cluster is or was a site or a parent of sites, which does \
-    not work with --consensus accountable: start it without that flag, or restore a backup, which \
-    holds no sites";
-/// The error of a member that runs in another mode than its cluster.
-pub(crate) const RUNS_ACCOUNTABLE: &str =
-    "this cluster runs --consensus accountable, and this member was started with --consensus raft";
 
 /// The accountant, as the apply thread calls it.
 pub trait ChainObserver: Debug + Send + Sync {
@@ -31,8 +23,10 @@ pub trait ChainObserver: Debug + Send + Sync {
     fn await_snapshot(&self) -> anyhow::Result<()>;
 }
 
-#[derive(Debug, Default)]
+/// One member's state of the mode, outside its loops.
+#[derive(Debug)]
 pub(crate) struct AccountLink {
+    pub(crate) member: AccountedMember,
     pub(crate) observer: OnceLock<Weak<dyn ChainObserver>>,
     /// The protections of the backup that this member was restored from. Its revocations are in
     /// force here from the start. They reach the replicated registry only through the log, so that
@@ -40,8 +34,6 @@ pub(crate) struct AccountLink {
     pub(crate) inherited: KeyRegistry,
     /// The data directories that each member has signed.
     pub(crate) directories: Mutex<BTreeMap<u64, BTreeSet<u64>>>,
-    /// This process runs an accountant.
-    pub(crate) is_attached: AtomicBool,
     pub(crate) feed: Mutex<ChainFeed>,
     /// `None`: the replicated state is not in accountable mode.
     pub(crate) registry: Mutex<Option<Arc<KeyRegistry>>>,
@@ -56,14 +48,25 @@ pub(crate) struct AccountLink {
 
 impl AccountLink {
     /// # Errors
-    /// The member runs in accountable mode, and the inherited registry is damaged.
-    pub(crate) fn new(reader: &Reader, is_accountable: bool) -> anyhow::Result<Self> {
-        let stored = if is_accountable { reader.inherited_registry()? } else { None };
+    /// The inherited registry is damaged.
+    pub(crate) fn new(member: AccountedMember) -> anyhow::Result<Self> {
+        let stored = member.state.reader().inherited_registry()?;
         let inherited = stored.map(|stored| KeyRegistry::decode(&stored)).transpose();
         let inherited = inherited.map_err(|error| {
             anyhow::anyhow!("{error}: restore another backup, or this one with --drop-protections")
         })?;
-        Ok(Self { inherited: inherited.unwrap_or_default(), ..Self::default() })
+        Ok(Self {
+            member,
+            observer: OnceLock::new(),
+            inherited: inherited.unwrap_or_default(),
+            directories: Mutex::default(),
+            feed: Mutex::default(),
+            registry: Mutex::default(),
+            alarms: Mutex::default(),
+            anomalies: Arc::default(),
+            rejecting: Mutex::default(),
+            strangers: Mutex::default(),
+        })
     }
 
     pub(crate) fn observer(&self) -> Option<Arc<dyn ChainObserver>> {

@@ -3,53 +3,55 @@
 //! The first change of the key registry fixes the mode, and the chain begins with its entry. Both
 //! are committed with the run, so they depend on the log alone and not on this member's flags.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use anyhow::Context;
 use quorate_accountable::{
     ChainHead, ChainLink, KeyRegistry, LogPosition, PeerAnomaly, RegistryChange,
 };
 use quorate_etcd_kv::{AccountRecords, Applied, ApplyOutput, Reader, Reply, Store};
+use quorate_etcd_server::account::HashChain;
 use quorate_host::Run;
 use quorate_node::Envelope;
 use quorate_raft::{EntryKind, NodeId};
 
-use crate::screen::commands::Guarded;
-use crate::shared::{Shared, account::RUNS_ACCOUNTABLE};
+use crate::account::AccountLink;
+use crate::screen::commands::{Guarded, REFUSED};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Chain {
+    account: Arc<AccountLink>,
     /// `None`: the cluster is not in accountable mode.
     head: Option<ChainHead>,
     registry: KeyRegistry,
     /// Where the chain was loaded or began, its later links, and whether the registry changed,
-    /// since the last [`Chain::publish`].
+    /// since the last [`HashChain::publish`].
     start: Option<ChainHead>,
     links: Vec<ChainLink>,
     has_new_keys: bool,
 }
 
 impl Chain {
-    pub(crate) fn load(reader: &Reader) -> anyhow::Result<Self> {
+    pub(crate) fn load(account: Arc<AccountLink>, reader: &Reader) -> anyhow::Result<Self> {
         let AccountRecords { chain, keys } = reader.account_records()?;
-        let Some(chain) = chain else { return Ok(Self::default()) };
-        let head = Some(ChainHead::decode(&chain)?);
-        let registry = KeyRegistry::decode(&keys.context("the key registry is missing")?)?;
-        Ok(Self { head, registry, start: head, links: Vec::new(), has_new_keys: true })
+        let head = chain.map(|chain| ChainHead::decode(&chain)).transpose()?;
+        let registry = match head {
+            Some(_) => KeyRegistry::decode(&keys.context("the key registry is missing")?)?,
+            None => KeyRegistry::default(),
+        };
+        let has_new_keys = head.is_some();
+        Ok(Self { account, head, registry, start: head, links: Vec::new(), has_new_keys })
     }
 
-    /// How many entries of `run` may be applied together, and whether the first one's command is
-    /// refused. Runs end at different entries on each member, so a command that is judged on the
-    /// state must begin one.
-    pub(crate) fn screen(
-        &self,
-        shared: &Shared,
-        store: &Store,
-        run: &Run,
-    ) -> anyhow::Result<(usize, bool)> {
-        if !shared.config.is_accountable {
-            return Ok((run.len(), false));
-        }
+    fn me(&self) -> NodeId {
+        self.account.member.replica.host.identity.me
+    }
+}
+
+impl HashChain for Chain {
+    /// Runs end at different entries on each member, so a command that is judged on the state must
+    /// begin one.
+    fn screen(&self, store: &Store, run: &Run) -> anyhow::Result<(usize, Option<&'static [u8]>)> {
         let mut guarded = run.iter().map(|(_, entry)| {
             let sealed = (entry.meta.kind == EntryKind::Normal).then_some(&entry.payload)?;
             Guarded::of(Envelope::open(sealed).ok()?.command)
@@ -58,22 +60,16 @@ impl Chain {
         let is_allowed = first.map(|it| it.is_allowed(&store.reader(), self.head.is_some()));
         let is_refused = is_allowed.transpose().context("read the state")? == Some(false);
         if is_refused {
-            shared.account.anomalies.count(shared.host.identity.me, PeerAnomaly::IgnoredCommand);
+            self.account.anomalies.count(self.me(), PeerAnomaly::IgnoredCommand);
         }
-        Ok((1 + guarded.take_while(Option::is_none).count(), is_refused))
+        Ok((1 + guarded.take_while(Option::is_none).count(), is_refused.then(|| &**REFUSED)))
     }
 
-    /// Extends the chain by the applied part of `run`. Returns the records that changed.
-    pub(crate) fn extend(
-        &mut self,
-        me: NodeId,
-        run: &Run,
-        applied: Applied,
-        output: &ApplyOutput,
-    ) -> AccountRecords {
+    fn extend(&mut self, run: &Run, applied: Applied, output: &ApplyOutput) -> AccountRecords {
         if self.head.is_none() && output.accountable.is_empty() {
             return AccountRecords::default();
         }
+        let me = self.me();
         let (mut changes, mut replies) =
             (output.accountable.iter().peekable(), output.replies.iter());
         let mut revision = output.revisions.first().map_or(i64::MAX, |first| first.revision - 1);
@@ -91,6 +87,7 @@ impl Chain {
             }
             let reply = (entry.meta.kind == EntryKind::Normal).then(|| replies.next()).flatten();
             let made = reply.and_then(|reply| revision_of(reply.as_ref().ok()?));
+            // A request that changes no key reports the revision of an earlier one.
             let made = made.filter(|made| *made > revision);
             revision = made.unwrap_or(revision);
             let Some(head) = &mut self.head else { continue };
@@ -106,32 +103,34 @@ impl Chain {
         }
     }
 
-    /// Passes what has changed to the accountant.
-    pub(crate) fn publish(&mut self, shared: &Shared) {
+    fn certifies(&self) -> bool {
+        self.head.is_some() && self.registry.certifies_from.is_some()
+    }
+
+    fn publish(&mut self) {
         let Some(head) = self.head else { return };
-        let certifies = self.registry.certifies_from.is_some();
-        if certifies {
-            shared.certified.require(shared.state.reader.load_full());
-        }
         if std::mem::take(&mut self.has_new_keys) {
-            *shared.account.registry.lock() = Some(Arc::new(self.registry.clone()));
+            *self.account.registry.lock() = Some(Arc::new(self.registry.clone()));
         }
-        let mut feed = shared.account.feed.lock();
+        let mut feed = self.account.feed.lock();
         if let Some(start) = self.start.take() {
             feed.restart(start);
         }
         feed.extend(std::mem::take(&mut self.links), head);
         drop(feed);
-        if certifies && let Some(observer) = shared.account.observer() {
+        if self.certifies()
+            && let Some(observer) = self.account.observer()
+        {
             observer.wake();
         }
     }
 
-    /// # Errors
-    /// The state is in accountable mode, and this process runs no accountant.
-    pub(crate) fn check_mode(&self, shared: &Shared) -> anyhow::Result<()> {
-        let agrees = self.head.is_none() || shared.account.is_attached.load(Relaxed);
-        anyhow::ensure!(agrees, RUNS_ACCOUNTABLE);
+    fn before_snapshot(&self) -> anyhow::Result<()> {
+        self.account.observer().map_or(Ok(()), |observer| observer.await_snapshot())
+    }
+
+    fn reload(&mut self, reader: &Reader) -> anyhow::Result<()> {
+        *self = Self::load(Arc::clone(&self.account), reader)?;
         Ok(())
     }
 }

@@ -7,23 +7,13 @@ use std::fmt::Write;
 use clap::Subcommand;
 use quorate_advice::{AdviceAnswer, AdviceCall, AdviceMode, FamilyReport, ReportTable};
 use quorate_cli_common::{CliError, output};
-use quorate_etcd_proto::{
-    etcdserverpb::MemberListRequest,
-    inspect::{AdviceRequest, AdviceResponse},
+use quorate_ctl::{
+    client::{adviser, session::Session},
+    print::{Shown, plain},
+    verbs::cluster::member_id,
 };
-use serde::Serialize;
-use tonic::{Code, Status};
+use quorate_etcd_proto::etcdserverpb::MemberListRequest;
 use unicode_width::UnicodeWidthStr;
-
-use super::cluster::member_id;
-use crate::{
-    args::coded,
-    client::{
-        rpc::{ADVICE_CHANGE, Call},
-        session::{CallError, Session},
-    },
-    print::{Answer, Lines},
-};
 
 /// `advice`
 #[derive(Debug, Subcommand)]
@@ -149,25 +139,8 @@ pub(crate) async fn call(
     call: &AdviceCall,
 ) -> Result<AdviceAnswer, CliError> {
     let json = serde_json::to_string(call).map_err(anyhow::Error::from)?;
-    let request = AdviceRequest { member: member.unwrap_or(0), call: json };
     let is_read = matches!(call, AdviceCall::Status(_));
-    let call = if is_read { Call::of(&request) } else { Call::new(ADVICE_CHANGE, &request) };
-    let failed = |error: CallError| match error.status.as_ref().and_then(refusal) {
-        Some(why) => coded(1, why),
-        None => error.into(),
-    };
-    let response: AdviceResponse = session.connect().await?.start(call).await.map_err(failed)?;
-    let unread = |error| anyhow::anyhow!("the adviser's answer can't be read: {error}");
-    Ok(serde_json::from_str(&response.answer).map_err(unread)?)
-}
-
-/// The adviser's own error message, which is shown without a gRPC code.
-fn refusal(status: &Status) -> Option<String> {
-    if status.code() == Code::Unimplemented {
-        return Some("this server has no adviser: it is etcd, a store, or an older release".into());
-    }
-    let is_refusal = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument);
-    (is_refusal && !status.message().starts_with("etcdserver")).then(|| plain(status.message()))
+    adviser::parse(&adviser::call(session, member, json, is_read).await?)
 }
 
 /// Renders a report as text: its state, then its tables.
@@ -199,38 +172,13 @@ fn add_table(text: &mut String, table: &ReportTable) {
     }
 }
 
-/// Replaces control characters. Member names are user input, and must not control the terminal.
-pub(super) fn plain(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
-}
-
-/// Text for the `simple` and `fields` formats, and a value for `json`.
-pub(super) struct Shown<T>(pub(super) String, pub(super) T);
-
-impl<T: Serialize> Answer for Shown<T> {
-    fn simple(&self, out: &mut Lines) {
-        out.line(&self.0);
-    }
-
-    fn fields(&self, out: &mut Lines) {
-        self.0.lines().for_each(|line| out.quoted("Line", line.as_bytes()));
-    }
-
-    fn json(&self) -> impl Serialize {
-        &self.1
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_the_advisers_own_refusals_lose_their_code() {
-        let refused = Status::failed_precondition("there is no recovery 1");
-        assert_eq!(refusal(&refused).as_deref(), Some("there is no recovery 1"));
-        assert_eq!(refusal(&Status::invalid_argument("etcdserver: user name is empty")), None);
-        assert_eq!(refusal(&Status::unavailable("broken")), None);
+    fn doctor_asks_for_the_status() {
+        assert_eq!(serde_json::to_string(&AdviceCall::Status(None)).unwrap(), adviser::STATUS_CALL);
     }
 
     #[test]

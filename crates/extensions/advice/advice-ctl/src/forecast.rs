@@ -12,9 +12,9 @@ use clap::Subcommand;
 use quorate_advice::tune::{BAND_DAYS, Backtest, BandPoint, HOURS_LEAST};
 use quorate_advice::{FamilyReport, ReportTable};
 use quorate_cli_common::CliError;
+use quorate_ctl::{client::session::Session, print::Shown};
 
-use super::advice::{self, AdviceVerb, Shown, command_at, render};
-use crate::client::session::Session;
+use super::advice::{self, AdviceVerb, command_at, render};
 
 const FAMILY: &str = "forecast";
 /// The largest file of hourly values, in bytes.

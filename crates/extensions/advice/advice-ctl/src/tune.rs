@@ -7,9 +7,9 @@ use clap::Subcommand;
 use quorate_advice::FamilyReport;
 use quorate_advice::tune::{TuningObjective, TuningPlan};
 use quorate_cli_common::{CliError, flags};
+use quorate_ctl::{args::coded, client::session::Session, print::Shown, signals::StopSignals};
 
-use super::advice::{self, AdviceVerb, Shown, command_at, render};
-use crate::{args::coded, client::session::Session, signals::StopSignals};
+use super::advice::{self, AdviceVerb, command_at, render};
 
 const FAMILY: &str = "tuning";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ async fn follow(session: &Session) -> Result<FamilyReport, CliError> {
         if report.state != shown {
             shown = report.state;
             // Progress that cannot be shown is no reason to end the run.
-            let _ = writeln!(std::io::stderr(), "{}", advice::plain(&shown));
+            let _ = writeln!(std::io::stderr(), "{}", quorate_ctl::print::plain(&shown));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

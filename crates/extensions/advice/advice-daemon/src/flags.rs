@@ -1,13 +1,12 @@
 //! Flags for predictions, automatic recovery and leader placement.
 
-use quorate_advice_runner::AdviserSettings;
+use quorate_advice_runner::{AdviceFlags, AdviserSettings};
 use quorate_cli_common::flags::values::ValueError;
 use quorate_etcd_server::ServerConfig;
 
-use super::{Flag, Modes, Protects, duration, text};
-use crate::flags::settings::Draft;
+use quorate_daemon::flags::table::{Draft, Flag, Modes, Protects, duration, text};
 
-pub(super) const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     text(
         "advice",
         "FAMILY=MODE,...",
@@ -55,7 +54,7 @@ pub(super) const FLAGS: &[Flag] = &[
 
 fn leader_preference(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     text.parse::<quorate_advice::locality::LeaderPreference>()?;
-    draft.upkeep.leader_preference = text.into();
+    draft.extensions.edit::<AdviceFlags>().leader_preference = text.into();
     Ok(())
 }
 
@@ -64,18 +63,25 @@ fn leader_hold_time(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     if time.as_secs() == 0 {
         return Err("less than 1s".to_owned());
     }
-    draft.upkeep.leader_hold_time = time;
+    draft.extensions.edit::<AdviceFlags>().leader_hold_time = time;
     Ok(())
 }
 
 fn advice(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    AdviserSettings::of(&ServerConfig { advice: text.into(), ..ServerConfig::default() })?;
-    draft.upkeep.advice = text.into();
+    check(AdviceFlags { advice: text.into(), ..AdviceFlags::default() })?;
+    draft.extensions.edit::<AdviceFlags>().advice = text.into();
     Ok(())
 }
 
 fn recovery_auto(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    AdviserSettings::of(&ServerConfig { recovery_auto: text.into(), ..ServerConfig::default() })?;
-    draft.upkeep.recovery_auto = text.into();
+    check(AdviceFlags { recovery_auto: text.into(), ..AdviceFlags::default() })?;
+    draft.extensions.edit::<AdviceFlags>().recovery_auto = text.into();
     Ok(())
+}
+
+/// Checks one flag beside the defaults of the others, so that the error is about that flag.
+fn check(flags: AdviceFlags) -> Result<(), ValueError> {
+    let mut config = ServerConfig::default();
+    config.extensions.set(flags);
+    AdviserSettings::of(&config).map(drop)
 }

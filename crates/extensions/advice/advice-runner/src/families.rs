@@ -6,7 +6,7 @@ use quorate_advice::{
 };
 use quorate_etcd_server::ServerConfig;
 
-use crate::AdviserSettings;
+use crate::{AdviceFlags, AdviserSettings};
 
 /// In the order of their ticks: an earlier family's action goes first.
 pub(crate) fn all(
@@ -24,7 +24,7 @@ pub(crate) fn all(
         Box::new(RecoveryManager::new(settings.automatic.clone())),
         Box::new(PlacementFamily::new(
             settings.preference,
-            config.leader_hold_time,
+            config.extensions.of::<AdviceFlags>().leader_hold_time,
             config.read_leases,
         )),
     ]

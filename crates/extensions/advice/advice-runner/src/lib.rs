@@ -25,4 +25,4 @@ mod service;
 mod settings;
 
 pub use service::{AbsentAdviser, MemberAdviser, RebuildHook};
-pub use settings::AdviserSettings;
+pub use settings::{AdviceFlags, AdviserSettings};

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_advice::{AdviceAnswer, AdviceCall, Adviser, SeriesHistory};
 use quorate_etcd_api::{
-    SiteAnswer, backend::Backend, handle::advice::AdviceService, metrics::Metrics,
+    JsonAnswer, backend::Backend, handle::advice::AdviceService, metrics::Metrics,
 };
 use quorate_etcd_proto::inspect::AdviceRequest;
 use quorate_etcd_server::{Handle, Respond, Respondent, ServerConfig};
@@ -181,7 +181,7 @@ fn enqueue(questions: &mpsc::Sender<WaitingQuestion>, question: WaitingQuestion)
 }
 
 impl AdviceService for MemberAdviser {
-    fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> SiteAnswer {
+    fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> JsonAnswer {
         Box::pin(async move {
             let call = parse(&request.call, may_change)?;
             let (me, is_read) = (self.handle.identity().member_id, !may_change);
@@ -203,7 +203,7 @@ impl AdviceService for MemberAdviser {
 pub struct AbsentAdviser(pub &'static str);
 
 impl AdviceService for AbsentAdviser {
-    fn call(self: Arc<Self>, _: AdviceRequest, _: bool) -> SiteAnswer {
+    fn call(self: Arc<Self>, _: AdviceRequest, _: bool) -> JsonAnswer {
         Box::pin(std::future::ready(Err(Status::failed_precondition(self.0))))
     }
 }

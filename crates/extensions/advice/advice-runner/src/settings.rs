@@ -1,11 +1,44 @@
 //! The values of `--advice` and `--recovery-auto`.
 
+use std::time::Duration;
+
 use quorate_advice::{
     AdviceMode, Adviser, placement::LeaderPreference, recovery::AutomaticRemedies,
 };
-use quorate_etcd_server::ServerConfig;
+use quorate_duties::{Feature, Features};
+use quorate_etcd_server::{ExtensionConfig, ServerConfig};
 
 use crate::{families, knobs};
+
+/// The values of the adviser's flags.
+#[derive(Clone, Debug)]
+pub struct AdviceFlags {
+    /// `--advice`.
+    pub advice: String,
+    /// `--recovery-auto`.
+    pub recovery_auto: String,
+    /// `--leader-preference`.
+    pub leader_preference: String,
+    /// How long another member has to be the better leader.
+    pub leader_hold_time: Duration,
+}
+
+impl Default for AdviceFlags {
+    fn default() -> Self {
+        Self {
+            advice: String::new(),
+            recovery_auto: "slow-disk:move-leader".into(),
+            leader_preference: "allow".into(),
+            leader_hold_time: Duration::from_mins(5),
+        }
+    }
+}
+
+impl ExtensionConfig for AdviceFlags {
+    fn features(&self) -> Features {
+        Features::default().set(Feature::Advice, !matches!(self.advice.as_str(), "" | "off"))
+    }
+}
 
 /// The adviser's configuration.
 #[derive(Clone, Debug, Default)]
@@ -24,12 +57,13 @@ impl AdviserSettings {
     /// # Errors
     /// A family, a mode or a remedy is unknown.
     pub fn of(config: &ServerConfig) -> Result<Option<Self>, String> {
-        let automatic = config.recovery_auto.parse()?;
-        let preference = config.leader_preference.parse()?;
-        if config.advice == "off" {
+        let flags: AdviceFlags = config.extensions.of();
+        let automatic = flags.recovery_auto.parse()?;
+        let preference = flags.leader_preference.parse()?;
+        if flags.advice == "off" {
             return Ok(None);
         }
-        let items = config.advice.split(',').map(str::trim).filter(|item| !item.is_empty());
+        let items = flags.advice.split(',').map(str::trim).filter(|item| !item.is_empty());
         let modes = items.map(|item| {
             let (family, mode) = item.split_once('=').unwrap_or(("all", item));
             Ok((family.to_owned(), mode.parse()?))
@@ -55,7 +89,9 @@ mod tests {
     #[test]
     fn flags_name_families_and_modes_that_exist() {
         let of = |advice: &str| {
-            AdviserSettings::of(&ServerConfig { advice: advice.into(), ..ServerConfig::default() })
+            let mut config = ServerConfig::default();
+            config.extensions.edit::<AdviceFlags>().advice = advice.into();
+            AdviserSettings::of(&config)
         };
         assert!(of("off").unwrap().is_none());
         let modes = of("shadow, recovery=act").unwrap().unwrap().modes;

@@ -35,7 +35,7 @@ impl TargetUrl {
         if text.is_empty() {
             return Err(format!("the target is empty: {SERVED}"));
         }
-        let Some((scheme, rest)) = split_scheme(text) else {
+        let Some((scheme, rest)) = quorate_text::split_scheme(text) else {
             return Ok(Self::Directory(text.into()));
         };
         let meant = scheme.trim().to_ascii_lowercase();
@@ -63,13 +63,7 @@ impl TargetUrl {
     /// # Errors
     /// It begins like one.
     pub fn local_path(path: &Path) -> Result<(), String> {
-        match split_scheme(&path.to_string_lossy()) {
-            None => Ok(()),
-            Some((scheme, _)) => Err(format!(
-                "{scheme}: begins a URL, but this takes a local path: use `quorate backup` for a \
-                 bucket; for a local path of that name, write ./{scheme}:…"
-            )),
-        }
+        quorate_text::check_local_path(&path.to_string_lossy())
     }
 
     /// Prepares the target for calls, without making one. It reads in parallel when it is asked to.
@@ -93,20 +87,6 @@ impl fmt::Display for TargetUrl {
             Self::Bucket(location) => write!(f, "{location}"),
         }
     }
-}
-
-/// A scheme of RFC 3986, and the text after its colon. The colon of a time of day, as in
-/// `backup-14:05.db`, ends no scheme.
-fn split_scheme(text: &str) -> Option<(&str, &str)> {
-    let (scheme, rest) = text.split_once(':')?;
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "+-.".contains(it);
-    let is_scheme =
-        scheme.starts_with(|it: char| it.is_ascii_alphabetic()) && scheme.chars().all(is_allowed);
-    let is_time = scheme.ends_with(|it: char| it.is_ascii_digit())
-        && rest.starts_with(|it: char| it.is_ascii_digit())
-        && !scheme.eq_ignore_ascii_case("s3");
-    let is_misspelt = rest.starts_with("//") && !scheme.contains('/');
-    ((is_scheme && !is_time) || is_misspelt).then_some((scheme, rest))
 }
 
 #[cfg(test)]

@@ -8,13 +8,11 @@ use std::{
 use anyhow::{Context, Result};
 use quorate_archive_target::Target;
 use quorate_cli_common::progress::{ProgressReporter, ProgressUnit};
+use quorate_ctl::backup_file::{draft_of, publish};
 use quorate_etcd_archive::copies::FullCopy;
 use tempfile::TempDir;
 
-use crate::{
-    backup_file::{draft_of, publish},
-    backup_manifest::WholeBackupDraft,
-};
+use crate::manifest::WholeBackupDraft;
 
 /// Downloads and checks a copy into a temporary directory below `scratch`. Encrypted files stay
 /// encrypted.

@@ -14,17 +14,16 @@ use quorate_cli_common::{
     go,
     progress::{ProgressReporter, ProgressUnit, files},
 };
+use quorate_ctl::{
+    backup_file::{MANIFEST, directory_of, draft_of, publish},
+    print::{Answer, Lines},
+};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::copies::CopyFileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
-
-use crate::{
-    backup_file::{MANIFEST, directory_of, draft_of, publish},
-    print::{Answer, Lines},
-};
 
 const FORMAT: u64 = 1;
 const PARTS: [BackupPart; 2] = [BackupPart::Keys, BackupPart::Regions];
@@ -182,7 +181,7 @@ impl WholeBackup {
     /// Reads the manifest, and checks every file against it.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         let (shown, path) = (dir.display(), dir.join(MANIFEST));
-        if let Some(kind) = crate::backup_keys::kind_of(dir) {
+        if let Some(kind) = quorate_ctl::backup_keys::kind_of(dir) {
             bail!("{shown} is no directory of a whole backup, but {kind}");
         }
         ensure!(dir.is_dir(), "there is no directory {shown}");

@@ -12,14 +12,12 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_age::{AgeFile, BackupRecipients};
+use quorate_ctl::{backup_keys::DecryptionArgs, client::pd_http::PdHttp};
 use quorate_tikv_api::StoppedRegions;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::{
-    backup_keys::{BackupSink, DecryptionArgs},
-    client::pd_http::PdHttp,
-};
+use crate::encryption::{BackupSink, Decrypt};
 
 const FORMAT: u64 = 1;
 /// The size limit of the file. The rules of a cluster take less than half of it.
@@ -103,11 +101,11 @@ impl RegionSettings {
     pub(crate) fn save(&self, path: &Path, recipients: Option<&BackupRecipients>) -> Result<()> {
         let whole =
             SettingsFile { quorate_settings: FORMAT, sha256: self.checksum()?, content: self };
-        let draft = crate::backup_file::draft_of(path)?;
+        let draft = quorate_ctl::backup_file::draft_of(path)?;
         let mut sink = BackupSink::begin(draft.as_file(), recipients)?;
         writeln!(sink, "{}", serde_json::to_string_pretty(&whole)?)?;
         sink.finish()?;
-        crate::backup_file::publish(draft, path)
+        quorate_ctl::backup_file::publish(draft, path)
     }
 
     /// Reads and verifies the file at `path`, which is encrypted if there is a private key.

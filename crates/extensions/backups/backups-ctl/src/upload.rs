@@ -17,6 +17,7 @@ use quorate_cli_common::{
     go,
     progress::{ProgressReporter, ProgressUnit, files},
 };
+use quorate_ctl::print::{Answer, Lines};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{
     copies::{self, CopyFileKind, CopyWriter, FullCopy},
@@ -26,11 +27,7 @@ use serde::Serialize;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{
-    backup_copy::Counted,
-    backup_manifest::WholeBackup,
-    print::{Answer, Lines},
-};
+use crate::{fetch::Counted, manifest::WholeBackup};
 
 /// The longest name of a kept copy.
 const KEEP_NAME_BYTES_MAX: usize = 64;

@@ -9,8 +9,7 @@ use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit},
 };
-
-use crate::{
+use quorate_ctl::{
     Program,
     args::{Global, syntax},
     client::session::{CallError, Session},
@@ -18,6 +17,7 @@ use crate::{
     print::Format,
     signals::StopSignals,
 };
+use quorate_tikv_client::{DialFuture, Dialer};
 
 #[derive(Debug, Parser)]
 #[command(name = "quorate bench", about = "Measure clusters of Quorate, etcd or TiKV, and compare them", long_about = None)]
@@ -32,7 +32,7 @@ struct BenchLine {
 }
 
 /// The command's grammar, for completions and the manual.
-pub fn grammar() -> clap::Command {
+pub(crate) fn grammar() -> clap::Command {
     syntax::grammar::<BenchLine>()
 }
 
@@ -40,7 +40,7 @@ pub fn grammar() -> clap::Command {
 ///
 /// # Errors
 /// The arguments are invalid, or a cluster rejects a request or returns a wrong result.
-pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let BenchLine { mut bench, plot, mut global } = match syntax::parse(grammar(), arguments) {
         Ok(line) => line,
         Err(error) => return not_run(Program::Quorate, &error),
@@ -61,7 +61,8 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 
 /// The warning for a build with this optimisation level; none for `release` and `dist`.
 fn build_warning(level: &str) -> Option<&'static str> {
-    (level != "3").then_some(
+    // The release profile optimises this crate for size.
+    (!["s", "3"].contains(&level)).then_some(
         "warning: this is not a release build, so its figures are too low; \
          measure with the program of `cargo build --release`",
     )
@@ -87,7 +88,7 @@ async fn measure(
         Some(floor) => output::line(format_args!("{floor}\n"))?,
         None => {}
     }
-    let dial: Arc<dyn Dial> = Arc::new(session.clone());
+    let dial: Arc<dyn Dial> = Arc::new(SessionDial(session.clone()));
     for load in loads {
         let progress =
             ProgressReporter::begin(&load.name, ProgressUnit::Items("runs"), Some(bench.runs()));
@@ -108,13 +109,23 @@ async fn measure(
     Ok(())
 }
 
-impl Dial for Session {
+/// Dials the subjects as a session dials its endpoints.
+#[derive(Debug)]
+struct SessionDial(Session);
+
+impl Dialer for SessionDial {
+    fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a> {
+        Box::pin(async { Ok(self.0.dial_direct(url).await?.0) })
+    }
+}
+
+impl Dial for SessionDial {
     /// Fetches a token from this endpoint, because the cached one may be another cluster's.
     fn dial_as_user<'a>(&'a self, endpoint: &'a str) -> UserDialFuture<'a> {
         Box::pin(async move {
-            let (channel, usual) = self.dial_direct(endpoint).await?;
-            self.credentials.forget_token();
-            let token = self.credentials.token(usual).await;
+            let (channel, usual) = self.0.dial_direct(endpoint).await?;
+            self.0.credentials.forget_token();
+            let token = self.0.credentials.token(usual).await;
             Ok(channel.with_token(token.map_err(|status| anyhow!(CallError::from(status).text))?))
         })
     }
@@ -127,6 +138,7 @@ mod tests {
     #[test]
     fn only_a_release_build_has_no_warning() {
         assert!(build_warning("0").unwrap().contains("--release"));
+        assert_eq!(build_warning("s"), None);
         assert_eq!(build_warning("3"), None);
     }
 }

@@ -6,21 +6,22 @@ use std::{collections::BTreeMap, time::Instant};
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
-use quorate_duties::{ProcessHealth, codes::members::QUOTA_ALARM};
-use quorate_etcd_kv::{Setting, SettingChange, SettingRequest};
-use quorate_etcd_signed::faulty;
-
-use super::{
-    report,
-    storage::{self, StorageFlag},
-};
-use crate::{
+use quorate_ctl::{
     client::{
         channel::Channel,
         session::{CallError, RESUME_PAUSE, Session},
     },
     print::shown_text,
+    verbs::settings::{
+        report,
+        storage::{self, StorageFlag},
+    },
 };
+use quorate_duties::{ProcessHealth, codes::members::QUOTA_ALARM};
+use quorate_etcd_kv::{Setting, SettingChange, SettingRequest};
+use quorate_etcd_signed::faulty;
+
+use crate::signed;
 
 /// A member that has reported its settings.
 struct Reached {
@@ -103,7 +104,7 @@ fn most_common<T: Ord>(items: impl Iterator<Item = T>) -> Option<(T, usize)> {
 }
 
 /// Warns of each setting in which the members at `--endpoints` differ.
-pub(super) async fn warn_of_differences(session: &Session) {
+pub(crate) async fn warn_of_differences(session: &Session) {
     let survey = Survey::of(session).await;
     let names = survey.names();
     for flag in StorageFlag::ALL {
@@ -124,7 +125,7 @@ pub(super) async fn warn_of_differences(session: &Session) {
 
 /// Gives `text` to every member as the flag's value; `None` lets their flags count. Returns the
 /// report of a member that has taken it.
-pub(super) async fn change(
+pub(crate) async fn change(
     session: &Session,
     flag: StorageFlag,
     text: Option<&str>,
@@ -255,7 +256,7 @@ async fn give(
     value: &str,
 ) -> Result<(), CallError> {
     let (name, value) = (flag.setting().to_owned(), value.to_owned().into());
-    if let Some(signer) = &session.signer {
+    if let Some(signer) = signed::client(session) {
         return Ok(signer.change_setting(SettingChange { name, version: 0, value }).await?);
     }
     let request = SettingRequest { name, replace: Some(Setting { version: 0, value }) };

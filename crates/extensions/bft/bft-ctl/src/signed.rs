@@ -1,6 +1,16 @@
 //! Signed requests: a channel's calls, served by the client of `quorate-etcd-signed`.
 
+use std::{any::Any, sync::Arc};
+
 use quorate_cli_common::CliError;
+use quorate_ctl::{
+    args::bad_arguments,
+    client::{
+        rpc::Encoded,
+        session::{Pending, Session},
+        signer::Signer,
+    },
+};
 use quorate_etcd_signed::{Client, read_keys};
 use tonic::{
     Streaming,
@@ -9,11 +19,8 @@ use tonic::{
     codegen::http::{Request, Response},
 };
 
-use super::{rpc::Encoded, session::Session};
-use crate::args::bad_arguments;
-
 /// The client that the flags ask for, if any.
-pub(super) fn client(session: &Session) -> Result<Option<Client>, CliError> {
+pub(crate) fn open(session: &Session) -> Result<Option<Arc<dyn Signer>>, CliError> {
     let global = &session.global;
     let keys = read_keys(
         global.signing_key_file.as_deref(),
@@ -31,17 +38,43 @@ pub(super) fn client(session: &Session) -> Result<Option<Client>, CliError> {
     let endpoints = session.endpoints().into_iter().map(target).collect::<Result<Vec<_>, _>>()?;
     // The client's error tells what each member did, so it must come before the command's timeout.
     let timeout = global.command_timeout / 10 * 9;
-    Client::new(keys, &endpoints, timeout).map(Some).map_err(bad_arguments)
+    let client = Client::new(keys, &endpoints, timeout).map_err(bad_arguments)?;
+    Ok(Some(Arc::new(SignedClient(client))))
+}
+
+/// The session's client, if it has a signing key.
+pub(crate) fn client(session: &Session) -> Option<&Client> {
+    let signer: &dyn Any = session.signer.as_deref()?;
+    signer.downcast_ref::<SignedClient>().map(|it| &it.0)
+}
+
+#[derive(Debug)]
+struct SignedClient(Client);
+
+impl Signer for SignedClient {
+    fn serves(&self, path: &str) -> bool {
+        Client::serves(path)
+    }
+
+    fn send(&self, request: Request<Body>) -> Pending<'_, Response<Body>> {
+        Box::pin(send(&self.0, request))
+    }
 }
 
 /// Makes a call, and returns the response that a server would give.
-pub(super) async fn send(client: &Client, request: Request<Body>) -> Response<Body> {
+async fn send(client: &Client, request: Request<Body>) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let requests = Streaming::new_request(Encoded, body, None, Some(usize::MAX));
+    let requests = Streaming::new_request(Encoded::default(), body, None, Some(usize::MAX));
     match client.call(head.uri.path(), Box::pin(requests)).await {
         Ok(responses) => {
             let plain = SingleMessageCompressionOverride::default();
-            Response::new(Body::new(EncodeBody::new_server(Encoded, responses, None, plain, None)))
+            Response::new(Body::new(EncodeBody::new_server(
+                Encoded::default(),
+                responses,
+                None,
+                plain,
+                None,
+            )))
         }
         Err(status) => status.into_http(),
     }

@@ -8,15 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_cli_common::{CliError, output};
-use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
-
-use crate::{
+use quorate_ctl::{
     args::{bad_arguments, coded},
     client::session::{CallError, Session},
 };
+use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 /// The response to `request`, if enough endpoints agree on it.
-pub(super) async fn range(
+pub(crate) async fn range(
     session: &Session,
     mut request: RangeRequest,
 ) -> Result<RangeResponse, CliError> {

@@ -15,7 +15,9 @@ use quorate_etcd_api::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
         SnapshotStream, Status,
     },
+    layers::{BackendLayers, LeaseClock},
     open_views::OpenViews,
+    sites::LayerFuture,
     watches::Watches,
 };
 use quorate_etcd_disk::backup::Export;
@@ -43,6 +45,54 @@ use crate::{
 
 /// How often a member that has approved a change checks whether it has taken effect.
 const APPROVAL_POLL: Duration = Duration::from_millis(20);
+
+impl BackendLayers for BftHandle {
+    fn lease_clock(&self) -> Option<&dyn LeaseClock> {
+        Some(self)
+    }
+
+    fn member_setting<'a>(
+        &'a self,
+        caller: Option<&'a Caller>,
+        request: &'a SettingRequest,
+    ) -> Option<LayerFuture<'a, Setting>> {
+        Some(Box::pin(self.own_setting(caller, request)))
+    }
+}
+
+impl LeaseClock for BftHandle {
+    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
+        let clock_ms = self.0.published.lock().lease_clock_ms;
+        let left = remaining_seconds(&**self.reader().view(), id, clock_ms).map_err(internal)?;
+        Ok(left.map(|(remaining_ttl, granted_ttl)| LeaseTimeToLive { remaining_ttl, granted_ttl }))
+    }
+}
+
+impl BftHandle {
+    /// Reads or changes a setting of this member alone.
+    pub(crate) async fn own_setting(
+        &self,
+        caller: Option<&Caller>,
+        request: &SettingRequest,
+    ) -> Result<Setting, ServerError> {
+        let SettingRequest { name, replace } = request;
+        let Setting { version, value } = replace.clone().unwrap_or_default();
+        let change = SettingChange { name: name.clone(), version, value };
+        settings::check(&change)?;
+        if replace.is_some() {
+            self.read_barrier().await?;
+            self.reader().access(caller)?.root()?;
+            if self.requires_signatures() {
+                return Err(settings::unsigned());
+            }
+            self.refuse_member(caller, "a setting")?;
+            let (answerer, answer) = oneshot::channel();
+            self.0.tell(|inbox| inbox.settings.push((change, answerer)));
+            answer.await.unwrap_or(Err(ServerError::Timeout))?;
+        }
+        Ok(self.0.settings.lock().get(name))
+    }
+}
 
 impl Backend for BftHandle {
     fn identity(&self) -> Identity {
@@ -213,14 +263,8 @@ impl Backend for BftHandle {
         self.stored_time_to_live(id)
     }
 
-    fn replicates_lease_clock(&self) -> bool {
-        true
-    }
-
-    fn stored_time_to_live(&self, id: i64) -> Result<Option<LeaseTimeToLive>, ServerError> {
-        let clock_ms = self.0.published.lock().lease_clock_ms;
-        let left = remaining_seconds(&**self.reader().view(), id, clock_ms).map_err(internal)?;
-        Ok(left.map(|(remaining_ttl, granted_ttl)| LeaseTimeToLive { remaining_ttl, granted_ttl }))
+    fn layers(&self) -> Option<&dyn BackendLayers> {
+        Some(self)
     }
 
     fn lease_count(&self) -> usize {
@@ -265,29 +309,6 @@ impl Backend for BftHandle {
 
     async fn raise_level(&self, _: Option<&Caller>, level: u32) -> Result<(), ServerError> {
         Err(ServerError::LevelRefused(level, "--consensus bft has no feature levels".into()))
-    }
-
-    async fn own_setting(
-        &self,
-        caller: Option<&Caller>,
-        request: &SettingRequest,
-    ) -> Result<Option<Setting>, ServerError> {
-        let SettingRequest { name, replace } = request;
-        let Setting { version, value } = replace.clone().unwrap_or_default();
-        let change = SettingChange { name: name.clone(), version, value };
-        settings::check(&change)?;
-        if replace.is_some() {
-            self.read_barrier().await?;
-            self.reader().access(caller)?.root()?;
-            if self.requires_signatures() {
-                return Err(settings::unsigned());
-            }
-            self.refuse_member(caller, "a setting")?;
-            let (answerer, answer) = oneshot::channel();
-            self.0.tell(|inbox| inbox.settings.push((change, answerer)));
-            answer.await.unwrap_or(Err(ServerError::Timeout))?;
-        }
-        Ok(Some(self.0.settings.lock().get(name)))
     }
 
     fn snapshot(&self) -> Result<SnapshotStream, ServerError> {

@@ -103,7 +103,7 @@ impl Link {
             Connection::Failed(at, why) if at.elapsed() < REDIAL_PAUSE => return Err(why.clone()),
             Connection::Closed | Connection::Failed(..) => {}
         }
-        let dial = Box::pin(Channel::connect_untrusted(&self.target));
+        let dial = Channel::connect_untrusted(&self.target);
         let dialled = match timeout(DIAL_TIMEOUT, dial).await {
             Ok(Ok(channel)) => Ok(channel.with_response_bytes_max(MESSAGE_BYTES_MAX)),
             Ok(Err(error)) => Err(format!("cannot connect: {error}")),

@@ -14,7 +14,7 @@ use http::{Response, request::Parts};
 use parking_lot::Mutex;
 use quorate_duties::DiskRoom;
 use quorate_etcd_api::{
-    Site, SiteAnswer, SiteVisitor, backend::Backend, errors::EtcdError, metrics::Metrics,
+    ConsolePages, ConsoleVisitor, JsonAnswer, backend::Backend, errors::EtcdError, metrics::Metrics,
 };
 use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_server::{Respond, Respondent, ServerConfig};
@@ -96,7 +96,11 @@ impl BftConsole {
         self.events.note_members(&self.handle);
     }
 
-    async fn answer(self: Arc<Self>, visitor: SiteVisitor, body: &[u8]) -> Result<Value, Status> {
+    async fn answer(
+        self: Arc<Self>,
+        visitor: ConsoleVisitor,
+        body: &[u8],
+    ) -> Result<Value, Status> {
         let call = serde_json::from_slice(body).map_err(|_| Status::unimplemented(NOT_SERVED))?;
         let (user, console) = (visitor.user.as_deref(), Arc::clone(&self));
         match call {
@@ -181,7 +185,7 @@ impl BftConsole {
         Ok(timeline::gather(&cluster, None, |id, it| Arc::clone(&self).ask(id, it)).await)
     }
 
-    async fn support_bundle(self: Arc<Self>, visitor: SiteVisitor) -> Result<Value, Status> {
+    async fn support_bundle(self: Arc<Self>, visitor: ConsoleVisitor) -> Result<Value, Status> {
         let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
         let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);
         let parts = ClusterParts { cluster, timeline, stores: None, is_root_confirmed };
@@ -258,12 +262,12 @@ impl Respondent for BftConsole {
     }
 }
 
-impl Site for BftConsole {
+impl ConsolePages for BftConsole {
     fn file(&self, name: &str, request: &Parts) -> Response<Bytes> {
         files::serve(name, request)
     }
 
-    fn call(self: Arc<Self>, visitor: SiteVisitor, body: Vec<u8>) -> SiteAnswer {
+    fn call(self: Arc<Self>, visitor: ConsoleVisitor, body: Vec<u8>) -> JsonAnswer {
         Box::pin(async move { Ok(self.answer(visitor, &body).await?.to_string().into()) })
     }
 }

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use quorate_cli_common::flags::secrets::shown;
 use quorate_duties::ProcessHealth;
 use quorate_etcd_api::{
-    SiteVisitor,
+    ConsoleVisitor,
     backend::{Backend, ServerError},
     errors::EtcdError,
     examination::wall_clock_ms,
@@ -41,7 +41,10 @@ const PARTS: [(&str, Question); 4] = [
 
 /// Requires the role `root`. A bundle is most needed without a quorum, when that role can't be
 /// confirmed; the result is then `false`, and the bundle gets only what any user may see.
-pub(crate) async fn confirm(handle: &impl Backend, visitor: &SiteVisitor) -> Result<bool, Status> {
+pub(crate) async fn confirm(
+    handle: &impl Backend,
+    visitor: &ConsoleVisitor,
+) -> Result<bool, Status> {
     if !visitor.is_root {
         return Err(EtcdError::PermissionDenied.into());
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use quorate_etcd_api::{SiteVisitor, backend::Backend, errors::EtcdError};
+use quorate_etcd_api::{ConsoleVisitor, backend::Backend, errors::EtcdError};
 use quorate_etcd_server::invariants::{Ruling, judge};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -89,7 +89,7 @@ pub(crate) fn member_id(text: &str) -> Result<u64, Status> {
 
 /// The caller's own permissions, as `user get` and `role get` would show them. Pages use them to
 /// offer only allowed actions; the gateway enforces them.
-pub(crate) fn rights(handle: &impl Backend, visitor: &SiteVisitor) -> Value {
+pub(crate) fn rights(handle: &impl Backend, visitor: &ConsoleVisitor) -> Value {
     let reader = handle.reader();
     let auth = reader.auth();
     let roles = visitor.user.iter().filter_map(|name| auth.user(name)).flat_map(|user| &user.roles);
@@ -104,7 +104,7 @@ pub(crate) fn rights(handle: &impl Backend, visitor: &SiteVisitor) -> Value {
 }
 
 /// Logs a line in the format of the API's audit log.
-pub(crate) fn audit(visitor: &SiteVisitor, subject: &str, outcome: &Result<Value, Status>) {
+pub(crate) fn audit(visitor: &ConsoleVisitor, subject: &str, outcome: &Result<Value, Status>) {
     let (user, error) = (visitor.user.as_deref(), outcome.as_ref().err().map(Status::message));
     let subject = format!("{subject:.COMPLAINT_CHARS_MAX$}");
     let remote = visitor.remote.map(tracing::field::display);
@@ -114,7 +114,7 @@ pub(crate) fn audit(visitor: &SiteVisitor, subject: &str, outcome: &Result<Value
 impl Console {
     pub(crate) async fn answer(
         self: &Arc<Self>,
-        visitor: &SiteVisitor,
+        visitor: &ConsoleVisitor,
         body: &[u8],
     ) -> Result<Value, Status> {
         let (user, call) = (visitor.user.as_deref(), Call::parse(body)?);
@@ -223,7 +223,7 @@ impl Console {
         }
     }
 
-    async fn invariants(self: Arc<Self>, visitor: SiteVisitor) -> Result<Value, Status> {
+    async fn invariants(self: Arc<Self>, visitor: ConsoleVisitor) -> Result<Value, Status> {
         let mut survey = self.handle.survey().await;
         if visitor.is_root {
             match self.handle.confirm_root(visitor.caller.as_ref()).await {

@@ -3,7 +3,7 @@
 
 use std::{fmt::Debug, sync::Arc};
 
-use quorate_etcd_api::{SiteVisitor, backend::Backend};
+use quorate_etcd_api::{ConsoleVisitor, backend::Backend};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
@@ -44,7 +44,7 @@ impl ConsensusCall {
 pub trait ConsensusSource: Debug + Send + Sync {
     /// Answers a call; it may block for seconds. The role `root` has been checked for all calls but
     /// `Status`, `Ready` and `Receipt`.
-    fn answer(&self, call: ConsensusCall, visitor: &SiteVisitor) -> Result<Value, Status>;
+    fn answer(&self, call: ConsensusCall, visitor: &ConsoleVisitor) -> Result<Value, Status>;
 }
 
 impl Console {
@@ -56,7 +56,7 @@ impl Console {
     pub(crate) async fn answer_consensus(
         self: Arc<Self>,
         call: ConsensusCall,
-        visitor: SiteVisitor,
+        visitor: ConsoleVisitor,
     ) -> Result<Value, Status> {
         let Some(source) = self.consensus.get().cloned() else {
             if call != ConsensusCall::Status {

@@ -52,7 +52,9 @@ use http::{Response, request::Parts};
 use parking_lot::Mutex;
 use quorate_advice_runner::MemberAdviser;
 use quorate_duties::DiskRoom;
-use quorate_etcd_api::{Site, SiteAnswer, SiteVisitor, backend::Backend, metrics::Metrics};
+use quorate_etcd_api::{
+    ConsolePages, ConsoleVisitor, JsonAnswer, backend::Backend, metrics::Metrics,
+};
 use quorate_etcd_server::{Handle, ServerConfig};
 use serde::Serialize;
 
@@ -167,12 +169,12 @@ impl Console {
     }
 }
 
-impl Site for Console {
+impl ConsolePages for Console {
     fn file(&self, name: &str, request: &Parts) -> Response<Bytes> {
         files::serve(name, request)
     }
 
-    fn call(self: Arc<Self>, visitor: SiteVisitor, body: Vec<u8>) -> SiteAnswer {
+    fn call(self: Arc<Self>, visitor: ConsoleVisitor, body: Vec<u8>) -> JsonAnswer {
         Box::pin(async move { Ok(self.answer(&visitor, &body).await?.to_string().into()) })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_etcd_api::SiteVisitor;
+use quorate_etcd_api::ConsoleVisitor;
 use serde_json::Value;
 use tonic::Status;
 
@@ -24,7 +24,7 @@ impl Console {
 
     pub(crate) async fn support_bundle(
         self: Arc<Self>,
-        visitor: SiteVisitor,
+        visitor: ConsoleVisitor,
     ) -> Result<Value, Status> {
         let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
         let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);

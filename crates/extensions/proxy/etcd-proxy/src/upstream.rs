@@ -2,7 +2,7 @@
 //!
 //! The proxy serves clients, applies the namespace and merges watches. An [`Upstream`] chooses
 //! members and talks to them. The command `grpc-proxy start` picks the implementation from its
-//! flags, in the function `upstream` of `crates/program/daemon/src/proxy/grpc.rs`.
+//! flags, in the function `upstream` of `crates/extensions/proxy/proxy-daemon/src/commands/grpc.rs`.
 
 use std::{fmt, pin::Pin, time::Duration};
 

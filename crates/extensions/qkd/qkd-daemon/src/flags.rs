@@ -5,20 +5,21 @@ use std::{str::FromStr, time::Duration};
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_qkd::SaeId;
 
-use super::{Flag, Modes, Protects, duration, text};
-use crate::flags::settings::Draft;
+use quorate_daemon::flags::table::{Draft, Flag, Modes, Protects, duration, text};
+
+use crate::draft::QuantumDraft;
 
 /// Pings carry the rekeying steps, and are sent once a second.
 const REKEY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-pub(super) const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     text(
         "qkd-kme-url",
         "URL",
         "''",
         Modes::ALL,
         Protects::Access,
-        |draft, text| optional(text).map(|it| draft.quantum.kme_url = it),
+        |draft, text| optional(text).map(|it| quantum(draft).kme_url = it),
         "This member's key manager (KME, ETSI GS QKD 014), whose keys are mixed into peer links. \
          Needs https peer URLs and --peer-trusted-ca-file.",
     )
@@ -29,7 +30,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::ALL,
         Protects::Access,
-        |draft, text| optional(text).map(|it| draft.quantum.kme_id = it),
+        |draft, text| optional(text).map(|it| quantum(draft).kme_id = it),
         "The key manager's id, which its certificate must name; by default the certificate must \
          name the URL's host.",
     )
@@ -40,7 +41,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::ALL,
         Protects::Nothing,
-        |draft, text| optional(text).map(|it| draft.quantum.sae_id = it),
+        |draft, text| optional(text).map(|it| quantum(draft).sae_id = it),
         "This member's SAE id at its key manager; by default --name.",
     )
     .own(),
@@ -60,7 +61,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "'degrade'",
         Modes::ALL,
         Protects::Access,
-        |draft, text| text.parse().map(|it| draft.quantum.policy = it),
+        |draft, text| text.parse().map(|it| quantum(draft).policy = it),
         "If a link has no fresh quantum key, 'degrade' keeps it open with an alarm, and 'refuse' \
          closes it.",
     )
@@ -81,7 +82,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::ALL,
         Protects::Nothing,
-        |draft, text| optional(text).map(|it| draft.quantum.cert_file = it),
+        |draft, text| optional(text).map(|it| quantum(draft).cert_file = it),
         "The client certificate for the key manager.",
     )
     .own(),
@@ -91,7 +92,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::ALL,
         Protects::Nothing,
-        |draft, text| optional(text).map(|it| draft.quantum.key_file = it),
+        |draft, text| optional(text).map(|it| quantum(draft).key_file = it),
         "The private key of --qkd-cert-file.",
     )
     .own(),
@@ -101,7 +102,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::ALL,
         Protects::Access,
-        |draft, text| optional(text).map(|it| draft.quantum.trusted_ca_file = it),
+        |draft, text| optional(text).map(|it| quantum(draft).trusted_ca_file = it),
         "CAs that verify the key manager's certificate.",
     )
     .own(),
@@ -111,7 +112,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::ALL,
         Protects::Access,
-        |draft, text| optional(text).map(|it| draft.quantum.entropy_source = it),
+        |draft, text| optional(text).map(|it| quantum(draft).entropy_source = it),
         "Mix this source into the system's randomness: a device, a file, unix://PATH or \
          tcp://HOST:PORT.",
     )
@@ -122,18 +123,22 @@ pub(super) const FLAGS: &[Flag] = &[
         "'4.0'",
         Modes::ALL,
         Protects::Nothing,
-        |draft, text| text.parse().map(|it| draft.quantum.min_entropy = it),
+        |draft, text| text.parse().map(|it| quantum(draft).min_entropy = it),
         "The min-entropy that --entropy-source is claimed to have, from 1 to 8.",
     )
     .own(),
 ];
+
+fn quantum(draft: &mut Draft) -> &mut QuantumDraft {
+    draft.extensions.edit()
+}
 
 fn optional<T: FromStr<Err: ToString>>(text: &str) -> Result<Option<T>, ValueError> {
     (!text.is_empty()).then(|| text.parse().map_err(|why: T::Err| why.to_string())).transpose()
 }
 
 fn peers(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.quantum.peers = SaeId::parse_list(text)?;
+    quantum(draft).peers = SaeId::parse_list(text)?;
     Ok(())
 }
 
@@ -142,6 +147,6 @@ fn rekey_interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     if interval < REKEY_INTERVAL_MIN {
         return Err(format!("less than {REKEY_INTERVAL_MIN:?}"));
     }
-    draft.quantum.rekey_interval = Some(interval);
+    quantum(draft).rekey_interval = Some(interval);
     Ok(())
 }

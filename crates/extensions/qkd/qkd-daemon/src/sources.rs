@@ -6,16 +6,17 @@ use std::{
 };
 
 use anyhow::Context;
+use quorate_daemon::tls::LinkLayerPlan;
 use quorate_duties::{
     BackgroundTask, Severity,
     codes::process::{ENTROPY_FAILING, QUANTUM_KEYS_LACKING},
 };
 use quorate_etcd_api::metrics::Metrics;
-use quorate_etcd_server::ServerConfig;
+use quorate_etcd_server::{ExtensionConfig, ServerConfig};
 use quorate_keys::entropy::{EntropyPool, EntropySource, EntropyStatus, MinEntropy};
 use quorate_qkd::{KmeClient, KmeUrl, QkdFigures, QkdLinks, QkdSettings, SIMULATED};
 use quorate_rpc::metrics::{MetricsPage, escape_label};
-use quorate_tls::{Tls, TlsConfig, TlsError};
+use quorate_tls::{LinkLayer, Tls, TlsConfig, TlsError};
 
 /// The TLS client for the key manager; a process has at most one.
 static KME_TLS: OnceLock<Arc<Tls>> = OnceLock::new();
@@ -33,8 +34,8 @@ pub(crate) struct QkdPlan {
     pub(crate) settings: QkdSettings,
 }
 
-impl QkdPlan {
-    pub(crate) fn start(&self) -> Result<QkdLinks, TlsError> {
+impl LinkLayerPlan for QkdPlan {
+    fn start(&self) -> Result<Arc<dyn LinkLayer>, TlsError> {
         let tls = Arc::new(Tls::open(self.tls.clone())?);
         if self.tls.server_id.is_none() {
             tracing::warn!(
@@ -43,8 +44,8 @@ impl QkdPlan {
         }
         KME_TLS.get_or_init(|| Arc::clone(&tls));
         let kme = KmeClient::new(self.url.clone(), tls);
-        QkdLinks::start(kme, self.settings.clone())
-            .map_err(|error| TlsError::Config(format!("--qkd-peers: {error}")))
+        let links = QkdLinks::start(kme, self.settings.clone());
+        Ok(Arc::new(links.map_err(|error| TlsError::Config(format!("--qkd-peers: {error}")))?))
     }
 }
 
@@ -54,6 +55,8 @@ pub(crate) struct EntropyPlan {
     pub(crate) source: EntropySource,
     pub(crate) claim: MinEntropy,
 }
+
+impl ExtensionConfig for EntropyPlan {}
 
 pub(crate) fn start_entropy(plan: Option<EntropyPlan>) -> anyhow::Result<()> {
     if let Some(EntropyPlan { source, claim }) = plan {

@@ -123,12 +123,12 @@ struct Revoke {
 }
 
 /// Its verbs and flags, for completion and the manual.
-pub fn grammar() -> clap::Command {
+pub(crate) fn grammar() -> clap::Command {
     <Arguments as clap::CommandFactory>::command()
 }
 
 /// Runs one verb, and prints what it wrote.
-pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let program = OsString::from("quorate pki");
     let written = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
         Ok(Arguments { verb: Verb::Init(init) }) => init.run()?,

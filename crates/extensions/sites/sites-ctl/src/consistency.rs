@@ -3,16 +3,21 @@
 use std::{fs, io::ErrorKind};
 
 use quorate_cli_common::output;
+use quorate_ctl::args::Global;
 use quorate_sites::{LEVEL_HEADER, SESSION_HEADER, STALENESS_HEADER, shown};
 use tonic::{
     Status,
     codegen::http::{HeaderMap, HeaderValue},
 };
 
-use crate::args::Global;
+/// Validates `--consistency-level`, and returns it in the form that is sent.
+pub(crate) fn levels(text: &str) -> Result<String, String> {
+    let levels = quorate_sites::Consistency::list(text).map_err(|error| error.to_string())?;
+    Ok(levels.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+}
 
 /// Adds the levels and the session's token to a request.
-pub(super) fn add_headers(global: &Global, headers: &mut HeaderMap) -> Result<(), Status> {
+pub(crate) fn add_headers(global: &Global, headers: &mut HeaderMap) -> Result<(), Status> {
     let wrong = |what: String| Status::invalid_argument(format!("--session-file: {what}"));
     let levels = global.consistency_level.as_deref();
     let Some(levels) = levels.or(global.session_file.as_ref().map(|_| "session")) else {
@@ -36,7 +41,7 @@ pub(super) fn add_headers(global: &Global, headers: &mut HeaderMap) -> Result<()
 }
 
 /// Reports on standard error the consistency of a successful reply, and saves its session token.
-pub(super) fn handle_reply(global: &Global, headers: &HeaderMap) -> Result<(), Status> {
+pub(crate) fn handle_reply(global: &Global, headers: &HeaderMap) -> Result<(), Status> {
     if global.consistency_level.is_none() && global.session_file.is_none() {
         return Ok(());
     }

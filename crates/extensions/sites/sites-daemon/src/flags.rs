@@ -5,13 +5,13 @@
 use std::{path::PathBuf, sync::Arc};
 
 use quorate_cli_common::flags::values::{self, ValueError};
-use quorate_etcd_api::sites::UplinkConfig;
+use quorate_etcd_server::ExtensionConfig;
+use quorate_sites_uplink::UplinkConfig;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
-use super::{Flag, Modes, Protects, text};
-use crate::flags::settings::Draft;
+use quorate_daemon::flags::table::{Draft, Flag, Modes, Protects, text};
 
-pub(super) const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     text(
         "site-parent",
         "NAME=URL,...",
@@ -28,7 +28,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::RAFT,
         Protects::Nothing,
-        |draft, text| file(&mut draft.site.cert_file, text),
+        |draft, text| file(&mut site(draft).cert_file, text),
         "The client certificate for the parent; its common name is the site's name.",
     )
     .own(),
@@ -38,7 +38,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::RAFT,
         Protects::Nothing,
-        |draft, text| file(&mut draft.site.key_file, text),
+        |draft, text| file(&mut site(draft).key_file, text),
         "The private key of --site-cert-file.",
     )
     .own(),
@@ -48,21 +48,24 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::RAFT,
         Protects::Access,
-        |draft, text| file(&mut draft.site.trusted_ca_file, text),
+        |draft, text| file(&mut site(draft).trusted_ca_file, text),
         "CAs that verify the parent's certificate; by default the system's.",
     )
+    .needs(&["site-parent"])
     .own(),
 ];
 
 /// The connection from a site to its parent. Without URLs, this cluster is not a site.
 #[derive(Clone, Debug, Default)]
-pub(in crate::flags) struct SiteFlags {
+pub(crate) struct SiteFlags {
     name: String,
     urls: Vec<String>,
     cert_file: Option<PathBuf>,
     key_file: Option<PathBuf>,
     trusted_ca_file: Option<PathBuf>,
 }
+
+impl ExtensionConfig for SiteFlags {}
 
 impl SiteFlags {
     /// Rejects TLS files that would be unused.
@@ -81,10 +84,7 @@ impl SiteFlags {
     }
 
     /// Checks the flags, and reads their files.
-    pub(in crate::flags) fn open(
-        &self,
-        policy: quorate_tls::Policy,
-    ) -> Result<Option<UplinkConfig>, String> {
+    pub(crate) fn open(&self, policy: quorate_tls::Policy) -> Result<Option<UplinkConfig>, String> {
         self.check()?;
         if self.urls.is_empty() {
             return Ok(None);
@@ -106,9 +106,13 @@ impl SiteFlags {
     }
 }
 
+fn site(draft: &mut Draft) -> &mut SiteFlags {
+    draft.extensions.edit()
+}
+
 fn parent(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     if text.is_empty() {
-        draft.site.urls.clear();
+        site(draft).urls.clear();
         return Ok(());
     }
     let (name, urls) =
@@ -118,7 +122,8 @@ fn parent(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     if !urls.iter().all(|url| url.starts_with("http")) {
         return Err("a parent's URL begins with http:// or https://".to_owned());
     }
-    (draft.site.name, draft.site.urls) = (name.to_owned(), urls);
+    name.clone_into(&mut site(draft).name);
+    site(draft).urls = urls;
     Ok(())
 }
 

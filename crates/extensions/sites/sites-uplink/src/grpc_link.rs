@@ -2,9 +2,9 @@
 
 use std::error::Error;
 
+use crate::UplinkConfig;
 use parking_lot::Mutex;
 use quorate_dial::{Connector, Greeting, Target};
-use quorate_etcd_api::sites::UplinkConfig;
 use quorate_sites::{LINK_PATH, LinkReply, LinkRequest};
 use quorate_tasks::BoxFuture;
 use tonic::{
@@ -62,7 +62,7 @@ impl GrpcLink {
             .map_err(|error| CallError::Unreachable(format!("{url}: {error}")))?;
         let connector = Connector::new(&target);
         let greeting = connector.greeting();
-        let channel = target.endpoint().connect_with_connector_lazy(connector);
+        let channel = connector.connect_lazy(&target.endpoint());
         Ok(current.insert((turn, Connection { channel, greeting })).1.clone())
     }
 }

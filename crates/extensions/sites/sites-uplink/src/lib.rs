@@ -8,6 +8,7 @@
 //!
 //! No decision about ownership is final here: the state machine makes it again.
 
+mod config;
 mod duties;
 mod forward;
 mod gate;
@@ -22,10 +23,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_etcd_api::{
-    backend::{Backend, ServerError},
-    sites::UplinkConfig,
-};
+use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, auth::Caller};
 use quorate_etcd_server::Handle;
 use quorate_sites::{ReadSites, SiteChange, SiteCommand, SiteOutcome, SiteView};
@@ -33,11 +31,12 @@ use quorate_tasks::{Runtime, TaskThread};
 use tokio::sync::watch;
 use tonic::Code;
 
-use crate::{duties::Observed, parent_client::ParentClient};
 pub use crate::{
+    config::UplinkConfig,
     grpc_link::GrpcLink,
     parent_client::{CallError, ParentLink},
 };
+use crate::{duties::Observed, parent_client::ParentClient};
 
 /// How often a request that waits for the state looks at it.
 const POLL: Duration = Duration::from_millis(2);

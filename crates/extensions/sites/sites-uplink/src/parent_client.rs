@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_api::{backend::ServerError, sites::UplinkConfig};
+use crate::UplinkConfig;
+use quorate_etcd_api::backend::ServerError;
 use quorate_sites::{
     Forwarded, LinkCall, LinkReply, LinkRequest, SiteOutcome,
     health::{LinkFailure, LinkFault},

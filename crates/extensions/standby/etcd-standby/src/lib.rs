@@ -13,6 +13,7 @@ mod backoff;
 mod base;
 mod client;
 mod compare;
+mod config;
 mod duties;
 mod etcd;
 mod follower;
@@ -25,11 +26,7 @@ mod trial;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use quorate_etcd_api::{
-    backend::Backend,
-    metrics::Metrics,
-    standby::{SourceConfig, StandbyConfig},
-};
+use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_kv::{
     FEATURE_LEVEL_PROMISES,
     standby::{StandbyRecord, StandbyRefusal},
@@ -40,6 +37,7 @@ use quorate_vfs::Vfs;
 
 pub use crate::{
     client::{GrpcDialer, SourceCall, SourceChannel, SourceDialer},
+    config::{FeedConfig, LearnerConfig, SourceConfig, StandbyConfig, TrialConfig},
     duties::StandbyMetrics,
     source::{BoxFuture, Sink, Source, SourceError, SourceHash},
 };
@@ -90,7 +88,7 @@ impl StandbyDriver {
             return Err(io::Error::other(refusal));
         }
         let thread = runtime.network_thread("standby")?;
-        let config = server.standby.as_ref();
+        let config = server.extensions.get::<StandbyConfig>();
         let open_source = |config: &StandbyConfig| -> io::Result<Arc<dyn Source>> {
             let _entered = thread.enter();
             Ok(match &config.source {

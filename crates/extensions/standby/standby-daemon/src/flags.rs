@@ -5,23 +5,33 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError, is_secure};
-use quorate_etcd_api::standby::{
-    FeedConfig, LearnerConfig, SourceConfig, StandbyConfig, TrialConfig,
-};
+use quorate_etcd_server::ExtensionConfig;
+use quorate_etcd_standby::{FeedConfig, LearnerConfig, SourceConfig, StandbyConfig, TrialConfig};
 use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig};
 
-use super::{Flag, Modes, Protects, text};
-use crate::flags::settings::Draft;
+use quorate_daemon::flags::table::{Draft, Flag, Modes, Protects, optional_urls, text};
 
 /// Each comparison makes every member of the source read its whole history.
 const COMPARE_INTERVAL_DEFAULT: Duration = Duration::from_mins(5);
 
-pub(super) const FLAGS: &[Flag] = &[
+/// It stands with the other listeners in the help.
+pub(crate) const LISTEN_FLAGS: &[Flag] = &[text(
+    "listen-takeover-urls",
+    "URLS",
+    "''",
+    Modes::RAFT,
+    Protects::Nothing,
+    listen_takeover,
+    "URLs to listen on for clients once this standby has taken over: those of its source.",
+)
+.own()];
+
+pub(crate) const FLAGS: &[Flag] = &[
     text(
         "standby-of-etcd",
         "URLS",
         "''",
-        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut draft.standby.etcd_urls, text),
+        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut standby(draft).etcd_urls, text),
         "Run this new cluster as a standby of the etcd cluster at these peer URLs.",
     )
     .own(),
@@ -29,7 +39,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-etcd-client-urls",
         "URLS",
         "''",
-        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut draft.standby.etcd_client_urls, text),
+        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut standby(draft).etcd_client_urls, text),
         "Follow the etcd of --standby-of-etcd as a client at these URLs, and join it as a learner only for the take-over.",
     )
     .own(),
@@ -37,7 +47,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-of-quorate",
         "URLS",
         "''",
-        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut draft.standby.quorate_urls, text),
+        Modes::RAFT, Protects::Cluster, |draft, text| urls(&mut standby(draft).quorate_urls, text),
         "Run this new cluster as a standby of the Quorate cluster at these client URLs.",
     )
     .own(),
@@ -45,7 +55,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-credentials-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.credentials_file, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut standby(draft).credentials_file, text),
         "A file with USER:PASSWORD of a user with the root role, for --standby-of-quorate or --standby-etcd-client-urls.",
     )
     .own(),
@@ -53,7 +63,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-listen-peer-url",
         "URL",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| url(&mut draft.standby.listen_url, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| url(&mut standby(draft).listen_url, text),
         "The URL at which this member listens for etcd's members.",
     )
     .own(),
@@ -61,7 +71,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-advertise-peer-url",
         "URL",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| url(&mut draft.standby.advertised_url, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| url(&mut standby(draft).advertised_url, text),
         "This member's URL among the learner's peer URLs in etcd; by default the one it listens at.",
     )
     .own(),
@@ -69,7 +79,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-cert-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.files.cert, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut standby(draft).files.cert, text),
         "The certificate towards the source; for etcd, a peer certificate.",
     )
     .own(),
@@ -77,7 +87,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-key-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.files.key, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut standby(draft).files.key, text),
         "The private key of --standby-cert-file.",
     )
     .own(),
@@ -85,15 +95,16 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-trusted-ca-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Access, |draft, text| file(&mut draft.standby.files.trusted_ca, text),
+        Modes::RAFT, Protects::Access, |draft, text| file(&mut standby(draft).files.trusted_ca, text),
         "CAs that verify the source's members, also when they call this member.",
     )
+    .needs(&["standby-of-etcd", "standby-of-quorate"])
     .own(),
     text(
         "standby-client-cert-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.client_files.cert, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut standby(draft).client_files.cert, text),
         "The certificate towards --standby-etcd-client-urls; by default --standby-cert-file, unless a CA is given for them.",
     )
     .own(),
@@ -101,7 +112,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-client-key-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut draft.standby.client_files.key, text),
+        Modes::RAFT, Protects::Nothing, |draft, text| file(&mut standby(draft).client_files.key, text),
         "The private key of --standby-client-cert-file.",
     )
     .own(),
@@ -109,9 +120,10 @@ pub(super) const FLAGS: &[Flag] = &[
         "standby-client-trusted-ca-file",
         "FILE",
         "''",
-        Modes::RAFT, Protects::Access, |draft, text| file(&mut draft.standby.client_files.trusted_ca, text),
+        Modes::RAFT, Protects::Access, |draft, text| file(&mut standby(draft).client_files.trusted_ca, text),
         "CAs that verify etcd at --standby-etcd-client-urls; by default --standby-trusted-ca-file.",
     )
+    .needs(&["standby-etcd-client-urls"])
     .own(),
     text(
         "standby-compare-interval",
@@ -125,7 +137,7 @@ pub(super) const FLAGS: &[Flag] = &[
 
 /// The connection from a standby to its source. Without URLs, this member follows none.
 #[derive(Clone, Debug, Default)]
-pub(in crate::flags) struct StandbyFlags {
+pub(crate) struct StandbyFlags {
     etcd_urls: Vec<String>,
     etcd_client_urls: Vec<String>,
     quorate_urls: Vec<String>,
@@ -145,9 +157,11 @@ struct TlsFiles {
     trusted_ca: Option<PathBuf>,
 }
 
+impl ExtensionConfig for StandbyFlags {}
+
 impl StandbyFlags {
     /// Checks the flags, and reads their files.
-    pub(in crate::flags) fn open(&self, policy: Policy) -> Result<Option<StandbyConfig>, String> {
+    pub(crate) fn open(&self, policy: Policy) -> Result<Option<StandbyConfig>, String> {
         let tls_files = [&self.files.cert, &self.files.key, &self.files.trusted_ca];
         let has_files = tls_files.iter().any(|it| it.is_some());
         let is_trial = !self.etcd_client_urls.is_empty();
@@ -268,6 +282,15 @@ impl TlsFiles {
     }
 }
 
+fn standby(draft: &mut Draft) -> &mut StandbyFlags {
+    draft.extensions.edit()
+}
+
+fn listen_takeover(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
+    draft.listen_takeover_urls = optional_urls(value)?;
+    Ok(())
+}
+
 fn urls(urls: &mut Vec<String>, text: &str) -> Result<(), ValueError> {
     *urls = if text.is_empty() { Vec::new() } else { values::urls(text)? };
     if urls.iter().all(|url| url.starts_with("http")) {
@@ -291,7 +314,7 @@ fn file(path: &mut Option<PathBuf>, text: &str) -> Result<(), ValueError> {
 
 fn compare_interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     let interval = Some(values::duration(text)?).filter(|it| *it >= Duration::from_secs(1));
-    draft.standby.compare_interval = Some(interval.ok_or("expected at least 1s")?);
+    standby(draft).compare_interval = Some(interval.ok_or("expected at least 1s")?);
     Ok(())
 }
 

@@ -28,6 +28,7 @@ const POLL: Duration = Duration::from_millis(20);
 const FAILURES_PER_LINE: u64 = 500;
 
 /// The thread that opens and closes the addresses.
+#[derive(Debug)]
 pub(super) struct TakeoverListener {
     alive: mpsc::Sender<()>,
     thread: JoinHandle<()>,

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use quorate_cli_common::CliError;
+use quorate_ctl::{
+    client::{pd_http::PdHttp, session::Session},
+    print::PdListing,
+};
 use serde::Deserialize;
 use serde_json::Value;
-
-use super::listing::PdListing;
-use crate::client::{pd_http::PdHttp, session::Session};
 
 const HEAD: &[&str] = &["ID", "EVICTED", "LEADERS"];
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,7 +27,7 @@ struct Eviction {
 }
 
 /// Shows the eviction in `json`; if it `waits`, once the store leads nothing.
-pub(super) async fn show(
+pub(crate) async fn show(
     session: &Session,
     pd: &PdHttp,
     mut json: Value,

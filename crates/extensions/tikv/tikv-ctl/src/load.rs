@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use quorate_cli_common::{CliError, go};
+use quorate_ctl::{
+    client::{pd_http::PdHttp, session::Session},
+    print::PdListing,
+};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::listing::{PdListing, key_text};
-use crate::client::{pd_http::PdHttp, session::Session};
+use super::listing::key_text;
 
 const STORE_HEAD: &[&str] =
     &["ID", "LOAD", "READS", "WRITES", "READ", "WRITTEN", "CPU", "USED", "FREE", "DISK"];
@@ -65,7 +68,7 @@ async fn fetch(pd: &PdHttp, limit: u32) -> anyhow::Result<(Loads, Value)> {
 }
 
 /// Shows each store's load and disk space.
-pub(super) async fn stores(session: &Session, pd: &PdHttp) -> Result<(), CliError> {
+pub(crate) async fn stores(session: &Session, pd: &PdHttp) -> Result<(), CliError> {
     let (loads, json) = fetch(pd, 1).await?;
     let row = |store: StoreRow| {
         let free = store.free_bytes.map_or_else(|| "unknown".to_owned(), go::size);
@@ -76,7 +79,7 @@ pub(super) async fn stores(session: &Session, pd: &PdHttp) -> Result<(), CliErro
 }
 
 /// Shows the busiest regions.
-pub(super) async fn regions(session: &Session, pd: &PdHttp, limit: u32) -> Result<(), CliError> {
+pub(crate) async fn regions(session: &Session, pd: &PdHttp, limit: u32) -> Result<(), CliError> {
     let (loads, json) = fetch(pd, limit).await?;
     let row = |region: &RegionRow| {
         let leader = region.leader.map_or_else(|| "none".to_owned(), |store| store.to_string());

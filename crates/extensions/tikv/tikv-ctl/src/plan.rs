@@ -3,11 +3,12 @@
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_cli_common::CliError;
+use quorate_ctl::{
+    client::{pd_http::PdHttp, session::Session},
+    print::PdListing,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use super::listing::PdListing;
-use crate::client::{pd_http::PdHttp, session::Session};
 
 const PLAN_HEAD: &[&str] = &["ID", "STATE", "REGION", "STEPS", "REASON", "EFFECT"];
 const SCHEDULER_HEAD: &[&str] = &["MODE", "PLANS-PER-MINUTE", "MOVES"];
@@ -81,7 +82,7 @@ struct SchedulerRow {
 }
 
 /// Lists, approves or cancels plans.
-pub(super) async fn plan(session: &Session, pd: &PdHttp, args: PlanArgs) -> Result<(), CliError> {
+pub(crate) async fn plan(session: &Session, pd: &PdHttp, args: PlanArgs) -> Result<(), CliError> {
     let (verb, ids) = match args.verb {
         Some(PlanVerb::Approve { ids }) => ("approve", ids),
         Some(PlanVerb::Cancel { ids }) => ("cancel", ids),
@@ -110,7 +111,7 @@ fn row(plan: &Value) -> anyhow::Result<Vec<String>> {
 }
 
 /// Shows the scheduler's settings, after changing those that are given.
-pub(super) async fn scheduler(
+pub(crate) async fn scheduler(
     session: &Session,
     pd: &PdHttp,
     SchedulerArgs { mode, plans_per_minute, moves }: SchedulerArgs,

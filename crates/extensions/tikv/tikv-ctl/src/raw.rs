@@ -6,15 +6,15 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use quorate_cli_common::CliError;
-use serde::Serialize;
-use serde_json::json;
-
-use super::request;
-use crate::{
+use quorate_ctl::{
     args::{bytes, no_end, prefix_end},
     client::session::Session,
     print::{Answer, Lines},
 };
+use serde::Serialize;
+use serde_json::json;
+
+use super::request;
 
 /// `raw`
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ enum RawVerb {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct ScanArgs {
+pub(crate) struct ScanArgs {
     /// The first key
     start: Option<OsString>,
     /// The end of the range (exclusive)
@@ -66,7 +66,7 @@ pub(super) struct ScanArgs {
 
 impl ScanArgs {
     /// The range, whose empty end is no bound, and the limit.
-    pub(super) fn bounds(self) -> (Range<Bytes>, usize) {
+    pub(crate) fn bounds(self) -> (Range<Bytes>, usize) {
         let start = self.start.map(bytes).unwrap_or_default();
         let behind = || Some(prefix_end(&start)).filter(|end| self.prefix && *end != no_end());
         let end = self.end.map(bytes).or_else(behind).unwrap_or_default();
@@ -93,7 +93,7 @@ pub(crate) async fn run(session: &Session, args: RawArgs) -> Result<(), CliError
 }
 
 /// The pairs that were read; `None` after a write.
-pub(super) struct Pairs(pub(super) Option<Vec<(Bytes, Bytes)>>);
+pub(crate) struct Pairs(pub(crate) Option<Vec<(Bytes, Bytes)>>);
 
 impl Answer for Pairs {
     fn simple(&self, out: &mut Lines) {

@@ -8,14 +8,14 @@ use std::{
 use anyhow::{Context, bail};
 use clap::Args;
 use quorate_cli_common::{CliError, output::complain};
+use quorate_ctl::{
+    client::{pd_http::PdHttp, session::Session},
+    print::{Answer, Lines},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::listing::key_text;
-use crate::{
-    client::{pd_http::PdHttp, session::Session},
-    print::{Answer, Lines},
-};
 
 /// The interval between polls.
 const RECOVERY_POLL: Duration = Duration::from_millis(250);
@@ -40,7 +40,7 @@ const HOW_TO_KEEP_VERSIONS: &str = "If all surviving stores have restarted since
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// The lost stores, by ID, name or client address [default: all that do not respond]
-    pub(super) stores: Vec<String>,
+    pub(crate) stores: Vec<String>,
     /// Also abandon keys that no replica of a damaged region can read
     #[arg(long)]
     damaged: bool,
@@ -87,7 +87,7 @@ struct Range {
 }
 
 /// Runs `store recover` for the `lost` stores.
-pub(super) async fn run(
+pub(crate) async fn run(
     session: &Session,
     pd: PdHttp,
     args: &RecoverArgs,

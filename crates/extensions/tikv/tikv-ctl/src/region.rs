@@ -6,21 +6,21 @@ use std::{ffi::OsString, fmt::Write};
 use anyhow::Context;
 use clap::Subcommand;
 use quorate_cli_common::{CliError, go};
+use quorate_ctl::{
+    args::{bad_arguments, bytes},
+    client::{pd_http::PdHttp, session::Session},
+    print::{Done, PdListing},
+};
 use quorate_tikv_txn::memcomparable;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    listing::{PdListing, key_text},
+    listing::key_text,
     load,
     plan::{self, PlanArgs, SchedulerArgs},
     safe_point::{self, SafePointArgs},
     store::ids_of,
-};
-use crate::{
-    args::{bad_arguments, bytes},
-    client::{pd_http::PdHttp, session::Session},
-    print::Done,
 };
 
 const HEAD: &[&str] = &["ID", "START", "END", "STORES", "LEADER", "SIZE"];
@@ -107,27 +107,36 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
     session.show(&Done { text: "OK".to_owned(), header: None })
 }
 
-#[derive(Deserialize)]
-pub(crate) struct Regions {
-    pub(crate) regions: Vec<Region>,
+/// PD's list of regions.
+#[derive(Debug, Deserialize)]
+pub struct Regions {
+    /// The regions.
+    pub regions: Vec<Region>,
 }
 
-#[derive(Deserialize)]
-pub(crate) struct Region {
-    pub(crate) id: u64,
+/// A region, as PD reports it.
+#[derive(Debug, Deserialize)]
+pub struct Region {
+    /// Its id.
+    pub id: u64,
     start_key: String,
     end_key: String,
-    pub(crate) peers: Vec<Peer>,
-    pub(crate) leader: Peer,
-    pub(crate) approximate_bytes: u64,
+    /// Its replicas.
+    pub peers: Vec<Peer>,
+    /// The replica that leads it.
+    pub leader: Peer,
+    /// PD's estimate of its size.
+    pub approximate_bytes: u64,
 }
 
 /// A region's replica. The `leader` of a region that has none is an empty peer.
-#[derive(Default, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Peer {
-    pub(crate) store_id: Option<u64>,
-    pub(crate) is_learner: bool,
+pub struct Peer {
+    /// The store that holds it.
+    pub store_id: Option<u64>,
+    /// Whether it has no vote.
+    pub is_learner: bool,
 }
 
 impl Peer {
@@ -153,7 +162,7 @@ impl Region {
 }
 
 /// A key as a boundary in PD's form: memcomparable, in hexadecimal.
-pub(crate) fn boundary(key: &[u8]) -> String {
+pub fn boundary(key: &[u8]) -> String {
     hex(&memcomparable::encode(key))
 }
 

@@ -1,26 +1,31 @@
 //! Runs one request of a TiKV client within the session's time limit.
 
 use anyhow::{Context, anyhow};
+use quorate_ctl::client::session::Session;
 use quorate_tikv_client::{Error, TikvClient};
 
-use crate::client::session::Session;
+use super::dialer::SessionDialer;
 
 /// Connects, and runs `request` within `--command-timeout`.
-pub(super) async fn run<T>(
+pub(crate) async fn run<T>(
     session: &Session,
     is_v2: bool,
     request: impl AsyncFnOnce(&TikvClient) -> Result<T, Error>,
 ) -> anyhow::Result<T> {
     let whole = async {
-        let client =
-            Box::pin(TikvClient::connect(&session.endpoints(), session.clone(), is_v2)).await?;
+        let client = Box::pin(TikvClient::connect(
+            &session.endpoints(),
+            SessionDialer(session.clone()),
+            is_v2,
+        ))
+        .await?;
         request(&client).await
     };
     in_time(session, Box::pin(whole)).await?.map_err(|error| anyhow!(error))
 }
 
 /// Runs `whole` within `--command-timeout`.
-pub(super) async fn in_time<T>(
+pub(crate) async fn in_time<T>(
     session: &Session,
     whole: impl Future<Output = T>,
 ) -> anyhow::Result<T> {

@@ -3,11 +3,12 @@
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use quorate_cli_common::CliError;
+use quorate_ctl::{
+    client::{pd_http::PdHttp, session::Session},
+    print::PdListing,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use super::listing::PdListing;
-use crate::client::{pd_http::PdHttp, session::Session};
 
 const SAFE_POINT_HEAD: &[&str] = &["SERVICE", "SAFE-POINT", "EXPIRES"];
 
@@ -38,7 +39,7 @@ struct ServiceRow {
 }
 
 /// Shows the cluster's and the services' safe points, optionally after releasing one.
-pub(super) async fn run(
+pub(crate) async fn run(
     session: &Session,
     pd: &PdHttp,
     args: SafePointArgs,

@@ -8,11 +8,14 @@ use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
+use quorate_ctl::{
+    client::{pd_http::PdHttp, session::Session},
+    print::PdListing,
+};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{evict, listing::PdListing, load, recover};
-use crate::client::{pd_http::PdHttp, session::Session};
+use super::{evict, load, recover};
 
 const HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS"];
 const NAMED_HEAD: &[&str] = &["ID", "ADDRESS", "STATE", "REGIONS", "LEADERS", "NAME"];
@@ -154,7 +157,7 @@ async fn list(pd: &PdHttp) -> anyhow::Result<(Vec<Entry>, Value)> {
 }
 
 /// The ids of the stores with these names or addresses. A number is always an id.
-pub(super) async fn ids_of(pd: &PdHttp, names: &[String]) -> anyhow::Result<Vec<u64>> {
+pub(crate) async fn ids_of(pd: &PdHttp, names: &[String]) -> anyhow::Result<Vec<u64>> {
     let stores: Vec<Meta> = list(pd).await?.0.into_iter().map(|entry| entry.store).collect();
     names.iter().map(|name| name.parse().or_else(|_| resolve(&stores, name))).collect()
 }

@@ -6,6 +6,11 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use quorate_cli_common::{CliError, go};
+use quorate_ctl::{
+    args::{bad_arguments, bytes},
+    client::session::Session,
+    print::{Answer, Lines},
+};
 use quorate_tikv_backup::read_snapshot;
 use quorate_tikv_client::TxnKeyRecord;
 use quorate_tikv_proto::kvrpcpb::Op;
@@ -13,14 +18,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    backup,
+    dialer,
     raw::{Pairs, ScanArgs},
     request,
-};
-use crate::{
-    args::{bad_arguments, bytes},
-    client::session::Session,
-    print::{Answer, Lines},
 };
 
 /// `transaction`
@@ -72,7 +72,7 @@ async fn read(session: &Session, verb: ReadVerb) -> Result<(), CliError> {
         ReadVerb::Scan { range, snapshot } => (range.bounds(), snapshot),
     };
     let pairs = Box::pin(async {
-        let cluster = backup::connect(session).await?;
+        let cluster = dialer::connect(session).await?;
         anyhow::Ok(read_snapshot(&cluster, api_version == 2, range, timestamp, limit).await?)
     });
     session.show(&Pairs(Some(request::in_time(session, pairs).await??)))

@@ -1,23 +1,37 @@
-//! The process's outgoing calls, over sockets.
+//! A store's questions to a peer port, outside the standing connections between peers.
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context, anyhow};
-use quorate_archive_target::{Target, TargetUrl};
-use quorate_assembly::Dialer;
-use quorate_etcd_api::{sites::UplinkConfig, standby::StandbyConfig};
-use quorate_etcd_standby::{GrpcDialer, SourceDialer};
+use anyhow::Context;
+use quorate_assembly::Ports;
 use quorate_net::ask_member;
-use quorate_sites_uplink::{GrpcLink, ParentLink};
 use quorate_tasks::{BoxFuture, Runtime};
 use quorate_tls::Tls;
 
-pub(super) struct SocketDialer {
-    pub(super) runtime: Runtime,
-    pub(super) peer_tls: Option<Arc<Tls>>,
+/// Reaches the peer ports of other processes.
+pub trait StoreDialer: Send + Sync {
+    /// Sends a question about stores to a peer port, and returns the answer. `timeout` bounds each
+    /// step of that.
+    fn ask_store(
+        &self,
+        address: &str,
+        question: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<anyhow::Result<Vec<u8>>>;
 }
 
-impl Dialer for SocketDialer {
+/// A simulator's dialler, or else one with sockets.
+pub(crate) fn of(ports: &Ports, peer_tls: Option<Arc<Tls>>) -> Arc<dyn StoreDialer> {
+    let sockets = || Arc::new(SocketDialer { runtime: ports.runtime.clone(), peer_tls }) as _;
+    ports.dialers.get().cloned().unwrap_or_else(sockets)
+}
+
+struct SocketDialer {
+    runtime: Runtime,
+    peer_tls: Option<Arc<Tls>>,
+}
+
+impl StoreDialer for SocketDialer {
     fn ask_store(
         &self,
         address: &str,
@@ -29,17 +43,5 @@ impl Dialer for SocketDialer {
         let ask = move || ask_member(&address, &question, tls.as_deref(), timeout);
         let answer = self.runtime.spawn_blocking("store-question", ask);
         Box::pin(async { Ok(answer?.await.context("the question has panicked")??) })
-    }
-
-    fn archive(&self, url: &str) -> anyhow::Result<Arc<dyn Target>> {
-        Ok(TargetUrl::parse(url).map_err(|why| anyhow!(why))?.open()?)
-    }
-
-    fn parent(&self, config: &UplinkConfig) -> Arc<dyn ParentLink> {
-        Arc::new(GrpcLink::new(config.clone()))
-    }
-
-    fn source(&self, config: &StandbyConfig) -> Arc<dyn SourceDialer> {
-        Arc::new(GrpcDialer(config.tls.clone()))
     }
 }

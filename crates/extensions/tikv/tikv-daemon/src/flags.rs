@@ -4,8 +4,12 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
 
-use super::{Flag, Modes, Protects, duration, switch, text, tls::set_bool};
-use crate::flags::settings::Draft;
+use quorate_daemon::flags::Settings;
+use quorate_daemon::flags::table::{
+    Draft, Flag, Modes, Protects, duration, set_bool, switch, text,
+};
+
+use crate::TikvSettings;
 
 /// A smaller region would be split at nearly every write.
 const SPLIT_BYTES_MIN: u64 = 1 << 10;
@@ -17,13 +21,13 @@ const STORE_DOWN_TIME_MIN: Duration = Duration::from_secs(5);
 /// The maximum total length of a store's labels.
 const LABELS_BYTES_MAX: usize = 1 << 10;
 
-pub(super) const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     switch(
         "tikv",
         "'false'",
         Modes::STORES,
         Protects::Nothing,
-        |draft, value| set_bool(&mut draft.tikv.is_enabled, value),
+        |draft, value| set_bool(&mut tikv(draft).is_enabled, value),
         "Run a region store, and serve TiKV's and PD's APIs on the client port.",
     )
     .own(),
@@ -81,7 +85,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "''",
         Modes::STORES,
         Protects::Nothing,
-        |draft, text| labels(text).map(|labels| draft.tikv.labels = labels),
+        |draft, text| labels(text).map(|labels| tikv(draft).labels = labels),
         "This store's labels, such as zone=a,rack=b. Replicas are spread by zone, rack and host.",
     )
     .own(),
@@ -100,29 +104,26 @@ pub(super) const FLAGS: &[Flag] = &[
         "'false'",
         Modes::STORES,
         Protects::Nothing,
-        |draft, value| set_bool(&mut draft.tikv.ignores_auth, value),
+        |draft, value| set_bool(&mut tikv(draft).ignores_auth, value),
         "Serve TiKV's API to every client, even while etcd's authentication is enabled.",
     )
     .own(),
 ];
 
-impl Draft {
-    /// Enables the store for `--tikv-join`.
-    pub(in crate::flags) fn prepare_join(&mut self) {
-        if !self.join_urls.is_empty() {
-            self.tikv.is_enabled = true;
-            // Packaged configuration files have this key.
-            self.initial_cluster.clear();
-        }
-    }
+/// Enables the store for `--tikv-join`, records which `--tikv-*` flags were given, and warns about
+/// them if `--tikv` is off.
+pub(crate) fn finish(settings: &mut Settings) {
+    let tikv: &mut TikvSettings = settings.server.extensions.edit();
+    tikv.is_enabled |= !settings.join_urls.is_empty();
+    tikv.requires_certificates = settings.server.requires_client_certs;
+    tikv.given_flags =
+        settings.given.iter().copied().filter(|it| it.starts_with("tikv-")).collect();
+    let unused = tikv.given_flags.iter().filter(|_| !tikv.is_enabled);
+    settings.warnings.extend(unused.map(|flag| format!("--{flag}: not used without --tikv")));
+}
 
-    /// Records which `--tikv-*` flags were given, and warns about them if `--tikv` is off.
-    pub(in crate::flags) fn note_tikv_flags(&mut self) {
-        self.tikv.given_flags =
-            self.given.iter().copied().filter(|it| it.starts_with("tikv-")).collect();
-        let unused = self.tikv.given_flags.iter().filter(|_| !self.tikv.is_enabled);
-        self.warnings.extend(unused.map(|flag| format!("--{flag}: not used without --tikv")));
-    }
+fn tikv(draft: &mut Draft) -> &mut TikvSettings {
+    draft.extensions.edit()
 }
 
 fn join(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
@@ -131,39 +132,39 @@ fn join(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
 }
 
 fn split_size(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.tikv.split_bytes = values::number(text)?;
-    if draft.tikv.split_bytes < SPLIT_BYTES_MIN {
+    tikv(draft).split_bytes = values::number(text)?;
+    if tikv(draft).split_bytes < SPLIT_BYTES_MIN {
         return Err(format!("less than {SPLIT_BYTES_MIN}"));
     }
     Ok(())
 }
 
 fn replicas(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.tikv.replicas = values::number(text)?;
-    if !REPLICAS.contains(&draft.tikv.replicas) {
+    tikv(draft).replicas = values::number(text)?;
+    if !REPLICAS.contains(&tikv(draft).replicas) {
         return Err(format!("not from {} to {}", REPLICAS.start(), REPLICAS.end()));
     }
     Ok(())
 }
 
 fn gc_life_time(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.tikv.gc_life_time = values::duration(text)?;
-    if draft.tikv.gc_life_time < GC_LIFE_TIME_MIN {
+    tikv(draft).gc_life_time = values::duration(text)?;
+    if tikv(draft).gc_life_time < GC_LIFE_TIME_MIN {
         return Err(format!("less than {GC_LIFE_TIME_MIN:?}"));
     }
     Ok(())
 }
 
 fn store_down_time(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.tikv.store_down_time = values::duration(text)?;
-    if draft.tikv.store_down_time < STORE_DOWN_TIME_MIN {
+    tikv(draft).store_down_time = values::duration(text)?;
+    if tikv(draft).store_down_time < STORE_DOWN_TIME_MIN {
         return Err(format!("less than {STORE_DOWN_TIME_MIN:?}"));
     }
     Ok(())
 }
 
 fn capacity(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.tikv.capacity_bytes = Some(values::number(text)?).filter(|bytes| *bytes > 0);
+    tikv(draft).capacity_bytes = Some(values::number(text)?).filter(|bytes| *bytes > 0);
     Ok(())
 }
 

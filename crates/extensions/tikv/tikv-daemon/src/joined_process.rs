@@ -1,12 +1,8 @@
 //! The sockets and signals of a store that is not a member: `--tikv-join`.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, mpsc},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::{Context, ensure};
-use quorate_assembly::{JoinedPeer, JoinedStore, Retired};
 use quorate_cli_common::datadir::{holds_member, member_dir::MEMBER};
 use quorate_etcd_server::ServerConfig;
 use quorate_net::{PeerListener, Transport};
@@ -17,28 +13,27 @@ use quorate_rpc::{
 use quorate_tasks::block_on;
 use signal_hook::consts::SIGUSR1;
 
-use super::{
-    ProcessEvent, STOP_STEP_MAX, descriptors,
-    peers::sockets::{self, PeerSockets},
-    sd_notify, shutdown, system,
-};
-use crate::{
+use quorate_daemon::{
     demo,
+    flags::Settings,
     health::checklist,
-    traces::{ExportOptions, Traces},
+    peers::sockets::{self, PeerSockets},
+    server::{
+        Launch, ProcessEvent, STOP_STEP_MAX, descriptors, sd_notify, shutdown, system,
+        warn_if_open_to_others,
+    },
+    traces::Traces,
 };
 
-/// Runs the store until a signal stops it. `seeds` are the URLs of `--tikv-join`.
+use crate::{JoinedPeer, JoinedStore, Retired};
+
+/// Runs the store until a signal stops it.
 ///
 /// # Errors
 /// The store cannot start, or fails.
-pub(super) fn run(
-    config: &ServerConfig,
-    seeds: &[String],
-    export: &ExportOptions,
-    exit: &mpsc::Sender<ProcessEvent>,
-    events: &mpsc::Receiver<ProcessEvent>,
-) -> anyhow::Result<()> {
+pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
+    let Launch { config, exit, events } = &Launch::begin(settings)?;
+    warn_if_open_to_others(&config.data_dir);
     let listeners = config.listen_peer.iter().map(|address| PeerListener::bind(address));
     let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
     let data_dir = &config.data_dir;
@@ -48,9 +43,9 @@ pub(super) fn run(
         "{shown} holds an etcd member: start it without --tikv-join, or use another --data-dir"
     );
     let sockets = Arc::new(PeerSockets::default());
-    let (process, traces) = system::start(config, Arc::default(), &sockets, export, exit)?;
+    let (process, traces) = system::start(config, Arc::default(), &sockets, settings, exit)?;
     checklist::register(&process.metrics.subsystems, config, false);
-    let mut store = match JoinedStore::open(process, seeds.to_vec(), sd_notify::ready) {
+    let mut store = match JoinedStore::open(process, settings.join_urls.clone(), sd_notify::ready) {
         Err(error) if error.is::<Retired>() => {
             tracing::warn!(reason = %error, "not starting");
             return Ok(());

@@ -12,14 +12,12 @@
 //! | `start` | a member's next step towards an open store |
 //! | `obstacle` | what the operator is told while that store stays closed |
 //! | `join` | a member's answer to a store that is not a member, and that store's start |
-//! | `replacement` | when a damaged member may be replaced, and what becomes of its files |
 //! | `used_ids` | how a forced cluster skips the store ids that its table has forgotten |
 
 mod directory;
 mod join;
 mod need;
 mod obstacle;
-mod replacement;
 mod start;
 mod used_ids;
 
@@ -27,6 +25,5 @@ pub use directory::{FoundStore, StoreClaim, USE_ANYWAY_FILE};
 pub use join::{JoinDecision, JoinRequest, JoinedStart, decide_join, joined_start};
 pub use need::StoreNeed;
 pub use obstacle::StoreObstacle;
-pub use replacement::{keeps_replaced_files, may_replace_again};
 pub use start::{MemberStart, StartRefusal, StartStep, founders};
 pub use used_ids::skip_used_id;

@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Keeps the file up to date.
 #[derive(Debug)]
-pub(crate) struct PeerHints {
+pub struct PeerHints {
     vfs: Arc<dyn Vfs>,
     data_dir: PathBuf,
     /// The URLs of the last write, even if it failed.
@@ -33,18 +33,19 @@ pub(crate) struct PeerHints {
 }
 
 impl PeerHints {
-    pub(crate) fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Self {
+    /// Reads the file in `data_dir`.
+    pub fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Self {
         let urls = read(&*vfs, data_dir);
         Self { vfs, data_dir: data_dir.to_owned(), urls, has_failed: false }
     }
 
     /// The URLs that were last known.
-    pub(crate) fn urls(&self) -> &[String] {
+    pub fn urls(&self) -> &[String] {
         &self.urls
     }
 
     /// Writes the file if the members other than `me` have changed.
-    pub(crate) fn update(&mut self, me: NodeId, members: &[Member]) {
+    pub fn update(&mut self, me: NodeId, members: &[Member]) {
         let others = members.iter().filter(|member| member.id != me.0);
         let urls: Vec<_> = others.filter_map(|one| one.peer_ur_ls.first().cloned()).collect();
         // A founder that replays its log lists only itself at first.

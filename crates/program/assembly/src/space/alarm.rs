@@ -14,7 +14,6 @@ use std::{
 
 use quorate_duties::DiskRoom;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, alarm_request::AlarmAction,
 };
@@ -29,10 +28,10 @@ pub(super) const MARK_FILE: &str = "disk-alarm";
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether a proposal was applied.
-type Applied = Pin<Box<dyn Future<Output = bool> + Send>>;
+pub type Applied = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// The member's operations that the alarm needs.
-pub(crate) trait AlarmPort: Send + 'static {
+pub trait AlarmPort: Send + 'static {
     /// Whether its alarm is raised. `None`: it has not caught up, or never raises one.
     fn is_raised(&self) -> Option<bool>;
 
@@ -43,27 +42,29 @@ pub(crate) trait AlarmPort: Send + 'static {
     fn keep_reserve(&self, _bytes: u64) {}
 }
 
-fn is_raised(member: &impl Backend) -> Option<bool> {
+/// Whether the member's alarm is raised. `None`: it has not caught up, or is a witness.
+pub fn is_alarm_raised(member: &impl Backend) -> Option<bool> {
     // A witness stores no values, so others' writes don't fill its disk.
     if member.catching_up().is_some() || member.is_witness() {
         return None;
     }
-    let AlarmRequest { member_id, alarm, .. } = request(member, AlarmAction::Get);
+    let AlarmRequest { member_id, alarm, .. } = alarm_request(member, AlarmAction::Get);
     Some(member.reader().alarms().ok()?.contains(&AlarmMember { member_id, alarm }))
 }
 
-fn request(member: &impl Backend, action: AlarmAction) -> AlarmRequest {
+/// The request that raises or clears the member's alarm.
+pub fn alarm_request(member: &impl Backend, action: AlarmAction) -> AlarmRequest {
     let member_id = member.identity().member_id;
     AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Nospace.into() }
 }
 
 impl AlarmPort for Handle {
     fn is_raised(&self) -> Option<bool> {
-        is_raised(self)
+        is_alarm_raised(self)
     }
 
     fn change(&self, action: AlarmAction) -> Applied {
-        Box::pin(self.propose_alarm(request(self, action)))
+        Box::pin(self.propose_alarm(alarm_request(self, action)))
     }
 
     fn keep_reserve(&self, bytes: u64) {
@@ -71,18 +72,8 @@ impl AlarmPort for Handle {
     }
 }
 
-impl AlarmPort for BftHandle {
-    fn is_raised(&self) -> Option<bool> {
-        is_raised(self).filter(|_| !self.requires_signatures())
-    }
-
-    fn change(&self, action: AlarmAction) -> Applied {
-        Box::pin(self.propose_alarm(request(self, action)))
-    }
-}
-
-pub(super) struct DiskAlarm<P> {
-    member: P,
+pub(super) struct DiskAlarm {
+    member: Box<dyn AlarmPort>,
     volumes: Arc<dyn Volumes>,
     mark: PathBuf,
     is_marked: bool,
@@ -90,8 +81,12 @@ pub(super) struct DiskAlarm<P> {
     proposed: Option<(AlarmAction, Moment, Applied)>,
 }
 
-impl<P: AlarmPort> DiskAlarm<P> {
-    pub(super) fn new(member: P, volumes: Arc<dyn Volumes>, data_dir: &Path) -> Self {
+impl DiskAlarm {
+    pub(super) fn new(
+        member: Box<dyn AlarmPort>,
+        volumes: Arc<dyn Volumes>,
+        data_dir: &Path,
+    ) -> Self {
         let mark = data_dir.join(MARK_FILE);
         Self { member, is_marked: volumes.exists(&mark), volumes, mark, proposed: None }
     }
@@ -165,7 +160,11 @@ mod tests {
         let (dir, raised) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
         let run_with = |free_bytes| {
             let (mut alarm, room) = (
-                DiskAlarm::new(raised.clone(), Arc::new(quorate_vfs::RealVfs), dir.path()),
+                DiskAlarm::new(
+                    Box::new(raised.clone()),
+                    Arc::new(quorate_vfs::RealVfs),
+                    dir.path(),
+                ),
                 DiskRoom::default(),
             );
             room.observe(free_bytes, 100);

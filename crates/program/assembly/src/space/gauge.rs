@@ -15,7 +15,7 @@ const VOLUMES: [&str; 3] = ["wal", "state", "engine"];
 
 /// Updates the [`DiskRoom`] of one [`DiskUser`].
 #[derive(Debug)]
-pub(crate) struct DiskMeter {
+pub struct DiskMeter {
     volumes: Arc<dyn Volumes>,
     user: DiskUser,
     flag: Option<u64>,
@@ -25,7 +25,7 @@ pub(crate) struct DiskMeter {
 
 impl DiskMeter {
     /// For the files of `user` in `dir`, which exists.
-    pub(crate) fn new(
+    pub fn new(
         volumes: &Arc<dyn Volumes>,
         config: &ServerConfig,
         user: DiskUser,
@@ -44,7 +44,7 @@ impl DiskMeter {
     }
 
     /// Measures the disk that is closest to its reserve.
-    pub(crate) fn measure(&self) {
+    pub fn measure(&self) {
         let disks = self.dirs.iter().filter_map(|dir| {
             let disk = self.volumes.measure(dir)?;
             Some((dir, disk.free_bytes, self.user.reserve_bytes(disk.total_bytes, self.flag)))

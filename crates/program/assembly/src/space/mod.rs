@@ -17,10 +17,13 @@ use quorate_duties::DiskUser;
 use quorate_etcd_server::ServerConfig;
 use quorate_storage::WalConfig;
 use quorate_tasks::Task;
-use quorate_tikv_store::StoreConfig;
 
-use self::alarm::{AlarmPort, DiskAlarm};
-pub(super) use self::{gauge::DiskMeter, report::register};
+use self::alarm::DiskAlarm;
+pub use self::{
+    alarm::{AlarmPort, Applied, alarm_request, is_alarm_raised},
+    gauge::DiskMeter,
+    report::register,
+};
 use crate::{Process, Volumes};
 
 /// The measuring interval while a disk is far from its reserve.
@@ -31,7 +34,7 @@ const FAST_INTERVAL: Duration = Duration::from_millis(10);
 const FAR_RESERVES: u64 = 8;
 
 /// The factor by which the files in `dir` are smaller than usual, for a small disk.
-pub(super) fn shrink_factor(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -> u64 {
+pub fn shrink_factor(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -> u64 {
     let disk = volumes.measure(dir).filter(|_| config.disk.reserve_bytes != Some(0));
     disk.map_or(1, |disk| quorate_duties::shrink_factor(disk.total_bytes))
 }
@@ -47,22 +50,8 @@ pub(super) fn fit_keys(volumes: &dyn Volumes, config: &ServerConfig) -> ServerCo
     config
 }
 
-/// A store's usual settings, with its files sized for the disk of `dir`.
-pub(super) fn fit_store(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -> StoreConfig {
-    let (factor, mut store) = (shrink_factor(volumes, config, dir), StoreConfig::default());
-    store.wal.segment_bytes /= factor;
-    // A size that `fit_keys` has chosen is meant for the key space's volume only.
-    if shrink_factor(volumes, config, &config.data_dir) == 1 {
-        store.wal.segment_bytes = config.wal_segment_bytes.unwrap_or(store.wal.segment_bytes);
-    }
-    store.log_bytes_max /= factor;
-    store.engine = store.engine.with(&config.engine.regions);
-    store.engine.file_bytes /= factor;
-    store.engine.memtable_bytes = shrunk(store.engine.memtable_bytes, factor);
-    store
-}
-
-fn shrunk(bytes: usize, factor: u64) -> usize {
+/// A size in memory, smaller by a [`shrink_factor`].
+pub fn shrunk(bytes: usize, factor: u64) -> usize {
     bytes / usize::try_from(factor).unwrap_or(1)
 }
 
@@ -71,7 +60,7 @@ pub(super) fn watch(
     process: &Process,
     dir: &Path,
     user: DiskUser,
-    member: impl AlarmPort,
+    member: Box<dyn AlarmPort>,
 ) -> anyhow::Result<Task> {
     let Process { config, metrics, ports, .. } = process;
     register(config, metrics);

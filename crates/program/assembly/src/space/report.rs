@@ -20,7 +20,7 @@ struct DiskReport {
 }
 
 /// Registers the report on the process's disks.
-pub(crate) fn register(config: &ServerConfig, metrics: &Arc<Metrics>) {
+pub fn register(config: &ServerConfig, metrics: &Arc<Metrics>) {
     let report = DiskReport { disk: config.disk.clone(), metrics: Arc::downgrade(metrics) };
     metrics.subsystems.register(Arc::new(report));
 }

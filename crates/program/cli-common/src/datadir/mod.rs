@@ -16,6 +16,9 @@ pub const STORE_DIR: &str = "store";
 /// The folder of the data directory that holds a store which is not a member.
 pub const JOINED_STORE_DIR: &str = "joined-store";
 
+/// The folder of the data directory that holds a member of `--consensus bft`.
+pub const BFT_DIR: &str = "bft";
+
 /// Among a member's files, the regions that a restore has left for the server to load.
 pub const PENDING_REGIONS: &str = "restore.regions";
 

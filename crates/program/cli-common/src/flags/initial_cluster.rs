@@ -31,7 +31,7 @@ pub fn checked(
             ))
         };
     };
-    if !is_used && !quorate_etcd_member::same_urls(own, advertised, are_equivalent) {
+    if !is_used && !quorate_etcd_disk::identity::same_urls(own, advertised, are_equivalent) {
         return Err(format!(
             "--initial-cluster has {} for {name}, but --initial-advertise-peer-urls is {}: they must be the same, or resolve to the same addresses",
             listed(own),

@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_etcd_api::serve::ListenAddress;
 use quorate_net::socket_path;
+use quorate_rpc::server::ListenAddress;
 
 /// The reason that a value is invalid.
 pub type ValueError = String;

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use quorate_etcd_api::serve::HTTP2_DEBUG;
+use quorate_rpc::server::HTTP2_DEBUG;
 use serde_json::{Map, Number, Value};
 use tracing::{
     Event, Level, Metadata, Subscriber,

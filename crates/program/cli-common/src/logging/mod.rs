@@ -19,7 +19,7 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
-use quorate_etcd_api::serve::HTTP2_DEBUG;
+use quorate_rpc::server::HTTP2_DEBUG;
 use tracing::{Level, level_filters::LevelFilter};
 use tracing_subscriber::{
     Layer, filter::Targets, fmt::MakeWriter, layer::SubscriberExt, util::SubscriberInitExt,

@@ -2,22 +2,17 @@
 //!
 //! [`syntax`] adapts clap to etcdctl's parser.
 
-pub(crate) mod syntax;
+pub(crate) mod consistency;
+pub mod syntax;
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use clap::Args;
-use quorate_cli_common::{CliError, dns, flags, go, terminal};
+use quorate_cli_common::{CliError, dns, flags, go, output, terminal};
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 
-use crate::exit;
-
-/// Validates `--consistency-level`, and returns it in the form that is sent.
-fn levels(text: &str) -> Result<String, String> {
-    let levels = quorate_sites::Consistency::list(text).map_err(|error| error.to_string())?;
-    Ok(levels.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
-}
+use crate::{exit, slot};
 
 /// The default request size limit, as in etcdctl.
 const CTL_REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -27,7 +22,7 @@ const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The global flags.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Global {
+pub struct Global {
     /// Comma-separated gRPC endpoints
     #[arg(
         long,
@@ -37,55 +32,55 @@ pub(crate) struct Global {
         value_delimiter = ','
     )]
     #[arg(help_heading = "Connection")]
-    pub(crate) endpoints: Vec<String>,
+    pub endpoints: Vec<String>,
     /// Output format: fields, json, protobuf, simple or table
     #[arg(short, long, global = true, env = "ETCDCTL_WRITE_OUT", default_value = "simple")]
     #[arg(help_heading = "Output")]
-    pub(crate) write_out: String,
+    pub write_out: String,
     /// Print byte strings in hexadecimal
     #[arg(long, global = true, env = "ETCDCTL_HEX")]
     #[arg(help_heading = "Output")]
-    pub(crate) hex: bool,
+    pub hex: bool,
     /// CA bundle that verifies the servers' certificates
     #[arg(long, global = true, env = "ETCDCTL_CACERT", value_name = "FILE")]
     #[arg(help_heading = "TLS")]
-    pub(crate) cacert: Option<String>,
+    pub cacert: Option<String>,
     /// Client certificate
     #[arg(long, global = true, env = "ETCDCTL_CERT", value_name = "FILE")]
     #[arg(help_heading = "TLS")]
-    pub(crate) cert: Option<String>,
+    pub cert: Option<String>,
     /// Private key of the client certificate
     #[arg(long, global = true, env = "ETCDCTL_KEY", value_name = "FILE")]
     #[arg(help_heading = "TLS")]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
     /// Do not verify the servers' certificates (for tests only)
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY")]
     #[arg(help_heading = "TLS")]
-    pub(crate) insecure_skip_tls_verify: bool,
+    pub insecure_skip_tls_verify: bool,
     /// Connect without TLS to endpoints that have no scheme, unless another TLS flag is given
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", default_value_t = true)]
     #[arg(help_heading = "TLS")]
-    pub(crate) insecure_transport: bool,
+    pub insecure_transport: bool,
     /// Timeout for establishing a connection
     #[arg(long, global = true, env = "ETCDCTL_DIAL_TIMEOUT", default_value = "2s", value_parser = flags::duration)]
     #[arg(help_heading = "Connection")]
-    pub(crate) dial_timeout: Duration,
+    pub dial_timeout: Duration,
     /// Timeout for short-running commands
     #[arg(long, global = true, env = "ETCDCTL_COMMAND_TIMEOUT", default_value = "5s", value_parser = flags::duration)]
     #[arg(help_heading = "Connection")]
-    pub(crate) command_timeout: Duration,
+    pub command_timeout: Duration,
     /// Interval between keepalive pings on an idle connection
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", default_value = "2s", value_parser = flags::duration)]
     #[arg(help_heading = "Connection")]
-    pub(crate) keepalive_time: Duration,
+    pub keepalive_time: Duration,
     /// Timeout for the reply to a keepalive ping
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", default_value = "6s", value_parser = flags::duration)]
     #[arg(help_heading = "Connection")]
-    pub(crate) keepalive_timeout: Duration,
+    pub keepalive_timeout: Duration,
     /// NAME or NAME:PASSWORD; prompts for the password if none is given
     #[arg(long, global = true, env = "ETCDCTL_USER", default_value = "")]
     #[arg(help_heading = "Authentication")]
-    pub(crate) user: String,
+    pub user: String,
     /// Password; with this flag, --user may contain colons
     #[arg(
         long,
@@ -95,62 +90,89 @@ pub(crate) struct Global {
         allow_hyphen_values = true
     )]
     #[arg(help_heading = "Authentication")]
-    pub(crate) password: String,
+    pub password: String,
     /// JWT to authenticate with, instead of a user and password
     #[arg(long, global = true, env = "ETCDCTL_AUTH_JWT_TOKEN", default_value = "")]
     #[arg(help_heading = "Authentication")]
-    pub(crate) auth_jwt_token: String,
+    pub auth_jwt_token: String,
     /// Maximum size of a request in bytes; 0 means 2 MiB
     #[arg(long, global = true, env = "ETCDCTL_MAX_REQUEST_BYTES", default_value_t = 0)]
     #[arg(help_heading = "Connection")]
-    pub(crate) max_request_bytes: usize,
+    pub max_request_bytes: usize,
     /// Maximum size of a response in bytes; 0 means 2 GiB
     #[arg(long, global = true, env = "ETCDCTL_MAX_RECV_BYTES", default_value_t = 0)]
     #[arg(help_heading = "Connection")]
-    pub(crate) max_recv_bytes: usize,
+    pub max_recv_bytes: usize,
     /// global, site, session, bounded(T) or local; a comma-separated list is tried in order
-    #[arg(long, global = true, value_name = "LEVELS", value_parser = levels)]
+    #[arg(long, global = true, value_name = "LEVELS", value_parser = consistency::levels)]
     #[arg(help_heading = "Consistency")]
-    pub(crate) consistency_level: Option<String>,
+    pub consistency_level: Option<String>,
     /// File that stores the session token; makes session the default consistency level
     #[arg(long, global = true, value_name = "FILE")]
     #[arg(help_heading = "Consistency")]
-    pub(crate) session_file: Option<PathBuf>,
+    pub session_file: Option<PathBuf>,
     /// Log each connection and call to standard error
     #[arg(long, global = true, env = "ETCDCTL_DEBUG")]
     #[arg(help_heading = "Output")]
-    pub(crate) debug: bool,
+    pub debug: bool,
     /// Look up the endpoints in this domain's SRV records
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV", short, default_value = "")]
     #[arg(help_heading = "DNS discovery")]
-    pub(crate) discovery_srv: String,
+    pub discovery_srv: String,
     /// Suffix of the service name in the SRV records
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", default_value = "")]
     #[arg(help_heading = "DNS discovery")]
-    pub(crate) discovery_srv_name: String,
+    pub discovery_srv_name: String,
     /// If false, accept only TLS endpoints whose certificates name the discovery domain
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
     #[arg(help_heading = "DNS discovery")]
-    pub(crate) insecure_discovery: bool,
+    pub insecure_discovery: bool,
     /// Sign requests to a Byzantine-safe cluster with this key, and accept only replies that f+1
     /// members confirm; --endpoints must name every member
     #[arg(long, global = true, env = "ETCDCTL_SIGNING_KEY_FILE", value_name = "FILE")]
     #[arg(help_heading = "Signed requests")]
-    pub(crate) signing_key_file: Option<PathBuf>,
+    pub signing_key_file: Option<PathBuf>,
     /// The root's certificate for that key; by default the key's file with the extension .crt
     #[arg(long, global = true, env = "ETCDCTL_SIGNING_CERT_FILE", value_name = "FILE")]
     #[arg(help_heading = "Signed requests")]
-    pub(crate) signing_cert_file: Option<PathBuf>,
+    pub signing_cert_file: Option<PathBuf>,
     /// The root public key that certifies users and members: root.pub
     #[arg(long, global = true, env = "ETCDCTL_TRUSTED_ROOT_FILE", value_name = "FILE")]
     #[arg(help_heading = "Signed requests")]
-    pub(crate) trusted_root_file: Option<PathBuf>,
+    pub trusted_root_file: Option<PathBuf>,
 }
 
 impl Global {
     /// A copy without the flags of signed requests.
-    pub(crate) fn unsigned(self) -> Self {
+    #[must_use]
+    pub fn unsigned(self) -> Self {
         Self { signing_key_file: None, signing_cert_file: None, trusted_root_file: None, ..self }
+    }
+
+    /// Whether a signing key or its certificate is given.
+    pub fn has_signing_key(&self) -> bool {
+        self.signing_key_file.is_some() || self.signing_cert_file.is_some()
+    }
+
+    /// Drops a signing key, with a warning: one member gives a backup.
+    #[must_use]
+    pub fn for_backup(self) -> Self {
+        if !self.has_signing_key() {
+            return self;
+        }
+        output::complain("a backup is not signed: its member is believed");
+        self.unsigned()
+    }
+
+    /// Fails if a given flag belongs to an extension that this build lacks.
+    pub(crate) fn refuse_absent(&self) -> anyhow::Result<()> {
+        let files = [
+            ("--session-file", &self.session_file),
+            ("--signing-key-file", &self.signing_key_file),
+            ("--signing-cert-file", &self.signing_cert_file),
+            ("--trusted-root-file", &self.trusted_root_file),
+        ];
+        files.iter().filter(|it| it.1.is_some()).try_for_each(|it| slot::refuse_absent(it.0))
     }
 
     /// The TLS configuration, or `None` if no flag or endpoint asks for TLS.
@@ -198,13 +220,13 @@ impl Global {
     }
 
     /// The name that certificates must have instead of their host's, if DNS is not trusted.
-    pub(crate) fn server_name(&self) -> Option<String> {
+    pub fn server_name(&self) -> Option<String> {
         (!self.insecure_discovery && !self.discovery_srv.is_empty())
             .then(|| self.discovery_srv.clone())
     }
 
     /// The request size limit.
-    pub(crate) fn request_bytes_max(&self) -> usize {
+    pub fn request_bytes_max(&self) -> usize {
         if self.max_request_bytes == 0 { CTL_REQUEST_BYTES_MAX } else { self.max_request_bytes }
     }
 
@@ -236,12 +258,12 @@ fn endpoint(given: &str) -> String {
 }
 
 /// An error with this exit code and text.
-pub(crate) fn coded(code: u8, text: impl Into<String>) -> CliError {
+pub fn coded(code: u8, text: impl Into<String>) -> CliError {
     CliError::Coded(code, text.into())
 }
 
 /// An error with the exit code for bad arguments.
-pub(crate) fn bad_arguments(text: impl Into<String>) -> CliError {
+pub fn bad_arguments(text: impl Into<String>) -> CliError {
     coded(exit::ARGUMENTS, text)
 }
 
@@ -254,7 +276,7 @@ pub(crate) fn exactly<const N: usize>(
 }
 
 /// The raw bytes of an argument.
-pub(crate) fn bytes(argument: OsString) -> Bytes {
+pub fn bytes(argument: OsString) -> Bytes {
     Bytes::from(argument.into_vec())
 }
 
@@ -288,17 +310,17 @@ pub(crate) fn no_more(verb: &str, surplus: Option<Bytes>) -> Result<(), CliError
 }
 
 /// The key and range end that select all keys with this prefix.
-pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
+pub fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {
     quorate_etcd_kv::KeyRange::of_prefix(prefix)
 }
 
 /// The first key after all keys with this prefix, or [`no_end`] if there is none.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
     prefix_range(prefix).1
 }
 
 /// The range end that means "no upper bound".
-pub(crate) fn no_end() -> Bytes {
+pub fn no_end() -> Bytes {
     Bytes::from_static(b"\0")
 }
 

@@ -3,7 +3,7 @@
 use std::{any::TypeId, ffi::OsString, path::PathBuf};
 
 use clap::{
-    Arg, ArgAction, Command, Parser,
+    Arg, ArgAction, ArgMatches, Command, Parser,
     builder::{BoolishValueParser, PathBufValueParser, TypedValueParser},
     parser::ValueSource,
 };
@@ -14,15 +14,20 @@ const NO: [&str; 6] = ["false", "f", "0", "no", "n", "off"];
 
 /// The grammar of `T`: verbs may be abbreviated, the last of a repeated flag wins, and switches
 /// accept `=true` and `=false`.
-pub(crate) fn grammar<T: Parser>() -> Command {
+pub fn grammar<T: Parser>() -> Command {
     lenient(T::command())
 }
 
 /// Parses `words`, which do not include the program's name.
-pub(crate) fn parse<T: Parser>(grammar: Command, words: Vec<OsString>) -> Result<T, clap::Error> {
+pub fn parse<T: Parser>(grammar: Command, words: Vec<OsString>) -> Result<T, clap::Error> {
+    T::from_arg_matches(&matches(grammar, words)?)
+}
+
+/// Matches `words` against `grammar`, for a caller that does not know the verb's type yet.
+pub(crate) fn matches(grammar: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let grammar = grammar.no_binary_name(true);
     let words = without_unset_switches(&grammar, words);
-    T::from_arg_matches(&grammar.try_get_matches_from(words)?)
+    grammar.try_get_matches_from(words)
 }
 
 /// Drops the switches whose last value is their default, `false`. For clap a switch that is given
@@ -62,7 +67,8 @@ fn without_unset_switches(grammar: &Command, mut words: Vec<OsString>) -> Vec<Os
     words
 }
 
-fn lenient(command: Command) -> Command {
+/// See [`grammar`].
+pub(crate) fn lenient(command: Command) -> Command {
     command.infer_subcommands(true).args_override_self(true).mut_args(flag).mut_subcommands(lenient)
 }
 

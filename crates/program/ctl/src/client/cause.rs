@@ -3,9 +3,8 @@
 //! The status code is not enough: etcd's errors share codes, and its own client also identifies
 //! them by their exact texts.
 
-use quorate_etcd_api::{
-    backend::ServerError,
-    errors::{AWAITS_APPROVALS, EtcdError, NO_PEER_REPORT},
+use quorate_etcd_common::errors::{
+    AWAITS_APPROVALS, CATCHING_UP, EtcdError, NO_PEER_REPORT, WITNESS,
 };
 use quorate_etcd_kv::standby::StandbyRefusal;
 use tonic::{Code, Status};
@@ -27,7 +26,7 @@ const UNKNOWN_HEALTH_CALL: [&str; 3] =
 
 /// The reason why a call failed, as far as any caller depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// One of etcd's named errors.
     Etcd(EtcdError),
     /// The call's deadline passed.
@@ -48,7 +47,7 @@ pub(crate) enum Cause {
 
 impl Cause {
     /// Classifies `status`.
-    pub(crate) fn of(status: &Status) -> Self {
+    pub fn of(status: &Status) -> Self {
         let message = status.message();
         let bare = message.strip_prefix(PREFIX).unwrap_or(message);
         let is_rewrapped =
@@ -58,11 +57,7 @@ impl Cause {
             Some(EtcdError::NotSupportedForLearner) => Self::WrongMember,
             Some(EtcdError::DeadlineExceeded) => Self::Deadline,
             Some(named) => Self::Etcd(*named),
-            None if bare == ServerError::Witness.to_string()
-                || bare.starts_with(&ServerError::CatchingUp(String::new()).to_string()) =>
-            {
-                Self::WrongMember
-            }
+            None if bare == WITNESS || bare.starts_with(CATCHING_UP) => Self::WrongMember,
             None if bare.starts_with(AWAITS_APPROVALS) => Self::AwaitsApprovals,
             None if message == NO_PEER_REPORT
                 || UNKNOWN_HEALTH_CALL.iter().any(|part| message.contains(part)) =>
@@ -94,7 +89,7 @@ impl Cause {
     }
 
     /// Whether the user or its permissions were rejected, as every other member would do too.
-    pub(crate) fn is_access_denied(self) -> bool {
+    pub fn is_access_denied(self) -> bool {
         use EtcdError::{AuthFailed, InvalidAuthToken, PermissionDenied, UserEmpty};
         matches!(self, Self::Etcd(AuthFailed | InvalidAuthToken | PermissionDenied | UserEmpty))
     }
@@ -107,6 +102,8 @@ pub(crate) fn is_standby_loading(status: &Status) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_etcd_api::backend::ServerError;
+
     use super::*;
 
     #[test]

@@ -24,7 +24,8 @@ use tonic::{
     transport::Channel as Connection,
 };
 
-use super::{cause::Cause, consistency, session::Session};
+use super::{cause::Cause, session::Session};
+use crate::args::consistency::CONSISTENCY;
 
 /// The most token renewals for one call. Every change to a user or role invalidates signed tokens,
 /// so one may not be enough.
@@ -38,7 +39,7 @@ const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/Le
 
 /// A connection to one member, with failover to the other endpoints.
 #[derive(Clone, Debug)]
-pub(crate) struct Channel {
+pub struct Channel {
     pub(super) session: Session,
     route: Arc<Mutex<Route>>,
 }
@@ -52,7 +53,7 @@ struct Route {
 impl Channel {
     /// A channel that uses `connection`, and fails over to the `untried` endpoints if that member
     /// does not serve a call.
-    pub(crate) fn new(session: Session, connection: Connection, untried: VecDeque<String>) -> Self {
+    pub fn new(session: Session, connection: Connection, untried: VecDeque<String>) -> Self {
         Self { session, route: Arc::new(Mutex::new(Route { connection, untried })) }
     }
 
@@ -63,12 +64,14 @@ impl Channel {
 
     async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         if let Some(signer) = &self.session.signer
-            && quorate_etcd_signed::Client::serves(request.uri().path())
+            && signer.serves(request.uri().path())
         {
-            return Ok(Box::pin(super::signed::send(signer, request)).await);
+            return Ok(signer.send(request).await);
         }
         let credentials = &self.session.credentials;
-        consistency::add_headers(&self.session.global, request.headers_mut())?;
+        if let Some(levels) = CONSISTENCY.get() {
+            (levels.add_headers)(&self.session.global, request.headers_mut())?;
+        }
         if STREAMS.contains(&request.uri().path()) {
             // A stale token would be rejected in mid-stream, where no retry is possible.
             credentials.forget_token();
@@ -82,7 +85,9 @@ impl Channel {
             let body = Body::new(Full::new(message.clone()));
             let response = self.send_once(Request::from_parts(head.clone(), body)).await?;
             let Some(refusal) = Status::from_header_map(response.headers()) else {
-                consistency::handle_reply(&self.session.global, response.headers())?;
+                if let Some(levels) = CONSISTENCY.get() {
+                    (levels.handle_reply)(&self.session.global, response.headers())?;
+                }
                 return Ok(response);
             };
             let cause = Cause::of(&refusal);

@@ -9,26 +9,28 @@ use hyper::{Request, StatusCode};
 use serde_json::Value;
 use tonic::{body::Body, codegen::Service};
 
-use super::channel::Channel;
+use super::{channel::Channel, session::Pending};
 
 /// Makes a call, and returns the status and the body of the response.
-pub(crate) async fn post(
-    channel: &Channel,
-    call: &Value,
+pub fn post<'a>(
+    channel: &'a Channel,
+    call: &'a Value,
     timeout: Duration,
     bytes_max: usize,
-) -> anyhow::Result<(StatusCode, Bytes)> {
-    let body = Body::new(Full::new(Bytes::from(call.to_string())));
-    let request = Request::post("/ui/api").header("x-quorate-console", "ctl").body(body)?;
-    let mut channel = channel.clone();
-    let exchange = async move {
-        let broken = |status: tonic::Status| anyhow!(status.message().to_owned());
-        poll_fn(|cx| channel.poll_ready(cx)).await.map_err(broken)?;
-        let (head, body) = channel.call(request).await.map_err(broken)?.into_parts();
-        anyhow::Ok((head.status, read(body, bytes_max).await?))
-    };
-    let late = || format!("no answer within {timeout:?} (--command-timeout)");
-    tokio::time::timeout(timeout, exchange).await.with_context(late)?
+) -> Pending<'a, anyhow::Result<(StatusCode, Bytes)>> {
+    Box::pin(async move {
+        let body = Body::new(Full::new(Bytes::from(call.to_string())));
+        let request = Request::post("/ui/api").header("x-quorate-console", "ctl").body(body)?;
+        let mut channel = channel.clone();
+        let exchange = async move {
+            let broken = |status: tonic::Status| anyhow!(status.message().to_owned());
+            poll_fn(|cx| channel.poll_ready(cx)).await.map_err(broken)?;
+            let (head, body) = channel.call(request).await.map_err(broken)?.into_parts();
+            anyhow::Ok((head.status, read(body, bytes_max).await?))
+        };
+        let late = || format!("no answer within {timeout:?} (--command-timeout)");
+        tokio::time::timeout(timeout, exchange).await.with_context(late)?
+    })
 }
 
 async fn read(body: Body, bytes_max: usize) -> anyhow::Result<Bytes> {

@@ -7,7 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_cli_common::CliError;
-use quorate_etcd_api::errors::EtcdError;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::{etcdserverpb::AuthenticateRequest, grpc::auth_client::AuthClient};
 use quorate_text::LineDecoder;
 use tonic::{Status, codegen::http::HeaderValue, transport::Channel as Connection};
@@ -16,7 +16,7 @@ use super::cause::Cause;
 use crate::args::{Global, bad_arguments};
 
 /// The credentials that all connections of a session share.
-pub(crate) struct Credentials {
+pub struct Credentials {
     login: Option<AuthenticateRequest>,
     token: Mutex<Token>,
     /// Held during authentication. A password check is slow by design, and one token serves all
@@ -33,7 +33,7 @@ enum Token {
 
 impl Credentials {
     /// Reads the credentials from the flags. A missing password is asked for with `prompt`.
-    pub(crate) fn new(global: &Global, prompt: &str) -> Result<Self, CliError> {
+    pub fn new(global: &Global, prompt: &str) -> Result<Self, CliError> {
         let (mut login, mut token) = (None, Token::Unknown);
         if !global.auth_jwt_token.is_empty() {
             let wrong = || bad_arguments("--auth-jwt-token contains invalid characters");
@@ -62,16 +62,14 @@ impl Credentials {
     }
 
     /// The same login without its cached token. A token that the user gave is kept.
-    pub(crate) fn for_other_cluster(&self) -> Self {
+    #[must_use]
+    pub fn for_other_cluster(&self) -> Self {
         let token = if self.login.is_some() { Token::Unknown } else { self.token.lock().clone() };
         Self { login: self.login.clone(), token: Mutex::new(token), ..Self::none() }
     }
 
     /// The token to send, if any. Authenticates on `connection` if none is cached.
-    pub(crate) async fn token(
-        &self,
-        connection: Connection,
-    ) -> Result<Option<HeaderValue>, Status> {
+    pub async fn token(&self, connection: Connection) -> Result<Option<HeaderValue>, Status> {
         let _guard = self.authenticating.lock().await;
         let mut token = self.token.lock().clone();
         if let (Token::Unknown, Some(login)) = (&token, &self.login) {
@@ -85,7 +83,7 @@ impl Credentials {
     }
 
     /// Makes the next call authenticate again. Returns false if there is no password to do so.
-    pub(crate) fn forget_token(&self) -> bool {
+    pub fn forget_token(&self) -> bool {
         if self.login.is_some() {
             *self.token.lock() = Token::Unknown;
         }

@@ -1,23 +1,24 @@
 //! Fetches the health report of one server process.
 
+use std::time::UNIX_EPOCH;
+
 use quorate_duties::{ClockOffset, HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
-use quorate_etcd_api::examination::wall_clock_ms;
 use quorate_etcd_proto::inspect::AdviceRequest;
 
 use super::{
     channel::Channel,
-    session::{CallError, Session},
+    session::{CallError, Pending, Session},
 };
 
 /// A report, and the offset of its process's clock from the local one.
-pub(crate) type TimedHealth = (ProcessHealth, ClockOffset);
+pub type TimedHealth = (ProcessHealth, ClockOffset);
 
 /// Asks the process behind `channel` for its own report, or for that of its peer `member`.
-pub(crate) async fn report(
+pub fn report(
     channel: &Channel,
     member: Option<u64>,
-) -> Result<TimedHealth, CallError> {
-    ask(channel, member.unwrap_or(0), HEALTH_CALL).await
+) -> Pending<'_, Result<TimedHealth, CallError>> {
+    Box::pin(async move { ask(channel, member.unwrap_or(0), HEALTH_CALL).await })
 }
 
 /// Fetches only the codes of a process's findings, which needs no authentication.
@@ -33,4 +34,9 @@ async fn ask(channel: &Channel, member: u64, call: &str) -> Result<TimedHealth, 
         .map_err(|error| CallError::unanswered(format!("its report can't be read: {error}")))?;
     let offset = ClockOffset::measured(sent_ms, health.clock_ms, wall_clock_ms());
     Ok((health, offset))
+}
+
+/// The wall clock, in Unix milliseconds.
+pub(super) fn wall_clock_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
 }

@@ -19,11 +19,11 @@ const METRICS_PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// A page in Prometheus' text format.
 #[derive(Debug, Default)]
-pub(crate) struct Metrics(pub(crate) String);
+pub struct Metrics(pub(crate) String);
 
 impl Metrics {
     /// Fetches the page of `endpoint`, to which `channel` is connected, within `--command-timeout`.
-    pub(crate) async fn fetch(
+    pub async fn fetch(
         session: &Session,
         endpoint: &str,
         channel: Channel,
@@ -34,7 +34,7 @@ impl Metrics {
     }
 
     /// The sum of all series of this name whose labels contain `label`; `None` if there is none.
-    pub(crate) fn sum(&self, name: &str, label: &str) -> Option<f64> {
+    pub fn sum(&self, name: &str, label: &str) -> Option<f64> {
         let wanted = self.series(name).filter(|(labels, _)| labels.contains(label));
         wanted.map(|(_, value)| value).reduce(|sum, value| sum + value)
     }
@@ -46,7 +46,7 @@ impl Metrics {
 
     /// The [`sum`](Self::sum) of an integer metric.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts are whole")]
-    pub(crate) fn count(&self, name: &str, label: &str) -> Option<u64> {
+    pub fn count(&self, name: &str, label: &str) -> Option<u64> {
         self.sum(name, label).map(|sum| sum as u64)
     }
 
@@ -85,7 +85,7 @@ impl Metrics {
     }
 
     /// The labels and the value of each series of this name.
-    pub(crate) fn series(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
+    pub fn series(&self, name: &str) -> impl Iterator<Item = (&str, f64)> {
         self.0.lines().filter_map(move |line| {
             let rest = line.strip_prefix(name).filter(|rest| rest.starts_with(['{', ' ']))?;
             let (labels, value) = rest.rsplit_once(' ')?;

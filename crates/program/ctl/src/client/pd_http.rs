@@ -19,40 +19,42 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An HTTP error response from a member.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PdError {
+pub enum PdError {
     /// The member does not have PD's routes.
     #[error("this member does not serve TiKV's API: start it with --tikv")]
     NotServed,
     /// PD rejected the request.
     #[error("{text} (HTTP status {status})")]
-    Rejected { status: u16, text: String },
+    Rejected {
+        /// The HTTP status.
+        status: u16,
+        /// The reason in the body.
+        text: String,
+    },
 }
 
 /// A connection to one member.
 #[derive(Debug)]
-pub(crate) struct PdHttp {
+pub struct PdHttp {
     connection: Connection,
     timeout: Duration,
 }
 
 impl PdHttp {
     /// Connects to the first endpoint that answers.
-    pub(crate) async fn connect(session: &Session) -> anyhow::Result<Self> {
+    pub async fn connect(session: &Session) -> anyhow::Result<Self> {
         Self::connect_via(session, None).await
     }
 
     /// Like [`PdHttp::connect`], with a store's address to try after the endpoints.
-    pub(crate) async fn connect_via(
-        session: &Session,
-        last: Option<&String>,
-    ) -> anyhow::Result<Self> {
+    pub async fn connect_via(session: &Session, last: Option<&String>) -> anyhow::Result<Self> {
         let mut endpoints = session.endpoints();
         endpoints.extend(last.map(|address| endpoint_of(session, address)));
         Self::dial(session, endpoints).await
     }
 
     /// Connects to the store at this address.
-    pub(crate) async fn connect_to(session: &Session, address: &str) -> anyhow::Result<Self> {
+    pub async fn connect_to(session: &Session, address: &str) -> anyhow::Result<Self> {
         Self::dial(session, vec![endpoint_of(session, address)]).await
     }
 
@@ -63,18 +65,19 @@ impl PdHttp {
     }
 
     /// Raises the request timeout to at least `timeout`.
-    pub(crate) fn with_timeout_min(self, timeout: Duration) -> Self {
+    #[must_use]
+    pub fn with_timeout_min(self, timeout: Duration) -> Self {
         Self { timeout: self.timeout.max(timeout), ..self }
     }
 
     /// Gets the JSON at `path`, relative to `/pd/api/v1/`.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let body = self.accepted(Method::GET, path, Bytes::new()).await?;
         serde_json::from_slice(&body).with_context(|| format!("read PD's answer for {path}"))
     }
 
     /// Posts `request` to `path`, and returns the response.
-    pub(crate) async fn post(&self, path: &str, request: &Value) -> anyhow::Result<Value> {
+    pub async fn post(&self, path: &str, request: &Value) -> anyhow::Result<Value> {
         let body = self.accepted(Method::POST, path, request.to_string().into()).await?;
         serde_json::from_slice(&body).with_context(|| format!("read PD's answer for {path}"))
     }

@@ -5,25 +5,23 @@
 //! decoding are generic. Streaming calls use the generated clients.
 
 use std::{
+    fmt,
     marker::PhantomData,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use prost::Message;
+pub use quorate_dial::Encoded;
 use quorate_etcd_kv::{
     SETTING_PATH, Setting, SettingRequest,
     standby::{STANDBY_PATH, StandbyRequest, StandbyStatus},
 };
 use quorate_etcd_proto::{etcdserverpb as pb, inspect, v3electionpb, v3lockpb};
-use quorate_sites::{ADMIN_PATH, AdminReply, AdminRequest};
 use tonic::{
-    Extensions, Request, Status,
-    client::Grpc,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    codegen::http::uri::PathAndQuery,
+    Extensions, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery,
     metadata::MetadataMap,
 };
 
@@ -33,13 +31,13 @@ use super::{
 };
 
 /// The timeout of a call that may take arbitrarily long.
-pub(crate) const NO_TIMEOUT: Duration = Duration::MAX;
+pub const NO_TIMEOUT: Duration = Duration::MAX;
 
 /// The second method that takes an [`inspect::AdviceRequest`].
 pub(crate) const ADVICE_CHANGE: &str = "/quorate.Advice/Change";
 
 /// The request of a unary method.
-pub(crate) trait Unary: Message {
+pub trait Unary: Message {
     /// The method's path.
     const PATH: &'static str;
     /// The method's response.
@@ -115,11 +113,6 @@ methods! {
     "/v3lockpb.Lock/Lock": v3lockpb::LockRequest => v3lockpb::LockResponse;
 }
 
-impl Unary for AdminRequest {
-    const PATH: &'static str = ADMIN_PATH;
-    type Response = AdminReply;
-}
-
 impl Unary for SettingRequest {
     const PATH: &'static str = SETTING_PATH;
     type Response = Setting;
@@ -132,26 +125,43 @@ impl Unary for StandbyRequest {
 
 /// An encoded request and its options.
 #[derive(Clone, Debug)]
-pub(crate) struct Call {
+pub struct Call {
     path: &'static str,
     message: Bytes,
-    pub(crate) metadata: MetadataMap,
+    /// The request's headers.
+    pub metadata: MetadataMap,
     /// `None`: `--command-timeout`.
     timeout: Option<Duration>,
     /// A limit for the response below that of `--max-recv-bytes`.
     pub(crate) answer_bytes_max: Option<usize>,
+    /// Whether the response may exceed tonic's limit of 4 MiB.
+    is_bulk: bool,
 }
 
 impl Call {
     /// A call of the method that takes `request`.
-    pub(crate) fn of<R: Unary>(request: &R) -> Self {
+    pub fn of<R: Unary>(request: &R) -> Self {
         Self::new(R::PATH, request)
     }
 
     /// A call of the method at `path`.
-    pub(crate) fn new(path: &'static str, request: &impl Message) -> Self {
+    pub fn new(path: &'static str, request: &impl Message) -> Self {
         let message = request.encode_to_vec().into();
-        Self { path, message, metadata: MetadataMap::new(), timeout: None, answer_bytes_max: None }
+        let is_bulk = path.starts_with("/etcdserverpb.");
+        Self {
+            path,
+            message,
+            metadata: MetadataMap::new(),
+            timeout: None,
+            answer_bytes_max: None,
+            is_bulk,
+        }
+    }
+
+    /// Allows a response of up to `--max-recv-bytes`, as etcd's own methods have.
+    #[must_use]
+    pub fn bulk(self) -> Self {
+        Self { is_bulk: true, ..self }
     }
 
     fn on(self, channel: Channel) -> Pending<'static, Result<Bytes, CallError>> {
@@ -166,47 +176,56 @@ impl Call {
     async fn send(self, channel: Channel) -> Result<Bytes, Status> {
         let limit = channel.answer_bytes_max().min(self.answer_bytes_max.unwrap_or(usize::MAX));
         let mut grpc = Grpc::new(channel);
-        // Only these can return bulk data. The others keep tonic's limit of 4 MiB.
-        if self.path.starts_with("/etcdserverpb.") || self.path == ADMIN_PATH {
+        if self.is_bulk {
             grpc = grpc.max_decoding_message_size(limit);
         }
         grpc.ready().await?;
         let request = Request::from_parts(self.metadata, Extensions::new(), self.message);
-        Ok(grpc.unary(request, PathAndQuery::from_static(self.path), Encoded).await?.into_inner())
+        Ok(grpc
+            .unary(request, PathAndQuery::from_static(self.path), Encoded::default())
+            .await?
+            .into_inner())
     }
 }
 
 impl Channel {
     /// Makes a call within `--command-timeout`.
-    pub(crate) fn unary<R: Unary>(&self, request: &R) -> Reply<R::Response> {
+    pub fn unary<R: Unary>(&self, request: &R) -> Reply<R::Response> {
         self.start(Call::of(request))
     }
 
     /// Makes a call within `timeout`.
-    pub(crate) fn unary_within<R: Unary>(
-        &self,
-        timeout: Duration,
-        request: &R,
-    ) -> Reply<R::Response> {
+    pub fn unary_within<R: Unary>(&self, timeout: Duration, request: &R) -> Reply<R::Response> {
         self.start(Call { timeout: Some(timeout), ..Call::of(request) })
     }
 
     /// Makes a prepared call, whose method responds with a `T`.
-    pub(crate) fn start<T>(&self, call: Call) -> Reply<T> {
+    pub fn start<T>(&self, call: Call) -> Reply<T> {
         Reply(call.on(self.clone()), PhantomData)
     }
 }
 
 impl Session {
     /// Connects, and makes one call within `--command-timeout`.
-    pub(crate) fn unary<R: Unary>(&self, request: &R) -> Reply<R::Response> {
-        Reply(Call::of(request).on_new_channel(self.clone()), PhantomData)
+    pub fn unary<R: Unary>(&self, request: &R) -> Reply<R::Response> {
+        self.start(Call::of(request))
+    }
+
+    /// Connects, and makes a prepared call, whose method responds with a `T`.
+    pub fn start<T>(&self, call: Call) -> Reply<T> {
+        Reply(call.on_new_channel(self.clone()), PhantomData)
     }
 }
 
 /// The future of a call, which decodes the response as a `T`.
 #[must_use = "nothing is sent until it is awaited"]
-pub(crate) struct Reply<T>(Pending<'static, Result<Bytes, CallError>>, PhantomData<fn() -> T>);
+pub struct Reply<T>(Pending<'static, Result<Bytes, CallError>>, PhantomData<fn() -> T>);
+
+impl<T> fmt::Debug for Reply<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reply").finish_non_exhaustive()
+    }
+}
 
 impl<T: Message + Default> Future for Reply<T> {
     type Output = Result<T, CallError>;
@@ -214,43 +233,6 @@ impl<T: Message + Default> Future for Reply<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let bytes = ready!(self.0.as_mut().poll(cx))?;
         Poll::Ready(T::decode(bytes).map_err(|error| Status::internal(error.to_string()).into()))
-    }
-}
-
-/// A codec that passes encoded messages through.
-pub(super) struct Encoded;
-
-impl Codec for Encoded {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        out.put_slice(&message);
-        Ok(())
-    }
-}
-
-impl Decoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(message.copy_to_bytes(message.remaining())))
     }
 }
 

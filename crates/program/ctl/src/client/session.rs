@@ -13,12 +13,11 @@ use std::{
 
 use quorate_cli_common::{CliError, output};
 use quorate_dial::{Connector, EndpointError, FirstReply, Target, grpc};
-use quorate_etcd_api::errors::EtcdError;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::grpc::{
     kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
     watch_client::WatchClient,
 };
-use quorate_tikv_client::{DialFuture, Dialer};
 use quorate_tls::{DatedKind, Tls};
 use tonic::{Code, Request, Status, metadata::MetadataValue, transport::Channel as Connection};
 
@@ -27,6 +26,7 @@ use super::{
     channel::Channel,
     credentials::Credentials,
     dial_error::{self, DialError},
+    signer::{SIGNER, Signer},
 };
 use crate::{
     Program,
@@ -43,40 +43,45 @@ const TIMED_OUT: &str = "context deadline exceeded";
 const ETCDCTL_PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// The pause before a broken stream is resumed at the next endpoint.
-pub(crate) const RESUME_PAUSE: Duration = Duration::from_millis(200);
+pub const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
 /// One run of `ctl`.
 #[derive(Clone, Debug)]
-pub(crate) struct Session {
+pub struct Session {
+    /// The name under which the binary was called.
     pub(crate) program: Program,
-    pub(crate) global: Arc<Global>,
-    pub(crate) credentials: Arc<Credentials>,
-    pub(crate) format: Format,
+    /// The global flags.
+    pub global: Arc<Global>,
+    /// The user's password or token.
+    pub credentials: Arc<Credentials>,
+    /// The value of `--write-out`.
+    pub format: Format,
     /// `None`: endpoints without a scheme are dialled without TLS.
     tls: Option<Arc<Tls>>,
     /// The client for signed requests, if there is a signing key.
-    pub(crate) signer: Option<quorate_etcd_signed::Client>,
+    pub signer: Option<Arc<dyn Signer>>,
 }
 
 /// A network operation in progress. Boxing keeps its large state, and the code that drops it, out
 /// of every caller's future.
-pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A failed call.
 #[derive(Clone, Debug)]
-pub(crate) struct CallError {
+pub struct CallError {
     /// The message for the user: the server's, or the client's if no server responded.
-    pub(crate) text: String,
+    pub text: String,
     /// Whether another server, or the same one later, may succeed.
-    pub(crate) is_transient: bool,
-    pub(crate) cause: Cause,
+    pub is_transient: bool,
+    /// The kind of failure.
+    pub cause: Cause,
     /// The gRPC status, if the call ended with one.
-    pub(crate) status: Option<Status>,
+    pub status: Option<Status>,
 }
 
 impl CallError {
     /// A failure without a response from a server.
-    pub(crate) fn unanswered(text: String) -> Self {
+    pub fn unanswered(text: String) -> Self {
         Self { cause: Cause::of_transport(&text), text, is_transient: true, status: None }
     }
 
@@ -125,11 +130,8 @@ impl Session {
     ///
     /// # Errors
     /// The flags are invalid.
-    pub(crate) fn new(
-        program: Program,
-        mut global: Global,
-        prompt: &str,
-    ) -> Result<Self, CliError> {
+    pub fn new(program: Program, mut global: Global, prompt: &str) -> Result<Self, CliError> {
+        global.refuse_absent()?;
         global.discover()?;
         if global.dial_timeout.is_zero() {
             global.dial_timeout = global.command_timeout;
@@ -142,21 +144,24 @@ impl Session {
         let credentials = Arc::new(Credentials::new(&global, prompt)?);
         let global = Arc::new(global);
         let session = Self { program, global, credentials, format, tls, signer: None };
-        Ok(Self { signer: super::signed::client(&session)?, ..session })
+        let signer = SIGNER.get().map_or(Ok(None), |open| open(&session))?;
+        Ok(Self { signer, ..session })
     }
 
     /// A copy without password or token, for an address that the user did not give.
-    pub(crate) fn anonymous(&self) -> Self {
+    #[must_use]
+    pub fn anonymous(&self) -> Self {
         Self { credentials: Arc::new(Credentials::none()), ..self.clone() }
     }
 
     /// A copy that logs in anew, for another cluster with the same users.
-    pub(crate) fn for_other_cluster(&self) -> Self {
+    #[must_use]
+    pub fn for_other_cluster(&self) -> Self {
         Self { credentials: Arc::new(self.credentials.for_other_cluster()), ..self.clone() }
     }
 
     /// A copy with other flags for its connections. Its credentials are the same.
-    pub(crate) fn with_flags(&self, change: impl FnOnce(&mut Global)) -> anyhow::Result<Self> {
+    pub fn with_flags(&self, change: impl FnOnce(&mut Global)) -> anyhow::Result<Self> {
         let mut global = Global::clone(&self.global);
         change(&mut global);
         let Ok(tls) = global.tls() else { anyhow::bail!("the TLS files can no longer be read") };
@@ -166,7 +171,7 @@ impl Session {
     /// A message if the client certificate has expired. A server may close such a connection before
     /// its alert arrives.
     pub(crate) fn expired_certificate(&self) -> Option<String> {
-        let now = (quorate_etcd_api::examination::wall_clock_ms() / 1000).cast_signed();
+        let now = (super::health::wall_clock_ms() / 1000).cast_signed();
         let mut items = self.tls.as_ref()?.file_report().items.into_iter();
         let expired = items.find(|it| it.kind == DatedKind::Shown && it.not_after < now)?;
         Some(format!("this client's certificate in {} has expired", expired.path.display()))
@@ -180,7 +185,7 @@ impl Session {
     }
 
     /// The endpoints that were given.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.global.endpoints.iter().map(|endpoint| endpoint.trim().to_owned()).collect()
     }
 
@@ -188,7 +193,7 @@ impl Session {
     ///
     /// # Errors
     /// See [`print::show`].
-    pub(crate) fn show(&self, answer: &impl Answer) -> Result<(), CliError> {
+    pub fn show(&self, answer: &impl Answer) -> Result<(), CliError> {
         print::show(self.format, self.global.hex, answer)
     }
 
@@ -197,7 +202,7 @@ impl Session {
     ///
     /// # Errors
     /// No endpoint responds. The text has the reason for each.
-    pub(crate) fn connect(&self) -> Pending<'_, Result<Channel, CallError>> {
+    pub fn connect(&self) -> Pending<'_, Result<Channel, CallError>> {
         let attempt = match self.program {
             Program::Quorate => 0,
             Program::Etcdctl => usize::try_from(RandomState::new().hash_one(()) >> 32).unwrap_or(0),
@@ -221,7 +226,7 @@ impl Session {
     ///
     /// # Errors
     /// The connection fails, or the server does not respond in time.
-    pub(crate) fn connect_to(&self, endpoint: &str) -> Pending<'_, Result<Channel, CallError>> {
+    pub fn connect_to(&self, endpoint: &str) -> Pending<'_, Result<Channel, CallError>> {
         let (unsigned, endpoint) = (Self { signer: None, ..self.clone() }, endpoint.to_owned());
         Box::pin(async move { unsigned.connect_among([endpoint].into()).await })
     }
@@ -244,23 +249,25 @@ impl Session {
     }
 
     /// Removes endpoints from `untried` until one responds.
-    pub(crate) async fn dial_first(
-        &self,
-        untried: &mut VecDeque<String>,
-    ) -> Result<Connection, CallError> {
-        let mut problems = Vec::new();
-        while let Some(endpoint) = untried.pop_front() {
-            self.debug(format_args!("connecting to {endpoint}"));
-            match self.dial(&endpoint).await {
-                Ok(connection) => return Ok(connection),
-                Err(problem) => problems.push(format!("{endpoint}: {problem}")),
+    pub fn dial_first<'a>(
+        &'a self,
+        untried: &'a mut VecDeque<String>,
+    ) -> Pending<'a, Result<Connection, CallError>> {
+        Box::pin(async move {
+            let mut problems = Vec::new();
+            while let Some(endpoint) = untried.pop_front() {
+                self.debug(format_args!("connecting to {endpoint}"));
+                match self.dial(&endpoint).await {
+                    Ok(connection) => return Ok(connection),
+                    Err(problem) => problems.push(format!("{endpoint}: {problem}")),
+                }
             }
-        }
-        Err(CallError::unanswered(problems.join("; ")))
+            Err(CallError::unanswered(problems.join("; ")))
+        })
     }
 
     /// Parses `endpoint`.
-    pub(crate) fn target(&self, endpoint: &str) -> Result<Target, String> {
+    pub fn target(&self, endpoint: &str) -> Result<Target, String> {
         match Target::parse(endpoint, self.tls.as_ref()) {
             Ok(target) => Ok(target.with_server_name(self.global.server_name())),
             Err(EndpointError::NoTls) => {
@@ -272,18 +279,21 @@ impl Session {
 
     /// Opens a channel of `quorate-dial`. A usual connection is made first, and returned too,
     /// because its errors explain best what is wrong with an endpoint.
-    pub(crate) async fn dial_direct(
-        &self,
-        endpoint: &str,
-    ) -> io::Result<(grpc::Channel, Connection)> {
-        let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await;
-        let usual = usual.map_err(|error| io::Error::other(error.text))?;
-        let target = self.target(endpoint).map_err(io::Error::other)?;
-        let direct = async {
-            tokio::time::timeout(self.global.dial_timeout, grpc::Channel::connect(&target)).await?
-        };
-        let failed = |error| io::Error::other(format!("{endpoint}: can't connect: {error}"));
-        Ok((direct.await.map_err(failed)?, usual))
+    pub fn dial_direct<'a>(
+        &'a self,
+        endpoint: &'a str,
+    ) -> Pending<'a, io::Result<(grpc::Channel, Connection)>> {
+        Box::pin(async move {
+            let usual = self.dial_first(&mut [endpoint.to_owned()].into()).await;
+            let usual = usual.map_err(|error| io::Error::other(error.text))?;
+            let target = self.target(endpoint).map_err(io::Error::other)?;
+            let direct = async {
+                tokio::time::timeout(self.global.dial_timeout, grpc::Channel::connect(&target))
+                    .await?
+            };
+            let failed = |error| io::Error::other(format!("{endpoint}: can't connect: {error}"));
+            Ok((direct.await.map_err(failed)?, usual))
+        })
     }
 
     /// A connection counts as made when the server's `SETTINGS` frame has arrived, as in Go's gRPC
@@ -303,7 +313,7 @@ impl Session {
                 .keep_alive_timeout(self.global.keepalive_timeout);
         }
         let timeout = self.global.dial_timeout;
-        let error = match target.connect_with_connector(connector).await {
+        let error = match connector.connect(&target).await {
             Err(error) => match greeting.get().and_then(|reply| reply.policy_refusal()) {
                 Some(refusal) => DialError::Failed(refusal),
                 None => DialError::of(&error),
@@ -334,12 +344,6 @@ impl Session {
         let (tls, timeout) = (self.tls.clone().filter(|_| is_secure), self.global.dial_timeout);
         let ask = move || quorate_net::inquire(&address, None, tls.as_deref(), timeout).is_ok();
         tokio::task::spawn_blocking(ask).await.unwrap_or(false)
-    }
-}
-
-impl Dialer for Session {
-    fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a> {
-        Box::pin(async { Ok(self.dial_direct(url).await?.0) })
     }
 }
 

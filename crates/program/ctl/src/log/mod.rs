@@ -6,7 +6,7 @@
 
 mod entries;
 mod merge;
-pub(crate) mod protojson;
+pub mod protojson;
 mod reader;
 mod summary;
 

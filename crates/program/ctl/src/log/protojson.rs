@@ -4,10 +4,20 @@
 //! Source: protobuf's JSON mapping; etcd `api/etcdserverpb/raft_internal.proto`.
 
 use prost::Message;
-use quorate_etcd_api::json::{self, JsonDialect};
+use quorate_etcd_common::json::{self, JsonDialect};
 use quorate_etcd_kv::{Command, MemberAttributes, MemberDirectory, MemberInfo};
 use quorate_etcd_proto::schema;
 use serde_json::{Map, Value};
+
+use crate::slot::Slot;
+
+/// The flag that stands for the commands of sites in a refusal.
+const SITES_FLAG: &str = "--site-parent";
+
+pub(crate) static SITE_COMMANDS: Slot<DescribeCommand> = Slot::new();
+
+/// Describes the encoded content of a command that the core does not decode.
+pub type DescribeCommand = fn(&[u8]) -> Option<String>;
 
 /// Whether etcd's schema has the field that [`request`] sets.
 pub(super) fn is_etcds(command: &Command) -> bool {
@@ -34,7 +44,7 @@ pub(super) fn is_etcds(command: &Command) -> bool {
 }
 
 /// Renders a command as an object with one field.
-pub(crate) fn request(command: &Command) -> Value {
+pub fn request(command: &Command) -> Value {
     let (name, content) = match command {
         Command::Put(request) => ("put", of_api("PutRequest", request)),
         Command::DeleteRange(request) => ("deleteRange", of_api("DeleteRangeRequest", request)),
@@ -64,9 +74,9 @@ pub(crate) fn request(command: &Command) -> Value {
             ("setting", fields.set("bytes", change.value.len(), false))
         }
         Command::Sites(content) => {
-            let words = match Message::decode(content.clone()) {
-                Ok(quorate_sites::SiteCommand { change, .. }) => change.map(|it| format!("{it:?}")),
-                Err(error) => Some(error.to_string()),
+            let words = match SITE_COMMANDS.require(SITES_FLAG) {
+                Ok(describe) => describe(content),
+                Err(absent) => Some(absent.to_string()),
             };
             ("sites", Fields::default().set("change", words, false))
         }

@@ -1,48 +1,47 @@
-//! The directories of members with `--consensus bft`, for backups and restores.
+//! Recognizes the directories of `--consensus bft`, which only an extension reads and writes.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
-use quorate_cli_common::{
-    datadir::{JOINED_STORE_DIR, holds_member, member_dir::MEMBER},
-    progress::files::{self, Metered},
-};
+use anyhow::{Result, ensure};
+use quorate_cli_common::datadir::BFT_DIR;
 use quorate_engine::Engine;
-use quorate_etcd_bft_server::{BftDirectory, StoppedBftMember};
+use quorate_etcd_disk::backup::Provenance;
 use quorate_etcd_kv::Store;
-use quorate_vfs::RealVfs;
 
-/// Opens a stopped member without changing its directory, which reads all of its log.
-pub(super) fn open(data_dir: &Path) -> Result<StoppedBftMember> {
-    let log_bytes = files::directory_bytes(&data_dir.join(BftDirectory::FOLDER).join("wal"));
-    let open = || StoppedBftMember::open(Arc::new(Metered(RealVfs)), data_dir);
-    files::measure("read log", log_bytes, open)
+use crate::slot::Slot;
+
+pub(crate) static DIRECTORIES: Slot<BftDirectories> = Slot::new();
+
+/// Loads a backup into an empty engine.
+pub type LoadStore<'a> = Box<dyn FnOnce(Box<dyn Engine>) -> Result<Store> + 'a>;
+
+/// Writes a backup from a member's state, its provenance and its height.
+pub type WriteState<'a> = &'a dyn Fn(&Store, Provenance, u64) -> Result<()>;
+
+/// The reader and writer of such directories.
+#[derive(Clone, Copy, Debug)]
+pub struct BftDirectories {
+    /// Makes a founder's directory, and advances the revision by the given amount. Returns the
+    /// revision.
+    pub restore: fn(&Path, u64, LoadStore<'_>) -> Result<i64>,
+    /// Reads a stopped member without changing its directory.
+    pub export: fn(&Path, WriteState<'_>) -> Result<()>,
+}
+
+pub(super) fn directories() -> Result<&'static BftDirectories> {
+    DIRECTORIES.require("--consensus bft")
+}
+
+pub(super) fn is_in(data_dir: &Path) -> bool {
+    data_dir.join(BFT_DIR).exists()
 }
 
 /// Refuses the directory of such a member, as the target for a member of another mode.
 pub(super) fn refuse_member(data_dir: &Path) -> Result<()> {
     ensure!(
-        !StoppedBftMember::is_in(data_dir),
+        !is_in(data_dir),
         "data-dir \"{}\" not empty: it holds a member of --consensus bft",
         data_dir.display()
     );
     Ok(())
-}
-
-/// Makes `data_dir` a founder's directory, with the data that `load` puts into an empty engine.
-/// Returns its revision.
-pub(super) fn restore(
-    data_dir: &Path,
-    bump_revisions: u64,
-    load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
-) -> Result<i64> {
-    let has_files = [MEMBER, JOINED_STORE_DIR].iter().any(|name| data_dir.join(name).exists());
-    ensure!(
-        !holds_member(data_dir) && !has_files,
-        "data-dir \"{}\" not empty: it holds a member that runs Raft",
-        data_dir.display()
-    );
-    let mut directory = BftDirectory::open(super::disk(), data_dir)?;
-    let (_home, engine) = super::scratch(data_dir)?;
-    directory.restore(bump_revisions, || load(engine)).context("restore the backup")
 }

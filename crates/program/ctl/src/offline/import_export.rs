@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
-use quorate_age::{AgeWriter, BackupRecipients};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use quorate_cli_common::{
     CliError,
     datadir::{etcd_dir::EtcdDir, holds_member, member_dir::restore},
@@ -15,7 +14,6 @@ use quorate_cli_common::{
     },
 };
 use quorate_engine::Engine;
-use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{Database, Export, Provenance, Restored, hash_kv};
 use quorate_etcd_kv::{Applied, HashKv, Store};
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
@@ -28,11 +26,22 @@ use crate::{
     Program,
     args::Global,
     backup_file,
-    backup_keys::EncryptionArgs,
-    backup_manifest::WholeBackup,
+    backup_keys::{EncryptionArgs, Encryptor},
     client::session::Session,
-    verbs::{maintenance::snapshot, tikv::backup::import::TikvImportArgs},
+    slot::{self, ABSENT, Slot},
+    verbs::maintenance::snapshot,
 };
+
+pub(crate) static IMPORTERS: Slot<Vec<Importer>> = Slot::new();
+
+/// A kind of source that an extension imports.
+#[derive(Clone, Copy, Debug)]
+pub struct Importer {
+    /// Adds its flags to the grammar of `import`.
+    pub flags: fn(Command) -> Command,
+    /// Runs the import if the source is of this kind. Returns whether it is.
+    pub run: fn(&ArgMatches, &Path, &Global) -> Result<bool, CliError>,
+}
 
 /// `import`
 #[derive(Debug, Args)]
@@ -50,7 +59,53 @@ pub(super) struct ImportArgs {
     #[command(flatten)]
     client: Global,
     #[command(flatten)]
-    tikv: TikvImportArgs,
+    added: AddedFlags,
+}
+
+/// The flags that extensions add to `import`. Each extension parses its own from the matches.
+#[derive(Debug)]
+struct AddedFlags(ArgMatches);
+
+impl FromArgMatches for AddedFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.clone()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.clone_from(matches);
+        Ok(())
+    }
+}
+
+impl Args for AddedFlags {
+    fn augment_args(command: Command) -> Command {
+        let stub = |name: &&'static str| Arg::new(*name).long(*name).num_args(0..=1).hide(true);
+        let stubs = ABSENT.all().iter().flat_map(|it| it.import_flags).map(stub);
+        IMPORTERS.all().iter().fold(command.args(stubs), |command, it| (it.flags)(command))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl AddedFlags {
+    /// Fails if the source or a given flag belongs to an extension that this build lacks.
+    fn refuse_absent(&self, source: &Path) -> Result<()> {
+        let text = source.to_string_lossy().to_lowercase();
+        let is_source = |sign: &&&str| {
+            if sign.starts_with('.') { text.ends_with(**sign) } else { text.starts_with(**sign) }
+        };
+        for owner in ABSENT.all() {
+            if let Some(sign) = owner.import_sources.iter().find(is_source) {
+                return Err(owner.refusal(&format!("a source {sign}")));
+            }
+            if let Some(flag) = owner.import_flags.iter().find(|it| self.0.contains_id(it)) {
+                return Err(owner.refusal(&format!("--{flag}")));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// `export`
@@ -78,12 +133,12 @@ enum Source {
 }
 
 pub(super) fn import(args: ImportArgs) -> Result<(), CliError> {
-    let ImportArgs { source, etcd_wal_dir, member, client, tikv } = args;
-    if let Some(endpoints) = tikv.endpoints(source.to_str())? {
-        return tikv.run(endpoints, client);
-    }
-    if source.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml")) {
-        return Ok(output::line(super::tikv_config::translate_file(&source)?)?);
+    let ImportArgs { source, etcd_wal_dir, member, client, added } = args;
+    added.refuse_absent(&source)?;
+    for importer in IMPORTERS.all() {
+        if (importer.run)(&added.0, &source, &client)? {
+            return Ok(());
+        }
     }
     let wal_dir = etcd_wal_dir.as_deref();
     let Some(url) = source.to_str().filter(|source| source.contains("://")) else {
@@ -120,7 +175,7 @@ async fn cluster_revision(session: &Session) -> Result<i64, CliError> {
 /// Imports a snapshot or a data directory. Returns the imported revision.
 fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Result<i64> {
     let shown = path.display();
-    let source = if path.is_dir() && !WholeBackup::is_in(path) {
+    let source = if path.is_dir() && !path.join(backup_file::MANIFEST).is_file() {
         ensure!(!path.join("backupmeta").is_file(), "{shown} holds {}", FileKind::BrMetadata);
         let etcd = open_etcd(path, wal_dir)?;
         Source::Directory(etcd.with_context(|| {
@@ -216,22 +271,18 @@ impl Source {
 pub(super) fn export(
     ExportArgs { file, data_dir, etcd_wal_dir, etcd_version, encryption }: ExportArgs,
 ) -> Result<()> {
-    let recipients = encryption.recipients()?;
+    let encryptor = encryption.encryptor()?;
+    let encryptor = encryptor.as_deref();
     backup_file::check_target(&file)?;
-    if StoppedBftMember::is_in(&data_dir) {
-        let member = super::bft::open(&data_dir)?;
-        let version = etcd_version.unwrap_or_default();
-        let store = member.store();
-        let mut warnings = Vec::new();
-        let provenance = Provenance { version, ..member.provenance(&[], &mut warnings)? };
-        for warning in warnings {
-            tracing::warn!("{warning}");
-        }
-        write_backup(store, provenance, &file, recipients.as_ref())?;
-        let hash = stages::follow(|meter| hash_kv(store, 0, meter))?;
-        return print_summary(&format!("Exported height {} to", member.height()), &file, hash);
+    if super::bft::is_in(&data_dir) {
+        return (super::bft::directories()?.export)(&data_dir, &|store, provenance, height| {
+            let version = etcd_version.clone().unwrap_or_default();
+            write_backup(store, Provenance { version, ..provenance }, &file, encryptor)?;
+            let hash = stages::follow(|meter| hash_kv(store, 0, meter))?;
+            print_summary(&format!("Exported height {height} to"), &file, hash)
+        });
     }
-    let (_home, engine) = scratch_for(&file, recipients.as_ref())?;
+    let (_home, engine) = scratch_for(&file, encryptor.is_some())?;
     let (store, provenance) = if let Some(etcd) = open_etcd(&data_dir, etcd_wal_dir.as_deref())? {
         (etcd.load(engine)?, etcd.member.provenance())
     } else {
@@ -241,30 +292,28 @@ pub(super) fn export(
     let provenance =
         Provenance { version: etcd_version.unwrap_or(provenance.version), ..provenance };
     if store.reader().store_table()?.is_some() {
+        slot::refuse_absent("--tikv").context("the member's cluster has regions")?;
         tracing::warn!("{}", backup_file::LACKS_REGIONS);
     }
-    write_backup(&store, provenance, &file, recipients.as_ref())?;
+    write_backup(&store, provenance, &file, encryptor)?;
     let Applied { index, term } = store.applied();
     let hash = stages::follow(|meter| hash_kv(&store, 0, meter))?;
     print_summary(&format!("Exported term {term}, index {index} to"), &file, hash)
 }
 
 /// An empty engine for a copy of the state that `file` is to hold.
-pub(super) fn scratch_for(
-    file: &Path,
-    recipients: Option<&BackupRecipients>,
-) -> Result<(TempDir, Box<dyn Engine>)> {
+pub fn scratch_for(file: &Path, is_encrypted: bool) -> Result<(TempDir, Box<dyn Engine>)> {
     // The copy is unencrypted, so keep it off the disk of an encrypted backup.
     let beside = || backup_file::directory_of(file).to_owned();
-    super::scratch(&if recipients.is_some() { std::env::temp_dir() } else { beside() })
+    super::scratch(&if is_encrypted { std::env::temp_dir() } else { beside() })
 }
 
 /// Writes a backup of etcd's keys, and renames it into place once it is complete and synced.
-pub(super) fn write_backup(
+pub fn write_backup(
     store: &Store,
     provenance: Provenance,
     file: &Path,
-    recipients: Option<&BackupRecipients>,
+    encryptor: Option<&dyn Encryptor>,
 ) -> Result<()> {
     anyhow::ensure!(
         store.reader().standby_refusal() != Some(quorate_etcd_kv::standby::StandbyRefusal::Loading),
@@ -275,8 +324,8 @@ pub(super) fn write_backup(
     let in_use_bytes = store.size()?.in_use;
     let size_bytes = stages::follow(|meter| export.measure(in_use_bytes, meter))?;
     files::measure_by(Traffic::Writes, "write backup", Some(size_bytes), || {
-        if let Some(recipients) = recipients {
-            let mut out = AgeWriter::begin(draft.as_file(), recipients)?;
+        if let Some(encryptor) = encryptor {
+            let mut out = encryptor.begin(draft.as_file())?;
             export.write_to(&mut out)?;
             out.finish()?;
         } else {

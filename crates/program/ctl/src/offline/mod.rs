@@ -1,18 +1,12 @@
-//! The verbs that work on files: etcdutl's, with its flags and formats, and `import`, `export` and
-//! `backup`.
+//! The verbs that work on files: etcdutl's, with its flags and formats, and `import` and `export`.
 //!
 //! They are verbs of `quorate` itself, and of the binary under the name `etcdutl`. Left out:
 //! `migrate`, which changes etcd's schema.
 
-mod archive;
-mod backup;
-mod bft;
-mod import_export;
+pub(crate) mod bft;
+pub mod import_export;
 mod inspect;
-mod keygen;
-mod restore;
-mod tikv_config;
-mod whole_backup;
+pub mod restore;
 
 use std::{
     ffi::OsString,
@@ -21,7 +15,7 @@ use std::{
 };
 
 use anyhow::Context;
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use quorate_cli_common::{
     CliError,
@@ -36,22 +30,61 @@ use quorate_cli_common::{
 };
 use quorate_engine::Engine;
 use quorate_etcd_disk::backup::{Database, StoppedMember};
-use quorate_etcd_kv::Store;
+use quorate_etcd_kv::{Store, sites::SiteRules};
 use quorate_storage::{EngineConfig, RedbEngine};
 use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
 
-pub(crate) use self::backup::keys::restore_keys;
+pub use self::bft::{LoadStore, WriteState};
 use crate::{
     Program,
     args::{bad_arguments, syntax},
     backup_keys::DecryptionArgs,
-    not_run, print,
+    not_run,
+    print::{self, Format},
+    slot::Slot,
+    verb_table::{AddedVerbs, VerbTable},
 };
 
-/// The verbs that are commands of `quorate` too.
-pub const VERBS: [&str; 7] =
-    ["backup", "archive", "snapshot", "hashkv", "defrag", "import", "export"];
+/// The core's verbs that are commands of `quorate` too.
+const COMMANDS: [&str; 5] = ["snapshot", "hashkv", "defrag", "import", "export"];
+
+pub(crate) static TABLES: Slot<Vec<&FileVerbs>> = Slot::new();
+pub(crate) static SITE_RULES: Slot<&SiteRules> = Slot::new();
+
+/// Verbs on files that an extension adds.
+pub type FileVerbs = VerbTable<RunVerb>;
+type RunVerb = fn(FileInvocation<'_>) -> Result<(), CliError>;
+
+/// A command line that names an extension's verb on files.
+#[derive(Clone, Copy, Debug)]
+pub struct FileInvocation<'a> {
+    matches: &'a ArgMatches,
+    /// The value of `--write-out`.
+    pub format: Format,
+    /// The server's parser of configuration files.
+    pub read_config: ConfigReader,
+}
+
+impl FileInvocation<'_> {
+    /// Parses the verb.
+    pub fn verb<T: FromArgMatches>(&self) -> Result<T, CliError> {
+        T::from_arg_matches(self.matches).map_err(|error| CliError::Usage(error.to_string()))
+    }
+}
+
+fn added_verbs() -> AddedVerbs<RunVerb> {
+    AddedVerbs { tables: TABLES.all(), absent: |it| it.file_verbs }
+}
+
+fn grammar() -> clap::Command {
+    syntax::lenient(added_verbs().merge(Arguments::command(), Verb::augment_subcommands))
+}
+
+/// Whether `name` is a verb on files that is a command of `quorate` too.
+pub fn is_command(name: &str) -> bool {
+    COMMANDS.contains(&name) || added_verbs().has(name)
+}
 
 /// Offline tools for backups and data directories of Quorate and etcd.
 #[derive(Debug, Parser)]
@@ -62,18 +95,10 @@ struct Arguments {
     /// No effect: a directory that is in use is rejected at once
     #[arg(long = "timeout", global = true, hide = true)]
     _timeout: Option<String>,
-    #[command(subcommand)]
-    verb: Verb,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Save, list, verify and restore backups, in a directory or a bucket
-    #[command(subcommand)]
-    Backup(backup::BackupVerb),
-    /// List and restore a continuous backup, to a revision or a time
-    #[command(subcommand, hide = true)]
-    Archive(archive::ArchiveVerb),
     /// Check and restore backups of etcd's keys
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
@@ -105,15 +130,13 @@ enum Verb {
 #[derive(Debug, Subcommand)]
 enum SnapshotVerb {
     /// Restore a backup into the data directory of a new cluster's member
-    Restore(restore::RestoreArgs),
+    Restore(Box<restore::RestoreArgs>),
     /// Check a backup, and print its hash, revision, keys, size and version
     Status {
         file: Vec<PathBuf>,
         #[command(flatten)]
         decryption: DecryptionArgs,
     },
-    /// Generate a key pair for encrypted backups
-    Keygen(keygen::KeygenArgs),
 }
 
 /// Runs one command. `name` is `quorate` or `etcdutl`, and `read_config` is the server's parser.
@@ -125,22 +148,28 @@ pub fn run(
     arguments: Vec<OsString>,
     read_config: ConfigReader,
 ) -> Result<(), CliError> {
-    let grammar = || syntax::grammar::<Arguments>().name(name).bin_name(name);
-    let Arguments { write_out, verb, .. } = match syntax::parse(grammar(), arguments) {
-        Ok(arguments) => arguments,
-        Err(error) if name == "quorate" => return not_run(Program::Quorate, &error),
-        Err(error) => return not_run(Program::Etcdctl, &error),
+    let grammar = || grammar().name(name).bin_name(name);
+    let program = if name == "quorate" { Program::Quorate } else { Program::Etcdctl };
+    let parsed = syntax::matches(grammar(), arguments)
+        .and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
+    let (Arguments { write_out, .. }, matches) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => return not_run(program, &error),
     };
     let format = print::format_named(&write_out)?;
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
+    if let Some((run, matches)) = added_verbs().find(&matches)? {
+        return run(FileInvocation { matches, format, read_config });
+    }
+    let verb = match Verb::from_arg_matches(&matches) {
+        Ok(verb) => verb,
+        Err(error) => return not_run(program, &error),
+    };
     match verb {
-        Verb::Backup(verb) => backup::run(verb, format, read_config),
-        Verb::Archive(verb) => archive::run(verb, format),
         Verb::Snapshot(SnapshotVerb::Restore(args)) => restore::run(&args),
         Verb::Snapshot(SnapshotVerb::Status { file, decryption }) => {
             print::show(format, false, &inspect::status(only(&file, "status")?, &decryption)?)
         }
-        Verb::Snapshot(SnapshotVerb::Keygen(args)) => Ok(keygen::run(args)?),
         Verb::Hashkv { file, rev, decryption } => {
             print::show(format, false, &inspect::hash_kv(&file, rev, &decryption)?)
         }
@@ -152,10 +181,10 @@ pub fn run(
     }
 }
 
-/// The grammars of [`VERBS`], each with the global flags, for completions and the manual.
+/// The grammars of the [commands](is_command) with the global flags, for completions and the manual.
 pub fn grammars() -> Vec<clap::Command> {
-    let all = syntax::grammar::<Arguments>();
-    let own = all.get_subcommands().filter(|verb| VERBS.contains(&verb.get_name()));
+    let all = grammar();
+    let own = all.get_subcommands().filter(|verb| is_command(verb.get_name()));
     let whole = |verb: &clap::Command| {
         let lacks =
             |flag: &&clap::Arg| verb.get_arguments().all(|own| own.get_id() != flag.get_id());
@@ -171,7 +200,8 @@ fn defrag(data_dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, CliError> {
+/// The one file that `snapshot VERB` takes.
+pub fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, CliError> {
     match files {
         [file] => Ok(file),
         _ => Err(bad_arguments(format!("snapshot {verb} requires exactly one argument"))),
@@ -179,12 +209,12 @@ fn only<'f>(files: &'f [PathBuf], verb: &str) -> Result<&'f Path, CliError> {
 }
 
 /// Loads a backup, opened on a [`Metered`] disk, into an empty engine.
-fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
+pub fn load(database: &Database, engine: Box<dyn Engine>) -> anyhow::Result<Store> {
     Ok(files::measure("load backup", Some(database.size_bytes()), || database.load(engine))?)
 }
 
 /// Opens a stopped member without changing its directory.
-fn open_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
+pub fn open_stopped(data_dir: &Path) -> anyhow::Result<StoppedMember> {
     open_by(StoppedMember::open_read_only, data_dir)
 }
 
@@ -196,15 +226,20 @@ fn open_by(
     let data_dir = &member_dir::locate(data_dir)?;
     let open = || open(&(Arc::new(Metered(RealVfs)) as _), data_dir);
     let member = files::measure("read log", files::directory_bytes(&data_dir.join("wal")), open)?;
-    Ok(member.with_sites(quorate_sites::RULES))
+    // Without the rules, the replay stops at the first command of sites, and names them.
+    Ok(match SITE_RULES.get() {
+        Some(rules) => member.with_sites(rules),
+        None => member,
+    })
 }
 
-fn disk() -> Arc<dyn Vfs> {
+/// The real disk.
+pub fn disk() -> Arc<dyn Vfs> {
     Arc::new(RealVfs)
 }
 
 /// Creates an empty engine in a temporary directory below `dir`.
-fn scratch(dir: &Path) -> anyhow::Result<(TempDir, Box<dyn Engine>)> {
+pub fn scratch(dir: &Path) -> anyhow::Result<(TempDir, Box<dyn Engine>)> {
     let home = TempDir::with_prefix_in(".quorate-", dir).context("make a temporary directory")?;
     let engine = RedbEngine::open(disk(), home.path(), EngineConfig::default())?;
     Ok((home, Box::new(engine)))

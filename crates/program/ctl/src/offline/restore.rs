@@ -16,27 +16,41 @@ use quorate_cli_common::{
     progress::{files, stages},
 };
 use quorate_engine::Engine;
-use quorate_etcd_disk::backup::{Database, NewMember, Restored};
+use quorate_etcd_disk::{
+    backup::{Database, NewMember, Restored},
+    identity::initial_identity,
+};
 use quorate_etcd_kv::{
     COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, Store,
     transfer::Loader,
 };
-use quorate_etcd_server::{ServerConfig, identity};
 
-use crate::{args::bad_arguments, backup_keys::DecryptionArgs};
+use crate::{
+    args::bad_arguments,
+    backup_keys::DecryptionArgs,
+    slot::{self, Slot},
+};
 
-/// A restore from an archive takes a multiple of it, if another history needs that.
-const BUMP_REVISIONS_DEFAULT: u64 = quorate_etcd_archive::REVISION_STEP;
+/// More revisions than a cluster makes in a day at 10,000 writes a second. A restore from an
+/// archive takes a multiple of it, if another history needs that.
+pub const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
 /// The feature levels that this build runs.
 const FEATURE_LEVELS: RangeInclusive<i64> = FEATURE_LEVEL_FIRST as i64..=COMMAND_VERSION as i64;
+const ACCOUNTABLE_FLAG: &str = "--consensus accountable";
+
+pub(crate) static KEY_REGISTRY: Slot<CertifiesCommits> = Slot::new();
+
+/// Whether an encoded key registry says that its cluster certifies commits.
+pub type CertifiesCommits = fn(&[u8]) -> bool;
 
 /// `snapshot restore`
 #[derive(Debug, Args)]
-pub(super) struct RestoreArgs {
+pub struct RestoreArgs {
     /// The backup to restore
-    pub(super) file: Vec<PathBuf>,
+    pub file: Vec<PathBuf>,
+    /// The member to create.
     #[command(flatten)]
-    pub(super) member: MemberArgs,
+    pub member: MemberArgs,
     /// Advance the revision by this much and compact there, so that clients that saw later data
     /// resync; 0 keeps the revisions and history
     #[arg(long, default_value_t = BUMP_REVISIONS_DEFAULT)]
@@ -62,7 +76,7 @@ pub(super) struct RestoreArgs {
 
 /// The server's flags of the same names, and the flags for reading a backup.
 #[derive(Debug, Args)]
-pub(super) struct MemberArgs {
+pub struct MemberArgs {
     /// The data directory to create [default: NAME.etcd]
     #[arg(long)]
     data_dir: Option<PathBuf>,
@@ -71,7 +85,7 @@ pub(super) struct MemberArgs {
     name: String,
     /// The new cluster's members, as comma-separated NAME=URL [default: only this member]
     #[arg(long)]
-    pub(super) initial_cluster: Option<String>,
+    pub initial_cluster: Option<String>,
     /// Token that distinguishes clusters with the same addresses
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
@@ -85,8 +99,9 @@ pub(super) struct MemberArgs {
     /// Accept a file whose hash is missing or wrong, such as a copy of etcd's member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
+    /// The key of an encrypted backup.
     #[command(flatten)]
-    pub(super) decryption: DecryptionArgs,
+    pub decryption: DecryptionArgs,
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
@@ -99,7 +114,8 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
 
 impl RestoreArgs {
     /// Checks the flags, and returns the member that they name.
-    pub(super) fn new_member(&self) -> Result<NewMember, CliError> {
+    pub fn new_member(&self) -> Result<NewMember, CliError> {
+        slot::refuse_absent(&format!("--consensus {}", self.consensus))?;
         if self.mark_compacted == Some(true) && self.bump_revision == 0 {
             return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
         }
@@ -119,7 +135,7 @@ impl RestoreArgs {
 
     /// Takes the place of the flags that a server reads from its configuration file. An
     /// `--initial-cluster` prevails: a server ignores its own once the directory exists.
-    pub(super) fn configure(&mut self, file: ConfiguredMember) {
+    pub fn configure(&mut self, file: ConfiguredMember) {
         let peers = file.initial_cluster.iter();
         let peers = listed(
             peers.flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}"))),
@@ -137,7 +153,7 @@ impl RestoreArgs {
     }
 
     /// Refuses a directory that holds a member, before a long download would precede that refusal.
-    pub(super) fn check_vacant(&self) -> anyhow::Result<()> {
+    pub fn check_vacant(&self) -> anyhow::Result<()> {
         let data_dir = self.member.data_dir();
         ensure!(
             !holds_member(&data_dir),
@@ -149,7 +165,7 @@ impl RestoreArgs {
     }
 
     /// Refuses a feature level at which the backup's regions cannot be loaded.
-    pub(super) fn check_level_for_regions(&self) -> Result<(), CliError> {
+    pub fn check_level_for_regions(&self) -> Result<(), CliError> {
         if self.member.feature_level() < FEATURE_LEVEL_STORES {
             return Err(bad_arguments(format!(
                 "the backup has regions: give --feature-level {FEATURE_LEVEL_STORES} or more"
@@ -158,7 +174,8 @@ impl RestoreArgs {
         Ok(())
     }
 
-    pub(super) fn is_for_bft(&self) -> bool {
+    /// Whether the new cluster runs `--consensus bft`.
+    pub fn is_for_bft(&self) -> bool {
         self.consensus == "bft"
     }
 
@@ -168,11 +185,12 @@ impl RestoreArgs {
         }
         if !self.drop_protections {
             let registry = loaded.reader().inherited_registry()?;
-            let registry =
-                registry.and_then(|it| quorate_accountable::KeyRegistry::decode(&it).ok());
-            anyhow::ensure!(
-                registry.is_none_or(|it| it.certifies_from.is_none())
-                    || self.member.feature_level() >= FEATURE_LEVEL_RECOVERY,
+            let certifies_commits = match registry {
+                Some(registry) => KEY_REGISTRY.require(ACCOUNTABLE_FLAG)?(&registry),
+                None => false,
+            };
+            ensure!(
+                !certifies_commits || self.member.feature_level() >= FEATURE_LEVEL_RECOVERY,
                 "the backup has certified commits, which need feature level \
                  {FEATURE_LEVEL_RECOVERY}: leave out --feature-level, or add --drop-protections"
             );
@@ -190,7 +208,7 @@ impl RestoreArgs {
 
     /// Creates the directory of `member`, with the data that `load` reads from the backup at
     /// `path`.
-    pub(super) fn make_member(
+    pub fn make_member(
         &self,
         path: &Path,
         member: NewMember,
@@ -199,7 +217,8 @@ impl RestoreArgs {
         let (data_dir, bump_revisions) = (self.member.data_dir(), member.bump_revisions);
         let load = |engine| self.with_chosen_protections(load(engine)?);
         if self.is_for_bft() {
-            let revision = super::bft::restore(&data_dir, bump_revisions, load)?;
+            let revision =
+                (super::bft::directories()?.restore)(&data_dir, bump_revisions, Box::new(load))?;
             tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
             return Ok(());
         }
@@ -221,7 +240,7 @@ impl RestoreArgs {
 }
 
 /// Opens a backup of etcd's keys.
-pub(super) fn open_keys(
+pub fn open_keys(
     file: &Path,
     decryption: &DecryptionArgs,
     skips_hash_check: bool,
@@ -244,7 +263,8 @@ pub(super) fn log_members(Restored { identity, .. }: &Restored) {
 }
 
 impl MemberArgs {
-    pub(super) fn data_dir(&self) -> PathBuf {
+    /// `--data-dir`, or its default.
+    pub fn data_dir(&self) -> PathBuf {
         self.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", self.name).into())
     }
 
@@ -252,12 +272,13 @@ impl MemberArgs {
         self.feature_level.unwrap_or(COMMAND_VERSION)
     }
 
-    pub(super) fn open(&self, file: &Path) -> anyhow::Result<Database> {
+    /// Opens a backup of etcd's keys as these flags ask.
+    pub fn open(&self, file: &Path) -> anyhow::Result<Database> {
         open_keys(file, &self.decryption, self.skip_hash_check)
     }
 
     /// The member that a server with these flags would be.
-    pub(super) fn new_member(&self, bump_revisions: u64) -> anyhow::Result<NewMember> {
+    pub fn new_member(&self, bump_revisions: u64) -> anyhow::Result<NewMember> {
         let data_dir = self.data_dir();
         ensure!(
             !EtcdDir::is_in(&data_dir),
@@ -265,14 +286,9 @@ impl MemberArgs {
             data_dir.display()
         );
         let (own, all) = (&self.initial_advertise_peer_urls, self.initial_cluster.as_deref());
-        let config = ServerConfig {
-            name: self.name.clone(),
-            initial_cluster: flags::first_members(&self.name, own, all)
-                .map_err(|text| anyhow!(text))?,
-            initial_cluster_token: self.initial_cluster_token.clone(),
-            ..ServerConfig::default()
-        };
+        let members = flags::first_members(&self.name, own, all).map_err(|text| anyhow!(text))?;
+        let identity = initial_identity(&self.name, &members, &self.initial_cluster_token)?;
         let feature_level = self.feature_level();
-        Ok(NewMember { bump_revisions, feature_level, ..NewMember::new(identity(&config)?) })
+        Ok(NewMember { bump_revisions, feature_level, ..NewMember::new(identity) })
     }
 }

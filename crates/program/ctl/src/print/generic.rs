@@ -1,17 +1,42 @@
-//! Prints a PD response as rows, or unchanged as JSON.
+//! Responses that need no type of their own.
 
-use quorate_cli_common::go;
-use quorate_tikv_txn::memcomparable;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::print::{Answer, Lines, Table};
+use super::{Answer, Lines, Table};
+
+/// Replaces control characters. Member names are user input, and must not control the terminal.
+pub fn plain(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+/// Text for the `simple` and `fields` formats, and a value for `json`.
+#[derive(Debug)]
+pub struct Shown<T>(pub String, pub T);
+
+impl<T: Serialize> Answer for Shown<T> {
+    fn simple(&self, out: &mut Lines) {
+        out.line(&self.0);
+    }
+
+    fn fields(&self, out: &mut Lines) {
+        self.0.lines().for_each(|line| out.quoted("Line", line.as_bytes()));
+    }
+
+    fn json(&self) -> impl Serialize {
+        &self.1
+    }
+}
 
 /// PD's JSON, with a row for each item.
-pub(crate) struct PdListing {
-    pub(crate) head: &'static [&'static str],
-    pub(crate) rows: Vec<Vec<String>>,
-    pub(crate) json: Value,
+#[derive(Debug)]
+pub struct PdListing {
+    /// The columns' names.
+    pub head: &'static [&'static str],
+    /// The cells of each item.
+    pub rows: Vec<Vec<String>>,
+    /// The output of `-w json`.
+    pub json: Value,
 }
 
 impl Answer for PdListing {
@@ -40,16 +65,4 @@ impl Answer for PdListing {
     fn table(&self) -> Option<Table> {
         Some(Table::new(self.head, self.rows.iter().cloned()))
     }
-}
-
-/// The key of a boundary in PD's form, quoted. Any other text is shown as it is.
-pub(super) fn key_text(boundary: &str) -> String {
-    if boundary.is_empty() {
-        return go::quoted(b"");
-    }
-    let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-    let encoded: Option<Vec<u8>> = boundary.as_bytes().chunks(2).map(byte).collect();
-    let Some(bound) = encoded else { return boundary.to_owned() };
-    let plain = || format!("raw {}", go::quoted(&bound));
-    memcomparable::decode(&bound).map_or_else(plain, |key| go::quoted(&key))
 }

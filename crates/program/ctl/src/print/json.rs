@@ -4,7 +4,7 @@
 //! types here are for output that differs from the message: a flattened header, or hexadecimal ids.
 
 use prost::Message;
-use quorate_etcd_api::json::{self, JsonDialect};
+use quorate_etcd_common::json::{self, JsonDialect};
 use quorate_etcd_proto::{etcdserverpb::ResponseHeader, schema};
 use serde::{Serialize, Serializer, ser::Error};
 use serde_json::value::RawValue;

@@ -1,7 +1,8 @@
 //! The five output formats, and the parts that responses have in common.
 //!
-//! [`json`] and `table` support the formats of those names.
+//! `json` and `table` support the formats of those names.
 
+mod generic;
 pub(crate) mod json;
 mod table;
 pub(crate) mod units;
@@ -23,12 +24,13 @@ use quorate_etcd_proto::{
 use serde::Serialize;
 use time::{UtcDateTime, macros::format_description};
 
+pub use self::generic::{PdListing, Shown, plain};
+pub use self::table::Table;
 use crate::{args::coded, exit};
-pub(crate) use table::Table;
 
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub enum Format {
     /// Plain text.
     Simple,
     /// One JSON object per line, with byte strings in base64.
@@ -60,7 +62,7 @@ pub(crate) fn format_named(name: &str) -> Result<Format, CliError> {
 }
 
 /// A response that can be printed in each output format.
-pub(crate) trait Answer {
+pub trait Answer {
     /// Writes the `simple` format.
     fn simple(&self, out: &mut Lines);
     /// Writes the `fields` format.
@@ -78,7 +80,7 @@ pub(crate) trait Answer {
 }
 
 /// Unix milliseconds in the form of RFC 3339.
-pub(crate) fn shown_time(time_ms: u64) -> String {
+pub fn shown_time(time_ms: u64) -> String {
     let form =
         format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
     let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000).ok();
@@ -86,7 +88,7 @@ pub(crate) fn shown_time(time_ms: u64) -> String {
 }
 
 /// A key or a name as one word of a line: as it is, or quoted if it could be misread.
-pub(crate) fn shown_text(bytes: &[u8]) -> String {
+pub fn shown_text(bytes: &[u8]) -> String {
     let quoted = go::quoted(bytes);
     let inner = quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default();
     let is_plain = inner.as_bytes() == bytes && !inner.contains(' ') && !inner.starts_with('(');
@@ -95,10 +97,11 @@ pub(crate) fn shown_text(bytes: &[u8]) -> String {
 
 /// A response that has only a header.
 #[derive(Debug)]
-pub(crate) struct Done {
+pub struct Done {
     /// The line that the `simple` format prints.
-    pub(crate) text: String,
-    pub(crate) header: Option<ResponseHeader>,
+    pub text: String,
+    /// The response's header, for the other formats.
+    pub header: Option<ResponseHeader>,
 }
 
 impl Answer for Done {
@@ -122,25 +125,25 @@ impl Answer for Done {
 
 /// Buffered output.
 #[derive(Debug, Default)]
-pub(crate) struct Lines {
+pub struct Lines {
     bytes: Vec<u8>,
     hex: bool,
 }
 
 impl Lines {
     /// An empty buffer. With `hex`, byte strings are written in hexadecimal.
-    pub(crate) fn new(hex: bool) -> Self {
+    pub fn new(hex: bool) -> Self {
         Self { bytes: Vec::new(), hex }
     }
 
     /// Adds a line.
-    pub(crate) fn line(&mut self, text: impl fmt::Display) {
+    pub fn line(&mut self, text: impl fmt::Display) {
         // Writing to memory does not fail.
         let _ = writeln!(self.bytes, "{text}");
     }
 
     /// Adds a line that holds a byte string, as it is or in hexadecimal.
-    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+    pub fn bytes(&mut self, bytes: &[u8]) {
         if self.hex {
             let mut text = String::new();
             for byte in bytes {
@@ -154,23 +157,23 @@ impl Lines {
     }
 
     /// Adds a field.
-    pub(crate) fn field(&mut self, name: &str, value: impl fmt::Display) {
+    pub fn field(&mut self, name: &str, value: impl fmt::Display) {
         self.line(format_args!("\"{name}\" : {value}"));
     }
 
     /// Adds a field that holds text.
-    pub(crate) fn quoted(&mut self, name: &str, value: &[u8]) {
+    pub fn quoted(&mut self, name: &str, value: &[u8]) {
         self.field(name, go::quoted(value));
     }
 
     /// Adds a field that holds a list of strings.
-    pub(crate) fn names(&mut self, name: &str, values: &[String]) {
+    pub fn names(&mut self, name: &str, values: &[String]) {
         let quoted = values.iter().map(|value| go::quoted(value.as_bytes()));
         self.line(quoted.fold(format!("\"{name}\" :"), |line, value| line + " " + &value));
     }
 
     /// Adds a field that holds a cluster or member id.
-    pub(crate) fn id(&mut self, name: &str, id: u64) {
+    pub fn id(&mut self, name: &str, id: u64) {
         if self.hex { self.field(name, format_args!("{id:x}")) } else { self.field(name, id) }
     }
 
@@ -180,7 +183,7 @@ impl Lines {
     }
 
     /// Adds the fields of a header.
-    pub(crate) fn header(&mut self, header: Option<&ResponseHeader>) {
+    pub fn header(&mut self, header: Option<&ResponseHeader>) {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);
         self.id("MemberID", header.member_id);
@@ -210,7 +213,7 @@ impl Lines {
     ///
     /// # Errors
     /// The write fails.
-    pub(crate) fn flush(&mut self) -> io::Result<()> {
+    pub fn flush(&mut self) -> io::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(&self.bytes)?;
         self.bytes.clear();
@@ -222,7 +225,7 @@ impl Lines {
 ///
 /// # Errors
 /// The response does not support the format, or the write fails.
-pub(crate) fn show(format: Format, hex: bool, answer: &impl Answer) -> Result<(), CliError> {
+pub fn show(format: Format, hex: bool, answer: &impl Answer) -> Result<(), CliError> {
     Ok(render(format, hex, answer)?.flush()?)
 }
 

@@ -9,7 +9,7 @@ const FRAME_COLUMNS: usize = 3;
 
 /// A table with centred headers and right-aligned cells.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub struct Table {
     columns: Vec<Column>,
     rows: Vec<Vec<String>>,
 }
@@ -23,7 +23,7 @@ struct Column {
 
 impl Table {
     /// A table with these headers and rows.
-    pub(crate) fn new(head: &[&'static str], rows: impl IntoIterator<Item = Vec<String>>) -> Self {
+    pub fn new(head: &[&'static str], rows: impl IntoIterator<Item = Vec<String>>) -> Self {
         Self::of_rows(head, rows.into_iter().collect())
     }
 
@@ -36,7 +36,7 @@ impl Table {
     }
 
     /// The headers and each row as one line, aligned left and without rules.
-    pub(crate) fn plain(&self) -> Vec<String> {
+    pub fn plain(&self) -> Vec<String> {
         let line = |cells: &mut dyn Iterator<Item = &str>| {
             let pad = |(cell, column): (&str, &Column)| {
                 [cell, &" ".repeat(column.width.saturating_sub(cell.width()) + 2)].concat()

@@ -2,35 +2,24 @@
 //!
 //! It works with any etcd. For the same responses it prints what etcdctl 3.7.1 prints, so scripts
 //! see no difference; only its errors are more detailed. Each verb has one file with its flags,
-//! requests and formats, in the folder of its topic: `keys`, `cluster`, `maintenance`, `auth` or
-//! `tikv`.
+//! requests and formats, in the folder of its topic: `keys`, `cluster`, `maintenance` or `auth`.
 //!
 //! `docs/book/ctl.md` lists what differs.
 
-pub(crate) mod advice;
-mod archive;
-pub(crate) mod audit;
 mod auth;
-pub(crate) mod cluster;
+pub mod cluster;
 mod doctor;
 mod examples;
-mod forecast;
 pub(crate) mod hints;
-mod keys;
-pub(crate) mod maintenance;
-mod place;
-mod remedies;
-mod settings;
-pub(crate) mod sites;
-mod standby;
+pub mod keys;
+pub mod maintenance;
+pub mod remedies;
+pub mod settings;
 mod support_bundle;
-pub(crate) mod tikv;
-mod tune;
-pub(crate) mod whole_backup;
 
 use std::ffi::OsString;
 
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use quorate_cli_common::{
     CliError,
@@ -43,32 +32,53 @@ use self::{
     cluster::{clients, endpoint, member, move_leader, upgrade},
     keys::{concurrency, du, history, kv, lease, mirror, txn, undo, watch},
     maintenance::{alarm, check, snapshot},
-    remedies::Needs,
-    tikv::{backup, raw, store, transaction},
 };
 use crate::{
     ETCDCTL_VERSION, Program, Work,
     args::{Global, syntax},
-    backup_source::RestoreKeys,
     block_on,
     client::session::Session,
     not_run, print_completion,
+    slot::Slot,
+    verb_table::{AddedVerbs, VerbTable},
 };
 
-/// The headings of `--help`.
-const GROUPS: &[Group<'static>] = &[
-    ("Keys", &["put", "get", "del", "txn", "watch", "lease", "lock", "elect"]),
-    ("Who and what", &["history", "undo", "du", "clients"]),
-    ("Cluster", &["member", "endpoint", "move-leader", "settings", "upgrade", "downgrade"]),
-    ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
-    ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
-    ("Security", &["auth", "user", "role"]),
-    ("TiKV API", &["raw", "transaction", "region", "store"]),
-    ("Sites and placement", &["site", "device", "place"]),
-    ("Advice", &["advice", "recovery"]),
-    ("Other", &["version", "completion", "options"]),
-    ("Experimental", &["audit", "tune", "forecast"]),
-];
+/// The headings of `--help`. They mix the verbs of the core and of extensions.
+pub(crate) static HEADINGS: Slot<&[Group<'static>]> = Slot::new();
+pub(crate) static TABLES: Slot<Vec<&CtlVerbs>> = Slot::new();
+
+/// Verbs that an extension adds to `quorate ctl`.
+pub type CtlVerbs = VerbTable<RunVerb>;
+type RunVerb = fn(Invocation<'_>) -> Result<(), CliError>;
+
+/// A command line that names an extension's verb.
+#[derive(Debug)]
+pub struct Invocation<'a> {
+    /// The name under which the binary was called.
+    pub program: Program,
+    /// The global flags, which the extension may change before it calls [`Invocation::run`].
+    pub global: Global,
+    /// The matches that hold the verb.
+    pub matches: &'a ArgMatches,
+}
+
+impl Invocation<'_> {
+    /// Parses the verb as a `T`, and runs it in a new session.
+    pub fn run<T: FromArgMatches>(
+        self,
+        dispatch: fn(&Session, T) -> Work<'_>,
+    ) -> Result<(), CliError> {
+        let verb = match T::from_arg_matches(self.matches) {
+            Ok(verb) => verb,
+            Err(error) => return not_run(self.program, &error),
+        };
+        block_on(dispatch(&Session::new(self.program, self.global, "Password: ")?, verb))
+    }
+}
+
+fn added_verbs() -> AddedVerbs<RunVerb> {
+    AddedVerbs { tables: TABLES.all(), absent: |it| it.verbs }
+}
 
 impl Program {
     fn name(self) -> &'static str {
@@ -78,13 +88,14 @@ impl Program {
         }
     }
 
-    fn grammar(self) -> clap::Command {
+    /// The grammar that parses its arguments and prints its help.
+    pub fn grammar(self) -> clap::Command {
         let grammar = grammar().name(self.name()).bin_name(self.name());
         // etcdctl parses flags after a lock's command as its own; `quorate ctl` passes them on.
         let command = |command: clap::Arg| command.trailing_var_arg(self == Self::Quorate);
         let grammar = grammar.mut_subcommand("lock", |lock| lock.mut_arg("command", command));
         let more = format!("Run `{} help <COMMAND>` for a command's own flags.", self.name());
-        help::with_groups(grammar.after_help(more), GROUPS)
+        help::with_groups(grammar.after_help(more), HEADINGS.get().copied().unwrap_or_default())
     }
 }
 
@@ -93,8 +104,6 @@ impl Program {
 struct Arguments {
     #[command(flatten)]
     global: Global,
-    #[command(subcommand)]
-    task: Task,
 }
 
 #[derive(Debug, Subcommand)]
@@ -159,12 +168,6 @@ enum Verb {
     Member(member::MemberVerb),
     /// Transfer leadership to another member
     MoveLeader(move_leader::MoveLeaderArgs),
-    /// Save a backup of all data: etcd's keys and the regions
-    #[command(subcommand)]
-    Backup(whole_backup::WholeBackupVerb),
-    /// Show what the cluster has promised of its archive, and accept a loss
-    #[command(subcommand)]
-    Archive(archive::ArchiveVerb),
     /// Save a backup of etcd's keys
     #[command(subcommand, alias = "s")]
     Snapshot(snapshot::SnapshotVerb),
@@ -176,9 +179,6 @@ enum Verb {
     /// Show the members' builds, and raise the feature level
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeVerb),
-    /// Manage a cluster that follows etcd or another cluster
-    #[command(subcommand)]
-    Standby(standby::StandbyVerb),
     /// Diagnose current and impending problems, and suggest remedies
     #[command(after_help = examples::DOCTOR)]
     Doctor {
@@ -191,23 +191,9 @@ enum Verb {
     },
     /// Save the cluster's state, settings and events for a bug report, without secrets or values
     SupportBundle(support_bundle::SupportBundleArgs),
-    /// Show and control predictions, recovery and tuning
-    #[command(subcommand)]
-    Advice(advice::AdviceVerb),
-    /// Find faster batch, window, log and snapshot settings by experiment
-    #[command(subcommand)]
-    Tune(tune::TuneVerb),
-    /// Show and back-test the load forecast
-    #[command(subcommand)]
-    Forecast(forecast::ForecastVerb),
-    /// Show, explain and approve recoveries
-    #[command(subcommand)]
-    Recovery(advice::RecoveryVerb),
     /// Enable or disable authentication
     #[command(subcommand, alias = "au")]
     Auth(auth::AuthVerb),
-    /// Check accountable members' signed statements for misbehaviour
-    Audit(audit::AuditArgs),
     /// Manage users, their passwords and their roles
     #[command(subcommand)]
     User(user::UserVerb),
@@ -219,27 +205,9 @@ enum Verb {
     Check(check::CheckVerb),
     /// Mirror keys and their changes to another cluster
     MakeMirror(mirror::MirrorArgs),
-    /// Plan the placement of prefixes and replicas from constraints and observed requests
-    #[command(subcommand)]
-    Place(place::PlaceVerb),
-    /// Manage sites and the prefixes that they own and cache
-    #[command(subcommand)]
-    Site(sites::SiteVerb),
-    /// Use a local cache and outbox on a device that is often offline
-    Device(sites::device::DeviceArgs),
-    /// Read and write keys of TiKV's raw API
-    Raw(raw::RawArgs),
-    /// Show, split, merge, move and back up regions
-    #[command(subcommand, alias = "re")]
-    Region(backup::RegionCommand),
-    /// Show, drain and recover stores
-    #[command(subcommand)]
-    Store(store::StoreVerb),
     /// Show or change the quota, the retention and TiKV's settings, without restarts
     #[command(after_help = examples::SETTINGS)]
     Settings(settings::SettingsArgs),
-    /// Show a TiKV transaction by its start timestamp, or read transactional keys
-    Transaction(transaction::TransactionArgs),
 }
 
 /// See [`crate::run_ctl`].
@@ -247,31 +215,31 @@ pub(crate) fn run(
     program: Program,
     arguments: Vec<OsString>,
     whole_grammar: fn() -> clap::Command,
-    restore: RestoreKeys,
 ) -> Result<(), CliError> {
-    let parse = |arguments| syntax::parse(program.grammar(), arguments);
+    let parse = |arguments| syntax::matches(program.grammar(), arguments);
     let parsed = parse(arguments.clone()).or_else(|error| {
         verb_first(&program.grammar(), arguments).and_then(|moved| parse(moved).ok()).ok_or(error)
     });
-    let Arguments { global, task } = match parsed {
-        Ok(arguments) => arguments,
+    let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
+    let (Arguments { global }, matches) = match parsed {
+        Ok(parsed) => parsed,
         Err(error) => return not_run(program, &error),
     };
     if program == Program::Quorate {
         hints::warn_of_unknown_variables();
     }
+    if let Some((run, matches)) = added_verbs().find(&matches)? {
+        return run(Invocation { program, global, matches });
+    }
+    let task = match Task::from_arg_matches(&matches) {
+        Ok(task) => task,
+        Err(error) => return not_run(program, &error),
+    };
     match task {
         Task::Verb(verb) => {
-            // `audit` has a `--trusted-root-file` of its own.
-            let has_key = global.signing_key_file.is_some() || global.signing_cert_file.is_some();
-            let global = if matches!(*verb, Verb::Snapshot(_) | Verb::Backup(_)) {
-                whole_backup::unsigned(global)
-            } else if !has_key && matches!(*verb, Verb::Audit(_)) {
-                global.unsigned()
-            } else {
-                global
-            };
-            block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb, restore))
+            let global =
+                if matches!(*verb, Verb::Snapshot(_)) { global.for_backup() } else { global };
+            block_on(dispatch(&Session::new(program, global, "Password: ")?, *verb))
         }
         Task::Version => Ok(output::line(ETCDCTL_VERSION)?),
         Task::Completion { shell } => match program {
@@ -302,19 +270,19 @@ fn verb_first(grammar: &clap::Command, mut arguments: Vec<OsString>) -> Option<V
 
 /// The command's grammar, for completions and the manual.
 pub fn grammar() -> clap::Command {
-    syntax::grammar::<Arguments>()
+    syntax::lenient(added_verbs().merge(Arguments::command(), Task::augment_subcommands))
 }
 
 /// Each verb is boxed on its own, so that no future holds the states of all of them.
-fn dispatch(session: &Session, verb: Verb, restore: RestoreKeys) -> Work<'_> {
+fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
     match verb {
         Verb::Put(args) => Box::pin(kv::put(session, args)),
         Verb::Get(args) => Box::pin(kv::get(session, args)),
         Verb::Del(args) => Box::pin(kv::del(session, args)),
         Verb::Txn(args) => Box::pin(async move { txn::run(session, &args).await }),
         Verb::Watch(args) => Box::pin(watch::run(session, args)),
-        Verb::History(args) => Box::pin(history::run(session, args, restore)),
-        Verb::Undo(args) => Box::pin(undo::run(session, args, restore)),
+        Verb::History(args) => Box::pin(history::run(session, args)),
+        Verb::Undo(args) => Box::pin(undo::run(session, args)),
         Verb::Du(args) => Box::pin(du::run(session, args)),
         Verb::Lease(verb) => Box::pin(lease::run(session, verb)),
         Verb::Compaction(args) => Box::pin(kv::compaction(session, args)),
@@ -325,48 +293,24 @@ fn dispatch(session: &Session, verb: Verb, restore: RestoreKeys) -> Work<'_> {
         Verb::Alarm(verb) => Box::pin(alarm::run(session, verb)),
         Verb::Member(verb) => Box::pin(member::run(session, verb)),
         Verb::MoveLeader(args) => Box::pin(async move { move_leader::run(session, &args).await }),
-        Verb::Backup(verb) => {
-            remedies::on_failure(session, Needs::Backup, Box::pin(whole_backup::run(session, verb)))
-        }
-        Verb::Archive(verb) => Box::pin(archive::run(session, verb)),
         Verb::Snapshot(verb) => Box::pin(snapshot::run(session, verb)),
         Verb::Defrag(args) => Box::pin(maintenance::defrag(session, args)),
         Verb::Upgrade(verb) => Box::pin(upgrade::run(session, verb)),
         Verb::Downgrade(verb) => Box::pin(maintenance::downgrade(session, verb)),
         Verb::Doctor { full, production } => Box::pin(doctor::run(session, full, production)),
         Verb::SupportBundle(args) => Box::pin(support_bundle::run(session, args)),
-        Verb::Advice(verb) => Box::pin(advice::run(session, verb)),
-        Verb::Tune(verb) => Box::pin(tune::run(session, verb)),
-        Verb::Forecast(verb) => Box::pin(forecast::run(session, verb)),
-        Verb::Recovery(verb) => Box::pin(advice::recovery(session, verb)),
         Verb::Auth(verb) => Box::pin(auth::run(session, verb)),
-        Verb::Audit(args) => Box::pin(audit::run(session, args)),
         Verb::User(verb) => Box::pin(user::run(session, verb)),
         Verb::Role(verb) => Box::pin(role::run(session, verb)),
         Verb::Check(verb) => Box::pin(check::run(session, verb)),
         Verb::MakeMirror(args) => Box::pin(mirror::run(session, args)),
-        Verb::Place(verb) => Box::pin(place::run(session, verb)),
-        Verb::Standby(verb) => Box::pin(standby::run(session, verb)),
-        Verb::Site(verb) => Box::pin(sites::run(session, verb)),
-        Verb::Device(args) => Box::pin(sites::device::run(session, args)),
-        Verb::Raw(args) => {
-            remedies::on_failure(session, Needs::Regions, Box::pin(raw::run(session, args)))
-        }
-        Verb::Region(verb) => Box::pin(backup::run(session, verb)),
         Verb::Settings(args) => Box::pin(settings::run(session, args)),
-        Verb::Store(verb) => Box::pin(store::run(session, verb)),
-        Verb::Transaction(args) => Box::pin(transaction::run(session, args)),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_verb_is_in_one_help_group() {
-        assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
-    }
 
     #[test]
     fn examples_are_valid_command_lines() {
@@ -378,18 +322,9 @@ mod tests {
         assert!(lines.contains(&"doctor"), "{text}");
         for line in lines {
             let words = line.split(' ').take_while(|word| *word != "<").map(Into::into).collect();
-            let parsed = syntax::parse::<Arguments>(Program::Quorate.grammar(), words);
+            let parsed = syntax::matches(Program::Quorate.grammar(), words);
+            let parsed = parsed.and_then(|matches| Task::from_arg_matches(&matches));
             assert!(parsed.is_ok(), "{line}: {parsed:?}");
-        }
-    }
-
-    #[test]
-    fn help_has_headings_for_verbs_and_flags() {
-        let help = Program::Quorate.grammar().render_help().to_string();
-        for part in
-            ["Usage: quorate ctl [OPTIONS] <COMMAND>\n\nKeys:\n  put ", "\nTLS:\n      --cacert "]
-        {
-            assert!(help.contains(part), "{help}");
         }
     }
 

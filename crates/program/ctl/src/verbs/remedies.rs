@@ -6,11 +6,11 @@
 use quorate_cli_common::CliError;
 use quorate_duties::codes::{members::NO_MAJORITY, regions::REGION_NO_MAJORITY};
 
-use super::advice::plain;
 use crate::{
     Program, Work,
     args::coded,
     client::{health, session::Session},
+    print::plain,
 };
 
 const SAVE_STOPPED: &str = "To save what is left, stop the survivors and run `quorate backup save \
@@ -18,7 +18,7 @@ const SAVE_STOPPED: &str = "To save what is left, stop the survivors and run `qu
 
 /// The majorities that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Needs {
+pub enum Needs {
     /// That of the members.
     Members,
     /// Those of the members and of the regions.
@@ -28,7 +28,7 @@ pub(super) enum Needs {
 }
 
 /// Runs `work`. If it fails while a majority that it `needs` is lost, appends the remedy.
-pub(super) fn on_failure<'a>(session: &'a Session, needs: Needs, work: Work<'a>) -> Work<'a> {
+pub fn on_failure<'a>(session: &'a Session, needs: Needs, work: Work<'a>) -> Work<'a> {
     Box::pin(async move {
         let text = match work.await {
             outcome if session.program == Program::Etcdctl => return outcome,

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use hyper::StatusCode;
 use quorate_cli_common::{CliError, output};
-use quorate_etcd_api::handle::advice::BUNDLE_CALL;
+use quorate_etcd_common::BUNDLE_CALL;
 use quorate_etcd_proto::inspect::AdviceRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

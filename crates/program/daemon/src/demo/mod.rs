@@ -17,8 +17,6 @@
 mod keys;
 mod node;
 mod probe;
-mod signals;
-mod topology;
 
 use std::{
     ffi::OsString,
@@ -31,12 +29,17 @@ use std::{
 
 use anyhow::{Context, bail};
 use clap::Parser;
-use quorate_cli_common::{CliError, output};
+use quorate_cli_common::{CliError, lacks, output};
 use rustix::process::Signal;
 
-use crate::consensus::ConsensusMode;
-use node::{Node, Plan};
-use signals::{Signals, Task};
+use crate::demo_signals::Task;
+use crate::{
+    consensus::ConsensusMode,
+    extension::{absent_extensions, extensions},
+};
+pub use crate::{demo_signals::Signals, extension::TopologyDemo};
+use node::Node;
+pub use node::Plan;
 
 /// Nodes serve clients on ports this far apart.
 const PORT_STEP: u16 = 100;
@@ -48,17 +51,6 @@ const READY_WAIT_MAX: Duration = Duration::from_mins(1);
 const LISTENING: &str = "listening";
 /// The variable that ties a node to the demo that started it.
 const TIED: &str = "QUORATE_STOP_WITH_PARENT";
-
-/// A first transaction, which a demo with stores prints.
-const TIKV_SNIPPET: &str = r#"
-# Python, after `pip install tikv-client`:
-from tikv_client import TransactionClient
-client = TransactionClient.connect(["ENDPOINT"])
-txn = client.begin()
-txn.put(b"hello", b"world")
-txn.commit()
-print(client.snapshot(client.current_timestamp(), pessimistic=False).get(b"hello"))
-"#;
 
 const EXAMPLES: &str = "Examples:
   quorate demo
@@ -132,7 +124,22 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 
 fn run_in(home: &Path, arguments: &Arguments, signals: Signals) -> anyhow::Result<()> {
     if let Some(path) = &arguments.topology {
-        return topology::run(path, arguments.port, home, signals);
+        let run = extensions().iter().find_map(|it| it.topology_demo());
+        return run.with_context(|| lacks("--topology", "sites"))?(
+            path,
+            arguments.port,
+            home,
+            signals,
+        );
+    }
+    // A node would refuse these too, but only after the demo has written its directory.
+    for (flag, name) in [
+        ("--tikv", arguments.tikv.then_some("tikv")),
+        ("--consensus", Some(arguments.consensus.name())),
+    ] {
+        if let Some(absent) = absent_extensions().iter().find(|it| Some(it.name) == name) {
+            bail!(lacks(flag, absent.name));
+        }
     }
     let ports = ports(arguments.port, arguments.nodes + arguments.stores)?;
     let mut plans = Plan::all(home, &ports, arguments.nodes.into(), arguments.tikv);
@@ -157,7 +164,7 @@ fn check_directory(home: &Path, plans: &[Plan]) -> anyhow::Result<()> {
 }
 
 /// The peer ports stored in this cluster's directories, if they differ from the planned ones.
-fn other_ports(plans: &[Plan]) -> Option<Vec<u16>> {
+pub fn other_ports(plans: &[Plan]) -> Option<Vec<u16>> {
     let mut asked: Vec<u16> =
         plans.iter().filter(|plan| plan.is_member).map(Plan::peer_port).collect();
     asked.sort_unstable();
@@ -165,7 +172,7 @@ fn other_ports(plans: &[Plan]) -> Option<Vec<u16>> {
 }
 
 /// Reports a port that is in use before any node starts.
-fn check_free(port: u16, name: &str) -> anyhow::Result<()> {
+pub fn check_free(port: u16, name: &str) -> anyhow::Result<()> {
     TcpListener::bind(("127.0.0.1", port)).map(drop).with_context(|| {
         format!(
             "port {port} for {name} is in use, perhaps by another demo or etcd; choose another with --port"
@@ -174,7 +181,7 @@ fn check_free(port: u16, name: &str) -> anyhow::Result<()> {
 }
 
 /// In a demo's node: notifies the demo that this process has bound all its ports.
-pub(crate) fn notify_parent() {
+pub fn notify_parent() {
     if std::env::var_os(TIED).is_some() {
         // `stop_with_parent` handles a demo that has exited.
         let _ = output::line(LISTENING);
@@ -199,7 +206,7 @@ pub(crate) fn stop_with_parent() -> io::Result<()> {
 }
 
 /// Each node's ports for clients and peers.
-fn ports(first: u16, count: u16) -> anyhow::Result<Vec<(u16, u16)>> {
+pub fn ports(first: u16, count: u16) -> anyhow::Result<Vec<(u16, u16)>> {
     let port = |step: u16| {
         let client = first.checked_add(step.checked_mul(PORT_STEP)?)?;
         client.checked_add(1).map(|peer| (client, peer))
@@ -209,7 +216,8 @@ fn ports(first: u16, count: u16) -> anyhow::Result<Vec<(u16, u16)>> {
 }
 
 /// The running nodes.
-struct Demo {
+#[derive(Debug)]
+pub struct Demo {
     nodes: Vec<Node>,
     signals: Signals,
     /// The user has requested a restart of the dead nodes.
@@ -217,7 +225,8 @@ struct Demo {
 }
 
 impl Demo {
-    fn start(plans: &[Plan], home: &Path, signals: Signals) -> anyhow::Result<Self> {
+    /// Starts a node for each plan.
+    pub fn start(plans: &[Plan], home: &Path, signals: Signals) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home)
             .with_context(|| format!("make the directory {}", home.display()))?;
         let mut demo = Self { nodes: Vec::new(), signals, restarts: false };
@@ -236,7 +245,7 @@ impl Demo {
     }
 
     /// Announces that the cluster is ready, and supervises it until the demo stops.
-    fn supervise(mut self, plans: &[Plan]) -> anyhow::Result<()> {
+    pub fn supervise(mut self, plans: &[Plan]) -> anyhow::Result<()> {
         self.announce(plans)?;
         while !self.is_stop_requested() {
             self.report_dead()?;
@@ -252,7 +261,7 @@ impl Demo {
     }
 
     /// Waits until the cluster serves with `stores` stores. Returns `false` if stopped by a signal.
-    fn wait_ready(&mut self, stores: usize) -> anyhow::Result<bool> {
+    pub fn wait_ready(&mut self, stores: usize) -> anyhow::Result<bool> {
         let began = Instant::now();
         let probes = probe::Probes::new(stores)?;
         loop {
@@ -300,10 +309,10 @@ impl Demo {
             .map(Plan::endpoint)
             .collect();
         if let Some(first) = endpoints.first() {
-            output::line(format_args!("console http://{first}/ui"))?;
-            if plans.iter().any(|plan| plan.has_store) {
-                output::line(TIKV_SNIPPET.replace("ENDPOINT", first))?;
-            }
+            let has_stores = plans.iter().any(|plan| plan.has_store);
+            let mut hints =
+                extensions().iter().filter_map(|it| it.announce_demo(first, has_stores));
+            hints.try_for_each(output::line)?;
         }
         output::line(format_args!("ready endpoints={}", endpoints.join(",")))
     }

@@ -27,8 +27,9 @@ pub(super) const CLUSTER_TOKEN: &str = "quorate-demo";
 
 /// The configuration of a node.
 #[derive(Debug)]
-pub(super) struct Plan {
-    pub(super) name: String,
+pub struct Plan {
+    /// The value of `--name`.
+    pub name: String,
     data_dir: PathBuf,
     log: PathBuf,
     client_port: u16,
@@ -38,9 +39,9 @@ pub(super) struct Plan {
     /// Otherwise it is a store that joins the members.
     pub(super) is_member: bool,
     /// The site that it belongs to, which is a cluster of its own.
-    pub(super) site: Option<String>,
+    pub site: Option<String>,
     /// Flags in addition to the common ones.
-    pub(super) more_arguments: Vec<String>,
+    pub more_arguments: Vec<String>,
 }
 
 impl Plan {
@@ -60,7 +61,7 @@ impl Plan {
     }
 
     /// A member without a store.
-    pub(super) fn member(home: &Path, name: String, client_port: u16, peer_port: u16) -> Self {
+    pub fn member(home: &Path, name: String, client_port: u16, peer_port: u16) -> Self {
         Self {
             data_dir: home.join(&name),
             log: home.join(format!("{name}.log")),
@@ -74,22 +75,23 @@ impl Plan {
         }
     }
 
-    pub(super) fn client_port(&self) -> u16 {
+    /// The port at which it serves clients.
+    pub fn client_port(&self) -> u16 {
         self.client_port
     }
 
     /// Its ports, each with the node's name.
-    pub(super) fn ports(&self) -> [(u16, &str); 2] {
+    pub fn ports(&self) -> [(u16, &str); 2] {
         [(self.client_port, &self.name), (self.peer_port, &self.name)]
     }
 
     /// Its client address.
-    pub(super) fn endpoint(&self) -> String {
+    pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.client_port)
     }
 
     /// The port that it advertises to peers.
-    pub(super) fn peer_port(&self) -> u16 {
+    pub fn peer_port(&self) -> u16 {
         self.peer_port
     }
 
@@ -133,10 +135,11 @@ impl Plan {
             ("initial-advertise-peer-urls", self.peer_url()),
             (cluster_flag, members.join(",")),
             ("initial-cluster-token", CLUSTER_TOKEN.to_owned()),
-            ("tikv", self.has_store.to_string()),
         ]
+        .into_iter()
+        .chain(self.has_store.then(|| ("tikv", "true".to_owned())))
         .map(|(flag, value)| format!("--{flag}={value}"))
-        .into()
+        .collect()
     }
 }
 

@@ -1,15 +1,13 @@
-//! The readiness probe: a node answers a linearizable read, and placement knows all stores.
+//! The readiness probe: a node answers a linearizable read, and every extension is ready.
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use http::uri::PathAndQuery;
+use anyhow::Context;
 use quorate_dial::{Connector, Target};
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, grpc::kv_client::KvClient};
-use quorate_tikv_proto::pdpb;
 use tokio::runtime::{Builder, Runtime};
-use tonic::{Request, client::Grpc, transport::Channel};
-use tonic_prost::ProstCodec;
+
+use crate::extension::extensions;
 
 /// The timeout of a probe.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -40,23 +38,12 @@ async fn ask(endpoint: &str, is_member: bool, stores: usize) -> anyhow::Result<(
     let target = Target::parse(endpoint, None)?;
     let endpoint = target.endpoint().connect_timeout(ANSWER_WAIT_MAX).timeout(ANSWER_WAIT_MAX);
     let request = RangeRequest { key: "\0".into(), limit: 1, ..RangeRequest::default() };
-    let channel = endpoint.connect_with_connector(Connector::new(&target)).await?;
+    let channel = Connector::new(&target).connect(&endpoint).await?;
     if is_member {
         KvClient::new(channel.clone()).range(request).await?;
     }
-    if stores > 0 {
-        let members: pdpb::GetMembersResponse = call(&channel, "/pdpb.PD/GetMembers").await?;
-        ensure!(members.leader.is_some() && members.members.len() >= stores, "stores are missing");
+    for extension in extensions() {
+        extension.probe_demo(channel.clone(), stores).await?;
     }
     Ok(())
-}
-
-/// Calls a method with an empty request.
-async fn call<A: prost::Message + Default + 'static>(
-    channel: &Channel,
-    path: &'static str,
-) -> anyhow::Result<A> {
-    let (mut client, path) = (Grpc::new(channel.clone()), PathAndQuery::from_static(path));
-    client.ready().await?;
-    Ok(client.unary(Request::new(()), path, ProstCodec::default()).await?.into_inner())
 }

@@ -55,6 +55,8 @@ pub(super) fn parse(arguments: &[String]) -> Result<Given, String> {
             "version" => given.version = value != Some("false"),
             _ => {
                 let flag = table::find(name).ok_or_else(|| unknown(name))?;
+                // Before its value is looked for: the syntax of that is unknown.
+                flag.check_present(&format!("--{name}"))?;
                 let value = match (value, flag.kind) {
                     (Some(value), _) => value.to_owned(),
                     (None, Kind::Bool) => "true".to_owned(),

@@ -32,7 +32,7 @@ pub fn configured_member(path: &Path) -> Result<ConfiguredMember, String> {
         has_joined: draft.existing || discovers,
         initial_cluster_token: draft.initial_cluster_token,
         consensus: draft.consensus.mode.name(),
-        has_store: draft.tikv.is_enabled,
+        has_store: draft.extensions.features().has(quorate_duties::Feature::Regions),
         name: draft.name,
     })
 }

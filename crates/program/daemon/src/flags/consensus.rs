@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use quorate_cli_common::lacks;
 use quorate_keys::pki::read_key_file;
 use quorate_keys::signing::{KeyCertificate, MemberKeys, RootPublicKey, SigningError, SigningKey};
 
 use super::settings::Draft;
-use crate::consensus::{AccountKeys, Consensus, ConsensusMode};
+use crate::consensus::{ConsensusMode, SigningKeys};
 
 /// The raw flag values; an empty string means unset.
 #[derive(Debug, Default)]
@@ -16,27 +17,28 @@ pub(super) struct ConsensusDraft {
     pub(super) cert_file: String,
     pub(super) root_file: String,
     pub(super) requires_post_quantum: bool,
-    pub(super) requires_signatures: bool,
 }
 
 impl Draft {
-    /// The mode with its keys.
+    /// The member's keys; `None` in a mode that signs nothing.
     ///
     /// # Errors
     /// A message that names the flag and the file.
-    pub(super) fn consensus(&self) -> Result<Consensus, String> {
+    pub(super) fn signing_keys(&self) -> Result<Option<SigningKeys>, String> {
         let draft = &self.consensus;
-        match draft.mode {
-            ConsensusMode::Accountable => Ok(Consensus::Accountable(AccountKeys {
-                keys: self.member_keys()?,
-                key_file: draft.key_file.clone().into(),
-                cert_file: draft.cert_file.clone().into(),
-            })),
-            ConsensusMode::Bft => {
-                Ok(Consensus::Bft(self.member_keys()?, draft.requires_signatures))
-            }
-            ConsensusMode::Raft => Ok(Consensus::Raft),
+        if draft.mode == ConsensusMode::Raft {
+            return Ok(None);
         }
+        let mode = draft.mode.name();
+        // Otherwise the member would run plain Raft in that mode's place.
+        if !super::added::get().extensions.contains(&mode) {
+            return Err(lacks(format_args!("--consensus {mode}"), mode));
+        }
+        Ok(Some(SigningKeys {
+            keys: self.member_keys()?,
+            key_file: draft.key_file.clone().into(),
+            cert_file: draft.cert_file.clone().into(),
+        }))
     }
 
     fn member_keys(&self) -> Result<MemberKeys, String> {
@@ -61,17 +63,6 @@ impl Draft {
     }
 }
 
-impl Consensus {
-    /// The suite's name for metrics; `mixed` is a hybrid key certified by a classical root.
-    pub(super) fn evidence(&self) -> Option<&'static str> {
-        let (Self::Accountable(AccountKeys { keys, .. }) | Self::Bft(keys, _)) = self else {
-            return None;
-        };
-        let suite = keys.key.suite();
-        Some(if suite.is_post_quantum() == keys.is_post_quantum() { suite.name() } else { "mixed" })
-    }
-}
-
 impl ConsensusDraft {
     fn read<T>(
         &self,
@@ -85,59 +76,5 @@ impl ConsensusDraft {
         }
         read_key_file(Path::new(path), parse)
             .map_err(|error| format!("--{flag}: {:#}", anyhow::Error::from(error)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
-
-    use crate::flags::{Action, read};
-
-    #[test]
-    fn keys_must_be_this_members_and_the_roots() {
-        let home = tempfile::tempdir().unwrap();
-        let members = ["a", "b"].map(|name| Applicant {
-            role: HolderRole::Member,
-            name: name.to_owned(),
-            member_id: None,
-            hosts: Vec::new(),
-            validity: Duration::from_hours(1),
-            suite: None,
-        });
-        for name in ["own", "other"] {
-            PkiDirectory::init(&home.path().join(name), "etcd-cluster", false, &members).unwrap();
-        }
-        let evidence = |more: &str| {
-            let line = format!(
-                "--name=a --consensus=accountable --trusted-root-file=@/own/root.pub
-                 --signing-key-file=@/own/members/a/signing.key
-                 --signing-cert-file=@/own/members/a/signing.crt {more}"
-            );
-            let home = home.path().to_str().unwrap();
-            let words = line.split_whitespace().map(|word| word.replace('@', home).into());
-            read("quorate server", words.collect(), Vec::new()).map(|asked| {
-                let Action::Serve(settings) = asked else { panic!("{asked:?}") };
-                settings.server.reporting.evidence
-            })
-        };
-        assert_eq!(evidence(""), Ok(Some("ed25519")));
-        assert_eq!(evidence("--consensus=raft"), Ok(None));
-        for (more, cause) in [
-            ("--name=b", "it is for \"a\", and --name is \"b\""),
-            ("--initial-cluster-token=x", "--initial-cluster-token is \"x\""),
-            ("--signing-key-file=@/own/members/b/signing.key", "for another signing key"),
-            ("--signing-key-file=@/own/members/a/tls.key", "no PEM section"),
-            ("--trusted-root-file=@/other/root.pub", "not signed by the trusted root"),
-            ("--trusted-root-file=", "needs --trusted-root-file"),
-            ("--require-post-quantum-evidence", "Ed25519 only"),
-            ("--require-signed-requests", "needs --consensus bft"),
-            ("--consensus=paxos", "not raft, accountable or bft"),
-        ] {
-            let error = evidence(more).unwrap_err();
-            assert!(error.contains(cause), "{error}");
-        }
     }
 }

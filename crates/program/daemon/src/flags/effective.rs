@@ -1,13 +1,25 @@
-//! The effective settings and their origins, for the console. Secrets are removed here, so the
-//! console never holds one.
+//! The effective settings and their origins, for display. Secrets are removed here, so that nothing
+//! that shows them holds one.
 
 use std::collections::BTreeMap;
 
 use quorate_cli_common::flags::secrets::is_secret;
-use quorate_console::SettingInForce;
 use quorate_etcd_server::ServerConfig;
 
 use super::table::{self, Effect, Flag};
+
+/// One effective setting.
+#[derive(Clone, Debug)]
+pub struct EffectiveSetting {
+    /// The flag, without dashes.
+    pub name: &'static str,
+    /// The value; `None` for a secret.
+    pub value: Option<String>,
+    /// The flag, variable, or file and line that set it; `None` for the default.
+    pub origin: Option<String>,
+    /// The setting's help text.
+    pub help: String,
+}
 
 /// The last value given for each flag, and its origin.
 #[derive(Debug, Default)]
@@ -27,24 +39,25 @@ impl Origins {
     }
 
     /// Every flag that has an effect or was given.
-    pub(super) fn in_force(&self, server: &ServerConfig) -> Vec<SettingInForce> {
+    pub(super) fn in_force(&self, server: &ServerConfig) -> Vec<EffectiveSetting> {
         let flags = table::flags().filter(|flag| flag.current_name() == flag.name);
         flags.filter_map(|flag| self.row(flag, server)).collect()
     }
 
-    fn row(&self, flag: &Flag, server: &ServerConfig) -> Option<SettingInForce> {
+    fn row(&self, flag: &Flag, server: &ServerConfig) -> Option<EffectiveSetting> {
         let given = self.0.get(flag.name);
         let help = match flag.effect {
             Effect::Set(_, help) => help.to_owned(),
             Effect::Ignored(reason) | Effect::Refused(_, reason) => {
                 given.map(|_| format!("Has no effect: {reason}."))?
             }
+            Effect::Absent(_) => return None,
         };
         let value = match given {
             Some((value, _)) => (!is_secret(flag.name, value)).then(|| value.clone()),
             None => Some(default(flag, server)),
         };
-        Some(SettingInForce {
+        Some(EffectiveSetting {
             name: flag.name,
             value,
             origin: given.map(|(_, place)| place.clone()),

@@ -10,23 +10,27 @@
 //!
 //! This module turns text into [`Settings`]; it starts nothing.
 
+pub(crate) mod added;
 mod command_line;
 mod config_file;
 mod configured_member;
 mod consensus;
 mod effective;
-mod help;
+pub mod help;
 mod modes;
-pub(crate) mod of_etcd;
+pub mod of_etcd;
 mod post_quantum;
-mod quantum;
 mod settings;
-mod table;
+pub mod table;
 mod tls;
 mod unused;
 mod upkeep;
 
-use std::{collections::BTreeMap, ffi::OsString, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
+    path::Path,
+};
 
 use quorate_cli_common::{
     flags::{
@@ -37,26 +41,26 @@ use quorate_cli_common::{
     logging::LogConfig,
     terminal,
 };
-use quorate_console::SettingInForce;
 use quorate_etcd_server::ServerConfig;
 
 use crate::{
-    consensus::Consensus,
+    consensus::{ConsensusMode, SigningKeys},
     discovery::Discovery,
     traces::{ExportOptions, OtelVariables},
 };
 use command_line::Given;
 use config_file::Setting;
-pub(crate) use config_file::{read_text, yaml_documents};
+pub use config_file::{read_text, yaml_documents};
 pub use configured_member::configured_member;
+pub use effective::EffectiveSetting;
 pub use help::grammar;
 use settings::Draft;
 use table::{Effect, Flag, Protects};
-pub(crate) use tls::TlsPlans;
+pub use tls::TlsPlans;
 
 /// The action that the command line requests.
 #[derive(Debug)]
-pub(crate) enum Action {
+pub enum Action {
     /// Run a server.
     Serve(Box<Settings>),
     /// Print this help text.
@@ -67,34 +71,40 @@ pub(crate) enum Action {
 
 /// The complete configuration of a server process.
 #[derive(Debug)]
-pub(crate) struct Settings {
-    /// The settings of the etcd server.
-    pub(crate) server: ServerConfig,
-    /// The URLs of `--tikv-join`; empty for a member.
-    pub(crate) join_urls: Vec<String>,
+pub struct Settings {
+    /// The settings of the etcd server, with those of the extensions.
+    pub server: ServerConfig,
+    /// The peers that a process joins without becoming a member; empty for a member.
+    pub join_urls: Vec<String>,
+    /// The values of `--listen-peer-urls`.
+    pub listen_peer_urls: Vec<String>,
     /// TLS for the client and peer ports.
-    pub(crate) tls: TlsPlans,
-    /// The consensus mode, with its keys.
-    pub(crate) consensus: Consensus,
-    /// The settings that the console shows; `None` if the console is disabled.
-    pub(crate) console: Option<Vec<SettingInForce>>,
+    pub tls: TlsPlans,
+    /// The versions and algorithms for every use of TLS.
+    pub tls_policy: quorate_tls::Policy,
+    /// The consensus mode.
+    pub consensus: ConsensusMode,
+    /// The member's keys, in a mode that signs.
+    pub signing_keys: Option<SigningKeys>,
+    /// The flags that were given, without their dashes.
+    pub given: BTreeSet<&'static str>,
+    /// Every setting with its origin.
+    pub effective: Vec<EffectiveSetting>,
     /// Discovery of the initial members, if they are not listed.
     pub(crate) discovery: Discovery,
-    /// The entropy source that is mixed into the system's randomness.
-    pub(crate) entropy: Option<crate::quantum::EntropyPlan>,
     /// Log outputs, level and format.
     pub(crate) log: LogConfig,
     /// Trace export options that have no flag.
     pub(crate) traces: ExportOptions,
     /// Warnings about settings that have no effect.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// Parses the arguments and the environment. `program` is the invoked name, for messages.
 ///
 /// # Errors
 /// A message for the user that names the problem.
-pub(crate) fn read(
+pub fn read(
     program: &str,
     arguments: Vec<OsString>,
     environment: Vec<(OsString, OsString)>,
@@ -109,6 +119,12 @@ pub(crate) fn read(
     }
     let otel = OtelVariables::of(&environment);
     let environment = etcd_variables(environment)?;
+    for flag in table::flags() {
+        let name = variable(flag.name);
+        if environment.get(&name).is_some_and(|value| !value.is_empty()) {
+            flag.check_present(&name)?;
+        }
+    }
     let mut draft = Draft::default();
     draft.upkeep.changes_need_connections = program == "etcd";
     let files = [
@@ -139,7 +155,7 @@ fn text(argument: OsString) -> Result<String, String> {
 }
 
 /// The environment variable of a flag.
-fn variable(flag: &str) -> String {
+pub fn variable(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
@@ -287,6 +303,7 @@ fn apply(draft: &mut Draft, flag: &Flag, value: &str, place: &str) -> Result<(),
                 draft.warnings.push(format!("{place}={}: {reason}", shown(name, value)));
             }
         }
+        Effect::Absent(_) => flag.check_present(place)?,
         Effect::Refused(harmless, reason) => {
             if !harmless.contains(&value) {
                 return Err(format!("{place}={} can't be served: {reason}", shown(name, value)));

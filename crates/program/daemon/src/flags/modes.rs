@@ -12,19 +12,28 @@ use crate::consensus::ConsensusMode;
 
 /// A set of kinds of process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Modes(u8);
+pub struct Modes(u8);
 
 impl Modes {
-    pub(super) const RAFT: Self = Self(1);
-    pub(super) const ACCOUNTABLE: Self = Self(2);
-    pub(super) const BFT: Self = Self(4);
-    pub(super) const JOINED_STORE: Self = Self(8);
+    /// A member with plain Raft.
+    pub const RAFT: Self = Self(1);
+    /// A member with accountable Raft.
+    pub const ACCOUNTABLE: Self = Self(2);
+    /// A Byzantine-safe member.
+    pub const BFT: Self = Self(4);
+    /// A store that is not a member.
+    pub const JOINED_STORE: Self = Self(8);
 
-    pub(super) const RAFT_MEMBERS: Self = Self::RAFT.and(Self::ACCOUNTABLE);
-    pub(super) const SIGNING: Self = Self::ACCOUNTABLE.and(Self::BFT);
-    pub(super) const MEMBERS: Self = Self::RAFT.and(Self::SIGNING);
-    pub(super) const STORES: Self = Self::RAFT.and(Self::JOINED_STORE);
-    pub(super) const ALL: Self = Self::MEMBERS.and(Self::JOINED_STORE);
+    /// The members that run Raft.
+    pub const RAFT_MEMBERS: Self = Self::RAFT.and(Self::ACCOUNTABLE);
+    /// The members that sign.
+    pub const SIGNING: Self = Self::ACCOUNTABLE.and(Self::BFT);
+    /// All members.
+    pub const MEMBERS: Self = Self::RAFT.and(Self::SIGNING);
+    /// The processes that may have a store.
+    pub const STORES: Self = Self::RAFT.and(Self::JOINED_STORE);
+    /// Every process.
+    pub const ALL: Self = Self::MEMBERS.and(Self::JOINED_STORE);
 
     pub(super) const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -90,88 +99,5 @@ impl Draft {
             .set(Feature::Bft, self.consensus.mode == ConsensusMode::Bft)
             .set(Feature::JoinedStore, !self.join_urls.is_empty())
             .set(Feature::Discovery, discovers)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use quorate_duties::FEATURE_CONFLICTS;
-    use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
-
-    use super::*;
-    use crate::flags::{Action, read};
-
-    fn warnings(line: &str) -> Result<Vec<String>, String> {
-        let words = line.split_whitespace().map(Into::into).collect();
-        let Action::Serve(settings) = read("etcd", words, Vec::new())? else { panic!("{line}") };
-        Ok(settings.warnings)
-    }
-
-    fn flag_of(feature: Feature) -> Option<&'static str> {
-        Some(match feature {
-            Feature::Witness | Feature::Parent | Feature::StandbySource => return None,
-            Feature::JoinedStore => "--tikv-join=http://127.0.0.1:1",
-            Feature::Site => "--site-parent=s=http://127.0.0.1:1",
-            Feature::Standby => "--standby-of-quorate=http://127.0.0.1:1",
-            Feature::Archive => "--archive-to=archive",
-            Feature::Backups => "--backup-dir=backups",
-            Feature::Advice => "--advice=act",
-            Feature::HashChecks => "--corrupt-check-time=1m",
-            Feature::Discovery => "--discovery-srv=localhost",
-            Feature::Accountable
-            | Feature::Bft
-            | Feature::Regions
-            | Feature::ReadLeases
-            | Feature::ForcedCluster
-            | Feature::NoFsync => feature.name(),
-        })
-    }
-
-    #[test]
-    fn every_conflict_of_two_flags_stops_the_start() {
-        let home = tempfile::tempdir().unwrap();
-        let member = Applicant {
-            role: HolderRole::Member,
-            name: "a".to_owned(),
-            member_id: None,
-            hosts: Vec::new(),
-            validity: Duration::from_hours(1),
-            suite: None,
-        };
-        let pki = home.path().join("pki");
-        PkiDirectory::init(&pki, "etcd-cluster", false, &[member]).unwrap();
-        let keys = "--name=a --trusted-root-file=@/root.pub --signing-key-file=@/members/a/signing.key \
-                    --signing-cert-file=@/members/a/signing.crt";
-        let keys = keys.replace('@', pki.to_str().unwrap());
-        for conflict in FEATURE_CONFLICTS {
-            let [Some(one), Some(other)] = conflict.pair.map(flag_of) else { continue };
-            assert_eq!(warnings(&format!("{keys} {one} {other}")), Err(conflict.to_string()));
-        }
-    }
-
-    #[test]
-    fn flag_of_another_mode_is_refused_only_if_a_protection_is_lost() {
-        let store = |flag| warnings(&format!("--tikv-join=http://127.0.0.1:1 {flag}"));
-        for flag in ["--require-signed-requests", "--require-post-quantum-evidence"] {
-            assert!(store(flag).unwrap_err().contains("restricts access"));
-            assert!(warnings(flag).unwrap_err().contains("restricts access"));
-        }
-        assert_eq!(
-            store("--bcrypt-cost=12 --backup-keep=24 --enable-console=false"),
-            Ok(Vec::new())
-        );
-        for flag in [
-            "--max-failed-logins=3",
-            "--auth-password-min-length=12",
-            "--backup-keep=3",
-            "--archive-retention=900h",
-            "--experimental-max-learners=2",
-            "--initial-cluster=a=http://127.0.0.1:2",
-        ] {
-            let warning = format!("{flag}: not used with --tikv-join, it is for members");
-            assert_eq!(store(flag), Ok(vec![warning]));
-        }
     }
 }

@@ -33,28 +33,28 @@ const OBSOLETE: [&str; 11] = [
 
 /// One setting.
 #[derive(Debug)]
-pub(crate) struct EtcdSetting {
+pub struct EtcdSetting {
     /// As on a command line.
-    pub(crate) value: String,
+    pub value: String,
     /// The items, if a file gives a list. They may hold commas.
-    pub(crate) items: Option<Vec<String>>,
+    pub items: Option<Vec<String>>,
     /// The flag, variable or key, for messages.
-    pub(crate) place: String,
+    pub place: String,
 }
 
 /// The settings of one member.
 #[derive(Debug, Default)]
-pub(crate) struct EtcdSettings {
+pub struct EtcdSettings {
     /// Those that have an effect here, under the current names of their flags.
-    pub(crate) given: BTreeMap<&'static str, EtcdSetting>,
+    pub given: BTreeMap<&'static str, EtcdSetting>,
     /// What is left out, each with the reason.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 impl EtcdSettings {
     /// Reads a command line and its environment. `open` returns the name and the text of a
     /// configuration file that they name.
-    pub(crate) fn of_command(
+    pub fn of_command(
         arguments: &[String],
         environment: &BTreeMap<String, String>,
         open: impl Fn(&str) -> Result<(String, String), String>,
@@ -90,7 +90,7 @@ impl EtcdSettings {
     }
 
     /// Reads a configuration file.
-    pub(crate) fn of_file(text: &str, name: &str) -> Result<Self, String> {
+    pub fn of_file(text: &str, name: &str) -> Result<Self, String> {
         let file = config_file::parse(text, name)?;
         if let Some((_, text)) = file.unused.iter().find(|(loss, _)| *loss != Protects::Nothing) {
             return Err(format!("{text}: correct or remove it"));
@@ -128,6 +128,7 @@ impl EtcdSettings {
             Effect::Ignored(reason) => self.notes.push(format!("{name} is left out: {reason}")),
             // It is v2 discovery, which counts only at etcd's first start.
             Effect::Refused(..) => {}
+            Effect::Absent(_) => flag.check_present(&place)?,
             Effect::Set(..) if value.is_empty() => drop(self.given.remove(name)),
             Effect::Set(..) => {
                 values::printable(&place, secrets::shown(name, value))?;
@@ -140,12 +141,12 @@ impl EtcdSettings {
     }
 
     /// The value of a flag, if it is given.
-    pub(crate) fn value(&self, flag: &str) -> Option<&str> {
+    pub fn value(&self, flag: &str) -> Option<&str> {
         self.given.get(flag).map(|setting| &*setting.value)
     }
 
     /// Makes the checks of a start that need none of the host's files.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         let mut draft = Draft::default();
         // With a file, etcd advertises its default URL when none is given.
         draft.given.insert("advertise-client-urls");

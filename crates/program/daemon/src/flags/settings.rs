@@ -12,14 +12,14 @@ use quorate_cli_common::{
     logging::LogConfig,
 };
 use quorate_etcd_api::{HttpAccess, Limits, auth::AuthSettings};
-use quorate_etcd_server::{AutoCompaction, BackupSchedule, ServerConfig, TikvSettings};
+use quorate_etcd_server::{AutoCompaction, ExtensionConfigs, ServerConfig};
 use quorate_net::Limits as PeerLimits;
 use quorate_tls::Policy;
 
 use super::{
     Settings, consensus::ConsensusDraft, effective::Origins, tls::TlsDraft, upkeep::UpkeepDraft,
 };
-use crate::{discovery::Discovery, traces::OtelVariables};
+use crate::{consensus::SigningKeys, discovery::Discovery, traces::OtelVariables};
 
 /// The longest election timeout, in milliseconds (etcd's limit).
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -34,7 +34,9 @@ const FRAME_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// The values parsed so far; all others have their defaults.
 #[derive(Debug)]
-pub(super) struct Draft {
+pub struct Draft {
+    /// The values of the extensions' flags.
+    pub extensions: ExtensionConfigs,
     pub(super) given: BTreeSet<&'static str>,
     pub(super) warnings: Vec<String>,
     /// Errors at a first start; warnings once the data directory holds a member.
@@ -43,9 +45,9 @@ pub(super) struct Draft {
     pub(super) data_dir: String,
     pub(super) listen_client_urls: Vec<String>,
     pub(super) listen_client_http_urls: Vec<String>,
-    pub(super) listen_takeover_urls: Vec<String>,
+    /// The client URLs that an extension opens later.
+    pub listen_takeover_urls: Vec<String>,
     pub(super) http: HttpAccess,
-    pub(super) has_console: bool,
     pub(super) origins: Origins,
     pub(super) limits: Limits,
     pub(super) listen_metrics_urls: Vec<String>,
@@ -53,9 +55,8 @@ pub(super) struct Draft {
     pub(super) listen_peer_urls: Vec<String>,
     pub(super) initial_advertise_peer_urls: Vec<String>,
     pub(super) initial_cluster: BTreeMap<String, Vec<String>>,
-    pub(super) join_urls: Vec<String>,
-    pub(super) site: super::table::sites::SiteFlags,
-    pub(super) standby: super::table::standby::StandbyFlags,
+    /// The peers that the process joins without becoming a member.
+    pub join_urls: Vec<String>,
     pub(super) initial_cluster_token: String,
     /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
@@ -66,10 +67,8 @@ pub(super) struct Draft {
     pub(super) compresses_for_peers: bool,
     pub(super) compressed_round_trip_min: Duration,
     pub(super) speaks_http_to_peers: bool,
-    pub(super) backups: BackupSchedule,
-    pub(super) feed_buffer_bytes: usize,
-    pub(super) quantum: super::quantum::QuantumDraft,
-    pub(super) tikv: TikvSettings,
+    /// The memory of the feed of changes, which only extensions read.
+    pub feed_buffer_bytes: usize,
     pub(super) learners_max: usize,
     pub(super) upkeep: UpkeepDraft,
     pub(super) discovery: Discovery,
@@ -111,6 +110,7 @@ impl Default for Draft {
         let server = ServerConfig::default();
         let url = |port| vec![format!("http://localhost:{port}")];
         Self {
+            extensions: ExtensionConfigs::default(),
             given: BTreeSet::new(),
             warnings: Vec::new(),
             first_start_errors: Vec::new(),
@@ -120,7 +120,6 @@ impl Default for Draft {
             listen_client_http_urls: Vec::new(),
             listen_takeover_urls: Vec::new(),
             http: server.http,
-            has_console: true,
             origins: Origins::default(),
             limits: server.limits,
             listen_metrics_urls: Vec::new(),
@@ -129,8 +128,6 @@ impl Default for Draft {
             initial_advertise_peer_urls: url(2380),
             initial_cluster: BTreeMap::new(),
             join_urls: Vec::new(),
-            site: super::table::sites::SiteFlags::default(),
-            standby: super::table::standby::StandbyFlags::default(),
             initial_cluster_token: server.initial_cluster_token,
             existing: false,
             has_initial_auth: false,
@@ -140,10 +137,7 @@ impl Default for Draft {
             compresses_for_peers: server.compresses_for_peers,
             compressed_round_trip_min: server.compressed_round_trip_min,
             speaks_http_to_peers: server.speaks_http_to_peers,
-            backups: server.backups,
             feed_buffer_bytes: server.feed_buffer_bytes,
-            quantum: super::quantum::QuantumDraft::default(),
-            tikv: server.tikv,
             learners_max: server.learners_max,
             upkeep: UpkeepDraft::default(),
             discovery: Discovery::default(),
@@ -191,7 +185,10 @@ impl Draft {
         self.check_times()?;
         self.check_sizes()?;
         self.log.check()?;
-        self.prepare_join();
+        if !self.join_urls.is_empty() {
+            // Packaged configuration files have this key.
+            self.initial_cluster.clear();
+        }
         let mode = self.mode();
         let process_features = self.process_features();
         self.discovery.check(!self.initial_cluster.is_empty())?;
@@ -207,16 +204,10 @@ impl Draft {
         };
         let traces = otel.apply(&mut self.upkeep.reporting.traces, has_flag, &mut self.warnings);
         let data_dir = self.data_dir();
-        let consensus = self.consensus()?;
-        self.upkeep.reporting.evidence = consensus.evidence();
+        let signing_keys = self.signing_keys()?;
+        self.upkeep.reporting.evidence = signing_keys.as_ref().map(SigningKeys::evidence);
         let tls = self.tls(&data_dir)?;
-        let entropy = self.entropy()?;
-        self.check_backup_keys()?;
-        self.check_backup_counts()?;
-        self.note_tikv_flags();
-        let uplink = self.site.open(self.tls_policy.clone())?;
-        let standby = self.standby.open(self.tls_policy.clone())?;
-        self.tikv.requires_certificates =
+        let requires_client_certs =
             tls.client.as_ref().is_some_and(|plan| plan.config.requires_client_cert);
         let was_used = holds_member(&data_dir);
         if !was_used && !self.first_start_errors.is_empty() {
@@ -253,27 +244,22 @@ impl Draft {
             initial_cluster,
             joins,
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
-            // Set with the mode's keys, in `run_mode`.
+            // Its extension sets it.
             is_accountable: false,
+            account_mode: None,
             has_initial_auth: self.has_initial_auth,
             forces_new_cluster: self.forces_new_cluster,
             forced_bump_revisions: self.forced_bump_revisions,
             replaces_damaged: self.replaces_damaged,
-            advice: self.upkeep.advice.clone(),
-            recovery_auto: self.upkeep.recovery_auto.clone(),
-            leader_preference: self.upkeep.leader_preference.clone(),
-            leader_hold_time: self.upkeep.leader_hold_time,
             known_damage: None,
             client_tls: None,
+            requires_client_certs,
             peer_tls: None,
             compresses_for_peers: self.compresses_for_peers,
             compressed_round_trip_min: self.compressed_round_trip_min,
             speaks_http_to_peers: self.speaks_http_to_peers,
-            backups: self.backups,
             feed_buffer_bytes: self.feed_buffer_bytes,
-            tikv: self.tikv,
-            uplink,
-            standby,
+            extensions: self.extensions,
             learners_max: self.learners_max,
             changes_need_connections: self.upkeep.changes_need_connections,
             corruption_checks: self.upkeep.corruption_checks(),
@@ -324,21 +310,27 @@ impl Draft {
             breaks: self.breaks,
             name: self.name,
         };
-        super::table::auth::check_initial_auth(&server, mode)?;
-        server.features().union(process_features).check().map_err(|it| it.to_string())?;
-        self.warnings.extend(mode.check_flags(&self.origins)?);
-        Ok(Settings {
-            console: self.has_console.then(|| self.origins.in_force(&server)),
+        let mut settings = Settings {
+            effective: self.origins.in_force(&server),
             server,
             join_urls: self.join_urls,
+            listen_peer_urls: self.listen_peer_urls,
             tls,
-            consensus,
-            entropy,
+            tls_policy: self.tls_policy,
+            consensus: self.consensus.mode,
+            signing_keys,
+            given: self.given,
             log: self.log,
             discovery: if was_used { Discovery::default() } else { self.discovery },
             traces,
             warnings: self.warnings,
-        })
+        };
+        (super::added::get().finish)(&mut settings)?;
+        // Only now do the settings show which features the extensions enable.
+        super::table::auth::check_initial_auth(&settings.server, mode)?;
+        settings.server.features().union(process_features).check().map_err(|it| it.to_string())?;
+        settings.warnings.extend(mode.check_flags(&self.origins)?);
+        Ok(settings)
     }
 
     fn check_times(&mut self) -> Result<(), String> {

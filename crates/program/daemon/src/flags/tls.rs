@@ -52,9 +52,11 @@ impl Port {
 
 /// The TLS of the client ports and the peer ports.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TlsPlans {
-    pub(crate) client: Option<TlsPlan>,
-    pub(crate) peer: Option<TlsPlan>,
+pub struct TlsPlans {
+    /// `None`: no client URL is secure.
+    pub client: Option<TlsPlan>,
+    /// `None`: peers are neither served nor dialled with TLS.
+    pub peer: Option<TlsPlan>,
 }
 
 impl Draft {
@@ -89,7 +91,6 @@ impl Draft {
             let requires_tls = self.peer_tls.post_quantum != PostQuantumParts::default();
             config.binding = Some(BindingRules { cluster, is_required, requires_tls });
         }
-        let peer = self.with_qkd(peer)?;
         let legacy = self.tls_policy.legacy_suites().join(", ");
         if !legacy.is_empty() {
             self.warnings.push(format!(
@@ -225,7 +226,7 @@ impl Draft {
             hosts: urls.iter().map(|url| host_of(url).to_owned()).collect(),
             validity: Duration::from_hours(24 * 365 * u64::from(self.self_signed_years)),
         });
-        Ok(Some(TlsPlan { config, qkd: None, self_signed, is_optional: false }))
+        Ok(Some(TlsPlan { config, link_layer: None, self_signed, is_optional: false }))
     }
 
     /// The plan of a member that listens for peers without TLS, and dials peers with `https` URLs.
@@ -239,7 +240,7 @@ impl Draft {
             policy: self.tls_policy.clone(),
             ..TlsConfig::default()
         };
-        TlsPlan { config, qkd: None, self_signed: None, is_optional }
+        TlsPlan { config, link_layer: None, self_signed: None, is_optional }
     }
 }
 

@@ -20,27 +20,6 @@ const TYPO_CHARS_MIN: [usize; 2] = [8, 15];
 /// The flags of a port's own certificate and key. Any pair gives the port the same protection.
 const KEY_PAIR_FLAGS: [&str; 4] = ["cert-file", "key-file", "peer-cert-file", "peer-key-file"];
 
-/// The flags of which another value may delete what the dropped one would keep.
-const RETENTION_FLAGS: [&str; 3] = ["archive-retention", "backup-keep", "backup-regions-keep"];
-
-/// The flags of which one must be set before the absence of `flag` can weaken a running process.
-fn prerequisites(flag: &str) -> Option<&'static [&'static str]> {
-    Some(match flag {
-        // The URLs decide whether a port has TLS, and such a port does not start without a pair.
-        "cert-file" | "key-file" => &["auto-tls"],
-        "peer-cert-file" | "peer-key-file" => &["peer-auto-tls"],
-        "auto-tls" | "peer-auto-tls" => &[],
-        "backup-interval" | "backup-keep" | "backup-regions-keep" => &["backup-dir"],
-        "archive-interval" | "archive-retention" => &["archive-to"],
-        "backup-encrypt-to" => &["backup-dir", "archive-to"],
-        "site-trusted-ca-file" => &["site-parent"],
-        "standby-trusted-ca-file" => &["standby-of-etcd", "standby-of-quorate"],
-        "standby-client-trusted-ca-file" => &["standby-etcd-client-urls"],
-        "discovery-cacert" | "discovery-insecure-transport" => &["discovery-endpoints"],
-        _ => return None,
-    })
-}
-
 impl Protects {
     /// The stake when `flag` is given as `value`, but `in_force` (or the default) applies.
     pub(super) fn of_value(flag: &str, value: &str, in_force: Option<&str>) -> Self {
@@ -52,7 +31,7 @@ impl Protects {
     /// One that names a file or a schedule loses nothing if another value of its flag is in force.
     pub(super) fn of_variable(flag: &Flag, value: &str, in_force: Option<&str>) -> Self {
         let is_replaced = in_force.is_some_and(|it| !changes_nothing(flag, it, None))
-            && !RETENTION_FLAGS.contains(&flag.name)
+            && !flag.is_retention
             && (flag.protects == Self::Data || KEY_PAIR_FLAGS.contains(&flag.name));
         if is_replaced { Self::Nothing } else { Self::of_value(flag.name, value, in_force) }
     }
@@ -69,7 +48,7 @@ impl Protects {
                 .zip(in_force(name))
                 .is_some_and(|(it, value)| !changes_nothing(it, value, None))
         };
-        let stake = |flag: &Flag| match prerequisites(flag.name) {
+        let stake = |flag: &Flag| match flag.prerequisites {
             Some(any) if !any.iter().any(|name| is_set(name)) => Self::Nothing,
             Some(_) | None => Self::of_variable(flag, value, in_force(flag.name)),
         };
@@ -79,7 +58,7 @@ impl Protects {
     }
 
     /// The stake of the unknown name `wrong`: that of the setting that it resembles.
-    pub(super) fn of_name(wrong: &str) -> Self {
+    pub fn of_name(wrong: &str) -> Self {
         let flags = table::flags().map(|flag| (flag.name, flag.protects));
         Self::of_similar(wrong, flags.chain(keys::protecting()))
     }
@@ -163,34 +142,6 @@ impl Draft {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn flags_that_sound_protective_are_declared_so() {
-        let words = ["require", "trusted", "encrypt", "allowed", "crl", "policy", "cacert"];
-        for flag in table::flags().filter(|flag| words.iter().any(|it| flag.name.contains(it))) {
-            assert_eq!(flag.protects, Protects::Access, "{}", flag.name);
-        }
-    }
-
-    #[test]
-    fn older_names_are_declared_like_their_flags() {
-        for flag in table::flags() {
-            let current = table::find(flag.current_name()).unwrap();
-            assert_eq!(
-                (flag.modes, flag.protects),
-                (current.modes, current.protects),
-                "{}",
-                flag.name
-            );
-        }
-    }
-
-    #[test]
-    fn prerequisites_are_flags() {
-        for name in table::flags().filter_map(|flag| prerequisites(flag.name)).flatten() {
-            assert!(table::find(name).is_some(), "{name}");
-        }
-    }
 
     #[test]
     fn variables_of_kubernetes_services_are_no_typos() {

@@ -33,10 +33,6 @@ pub(super) struct UpkeepDraft {
     pub(super) compaction_interval: Duration,
     pub(super) start_defragment_bytes: u64,
     pub(super) defragments_unasked: bool,
-    pub(super) advice: String,
-    pub(super) recovery_auto: String,
-    pub(super) leader_preference: String,
-    pub(super) leader_hold_time: Duration,
     pub(super) etcd_wal_dir: Option<std::path::PathBuf>,
 }
 
@@ -51,10 +47,6 @@ impl Default for UpkeepDraft {
             compaction_interval: Duration::from_mins(1),
             start_defragment_bytes: 0,
             defragments_unasked: true,
-            advice: String::new(),
-            recovery_auto: quorate_etcd_server::ServerConfig::default().recovery_auto,
-            leader_preference: "allow".into(),
-            leader_hold_time: Duration::from_mins(5),
             etcd_wal_dir: None,
         }
     }

@@ -1,26 +1,28 @@
 //! The checklist for production, as far as one process's configuration decides it.
 //! `ctl doctor --production` adds what only the whole cluster shows.
 
-use std::{os::unix::fs::MetadataExt, path::Path};
+use std::path::Path;
 
 use quorate_duties::{
     BackgroundTask, HealthFinding, HealthReport,
     Severity::{Critical, Note, Warning},
     SubsystemRegistry,
     codes::setup::{
-        AUTHENTICATION_OFF, BACKUPS_EXPOSED, BACKUPS_OFF, COMPACTION_OFF, DEBUG_BUILD,
-        DISK_VOLATILE, OPEN_FILES_LOW, ORIGINS_OPEN, PEERS_UNVERIFIED, SYNCS_OFF, TLS_OFF,
+        AUTHENTICATION_OFF, COMPACTION_OFF, DEBUG_BUILD, DISK_VOLATILE, OPEN_FILES_LOW,
+        ORIGINS_OPEN, PEERS_UNVERIFIED, SYNCS_OFF, TLS_OFF,
     },
 };
 use quorate_etcd_api::serve::ListenAddress;
 use quorate_etcd_server::ServerConfig;
 use rustix::process::{Resource, getrlimit};
 
+use crate::extension::extensions;
+
 /// A lower limit of open files leaves clients fewer than about 6,000 connections.
 const OPEN_FILES_MIN: u64 = 8192;
 
 /// Records the checklist's findings. Missing syncs are reported as health, so they always show.
-pub(crate) fn register(registry: &SubsystemRegistry, config: &ServerConfig, is_member: bool) {
+pub fn register(registry: &SubsystemRegistry, config: &ServerConfig, is_member: bool) {
     if config.unsafe_no_fsync {
         let what = "--unsafe-no-fsync is set: a power cut loses acknowledged writes.";
         registry.register(BackgroundTask::new("syncs", move |report| {
@@ -32,6 +34,9 @@ pub(crate) fn register(registry: &SubsystemRegistry, config: &ServerConfig, is_m
     check_ports(config, &mut report);
     if is_member {
         check_key_space(config, &mut report);
+    }
+    for extension in extensions() {
+        extension.check_setup(config, is_member, &mut report);
     }
     registry.set_checklist(report);
 }
@@ -52,14 +57,6 @@ fn check_ports(config: &ServerConfig, report: &mut HealthReport) {
         .then(|| TLS_OFF.finding(Warning, "Clients are served without TLS."));
     report.check("TLS", plain);
     report.check("peer certificates", unverified_peers(config));
-    let tikv = &config.tikv;
-    let is_open = tikv.is_enabled && tikv.ignores_auth && !requires_certificates(config);
-    let open = || {
-        AUTHENTICATION_OFF
-            .finding(Warning, "TiKV's API is served to clients without a certificate.")
-            .with_remedy("Drop --tikv-without-auth, and give TiKV's clients certificates.")
-    };
-    report.check("authentication", is_open.then(open));
 }
 
 fn has_plain_client_port(config: &ServerConfig) -> bool {
@@ -67,8 +64,9 @@ fn has_plain_client_port(config: &ServerConfig) -> bool {
     ports.into_iter().flatten().any(|it| matches!(it, ListenAddress::Tcp(_)))
 }
 
-fn requires_certificates(config: &ServerConfig) -> bool {
-    config.tikv.requires_certificates && !has_plain_client_port(config)
+/// Whether every client must show a certificate.
+pub fn requires_certificates(config: &ServerConfig) -> bool {
+    config.requires_client_certs && !has_plain_client_port(config)
 }
 
 fn unverified_peers(config: &ServerConfig) -> Option<HealthFinding> {
@@ -83,8 +81,7 @@ fn unverified_peers(config: &ServerConfig) -> Option<HealthFinding> {
     (!tls.requires_binding()).then(|| PEERS_UNVERIFIED.finding(Note, what).with_remedy(remedy))
 }
 
-/// The doctor drops the findings about access once authentication is on, and the one about missing
-/// backups if another member takes them.
+/// The doctor drops the findings about access once authentication is on.
 fn check_key_space(config: &ServerConfig, report: &mut HealthReport) {
     let anybody = if requires_certificates(config) {
         let what = "Authentication is off: every accepted certificate may change everything.";
@@ -101,39 +98,10 @@ fn check_key_space(config: &ServerConfig, report: &mut HealthReport) {
     report.check("origins", is_open.then(open));
     let unbounded = || COMPACTION_OFF.finding(Warning, "Automatic compaction is off.");
     report.check("automatic compaction", config.auto_compaction.is_off().then(unbounded));
-    report.check("scheduled backups", weak_backups(config));
-}
-
-fn weak_backups(config: &ServerConfig) -> Vec<HealthFinding> {
-    let (backups, mut findings) = (&config.backups, Vec::new());
-    let has_archive = backups.archive.to.is_some();
-    if backups.dir.is_none() && !has_archive {
-        let what = "Neither --backup-dir nor --archive-to is set.";
-        return vec![BACKUPS_OFF.finding(Warning, what)];
-    }
-    if backups.encrypt_to.is_none() {
-        let remedy = "Give --backup-encrypt-to a key of `quorate backup keygen`.";
-        let plain = BACKUPS_EXPOSED.finding(Warning, "Backups are not encrypted.");
-        findings.push(plain.with_remedy(remedy));
-    }
-    let device = |dir: &Path| nearest(dir, |it| Some(it.metadata().ok()?.dev()));
-    let of_backups = backups.dir.as_deref().and_then(local_path).and_then(device);
-    if of_backups.is_some() && of_backups == device(&config.data_dir) {
-        let what = "--backup-dir is on the file system of the data.";
-        let shared = BACKUPS_EXPOSED.finding(if has_archive { Note } else { Warning }, what);
-        findings.push(shared.with_remedy("Mount another disk there, or set --archive-to."));
-    }
-    findings
-}
-
-/// The directory that `--backup-dir` names; `None` for a bucket.
-fn local_path(dir: &Path) -> Option<&Path> {
-    let path = dir.to_str()?.trim_start_matches("file://");
-    (!path.contains("://")).then_some(Path::new(path))
 }
 
 /// What `read` finds for `dir`, or for its nearest ancestor if it is still to be created.
-fn nearest<T>(dir: &Path, read: impl Fn(&Path) -> Option<T>) -> Option<T> {
+pub fn nearest<T>(dir: &Path, read: impl Fn(&Path) -> Option<T>) -> Option<T> {
     std::path::absolute(dir).ok()?.ancestors().find_map(read)
 }
 
@@ -146,15 +114,4 @@ fn is_in_memory(dir: &Path) -> bool {
 #[cfg(not(target_os = "linux"))]
 fn is_in_memory(_: &Path) -> bool {
     false
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bucket_is_on_no_local_disk() {
-        let found = ["kept", "file:///kept", "s3://kept"].map(|it| local_path(Path::new(it)));
-        assert_eq!(found, [Some(Path::new("kept")), Some(Path::new("/kept")), None]);
-    }
 }

@@ -1,8 +1,8 @@
-//! The health checks of the machine: certificates, key sources, the clocks of its peers, and the
+//! The health checks of the machine: certificates, the clocks of its peers, and the
 //! checklist for production.
 
 mod certificates;
-pub(crate) mod checklist;
+pub mod checklist;
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,25 +17,22 @@ use quorate_etcd_api::{
 use quorate_etcd_server::ServerConfig;
 use quorate_tasks::{Runtime, Task};
 
+use crate::extension::extensions;
+
 /// The time between two comparisons with the peers' clocks.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 
 /// Registers the checks that need no running member.
 pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig) {
     metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
-    crate::quantum::watch(metrics, config);
-    let ports = [
-        ("client", config.client_tls.clone()),
-        ("peer", config.peer_tls.clone()),
-        ("uplink", config.uplink.as_ref().and_then(|uplink| uplink.tls.clone())),
-        ("kme", crate::quantum::kme_tls()),
-    ];
-    let ports = ports.into_iter().filter_map(|(port, tls)| Some((port, tls?)));
+    let own = [("client", config.client_tls.clone()), ("peer", config.peer_tls.clone())];
+    let own = own.into_iter().filter_map(|(port, tls)| Some((port, tls?)));
+    let ports = own.chain(extensions().iter().flat_map(|it| it.watch_process(metrics, config)));
     certificates::watch(metrics, ports.collect());
 }
 
 /// Compares this member's wall clock with its peers'.
-pub(crate) fn compare_clocks(
+pub fn compare_clocks(
     runtime: &Runtime,
     backend: impl Backend,
     metrics: &Arc<Metrics>,

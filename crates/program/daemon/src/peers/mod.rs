@@ -2,5 +2,5 @@
 //!
 //! [`sockets`] connects the transport, and [`peer_counts`] exports its counters.
 
-pub(super) mod peer_counts;
-pub(super) mod sockets;
+pub mod peer_counts;
+pub mod sockets;

@@ -8,14 +8,14 @@ use quorate_raft::NodeId;
 
 /// Copies the transport's counters to the metrics.
 #[derive(Debug, Default)]
-pub(crate) struct PeerCounts {
+pub struct PeerCounts {
     /// The last recorded round-trip time of each peer.
     round_trips: BTreeMap<NodeId, Duration>,
 }
 
 impl PeerCounts {
     /// Updates the metrics. A round-trip sample is recorded only when it changes.
-    pub(crate) fn copy(&mut self, metrics: &Metrics, peers: &[PeerStats]) {
+    pub fn copy(&mut self, metrics: &Metrics, peers: &[PeerStats]) {
         metrics.keep_peers(|id| peers.iter().any(|stats| stats.node.0 == id));
         for stats in peers {
             let peer = metrics.peer(stats.node.0);

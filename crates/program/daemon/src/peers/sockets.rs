@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_assembly::{StoreInbox, StorePeers};
+use quorate_assembly::{StoreAnswers, StoreInbox, StorePeers};
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_host::{Assistance, Peers};
@@ -15,28 +15,36 @@ use quorate_net::{
 };
 use quorate_node::{Admission, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, NodeId};
+use quorate_tasks::block_on;
 
 use super::peer_counts::PeerCounts;
-use crate::server::accountable::AccountInbox;
+
+/// Takes some of the members' messages off their usual way, in both directions. It must not block.
+pub trait PeerInterceptor: std::fmt::Debug + Send + Sync {
+    /// Whether it has taken a message of this member, which is then not sent.
+    fn diverts_outgoing(&self, to: NodeId, message: &PeerMessage) -> bool;
+
+    /// Whether it has taken a peer's message, which is then not delivered.
+    fn diverts_incoming(&self, from: NodeId, message: &PeerMessage) -> bool;
+}
 
 /// The connections to the other members, opened once the server can process their messages.
 #[derive(Debug, Default)]
-pub(crate) struct PeerSockets {
+pub struct PeerSockets {
     transport: OnceLock<Transport>,
-    /// Set in accountable mode.
-    accountant: OnceLock<Arc<AccountInbox>>,
+    interceptor: OnceLock<Arc<dyn PeerInterceptor>>,
 }
 
 impl Peers for PeerSockets {
     fn send(&self, to: NodeId, message: PeerMessage) -> bool {
-        if self.accountant.get().is_some_and(|inbox| inbox.diverts_outgoing(to, &message)) {
+        if self.interceptor.get().is_some_and(|inbox| inbox.diverts_outgoing(to, &message)) {
             return true;
         }
         self.transport.get().is_some_and(|transport| transport.send(to, message).is_ok())
     }
 
     fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
-        if let Some(inbox) = self.accountant.get() {
+        if let Some(inbox) = self.interceptor.get() {
             messages.retain(|(to, message)| !inbox.diverts_outgoing(*to, message));
         }
         self.transport.get().map(|transport| transport.send_all(messages)).unwrap_or_default()
@@ -88,7 +96,7 @@ impl PeerSockets {
         config: &ServerConfig,
         handle: &Handle,
         store: Option<Arc<dyn StoreInbox>>,
-        answers: impl Fn(&[u8]) -> Vec<u8> + Send + Sync + 'static,
+        answers: Option<StoreAnswers>,
     ) -> anyhow::Result<()> {
         let identity = handle.membership();
         let config = Config {
@@ -114,10 +122,10 @@ impl PeerSockets {
             Some(_) | None => admitter.admits(peer, info),
         };
         let inbox = store.clone();
-        let account = self.accountant.get().cloned();
+        let interceptor = self.interceptor.get().cloned();
         let take = move |from, event| {
-            if let (Some(account), PeerEvent::Message(message)) = (&account, &event)
-                && account.diverts_incoming(from, message)
+            if let (Some(interceptor), PeerEvent::Message(message)) = (&interceptor, &event)
+                && interceptor.diverts_incoming(from, message)
             {
                 return;
             }
@@ -145,18 +153,26 @@ impl PeerSockets {
                 None => waker.attend(),
             }
         });
-        transport.answer_stores(answers);
+        if let Some(answers) = answers {
+            let answer = move |question: &[u8]| block_on(answers(question.to_vec()));
+            transport.answer_stores(move |question: &[u8]| answer(question).unwrap_or_default());
+        }
         self.set(transport);
         Ok(())
     }
 
-    /// Routes votes through an accountant in both directions. Call it before [`Self::open`].
-    pub(crate) fn divert_votes(&self, inbox: Arc<AccountInbox>) {
-        self.accountant.get_or_init(|| inbox);
+    /// Routes messages through `interceptor`. Call it once, before the loops of consensus run.
+    pub fn intercept(&self, interceptor: Arc<dyn PeerInterceptor>) {
+        debug_assert!(!self.is_intercepted() && self.transport.get().is_none());
+        self.interceptor.get_or_init(|| interceptor);
+    }
+
+    pub(crate) fn is_intercepted(&self) -> bool {
+        self.interceptor.get().is_some()
     }
 
     /// Installs the process's only transport.
-    pub(crate) fn set(&self, transport: Transport) {
+    pub fn set(&self, transport: Transport) {
         self.transport.get_or_init(|| transport);
     }
 
@@ -174,7 +190,7 @@ impl PeerSockets {
 }
 
 /// The transport's limits under these flags.
-pub(crate) fn limits(config: &ServerConfig) -> Limits {
+pub fn limits(config: &ServerConfig) -> Limits {
     let mut limits = Limits {
         speaks_http: config.speaks_http_to_peers,
         compressed_round_trip_min: config.compressed_round_trip_min,

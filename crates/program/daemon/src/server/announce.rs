@@ -32,7 +32,8 @@ pub(super) fn log_settings(config: &ServerConfig) {
     );
 }
 
-pub(super) fn log_ready(member: u64, cluster: u64) {
+/// Tells the log and the service manager that the member serves.
+pub fn log_ready(member: u64, cluster: u64) {
     let (member, cluster) = (format!("{member:x}"), format!("{cluster:x}"));
     tracing::info!(member, cluster, "ready to serve client requests");
     sd_notify::ready();
@@ -40,7 +41,7 @@ pub(super) fn log_ready(member: u64, cluster: u64) {
 
 /// Warns that this build has injected bugs, so that it is not mistaken for a normal one.
 #[cfg(feature = "mutants")]
-pub(super) fn warn_if_breakable(config: &ServerConfig) {
+pub fn warn_if_breakable(config: &ServerConfig) {
     let quorate_etcd_server::Breaks {
         stale_reads, vote_not_persisted, power_cut, no_fsync, ..
     } = config.breaks;
@@ -55,10 +56,10 @@ pub(super) fn warn_if_breakable(config: &ServerConfig) {
 
 /// A normal build has no injected bugs.
 #[cfg(not(feature = "mutants"))]
-pub(super) fn warn_if_breakable(_: &ServerConfig) {}
+pub fn warn_if_breakable(_: &ServerConfig) {}
 
 /// Warns if other users can access `dir`. The server creates it private, but it may have existed.
-pub(super) fn warn_if_open_to_others(dir: &Path) {
+pub fn warn_if_open_to_others(dir: &Path) {
     let mode = std::fs::metadata(dir).map_or(0, |found| found.permissions().mode() & 0o777);
     if mode & 0o077 != 0 {
         let (dir, mode) = (dir.display(), format!("{mode:03o}"));

@@ -5,6 +5,7 @@
 
 use std::{num::NonZero, sync::LazyLock, thread};
 
+use quorate_duties::Feature;
 use quorate_etcd_server::ServerConfig;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -47,7 +48,7 @@ pub(crate) fn table_files_max() -> usize {
 }
 
 /// The client connections that the budget allows, at most `--max-connections`.
-pub(super) fn connections_max(config: &ServerConfig) -> usize {
+pub fn connections_max(config: &ServerConfig) -> usize {
     let (limit, reserved) = (*LIMIT, reserved(*LIMIT, config));
     if limit < reserved + CONNECTIONS_MIN {
         tracing::warn!(limit, reserved, "too few file descriptors: raise the limit of open files");
@@ -56,7 +57,7 @@ pub(super) fn connections_max(config: &ServerConfig) -> usize {
 }
 
 /// The descriptors that a proxy has for its clients.
-pub(crate) fn of_proxy() -> usize {
+pub fn of_proxy() -> usize {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     LIMIT.saturating_sub(OWN + PER_THREAD * threads).max(CONNECTIONS_MIN)
 }
@@ -68,7 +69,7 @@ fn table_files(limit: usize) -> usize {
 /// The descriptors of everything but clients.
 fn reserved(limit: usize, config: &ServerConfig) -> usize {
     let threads = NonZero::new(config.client_threads).or(thread::available_parallelism().ok());
-    let engines = 1 + usize::from(config.tikv.is_enabled);
+    let engines = 1 + usize::from(config.features().has(Feature::Regions));
     OWN + PER_THREAD * threads.map_or(1, NonZero::get)
         + engines * (table_files(limit) + WRITTEN_PER_ENGINE)
         + quorate_net::Limits::default().unauthenticated_max
@@ -80,13 +81,22 @@ fn reserved(limit: usize, config: &ServerConfig) -> usize {
 mod tests {
     use super::*;
 
+    #[derive(Clone, Debug)]
+    struct SecondEngine;
+
+    impl quorate_etcd_server::ExtensionConfig for SecondEngine {
+        fn features(&self) -> quorate_duties::Features {
+            quorate_duties::Features::of(Feature::Regions)
+        }
+    }
+
     #[test]
     fn files_and_peers_are_served_before_clients() {
         let mut config = ServerConfig { client_threads: 2, ..ServerConfig::default() };
         let limits = [512, 1024, 131_072];
         assert_eq!(limits.map(table_files), [64, 128, 4096]);
         assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [233, 617, 122_729]);
-        config.tikv.is_enabled = true;
+        config.extensions.set(SecondEngine);
         assert_eq!(limits.map(|limit| limit - reserved(limit, &config)), [161, 481, 118_625]);
         assert_eq!(reserved(usize::MAX, &config), reserved(131_072, &config));
     }

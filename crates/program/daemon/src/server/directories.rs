@@ -7,7 +7,7 @@ use std::{
 
 use quorate_assembly::{REPLACED_FILES, Volumes, superseded_stores};
 use quorate_cli_common::datadir::{STORE_DIR, member_dir};
-use quorate_tikv_lifecycle::keeps_replaced_files;
+use quorate_duties::keeps_replaced_files;
 use quorate_vfs::{RealVfs, Vfs};
 
 /// The folders that a successor's first start empties.

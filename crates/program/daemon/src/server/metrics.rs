@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use quorate_etcd_api::metrics::{Gauge, Labelled, Metrics, families};
-use quorate_etcd_member::{BackupMetrics, ServerConfig};
+use quorate_etcd_member::ServerConfig;
 use quorate_etcd_server::RaftMetrics;
 
-use super::accountable::metrics::AccountMetrics;
-use crate::{health::checklist, traces::TraceMetrics};
+use crate::{extension::extensions, health::checklist, traces::TraceMetrics};
 
 families! {
     /// The families that describe the build.
@@ -21,7 +20,7 @@ families! {
 
 /// The metrics of a new member. Groups of features that are off are registered too, so that
 /// dashboards and alerts find the same families on every member.
-pub(super) fn of_member(config: &ServerConfig) -> Arc<Metrics> {
+pub fn of_member(config: &ServerConfig) -> Arc<Metrics> {
     let metrics = Arc::new(Metrics::default());
     *metrics.evidence.lock() = config.reporting.evidence;
     checklist::register(&metrics.subsystems, config, true);
@@ -29,11 +28,9 @@ pub(super) fn of_member(config: &ServerConfig) -> Arc<Metrics> {
     let build = registry.group::<BuildMetrics>();
     build.breakable.set(cfg!(feature = "mutants").into());
     build.build.feed([&config.build], |gauge| gauge.set(1));
-    registry.group::<AccountMetrics>();
-    registry.group::<quorate_assembly::ArchiveMetrics>();
-    registry.group::<quorate_assembly::RegionArchiveMetrics>();
-    registry.group::<BackupMetrics>();
-    registry.group::<quorate_etcd_standby::StandbyMetrics>();
+    for extension in extensions() {
+        extension.register_metrics(&metrics);
+    }
     registry.group::<TraceMetrics>();
     registry.group::<RaftMetrics>();
     metrics

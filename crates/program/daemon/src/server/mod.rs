@@ -1,6 +1,6 @@
 //! One server process: its signals, its sockets, and the threads that drive its consensus.
 //!
-//! `quorate-assembly` wires the features together, and lists their tasks, which get a thread each.
+//! `quorate-assembly` wires the process together, and lists its tasks, which get a thread each.
 //!
 //! | Thread | Owns | Waits for |
 //! |---|---|---|
@@ -10,30 +10,20 @@
 //! | `client-N` | connections of clients | requests, answers |
 //! | `peer-*` | connections of members; a quick write or a small apply that a message causes | messages |
 //! | `tasks` | the leader's timers | time |
-//! | `accountant` | in accountable mode: the signing key, the journal | votes, statements, time, the disk |
 //! | `clocks` | the comparison of clocks | time, peers |
-//! | `backups` | backups on a schedule | time, the disk |
-//! | `takeover` | the listeners of `--listen-takeover-urls` | time |
 //! | `traces` | the connection to a collector | time, the collector |
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
-pub(crate) mod accountable;
 mod announce;
-mod backups;
-pub(crate) mod bft;
 pub(crate) mod bootstrap;
-pub(crate) mod descriptors;
-mod dialer;
+pub mod descriptors;
 mod directories;
 mod engines;
-mod joined;
-mod metrics;
-mod peers;
+pub mod metrics;
 mod rebuild;
-pub(crate) mod sd_notify;
-mod shutdown;
-mod system;
-mod takeover;
+pub mod sd_notify;
+pub mod shutdown;
+pub mod system;
 mod vfs;
 
 use std::{
@@ -48,12 +38,9 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_assembly::Member;
-use quorate_cli_common::{
-    datadir::{JOINED_STORE_DIR, etcd_dir},
-    logging,
-};
-use quorate_console::{Console, SettingInForce};
+use quorate_assembly::{Member, StopStage};
+use quorate_cli_common::{datadir::etcd_dir, logging};
+use quorate_duties::Feature;
 use quorate_etcd_api::{
     metrics::Metrics,
     serve::{self, Running},
@@ -70,70 +57,63 @@ use signal_hook::{
     iterator::Signals,
 };
 
+pub use self::announce::{log_ready, warn_if_breakable, warn_if_open_to_others};
 use self::{
-    accountable::Accounting,
-    announce::{log_ready, log_settings, warn_if_breakable, warn_if_open_to_others},
+    announce::log_settings,
     bootstrap::{join, replace},
-    peers::{peer_counts::PeerCounts, sockets::PeerSockets},
 };
+pub use crate::event::ProcessEvent;
 use crate::{
-    consensus::AccountKeys,
     demo,
-    flags::TlsPlans,
+    extension::{OpenedMember, absent_extensions, check_absent_files, extensions},
+    flags::Settings,
     health,
-    traces::{ExportOptions, Traces},
+    peers::{peer_counts::PeerCounts, sockets::PeerSockets},
+    traces::Traces,
 };
 
 /// A shutdown step that takes longer is considered hung on its disk.
-const STOP_STEP_MAX: Duration = Duration::from_secs(30);
+pub const STOP_STEP_MAX: Duration = Duration::from_secs(30);
 
-/// An event for the main thread.
+/// The start that every kind of process has.
 #[derive(Debug)]
-enum ProcessEvent {
-    /// SIGUSR1 saves a flight recording; the other signals stop the server.
-    Signal(i32),
-    /// A thread has failed, and the server must stop.
-    Failed(anyhow::Error),
+pub struct Launch {
+    /// The settings, with their certificates and the engines' resources.
+    pub config: ServerConfig,
+    /// The way for a thread to end the process.
+    pub exit: mpsc::Sender<ProcessEvent>,
+    /// Signals, and the failures of threads.
+    pub events: mpsc::Receiver<ProcessEvent>,
 }
 
-/// Runs a server until SIGTERM or SIGINT. SIGUSR1 saves a flight recording. With `join_urls`, it
-/// runs a store that is not a member.
+impl Launch {
+    /// Logs the settings, listens for signals, and reads the certificates.
+    pub fn begin(settings: &Settings) -> anyhow::Result<Self> {
+        log_settings(&settings.server);
+        let (exit, events) = mpsc::channel();
+        listen_for_signals(exit.clone())?;
+        Ok(Self { config: system::provide(&settings.server, &settings.tls)?, exit, events })
+    }
+}
+
+/// Runs a member with Raft until SIGTERM or SIGINT. SIGUSR1 saves a flight recording.
 ///
 /// # Errors
 /// The server cannot start, or fails. The message names the file, offset or value.
-pub(crate) fn run(
-    config: &ServerConfig,
-    join_urls: &[String],
-    tls: &TlsPlans,
-    keys: Option<&AccountKeys>,
-    console: Option<&[SettingInForce]>,
-    export: &ExportOptions,
-) -> anyhow::Result<()> {
-    let data_dir = &config.data_dir;
-    check_data_dir(data_dir)?;
-    bft::refuse_directory(data_dir)?;
-    log_settings(config);
-    let (sender, events) = mpsc::channel();
-    listen_for_signals(sender.clone())?;
-    let config = &system::provide(config, tls)?;
-    if !join_urls.is_empty() {
-        warn_if_open_to_others(data_dir);
-        return joined::run(config, join_urls, export, &sender, &events);
-    }
-    ensure!(
-        !data_dir.join(JOINED_STORE_DIR).exists(),
-        "{} holds a store that is not a member: start it with --tikv-join, or use another --data-dir",
-        data_dir.display()
-    );
+pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
+    let data_dir = &settings.server.data_dir;
+    let Launch { config, exit: sender, events } = Launch::begin(settings)?;
     etcd_dir::take_over(data_dir, config.etcd_wal_dir.as_deref())?;
     warn_if_open_to_others(data_dir);
-    let home = directories::arrange(data_dir, config.joins && config.tikv.is_enabled)?;
-    let config = &ServerConfig { data_dir: home, ..config.clone() };
+    let keeps_store = config.joins && config.features().has(Feature::Regions);
+    let home = directories::arrange(data_dir, keeps_store)?;
+    let config = &ServerConfig { data_dir: home, ..config };
     // Before a join or a replacement asks the cluster for anything.
-    quorate_assembly::check_directory(&(Arc::new(RealVfs) as _), config)?;
+    let disk = Arc::new(RealVfs) as _;
+    extensions().iter().try_for_each(|it| it.check_directory(&disk, config))?;
     let Ok(known_damage) = replace::resume_replacement(config, &events) else { return Ok(()) };
     let config = &ServerConfig { known_damage, ..config.clone() };
-    let server = match Server::begin(config, keys, console, export, &sender) {
+    let server = match Server::begin(config, settings, &sender) {
         Err(damage) if config.replaces_damaged && is_damage(&damage) => {
             if let Err(error) = replace::replace(config, &damage, &events) {
                 if error.is::<replace::Interrupted>() {
@@ -144,9 +124,7 @@ pub(crate) fn run(
             // The old member's damage does not affect the new one.
             Server::begin(
                 &ServerConfig { known_damage: None, ..config.clone() },
-                keys,
-                console,
-                export,
+                settings,
                 &sender,
             )?
         }
@@ -182,24 +160,22 @@ pub(crate) fn run(
     }
 }
 
-/// Refuses a data directory that is a file.
+/// Refuses a data directory that is a file, or that needs an absent extension.
 pub(crate) fn check_data_dir(data_dir: &Path) -> anyhow::Result<()> {
     ensure!(
         data_dir.is_dir() || !data_dir.exists(),
         "--data-dir {} is not a directory",
         data_dir.display()
     );
-    Ok(())
+    check_absent_files(absent_extensions(), data_dir)
 }
 
 /// The running threads.
 struct Server {
     handle: Handle,
     front: Running,
-    takeover: Option<takeover::TakeoverListener>,
     member: Member,
     raft: [JoinHandle<()>; 2],
-    accounting: Option<(Arc<Accounting>, JoinHandle<()>)>,
     apply: JoinHandle<()>,
     tasks: JoinHandle<()>,
     tasks_stop: Arc<AtomicBool>,
@@ -210,9 +186,7 @@ struct Server {
 impl Server {
     fn begin(
         config: &ServerConfig,
-        keys: Option<&AccountKeys>,
-        console: Option<&[SettingInForce]>,
-        export: &ExportOptions,
+        settings: &Settings,
         exit: &mpsc::Sender<ProcessEvent>,
     ) -> anyhow::Result<Self> {
         let identity = if config.joins { join::identity(config)? } else { identity(config)? };
@@ -220,10 +194,10 @@ impl Server {
         let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
         logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
-        keys.map_or(Ok(()), |_| accountable::verify_journal(&config.data_dir))?;
         let (metrics, peers) = (metrics::of_member(config), Arc::new(PeerSockets::default()));
         warn_if_breakable(config);
-        let (process, traces) = system::start(config, Arc::clone(&metrics), &peers, export, exit)?;
+        let (process, traces) =
+            system::start(config, Arc::clone(&metrics), &peers, settings, exit)?;
         let (Started { handle, raft, log, apply, tasks }, ()) = process.open_member(
             identity,
             Arc::clone(&peers) as _,
@@ -232,18 +206,20 @@ impl Server {
             |_| Ok(()),
         )?;
         let clocks = health::compare_clocks(&process.ports.runtime, handle.clone(), &metrics)?;
-        handle.declare_accountant(keys.is_some())?;
-        let accounting = keys.map(|keys| Accounting::open(&handle, &metrics, keys)).transpose()?;
-        let accounting = accounting.map(|accounting| {
-            peers.divert_votes(Arc::clone(&accounting.inbox));
-            let driven = Arc::clone(&accounting);
-            spawn(exit, "accountant", move || driven.drive()).map(|thread| (accounting, thread))
-        });
-        let accounting = accounting.transpose()?;
+        let mut opened = OpenedMember {
+            settings,
+            process: &process,
+            handle: &handle,
+            peers: &peers,
+            exit,
+            parts: Vec::new(),
+        };
+        extensions().iter().try_for_each(|it| it.before_consensus(&mut opened))?;
+        let parts = opened.parts;
         let threads = RaftThreads::new(raft, log, config.heartbeat_interval);
         let apply = ApplyThread::new(apply);
-        // An accountable member's apply may wait for statements that the peers' readers bring.
-        if keys.is_none() {
+        // With an interceptor, the apply may wait for messages that the peers' readers bring.
+        if !peers.is_intercepted() {
             threads.assist_with(Arc::clone(&apply));
         }
         let apply = spawn(exit, "apply", move || apply.drive())?;
@@ -252,81 +228,60 @@ impl Server {
             spawn(exit, "raft", move || threads.drive())?,
             spawn(exit, "raft-standby", move || second.stand_by())?,
         ];
-        let console = console.map(|settings| Console::open(&handle, &metrics, config, settings));
-        let rebuild = rebuild::hook(config, exit.clone());
-        let mut member = Member::start(process, &handle, console.clone(), rebuild)?;
-        if let Some((console, (accounting, _))) = console.as_ref().zip(accounting.as_ref()) {
-            console.attach_consensus(Arc::clone(accounting) as _);
+        let mut member = Member::start(process, &handle, rebuild::hook(config, exit.clone()))?;
+        for part in parts {
+            member.add_part(part);
         }
+        extensions().iter().try_for_each(|it| it.before_ports(&mut member, settings))?;
+        let tickers = member.attachments.tickers.clone();
         let tasks_stop = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&tasks_stop);
         let (sockets, counters) = (Arc::clone(&peers), Arc::clone(&metrics));
         let tasks = spawn(exit, "tasks", move || {
-            drive_tasks(tasks, &stop, &sockets, &counters, console.as_deref())
+            drive_tasks(tasks, &stop, &sockets, &counters, &tickers)
                 .map_or(Ok(()), |removed| Err(removed.into()))
         })?;
-        let admission = Arc::clone(member.admission());
-        let answers =
-            move |question: &[u8]| block_on(admission.answer(question)).unwrap_or_default();
-        let store = member.regions().map(quorate_assembly::Regions::inbox);
-        peers.open(config, &handle, store, answers).context("listen for peers")?;
-        backups::begin(config, &handle, &metrics).context("use --backup-dir")?;
+        let store = member.store_inbox.clone();
+        peers
+            .open(config, &handle, store, member.store_answers.clone())
+            .context("listen for peers")?;
         let front = open_front(&member, traces.as_ref())?;
-        let addresses = config.listen_takeover.clone();
-        let takeover =
-            takeover::TakeoverListener::start(handle.clone(), front.port(), addresses, &metrics);
-        let takeover = takeover.context("use --listen-takeover-urls")?;
-        member.open_store()?;
+        let port = front.port();
+        extensions().iter().try_for_each(|it| it.after_ports(&mut member, &port))?;
+        member.open()?;
         // Readiness is announced only once the client listeners are open, which may be later.
         let me = handle.membership().me.0;
         let cluster = handle.membership().cluster_id;
         handle.announce_when_ready(move || log_ready(me, cluster));
-        Ok(Self {
-            handle,
-            front,
-            takeover,
-            member,
-            raft,
-            accounting,
-            apply,
-            tasks,
-            tasks_stop,
-            clocks,
-            traces,
-        })
+        Ok(Self { handle, front, member, raft, apply, tasks, tasks_stop, clocks, traces })
     }
 
-    /// Archives first, which needs the client port. Then stops the clients, so that their calls can
-    /// finish; then leadership; then the disk. Calls `step` with a description before each step.
+    /// Stops the clients first, so that their calls can finish; then leadership; then the disk.
+    /// Calls `step` with a description before each step.
     fn stop(mut self, step: &dyn Fn(&'static str)) {
-        step("archive the last changes");
-        let mut clean = block_on(self.member.archive_last_moment()).is_ok();
+        let mut stop_parts = |stage| block_on(self.member.stop(stage, step)).unwrap_or(false);
+        let mut clean = stop_parts(StopStage::Serving);
         drop(self.clocks);
-        self.member.stop_observing();
         step("answer the clients' open calls");
-        if let Some(takeover) = self.takeover {
-            takeover.stop();
-        }
+        clean &= stop_parts(StopStage::ClosingPort);
         self.front.stop();
-        clean &= block_on(self.member.stop_features(step)).unwrap_or(false);
+        clean &= stop_parts(StopStage::PortClosed);
         self.tasks_stop.store(true, Relaxed);
         step("transfer leadership and close the log");
         self.handle.stop_raft();
         clean &= self.raft.into_iter().all(|thread| thread.join().is_ok());
-        clean &= self.accounting.is_none_or(|(accounting, thread)| {
-            accounting.stop();
-            thread.join().is_ok()
-        });
+        clean &= stop_parts(StopStage::ConsensusStopped);
         step("make the state durable, which the log can replay");
         self.handle.stop_apply();
         clean &= self.apply.join().is_ok() && self.tasks.join().is_ok();
-        clean &= block_on(self.member.finish()).is_ok();
+        clean &= stop_parts(StopStage::Ended);
+        drop(self.member);
         system::finish(clean, self.traces);
     }
 }
 
 /// Test-binds the configured addresses, because a first start stores them permanently.
-fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
+pub fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
     if config.data_dir.join("identity").exists() {
         return Ok(());
     }
@@ -346,15 +301,15 @@ fn drive_tasks(
     stop: &AtomicBool,
     sockets: &PeerSockets,
     metrics: &Metrics,
-    console: Option<&Console>,
+    tickers: &[Arc<dyn Fn() + Send + Sync>],
 ) -> Option<Removed> {
     let mut counts = PeerCounts::default();
     while !stop.load(Relaxed) {
         thread::park_timeout(TICK);
         sockets.count(&mut counts, metrics);
         tasks.tick();
-        if let Some(console) = console {
-            console.tick();
+        for tick in tickers {
+            tick();
         }
         if let Some(removed) = tasks.removed() {
             return Some(removed);
@@ -364,9 +319,9 @@ fn drive_tasks(
 }
 
 fn open_front(member: &Member, traces: Option<&Traces>) -> anyhow::Result<Running> {
-    let mut config = system::client_port(member.process(), member.settings(), traces);
-    config.services = member.services();
-    let running = quorate_etcd_server::serve_clients(member.handle().clone(), &config)
+    let mut config = system::client_port(&member.process, member.settings(), traces);
+    config.services.clone_from(&member.attachments.services);
+    let running = quorate_etcd_server::serve_clients(member.handle.clone(), &config)
         .context("listen for clients")?;
     demo::notify_parent();
     for address in &config.listen {
@@ -376,7 +331,7 @@ fn open_front(member: &Member, traces: Option<&Traces>) -> anyhow::Result<Runnin
 }
 
 /// Runs `work` on a thread of its own; its error or panic ends the server.
-fn spawn(
+pub fn spawn(
     exit: &mpsc::Sender<ProcessEvent>,
     name: &'static str,
     work: impl FnOnce() -> anyhow::Result<()> + Send + 'static,

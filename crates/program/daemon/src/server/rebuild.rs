@@ -3,9 +3,14 @@
 //! The member stops, writes the note of a damaged member, and re-executes its command line under
 //! the same process id. The new process finds the note, and requests a replacement.
 
-use std::{env, fmt, os::unix::process::CommandExt, process::Command, sync::mpsc};
+use std::{
+    env, fmt,
+    os::unix::process::CommandExt,
+    process::Command,
+    sync::{Arc, mpsc},
+};
 
-use quorate_advice_runner::RebuildHook;
+use quorate_assembly::RebuildHook;
 use quorate_etcd_server::ServerConfig;
 use quorate_raft::NodeId;
 
@@ -26,7 +31,7 @@ impl std::error::Error for RebuildOrdered {}
 /// The hook that accepts a rebuild order, unless the replacement would be refused.
 pub(super) fn hook(config: &ServerConfig, events: mpsc::Sender<ProcessEvent>) -> RebuildHook {
     let (is_allowed, data_dir) = (config.replaces_damaged, config.data_dir.clone());
-    Box::new(move || {
+    Arc::new(move || {
         if !is_allowed {
             return Err("it runs with --replace-damaged=false".into());
         }

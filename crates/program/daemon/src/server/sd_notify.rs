@@ -19,7 +19,7 @@ use std::{
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// Reports readiness, if a service manager has set the variable.
-pub(crate) fn ready() {
+pub fn ready() {
     let Some(name) = env::var_os(VARIABLE).filter(|name| !name.is_empty()) else { return };
     if let Err(error) = send(&name, b"READY=1") {
         tracing::warn!(%error, socket = %name.display(), "can't notify the service manager");

@@ -13,7 +13,7 @@ use anyhow::{Context, bail};
 ///
 /// # Errors
 /// A step timed out; the message names it.
-pub(super) fn within(
+pub fn within(
     timeout: Duration,
     stop: impl FnOnce(&dyn Fn(&'static str)) + Send + 'static,
 ) -> anyhow::Result<()> {

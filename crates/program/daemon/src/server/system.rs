@@ -9,15 +9,14 @@ use quorate_etcd_server::ServerConfig;
 use quorate_tasks::Runtime;
 use quorate_vfs::{RealVfs, Vfs};
 
-use super::{
-    ProcessEvent, descriptors, dialer::SocketDialer, engines, peers::sockets::PeerSockets,
-    vfs::no_fsync::UnsyncedVfs,
-};
+use super::{ProcessEvent, descriptors, engines, vfs::no_fsync::UnsyncedVfs};
 use crate::{
-    flags::TlsPlans,
+    extension::extensions,
+    flags::{Settings as ProcessSettings, TlsPlans},
     health,
+    peers::sockets::PeerSockets,
     tls::TlsPlan,
-    traces::{ExportOptions, Traces},
+    traces::Traces,
 };
 
 /// `config` with its certificates and the engines' resources.
@@ -30,32 +29,32 @@ pub(super) fn provide(config: &ServerConfig, tls: &TlsPlans) -> anyhow::Result<S
 }
 
 /// Starts a process on the system's clock, threads, disk and sockets, and the export of its traces.
-pub(super) fn start(
+pub fn start(
     config: &ServerConfig,
     metrics: Arc<Metrics>,
     stores: &Arc<PeerSockets>,
-    export: &ExportOptions,
+    settings: &ProcessSettings,
     exit: &mpsc::Sender<ProcessEvent>,
 ) -> anyhow::Result<(Process, Option<Traces>)> {
     health::watch(&metrics, config);
-    let runtime = Runtime::system();
     let exit = exit.clone();
     let ports = Ports {
-        runtime: runtime.clone(),
+        runtime: Runtime::system(),
         data_vfs: disk(config),
         volumes: Arc::new(RealVfs),
-        dialer: Arc::new(SocketDialer { runtime, peer_tls: config.peer_tls.clone() }),
+        dialers: http::Extensions::new(),
         stores: Arc::clone(stores) as _,
         // The receiver is gone only if the process is already exiting.
         on_failure: Arc::new(move |error| _ = exit.send(ProcessEvent::Failed(error))),
     };
-    let process = Process::start(config, metrics, ports)?;
-    let traces = Traces::begin(config, export, &process.metrics);
+    let extensions = extensions().iter().map(|it| *it as _).collect();
+    let process = Process::start(config, metrics, ports, extensions)?;
+    let traces = Traces::begin(config, &settings.traces, &process.metrics);
     Ok((process, traces.context("set up distributed tracing")?))
 }
 
 /// The listeners of a member that serves etcd's API with `settings`.
-pub(super) fn client_port(
+pub fn client_port(
     process: &Process,
     mut settings: Settings,
     traces: Option<&Traces>,
@@ -76,7 +75,7 @@ pub(super) fn client_port(
 }
 
 /// The last step of a stop.
-pub(super) fn finish(clean: bool, traces: Option<Traces>) {
+pub fn finish(clean: bool, traces: Option<Traces>) {
     if let Some(traces) = traces {
         traces.flush();
     }

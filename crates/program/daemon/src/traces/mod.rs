@@ -57,8 +57,10 @@ const RETRYABLE: [Code; 6] = [
 ];
 
 /// The exporter thread.
-pub(crate) struct Traces {
-    pub(crate) tracer: Arc<Tracer>,
+#[derive(Debug)]
+pub struct Traces {
+    /// The receiver of the spans that it exports.
+    pub tracer: Arc<Tracer>,
     /// Closed to end the thread.
     running: mpsc::Sender<()>,
     /// Closed when the thread ends.
@@ -166,7 +168,7 @@ impl Exporter {
             connection
         } else {
             let connector = Connector::new(&self.collector);
-            Grpc::new(self.collector.endpoint().connect_with_connector(connector).await?)
+            Grpc::new(connector.connect(&self.collector.endpoint()).await?)
         };
         connection.ready().await?;
         let mut request = Request::new(otlp::ExportRequest::new(self.resource.clone(), spans));

@@ -1,12 +1,7 @@
 //! Further groups, in members of one process, over real sockets and disks.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
-
-#[path = "groups/by_hand.rs"]
 mod by_hand;
-#[path = "groups/failures.rs"]
 mod failures;
-#[path = "groups/moves.rs"]
 mod moves;
 
 use std::{
@@ -86,12 +81,8 @@ impl Cluster {
         Self { root: tempfile::tempdir().unwrap(), port, founders, faults: Arc::default() }
     }
 
-    /// An address that no other process of these tests uses: all of 127.0.0.0/8 is this machine.
     fn address(&self, id: u64) -> String {
-        // macOS has only the addresses that were added as aliases of `lo0`.
-        let process = if cfg!(target_os = "macos") { 0 } else { std::process::id() };
-        let [_, _, high, low] = process.to_be_bytes();
-        format!("127.{}.{low}.{id}:{}", 100 + high % 100, self.port)
+        super::address(id).replace(":2380", &format!(":{}", self.port))
     }
 
     fn path(&self, name: &str) -> PathBuf {

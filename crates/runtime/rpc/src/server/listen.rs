@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_net::{canonical_address, listen_tcp};
+use quorate_socket::{canonical_address, listen_tcp};
 use socket2::TcpKeepalive;
 use tokio::{
     net::{TcpListener, UnixListener},

@@ -329,7 +329,7 @@ impl World {
                 one.tell_time(self.now);
                 previous.map_or(Ok(()), |mut probe| probe.check(one))?;
                 let answer = Box::pin(async move { handle.read_barrier().await.is_ok() });
-                let mut probe = Probe { committed: self.witness.committed(), answer };
+                let mut probe = Probe { committed: self.checker.committed(), answer };
                 if probe.poll().is_pending() {
                     self.boundaries.probes.insert(member, probe);
                 }
@@ -380,7 +380,7 @@ impl World {
         if before == Some(index) {
             return Ok(());
         }
-        self.witness.look_at_hash(member, &reader).map_err(super::Look::into_violation)?;
+        self.checker.look_at_hash(member, &reader).map_err(super::Look::into_violation)?;
         let leases = reader.leases().map_err(|error| Violation::new(Judge::Contract, error))?;
         let leases: Vec<i64> = leases.iter().map(|(id, _)| *id).collect();
         let known = self.boundaries.leases.entry(index).or_insert_with(|| leases.clone());

@@ -315,7 +315,7 @@ impl World {
         let Some(member) = self.members.get_mut(number) else { return Ok(()) };
         // A power loss may drop the marks that distinguish a damaged last batch from a torn one:
         // docs/formats/wal.md.
-        let told = if member.power_was_lost { Told::default() } else { self.witness.told(number) };
+        let told = if member.power_was_lost { Told::default() } else { self.checker.told(number) };
         let good = member.disk.crashed_copy(CrashStyle::KeepAll, 0);
         let bad = member.disk.crashed_copy(CrashStyle::KeepAll, 0);
         let files: Vec<_> =

@@ -25,7 +25,7 @@ const EVENTS_BYTES: usize = 1 << 20;
 
 /// The checker's observations so far.
 #[derive(Debug, Default)]
-pub(super) struct Witness {
+pub(super) struct Checker {
     leaders: BTreeMap<u64, usize>,
     seen: Vec<Seen>,
     /// The highest commit index of any member.
@@ -61,7 +61,7 @@ struct Seen {
     revision: i64,
 }
 
-impl Witness {
+impl Checker {
     pub(super) fn new(members: usize) -> Self {
         Self { seen: vec![Seen::default(); members], ..Self::default() }
     }

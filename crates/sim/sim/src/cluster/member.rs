@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use quorate_assembly::{MemoryNetwork, Process, SteppedTasks};
+use crate::network::{self, MemoryNetwork};
+use quorate_assembly::{Attachments, Process, SteppedTasks};
 use quorate_etcd_api::{Front, PROPOSAL_BYTES, metrics::Metrics};
 use quorate_etcd_kv::{
     Reader,
@@ -316,7 +317,8 @@ impl Member {
         let clock = Arc::clone(&self.clock.shown);
         let runtime = SteppedTasks::default().runtime(clock, WALL_ZERO_MS, rng.draw());
         let ports = outbox.ports(runtime, disk, &MemoryNetwork::default());
-        let process = Process::start(&self.config, Arc::clone(&metrics), ports)?;
+        let process =
+            Process::start(&self.config, Arc::clone(&metrics), ports, network::extensions())?;
         let (started, groups) = process.open_member(
             self.identity.clone(),
             Arc::clone(&outbox) as _,
@@ -326,7 +328,8 @@ impl Member {
         )?;
         let Started { handle, raft, log, apply, tasks } = started;
         let front = Arc::new(
-            Front::new(handle.clone(), process.settings(), metrics).for_caller(self.caller.clone()),
+            Front::new(handle.clone(), process.settings(&Attachments::default()), metrics)
+                .for_caller(self.caller.clone()),
         );
         let (planned, busy_until) = ([None; 4], 0);
         let proposals_max = (self.config.limits.proposal_bytes_max / PROPOSAL_BYTES).max(1);

@@ -143,8 +143,8 @@ fn run(plan: Plan, chronicle: Chronicle) -> (Outcome, World) {
     if let Some(failure) = &failure {
         world.chronicle.broken(world.now, failure.to_string());
     }
-    world.counts.commits = world.witness.committed();
-    world.counts.elections = world.witness.leaders();
+    world.counts.commits = world.checker.committed();
+    world.counts.elections = world.checker.leaders();
     world.counts.grants = world.history.reads();
     let outcome = Outcome {
         seed,
@@ -167,7 +167,7 @@ fn play(world: &mut World) -> Result<(), Violation> {
     while world.healed_at.is_none() {
         world.step()?;
     }
-    let (healed_at, committed) = (world.now, world.witness.committed());
+    let (healed_at, committed) = (world.now, world.checker.committed());
     world.count_answers();
     let patience_ns = world.patience_ns(committed);
     while world.now < healed_at + world.healed_least_ns() || world.unrest(committed).is_some() {
@@ -306,7 +306,7 @@ impl World {
         let lease = |member: &Member| Some(member.reader()?.leases().ok()?.first()?.0);
         let lease = self.members.iter().find_map(lease);
         let lease = lease.map(|lease| format!("lease {lease} has not ended"));
-        self.difference(self.witness.committed()).or(lease).or_else(|| self.unknown_directory())
+        self.difference(self.checker.committed()).or(lease).or_else(|| self.unknown_directory())
     }
 
     /// Describes a member that has not applied everything up to `committed`.
@@ -326,11 +326,11 @@ impl World {
     fn conclude(&mut self) -> Result<(), Violation> {
         for member in self.members.iter().filter(|member| !member.id.is_witness()) {
             let Some(reader) = member.reader() else { continue };
-            self.witness.look_at_hash(member.number, &reader).map_err(Look::into_violation)?;
+            self.checker.look_at_hash(member.number, &reader).map_err(Look::into_violation)?;
         }
         self.members.iter().try_for_each(returned)?;
         self.access.check()?;
         let early = 11 * SECOND * self.plan.drift_ppm / 1_000_000 + 2 * MS;
-        self.history.judge(self.witness.revisions(), Bounds { early, late: LATE_NS })
+        self.history.judge(self.checker.revisions(), Bounds { early, late: LATE_NS })
     }
 }

@@ -7,7 +7,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use quorate_assembly::{MemoryNetwork, Ports, Runtime, StorePeers};
+use crate::network::MemoryNetwork;
+use quorate_assembly::{Ports, Runtime, StorePeers};
 use quorate_etcd_server::ApplyLoop;
 use quorate_host::{Job, Jobs, Peers, Turns};
 use quorate_net::{Lane, StorePacket, handshake::CallerStanding};
@@ -43,7 +44,7 @@ impl Outbox {
             runtime,
             data_vfs: Arc::new(disk.clone()),
             volumes: Arc::new(disk.clone()),
-            dialer: network.dialer(),
+            dialers: network.dialers(),
             stores: Arc::clone(self) as _,
             on_failure: Arc::new(move |error| *lock(&outbox.failure) = Some(error)),
         }

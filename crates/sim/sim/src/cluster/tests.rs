@@ -45,7 +45,7 @@ fn a_witness_comes_to_vote_and_keeps_entries() {
     let votes = with_witness.any(|plan| {
         let (outcome, world) = run(plan.clone(), Chronicle::default());
         assert_eq!(outcome.failure, None, "seed {}", plan.seed);
-        let is_kept = |number: usize| world.witness.told(number).durable > 100;
+        let is_kept = |number: usize| world.checker.told(number).durable > 100;
         world.members.iter().any(|one| one.id.is_witness() && is_kept(one.number))
     });
     assert!(votes);

@@ -24,7 +24,7 @@ use super::{
     groups::{Further, Groups},
     handshakes::Handshakes,
     history::History,
-    judge::Witness,
+    judge::Checker,
     member::Member,
     network::{Network, exponential},
     operator::Operator,
@@ -122,7 +122,7 @@ pub(super) struct World {
     pub(super) access: Access,
     pub(super) boundaries: Boundaries,
     pub(super) history: History,
-    pub(super) witness: Witness,
+    pub(super) checker: Checker,
     /// Members whose disk was told to fail: they may stop with an error.
     pub(super) excused: BTreeSet<usize>,
     /// Members with a bit to flip before they start again.
@@ -155,7 +155,7 @@ impl World {
             queue: EventQueue::default(),
             rng: Rng::fork(plan.seed, 0x3071d),
             network: Network::new(plan.network, Rng::fork(plan.seed, 0x4e7)),
-            witness: Witness::new(members.len()),
+            checker: Checker::new(members.len()),
             members,
             sessions: sessions(&plan),
             watchers: watchers(&plan),
@@ -448,7 +448,7 @@ impl World {
         self.sessions.iter_mut().try_for_each(|session| session.look_refused(&self.plan))?;
         // What a member without its disk believes counts for nothing; what others believe of it is seen at them.
         if !self.handshakes.is_wiped(member) {
-            self.witness.look(one, self.excused.contains(&member))?;
+            self.checker.look(one, self.excused.contains(&member))?;
         }
         if let Some(view) = one.running.as_ref().and_then(|running| running.raft.view(SYSTEM_GROUP))
         {

@@ -92,7 +92,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
     match order.world.name {
         "core" => println!("{}", quorate_sim_marks::report(&["quorate-raft"])),
         "full" => println!("{}", quorate_sim_marks::report(&["disk", "runtime", "etcd"])),
-        _ => println!("{}", quorate_sim_marks::report(&["disk", "etcd", "tikv", "sites"])),
+        _ => println!(
+            "{}",
+            quorate_sim_marks::report(&["disk", "etcd", "extensions/tikv", "extensions/sites"])
+        ),
     }
     Ok(report(&sum, cpu_s))
 }

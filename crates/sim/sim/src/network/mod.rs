@@ -1,8 +1,9 @@
-//! Ports in memory, for simulators: a dialler, archives, and folders on a `MemoryVfs`.
+//! The extensions that simulated members have, and their outgoing calls in memory.
 
 mod bucket;
-mod disk;
 mod source;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::BTreeMap,
@@ -13,21 +14,35 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use quorate_advice_daemon::Advice;
 use quorate_archive_target::Target;
+use quorate_assembly::{BoxFuture, Extension, Member, Runtime, StoreAnswers};
+use quorate_backups_daemon::{ArchiveDialer, Backups};
+use quorate_etcd_api::Front;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_api::{Front, sites::UplinkConfig, standby::StandbyConfig};
 use quorate_etcd_server::Handle;
+use quorate_etcd_standby::SourceDialer;
 use quorate_host::dial_address;
 use quorate_rpc::{ClientInfo, Code};
 use quorate_sites::{LinkReply, LinkRequest};
+use quorate_sites_daemon::{ParentDialer, Sites, driver_of};
+use quorate_sites_uplink::{CallError, ParentLink, SiteDriver, UplinkConfig};
+use quorate_standby_daemon::Standby;
 use quorate_tasks::TaskThread;
+use quorate_tikv_daemon::{JoinedPeer, Regions, StoreDialer, StorePart, Tikv};
 
 use self::bucket::FaultyBucket;
 pub use self::bucket::{BucketFault, BucketFaults};
-use crate::{
-    BoxFuture, CallError, Dialer, JoinedPeer, Member, ParentLink, Runtime, SiteDriver,
-    SourceDialer, StoreAdmission,
-};
+
+/// The extensions that need no thread or socket, in the program's order.
+pub fn extensions() -> Vec<&'static dyn Extension> {
+    vec![&Advice, &Backups, &Tikv, &Sites, &Standby]
+}
+
+/// The store of `member`, if it has one.
+pub fn regions(member: &Member) -> Option<&Regions> {
+    member.part().map(|part: &StorePart| &part.regions)
+}
 
 const REFUSED: &str = "the connection was refused or has broken";
 
@@ -51,13 +66,19 @@ struct Served {
     handle: Handle,
     front: Arc<Front>,
     sites: Arc<SiteDriver>,
-    admission: Arc<StoreAdmission>,
+    store_answers: StoreAnswers,
 }
 
 impl MemoryNetwork {
-    /// The dialler of a process on this network.
-    pub fn dialer(&self) -> Arc<dyn Dialer> {
-        Arc::new(MemoryDialer(Arc::downgrade(&self.0)))
+    /// The diallers of a process on this network.
+    pub fn dialers(&self) -> http::Extensions {
+        let dialer = Arc::new(MemoryDialer(Arc::downgrade(&self.0)));
+        let mut dialers = http::Extensions::new();
+        dialers.insert::<Arc<dyn ArchiveDialer>>(Arc::clone(&dialer) as _);
+        dialers.insert::<Arc<dyn ParentDialer>>(Arc::clone(&dialer) as _);
+        dialers.insert::<Arc<dyn SourceDialer>>(Arc::clone(&dialer) as _);
+        dialers.insert::<Arc<dyn StoreDialer>>(dialer);
+        dialers
     }
 
     /// The archive with this URL, without the faults that members meet.
@@ -81,25 +102,26 @@ impl MemoryNetwork {
 
     /// Opens the ports of `member` at its advertised URLs. A standby calls as the caller of `front`.
     pub fn attach(&self, member: &Member, front: &Arc<Front>) -> anyhow::Result<()> {
-        let runtime = member.process().ports.runtime.clone();
+        let runtime = member.process.ports.runtime.clone();
         let served = Arc::new(Served {
             thread: runtime.thread("client")?,
             runtime,
-            handle: member.handle().clone(),
+            handle: member.handle.clone(),
             front: Arc::clone(front),
-            sites: Arc::clone(member.sites()),
-            admission: Arc::clone(member.admission()),
+            sites: Arc::clone(driver_of(member).context("the member lacks sites")?),
+            store_answers: member.store_answers.clone().context("the member lacks stores")?,
         });
-        let urls = member.process().config.advertise_client_urls.iter();
+        let urls = member.process.config.advertise_client_urls.iter();
         let addresses =
-            urls.map(|url| dial_address(url).to_owned()).chain([member.handle().own_address()]);
+            urls.map(|url| dial_address(url).to_owned()).chain([member.handle.own_address()]);
         self.0.lock().members.extend(addresses.map(|address| (address, Arc::clone(&served))));
         Ok(())
     }
 
     /// Closes them. Until then, the network keeps the member in memory.
     pub fn detach(&self, member: &Member) {
-        self.0.lock().members.retain(|_, served| !Arc::ptr_eq(&served.sites, member.sites()));
+        let host = member.handle.host();
+        self.0.lock().members.retain(|_, served| !Arc::ptr_eq(served.handle.host(), host));
     }
 
     /// Opens the peer port of a joined store.
@@ -142,7 +164,7 @@ where
     Box::pin(async { job?.await })
 }
 
-impl Dialer for MemoryDialer {
+impl StoreDialer for MemoryDialer {
     fn ask_store(
         &self,
         address: &str,
@@ -153,22 +175,24 @@ impl Dialer for MemoryDialer {
         {
             return Box::pin(std::future::ready(Ok(store.answer(&question))));
         }
-        let answer = serve(&self.member(address), |member| async move {
-            member.admission.answer(&question).await
-        });
+        let answer =
+            serve(
+                &self.member(address),
+                |member| async move { (member.store_answers)(question).await },
+            );
         Box::pin(async { answer.await.context(REFUSED) })
     }
+}
 
+impl ArchiveDialer for MemoryDialer {
     fn archive(&self, url: &str) -> anyhow::Result<Arc<dyn Target>> {
         Ok(MemoryNetwork(self.0.upgrade().context(REFUSED)?).bucket(url))
     }
+}
 
+impl ParentDialer for MemoryDialer {
     fn parent(&self, config: &UplinkConfig) -> Arc<dyn ParentLink> {
         Arc::new(MemoryLink { dialer: self.clone(), urls: config.urls.clone() })
-    }
-
-    fn source(&self, _: &StandbyConfig) -> Arc<dyn SourceDialer> {
-        Arc::new(self.clone())
     }
 }
 

@@ -12,9 +12,7 @@ use prost::Message;
 use quorate_dial::grpc::CallError;
 use quorate_etcd_api::{
     backend::Backend,
-    feed,
-    handle::{cluster, maintenance, snapshot},
-    standby,
+    handle::{cluster, feed, maintenance, snapshot, standby},
 };
 use quorate_etcd_kv::{
     feed::{FEED_READ_PATH, FeedRequest},
@@ -26,7 +24,7 @@ use quorate_host::dial_address;
 use quorate_rpc::Status;
 
 use super::{MemoryDialer, REFUSED, Served, serve};
-use crate::BoxFuture;
+use quorate_assembly::BoxFuture;
 
 /// The bytes of gRPC's length prefix.
 const PREFIX_BYTES: usize = 5;

@@ -36,7 +36,7 @@ pub(crate) fn run(words: &[String]) -> Outcome {
     if let Some(seed) = failed.first() {
         print_shrunk(StorePlan::new(*seed));
     }
-    println!("{}", quorate_sim_marks::report(&["tikv/tikv-store", "disk/lsm"]));
+    println!("{}", quorate_sim_marks::report(&["extensions/tikv/tikv-store", "disk/lsm"]));
     println!("seeds={} failed={} {coverage}", runs.len(), failed.len());
     Ok(failed.is_empty())
 }

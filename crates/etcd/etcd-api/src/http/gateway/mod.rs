@@ -36,11 +36,7 @@ use self::{
     requests::{Pieces, Requests},
 };
 use super::{JSON, answer};
-use crate::{
-    backend::ServerError,
-    front::Front,
-    grpc::{call, method::Method},
-};
+use crate::{backend::ServerError, front::Front, grpc::call, method::Method};
 
 /// The headers that are passed on, and their names as metadata.
 const METADATA: [(&str, &str); 6] = [

@@ -16,10 +16,7 @@ use quorate_rpc::admission::{Charge, ClientId, FairSemaphore, Permit};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::{
-    front::{Front, Settings},
-    json,
-};
+use crate::{front::Front, json, settings::Settings};
 
 /// A stream of body chunks.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;

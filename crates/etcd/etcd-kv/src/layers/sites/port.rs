@@ -11,12 +11,13 @@ use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
     Error, KeyRange,
-    change::Change,
-    feature_level,
-    index::{self, IndexRange},
+    apply::{change::Change, run::Run},
+    cluster::feature_level,
     layers::Applying,
-    read_view::{self, ReadView},
-    run::Run,
+    mvcc::{
+        index::{self, IndexRange},
+        read_view::{self, ReadView},
+    },
     schema::{self, LEASE_KEY, SITE},
 };
 

@@ -7,8 +7,8 @@ use quorate_host::Run;
 use quorate_node::{Entry, Envelope};
 
 use super::{KvMachine, directory};
-use crate::apply::{Chain, publication::Publication};
-use crate::shared::account::HAS_SITES;
+use crate::apply::publication::Publication;
+use crate::extensions::{HAS_SITES, check_state};
 
 impl KvMachine {
     /// Follows the commit of a run, before any of it is visible.
@@ -18,21 +18,23 @@ impl KvMachine {
         committed: &[Committed<'_>],
         output: &ApplyOutput,
     ) -> anyhow::Result<()> {
-        self.chain.check_mode(&self.shared)?;
-        // After a crash, the sites of a plain cluster may be only in its log.
-        if self.shared.config.is_accountable && self.store.reader().has_sites() {
-            anyhow::bail!(HAS_SITES);
+        if let Some(chain) = &mut self.chain {
+            // After a crash, the sites of a plain cluster may be only in its log.
+            anyhow::ensure!(!self.store.reader().has_sites(), HAS_SITES);
+            self.shared.publish_chain(&mut **chain);
         }
-        self.chain.publish(&self.shared);
         self.feed(run, committed, output);
         Ok(())
     }
 
     /// Follows the installation of a snapshot, before it is visible.
     pub(super) fn layers_restored(&mut self, reader: &Reader) -> anyhow::Result<()> {
-        self.chain = Chain::load(reader).context("read the hash chain")?;
-        self.chain.check_mode(&self.shared)?;
-        self.chain.publish(&self.shared);
+        let has_chain = reader.account_records().context("read the hash chain")?.chain.is_some();
+        check_state(&self.shared.config, has_chain, reader.has_sites())?;
+        if let Some(chain) = &mut self.chain {
+            chain.reload(reader).context("read the hash chain")?;
+            self.shared.publish_chain(&mut **chain);
+        }
         self.shared.feed.buffer().skip_to(FeedPosition::of(reader));
         Ok(())
     }

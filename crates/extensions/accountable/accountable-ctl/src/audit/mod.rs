@@ -14,18 +14,19 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use clap::{Args, Subcommand};
 use hyper::StatusCode;
 use quorate_accountable::{Auditor, MisdeedProof};
-use quorate_cli_common::{CliError, datadir::member_dir, evidence::JOURNAL_FILE, output};
-use quorate_etcd_proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
-use serde_json::{Value, json};
-
-use self::status::ModeStatus;
-use super::keys::kv::PutArgs;
-use crate::{
+use quorate_accountable_keys::JOURNAL_FILE;
+use quorate_cli_common::{CliError, datadir::member_dir, output};
+use quorate_ctl::{
     args::{bad_arguments, coded},
     backup_file,
     client::{channel::Channel, console, session::Session},
     exit,
+    verbs::keys::kv::PutArgs,
 };
+use quorate_etcd_proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
+use serde_json::{Value, json};
+
+use self::status::ModeStatus;
 
 /// The size limit of a member's response, and of a file that is checked.
 const EVIDENCE_BYTES_MAX: usize = 256 << 20;

@@ -1,10 +1,9 @@
 //! Prints a member's report on its consensus mode.
 
 use anyhow::Context;
+use quorate_ctl::print::{Answer, Lines};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::print::{Answer, Lines};
 
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct ModeStatus {

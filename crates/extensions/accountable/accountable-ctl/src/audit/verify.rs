@@ -12,13 +12,14 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use quorate_accountable::{
     Conviction, MisdeedProof, PROOF_MAGIC, RECEIPT_MAGIC, StatementVerifier, WriteReceipt,
 };
-use quorate_cli_common::{CliError, evidence::RootVerifier, go, output};
+use quorate_accountable_keys::RootVerifier;
+use quorate_cli_common::{CliError, go, output};
+use quorate_ctl::{Program, log, not_run};
 use quorate_etcd_kv::Command;
 use quorate_keys::signing::RootPublicKey;
 use quorate_node::Envelope;
 
 use super::{PROOF_BYTES_MAX, read_file, read_up_to};
-use crate::{Program, log, not_run};
 
 /// Verify accountable mode's proofs and receipts offline
 #[derive(Debug, Parser)]
@@ -37,7 +38,7 @@ enum Task {
 }
 
 /// The grammar of `quorate audit`.
-pub fn grammar() -> clap::Command {
+pub(crate) fn grammar() -> clap::Command {
     Task::command().name("audit")
 }
 
@@ -45,7 +46,7 @@ pub fn grammar() -> clap::Command {
 ///
 /// # Errors
 /// The file does not verify.
-pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let matches =
         grammar().bin_name("quorate audit").no_binary_name(true).try_get_matches_from(arguments);
     let Task::Verify { file, trusted_root_file, signers } =

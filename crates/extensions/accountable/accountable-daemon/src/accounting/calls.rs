@@ -8,9 +8,9 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use parking_lot::MutexGuard;
 use quorate_accountable::{Conviction, JOURNAL_MAGIC, KeyState, RegistryChange, journal_frame};
-use quorate_cli_common::evidence::{MemberSigner, holder_of};
+use quorate_accountable_keys::{MemberSigner, holder_of};
 use quorate_console::{ConsensusCall, ConsensusSource};
-use quorate_etcd_api::{SiteVisitor, backend::Backend, errors::EtcdError};
+use quorate_etcd_api::{ConsoleVisitor, backend::Backend, errors::EtcdError};
 use quorate_etcd_kv::{Command, FEATURE_LEVEL_RECOVERY};
 use quorate_keys::pki::read_key_file;
 use quorate_keys::signing::{KeyCertificate, KeyRevocation, MemberKeys, SigningKey};
@@ -40,7 +40,7 @@ fn advice(found: &Conviction) -> String {
 }
 
 impl ConsensusSource for Accounting {
-    fn answer(&self, call: ConsensusCall, visitor: &SiteVisitor) -> Result<Value, Status> {
+    fn answer(&self, call: ConsensusCall, visitor: &ConsoleVisitor) -> Result<Value, Status> {
         let state = &mut self.state.lock();
         settled(state)?;
         match call {
@@ -121,7 +121,7 @@ impl Accounting {
         &self,
         state: &mut MutexGuard<'_, AccountState>,
         revision: i64,
-        visitor: &SiteVisitor,
+        visitor: &ConsoleVisitor,
     ) -> Result<Value, Status> {
         state.follow(&self.handle);
         let mut receipt = state.accountant.begin_receipt(revision).ok_or_else(|| {

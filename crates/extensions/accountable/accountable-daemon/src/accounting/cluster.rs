@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_accountable::{Accountant, AccountedCluster, Conviction, Signatory};
+use quorate_accountable_member::AccountHandle;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_server::Handle;
 use quorate_node::DirectoryId;
 use quorate_raft::NodeId;
 
 pub(super) struct Cluster<'a> {
-    handle: &'a Handle,
+    handle: &'a AccountHandle,
     me: Signatory,
     leadership: (u64, Option<u64>),
     voters: BTreeSet<u64>,
@@ -18,7 +18,7 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn of(handle: &'a Handle, me: Signatory) -> Self {
+    pub(super) fn of(handle: &'a AccountHandle, me: Signatory) -> Self {
         let (known, members) = handle.leadership_and_members();
         let first = &handle.membership().members;
         let fixed = |id| first.get(&NodeId(id)).map(|it| it.name.as_str());

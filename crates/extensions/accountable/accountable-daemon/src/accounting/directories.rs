@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_accountable::Accountant;
+use quorate_accountable_member::AccountHandle;
 use quorate_etcd_kv::FEATURE_LEVEL_RECOVERY;
-use quorate_etcd_server::Handle;
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
@@ -25,7 +25,7 @@ impl DirectoryGossip {
     pub(super) fn tick(
         &mut self,
         tick: u64,
-        handle: &Handle,
+        handle: &AccountHandle,
         accountant: &Accountant,
         cluster: &Cluster<'_>,
     ) {

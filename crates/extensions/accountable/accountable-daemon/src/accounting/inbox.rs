@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, time::Instant};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use quorate_accountable::{PACKET_TAG, PeerAnomaly, needs_signature};
+use quorate_daemon::peers::sockets::PeerInterceptor;
 use quorate_node::PeerMessage;
 use quorate_raft::{Message, NodeId};
 
@@ -39,13 +40,9 @@ pub(crate) struct AccountInbox {
     arrived: Condvar,
 }
 
-impl AccountInbox {
-    pub(super) fn new(me: NodeId) -> Self {
-        Self { me, shares: Mutex::default(), arrived: Condvar::new() }
-    }
-
+impl PeerInterceptor for AccountInbox {
     /// Takes a message of this member if it needs a signature. Returns whether it did.
-    pub(crate) fn diverts_outgoing(&self, to: NodeId, message: &PeerMessage) -> bool {
+    fn diverts_outgoing(&self, to: NodeId, message: &PeerMessage) -> bool {
         let PeerMessage::Raft { message, .. } = message else { return false };
         let is_vote = needs_signature(message);
         if is_vote {
@@ -55,7 +52,7 @@ impl AccountInbox {
     }
 
     /// Takes a peer's packet, and refuses a vote that is not in one. Returns whether it did either.
-    pub(crate) fn diverts_incoming(&self, from: NodeId, message: &PeerMessage) -> bool {
+    fn diverts_incoming(&self, from: NodeId, message: &PeerMessage) -> bool {
         if let PeerMessage::ServiceRequest { body, .. } = message
             && body.first() == Some(&PACKET_TAG)
         {
@@ -75,6 +72,12 @@ impl AccountInbox {
             return false;
         }
         true
+    }
+}
+
+impl AccountInbox {
+    pub(super) fn new(me: NodeId) -> Self {
+        Self { me, shares: Mutex::default(), arrived: Condvar::new() }
     }
 
     fn put(&self, from: NodeId, input: Input, bytes: usize) {

@@ -16,7 +16,7 @@ use anyhow::{Context, bail};
 use quorate_accountable::{
     Accountant, EvidenceError, JOURNAL_MAGIC, JournalRecord, journal_frame, read_journal,
 };
-use quorate_cli_common::evidence::JOURNAL_FILE;
+use quorate_accountable_keys::JOURNAL_FILE;
 use quorate_host::{awaits_successor, is_damage};
 use quorate_node::LogError;
 use quorate_vfs::{Open, RealVfs, UNREADABLE_SECTOR, Vfs, unreadable_at};
@@ -141,7 +141,7 @@ impl Journal {
 #[cfg(test)]
 mod tests {
     use quorate_accountable::Signatory;
-    use quorate_cli_common::evidence::{MemberSigner, RootVerifier};
+    use quorate_accountable_keys::{MemberSigner, RootVerifier};
     use quorate_keys::signing::{MemberKeys, SignatureSuite};
 
     use super::*;

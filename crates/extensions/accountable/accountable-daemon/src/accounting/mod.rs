@@ -28,23 +28,22 @@ use quorate_accountable::{
     Accountant, AccountantEffects, AccountedCluster, KeyRegistry, KeyState, PeerAnomaly,
     RegistryChange, Signatory,
 };
-use quorate_cli_common::evidence::{MemberSigner, RootVerifier, holder_of};
+use quorate_accountable_keys::{MemberSigner, RootVerifier, holder_of};
+use quorate_accountable_member::{ACCOUNTABLE_REQUEST_BYTES_MAX, AccountHandle, ChainObserver};
 use quorate_etcd_api::metrics::Metrics;
-use quorate_etcd_server::{
-    ACCOUNTABLE_REQUEST_BYTES_MAX, ChainObserver, Handle, SYSTEM_GROUP, ServerConfig,
-};
+use quorate_etcd_server::{Handle, SYSTEM_GROUP, ServerConfig};
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 
+pub(crate) use self::journal::verify_journal;
 use self::{
     cluster::Cluster,
     directories::DirectoryGossip,
     duties::{AccountDuties, AccountStatus},
-    inbox::Input,
+    inbox::{AccountInbox, Input},
     journal::Journal,
 };
-pub(crate) use self::{inbox::AccountInbox, journal::verify_journal};
-use crate::consensus::AccountKeys;
+use quorate_daemon::consensus::SigningKeys;
 
 /// The interval at which a leader signs a batch.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -67,7 +66,7 @@ pub(crate) fn check_settings(config: &ServerConfig) -> anyhow::Result<()> {
 /// One member's accountant with its journal.
 #[derive(Debug)]
 pub(crate) struct Accounting {
-    handle: Handle,
+    handle: AccountHandle,
     metrics: Arc<metrics::AccountMetrics>,
     me: Signatory,
     pub(crate) inbox: Arc<AccountInbox>,
@@ -84,7 +83,7 @@ struct AccountState {
     accountant: Accountant,
     effects: AccountantEffects,
     journal: Journal,
-    keys: AccountKeys,
+    keys: SigningKeys,
     registry: Option<Arc<KeyRegistry>>,
     /// Whether every statement that was signed is durable.
     is_settled: bool,
@@ -124,7 +123,7 @@ impl AccountState {
         Ok(())
     }
 
-    fn follow(&mut self, handle: &Handle) {
+    fn follow(&mut self, handle: &AccountHandle) {
         self.accountant.follow(handle.take_chain_feed(), &mut self.effects);
         if let Some(registry) = handle.key_registry()
             && !self.registry.as_ref().is_some_and(|known| Arc::ptr_eq(known, &registry))
@@ -155,8 +154,9 @@ impl Accounting {
     pub(crate) fn open(
         handle: &Handle,
         metrics: &Arc<Metrics>,
-        keys: &AccountKeys,
+        keys: &SigningKeys,
     ) -> anyhow::Result<Arc<Self>> {
+        let handle = &AccountHandle::of(handle).context("this member is not accountable")?;
         let identity = handle.membership();
         if identity.me.is_witness() {
             handle.check_feature(quorate_duties::Feature::Witness)?;

@@ -6,7 +6,7 @@ use quorate_accountable::{
     JOURNAL_MAGIC, JournalRecord, LogPosition, MisdeedProof, SignedStatement, StatementBody,
     StatementClaim, StatementSigner, journal_frame, read_journal,
 };
-use quorate_cli_common::evidence::MemberSigner;
+use quorate_accountable_keys::MemberSigner;
 use quorate_keys::signing::{KeyCertificate, MemberKeys, RootPublicKey, SigningKey};
 use quorate_test_support::Wait;
 use rustix::process::Signal;

@@ -21,7 +21,7 @@ use quorate_raft::NodeId;
 /// The largest `--max-request-bytes` of an accountable member.
 pub const ACCOUNTABLE_REQUEST_BYTES_MAX: u32 = 16 << 20;
 /// The largest command: a request with its caller.
-pub(super) const SCREENED_COMMAND_BYTES_MAX: usize = 17 << 20;
+pub(crate) const SCREENED_COMMAND_BYTES_MAX: usize = 17 << 20;
 /// The most comparisons and operations of a transaction, nested ones included. Any other
 /// command has at most four times as many bytes.
 pub(crate) const SCREENED_OPERATIONS_MAX: usize = 1 << 14;
@@ -29,11 +29,11 @@ pub(crate) const SCREENED_OPERATIONS_MAX: usize = 1 << 14;
 /// command enters the log, so a log of small commands must not stand for a huge state.
 pub(crate) const REWRITTEN_BYTES_MAX: u64 = 16 << 10;
 /// The most records of present and former members.
-pub(super) const MEMBER_ROWS_MAX: usize = 1024;
+pub(crate) const MEMBER_ROWS_MAX: usize = 1024;
 /// The most bytes that one command notes about a member.
-pub(super) const MEMBER_NOTE_BYTES_MAX: usize = 8 << 10;
+pub(crate) const MEMBER_NOTE_BYTES_MAX: usize = 8 << 10;
 /// The most raised alarms. Clients are refused earlier.
-pub(super) const ALARM_ROWS_MAX: usize = 2048;
+pub(crate) const ALARM_ROWS_MAX: usize = 2048;
 
 /// Applied in place of a refused command. It changes nothing, and its reply is "too many
 /// operations in txn request".
@@ -49,7 +49,7 @@ pub(crate) static REFUSED: LazyLock<Bytes> = LazyLock::new(|| {
 ///
 /// Those of sites never may, so one that is applied was written by plain Raft. Ignoring it there
 /// would lose a site's acknowledged writes.
-pub(super) fn decode(bytes: &[u8]) -> Option<Command> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<Command> {
     if bytes.len() > SCREENED_COMMAND_BYTES_MAX
         || Command::operations(quorate_etcd_kv::split_author(bytes).0) > SCREENED_OPERATIONS_MAX
     {
@@ -67,7 +67,7 @@ pub(crate) fn version_of(bytes: &Bytes) -> Option<u8> {
 }
 
 /// Whether a record is no larger than so many commands make it.
-pub(super) fn fits(info: &MemberInfo, notes: usize) -> bool {
+pub(crate) fn fits(info: &MemberInfo, notes: usize) -> bool {
     info.encoded_len() <= notes * MEMBER_NOTE_BYTES_MAX
 }
 
@@ -76,13 +76,13 @@ fn without_caller(command: Command) -> Command {
 }
 
 /// Whether a member that does not lead may propose this. Only a leader notes other members.
-pub(super) fn may_forward(command: &Command, from: NodeId) -> bool {
+pub(crate) fn may_forward(command: &Command, from: NodeId) -> bool {
     let Command::MemberInfo(info) = command else { return true };
     info.id == from.0 && info.peer_urls.is_empty() && !info.is_gone && !info.votes_when_ready
 }
 
 /// Whether a command is needed to make room, or takes only bounded room.
-pub(super) fn is_exempt_from_quota(command: &Command) -> bool {
+pub(crate) fn is_exempt_from_quota(command: &Command) -> bool {
     matches!(
         command,
         Command::DeleteRange(_)

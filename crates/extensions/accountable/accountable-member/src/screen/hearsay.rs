@@ -5,45 +5,43 @@ use quorate_etcd_kv::FEATURE_LEVEL_STORES;
 use quorate_node::PeerInfo;
 use quorate_raft::NodeId;
 
-use crate::shared::Shared;
+use crate::account::AccountLink;
 
 /// The most peers outside the membership that one process admits. Each gets a record on disk.
-pub(super) const STRANGERS_MAX: usize = 64;
+pub(crate) const STRANGERS_MAX: usize = 64;
 
 /// Whether to believe `by`, which says that this member was removed or has lost its directory.
-/// In accountable mode a majority of the voters must have said one or the other.
-pub(crate) fn believes(shared: &Shared, by: NodeId) -> bool {
-    if !shared.config.is_accountable {
-        return true;
-    }
-    let voters = shared.replica.members().voters;
-    let mut rejecting = shared.account.rejecting.lock();
+/// A majority of the voters must have said one or the other.
+pub(crate) fn believes(account: &AccountLink, by: NodeId) -> bool {
+    let voters = account.member.replica.members().voters;
+    let mut rejecting = account.rejecting.lock();
     if rejecting.insert(by) {
         let by = format!("{:x}", by.0);
         tracing::warn!(by, "a peer says that this member was removed or has lost its directory");
     }
     let is_majority = 2 * rejecting.intersection(&voters).count() > voters.len();
     if !is_majority {
-        shared.account.anomalies.count(by, PeerAnomaly::Hearsay);
+        account.anomalies.count(by, PeerAnomaly::Hearsay);
     }
     is_majority
 }
 
 /// Whether a peer that this member has never met has signed only other directories than it shows.
-pub(crate) fn has_signed_otherwise(shared: &Shared, peer: NodeId, peer_info: PeerInfo) -> bool {
-    let signed = shared.account.directories.lock();
+pub(crate) fn has_signed_otherwise(
+    account: &AccountLink,
+    peer: NodeId,
+    peer_info: PeerInfo,
+) -> bool {
+    let signed = account.directories.lock();
     signed.get(&peer.0).is_some_and(|signed| !signed.contains(&peer_info.directory.0))
-        && !shared.host.knows_any_directory(peer)
+        && !account.member.replica.host.knows_any_directory(peer)
 }
 
 /// Whether a peer's handshake may be recorded. One that claims an old build would keep every
 /// leader from changing the key registry.
-pub(crate) fn may_meet(shared: &Shared, peer: NodeId, peer_info: PeerInfo) -> bool {
-    if !shared.config.is_accountable {
-        return true;
-    }
-    if !shared.replica.members().contains(peer) {
-        let mut strangers = shared.account.strangers.lock();
+pub(crate) fn may_meet(account: &AccountLink, peer: NodeId, peer_info: PeerInfo) -> bool {
+    if !account.member.replica.members().contains(peer) {
+        let mut strangers = account.strangers.lock();
         if strangers.len() >= STRANGERS_MAX && !strangers.contains(&peer) {
             return false;
         }
@@ -51,7 +49,7 @@ pub(crate) fn may_meet(shared: &Shared, peer: NodeId, peer_info: PeerInfo) -> bo
     }
     let is_current = peer_info.command_version >= FEATURE_LEVEL_STORES;
     if !is_current {
-        shared.account.anomalies.count(peer, PeerAnomaly::OldBuild);
+        account.anomalies.count(peer, PeerAnomaly::OldBuild);
     }
     is_current
 }

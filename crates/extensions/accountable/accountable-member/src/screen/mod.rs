@@ -14,19 +14,15 @@
 
 pub(crate) mod commands;
 pub(crate) mod hearsay;
-mod raft;
+pub(crate) mod raft;
 pub(crate) mod sizes;
-mod snapshot;
-#[cfg(test)]
-mod tests;
+pub(crate) mod snapshot;
 
-use std::{
-    path::Path,
-    sync::{Arc, atomic::Ordering::Relaxed},
-};
+use std::{path::Path, sync::Arc};
 
 use parking_lot::Mutex;
 use quorate_accountable::PeerAnomaly;
+use quorate_etcd_server::account::AppliedState;
 use quorate_host::{PeerFault, PeerScreen};
 use quorate_node::PeerMessage;
 use quorate_raft::{Core, EntryId, Index, Mono, NodeId, View};
@@ -35,39 +31,39 @@ use quorate_vfs::Vfs;
 
 pub use self::commands::ACCOUNTABLE_REQUEST_BYTES_MAX;
 use self::raft::{RaftScreen, Situation};
-use crate::shared::{Published, Shared, account::Anomalies};
+use crate::account::{AccountLink, Anomalies};
 
 /// A snapshot may hold this many quotas, and [`SNAPSHOT_SPARE_BYTES`].
 const SNAPSHOT_QUOTAS_MAX: u64 = 4;
 /// Room for the writes that were in flight when a small quota was reached.
 const SNAPSHOT_SPARE_BYTES: u64 = 256 << 20;
 
-/// It holds no [`Shared`], since the host holds it.
+/// The host holds it, so it holds no [`AccountLink`], which holds the host.
 #[derive(Debug)]
 pub(crate) struct Screen {
     raft: Mutex<RaftScreen>,
     anomalies: Arc<Anomalies>,
-    state: Arc<Published>,
+    state: Arc<dyn AppliedState>,
     vfs: Arc<dyn Vfs>,
     quota_flag_bytes: u64,
 }
 
 impl Screen {
-    pub(crate) fn new(shared: &Shared) -> Self {
-        let anomalies = Arc::clone(&shared.account.anomalies);
+    pub(crate) fn new(account: &AccountLink) -> Self {
+        let anomalies = Arc::clone(&account.anomalies);
         Self {
             raft: Mutex::new(RaftScreen::new(Arc::clone(&anomalies))),
             anomalies,
-            state: Arc::clone(&shared.state),
-            vfs: Arc::clone(&shared.host.vfs),
-            quota_flag_bytes: shared.config.quota_flag_bytes(),
+            state: Arc::clone(&account.member.state),
+            vfs: Arc::clone(&account.member.replica.host.vfs),
+            quota_flag_bytes: account.member.quota_flag_bytes,
         }
     }
 
     /// The quota that peers are held to. It is never below the flag: a liar could lower the
     /// setting, so that an honest leader is refused.
     fn quota_bytes(&self) -> u64 {
-        self.state.quota_bytes.load(Relaxed).max(self.quota_flag_bytes)
+        self.state.quota_bytes().max(self.quota_flag_bytes)
     }
 }
 
@@ -80,7 +76,7 @@ impl PeerScreen for Screen {
         message: PeerMessage,
     ) -> Option<PeerMessage> {
         let (core, applied) = group;
-        let (live_bytes, quota_bytes) = (self.state.sizes.live.load(Relaxed), self.quota_bytes());
+        let (live_bytes, quota_bytes) = (self.state.live_bytes(), self.quota_bytes());
         let situation = Situation { now, core, applied, live_bytes, quota_bytes };
         self.raft.lock().admit(&situation, from, message)
     }
@@ -109,6 +105,6 @@ impl PeerScreen for Screen {
         last: EntryId,
     ) -> anyhow::Result<()> {
         let offered = snapshot::read(&*self.vfs, file, base)?;
-        snapshot::check(&offered, &self.state.reader.load(), last)
+        snapshot::check(&offered, &self.state.reader(), last)
     }
 }

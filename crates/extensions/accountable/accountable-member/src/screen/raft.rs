@@ -14,34 +14,34 @@ use quorate_node::{Entry, Envelope, PeerMessage};
 use quorate_raft::{Core, EntryKind, Index, Membership, Message, Mono, NodeId, Term, View};
 
 use super::{commands, sizes};
-use crate::shared::account::Anomalies;
+use crate::account::Anomalies;
 
 /// How far one peer may raise this member's term: at once, and then in each second. An honest
 /// member follows at the same rate, so a liar cannot leave it behind.
-pub(super) const TERM_RISE_MAX: Rate = Rate { burst: 1 << 16, per_second: 1 << 14 };
+pub(crate) const TERM_RISE_MAX: Rate = Rate { burst: 1 << 16, per_second: 1 << 14 };
 /// The most entries behind the commit index, and the most committed ones that are not applied. An
 /// honest leader appends 262,144.
-pub(super) const TAIL_ENTRIES_MAX: u64 = 300_000;
+pub(crate) const TAIL_ENTRIES_MAX: u64 = 300_000;
 /// The same in bytes. An honest leader appends 64 MiB.
-pub(super) const TAIL_BYTES_MAX: u64 = 80 << 20;
+pub(crate) const TAIL_BYTES_MAX: u64 = 80 << 20;
 /// The empty entries that one peer may add to a full tail: at once, and then in each second. A
 /// leader that inherits a full tail commits it with its own first entry.
-pub(super) const TAIL_NOOPS_MAX: Rate = Rate { burst: 64, per_second: 1 };
+pub(crate) const TAIL_NOOPS_MAX: Rate = Rate { burst: 64, per_second: 1 };
 /// The most processes of one peer that forward proposals in one term.
-pub(super) const INCARNATIONS_MAX: usize = 1024;
+pub(crate) const INCARNATIONS_MAX: usize = 1024;
 /// A leader may grow the state beyond the quota by two more quotas and this much. An honest one
 /// takes a liar's forwarded writes up to twice the quota, and then still has a log of them.
-pub(super) const OVERSHOOT_SPARE_BYTES: u64 = 256 << 20;
+pub(crate) const OVERSHOOT_SPARE_BYTES: u64 = 256 << 20;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// This member, when a message arrives.
-pub(super) struct Situation<'a> {
-    pub(super) now: Mono,
-    pub(super) core: &'a Core,
-    pub(super) applied: Index,
-    pub(super) live_bytes: u64,
-    pub(super) quota_bytes: u64,
+pub(crate) struct Situation<'a> {
+    pub(crate) now: Mono,
+    pub(crate) core: &'a Core,
+    pub(crate) applied: Index,
+    pub(crate) live_bytes: u64,
+    pub(crate) quota_bytes: u64,
 }
 
 impl Situation<'_> {
@@ -54,9 +54,9 @@ impl Situation<'_> {
 
 /// The size and the refill rate of a token bucket.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rate {
-    pub(super) burst: u64,
-    pub(super) per_second: u64,
+pub(crate) struct Rate {
+    pub(crate) burst: u64,
+    pub(crate) per_second: u64,
 }
 
 /// A token bucket, as the moment at which it is full again.
@@ -86,7 +86,7 @@ struct Usage {
 }
 
 #[derive(Debug)]
-pub(super) struct RaftScreen {
+pub(crate) struct RaftScreen {
     anomalies: Arc<Anomalies>,
     peers: BTreeMap<NodeId, Usage>,
     /// The last term that had a leader. The core forgets a leader that falls silent.
@@ -96,15 +96,15 @@ pub(super) struct RaftScreen {
 }
 
 impl RaftScreen {
-    pub(super) fn new(anomalies: Arc<Anomalies>) -> Self {
+    pub(crate) fn new(anomalies: Arc<Anomalies>) -> Self {
         Self { anomalies, peers: BTreeMap::new(), led: None, live_bytes: None }
     }
 
-    pub(super) fn note_leader(&mut self, view: &View<'_>) {
+    pub(crate) fn note_leader(&mut self, view: &View<'_>) {
         self.led = view.leader.map(|leader| (view.term, leader)).or(self.led);
     }
 
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &mut self,
         at: &Situation<'_>,
         from: NodeId,

@@ -7,9 +7,9 @@ use quorate_node::PeerMessage;
 use quorate_raft::{Membership, Message, SnapshotMeta};
 
 /// The most entries or proposals in one message; honest members send half as many.
-pub(super) const MESSAGE_ITEMS_MAX: usize = 1 << 14;
+pub(crate) const MESSAGE_ITEMS_MAX: usize = 1 << 14;
 /// The largest call between members.
-pub(super) const PEER_CALL_BYTES_MAX: usize = 4 << 20;
+pub(crate) const PEER_CALL_BYTES_MAX: usize = 4 << 20;
 /// The most members, learners included.
 pub(crate) const ACCOUNTABLE_MEMBERS_MAX: usize = 128;
 /// A snapshot may end at this index whatever the clock says.
@@ -38,7 +38,7 @@ pub(crate) fn check(message: &PeerMessage) -> Result<(), PeerAnomaly> {
     if fits { Ok(()) } else { Err(PeerAnomaly::Oversized) }
 }
 
-pub(super) fn is_small(membership: &Membership) -> bool {
+pub(crate) fn is_small(membership: &Membership) -> bool {
     let Membership { voters, voters_outgoing, learners, .. } = membership;
     voters.len().max(voters_outgoing.len()) + learners.len() <= ACCOUNTABLE_MEMBERS_MAX
 }

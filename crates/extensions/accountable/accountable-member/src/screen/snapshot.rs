@@ -18,10 +18,10 @@ use quorate_vfs::Vfs;
 use super::commands::{self, ALARM_ROWS_MAX, MEMBER_ROWS_MAX};
 
 /// The most bytes of a snapshot's users, roles, members, alarms and counters.
-pub(super) const SNAPSHOT_RECORDS_BYTES_MAX: usize = 64 << 20;
+pub(crate) const SNAPSHOT_RECORDS_BYTES_MAX: usize = 64 << 20;
 
 /// Checks the order and the content of all rows. Returns the state without keys and leases.
-pub(super) fn read(vfs: &dyn Vfs, file: &Path, base: Option<&Base>) -> anyhow::Result<Reader> {
+pub(crate) fn read(vfs: &dyn Vfs, file: &Path, base: Option<&Base>) -> anyhow::Result<Reader> {
     let mut reader = SnapshotReader::open(vfs, file)?;
     let mut check = StateCheck::new(RandomState::new());
     let (mut tables, mut table, mut behind) = (TABLES.into_iter(), None, Bytes::new());
@@ -59,7 +59,7 @@ pub(super) fn read(vfs: &dyn Vfs, file: &Path, base: Option<&Base>) -> anyhow::R
 }
 
 /// Checks that the `offered` state ends at `last`, and can follow the `own` one.
-pub(super) fn check(offered: &Reader, own: &Reader, last: EntryId) -> anyhow::Result<()> {
+pub(crate) fn check(offered: &Reader, own: &Reader, last: EntryId) -> anyhow::Result<()> {
     let applied = offered.applied();
     ensure!(
         (applied.term, applied.index) == (last.term.0, last.index.0),

@@ -8,29 +8,23 @@ use std::sync::{
 use quorate_accountable::RegistryChange;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::Command;
-use quorate_etcd_member::ServerConfig;
-use quorate_host::Waiter;
-use quorate_node::{Admission, DirectoryId, PeerInfo, Scope};
+use quorate_etcd_server::testing::{Cluster, Internals, UNCERTIFIED_LIMITS, at_level};
+use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
 
-use super::put;
-use crate::{
-    Handle,
-    shared::certified::{UNCERTIFIED_BYTES_MAX, UNCERTIFIED_RESULTS_MAX},
-    testing::{Cluster, at_level},
-};
+use super::{account, in_mode, put};
+use crate::AccountHandle;
 
 fn change(change: &RegistryChange) -> Command {
     Command::Accountable(change.encode().into())
 }
 
 /// One member at feature level 4, whose mode is fixed.
-fn fixed() -> (Cluster, Handle) {
-    let config = ServerConfig { is_accountable: true, ..at_level(2) };
+fn fixed() -> (Cluster, AccountHandle) {
+    let config = in_mode(at_level(2));
     let mut cluster = Cluster::new(1, &config);
     let leader = cluster.leader();
-    let handle = cluster.handle(leader);
-    handle.declare_accountant(true).unwrap();
+    let handle = account(&cluster, leader);
     let fix = change(&RegistryChange::Register(Vec::new()));
     for command in [Command::RaiseLevel(3), Command::RaiseLevel(4), fix] {
         cluster.propose(0, &command).unwrap();
@@ -38,11 +32,11 @@ fn fixed() -> (Cluster, Handle) {
     (cluster, handle)
 }
 
-fn certifying() -> (Cluster, Handle) {
+fn certifying() -> (Cluster, AccountHandle) {
     let (mut cluster, handle) = fixed();
     cluster.propose(0, &Command::RaiseLevel(5)).unwrap();
     handle.change_key_registry(&RegistryChange::CertifyCommits);
-    cluster.run_until(|it| it.handle(0).0.certified.is_required());
+    cluster.run_until(|it| it.handle(0).certifies_commits());
     (cluster, handle)
 }
 
@@ -50,11 +44,11 @@ fn certifying() -> (Cluster, Handle) {
 fn write(cluster: &mut Cluster, bytes: usize) -> (u64, Arc<AtomicBool>) {
     let (handle, is_answered) = (cluster.handle(0), Arc::new(AtomicBool::new(false)));
     let flag = Arc::clone(&is_answered);
-    let waiter = Waiter::Call(Box::new(move |reply| flag.store(reply.is_ok(), SeqCst)));
-    let revision = handle.0.state.reader.load().revision();
-    handle.0.propose(&put("k", bytes), Scope::Anywhere, Some(waiter));
-    cluster.run_until(|it| it.handle(0).0.state.reader.load().revision() > revision);
-    (handle.0.state.reader.load().applied().index, is_answered)
+    let member = Internals(&handle);
+    let revision = member.applied().revision();
+    member.propose(&put("k", bytes), move |is_ok| flag.store(is_ok, SeqCst));
+    cluster.run_until(|_| member.applied().revision() > revision);
+    (member.applied().applied().index, is_answered)
 }
 
 #[test]
@@ -82,12 +76,11 @@ fn clients_see_a_write_only_with_its_certificate() {
 #[test]
 fn results_without_a_certificate_are_bounded() {
     let megabyte = 1 << 20;
-    for (bytes, count) in
-        [(1, UNCERTIFIED_RESULTS_MAX / 3), (megabyte, UNCERTIFIED_BYTES_MAX >> 20)]
-    {
+    let (results_max, bytes_max) = UNCERTIFIED_LIMITS;
+    for (bytes, count) in [(1, results_max / 3), (megabyte, bytes_max >> 20)] {
         let (mut cluster, handle) = certifying();
         let writes: Vec<_> = (0..count + 2).map(|_| write(&mut cluster, bytes)).collect();
-        assert!(handle.0.certified.waiting() < count, "{bytes} bytes");
+        assert!(Internals(&handle).uncertified_results() < count, "{bytes} bytes");
         let (index, is_answered) = writes.last().unwrap();
         handle.certify(*index);
         assert!(is_answered.load(SeqCst) && !writes[0].1.load(SeqCst), "{bytes} bytes");

@@ -15,22 +15,22 @@ use quorate_etcd_api::backend::{Backend, MembersChange, ServerError};
 use quorate_etcd_kv::{
     Command, MemberDirectories, MemberDirectory, MemberInfo, RequestError, Store,
 };
-use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{AlarmRequest, PutRequest, RequestOp, TxnRequest};
-use quorate_host::oneshot::Slot;
-use quorate_node::{Admission, DirectoryId, PeerInfo, PeerMessage, Scope};
+use quorate_etcd_server::{
+    ServerConfig,
+    testing::{self, Cluster, Internals, MS},
+};
+use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
 
-use super::put;
+use super::{account, in_mode, put};
 use crate::{
-    messages::{Answer, Call},
+    ACCOUNT_MODE, AccountHandle,
     screen::{commands::*, hearsay::STRANGERS_MAX},
-    shared::CallGuard,
-    testing::{self, Cluster, MS},
 };
 
 fn accountable(size: usize) -> (Cluster, usize) {
-    let config = ServerConfig { is_accountable: true, ..ServerConfig::default() };
+    let config = in_mode(ServerConfig::default());
     let mut cluster = Cluster::new(size, &config);
     let leader = cluster.leader();
     (cluster, leader)
@@ -72,7 +72,7 @@ fn false_directory_of_a_member_stops_it_neither_now_nor_at_a_restart() {
     assert!(is_ignored(&reply), "{reply:?}");
     cluster.pass_ms(300);
     let counted = BTreeMap::from([((member, PeerAnomaly::IgnoredCommand), 1)]);
-    assert_eq!(cluster.handle(victim).take_anomalies(), counted);
+    assert_eq!(account(&cluster, victim).take_anomalies(), counted);
     cluster.crash(victim);
     cluster.propose(victim, &put("k", 1)).unwrap();
 }
@@ -104,7 +104,6 @@ fn records_of_members_and_alarms_are_bounded() {
 fn small_command_cannot_rewrite_large_values_once_the_mode_is_fixed() {
     let (mut cluster, leader) = accountable(1);
     let handle = cluster.handle(leader);
-    handle.declare_accountant(true).unwrap();
     let bytes = usize::try_from(REWRITTEN_BYTES_MAX).unwrap();
     let keep =
         Command::Put(PutRequest { key: "k".into(), ignore_value: true, ..Default::default() });
@@ -116,7 +115,7 @@ fn small_command_cannot_rewrite_large_values_once_the_mode_is_fixed() {
         cluster.propose(leader, &command).unwrap();
     }
     // Both come in one batch: the second is judged on the state after the first.
-    handle.0.propose(&put("k", bytes + 1), Scope::Anywhere, None);
+    Internals(&handle).propose(&put("k", bytes + 1), drop);
     let reply = cluster.propose(leader, &keep);
     assert!(is_ignored(&reply), "{reply:?}");
 }
@@ -124,7 +123,7 @@ fn small_command_cannot_rewrite_large_values_once_the_mode_is_fixed() {
 #[test]
 fn member_stops_only_on_the_word_of_a_majority() {
     let (cluster, _) = accountable(3);
-    let (handle, id) = (cluster.handle(0), |member| cluster.handle(member).membership().me);
+    let (handle, id) = (account(&cluster, 0), |member| cluster.handle(member).membership().me);
     handle.is_removed(id(1));
     handle.is_removed(NodeId(99));
     handle.peer_connected(id(1));
@@ -137,15 +136,14 @@ fn member_stops_only_on_the_word_of_a_majority() {
 #[test]
 fn only_the_called_member_answers_a_call() {
     let (cluster, _) = accountable(3);
-    let (handle, id) = (cluster.handle(0), |member| cluster.handle(member).membership().me);
-    let (shared, slot) = (&handle.0, Slot::anywhere());
-    let (mut asked, call) = (CallGuard::new(shared), shared.calls.next_id() + 1);
-    shared.calls.ask(shared, id(1), &Call::Hash { revision: 1 }, &slot, &mut asked);
-    let reply = PeerMessage::ServiceReply { id: call, body: Answer::TryAgain.encode() };
-    handle.take_peer_message(id(2), reply.clone());
-    assert_eq!(shared.calls.callee(call), Some(id(1)));
-    handle.take_peer_message(id(1), reply);
-    assert_eq!(shared.calls.callee(call), None);
+    let (handle, id) = (account(&cluster, 0), |member| cluster.handle(member).membership().me);
+    let member = Internals(&handle);
+    member.during_call(id(1), |call, reply| {
+        handle.take_peer_message(id(2), reply.clone());
+        assert_eq!(member.callee(call), Some(id(1)));
+        handle.take_peer_message(id(1), reply);
+        assert_eq!(member.callee(call), None);
+    });
     assert_eq!(handle.take_anomalies(), [((id(2), PeerAnomaly::Hearsay), 1)].into());
 }
 
@@ -206,20 +204,20 @@ fn cluster_whose_sites_are_only_in_its_log_is_not_converted() {
         cluster.propose(leader, &command).unwrap();
     }
     let (disk, now) = (Arc::new(cluster.copy_disk(leader)), Arc::new(AtomicU64::new(1)));
-    let config = ServerConfig { is_accountable: true, ..with_sites() };
+    let config = in_mode(with_sites());
     let mut server = testing::started(&disk, &now, config);
-    server.handle.declare_accountant(true).unwrap();
+    let handle = AccountHandle::of(&server.handle).unwrap();
     for _ in 0..3_000 {
         now.fetch_add(MS, SeqCst);
         server.turn().unwrap();
         if now.load(SeqCst) / MS == 2_900 {
-            assert!(server.handle.0.replica.status.leads().is_some(), "it does not lead");
-            server.handle.change_key_registry(&RegistryChange::Register(Vec::new()));
+            assert!(Internals(&handle).leads(), "it does not lead");
+            handle.change_key_registry(&RegistryChange::Register(Vec::new()));
         }
     }
     let error = (0..100).find_map(|_| server.apply.round().err()).unwrap();
     assert!(format!("{error:#}").contains("a parent of sites"), "{error:#}");
-    drop(server);
+    drop((server, handle));
     // The attempt has not fixed the mode.
     let mut server = testing::started(&disk, &now, with_sites());
     for _ in 0..3_000 {
@@ -228,4 +226,27 @@ fn cluster_whose_sites_are_only_in_its_log_is_not_converted() {
         server.apply.round().unwrap();
     }
     assert!(server.handle.has_sites(), "the site is lost");
+}
+
+#[test]
+fn plain_member_stops_before_the_entry_that_fixes_the_mode() {
+    let config = ServerConfig { account_mode: Some(ACCOUNT_MODE), ..ServerConfig::default() };
+    let mut cluster = Cluster::new(1, &config);
+    cluster.leader();
+    // Content that is no change of the registry has no effect.
+    let junk = Command::Accountable("junk".into());
+    for command in [Command::RaiseLevel(3), Command::RaiseLevel(4), junk] {
+        cluster.propose(0, &command).unwrap();
+    }
+    cluster.hung.insert(0);
+    cluster.handle(0).propose_for_account(RegistryChange::Register(Vec::new()).encode());
+    cluster.pass_ms(100);
+    let error = (0..100).find_map(|_| cluster.members[0].apply.round().err()).unwrap();
+    assert!(format!("{error:#}").contains("started with --consensus raft"), "{error:#}");
+
+    // The entry is still to be applied, so the chain begins with it.
+    *cluster.config_mut(0) = in_mode(cluster.config_mut(0).clone());
+    cluster.put_back(0, cluster.copy_disk(0));
+    cluster.hung.clear();
+    cluster.run_until(|cluster| account(cluster, 0).key_registry().is_some());
 }

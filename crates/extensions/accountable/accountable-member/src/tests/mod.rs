@@ -3,13 +3,26 @@
 mod certified;
 mod members;
 mod raft;
+mod restore;
 mod snapshot;
 
 use bytes::{Bytes, BytesMut};
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::PutRequest;
+use quorate_etcd_server::{ServerConfig, testing::Cluster};
 use quorate_node::Envelope;
 use quorate_raft::NodeId;
+
+use crate::{ACCOUNT_MODE, AccountHandle};
+
+/// These settings, in accountable mode.
+fn in_mode(config: ServerConfig) -> ServerConfig {
+    ServerConfig { is_accountable: true, account_mode: Some(ACCOUNT_MODE), ..config }
+}
+
+fn account(cluster: &Cluster, member: usize) -> AccountHandle {
+    AccountHandle::of(&cluster.handle(member)).unwrap()
+}
 
 fn put(key: &str, value_bytes: usize) -> Command {
     let (key, value) = (key.to_owned().into(), vec![7; value_bytes].into());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_accountable::PeerAnomaly::{self, *};
 use quorate_etcd_kv::{Command, MemberInfo};
 use quorate_etcd_proto::etcdserverpb::DeleteRangeRequest;
+use quorate_host::SYSTEM_GROUP;
 use quorate_node::{Entry, PeerMessage};
 use quorate_raft::{
     Config, Core, Effects, EntryId, EntryKind, EntryMeta, Event, Index, Membership, Message, Mono,
@@ -14,9 +15,8 @@ use quorate_raft::{
 
 use super::{put, sealed};
 use crate::{
-    SYSTEM_GROUP,
+    account::Anomalies,
     screen::{raft::*, sizes},
-    shared::account::Anomalies,
 };
 
 const LIAR: NodeId = NodeId(2);

@@ -5,14 +5,14 @@ use std::{ops::Bound, path::Path, sync::Arc};
 use quorate_engine::{Batch, Direction, Durability, MemoryEngine, Table};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{Command, Committed, Store, TABLES};
-use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, LeaseGrantRequest};
+use quorate_etcd_server::{SYSTEM_GROUP, ServerConfig, testing::Cluster};
 use quorate_raft::{EntryId, Index, Term};
 use quorate_storage::snapshot::{IncomingSnapshot, SnapshotHead, SnapshotWriter};
 use quorate_vfs::MemoryVfs;
 
-use super::put;
-use crate::{SYSTEM_GROUP, screen::snapshot::*, testing::Cluster};
+use super::{account, in_mode, put};
+use crate::screen::snapshot::*;
 
 fn commands() -> Vec<Command> {
     let delete = DeleteRangeRequest { key: "1".into(), range_end: "3".into(), prev_kv: false };
@@ -99,13 +99,9 @@ fn snapshot_must_not_take_a_state_back() {
 /// The follower has most pieces already, so the check reads them from its own state.
 #[test]
 fn honest_snapshot_passes_the_screen() {
-    let config = ServerConfig {
-        is_accountable: true,
-        snapshot_count: 10,
-        snapshot_catchup_entries: 1,
-        ..ServerConfig::default()
-    };
-    let mut cluster = Cluster::new(3, &config);
+    let config =
+        ServerConfig { snapshot_count: 10, snapshot_catchup_entries: 1, ..ServerConfig::default() };
+    let mut cluster = Cluster::new(3, &in_mode(config));
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     for key in 0..12 {
@@ -124,5 +120,5 @@ fn honest_snapshot_passes_the_screen() {
     let revision = cluster.handle(leader).reader().revision();
     assert!(compacted(&cluster, leader).0 > 30, "no snapshot is needed");
     cluster.run_until(|cluster| cluster.handle(follower).reader().revision() == revision);
-    assert_eq!(cluster.handle(follower).take_anomalies(), [].into());
+    assert_eq!(account(&cluster, follower).take_anomalies(), [].into());
 }

@@ -15,10 +15,10 @@ use std::{
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use quorate_advice::locality::{Assessment, Candidate, DataApi, DataSpec, Topology};
-use quorate_cli_common::{CliError, flags, topology_file};
+use quorate_cli_common::{CliError, flags};
+use quorate_ctl::{client::session::Session, print::Done};
 
 use self::{owners::OwnerSurvey, regions::RegionSurvey};
-use crate::{client::session::Session, print::Done};
 
 /// A store counts request origins only while it is polled at least once a minute.
 const OBSERVATION_STEP: Duration = Duration::from_secs(20);
@@ -75,7 +75,7 @@ pub(crate) async fn run(session: &Session, verb: PlaceVerb) -> Result<(), CliErr
         regions::store_rules(session, Vec::new()).await?;
         return session.show(&Done { text: "OK".to_owned(), header: None });
     };
-    let topology = topology_file::read(&args.topology)?;
+    let topology = quorate_topology_file::read(&args.topology)?;
     let findings = observe(session, &topology, args.observe).await?;
     if matches!(verb, PlaceVerb::Explain(_)) {
         return session.show(&report::candidates(&topology, &findings));

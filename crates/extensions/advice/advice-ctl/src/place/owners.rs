@@ -6,11 +6,12 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use quorate_advice::locality::{DataApi, DataSpec, Demand, Planner, Topology};
 use quorate_cli_common::CliError;
+use quorate_ctl::{args::prefix_range, client::session::Session};
 use quorate_etcd_proto::etcdserverpb::{MemberListRequest, RangeRequest, StatusRequest};
 use quorate_sites::{AccessCount, AdminReply, AdminRequest, PrefixOrder, PrefixShare, SiteChange};
+use quorate_sites_ctl::site;
 
 use super::{Finding, SYNC, amount};
-use crate::{args::prefix_range, client::session::Session, verbs::sites};
 
 /// The number of keys sampled to estimate a prefix's mean key-value size.
 const SAMPLED_KEYS: i64 = 32;
@@ -22,7 +23,7 @@ pub(super) struct OwnerSurvey(Vec<AccessCount>);
 
 impl OwnerSurvey {
     pub(super) async fn begin(session: &Session) -> Result<Self, CliError> {
-        Ok(Self(sites::admin(session, AdminRequest::status()).await?.accesses))
+        Ok(Self(site::admin(session, AdminRequest::status()).await?.accesses))
     }
 
     pub(super) async fn end<'a>(
@@ -31,7 +32,7 @@ impl OwnerSurvey {
         topology: &'a Topology,
         seconds: f64,
     ) -> Result<Vec<Finding<'a>>, CliError> {
-        let status = sites::admin(session, AdminRequest::status()).await?;
+        let status = site::admin(session, AdminRequest::status()).await?;
         let leader = leader_place(session, topology).await?;
         let mut findings = Vec::new();
         for data in topology.data.iter().filter(|data| data.api == DataApi::Etcd) {
@@ -163,15 +164,15 @@ pub(super) async fn hand_over(
             (&finding.data.jurisdictions, place.and_then(|it| it.jurisdiction.as_ref()));
         wanted.is_empty() || own.is_some_and(|own| wanted.contains(own))
     };
-    let status = sites::admin(session, AdminRequest::status()).await?;
+    let status = site::admin(session, AdminRequest::status()).await?;
     let lacks_share = |site: &&str| shares(&status, site, finding.data).next().is_none();
     if let Some(from) = from.filter(is_permitted).filter(lacks_share) {
         let (site, prefix) = (from.to_owned(), prefix.clone());
         let order = PrefixOrder { site, prefix, is_writable: true, ..PrefixOrder::default() };
-        sites::admin(session, AdminRequest::order(SiteChange::Share(order))).await?;
+        site::admin(session, AdminRequest::order(SiteChange::Share(order))).await?;
     }
     match to {
-        Some(site) => sites::grant(session, prefix, site, TERM, true).await,
-        None => sites::revoke(session, prefix, false, true).await,
+        Some(site) => site::grant(session, prefix, site, TERM, true).await,
+        None => site::revoke(session, prefix, false, true).await,
     }
 }

@@ -8,14 +8,14 @@ use std::{
 use anyhow::Context;
 use quorate_advice::locality::{DataApi, DataSpec, Demand, GroupLayout, Planner, Topology};
 use quorate_cli_common::output;
+use quorate_ctl::{
+    args::prefix_end,
+    client::{pd_http::PdHttp, session::Session},
+};
+use quorate_tikv_ctl::region::{Region, Regions, boundary};
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, SYNC, amount};
-use crate::{
-    args::prefix_end,
-    client::{pd_http::PdHttp, session::Session},
-    verbs::tikv::region::{Region, Regions, boundary},
-};
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct Rule {

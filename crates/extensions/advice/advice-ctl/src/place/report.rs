@@ -2,10 +2,10 @@
 
 use quorate_advice::locality::{Candidate, DataApi, MonthlyCost, Topology};
 use quorate_cli_common::go;
+use quorate_ctl::print::PdListing;
 use serde_json::{Value, json};
 
 use super::Finding;
-use crate::verbs::tikv::listing::PdListing;
 
 const PLAN_HEAD: &[&str] = &["PREFIX", "NOW", "PLANNED", "LATENCY", "COST", "REQUESTS"];
 const CANDIDATE_HEAD: &[&str] = &["PREFIX", "CANDIDATE", "LATENCY", "COST", "VERDICT"];

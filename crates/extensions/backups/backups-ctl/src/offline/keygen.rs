@@ -6,16 +6,15 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use quorate_age::{BackupKeyPair, BackupKeySuite};
 use quorate_cli_common::output;
+use quorate_ctl::backup_file::{draft_of, publish};
 use quorate_keys::entropy::{EntropyPool, EntropySource, MinEntropy};
-
-use crate::backup_file::{draft_of, publish};
 
 /// The time that an entropy source has to supply a block for each of the two seeds.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 const SEEDS: usize = 2;
 
 #[derive(Debug, Args)]
-pub(super) struct KeygenArgs {
+pub(crate) struct KeygenArgs {
     /// Write the public key to NAME.pub and the private key to NAME.key; neither may exist
     name: PathBuf,
     /// Use Classic `McEliece` in addition to ML-KEM-768 and X25519
@@ -29,7 +28,7 @@ pub(super) struct KeygenArgs {
     entropy_bits_per_byte: MinEntropy,
 }
 
-pub(super) fn run(args: KeygenArgs) -> anyhow::Result<()> {
+pub(crate) fn run(args: KeygenArgs) -> anyhow::Result<()> {
     let [private, public] = ["key", "pub"].map(|it| args.name.with_added_extension(it));
     for path in [&private, &public] {
         ensure!(!path.exists(), "{} exists, and backups may need it", path.display());

@@ -3,21 +3,21 @@
 use std::path::Path;
 
 use anyhow::Context;
-use clap::{Args, ValueEnum};
+use clap::{ArgMatches, Args, FromArgMatches, ValueEnum};
 use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_tikv_backup::{ImportSelection, TikvApiVersion};
-
-use super::{PaceArgs, connect, report::Report, start_over::StartOverArgs};
-use crate::{
+use quorate_ctl::{
     Program,
     args::{Global, bad_arguments},
     block_on,
     client::session::Session,
     signals::StopSignals,
 };
+use quorate_tikv_backup::{ImportSelection, TikvApiVersion};
+
+use super::{PaceArgs, connect, report::Report, start_over::StartOverArgs};
 
 /// The scheme of a TiKV source.
 const SCHEME: &str = "tikv://";
@@ -66,12 +66,19 @@ pub(crate) struct TikvImportArgs {
     pace: PaceArgs,
 }
 
+/// Runs the import if `source` is a TiKV. Returns whether it is.
+pub(crate) fn run(flags: &ArgMatches, source: &Path, client: &Global) -> Result<bool, CliError> {
+    let args = TikvImportArgs::from_arg_matches(flags).map_err(anyhow::Error::new)?;
+    let Some(endpoints) = args.endpoints(source.to_str())? else { return Ok(false) };
+    args.run(endpoints, client.clone()).map(|()| true)
+}
+
 impl TikvImportArgs {
     /// PD's endpoints, if `source` is a TiKV.
     ///
     /// # Errors
     /// It is not, but one of these flags is given.
-    pub(crate) fn endpoints(&self, source: Option<&str>) -> Result<Option<Vec<String>>, CliError> {
+    fn endpoints(&self, source: Option<&str>) -> Result<Option<Vec<String>>, CliError> {
         match source.and_then(|source| source.strip_prefix(SCHEME)) {
             Some(list) => Ok(Some(list.split(',').map(str::to_owned).collect())),
             None if *self == Self::default() => Ok(None),
@@ -83,7 +90,7 @@ impl TikvImportArgs {
     }
 
     /// Imports from the PD at `endpoints`, which is reached with the flags of `client`.
-    pub(crate) fn run(self, endpoints: Vec<String>, client: Global) -> Result<(), CliError> {
+    fn run(self, endpoints: Vec<String>, client: Global) -> Result<(), CliError> {
         let selection = self.selection()?;
         // The destination gets the source's timeouts, and none of its trust or secrets.
         let destination = Global {

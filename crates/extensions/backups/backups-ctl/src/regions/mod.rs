@@ -5,11 +5,7 @@ mod pace;
 mod report;
 mod start_over;
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use clap::Subcommand;
@@ -18,26 +14,26 @@ use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit, files},
 };
-use quorate_text::FileKind;
-use quorate_tikv_backup::{CheckedBackup, ClusterClient};
-
-pub(crate) use self::pace::PaceArgs;
-use self::{report::Report, start_over::StartOverArgs};
-use super::region;
-use crate::{
+use quorate_ctl::{
     backup_file::{check_target, directory_of, draft_of, publish, refuse_directory},
-    backup_keys::{BackupSink, DecryptionArgs, EncryptionArgs},
-    backup_manifest::WholeBackup,
+    backup_keys::{DecryptionArgs, EncryptionArgs},
     client::session::Session,
     print::Done,
     signals::StopSignals,
 };
+use quorate_text::FileKind;
+use quorate_tikv_backup::{CheckedBackup, ClusterClient};
+use quorate_tikv_ctl::dialer::connect;
 
-/// `region`
+pub(crate) use self::pace::PaceArgs;
+use self::{report::Report, start_over::StartOverArgs};
+use crate::{
+    encryption::{BackupSink, Decrypt, Encrypt},
+    manifest::WholeBackup,
+};
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionCommand {
-    #[command(flatten)]
-    Placement(region::RegionVerb),
     /// Save, check and restore a backup of all regions
     #[command(subcommand)]
     Backup(BackupVerb),
@@ -73,10 +69,9 @@ pub(crate) enum BackupVerb {
     },
 }
 
-/// Runs a verb of `region`.
+/// Runs a verb of `region backup`.
 pub(crate) async fn run(session: &Session, command: RegionCommand) -> Result<(), CliError> {
     match command {
-        RegionCommand::Placement(verb) => region::run(session, verb).await,
         RegionCommand::Backup(BackupVerb::Save { file, encryption, pace }) => {
             check_target(&file)?;
             let recipients = encryption.recipients()?;
@@ -198,9 +193,4 @@ fn measure(
     let progress = ProgressReporter::begin("verify checksum", ProgressUnit::Bytes, total);
     let checked = check(&|bytes| progress.add(bytes));
     progress.end(checked).with_context(|| path.display().to_string())
-}
-
-pub(crate) async fn connect(session: &Session) -> anyhow::Result<ClusterClient> {
-    let dialer = Arc::new(session.clone());
-    Ok(Box::pin(ClusterClient::connect(dialer, &session.endpoints(), Duration::ZERO)).await?)
 }

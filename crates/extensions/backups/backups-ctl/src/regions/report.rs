@@ -1,12 +1,11 @@
 //! The summary of a backup, a restore or an import, in each output format.
 
 use quorate_cli_common::go;
+use quorate_ctl::print::{Answer, Lines, Table};
 use quorate_tikv_backup::{BackupContents, BackupFileInfo, DataSpace, RestoreOutcome, SpaceTotals};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use time::{UtcDateTime, format_description::well_known::Rfc3339};
-
-use crate::print::{Answer, Lines, Table};
 
 /// The bits of a timestamp below its milliseconds.
 const LOGICAL_BITS: u32 = 18;

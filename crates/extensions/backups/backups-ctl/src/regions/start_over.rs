@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use clap::Args;
 use quorate_cli_common::{CliError, output};
+use quorate_ctl::{args::bad_arguments, backup_keys::EncryptionArgs, signals::StopSignals};
 use quorate_tikv_backup::ClusterClient;
 
 use super::{SavedCluster, save};
-use crate::{args::bad_arguments, backup_keys::EncryptionArgs, signals::StopSignals};
+use crate::encryption::Encrypt;
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct StartOverArgs {

@@ -6,14 +6,13 @@ use anyhow::anyhow;
 use clap::Subcommand;
 use prost::Message;
 use quorate_cli_common::{CliError, go};
-use quorate_etcd_archive::promise::{PROMISE_SETTING, Promise, Range, Terms};
-use quorate_etcd_kv::{Setting, SettingRequest};
-use serde::Serialize;
-
-use crate::{
+use quorate_ctl::{
     client::session::Session,
     print::{Answer, Done, Lines, shown_time},
 };
+use quorate_etcd_archive::promise::{PROMISE_SETTING, Promise, Range, Terms};
+use quorate_etcd_kv::{Setting, SettingRequest};
+use serde::Serialize;
 
 /// The attempts to accept a loss, if the leader changes the promise meanwhile.
 const ACCEPT_ATTEMPTS: usize = 5;

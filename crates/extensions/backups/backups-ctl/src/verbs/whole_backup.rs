@@ -11,27 +11,11 @@ use anyhow::{Context, anyhow, bail};
 use clap::Subcommand;
 use quorate_age::{AgeFile, BackupRecipients, DecryptingVfs, ReadBackKey};
 use quorate_archive_target::TargetUrl;
-use quorate_cli_common::{CliError, output};
-use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
-use quorate_etcd_archive::copies::FullCopy;
-use quorate_etcd_disk::backup::Database;
-use quorate_etcd_kv::transfer::Bucket;
-use quorate_etcd_proto::etcdserverpb::MemberListRequest;
-use quorate_vfs::RealVfs;
-use tokio::task::spawn_blocking;
-
-use super::{
-    maintenance::snapshot,
-    remedies::{self, Needs},
-    tikv::backup as regions,
-};
-use crate::{
+use quorate_cli_common::CliError;
+use quorate_ctl::{
     Program,
     args::Global,
     backup_keys::EncryptionArgs,
-    backup_manifest::{WholeBackup, WholeBackupDraft},
-    backup_settings::RegionSettings,
-    backup_upload::{CopyUpload, location, now_ms, staging_dir},
     block_on,
     client::{
         health,
@@ -39,6 +23,23 @@ use crate::{
         session::Session,
     },
     signals::StopSignals,
+    verbs::remedies::{self, Needs},
+};
+use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
+use quorate_etcd_archive::copies::FullCopy;
+use quorate_etcd_disk::backup::Database;
+use quorate_etcd_kv::transfer::Bucket;
+use quorate_etcd_proto::etcdserverpb::MemberListRequest;
+use quorate_tikv_ctl::dialer;
+use quorate_vfs::RealVfs;
+use tokio::task::spawn_blocking;
+
+use crate::{
+    encryption::{Encrypt, save_snapshot},
+    manifest::{WholeBackup, WholeBackupDraft},
+    region_settings::RegionSettings,
+    regions,
+    upload::{CopyUpload, location, now_ms, staging_dir},
 };
 
 /// `backup`
@@ -74,18 +75,9 @@ pub(crate) fn save_running(
     recipients: Option<BackupRecipients>,
     pace: regions::PaceArgs,
 ) -> Result<(), CliError> {
-    let session = Session::new(Program::Quorate, unsigned(global), "Password: ")?;
+    let session = Session::new(Program::Quorate, global.for_backup(), "Password: ")?;
     let work = Box::pin(save_copy(&session, upload, recipients, pace));
     block_on(remedies::on_failure(&session, Needs::Backup, work))
-}
-
-/// Drops a signing key, with a warning: one member gives a backup.
-pub(super) fn unsigned(global: Global) -> Global {
-    if global.signing_key_file.is_none() && global.signing_cert_file.is_none() {
-        return global;
-    }
-    output::complain("a backup is not signed: its member is believed");
-    global.unsigned()
 }
 
 async fn save_copy(
@@ -163,7 +155,7 @@ async fn save(
     if has_regions {
         facts.regions_ms = now_ms();
         let path = draft.path_of(BackupPart::Regions);
-        let cluster = regions::connect(&at(session, endpoints.clone())).await.context(
+        let cluster = dialer::connect(&at(session, endpoints.clone())).await.context(
             "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
              backup save --data-dir` reads stopped stores)",
         )?;
@@ -296,8 +288,8 @@ async fn save_keys(
 ) -> Result<Option<ReadBackKey>, CliError> {
     let mut problems = Vec::new();
     for endpoint in session.endpoints() {
-        match snapshot::save(&at(session, vec![endpoint.clone()]), path, recipients).await {
-            Ok((_, key)) => return Ok(key),
+        match save_snapshot(&at(session, vec![endpoint.clone()]), path, recipients).await {
+            Ok(key) => return Ok(key),
             Err(error) => problems.push(format!("{endpoint}: {error:#}")),
         }
     }

@@ -17,7 +17,7 @@ const LAG_GRACE: Duration = Duration::from_secs(15);
 
 families! {
     /// The continuous backup. The leader writes it, so take the sum or maximum over all members.
-    pub struct ArchiveMetrics {
+    pub(crate) struct ArchiveMetrics {
         /// Segments of changes that this member has archived.
         "quorate_archive_segments_total" segments: Counter;
         /// Full copies that this member has archived.

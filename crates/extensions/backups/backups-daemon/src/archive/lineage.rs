@@ -7,7 +7,7 @@ use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{Census, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise};
 use quorate_etcd_server::Handle;
 
-use crate::Process;
+use quorate_assembly::Process;
 
 /// The facts that the data directory gives at the start.
 #[derive(Default)]

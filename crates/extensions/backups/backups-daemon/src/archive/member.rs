@@ -11,7 +11,7 @@ use quorate_host::RecoveredIdentity;
 use quorate_tasks::Runtime;
 
 use super::{dating::FeedDating, lineage::DirectoryFacts};
-use crate::Process;
+use quorate_assembly::Process;
 
 pub(super) struct Member {
     handle: Handle,

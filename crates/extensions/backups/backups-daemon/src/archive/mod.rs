@@ -14,22 +14,24 @@ mod stop;
 
 use std::{sync::Arc, time::Duration};
 
+use crate::ArchiveSettings;
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
-use quorate_archive_target::{Bounded, Target};
+use quorate_archive_target::{Bounded, Target, TargetUrl};
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{Archiver, Origin, SEGMENT_BYTES};
 use quorate_etcd_kv::standby::StandbyRefusal;
-use quorate_etcd_member::ArchiveSettings;
 use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime, Task};
 use tokio::sync::oneshot;
 
 pub(super) use self::promise::keep_promise;
 use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member, stop::Stop};
-pub use self::{health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics};
-use crate::Process;
+pub(crate) use self::{
+    health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics,
+};
+use quorate_assembly::{Ports, Process};
 
 /// How often the task looks at the member's role and at its feed.
 const TICK: Duration = Duration::from_millis(100);
@@ -124,15 +126,16 @@ impl ArchiveTask {
 /// Starts archiving, if `config` asks for it. An unusable target does not stop the member.
 pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option<ArchiveTask>> {
     let Process { config, metrics, ports, .. } = process;
-    let settings = config.backups.archive.clone();
+    let settings = crate::schedule(config).archive.clone();
     let Some(url) = settings.to.as_ref().filter(|_| !handle.is_witness()) else { return Ok(None) };
-    let target = ports.dialer.archive(url)?;
-    let recipients = config.backups.encrypt_to.as_deref().map(BackupRecipients::read);
+    let target = open_target(ports, url)?;
+    let recipients = crate::schedule(config).encrypt_to.as_deref().map(BackupRecipients::read);
     let health = Arc::new(ArchiveHealth::new(&ports.runtime, settings.interval));
     metrics.subsystems.register(Arc::clone(&health) as _);
     // Regions are restored to a time that the keys' archive covers, so it must not lag when idle.
-    let idle =
-        settings.interval.saturating_mul(if config.tikv.is_enabled { 1 } else { IDLE_INTERVALS });
+    let idle = settings.interval.saturating_mul(
+        if config.features().has(quorate_duties::Feature::Regions) { 1 } else { IDLE_INTERVALS },
+    );
     let shared = Arc::new(Archiving {
         runtime: ports.runtime.clone(),
         handle: handle.clone(),
@@ -157,6 +160,19 @@ pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option
     let (stop, stopping) = oneshot::channel();
     let task = ports.runtime.spawn("archive", segments.run(stopping)).context("start a thread")?;
     Ok(Some(ArchiveTask { shared, cluster, stop, task }))
+}
+
+/// A simulator's stand-in for the targets of `--archive-to`.
+pub trait ArchiveDialer: Send + Sync {
+    /// The target with this URL.
+    fn archive(&self, url: &str) -> anyhow::Result<Arc<dyn Target>>;
+}
+
+fn open_target(ports: &Ports, url: &str) -> anyhow::Result<Arc<dyn Target>> {
+    match ports.dialers.get::<Arc<dyn ArchiveDialer>>() {
+        Some(dialer) => dialer.archive(url),
+        None => Ok(TargetUrl::parse(url).map_err(anyhow::Error::msg)?.open()?),
+    }
 }
 
 /// The task that writes segments. A standby archives nothing until it has taken over, since its

@@ -12,23 +12,23 @@ const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// A member's connection settings for its own cluster's TiKV API.
 #[derive(Debug)]
-pub struct OwnCluster {
+pub(crate) struct OwnCluster {
     /// The member.
-    pub handle: Handle,
+    pub(crate) handle: Handle,
     dialer: DirectDialer,
     own_urls: Vec<String>,
 }
 
 impl OwnCluster {
     /// Dials nothing yet.
-    pub fn new(config: &ServerConfig, handle: &Handle) -> Self {
+    pub(crate) fn new(config: &ServerConfig, handle: &Handle) -> Self {
         let (dialer, own_urls) =
             (DirectDialer(config.client_tls.clone()), config.advertise_client_urls.clone());
         Self { handle: handle.clone(), dialer, own_urls }
     }
 
     /// Connects over sockets, so a simulator cannot call it.
-    pub async fn connect(&self) -> Result<ClusterClient, Error> {
+    pub(crate) async fn connect(&self) -> Result<ClusterClient, Error> {
         ClusterClient::connect(Arc::new(self.dialer.clone()), &self.endpoints(), START_WAIT_MAX)
             .await
     }

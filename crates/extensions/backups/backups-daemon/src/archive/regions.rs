@@ -38,7 +38,7 @@ pub(super) const LOGICAL_BITS: u32 = 18;
 
 families! {
     /// The continuous backup of regions. The leader writes it.
-    pub struct RegionArchiveMetrics {
+    pub(crate) struct RegionArchiveMetrics {
         /// Bytes of the regions' increments and full copies that this member has archived.
         "quorate_archive_regions_written_bytes_total" bytes: Counter;
         /// Unix time up to which this member has archived the regions; 0 if it has archived none.

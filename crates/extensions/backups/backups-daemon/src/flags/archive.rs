@@ -8,14 +8,17 @@ use quorate_cli_common::flags::{
     values::{self, ValueError},
 };
 
-use super::{Flag, Modes, Protects, duration, switch, text, tls::set_bool};
-use crate::flags::settings::Draft;
+use quorate_daemon::flags::table::{
+    Draft, Flag, Modes, Protects, duration, set_bool, switch, text,
+};
+
+use super::schedule;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const FEED_BUFFER_BYTES_MIN: usize = 1 << 20;
 
-pub(super) const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     text(
         "archive-to",
         "TARGET",
@@ -27,14 +30,15 @@ pub(super) const FLAGS: &[Flag] = &[
     duration(
         "archive-interval",
         "'2s'",
-        Modes::RAFT, Protects::Data, |draft, text| at_least(INTERVAL_MIN, text).map(|it| draft.backups.archive.interval = it),
+        Modes::RAFT, Protects::Data, |draft, text| at_least(INTERVAL_MIN, text).map(|it| schedule(draft).archive.interval = it),
         "Interval at which new changes are archived. At least 10ms.",
     )
+    .needs(&["archive-to"])
     .own(),
     duration(
         "archive-base-interval",
         "'6h'",
-        Modes::RAFT, Protects::Nothing, |draft, text| at_least(PERIOD_MIN, text).map(|it| draft.backups.archive.base_interval = it),
+        Modes::RAFT, Protects::Nothing, |draft, text| at_least(PERIOD_MIN, text).map(|it| schedule(draft).archive.base_interval = it),
         "Interval between the archive's full copies, from which a restore replays. At least 1s.",
     )
     .own(),
@@ -44,11 +48,13 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::RAFT, Protects::Data, retention,
         "How far back every archived moment stays restorable, not counting outages. At least 1s, or `forever`. It is shortened only once all members have it.",
     )
+    .needs(&["archive-to"])
+    .retention()
     .own(),
     switch(
         "archive-regions",
         "'true'",
-        Modes::RAFT, Protects::Nothing, |draft, value| set_bool(&mut draft.backups.archive.has_regions, value),
+        Modes::RAFT, Protects::Nothing, |draft, value| set_bool(&mut schedule(draft).archive.has_regions, value),
         "Also archive the regions, if the cluster has stores.",
     )
     .own(),
@@ -64,12 +70,12 @@ pub(super) const FLAGS: &[Flag] = &[
 
 fn to(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     let target = (!text.is_empty()).then(|| TargetUrl::parse(text).map(|_| text.to_owned()));
-    draft.backups.archive.to = target.transpose()?;
+    schedule(draft).archive.to = target.transpose()?;
     Ok(())
 }
 
 fn retention(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.backups.archive.retention =
+    schedule(draft).archive.retention =
         if text == "forever" { Duration::MAX } else { at_least(PERIOD_MIN, text)? };
     Ok(())
 }

@@ -9,13 +9,15 @@ use quorate_cli_common::flags::{
     values::{self, ValueError},
 };
 
-use super::{Flag, Modes, Protects, duration, text};
-use crate::flags::settings::Draft;
+use quorate_daemon::flags::table::{Draft, Flag, Modes, Protects, duration, text};
+
+use super::schedule;
+use crate::BackupSchedule;
 
 /// Backup names have a resolution of one second.
 const BACKUP_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-pub(super) const FLAGS: &[Flag] = &[
+pub(crate) const FLAGS: &[Flag] = &[
     text(
         "backup-dir",
         "DIR",
@@ -34,6 +36,7 @@ pub(super) const FLAGS: &[Flag] = &[
         interval,
         "Interval between backups. At least 1s.",
     )
+    .needs(&["backup-dir"])
     .own(),
     text(
         "backup-keep",
@@ -44,6 +47,7 @@ pub(super) const FLAGS: &[Flag] = &[
         keep,
         "Number of this member's backups to keep.",
     )
+    .needs(&["backup-dir"]).retention()
     .own(),
     text(
         "backup-regions-keep",
@@ -54,6 +58,7 @@ pub(super) const FLAGS: &[Flag] = &[
         regions_keep,
         "Number of region backups to keep; by default --backup-keep. 0 disables them.",
     )
+    .needs(&["backup-dir"]).retention()
     .own(),
     text(
         "backup-encrypt-to",
@@ -64,6 +69,7 @@ pub(super) const FLAGS: &[Flag] = &[
         encrypt_to,
         "Encrypt scheduled backups and the archive to the public keys in this file.",
     )
+    .needs(&["backup-dir", "archive-to"])
     .own(),
 ];
 
@@ -76,23 +82,21 @@ fn dir(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     if !text.is_empty() && is_url(text.as_ref()) {
         TargetUrl::parse(text)?;
     }
-    draft.backups.dir = (!text.is_empty()).then(|| text.into());
+    schedule(draft).dir = (!text.is_empty()).then(|| text.into());
     Ok(())
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "all setters share one signature")]
 fn encrypt_to(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.backups.encrypt_to = (!text.is_empty()).then(|| text.into());
+    schedule(draft).encrypt_to = (!text.is_empty()).then(|| text.into());
     Ok(())
 }
 
-impl Draft {
+impl BackupSchedule {
     /// A full copy holds etcd's keys and the regions, so they cannot be kept in different numbers.
-    pub(in crate::flags) fn check_backup_counts(&self) -> Result<(), String> {
-        let differs = |count: usize| count != 0 && count != self.backups.keep.get();
-        if self.backups.dir.as_deref().is_some_and(is_url)
-            && self.backups.regions_keep.is_some_and(differs)
-        {
+    pub(crate) fn check_counts(&self) -> Result<(), String> {
+        let differs = |count: usize| count != 0 && count != self.keep.get();
+        if self.dir.as_deref().is_some_and(is_url) && self.regions_keep.is_some_and(differs) {
             let why = "a copy in a repository holds etcd's keys and the regions, and --backup-keep \
                        counts both: drop --backup-regions-keep, or set it to 0";
             return Err(why.to_owned());
@@ -101,10 +105,10 @@ impl Draft {
     }
 
     /// Rejects unusable keys before the data directory is touched.
-    pub(in crate::flags) fn check_backup_keys(&self) -> Result<(), String> {
-        let Some(file) = &self.backups.encrypt_to else { return Ok(()) };
+    pub(crate) fn check_keys(&self) -> Result<(), String> {
+        let Some(file) = &self.encrypt_to else { return Ok(()) };
         BackupRecipients::read(file).map_err(|error| format!("--backup-encrypt-to: {error}"))?;
-        if self.backups.dir.is_none() && self.backups.archive.to.is_none() {
+        if self.dir.is_none() && self.archive.to.is_none() {
             let why =
                 "--backup-encrypt-to needs --backup-dir or --archive-to: it encrypts only those";
             return Err(why.to_owned());
@@ -114,8 +118,8 @@ impl Draft {
 }
 
 fn interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.backups.interval = human::duration(text)?;
-    if draft.backups.interval < BACKUP_INTERVAL_MIN {
+    schedule(draft).interval = human::duration(text)?;
+    if schedule(draft).interval < BACKUP_INTERVAL_MIN {
         return Err(format!("less than {BACKUP_INTERVAL_MIN:?}"));
     }
     Ok(())
@@ -123,11 +127,11 @@ fn interval(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
 
 fn keep(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
     let count: usize = values::number(text)?;
-    draft.backups.keep = count.try_into().map_err(|_| "must be at least 1".to_owned())?;
+    schedule(draft).keep = count.try_into().map_err(|_| "must be at least 1".to_owned())?;
     Ok(())
 }
 
 fn regions_keep(draft: &mut Draft, text: &str) -> Result<(), ValueError> {
-    draft.backups.regions_keep = (!text.is_empty()).then(|| values::number(text)).transpose()?;
+    schedule(draft).regions_keep = (!text.is_empty()).then(|| values::number(text)).transpose()?;
     Ok(())
 }

@@ -22,10 +22,10 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use crate::OwnCluster;
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
-use quorate_assembly::OwnCluster;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_bft_server::BftHandle;
@@ -100,19 +100,20 @@ pub(super) fn begin(
     handle: &Handle,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
-    let url = config.backups.dir.as_deref().map(repository::named_by).transpose()?.flatten();
+    let url =
+        crate::schedule(config).dir.as_deref().map(repository::named_by).transpose()?.flatten();
     let health = Arc::new(BackupHealth::new(url.is_some()));
     metrics.subsystems.register(Arc::clone(&health) as _);
     if restore::is_pending(config) {
         restore::begin(config, handle, Arc::clone(&health))?;
     }
     let has_data = !handle.membership().me.is_witness();
-    let Some(dir) = config.backups.dir.clone().filter(|_| has_data) else { return Ok(()) };
+    let Some(dir) = crate::schedule(config).dir.clone().filter(|_| has_data) else { return Ok(()) };
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     let own =
         RecoveredIdentity::find(&vfs, &config.data_dir).context("read the data directory's id")?;
-    let (series, keep) = (own.directory.0, config.backups.keep);
-    let regions_keep = config.backups.regions_keep.map_or(Some(keep), NonZeroUsize::new);
+    let (series, keep) = (own.directory.0, crate::schedule(config).keep);
+    let regions_keep = crate::schedule(config).regions_keep.map_or(Some(keep), NonZeroUsize::new);
     let freshness = Arc::new(Freshness {
         metrics: metrics.registry.group(),
         handle: handle.clone(),
@@ -139,7 +140,7 @@ pub(super) fn begin_bft(
     handle: &BftHandle,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
-    let Some(dir) = config.backups.dir.clone() else { return Ok(()) };
+    let Some(dir) = crate::schedule(config).dir.clone() else { return Ok(()) };
     let url = repository::named_by(&dir)?;
     let health = Arc::new(BackupHealth::new(url.is_some()));
     metrics.subsystems.register(Arc::clone(&health) as _);
@@ -155,12 +156,12 @@ pub(super) fn begin_bft(
     if let Some(url) = url {
         return repository::begin(config, url, series, None, freshness);
     }
-    let dir = BackupDir { vfs: Arc::new(RealVfs), dir, series, keep: config.backups.keep };
+    let dir = BackupDir { vfs: Arc::new(RealVfs), dir, series, keep: crate::schedule(config).keep };
     begin_keys(config, dir, recipients(config)?, freshness)
 }
 
 fn recipients(config: &ServerConfig) -> anyhow::Result<Option<Arc<BackupRecipients>>> {
-    let recipients = config.backups.encrypt_to.as_deref().map(BackupRecipients::read);
+    let recipients = crate::schedule(config).encrypt_to.as_deref().map(BackupRecipients::read);
     Ok(recipients.transpose()?.map(Arc::new))
 }
 
@@ -172,7 +173,7 @@ fn begin_keys(
     freshness: Arc<Freshness<impl SavedMember>>,
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let interval = config.backups.interval;
+    let interval = crate::schedule(config).interval;
     let cipher = recipients.map(|recipients| AgeCipher::new(recipients, &config.data_dir));
     let backups = Backups { dir, cipher, runtime, freshness };
     let work = move || backups.run(interval);

@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::OwnCluster;
 use anyhow::Context;
-use quorate_assembly::OwnCluster;
 use quorate_duties::BackupPart;
 use quorate_etcd_server::ServerConfig;
 use quorate_tikv_backup::RegionBackupSeries;
@@ -25,7 +25,7 @@ pub(super) fn begin(
 ) -> anyhow::Result<()> {
     let cluster = OwnCluster::new(config, &freshness.handle);
     let backups = RegionBackups { series, freshness, cluster };
-    let interval = config.backups.interval;
+    let interval = crate::schedule(config).interval;
     let work = move || backups.run(interval);
     thread::Builder::new().name("backups-regions".into()).spawn(work).context("start a thread")?;
     Ok(())

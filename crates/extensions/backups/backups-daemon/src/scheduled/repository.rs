@@ -12,10 +12,10 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use crate::OwnCluster;
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_age::{AgeWriter, BackupRecipients};
 use quorate_archive_target::{Bounded, TargetUrl};
-use quorate_assembly::OwnCluster;
 use quorate_cli_common::datadir::PENDING_REGIONS;
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{
@@ -56,7 +56,7 @@ pub(super) fn begin(
     let series = CopySeries {
         cluster_id: freshness.handle.identity().cluster_id,
         writer: writer_of(directory, &config.name, &config.advertise_client_urls),
-        keep: config.backups.keep,
+        keep: crate::schedule(config).keep,
     };
     let schedule = CopySchedule {
         target: Bounded::new(url.open()?, COPY_CALL_TIME_MAX),
@@ -93,10 +93,10 @@ struct CopySchedule<M> {
 
 impl<M: SavedMember> CopySchedule<M> {
     fn run(&self) {
-        let interval = self.config.backups.interval;
+        let interval = crate::schedule(&self.config).interval;
         let newest = self.series.newest(&self.target).ok().flatten();
         let newest = newest.filter(|copy| copy.gaps.is_empty()).map(|copy| copy.keys_ms / 1000);
-        if newest.is_none() && self.config.tikv.is_enabled {
+        if newest.is_none() && self.config.features().has(quorate_duties::Feature::Regions) {
             thread::sleep(interval.min(FIRST_COPY_DELAY));
         }
         self.freshness.keep(BackupPart::Keys, interval, newest, |_| self.take());
@@ -129,7 +129,11 @@ impl<M: SavedMember> CopySchedule<M> {
         drop(out);
         // Neither a finding nor a manifest is encrypted.
         let why = RegionArchive::without_keys(&format!("{error:#}"));
-        if self.last_written.get().is_none_or(|at| at.elapsed() >= self.config.backups.interval) {
+        if self
+            .last_written
+            .get()
+            .is_none_or(|at| at.elapsed() >= crate::schedule(&self.config).interval)
+        {
             facts.gaps.push(format!("the regions are missing: {why}"));
             self.finish_with_keys(&runtime, self.begin_copy()?, facts)?;
         }

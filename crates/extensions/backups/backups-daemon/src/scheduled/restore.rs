@@ -18,8 +18,8 @@ use std::{
     time::Duration,
 };
 
+use crate::OwnCluster;
 use anyhow::{Context, anyhow, ensure};
-use quorate_assembly::OwnCluster;
 use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS};
 use quorate_duties::{Severity, codes::backups::RESTORE_UNFINISHED};
 use quorate_etcd_api::backend::Backend;
@@ -54,8 +54,8 @@ pub(super) fn begin(
 ) -> anyhow::Result<()> {
     let restore = PendingRestore {
         path: config.data_dir.join(PENDING_REGIONS),
-        has_store: config.tikv.is_enabled,
-        given_flags: config.tikv.given_flags.clone(),
+        has_store: config.features().has(quorate_duties::Feature::Regions),
+        given_flags: crate::schedule(config).given_flags.clone(),
         level: config.new_cluster_level.max(FEATURE_LEVEL_STORES),
         cluster: OwnCluster::new(config, handle),
         health,

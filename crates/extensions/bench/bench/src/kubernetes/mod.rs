@@ -62,13 +62,13 @@ pub(crate) async fn run(
     load: &Workload,
     lasts: Duration,
 ) -> Result<Figures> {
-    let leader = cluster.connect().await?;
     let objects = match cluster.objects.clone() {
         Some(filled) => filled,
-        None => Objects::fill(&leader, writers, load).await?,
+        None => fill(cluster, writers, load).await?,
     };
     cluster.objects = Some(Arc::clone(&objects));
     cluster.ready(load).await?;
+    let leader = cluster.connect().await?;
     let processes = cluster.processes().context("the cluster was not started for this load")?;
     let compacted = come_to_rest(&leader, processes, load).await?;
     let plane = patiently(ControlPlane::connect(processes, &objects, load, compacted)).await?;
@@ -103,6 +103,19 @@ pub(crate) async fn run(
     processes.ready().await?;
     figures.insert(Figure::Restart, killed.elapsed().as_secs_f64() * 1e3);
     Ok(figures)
+}
+
+/// Writes the objects, and leaves the members as a run does: at rest, and then restarted.
+async fn fill(cluster: &mut Cluster, writers: &Writers, load: &Workload) -> Result<Arc<Objects>> {
+    let leader = cluster.connect().await?;
+    let objects = Objects::fill(&leader, writers, load).await?;
+    cluster.ready(load).await?;
+    let processes = cluster.processes().context("the cluster was not started for this load")?;
+    come_to_rest(&leader, processes, load).await?;
+    // A server may keep the heap that the fill's large transactions took. Without a restart, that
+    // would count as the memory of the run: for etcd, nearly four times as much.
+    processes.restart()?;
+    Ok(objects)
 }
 
 /// The API servers of one run, connected and watching.

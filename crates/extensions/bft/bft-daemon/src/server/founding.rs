@@ -19,7 +19,7 @@ use quorate_vfs::{RealVfs, Vfs};
 use signal_hook::consts::SIGUSR1;
 
 use super::peers::{BftSockets, transport_config};
-use crate::server::ProcessEvent;
+use quorate_daemon::server::ProcessEvent;
 
 /// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(100);

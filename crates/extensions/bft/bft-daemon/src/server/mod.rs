@@ -6,7 +6,6 @@
 //! | `bft` | the engine, the log, the state | peers, clients, the disk, time |
 //! | `checkpoints` | the state's files | certified checkpoints |
 //! | `removal` | inquiries at the peers while there is no leader | time, peers |
-//! | `backups` | backups on a schedule | time, the disk |
 //! | `client-N`, `peer-*` | connections | requests, messages |
 
 mod founding;
@@ -19,12 +18,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_assembly::Process;
+use quorate_assembly::{Attachments, Process};
 use quorate_cli_common::{
     datadir::{JOINED_STORE_DIR, holds_member},
     logging::names,
 };
-use quorate_console::BftConsole;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_bft_server::{
     BftDirectory, BftHandle, BftNode, BftOrigin, BftStop, serve_bft_clients,
@@ -34,11 +32,15 @@ use quorate_keys::signing::MemberKeys;
 use signal_hook::consts::SIGUSR1;
 
 use self::peers::BftSockets;
-use super::{ProcessEvent, STOP_STEP_MAX, peers::peer_counts::PeerCounts, shutdown, system};
-use crate::{demo, flags::Settings};
+use quorate_daemon::{
+    OtherMember, demo, extensions,
+    flags::Settings,
+    health,
+    peers::peer_counts::PeerCounts,
+    server::{self, Launch, ProcessEvent, STOP_STEP_MAX, shutdown, system},
+};
 
-const NO_ADVISER: &str = "--consensus bft has no adviser, since advisers trust their peers: look at \
-                          `quorate ctl doctor` and at the console";
+use crate::disk;
 
 /// The pause between two inquiries whether this member has been removed.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
@@ -56,17 +58,14 @@ pub(crate) fn refuse_directory(data_dir: &Path) -> Result<()> {
 /// Runs a member until SIGTERM or SIGINT, or until it is removed.
 pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Result<()> {
     check(settings)?;
-    super::log_settings(&settings.server);
+    let Launch { config, exit, events } = Launch::begin(settings)?;
     tracing::warn!("--consensus bft has not been audited");
-    let (exit, events) = mpsc::channel();
-    super::listen_for_signals(exit.clone())?;
-    let config = system::provide(&settings.server, &settings.tls)?;
-    let metrics = super::metrics::of_member(&config);
+    let metrics = server::metrics::of_member(&config);
     let no_stores = Arc::default();
     let (mut process, traces) =
-        system::start(&config, Arc::clone(&metrics), &no_stores, &settings.traces, &exit)?;
+        system::start(&config, Arc::clone(&metrics), &no_stores, settings, &exit)?;
     let config = &process.config.clone();
-    super::warn_if_open_to_others(&config.data_dir);
+    server::warn_if_open_to_others(&config.data_dir);
     if !config.peer_tls.as_ref().is_some_and(|tls| tls.requires_binding()) {
         tracing::warn!(
             "without peer TLS and --peer-require-bound-cert, a lying member can stop the cluster \
@@ -89,7 +88,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
     founding::forget_nonce(&config.data_dir)?;
 
     let sockets = Arc::new(BftSockets::new(config));
-    super::warn_if_breakable(config);
+    server::warn_if_breakable(config);
     let (peers, counted) = (Arc::clone(&sockets), Arc::clone(&metrics));
     #[cfg(feature = "mutants")]
     let peers = Arc::new(quorate_etcd_bft_server::BftLiar::new(peers));
@@ -101,22 +100,23 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         peers.begin(&handle);
     }
     let identity = handle.identity();
-    let _clocks = crate::health::compare_clocks(&process.ports.runtime, handle.clone(), &metrics)?;
+    let _clocks = health::compare_clocks(&process.ports.runtime, handle.clone(), &metrics)?;
     sockets.open(config, &handle).context("listen for peers")?;
     let _removal = watch_for_removal(&handle, &exit)?;
-    super::backups::begin_bft(config, &handle, &metrics).context("use --backup-dir")?;
-    process.watch_bft_disk(&handle)?;
-    let open = |shown| BftConsole::open(&handle, &metrics, config, shown);
-    let console = settings.console.as_deref().map(open);
-    let api = quorate_etcd_api::Settings {
-        console: console.clone().map(|console| console as _),
-        advice: Some(Arc::new(quorate_advice_runner::AbsentAdviser(NO_ADVISER))),
-        ..process.settings()
+    disk::watch(&mut process, &handle)?;
+    let mut member = OtherMember {
+        process: &process,
+        handle: &handle,
+        settings,
+        attachments: Attachments::default(),
     };
+    extensions().iter().try_for_each(|it| it.join_other_mode(&mut member))?;
+    let attachments = member.attachments;
+    let api = process.settings(&attachments);
     let serve_config = system::client_port(&process, api, traces.as_ref());
     let front = serve_bft_clients(handle.clone(), &serve_config).context("listen for clients")?;
     demo::notify_parent();
-    let thread = super::spawn(&exit, "bft", move || match node.run()? {
+    let thread = server::spawn(&exit, "bft", move || match node.run()? {
         BftStop::Asked => Ok(()),
         BftStop::Removed => Err(Removed { member: identity.member_id }.into()),
     })?;
@@ -136,12 +136,12 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         }
         sockets.count(&mut counts, &metrics);
         names::learn(&handle.members());
-        if let Some(console) = &console {
-            console.tick();
+        for tick in &attachments.tickers {
+            tick();
         }
         if !is_ready && handle.catching_up().is_none() {
             is_ready = true;
-            super::log_ready(identity.member_id, identity.cluster_id);
+            server::log_ready(identity.member_id, identity.cluster_id);
         }
     }
     shutdown::within(STOP_STEP_MAX, move |step| {
@@ -160,7 +160,7 @@ fn watch_for_removal(
     exit: &mpsc::Sender<ProcessEvent>,
 ) -> Result<mpsc::Sender<()>> {
     let (handle, (running, stop)) = (handle.clone(), mpsc::channel());
-    super::spawn(exit, "removal", move || {
+    server::spawn(exit, "removal", move || {
         while stop.recv_timeout(REMOVAL_PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) {
             if handle.leaderless_for().is_some() && handle.ask_if_removed() {
                 return Err(Removed { member: handle.identity().member_id }.into());
@@ -193,7 +193,7 @@ fn open_directory(
     events: &mpsc::Receiver<ProcessEvent>,
 ) -> Result<Option<(BftDirectory, BftOrigin)>> {
     let config = &process.config;
-    let open = || process.open_bft_directory();
+    let open = || disk::open_directory(process);
     let mut found = None;
     if config.data_dir.join(BftDirectory::FOLDER).exists() {
         let directory = open()?;
@@ -203,7 +203,7 @@ fn open_directory(
         found = Some(directory);
     }
     let restored = found.as_ref().map_or(Ok(None), BftDirectory::restored)?;
-    super::try_addresses(config)?;
+    server::try_addresses(config)?;
     // Release 0.2.0 ignores inherited protections, but obeys the genesis.
     let inherits = found.as_ref().map_or(Ok(false), BftDirectory::inherits_signatures)?;
     let is_signed = is_signed || inherits;

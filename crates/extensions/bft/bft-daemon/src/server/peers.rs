@@ -19,7 +19,7 @@ use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
 use quorate_tls::Tls;
 
-use crate::server::peers::{peer_counts::PeerCounts, sockets::limits};
+use quorate_daemon::peers::{peer_counts::PeerCounts, sockets::limits};
 
 /// The timeout for each step of fetching a peer's key certificate.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);

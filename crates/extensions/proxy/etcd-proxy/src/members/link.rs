@@ -10,19 +10,18 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
-use http::{HeaderMap, HeaderValue, Uri, uri::PathAndQuery};
+use http::{HeaderMap, HeaderValue, uri::PathAndQuery};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-use quorate_dial::{Connector, EndpointError, Target};
+use quorate_dial::{Connector, Encoded, EndpointError, Target};
 use quorate_tls::{Tls, TlsConfig, common_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{
     ConnectError, Request, Status,
     body::Body,
     client::Grpc,
-    codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     codegen::Service,
     metadata::MetadataMap,
     transport::{Channel, Endpoint},
@@ -45,6 +44,9 @@ pub(super) const LONG_CALLS_MAX: usize = 100;
 pub(super) const LONG_CONNECTIONS_MAX: usize = 8;
 /// The size of a member's page of metrics.
 const METRICS_BYTES_MAX: u64 = 16 << 20;
+
+/// Small first buffers, since a proxy has many calls and streams open.
+const CODEC: Encoded = Encoded::with_buffer_bytes(512);
 
 /// The settings of connections to members.
 #[derive(Clone, Debug)]
@@ -131,9 +133,10 @@ struct Factory {
 impl Factory {
     /// It is dialled by its first call, and again by the next one after it has broken.
     fn connection(&self) -> Channel {
-        let connector =
-            Anonymous { connector: Connector::new(&self.target), tls: self.tls.clone() };
-        self.settings.connect_with_connector_lazy(connector)
+        let tls = self.tls.clone();
+        // The client certificate is checked each time, since its file can be replaced.
+        let check = move || check_anonymous(tls.as_deref()).map_err(io::Error::other);
+        Connector::new(&self.target).checked_by(check).connect_lazy(&self.settings)
     }
 }
 
@@ -175,31 +178,6 @@ fn check_anonymous(tls: Option<&Tls>) -> Result<(), String> {
              --proxy`"
         )),
         None => Ok(()),
-    }
-}
-
-/// A connector that checks the client certificate each time, since its file can be replaced.
-struct Anonymous {
-    connector: Connector,
-    tls: Option<Arc<Tls>>,
-}
-
-impl Service<Uri> for Anonymous {
-    type Response = <Connector as Service<Uri>>::Response;
-    type Error = io::Error;
-    type Future = <Connector as Service<Uri>>::Future;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.connector.poll_ready(cx)
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let (connecting, tls) = (self.connector.call(uri), self.tls.clone());
-        Box::pin(async move {
-            let stream = connecting.await?;
-            check_anonymous(tls.as_deref()).map_err(io::Error::other)?;
-            Ok(stream)
-        })
     }
 }
 
@@ -325,7 +303,7 @@ impl Link {
         let (channel, endpoint) = (connection.clone(), self.endpoint.clone());
         let mut grpc = Grpc::new(Filtered { channel, filter }).max_decoding_message_size(bytes_max);
         grpc.ready().await.map_err(|error| Failure::Unsent(format!("{endpoint}: {error}")))?;
-        let response = grpc.streaming(request, PathAndQuery::from_static(path), Encoded).await;
+        let response = grpc.streaming(request, PathAndQuery::from_static(path), CODEC).await;
         let failure = move |status| Failure::of(&endpoint, status);
         Ok(Box::pin(response.map_err(&failure)?.into_inner().map_err(failure)))
     }
@@ -371,56 +349,5 @@ impl Link {
             }
             _ => Err(failed(&response.lines().next().unwrap_or("no response"))),
         }
-    }
-}
-
-/// The codec of messages that are already encoded.
-#[derive(Clone, Copy)]
-struct Encoded;
-
-/// Small first buffers, since a proxy has many calls and streams open.
-fn buffers() -> BufferSettings {
-    BufferSettings::new(512, 32 << 10)
-}
-
-impl Codec for Encoded {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        out.put_slice(&message);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        buffers()
-    }
-}
-
-impl Decoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(message.copy_to_bytes(message.remaining())))
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        buffers()
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::{
     Addresses, check_no_loop, forget_empty, path_or_empty, runtime, stop_signal, without_scheme,
 };
-use crate::server::{descriptors, sd_notify};
+use quorate_daemon::server::{descriptors, sd_notify};
 
 /// The time for a discovered endpoint to show its certificate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

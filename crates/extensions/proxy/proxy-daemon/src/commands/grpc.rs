@@ -20,7 +20,7 @@ use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig, self_signed};
 use tracing::Level;
 
 use super::{check_no_loop, grpc_flags::Flags, runtime, stop_signal};
-use crate::server::{descriptors, sd_notify};
+use quorate_daemon::server::{descriptors, sd_notify};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 

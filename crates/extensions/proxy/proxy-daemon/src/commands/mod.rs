@@ -23,20 +23,12 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-/// The names of the two commands.
-pub const COMMANDS: [&str; 2] = ["grpc-proxy", "gateway"];
-
-/// The grammars of [`COMMANDS`].
-pub fn grammars() -> [Command; 2] {
-    [grpc_grammar(), gateway_grammar()]
-}
-
-fn grpc_grammar() -> Command {
+pub(crate) fn grpc_grammar() -> Command {
     let about = "Run etcd's gRPC proxy: merged watches, a namespace, failover";
     with_start(grpc_flags::Flags::augment_args(Command::new("grpc-proxy")), about)
 }
 
-fn gateway_grammar() -> Command {
+pub(crate) fn gateway_grammar() -> Command {
     let about = "Run etcd's TCP gateway: one address for all members";
     with_start(gateway::Flags::augment_args(Command::new("gateway")), about)
 }
@@ -61,15 +53,17 @@ fn with_start(command: Command, about: &'static str) -> Command {
         .disable_help_subcommand(true)
 }
 
-/// Runs the one of [`COMMANDS`] that is the first of `arguments`, until a signal stops it.
-/// `program` is the name for messages.
-pub fn run(program: &str, arguments: &[OsString]) -> Result<(), CliError> {
-    if arguments.first().is_some_and(|command| command == "gateway") {
-        parse(gateway_grammar(), program, arguments)?.map_or(Ok(()), gateway::run)
-    } else {
-        let flags = parse::<grpc_flags::Flags>(grpc_grammar(), program, arguments)?;
-        flags.map_or(Ok(()), |it| grpc::run(&it.without_empty_files()))
-    }
+/// Runs the gRPC proxy until a signal stops it. `program` is the name for messages.
+pub(crate) fn run_grpc(program: &str, arguments: Vec<OsString>) -> Result<(), CliError> {
+    let arguments = [vec!["grpc-proxy".into()], arguments].concat();
+    let flags = parse::<grpc_flags::Flags>(grpc_grammar(), program, &arguments)?;
+    flags.map_or(Ok(()), |it| grpc::run(&it.without_empty_files()))
+}
+
+/// The same for the gateway.
+pub(crate) fn run_gateway(program: &str, arguments: Vec<OsString>) -> Result<(), CliError> {
+    let arguments = [vec!["gateway".into()], arguments].concat();
+    parse(gateway_grammar(), program, &arguments)?.map_or(Ok(()), gateway::run)
 }
 
 /// `None` if the help was asked for, and is printed.

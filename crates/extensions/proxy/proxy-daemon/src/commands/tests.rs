@@ -72,7 +72,10 @@ fn wrong_flags_are_refused_by_name() {
         ("gateway start --listen-addr=:23791 --endpoints=127.0.0.1:23791", "own --listen-addr"),
         ("gateway start --endpoints=127.0.0.1", "\"127.0.0.1\" is not HOST:PORT"),
     ] {
-        let Err(CliError::Usage(text)) = run("etcd", &words(line)) else { panic!("{line}") };
+        let run = if line.starts_with("gateway") { run_gateway } else { run_grpc };
+        let Err(CliError::Usage(text)) = run("etcd", words(line).split_off(1)) else {
+            panic!("{line}")
+        };
         assert!(text.contains(named), "{line}: {text}");
     }
 }

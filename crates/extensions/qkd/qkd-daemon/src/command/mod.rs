@@ -109,7 +109,7 @@ impl Files {
 }
 
 /// Its verbs and flags.
-pub fn grammar() -> clap::Command {
+pub(crate) fn grammar() -> clap::Command {
     Arguments::command()
 }
 
@@ -117,7 +117,7 @@ pub fn grammar() -> clap::Command {
 ///
 /// # Errors
 /// The arguments are invalid, a file or address is unusable, or the key manager refuses.
-pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let verb = match Arguments::try_parse_from([vec!["quorate qkd".into()], arguments].concat()) {
         Ok(arguments) => arguments.verb,
         Err(error) if error.use_stderr() => return Err(CliError::Usage(error.to_string())),

@@ -121,7 +121,7 @@ fn quantum_flags_that_would_not_count_stop_the_start() {
 
 /// The samples that the alert rules read as counters, each as its name and a label that it has.
 fn alerted_counters() -> Vec<(&'static str, String)> {
-    let rules = include_str!("../../../../packaging/monitoring/alerts.yaml");
+    let rules = include_str!("../../../../../../packaging/monitoring/alerts.yaml");
     let mut counters = Vec::new();
     for call in ["rate(", "increase("].into_iter().flat_map(|it| rules.split(it).skip(1)) {
         let (name, rest) = call.split_at(call.find(['{', '[']).unwrap());

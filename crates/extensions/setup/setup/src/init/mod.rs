@@ -91,12 +91,12 @@ impl Arguments {
 }
 
 /// Its flags, for completion and the manual.
-pub fn grammar() -> clap::Command {
+pub(crate) fn grammar() -> clap::Command {
     <Arguments as clap::CommandFactory>::command()
 }
 
 /// Writes the directory, and prints what to do with it.
-pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let program = OsString::from("quorate init");
     let arguments = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
         Ok(arguments) => arguments,

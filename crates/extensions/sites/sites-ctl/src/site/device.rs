@@ -7,13 +7,12 @@ use std::{
 
 use clap::{Args, Subcommand};
 use quorate_cli_common::{CliError, output};
-use quorate_sites_device::{Device, DeviceRepair, Error};
-
-use crate::{
+use quorate_ctl::{
     args::{bytes, coded},
     client::session::Session,
     print::Lines,
 };
+use quorate_sites_device::{Device, DeviceRepair, Error};
 
 /// `device`
 #[derive(Debug, Args)]

@@ -2,16 +2,15 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_cli_common::CliError;
+use quorate_ctl::{
+    args::coded,
+    print::{Answer, Lines, Table},
+};
 use quorate_sites::{
     AdminReply, KeptSpan, KeyWrite, PrefixGrant, PrefixHolding, SiteRecord, term::margin_ms,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-
-use crate::{
-    args::coded,
-    print::{Answer, Lines, Table},
-};
 
 /// Rows for the text formats, and the same data as JSON.
 pub(super) struct Listing {

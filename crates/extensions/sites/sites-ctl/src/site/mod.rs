@@ -9,14 +9,13 @@ use std::{ffi::OsString, time::Duration};
 use bytes::Bytes;
 use clap::Subcommand;
 use quorate_cli_common::{CliError, flags, output};
-use quorate_sites::{
-    AdminReply, AdminRequest, GrantOrder, PrefixGrant, PrefixOrder, SiteChange, SiteEnrolment,
-    WriteListing, shown,
-};
-
-use crate::{
+use quorate_ctl::{
     args::{bytes, coded},
-    client::session::Session,
+    client::{rpc::Call, session::Session},
+};
+use quorate_sites::{
+    ADMIN_PATH, AdminReply, AdminRequest, GrantOrder, PrefixGrant, PrefixOrder, SiteChange,
+    SiteEnrolment, WriteListing, shown,
 };
 
 /// The interval between polls of a pending handover.
@@ -190,15 +189,12 @@ pub(crate) async fn run(session: &Session, verb: SiteVerb) -> Result<(), CliErro
 }
 
 /// Makes one administrative call.
-pub(crate) async fn admin(
-    session: &Session,
-    request: AdminRequest,
-) -> Result<AdminReply, CliError> {
-    Ok(session.unary(&request).await?)
+pub async fn admin(session: &Session, request: AdminRequest) -> Result<AdminReply, CliError> {
+    Ok(session.start(Call::new(ADMIN_PATH, &request).bulk()).await?)
 }
 
 /// Grants a prefix. With `waits`, returns when the site serves it.
-pub(crate) async fn grant(
+pub async fn grant(
     session: &Session,
     prefix: Bytes,
     site: &str,
@@ -214,7 +210,7 @@ pub(crate) async fn grant(
 }
 
 /// Revokes a prefix. With `waits`, returns when the parent owns it.
-pub(crate) async fn revoke(
+pub async fn revoke(
     session: &Session,
     prefix: Bytes,
     is_forced: bool,

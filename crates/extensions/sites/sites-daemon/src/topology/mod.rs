@@ -18,14 +18,14 @@ use std::{
 
 use anyhow::{Context, ensure};
 use quorate_advice::locality::{DataApi, Topology};
-use quorate_cli_common::{output, topology_file};
+use quorate_cli_common::output;
 use tokio::runtime::{Builder, Runtime};
 
 use self::{
     links::Links,
     proxy::{Origin, Target},
 };
-use super::{Demo, node::Plan, ports, signals::Signals};
+use quorate_daemon::demo::{Demo, Plan, Signals, check_free, other_ports, ports};
 
 /// The maximum number of processes in a topology's demo.
 const TOPOLOGY_NODES_MAX: u16 = 32;
@@ -35,11 +35,11 @@ const UPLINK_OFFSET: u16 = 10;
 const GRANTED: &str = "granted";
 
 pub(super) fn run(path: &Path, port: u16, home: &Path, signals: Signals) -> anyhow::Result<()> {
-    let topology = topology_file::read(path)?;
+    let topology = quorate_topology_file::read(path)?;
     let mut plans = plans(&topology, port, home)?;
     for cluster in plans.chunk_by(|one, other| one.site == other.site) {
         ensure!(
-            super::other_ports(cluster).is_none(),
+            other_ports(cluster).is_none(),
             "--data-dir {} holds a demo with another topology or --port",
             home.display()
         );
@@ -98,17 +98,14 @@ fn connect(
     links: &Arc<Links>,
     runtime: &Runtime,
 ) -> anyhow::Result<()> {
-    plans
-        .iter()
-        .flat_map(Plan::ports)
-        .try_for_each(|(port, name)| super::check_free(port, name))?;
+    plans.iter().flat_map(Plan::ports).try_for_each(|(port, name)| check_free(port, name))?;
     let (parent, sites) = plans.split_at_mut(topology.parent.len());
     let places = || topology.parent.iter().copied();
     let addresses = parent.iter().map(|plan| format!("127.0.0.1:{}", plan.peer_port()));
     let members = Origin::Member(addresses.zip(places()).collect());
     for (plan, place) in parent.iter_mut().zip(places()) {
         let own = plan.peer_port() + 1;
-        super::check_free(own, &plan.name)?;
+        check_free(own, &plan.name)?;
         let target = Target { place, port: own };
         proxy::start(runtime, links, members.clone(), plan.peer_port(), target)?;
         plan.more_arguments.push(format!("--listen-peer-urls=http://127.0.0.1:{own}"));

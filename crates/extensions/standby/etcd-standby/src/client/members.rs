@@ -151,7 +151,7 @@ impl ClientPort {
 
 #[cfg(test)]
 mod tests {
-    use quorate_etcd_api::standby::FeedConfig;
+    use crate::FeedConfig;
 
     use super::*;
 

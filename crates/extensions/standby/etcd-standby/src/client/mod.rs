@@ -10,8 +10,8 @@ mod members;
 
 use std::{collections::HashMap, sync::Arc};
 
+use crate::FeedConfig;
 use parking_lot::Mutex;
-use quorate_etcd_api::standby::FeedConfig;
 use quorate_tasks::Runtime;
 
 pub use self::dialer::{GrpcDialer, SourceCall, SourceChannel, SourceDialer};

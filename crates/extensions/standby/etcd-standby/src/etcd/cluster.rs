@@ -247,7 +247,7 @@ async fn hash_of(
 
 #[cfg(test)]
 mod tests {
-    use quorate_etcd_api::standby::LearnerConfig;
+    use crate::LearnerConfig;
     use quorate_etcd_kv::standby::{Observation, StandbyRecord};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},

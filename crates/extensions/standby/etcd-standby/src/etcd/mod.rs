@@ -24,11 +24,11 @@ use std::{
     time::Duration,
 };
 
+use crate::LearnerConfig;
 use anyhow::Result;
 use bytes::Bytes;
 use hyper::{Request, Response};
 use parking_lot::Mutex;
-use quorate_etcd_api::standby::LearnerConfig;
 use quorate_etcd_kv::standby::{Phase, StandbyRecord};
 use quorate_tasks::Runtime;
 use quorate_tls::Tls;

@@ -7,7 +7,7 @@ mod session;
 
 use std::{convert::Infallible, sync::Arc};
 
-use quorate_etcd_api::standby::FeedConfig;
+use crate::FeedConfig;
 use quorate_etcd_kv::standby::StandbyRecord;
 use quorate_tasks::Runtime;
 

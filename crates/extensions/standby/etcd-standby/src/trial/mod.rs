@@ -19,9 +19,9 @@ mod users;
 
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 
+use crate::{LearnerConfig, TrialConfig};
 use parking_lot::Mutex;
 use quorate_dial::grpc::Code;
-use quorate_etcd_api::standby::{LearnerConfig, TrialConfig};
 use quorate_etcd_kv::{
     FEATURE_LEVEL_PROMISES,
     standby::{Fault, StandbyRecord, TakeoverStage},

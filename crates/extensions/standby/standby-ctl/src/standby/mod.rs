@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_cli_common::CliError;
-use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
-
-use crate::client::{
+use quorate_ctl::client::{
     cause::Cause,
     rpc::NO_TIMEOUT,
     session::{CallError, Session},
 };
+use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
 
 /// `standby`
 #[derive(Debug, Subcommand)]

@@ -1,16 +1,15 @@
 //! Prints `standby status`.
 
 use quorate_cli_common::CliError;
+use quorate_ctl::{
+    client::session::Session,
+    print::{Answer, Lines},
+};
 use quorate_duties::span_text;
 use quorate_etcd_kv::standby::TakeoverStage as Stage;
 use quorate_etcd_kv::standby::{Fault, MemberHash, Phase, StandbyRecord, StandbyStatus, Verdict};
 use serde::Serialize;
 use serde_json::json;
-
-use crate::{
-    client::session::Session,
-    print::{Answer, Lines},
-};
 
 /// Prints the status. With `must_agree`, fails unless every member of the source agrees.
 pub(super) fn show(

@@ -404,7 +404,10 @@ fn seeds_show_no_anomaly() {
     thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
     let sums = sums.into_inner();
     println!("no anomaly in seeds {first}..{}: {}", seeds.into_inner().start, describe(sums));
-    println!("{}", quorate_sim_marks::report(&["tikv/tikv-api", "tikv/tikv-txn"]));
+    println!(
+        "{}",
+        quorate_sim_marks::report(&["extensions/tikv/tikv-api", "extensions/tikv/tikv-txn"])
+    );
     assert!(sums[0] >= goal.unwrap_or(0), "the seeds have run out");
     assert!(range != "0..6" || !sums.contains(&0), "something never happened: {sums:?}");
 }

@@ -299,7 +299,7 @@ fn long_stream_is_stored_in_checked_parts() {
     assert!(read().unwrap_err().contains("is missing"));
 }
 
-/// `crates/etcd/etcd-archive/testdata/v2/write.sh` wrote the fixture.
+/// `crates/extensions/backups/etcd-archive/testdata/v2/write.sh` wrote the fixture.
 #[test]
 fn archive_of_regions_of_version_2_is_restored() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata");

@@ -26,7 +26,7 @@ const LABELS_BYTES: usize = 1 << 10;
 
 type Items<'v> = BTreeMap<String, &'v Value<'v>>;
 
-pub(super) fn translate_file(path: &Path) -> Result<String> {
+pub(crate) fn translate_file(path: &Path) -> Result<String> {
     let (mut bytes, name) = (Vec::new(), || path.display().to_string());
     let file = File::open(path).with_context(name)?;
     file.take(TOML_BYTES_MAX + 1).read_to_end(&mut bytes).with_context(name)?;

@@ -28,7 +28,7 @@ const PEER_URL_BYTES_MAX: usize = 512;
 
 /// Answers the questions about stores that reach a member's peer port.
 #[derive(Debug)]
-pub struct StoreAdmission {
+pub(crate) struct StoreAdmission {
     runtime: Runtime,
     handle: Handle,
     /// The gate of this member's own store.
@@ -44,7 +44,7 @@ impl StoreAdmission {
     }
 
     /// The encoded answer to an encoded question. It takes a bounded time.
-    pub async fn answer(&self, question: &[u8]) -> Vec<u8> {
+    pub(crate) async fn answer(&self, question: &[u8]) -> Vec<u8> {
         let answer = self.answer_in_time(question).await;
         let answer = answer.unwrap_or_else(|error| StoreAnswer::Later(format!("{error:#}")));
         StoreAnswerFrame { answer: Some(answer) }.encode_to_vec()

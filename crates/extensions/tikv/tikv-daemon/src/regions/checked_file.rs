@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context, bail};
 use quorate_vfs::Open;
 
-use crate::{
+use quorate_assembly::{
     Volumes,
     volumes::{read_small, sync_parent},
 };

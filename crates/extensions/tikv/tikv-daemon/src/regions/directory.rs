@@ -16,7 +16,7 @@ use quorate_tikv_lifecycle::{FoundStore, USE_ANYWAY_FILE};
 use quorate_vfs::Open;
 
 use super::checked_file;
-use crate::{Volumes, volumes::sync_parent};
+use quorate_assembly::{Volumes, volumes::sync_parent};
 
 const CLAIM_FILE: &str = "claim";
 const CLAIM_HEAD: &str = "quorate store 1";

@@ -23,7 +23,7 @@ use super::{
     placement::AgentClock,
     runner::StoreRunner,
 };
-use crate::{Ports, space};
+use quorate_assembly::{Ports, space};
 
 /// The interval of the timers of placement and of TiKV's API.
 const TICK: Duration = Duration::from_millis(25);
@@ -132,8 +132,8 @@ impl Driver {
             election_timeout: self.config.election_timeout,
             waits_full_timeout: true,
             apply_workers: runner.apply_workers(),
-            split_bytes: self.config.tikv.split_bytes,
-            ..space::fit_store(&*self.ports.volumes, &self.config, self.directory.path())
+            split_bytes: crate::settings(&self.config).split_bytes,
+            ..super::sizes::fit_store(&*self.ports.volumes, &self.config, self.directory.path())
         };
         let env = StoreEnv {
             vfs: Arc::clone(&self.ports.data_vfs),
@@ -168,9 +168,9 @@ impl Driver {
         let mut pd = PdConfig::new(table.cluster_id, store, last_region + 1);
         pd.is_member = table.joined.iter().all(|joined| joined.id != id.0);
         pd.incarnation = self.ports.runtime.random();
-        pd.replicas = config.tikv.replicas;
-        pd.split_bytes = config.tikv.split_bytes;
-        pd.gc_life_time = config.tikv.gc_life_time;
+        pd.replicas = crate::settings(config).replicas;
+        pd.split_bytes = crate::settings(config).split_bytes;
+        pd.gc_life_time = crate::settings(config).gc_life_time;
         super::placement::configure(&mut pd, config, &self.ports.data_vfs, self.directory.path());
         pd
     }

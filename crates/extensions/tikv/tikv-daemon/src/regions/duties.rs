@@ -6,7 +6,6 @@ use std::{
 };
 
 use quorate_cli_common::datadir::STORE_DIR;
-use quorate_console::ConsoleStoreSource;
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthReport, OwnedFile, Severity, SpaceUse, Subsystem,
     SubsystemRegistry, UnsafeStep, codes,
@@ -42,7 +41,7 @@ impl RegionDuties {
     /// Placement's agent, or why the store is not open.
     fn agent(&self) -> Result<Arc<PdAgent>, String> {
         let driver = self.driver.upgrade().ok_or("the process is stopping")?;
-        ConsoleStoreSource::store(&*driver.gate).map(|store| store.agent)
+        driver.gate.store().map(|store| Arc::clone(&store.agent))
     }
 }
 

@@ -9,7 +9,7 @@ use std::{io, path::PathBuf};
 use anyhow::Context;
 use quorate_etcd_server::ServerConfig;
 
-use crate::{
+use quorate_assembly::{
     Volumes,
     volumes::{create_marker, read_small},
 };

@@ -11,10 +11,10 @@ use std::{
     time::Duration,
 };
 
+use crate::TikvSettings;
 use http::{Method, Request, Response, StatusCode, header::ORIGIN};
-use quorate_console::{ConsoleStore, ConsoleStoreSource};
 use quorate_etcd_api::TikvSide;
-use quorate_etcd_server::{ServerConfig, TikvSettings};
+use quorate_etcd_server::ServerConfig;
 use quorate_rpc::{
     CallFuture, ClientConnection, ClientInfo, HttpFuture, ReplyBody, RequestBody, Service,
     ServiceSpec, Status,
@@ -75,7 +75,7 @@ impl Gate {
         Self {
             runtime: runtime.clone(),
             cluster,
-            settings: config.tikv.clone(),
+            settings: crate::settings(config).clone(),
             wait_max: config.cluster_ready_wait,
             backends: OnceLock::new(),
             obstacle: watch::Sender::new(None),
@@ -177,13 +177,12 @@ impl TikvSide for Gate {
     }
 }
 
-/// The console applies etcd's users and permissions itself.
-impl ConsoleStoreSource for Gate {
-    fn store(&self) -> Result<ConsoleStore, String> {
+impl Gate {
+    /// The running store without access control, or why it does not run.
+    pub(super) fn store(&self) -> Result<&Backends, String> {
         let obstacle =
             || self.obstacle.borrow().clone().unwrap_or("this member is starting".into());
-        let Backends { agent, pd, regions, .. } = self.backends.get().ok_or_else(obstacle)?;
-        Ok(ConsoleStore { agent: Arc::clone(agent), pd: Arc::clone(pd), tikv: Arc::clone(regions) })
+        self.backends.get().ok_or_else(obstacle)
     }
 }
 

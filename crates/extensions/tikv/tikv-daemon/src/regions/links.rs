@@ -11,19 +11,19 @@ use quorate_cli_common::logging::names;
 use quorate_etcd_kv::{StoreRow, StoreTable};
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::dial_address;
-use quorate_net::{Lane, StorePacket, is_store_node, store_node};
+use quorate_net::{Lane, PeerEvent, StorePacket, is_store_node, store_node};
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
 use quorate_tikv_pd::PdAgent;
 use quorate_tikv_region::StoreId;
 use quorate_tikv_store::{LinkEvent, PacketLane, StoreHandle, StoreNetwork};
 
-use crate::{StoreInbox, StorePeers};
+use quorate_assembly::{StoreInbox, StorePeers};
 
 /// Maps stores to peers, which are members or joined stores. Packets are dropped until the store
 /// runs.
 #[derive(Debug)]
-pub(super) struct Links {
+pub struct Links {
     peers: Arc<dyn StorePeers>,
     /// The store table, without this store.
     members: RwLock<BTreeMap<StoreId, NodeId>>,
@@ -39,6 +39,33 @@ impl Links {
     pub(super) fn new(peers: Arc<dyn StorePeers>) -> Self {
         let (members, directories, states, local) = Default::default();
         Self { peers, members, directories, states, local }
+    }
+
+    /// Delivers a packet from the store of member `from`.
+    pub fn packet(&self, from: NodeId, packet: StorePacket) {
+        let Some((local, _)) = self.local.get() else { return };
+        let sender = StoreId(packet.from);
+        if packet.to != local.store().0 || self.members.read().get(&sender) != Some(&from) {
+            return;
+        }
+        if !packet.body.is_empty() {
+            return local.receive(sender, packet.body);
+        }
+        // The sender has just opened. If the connection to it is not up yet, that event follows.
+        let states = self.states.lock();
+        if states.get(&from) == Some(&LinkEvent::Up) {
+            self.report_link(sender, LinkEvent::Up);
+        }
+    }
+
+    /// Reports a change of the connection to `member`.
+    pub fn link(&self, member: NodeId, event: LinkEvent) {
+        let mut states = self.states.lock();
+        states.insert(member, event);
+        let store = self.members.read().iter().find(|(_, it)| **it == member).map(|(id, _)| *id);
+        if let Some(store) = store {
+            self.report_link(store, event);
+        }
     }
 
     /// Connects the store that is about to run. Call [`Links::follow`] next.
@@ -112,22 +139,6 @@ impl StoreInbox for Links {
         if is_known { Admission::Admitted } else { Admission::OtherDirectory }
     }
 
-    fn packet(&self, from: NodeId, packet: StorePacket) {
-        let Some((local, _)) = self.local.get() else { return };
-        let sender = StoreId(packet.from);
-        if packet.to != local.store().0 || self.members.read().get(&sender) != Some(&from) {
-            return;
-        }
-        if !packet.body.is_empty() {
-            return local.receive(sender, packet.body);
-        }
-        // The sender has just opened. If the connection to it is not up yet, that event follows.
-        let states = self.states.lock();
-        if states.get(&from) == Some(&LinkEvent::Up) {
-            self.report_link(sender, LinkEvent::Up);
-        }
-    }
-
     fn deliver_within(&self, deliver: &mut dyn FnMut()) {
         let Some((local, _)) = self.local.get() else { return deliver() };
         if let ((), Some(waker)) = local.quietly(deliver) {
@@ -135,12 +146,16 @@ impl StoreInbox for Links {
         }
     }
 
-    fn link(&self, member: NodeId, event: LinkEvent) {
-        let mut states = self.states.lock();
-        states.insert(member, event);
-        let store = self.members.read().iter().find(|(_, it)| **it == member).map(|(id, _)| *id);
-        if let Some(store) = store {
-            self.report_link(store, event);
+    fn take(&self, from: NodeId, event: PeerEvent) {
+        match event {
+            PeerEvent::Store(packet) => self.packet(from, packet),
+            PeerEvent::Connected(_) => self.link(from, LinkEvent::Up),
+            PeerEvent::Disconnected(_) => self.link(from, LinkEvent::Down),
+            PeerEvent::Gone => self.link(from, LinkEvent::Gone),
+            PeerEvent::Message(_)
+            | PeerEvent::KnowsOtherDirectory
+            | PeerEvent::Removed
+            | PeerEvent::FoundAt(_) => {}
         }
     }
 }

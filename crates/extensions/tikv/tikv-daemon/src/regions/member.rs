@@ -20,7 +20,7 @@ use super::{
     driver::{Driver, Opened},
     forced, need,
 };
-use crate::{StorePeers, directories::Directories};
+use quorate_assembly::{Directories, StorePeers};
 
 /// A new cluster raises its feature level within this time, if its members are all running.
 const LEVEL_GRACE: Duration = Duration::from_secs(3);
@@ -174,7 +174,8 @@ impl MemberStore<'_> {
                 })
             });
             let Some(store) = missing else { return Ok(step?) };
-            let verdict = need::ask(self.handle, &*self.driver.ports.dialer, table, store).await;
+            let dialer = crate::dialer::of(&self.driver.ports, self.driver.config.peer_tls.clone());
+            let verdict = need::ask(self.handle, &*dialer, table, store).await;
             verdicts.insert(store, verdict);
         }
     }
@@ -254,7 +255,8 @@ impl MemberStore<'_> {
         let voters = members.filter(|it| !it.is_learner && !NodeId(it.id).is_witness());
         let identity = self.handle.membership();
         let voters = voters.map(|member| member.id).collect();
-        let members = founders(identity.me.0, voters, self.driver.config.tikv.replicas);
+        let members =
+            founders(identity.me.0, voters, crate::settings(&self.driver.config).replicas);
         tracing::info!("this cluster has no stores; founding them with empty regions");
         Ok(StoreFounding { cluster_id: identity.cluster_id, nonce: self.driver.random()?, members })
     }

@@ -11,6 +11,7 @@
 //! | `cluster` | the state of etcd's group that both kinds of store need |
 //! | `driver` | the task that opens the files, and then runs the timers |
 //! | `runner` | the store's rounds and jobs, on threads or in a simulator's steps |
+//! | `sizes` | the sizes of its files on a small disk |
 //! | `placement` | the store's labels and disk, for the scheduler |
 //! | `links` | packets between stores, over the peer connections |
 //! | `gate` | access control, and the errors while the store is not open |
@@ -33,6 +34,7 @@ mod need;
 mod placement;
 mod questions;
 mod runner;
+mod sizes;
 
 use std::{path::Path, sync::Arc};
 
@@ -42,29 +44,32 @@ use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_rpc::Service;
 use quorate_tasks::Task;
 
-pub use self::{admission::StoreAdmission, gate::Backends};
+pub(crate) use self::admission::StoreAdmission;
 use self::{
     cluster::StoreCluster,
     directory::StoreDirectory,
     driver::{Driver, Wakeups},
     gate::Gate,
-    links::Links,
     member::{AppliedState, MemberStore},
 };
-use crate::{Process, StoreInbox, Volumes, directories::Directories};
+pub use self::{gate::Backends, links::Links};
+use quorate_assembly::{Directories, Process, Volumes};
 
 /// Rejects settings that would abandon the regions in the member's directory.
 ///
 /// # Errors
 /// The directory has a store, and `--tikv` is off.
-pub fn check_directory(volumes: &Arc<dyn Volumes>, config: &ServerConfig) -> anyhow::Result<()> {
+pub(crate) fn check_directory(
+    volumes: &Arc<dyn Volumes>,
+    config: &ServerConfig,
+) -> anyhow::Result<()> {
     let directory = StoreDirectory::of(volumes, &config.data_dir);
     if !directory.is_used()? {
         return forced::note_start_without_store(&**volumes, config);
     }
     let path = directory.path().display();
     ensure!(
-        config.tikv.is_enabled,
+        crate::settings(config).is_enabled,
         "{path} holds a store of regions, which would lack their replicas here: start this member \
          with --tikv"
     );
@@ -79,7 +84,7 @@ impl Regions {
     /// `None` for a member that has no store.
     pub(super) fn of_member(process: &Process, handle: &Handle) -> Option<Self> {
         let config = &process.config;
-        if !config.tikv.is_enabled {
+        if !crate::settings(config).is_enabled {
             return None;
         }
         if handle.membership().me.is_witness() {
@@ -112,8 +117,8 @@ impl Regions {
     }
 
     /// The receiver of the peer transport's store events.
-    pub fn inbox(&self) -> Arc<dyn StoreInbox> {
-        Arc::clone(&self.0.links) as _
+    pub fn inbox(&self) -> Arc<Links> {
+        Arc::clone(&self.0.links)
     }
 
     /// The store's interface to etcd's API.
@@ -121,9 +126,9 @@ impl Regions {
         Arc::clone(&self.0.gate) as _
     }
 
-    /// Lets the console show the store.
-    pub(super) fn show_in(&self, console: &quorate_console::Console) {
-        console.attach_store(Arc::clone(&self.0.gate) as _);
+    /// The same, or why the store does not run.
+    pub fn open_store(&self) -> Result<&Backends, String> {
+        self.0.gate.store()
     }
 
     /// Lets the adviser count the store's requests as load.

@@ -16,7 +16,7 @@ use super::{
     gate::Gate,
     questions::{NeedAnswer, StoreAnswer, StoreAnswerFrame, StoreQuestion},
 };
-use crate::Dialer;
+use crate::StoreDialer;
 
 /// The timeout for each step of a store's reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks the other stores of `table` about `store`, all at once.
 pub(super) async fn ask(
     handle: &Handle,
-    dialer: &dyn Dialer,
+    dialer: &dyn StoreDialer,
     table: &StoreTable,
     store: u32,
 ) -> StoreNeed {

@@ -8,9 +8,7 @@ use std::{
 
 use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, StoreChange, StoreFounding, StoreStart, StoreTable};
 use quorate_random::SplitMix64;
-use quorate_tikv_lifecycle::{
-    FoundStore, MemberStart, StartStep, StoreClaim, StoreNeed, founders, may_replace_again,
-};
+use quorate_tikv_lifecycle::{FoundStore, MemberStart, StartStep, StoreClaim, StoreNeed, founders};
 
 use crate::regions::{KEYS, REGIONS, Region, Replica};
 
@@ -258,7 +256,7 @@ impl World {
         let machine = &mut self.machines[at];
         machine.stop();
         let age = machine.replaced_at.map(|then| machine.clock.saturating_sub(then));
-        if !may_replace_again(age.map(Duration::from_secs)) {
+        if !quorate_duties::may_replace_again(age.map(Duration::from_secs)) {
             return Ok(());
         }
         machine.replaced_at = Some(machine.clock);

@@ -35,7 +35,7 @@ fn store_ids(cluster: &mut Cluster, path: &str) -> Value {
 
 #[test]
 fn every_route_is_documented_and_refuses_unknown_parameters() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/pd-http.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../docs/pd-http.md");
     let (page, cluster) = (std::fs::read_to_string(page).unwrap(), &mut started(1));
     for (spec, path) in ROUTES.iter().flat_map(|it| it.paths.iter().map(move |path| (it, path))) {
         let asked = format!("{}?surprise=1", path.replace('*', "1"));

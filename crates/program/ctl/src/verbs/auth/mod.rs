@@ -3,24 +3,17 @@
 pub(super) mod role;
 pub(super) mod user;
 
-use std::path::PathBuf;
-
 use clap::Subcommand;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
-use quorate_etcd_api::errors::EtcdError;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
     AuthStatusResponse, AuthUserGrantRoleRequest,
 };
-use quorate_keys::{
-    pki::read_key_file,
-    signing::{UserCertificate, UserClaims},
-};
 use serde::Serialize;
 
 use crate::{
-    args::bad_arguments,
     client::{
         cause::Cause,
         session::{CallError, Session},
@@ -40,17 +33,6 @@ pub(crate) enum AuthVerb {
     Disable,
     /// Show whether authentication is enabled
     Status,
-    /// Make a Byzantine-safe cluster refuse unsigned changes, for good; needs an administrator's key
-    RequireSignatures {
-        /// Do not wait for all members to answer; one that runs an earlier release will stop
-        #[arg(long)]
-        force: bool,
-    },
-    /// Make a Byzantine-safe cluster refuse a user's signing key; needs an administrator's key
-    RevokeKey {
-        /// The key's certificate: signing.crt
-        file: PathBuf,
-    },
 }
 
 /// Runs a verb of `auth`.
@@ -72,24 +54,7 @@ pub(crate) async fn run(session: &Session, verb: AuthVerb) -> Result<(), CliErro
             Ok(output::line("Authentication Disabled")?)
         }
         AuthVerb::Status => session.show(&client.unary(&AuthStatusRequest {}).await?),
-        AuthVerb::RequireSignatures { force } => {
-            signer(session)?.require_signatures(force).await.map_err(CallError::from)?;
-            Ok(output::line("The cluster takes only signed changes")?)
-        }
-        AuthVerb::RevokeKey { file } => {
-            let certificate = read_key_file(&file, UserCertificate::from_pem);
-            let certificate = certificate.map_err(anyhow::Error::from)?;
-            let UserClaims { user, key, .. } = certificate.unverified_claims();
-            signer(session)?.revoke_key(key).await.map_err(CallError::from)?;
-            Ok(output::line(format_args!("Key of {user} revoked"))?)
-        }
     }
-}
-
-fn signer(session: &Session) -> Result<&quorate_etcd_signed::Client, CliError> {
-    session.signer.as_ref().ok_or_else(|| {
-        bad_arguments("give --signing-key-file: `quorate pki issue --administrator` makes the key")
-    })
 }
 
 async fn grant_root(session: &Session) -> Result<(), CallError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use prost::Message;
 use quorate_cli_common::{CliError, go, output};
-use quorate_etcd_api::handle::clients::LISTED_CLIENTS_MAX;
+use quorate_etcd_common::LISTED_CLIENTS_MAX;
 use quorate_etcd_proto::inspect::{
     Client, ClientCall, ClientRefusals, ClientsRequest, ClientsResponse, WatchedRange,
     clients_request::Order,

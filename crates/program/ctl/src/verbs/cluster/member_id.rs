@@ -22,7 +22,7 @@ pub(crate) async fn resolve(session: &Session, text: &str) -> Result<u64, CliErr
 }
 
 /// Resolves `text` with a serializable member list, which needs no leader.
-pub(crate) async fn listed(session: &Session, text: &str) -> Result<u64, CliError> {
+pub async fn listed(session: &Session, text: &str) -> Result<u64, CliError> {
     let listed = session.unary(&MemberListRequest { linearizable: false }).await?;
     find_listed(&listed.members, text).map_err(bad_arguments)
 }

@@ -20,11 +20,11 @@ use self::{
     checklist::{ClusterFacts, UNSEEN},
     survey::Survey,
 };
-use super::advice::{Shown, plain};
 use crate::client::{
     cause::Cause,
     session::{CallError, Session},
 };
+use crate::print::{Shown, plain};
 
 /// The time for which a critical finding must persist. Members that have just started connect and
 /// elect a leader sooner.

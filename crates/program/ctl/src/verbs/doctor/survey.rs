@@ -5,19 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_advice::AdviceCall;
 use quorate_cli_common::CliError;
-use quorate_duties::{ClockOffset, HealthReport, ListedMember, ProcessHealth};
+use quorate_duties::{ClockOffset, HealthFinding, HealthReport, ListedMember, ProcessHealth};
+use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{
-    client::{
-        cause::Cause,
-        health::{self, TimedHealth},
-        pd_http::{PdHttp, endpoint_of},
-        session::{CallError, Session},
-    },
-    verbs::advice,
+use crate::client::{
+    adviser,
+    cause::Cause,
+    health::{self, TimedHealth},
+    pd_http::{PdHttp, endpoint_of},
+    session::{CallError, Session},
 };
 
 /// The responses of all processes.
@@ -29,6 +27,13 @@ pub(super) struct Survey {
     pub(super) clocks: Vec<(String, ClockOffset)>,
     /// The names of the processes without a report, each with the reason.
     pub(super) unanswered: Vec<(String, CallError)>,
+}
+
+/// The part of an adviser's status that `doctor` shows.
+#[derive(Deserialize)]
+struct AdviserStatus {
+    member: String,
+    findings: Vec<HealthFinding>,
 }
 
 type Answered = Result<TimedHealth, CallError>;
@@ -98,7 +103,8 @@ impl Survey {
 
     /// Fetches the findings of an adviser of release 0.1.4, which cover all members.
     async fn ask_adviser(&mut self, session: &Session, at: Option<u64>) -> Result<(), CliError> {
-        let answer = advice::call(session, at, &AdviceCall::Status(None)).await?;
+        let answer = adviser::call(session, at, adviser::STATUS_CALL.to_owned(), true).await?;
+        let answer: AdviserStatus = adviser::parse(&answer)?;
         let mut health = HealthReport::default();
         health.check("what the adviser of an older release sees", answer.findings);
         self.reports.push((answer.member, ProcessHealth { health, ..ProcessHealth::default() }));

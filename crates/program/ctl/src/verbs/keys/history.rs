@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
-use quorate_etcd_api::errors::{TIME_COMPACTED, TIME_UNKNOWN};
+use quorate_etcd_common::errors::{TIME_COMPACTED, TIME_UNKNOWN};
 use quorate_etcd_kv::{Budget, Dated, Reader};
 use quorate_etcd_proto::inspect::{Author, HistoryRequest, HistoryResponse, KeyChange};
 use serde::Serialize;
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     args::{bytes, prefix_range},
-    backup_source::{Reach, RestoreKeys, SourceArgs},
+    backup_source::{Reach, SourceArgs},
     client::session::Session,
     print::{Answer, Lines, Table, json, shown_text, shown_time, units},
     signals::StopSignals,
@@ -55,15 +55,11 @@ pub(crate) struct HistoryArgs {
 }
 
 /// Prints the changes that the cluster has, or those in a backup.
-pub(crate) async fn run(
-    session: &Session,
-    args: HistoryArgs,
-    restore: RestoreKeys,
-) -> Result<(), CliError> {
+pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliError> {
     // Only a backup leaves files to remove.
     let stop = args.source.from.is_some().then(StopSignals::listen).transpose()?;
     let work = async {
-        let backup = args.source.open(restore, Reach::Changes(args.since.map(Into::into))).await?;
+        let backup = args.source.open(Reach::Changes(args.since)).await?;
         for warning in backup.iter().flat_map(|it| &it.keys.warnings) {
             output::complain(format_args!("Warning: {warning}"));
         }

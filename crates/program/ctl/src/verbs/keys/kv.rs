@@ -22,6 +22,7 @@ use serde::Serialize;
 
 use super::{decoded::DecodedRange, moment};
 use crate::{
+    Work,
     args::{bad_arguments, bytes, coded, lease_id, no_end, no_more, no_number, prefix_end},
     client::{
         channel::Channel,
@@ -30,14 +31,20 @@ use crate::{
     },
     exit,
     print::{Answer, Format, Lines, json},
+    slot::Slot,
 };
+
+pub(crate) static VERIFIED_RANGE: Slot<VerifiedRange> = Slot::new();
+
+/// Returns the response to a read that enough endpoints agree on.
+pub type VerifiedRange = fn(&Session, RangeRequest) -> Work<'_, RangeResponse>;
 
 /// The pause in which the user can cancel a range deletion.
 const DELETE_PAUSE: Duration = Duration::from_secs(2);
 
 /// `put`
 #[derive(Clone, Debug, Args)]
-pub(crate) struct PutArgs {
+pub struct PutArgs {
     /// Key and value; a missing value is read from standard input
     arguments: Vec<OsString>,
     /// Lease ID (in hexadecimal) to attach to the key
@@ -56,7 +63,7 @@ pub(crate) struct PutArgs {
 
 impl PutArgs {
     /// Builds the request. `input` supplies the value if the arguments lack it.
-    pub(crate) fn request(
+    pub fn request(
         self,
         input: impl FnOnce() -> io::Result<Vec<u8>>,
     ) -> Result<PutRequest, CliError> {
@@ -329,7 +336,7 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
             moment::revision_at(&channel, time_ms, range, request.serializable).await?;
     }
     let answer = if verify {
-        super::verified::range(session, request).await?
+        VERIFIED_RANGE.require("--verify")?(session, request).await?
     } else if stream {
         let client = session::kv(session.connect().await?);
         within(session.global.command_timeout, streamed(client, request)).await?

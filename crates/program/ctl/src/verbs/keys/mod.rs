@@ -1,15 +1,14 @@
-//! The verbs on keys: [`kv`] (`put`, `get`, `del`, `compaction`), [`txn`], [`watch`], [`lease`],
-//! [`concurrency`] (`lock`, `elect`), [`mirror`], [`history`], [`undo`] and [`du`].
+//! The verbs on keys: [`kv`] (`put`, `get`, `del`, `compaction`), `txn`, `watch`, `lease`,
+//! `concurrency` (`lock`, `elect`), `mirror`, `history`, `undo` and `du`.
 
 pub(super) mod concurrency;
 mod decoded;
 pub(super) mod du;
 pub(super) mod history;
-pub(super) mod kv;
+pub mod kv;
 pub(super) mod lease;
 pub(super) mod mirror;
 mod moment;
 pub(super) mod txn;
 pub(super) mod undo;
-mod verified;
 pub(super) mod watch;

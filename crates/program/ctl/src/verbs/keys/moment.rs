@@ -4,11 +4,11 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use quorate_cli_common::{CliError, flags::human};
-use quorate_etcd_archive::Goal;
 use quorate_etcd_proto::inspect::{
     HistoryCursor, HistoryRequest, HistoryResponse, RevisionAtRequest,
 };
 
+pub(super) use crate::backup_source::Moment;
 use crate::{
     args::coded,
     client::channel::Channel,
@@ -20,14 +20,6 @@ const DATING_ERROR_MS_MAX: u64 = 1_000;
 /// A time may be ahead of this host's clock by as much as a member's clock may be.
 const FUTURE_MAX: Duration = Duration::from_mins(1);
 
-/// The value of a flag that takes `REVISION|TIME`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
-    Revision(i64),
-    /// In Unix milliseconds.
-    Time(u64),
-}
-
 impl Moment {
     /// Digits alone are a revision.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
@@ -35,15 +27,6 @@ impl Moment {
             Ok(revision @ 1..) => Ok(Self::Revision(revision)),
             Ok(_) => Err("the first revision is 1".to_owned()),
             Err(_) => time_ms(text).map(Self::Time),
-        }
-    }
-}
-
-impl From<Moment> for Goal {
-    fn from(moment: Moment) -> Self {
-        match moment {
-            Moment::Revision(revision) => Self::Revision(revision),
-            Moment::Time(time_ms) => Self::Time(time_ms),
         }
     }
 }

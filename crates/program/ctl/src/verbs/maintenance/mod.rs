@@ -1,8 +1,8 @@
-//! Maintenance: `defrag` and `downgrade` here, and the verbs [`alarm`], [`check`] and [`snapshot`].
+//! Maintenance: `defrag` and `downgrade` here, and the verbs `alarm`, `check` and [`snapshot`].
 
 pub(super) mod alarm;
 pub(super) mod check;
-pub(crate) mod snapshot;
+pub mod snapshot;
 
 use std::{
     collections::BTreeMap,

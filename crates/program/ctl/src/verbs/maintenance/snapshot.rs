@@ -2,13 +2,14 @@
 //! synced.
 
 use std::{
+    any::Any,
     io::Write,
     path::{Path, PathBuf},
+    pin::Pin,
 };
 
 use anyhow::{anyhow, ensure};
 use clap::Subcommand;
-use quorate_age::{AgeWriter, BackupRecipients, ReadBackKey};
 use quorate_cli_common::{
     CliError, output,
     progress::{ProgressReporter, ProgressUnit, files::Metered},
@@ -20,7 +21,7 @@ use crate::{
     Program,
     args::{bad_arguments, coded},
     backup_file::{LACKS_REGIONS, check_hash, check_target, draft_of, publish},
-    backup_keys::{EncryptionArgs, TrailingHash},
+    backup_keys::{EncryptionArgs, Encryptor, TrailingHash},
     client::{
         pd_http,
         session::{self, CallError, Session},
@@ -47,7 +48,7 @@ pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Cli
     let [path] = arguments.as_slice() else {
         return Err(bad_arguments("snapshot save expects one argument <filename>"));
     };
-    let (version, _) = save(session, path, encryption.recipients()?.as_ref())
+    let (version, _) = save(session, path, encryption.encryptor()?.as_deref())
         .await
         .map_err(|error| coded(exit::INTERRUPTED, format!("{error:#}")))?;
     output::line(format_args!("Snapshot saved at {}", path.display()))?;
@@ -60,16 +61,26 @@ pub(crate) async fn run(session: &Session, verb: SnapshotVerb) -> Result<(), Cli
     Ok(())
 }
 
-/// Saves the snapshot of the session's endpoint, and verifies its hash. Returns the server's
-/// version, and the key that reads an encrypted file back.
+/// Saves the snapshot of the session's endpoint, and verifies its hash.
 ///
 /// # Errors
 /// The call or the write fails. `path` is then unchanged.
-pub(crate) async fn save(
+pub fn save<'a>(
+    session: &'a Session,
+    path: &'a Path,
+    encryptor: Option<&'a dyn Encryptor>,
+) -> Pin<Box<dyn Future<Output = anyhow::Result<Saved>> + 'a>> {
+    Box::pin(download(session, path, encryptor))
+}
+
+/// The server's version, and the key that reads an encrypted file back.
+pub type Saved = (String, Option<Box<dyn Any>>);
+
+async fn download(
     session: &Session,
     path: &Path,
-    recipients: Option<&BackupRecipients>,
-) -> anyhow::Result<(String, Option<ReadBackKey>)> {
+    encryptor: Option<&dyn Encryptor>,
+) -> anyhow::Result<Saved> {
     let endpoints = session.endpoints();
     ensure!(
         endpoints.len() == 1,
@@ -84,7 +95,7 @@ pub(crate) async fn save(
     let pieces =
         client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
     let (mut pieces, draft, mut version) = (pieces.into_inner(), draft_of(path)?, String::new());
-    let encrypted = recipients.map(|to| AgeWriter::begin(draft.as_file(), to)).transpose()?;
+    let encrypted = encryptor.map(|it| it.begin(draft.as_file())).transpose()?;
     let mut encrypted = encrypted.map(|out| (out, TrailingHash::default()));
     while let Some(piece) = pieces.message().await.map_err(|status| failed(status.into()))? {
         if let Some((out, hash)) = &mut encrypted {
@@ -98,13 +109,10 @@ pub(crate) async fn save(
         version = piece.version;
     }
     progress.finish();
-    let key = if let Some((out, hash)) = encrypted {
-        hash.check()?;
-        Some(out.finish()?)
-    } else {
+    let key = encrypted.map(|(out, hash)| hash.check().and_then(|()| out.finish())).transpose()?;
+    if key.is_none() {
         ensure!(check_hash(&Metered(RealVfs), draft.path())?, "sha256 checksum not found");
-        None
-    };
+    }
     publish(draft, path)?;
     Ok((version, key))
 }

@@ -2,10 +2,9 @@
 //!
 //! A member's health report has the values in force in every mode. The key space stores the quota
 //! and automatic compaction ([`storage`]), and placement those of TiKV's API. With
-//! `--consensus bft` each member stores its own ([`members`]).
+//! `--consensus bft` each member stores its own ([`MemberSettings`]).
 
-mod members;
-mod storage;
+pub mod storage;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
@@ -20,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::storage::StorageFlag;
-use super::tikv::listing::PdListing;
 use crate::{
+    Work,
     args::bad_arguments,
     client::{
         channel::Channel,
@@ -29,7 +28,8 @@ use crate::{
         pd_http::{PdError, PdHttp},
         session::{CallError, Session},
     },
-    print::shown_text,
+    print::{PdListing, shown_text},
+    slot::Slot,
 };
 
 const HEAD: &[&str] = &["NAME", "VALUE", "FROM"];
@@ -37,6 +37,24 @@ const PD_ROUTE: &str = "quorate/settings";
 const ARCHIVE_RETENTION: &str = "The archive's retention changes with --archive-retention: restart \
     the members one at a time. A longer one counts at once, a shorter one when all have it; see \
     `quorate ctl archive status`.";
+
+const BFT_FLAG: &str = "--consensus bft";
+
+pub(crate) static MEMBER_SETTINGS: Slot<MemberSettings> = Slot::new();
+
+/// The settings of a cluster whose members each store their own.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberSettings {
+    /// Warns of each setting in which the members differ.
+    pub warn_of_differences: fn(&Session) -> Work<'_>,
+    /// Changes a setting on every member.
+    pub change: ChangeSetting,
+}
+
+/// Sets a flag's value, or resets it for `None`, with or without `--force`. Returns the report of
+/// a member that has taken the change.
+pub type ChangeSetting =
+    for<'a> fn(&'a Session, StorageFlag, Option<&'a str>, bool) -> Work<'a, ProcessHealth>;
 
 /// `settings`
 #[derive(Debug, Args)]
@@ -92,7 +110,7 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
         None => {
             let report = ask(session).await;
             if report.as_ref().is_ok_and(storage::is_of_bft) {
-                members::warn_of_differences(session).await;
+                (MEMBER_SETTINGS.require(BFT_FLAG)?.warn_of_differences)(session).await?;
             }
             return show(session, report, None).await;
         }
@@ -113,7 +131,8 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
         before = report(&channel).await?;
     }
     if storage::is_of_bft(&before) || session.signer.is_some() {
-        let after = Box::pin(members::change(session, flag, value.as_deref(), is_forced)).await?;
+        let change = MEMBER_SETTINGS.require(BFT_FLAG)?.change;
+        let after = change(session, flag, value.as_deref(), is_forced).await?;
         return show(session, Ok(after), Some(Vec::new())).await;
     }
     storage::change(&channel, &before, flag, value.as_deref(), is_forced).await?;
@@ -131,7 +150,8 @@ async fn ask(session: &Session) -> Result<ProcessHealth, CallError> {
     report(&session.connect().await?).await
 }
 
-async fn report(channel: &Channel) -> Result<ProcessHealth, CallError> {
+/// The report of the member behind `channel`, which has its settings.
+pub async fn report(channel: &Channel) -> Result<ProcessHealth, CallError> {
     Ok(health::report(channel, None).await?.0)
 }
 

@@ -7,11 +7,11 @@ use quorate_cli_common::{
     output,
 };
 use quorate_duties::{ClusterSetting, ProcessHealth, SettingOrigin};
+use quorate_etcd_common::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, QUOTA_BYTES_DEFAULT};
 use quorate_etcd_kv::{
     AutoCompaction, COMPACTION_SETTING, QUOTA_SETTING, Setting, SettingRequest, StoredSetting,
 };
 use quorate_etcd_proto::etcdserverpb::StatusRequest;
-use quorate_etcd_server::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, QUOTA_BYTES_DEFAULT};
 
 use super::SettingRow;
 use crate::{
@@ -21,20 +21,25 @@ use crate::{
 
 /// A flag that a setting of the key space overrides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StorageFlag {
+pub enum StorageFlag {
+    /// `--quota-backend-bytes`
     Quota,
+    /// `--auto-compaction-mode`
     Mode,
+    /// `--auto-compaction-retention`
     Retention,
 }
 
 impl StorageFlag {
-    pub(super) const ALL: [Self; 3] = [Self::Quota, Self::Mode, Self::Retention];
+    /// All flags, in the order in which they are shown.
+    pub const ALL: [Self; 3] = [Self::Quota, Self::Mode, Self::Retention];
 
     pub(super) fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|flag| flag.name() == name)
     }
 
-    pub(super) fn name(self) -> &'static str {
+    /// The flag's name, without its dashes.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Quota => QUOTA_SETTING,
             Self::Mode => COMPACTION_MODE_FLAG,
@@ -43,7 +48,7 @@ impl StorageFlag {
     }
 
     /// The name of the setting that holds it.
-    pub(super) fn setting(self) -> &'static str {
+    pub fn setting(self) -> &'static str {
         if self == Self::Quota { QUOTA_SETTING } else { COMPACTION_SETTING }
     }
 
@@ -53,12 +58,12 @@ impl StorageFlag {
     }
 
     /// The member's own value.
-    pub(super) fn own(self, report: &ProcessHealth) -> Option<&ClusterSetting> {
+    pub fn own(self, report: &ProcessHealth) -> Option<&ClusterSetting> {
         report.settings.iter().find(|it| it.name == self.name())
     }
 
     /// The setting that the member has stored, as far as its report tells.
-    pub(super) fn stored(self, report: &ProcessHealth) -> Setting {
+    pub fn stored(self, report: &ProcessHealth) -> Setting {
         let text = |flag: Self| flag.own(report).map_or("", |it| it.value.as_str());
         let value = match self.own(report).map(|it| it.origin) {
             Some(SettingOrigin::Flag | SettingOrigin::Default) => Some(String::new()),
@@ -105,16 +110,17 @@ pub(super) fn rows(report: &ProcessHealth) -> Vec<SettingRow> {
 }
 
 /// Whether the report is that of a Byzantine-safe member.
-pub(super) fn is_of_bft(report: &ProcessHealth) -> bool {
+pub fn is_of_bft(report: &ProcessHealth) -> bool {
     StorageFlag::Quota.find(report).is_some_and(|it| it.origin == SettingOrigin::Members)
 }
 
-pub(super) fn quota_in_force(report: &ProcessHealth) -> Option<u64> {
+/// The quota that the member applies, in bytes.
+pub fn quota_in_force(report: &ProcessHealth) -> Option<u64> {
     quota_bytes(&StorageFlag::Quota.find(report)?.value).ok()
 }
 
 /// Why a report lacks these settings.
-pub(super) fn why_none(report: &ProcessHealth) -> &'static str {
+pub fn why_none(report: &ProcessHealth) -> &'static str {
     if report.is_codes_only {
         "this member is catching up: try again, or ask another one"
     } else {
@@ -154,13 +160,13 @@ pub(super) async fn change(
 }
 
 /// The quota that `text` names, or else the member's flag.
-pub(super) fn wanted_quota(text: Option<&str>, report: &ProcessHealth) -> Result<u64, CliError> {
+pub fn wanted_quota(text: Option<&str>, report: &ProcessHealth) -> Result<u64, CliError> {
     let wanted = text.unwrap_or_else(|| StorageFlag::Quota.given(report));
     quota_bytes(wanted).map_err(StorageFlag::Quota.invalid(wanted))
 }
 
 /// The value that replaces `stored` when `flag` changes to `text`; `None` for a reset.
-pub(super) fn wanted_compaction(
+pub fn wanted_compaction(
     flag: StorageFlag,
     text: Option<&str>,
     stored: &Setting,
@@ -210,15 +216,13 @@ fn quota_bytes(text: &str) -> Result<u64, ValueError> {
     })
 }
 
-pub(super) async fn data_bytes(channel: &Channel) -> Result<u64, CallError> {
+/// The size of the member's data, as the quota counts it.
+pub async fn data_bytes(channel: &Channel) -> Result<u64, CallError> {
     Ok(channel.unary(&StatusRequest::default()).await?.db_size.cast_unsigned())
 }
 
-pub(super) fn check_size(
-    size_bytes: u64,
-    quota_bytes: u64,
-    is_forced: bool,
-) -> Result<(), CliError> {
+/// Refuses a quota that stops all puts, or only warns of it if `is_forced`.
+pub fn check_size(size_bytes: u64, quota_bytes: u64, is_forced: bool) -> Result<(), CliError> {
     if size_bytes < quota_bytes {
         return Ok(());
     }

@@ -82,7 +82,7 @@ pub(super) fn read(path: &Path) -> Result<File, String> {
 }
 
 /// The text of a file of settings, in any usual encoding. An error begins with the path.
-pub(crate) fn read_text(path: &Path) -> Result<String, String> {
+pub fn read_text(path: &Path) -> Result<String, String> {
     let problem = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let mut bytes = Vec::new();
     fs::File::open(path)
@@ -95,7 +95,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
 }
 
 /// The documents of any YAML or JSON file, in which every scalar is text.
-pub(crate) fn yaml_documents(text: &str, name: &str) -> Result<Vec<serde_json::Value>, String> {
+pub fn yaml_documents(text: &str, name: &str) -> Result<Vec<serde_json::Value>, String> {
     fn convert(node: &Node) -> serde_json::Value {
         match &node.value {
             Value::Null => serde_json::Value::Null,

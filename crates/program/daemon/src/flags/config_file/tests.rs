@@ -183,29 +183,6 @@ fn ignored_access_restriction_stops_the_start() {
 }
 
 #[test]
-fn no_protecting_flag_is_dropped_beside_a_file_or_misspelt_in_it() {
-    use crate::flags::{
-        table::{self, Protects},
-        variable,
-    };
-
-    for flag in table::flags().filter(|flag| flag.protects >= Protects::Data) {
-        let name = flag.name;
-        let value = if flag.default == "'true'" { "false" } else { "true" };
-        for problem in [
-            started(b"name: a", &format!("--{name}={value}"), &[]).unwrap_err(),
-            started(b"name: a", "", &[(&variable(name), value)]).unwrap_err(),
-            problem(&format!("{name}_: {value}")),
-        ] {
-            assert!(problem.contains("would not be in force"), "{name}: {problem}");
-        }
-    }
-    for text in ["backup-encrypt: keys", "require-signed-request: true", "enable-consol: false"] {
-        assert!(problem(text).contains("restricts access"), "{text}");
-    }
-}
-
-#[test]
 fn ignored_cluster_setting_stops_the_first_start() {
     for text in ["initial_cluster_state: existing", "discovery-config: {endpoints: [a]}"] {
         assert!(problem(text).contains("which cluster"), "{text}");
@@ -256,59 +233,6 @@ fn aliases_and_nesting_are_bounded() {
     assert!(problem(&format!("a0: &a0 x\n{}", doubling.join("\n"))).contains("aliases expand"));
     assert!(problem(&format!("a: {}{}", "[".repeat(40), "]".repeat(40))).contains("levels deep"));
     assert!(problem("a: &a [*a]").contains(":1: "));
-}
-
-#[test]
-fn no_message_shows_a_secret() {
-    let pem = "-----BEGIN PRIVATE KEY-----hunter2";
-    let values =
-        ["http://ann:hunter2@a:1", "a=http://ann:hunter2,x@a:1", "http://a:1?t=hunter2", pem];
-    let secret = |flag: &str| secrets::is_secret(flag, "");
-    let told = |outcome: Result<Settings, String>| match outcome {
-        Ok(settings) => format!("{:?} {:?}", settings.warnings, settings.console),
-        Err(problem) => problem,
-    };
-    let direct = |arguments: &[&str], variable: (&str, &str)| {
-        let arguments = arguments.iter().map(Into::into).collect();
-        told(flags::read("etcd", arguments, vec![(variable.0.into(), variable.1.into())]).map(
-            |asked| {
-                if let Action::Serve(settings) = asked { *settings } else { panic!("{asked:?}") }
-            },
-        ))
-    };
-    let mut messages = Vec::new();
-    for flag in table::flags().map(|flag| flag.name) {
-        let is_url =
-            flag.ends_with("-urls") || ["initial-cluster", "discovery-proxy"].contains(&flag);
-        let values: &[&str] = match flag {
-            _ if secret(flag) => &["hunter2", "jwt,hunter2", "jwt,priv-key=hunter2"],
-            _ if is_url || flag.ends_with("key-file") => &values[if is_url { 0 } else { 3 }..],
-            _ => &[],
-        };
-        for value in values {
-            let (given, variable) = (format!("--{flag}={value}"), flags::variable(flag));
-            messages.extend([
-                told(started(format!("{flag}: '{value}'\n{flag}: '{value}2'").as_bytes(), "", &[])),
-                told(started(b"name: a", "", &[(&variable, value)])),
-                direct(&[&given, &format!("{given}2")], (&variable, value)),
-            ]);
-        }
-    }
-    for arguments in [
-        &["--discovery-password", "my", "hunter2"][..],
-        &["--discovery-password hunter2"],
-        &["discovery-password=hunter2"],
-        &["--discovery-pasword=hunter2"],
-    ] {
-        messages.push(direct(arguments, ("ETCD_ROOT_PASSWORD", "hunter2")));
-    }
-    for text in
-        ["{discovery-password:hunter2, a: b}", "discovery-password: \"hunter2", "a: *hunter2"]
-    {
-        messages.push(told(started(text.as_bytes(), "", &[])));
-    }
-    messages.retain(|message| message.contains("hunter2"));
-    assert_eq!(messages, [""; 0]);
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! The server's help, rendered from the flag table: `-h`, `--help`, and the grammar for
-//! completions and the manual page. The tests render the book's reference, `docs/book/flags.md`.
+//! completions and the manual page. [`reference`] is the book's page, `docs/book/flags.md`.
 
-use super::table::{self, Flag, Kind, TOPICS};
+mod reference;
+
+pub use self::reference::reference;
+use super::table::{self, Effect, Flag, Kind};
 
 /// The width of `--help`.
-const COLUMNS: usize = 100;
+pub const COLUMNS: usize = 100;
 
 const ABOUT: &str = "Run one member of a cluster, with etcd's flags and ETCD_* variables";
 
@@ -16,7 +19,7 @@ const OLD_NAMES: &str = "Older names of the flags above";
 const NO_EFFECT: &str = "Flags of etcd that have no effect";
 
 /// The flags that `-h` lists, each with a summary that fits its line.
-const FIRST_FLAGS: [(&str, &str); 10] = [
+pub const FIRST_FLAGS: [(&str, &str); 10] = [
     ("name", "This member's name"),
     ("data-dir", "Data directory (default: NAME.etcd)"),
     ("listen-client-urls", "Listen for clients (localhost:2379)"),
@@ -29,7 +32,8 @@ const FIRST_FLAGS: [(&str, &str); 10] = [
     ("config-file", "Read all settings from a YAML file"),
 ];
 
-const EXAMPLES: &str = r"Example: a single member on localhost:2379, for etcd's and TiKV's clients
+/// The examples of both kinds of help.
+pub const EXAMPLES: &str = r"Example: a single member on localhost:2379, for etcd's and TiKV's clients
   quorate server --name a --tikv
 Example: the first of three members, on the hosts a, b and c
   quorate server --name a --initial-advertise-peer-urls http://a:2380 \
@@ -41,7 +45,8 @@ Example: the first of three members, on the hosts a, b and c
 /// The text of `quorate server -h`, which fits a screen of 80 by 24.
 pub(super) fn short() -> String {
     let rows = FIRST_FLAGS.iter().filter_map(|(name, summary)| {
-        Some(format!("  {:34}  {summary}\n", synopsis(table::find(name)?)))
+        let flag = table::find(name).filter(|it| !matches!(it.effect, Effect::Absent(_)))?;
+        Some(format!("  {:34}  {summary}\n", synopsis(flag)))
     });
     let rows: String = rows.collect();
     format!(
@@ -55,7 +60,7 @@ pub(super) fn long(program: &str) -> String {
     let examples = EXAMPLES.replace("quorate server", program);
     let mut lines =
         vec![format!("{ABOUT}\nUsage: {program} [flags]\n\n{examples}\n"), wrapped(0, SYNTAX)];
-    for (heading, flags) in TOPICS {
+    for (heading, flags) in table::topics() {
         lines.push(format!("\n{heading}:"));
         for flag in flags.iter().filter(|flag| !is_old_name(flag)) {
             lines.push(format!("  {}{}", synopsis(flag), notes(flag)));
@@ -75,8 +80,8 @@ pub(super) fn long(program: &str) -> String {
 /// The server's flags, for completions and the manual page. It parses nothing: `command_line`
 /// does, by Go's rules.
 pub fn grammar() -> clap::Command {
-    let current = TOPICS.iter().flat_map(|(heading, flags)| {
-        flags.iter().filter(|flag| !is_old_name(flag)).map(|flag| argument(flag, heading))
+    let current = table::topics().into_iter().flat_map(|(heading, flags)| {
+        flags.into_iter().filter(|flag| !is_old_name(flag)).map(move |flag| argument(flag, heading))
     });
     clap::Command::new("server")
         .about(ABOUT)
@@ -128,7 +133,7 @@ fn is_old_name(flag: &Flag) -> bool {
 }
 
 fn old_names() -> impl Iterator<Item = &'static Flag> {
-    TOPICS.iter().flat_map(|(_, flags)| *flags).filter(|flag| is_old_name(flag))
+    table::topics().into_iter().flat_map(|(_, flags)| flags).filter(|flag| is_old_name(flag))
 }
 
 /// The flags without an effect, in runs that share a reason.
@@ -152,6 +157,3 @@ fn wrapped(indent: usize, text: &str) -> String {
     }
     lines.join("\n")
 }
-
-#[cfg(test)]
-mod tests;

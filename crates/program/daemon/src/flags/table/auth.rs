@@ -91,9 +91,9 @@ pub(in crate::flags) fn check_initial_auth(
         return Ok(());
     } else if mode != Modes::RAFT {
         "is for members with --consensus raft: leave it out, and run `quorate ctl auth enable`"
-    } else if server.standby.is_some() {
+    } else if server.features().has(quorate_duties::Feature::Standby) {
         "is not for a standby, which has its source's users: leave it out"
-    } else if !server.auth.client_cert_auth || !server.tikv.requires_certificates {
+    } else if !server.auth.client_cert_auth || !server.requires_client_certs {
         "needs client TLS with --client-cert-auth, since root is known by its certificate"
     } else {
         return Ok(());

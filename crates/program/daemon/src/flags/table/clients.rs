@@ -17,15 +17,6 @@ pub(super) const FLAGS: &[Flag] = &[
         |draft, value| set_bool(&mut draft.http.has_gateway, value),
         "Serve the API as JSON under /v3/.",
     ),
-    switch(
-        "enable-console",
-        "'true'",
-        Modes::ALL,
-        Protects::Access,
-        |draft, value| set_bool(&mut draft.has_console, value),
-        "Serve the web console under /ui, wherever the JSON gateway is served.",
-    )
-    .own(),
     text(
         "cors",
         "ORIGINS",

@@ -65,13 +65,4 @@ pub(super) const FLAGS: &[Flag] = &[
         "Require every member to sign with both Ed25519 and ML-DSA-65.",
     )
     .own(),
-    switch(
-        "require-signed-requests",
-        "'false'",
-        Modes::BFT,
-        Protects::Access,
-        |draft, value| set_bool(&mut draft.consensus.requires_signatures, value),
-        "Found a bft cluster that takes only changes that a user has signed. All founders need it.",
-    )
-    .own(),
 ];

@@ -85,7 +85,8 @@ pub(super) const FLAGS: &[Flag] = &[
         "'true'",
         Access,
         "insecure-transport"
-    ),
+    )
+    .needs(&["discovery-endpoints"]),
     of_client!(
         "discovery-insecure-skip-tls-verify",
         Bool,
@@ -96,7 +97,8 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     of_client!("discovery-cert", Text, "FILE", "''", Nothing, "cert"),
     of_client!("discovery-key", Text, "FILE", "''", Nothing, "key"),
-    of_client!("discovery-cacert", Text, "FILE", "''", Access, "cacert"),
+    of_client!("discovery-cacert", Text, "FILE", "''", Access, "cacert")
+        .needs(&["discovery-endpoints"]),
     of_client!("discovery-user", Text, "USER", "''", Nothing, "user"),
     of_client!("discovery-password", Text, "PASSWORD", "''", Nothing, "password"),
     of_client!("discovery-auth-jwt-token", Text, "TOKEN", "''", Nothing, "auth-jwt-token"),

@@ -79,16 +79,6 @@ pub(super) const FLAGS: &[Flag] = &[
         listen_http,
         "URLs to listen on for HTTP clients; --listen-client-urls then serves only gRPC.",
     ),
-    text(
-        "listen-takeover-urls",
-        "URLS",
-        "''",
-        Modes::RAFT,
-        Protects::Nothing,
-        listen_takeover,
-        "URLs to listen on for clients once this standby has taken over: those of its source.",
-    )
-    .own(),
 ];
 
 fn name(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
@@ -137,11 +127,7 @@ fn listen_http(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     Ok(())
 }
 
-fn listen_takeover(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
-    draft.listen_takeover_urls = optional_urls(value)?;
-    Ok(())
-}
-
-pub(super) fn optional_urls(value: &str) -> Result<Vec<String>, ValueError> {
+/// Parses a list of URLs that may be empty.
+pub fn optional_urls(value: &str) -> Result<Vec<String>, ValueError> {
     if value.is_empty() { Ok(Vec::new()) } else { values::urls(value) }
 }

@@ -4,10 +4,7 @@
 //! An etcd flag that has no effect here is still accepted, with a warning in the log, so that a
 //! command line written for etcd works. It is refused instead if ignoring it would be dangerous.
 
-mod advice;
-mod archive;
 pub(super) mod auth;
-mod backups;
 mod clients;
 mod cluster;
 mod consensus;
@@ -19,50 +16,82 @@ mod member;
 mod monitoring;
 #[cfg(feature = "mutants")]
 mod mutants;
-mod quantum;
 mod raft;
-pub(super) mod sites;
-pub(super) mod standby;
 mod storage;
-mod tikv;
 mod tls;
 mod traces;
 
+use std::sync::LazyLock;
+
 use quorate_cli_common::flags::{self, values::ValueError};
 
-use super::{modes::Modes, settings::Draft};
+pub use self::{member::optional_urls, tls::set_bool};
+use super::added;
+pub use super::{modes::Modes, settings::Draft};
 
-/// The flags that have an effect, under their headings, in the order of the help.
-pub(super) const TOPICS: &[(&str, &[Flag])] = &[
-    ("Member", member::FLAGS),
-    ("Bootstrap and membership", cluster::FLAGS),
-    ("TiKV's API and stores", tikv::FLAGS),
-    ("Raft and peer traffic", raft::FLAGS),
-    ("Storage and compaction", storage::FLAGS),
-    ("Scheduled backups", backups::FLAGS),
-    ("Continuous backup", archive::FLAGS),
-    ("Client services", clients::FLAGS),
-    ("Logs and metrics", monitoring::FLAGS),
-    ("Tracing", traces::FLAGS),
-    ("Client TLS", tls::CLIENT_FLAGS),
-    ("Peer TLS", tls::PEER_FLAGS),
-    ("TLS versions and algorithms", tls::SHARED_FLAGS),
-    ("Authentication", auth::FLAGS),
-    ("Request limits", limits::REQUEST_FLAGS),
-    ("Connection limits", limits::CONNECTION_FLAGS),
-    ("Corruption checks and feature gates", corruption::FLAGS),
-    ("Advice and leader placement", advice::FLAGS),
-    ("Sites", sites::FLAGS),
-    ("Standby", standby::FLAGS),
-    ("Discovery", discovery::FLAGS),
-    ("Consensus mode", consensus::FLAGS),
-    ("Quantum keys and entropy", quantum::FLAGS),
+/// The core's flags that have an effect.
+const CORE: &[Topic] = &[
+    Topic { rank: 10, heading: "Member", flags: member::FLAGS },
+    Topic { rank: 20, heading: "Bootstrap and membership", flags: cluster::FLAGS },
+    Topic { rank: 40, heading: "Raft and peer traffic", flags: raft::FLAGS },
+    Topic { rank: 50, heading: "Storage and compaction", flags: storage::FLAGS },
+    Topic { rank: 80, heading: "Client services", flags: clients::FLAGS },
+    Topic { rank: 90, heading: "Logs and metrics", flags: monitoring::FLAGS },
+    Topic { rank: 100, heading: "Tracing", flags: traces::FLAGS },
+    Topic { rank: 110, heading: "Client TLS", flags: tls::CLIENT_FLAGS },
+    Topic { rank: 120, heading: "Peer TLS", flags: tls::PEER_FLAGS },
+    Topic { rank: 130, heading: "TLS versions and algorithms", flags: tls::SHARED_FLAGS },
+    Topic { rank: 140, heading: "Authentication", flags: auth::FLAGS },
+    Topic { rank: 150, heading: "Request limits", flags: limits::REQUEST_FLAGS },
+    Topic { rank: 160, heading: "Connection limits", flags: limits::CONNECTION_FLAGS },
+    Topic { rank: 170, heading: "Corruption checks and feature gates", flags: corruption::FLAGS },
+    Topic { rank: 210, heading: "Discovery", flags: discovery::FLAGS },
+    Topic { rank: 220, heading: "Consensus mode", flags: consensus::FLAGS },
     #[cfg(feature = "mutants")]
-    (INJECTED_BUGS, mutants::FLAGS),
+    Topic { rank: u16::MAX, heading: INJECTED_BUGS, flags: mutants::FLAGS },
 ];
 
+/// The topics of the core and of the extensions, in the order of the help.
+static TOPICS: LazyLock<Vec<Topic>> = LazyLock::new(|| {
+    let mut topics = CORE.to_vec();
+    topics.extend(&added::get().topics);
+    topics.sort_by_key(|topic| topic.rank);
+    topics
+});
+
+/// The flags of absent extensions. They are in the table, so that every source of settings refuses
+/// them by name.
+static ABSENT: LazyLock<Vec<Flag>> = LazyLock::new(|| {
+    let row = |name, extension| {
+        Flag::new(
+            name,
+            Kind::Text,
+            "",
+            "''",
+            Modes::ALL,
+            Protects::Access,
+            Effect::Absent(extension),
+        )
+        .own()
+    };
+    let absent = added::get().absent.iter();
+    absent
+        .flat_map(|(extension, flags)| flags.iter().map(move |name| row(*name, *extension)))
+        .collect()
+});
+
+/// Flags under one heading of the help.
+#[derive(Clone, Copy, Debug)]
+pub struct Topic {
+    /// Its place in the help. Topics with the same rank and heading are shown as one.
+    pub rank: u16,
+    /// The heading.
+    pub heading: &'static str,
+    /// The flags.
+    pub flags: &'static [Flag],
+}
+
 /// The heading of the flags that shipped builds lack.
-#[cfg(any(test, feature = "mutants"))]
 pub(super) const INJECTED_BUGS: &str = "Injected bugs";
 
 /// The help of a flag that is another one with the prefix `experimental-`.
@@ -70,20 +99,28 @@ const OLD_NAME: &str = "The older name of the same flag without the prefix 'expe
 
 /// One flag.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Flag {
+pub struct Flag {
     /// The name, without leading dashes.
-    pub(super) name: &'static str,
-    pub(super) kind: Kind,
+    pub name: &'static str,
+    /// The syntax of its value.
+    pub kind: Kind,
     /// The placeholder for its value in the help, such as `BYTES`.
-    pub(super) value_name: &'static str,
+    pub value_name: &'static str,
     /// The default: a literal value in single quotes, as in etcd's help, or else a description.
-    pub(super) default: &'static str,
+    pub default: &'static str,
     /// The kinds of process in which it holds.
-    pub(super) modes: Modes,
-    pub(super) protects: Protects,
-    pub(super) effect: Effect,
+    pub modes: Modes,
+    /// What is at stake if it is given but not used.
+    pub protects: Protects,
+    /// What it does.
+    pub effect: Effect,
     /// Whether etcd lacks it.
-    pub(super) is_own: bool,
+    pub is_own: bool,
+    /// The flags of which one must be set before this one's absence can weaken a running process.
+    /// `None`: it always can.
+    pub prerequisites: Option<&'static [&'static str]>,
+    /// Whether another value may delete what this one would keep.
+    pub is_retention: bool,
 }
 
 impl Flag {
@@ -96,12 +133,36 @@ impl Flag {
         protects: Protects,
         effect: Effect,
     ) -> Self {
-        Self { name, kind, value_name, default, modes, protects, effect, is_own: false }
+        Self {
+            name,
+            kind,
+            value_name,
+            default,
+            modes,
+            protects,
+            effect,
+            is_own: false,
+            prerequisites: None,
+            is_retention: false,
+        }
     }
 
     /// Marks a flag that etcd lacks.
-    const fn own(self) -> Self {
+    #[must_use]
+    pub const fn own(self) -> Self {
         Self { is_own: true, ..self }
+    }
+
+    /// Declares its [`prerequisites`](Self::prerequisites).
+    #[must_use]
+    pub const fn needs(self, any: &'static [&'static str]) -> Self {
+        Self { prerequisites: Some(any), ..self }
+    }
+
+    /// Marks it as a [retention](Self::is_retention).
+    #[must_use]
+    pub const fn retention(self) -> Self {
+        Self { is_retention: true, ..self }
     }
 
     /// Whether its value is a whole number. The retention may be a duration too.
@@ -111,9 +172,15 @@ impl Flag {
     }
 
     /// Its name, or the new name if it is the former `experimental-` name of another flag.
-    pub(super) fn current_name(&self) -> &'static str {
+    pub fn current_name(&self) -> &'static str {
         let stable = self.name.strip_prefix("experimental-");
         stable.filter(|name| find(name).is_some()).unwrap_or(self.name)
+    }
+
+    /// Refuses it, as given at `place`, if its extension is absent.
+    pub(super) fn check_present(&self, place: &str) -> Result<(), String> {
+        let Effect::Absent(extension) = self.effect else { return Ok(()) };
+        Err(quorate_cli_common::lacks(place, extension))
     }
 
     /// Its description.
@@ -122,13 +189,14 @@ impl Flag {
             Effect::Set(_, help) => help.to_owned(),
             Effect::Ignored(reason) => format!("No effect: {reason}."),
             Effect::Refused(_, reason) => format!("Refused unless empty: {reason}."),
+            Effect::Absent(extension) => format!("Needs the extension {extension}."),
         }
     }
 }
 
 /// What is at stake if a setting is given but not used, in rising order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Protects {
+pub enum Protects {
     /// Nothing: a warning suffices.
     Nothing,
     /// The choice of the cluster. It matters at a first start only.
@@ -141,7 +209,7 @@ pub(super) enum Protects {
 
 /// The syntax of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     /// Text that the flag's setter parses.
     Text,
     /// A boolean; the bare flag means true.
@@ -161,20 +229,23 @@ impl Kind {
 }
 
 /// A function that parses a flag's value into the draft.
-type Setter = fn(&mut Draft, &str) -> Result<(), ValueError>;
+pub type Setter = fn(&mut Draft, &str) -> Result<(), ValueError>;
 
 /// The effect of a flag.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Effect {
+pub enum Effect {
     /// It changes a setting; with its help text.
     Set(Setter, &'static str),
     /// It has no effect, for this reason.
     Ignored(&'static str),
     /// Any value but these is an error, for this reason.
     Refused(&'static [&'static str], &'static str),
+    /// It belongs to this extension, which the build lacks.
+    Absent(&'static str),
 }
 
-const fn text(
+/// A flag that takes text.
+pub const fn text(
     name: &'static str,
     value_name: &'static str,
     default: &'static str,
@@ -186,7 +257,8 @@ const fn text(
     Flag::new(name, Kind::Text, value_name, default, modes, protects, Effect::Set(set, help))
 }
 
-const fn switch(
+/// A flag that is true or false.
+pub const fn switch(
     name: &'static str,
     default: &'static str,
     modes: Modes,
@@ -205,7 +277,8 @@ const fn switch(
     )
 }
 
-const fn duration(
+/// A flag that takes a duration.
+pub const fn duration(
     name: &'static str,
     default: &'static str,
     modes: Modes,
@@ -225,8 +298,16 @@ const fn duration(
 }
 
 /// All flags.
-pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
-    TOPICS.iter().flat_map(|(_, flags)| *flags).chain(ignored())
+pub fn flags() -> impl Iterator<Item = &'static Flag> {
+    TOPICS.iter().flat_map(|topic| topic.flags).chain(ignored()).chain(&*ABSENT)
+}
+
+/// The flags that have an effect, under their headings, in the order of the help.
+pub(super) fn topics() -> Vec<(&'static str, Vec<&'static Flag>)> {
+    let runs = TOPICS.chunk_by(|one, other| one.heading == other.heading);
+    let merged =
+        |run: &[Topic]| Some((run.first()?.heading, run.iter().flat_map(|it| it.flags).collect()));
+    runs.filter_map(merged).collect()
 }
 
 /// The flags of etcd that have no effect here.
@@ -241,6 +322,6 @@ pub(super) fn suggestion(wrong: &str, spelt: impl Fn(&str) -> String) -> String 
 }
 
 /// Looks up a flag by name.
-pub(super) fn find(name: &str) -> Option<&'static Flag> {
+pub fn find(name: &str) -> Option<&'static Flag> {
     flags().find(|flag| flag.name == name)
 }

@@ -6,6 +6,8 @@ use super::{Flag, Modes, OLD_NAME, Protects, switch, text};
 use crate::flags::post_quantum;
 
 /// TLS on the client ports.
+// The URLs decide whether a port has TLS, and such a port does not start without a key pair. So a
+// pair that is missed weakens only a port that would sign its own.
 pub(super) const CLIENT_FLAGS: &[Flag] = &[
     text(
         "cert-file",
@@ -15,7 +17,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         Protects::Access,
         |draft, value| set_text(&mut draft.client_tls.cert_file, value),
         "The server certificate for https:// client URLs. Reloaded when it changes.",
-    ),
+    )
+    .needs(&["auto-tls"]),
     text(
         "key-file",
         "FILE",
@@ -24,7 +27,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         Protects::Access,
         |draft, value| set_text(&mut draft.client_tls.key_file, value),
         "The private key of --cert-file.",
-    ),
+    )
+    .needs(&["auto-tls"]),
     text(
         "trusted-ca-file",
         "FILE",
@@ -79,7 +83,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         Protects::Access,
         |draft, value| set_bool(&mut draft.client_tls.is_self_signed, value),
         "Generate a self-signed certificate if --cert-file is not set. Clients cannot verify it.",
-    ),
+    )
+    .needs(&[]),
     text(
         "client-cert-file",
         "FILE",
@@ -111,7 +116,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         |draft, value| set_text(&mut draft.peer_tls.cert_file, value),
         "The certificate for incoming and outgoing https:// peer connections. Reloaded when it \
          changes.",
-    ),
+    )
+    .needs(&["peer-auto-tls"]),
     text(
         "peer-key-file",
         "FILE",
@@ -120,7 +126,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         Protects::Access,
         |draft, value| set_text(&mut draft.peer_tls.key_file, value),
         "The private key of --peer-cert-file.",
-    ),
+    )
+    .needs(&["peer-auto-tls"]),
     text(
         "peer-trusted-ca-file",
         "FILE",
@@ -218,7 +225,8 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         |draft, value| set_bool(&mut draft.peer_tls.is_self_signed, value),
         "Encrypt peer traffic with self-signed certificates if --peer-cert-file is not set. \
          Peers are not authenticated.",
-    ),
+    )
+    .needs(&[]),
 ];
 
 /// Settings for both kinds of port.
@@ -318,7 +326,8 @@ fn algorithms(setting: &mut Vec<String>, value: &str) -> Result<(), ValueError> 
     set_list(setting, value)
 }
 
-pub(super) fn set_bool(setting: &mut bool, value: &str) -> Result<(), ValueError> {
+/// The setter of a switch.
+pub fn set_bool(setting: &mut bool, value: &str) -> Result<(), ValueError> {
     *setting = values::boolean(value)?;
     Ok(())
 }

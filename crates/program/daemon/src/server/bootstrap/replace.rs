@@ -20,11 +20,11 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use quorate_assembly::{REPLACED_FILE, peer_hints};
 use quorate_cli_common::{flags::peer_urls::are_equivalent, logging::names};
+use quorate_duties::may_replace_again;
 use quorate_etcd_server::{ReplacementStatus, ServerConfig, fate_by};
 use quorate_host::{Identity, RecoveredIdentity, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
-use quorate_tikv_lifecycle::may_replace_again;
 use quorate_tls::Tls;
 use quorate_vfs::{RealVfs, Vfs, write_durably};
 use signal_hook::consts::{SIGINT, SIGTERM};

@@ -126,7 +126,7 @@ impl World {
     /// Records a member's start, and sometimes isolates it.
     pub(super) fn note_start(&mut self, member: usize) {
         let access = &mut self.access;
-        access.starts.insert(member, self.witness.committed());
+        access.starts.insert(member, self.checker.committed());
         access.started_last = member;
         let until = self.now + access.rng.below(CUT_OFF_NS_MAX);
         if access.rng.chance(CUT_OFF_PPM) && self.now > SECOND && self.provokes(Focus::Access) {
@@ -154,7 +154,7 @@ impl World {
         let Some(one) = self.members.get(member).filter(|one| one.paused_until <= now) else {
             return Ok(());
         };
-        let position = Position { committed: self.witness.committed(), applied: index };
+        let position = Position { committed: self.checker.committed(), applied: index };
         let (mut outcome, mut has_polled) = (Ok(()), false);
         access.calls.retain_mut(|call| {
             if call.record.member != member || !call.alarm.take() {
@@ -224,7 +224,7 @@ impl World {
         let Some(reader) = self.data_reader(member) else { return };
         let Some(running) = self.members.get(member).and_then(|one| one.served()) else { return };
         let opened =
-            Position { committed: self.witness.committed(), applied: reader.applied().index };
+            Position { committed: self.checker.committed(), applied: reader.applied().index };
         let start = self.access.starts.get(&member).copied().unwrap_or(0);
         let (reply, exchange) = (Reply::Done, Arc::<Exchange>::default());
         let front = Arc::clone(&running.front);

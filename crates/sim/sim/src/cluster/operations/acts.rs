@@ -244,7 +244,8 @@ impl Deployment {
     /// Gives an order about sites. The inner error is the server's refusal.
     fn order(&mut self, change: &SiteChange) -> Result<Result<(), ServerError>> {
         self.eventually(Judge::Liveness, "give an order about sites", |this| {
-            let sites = Arc::clone(this.any_process()?.member.sites());
+            let sites = quorate_sites_daemon::driver_of(&this.any_process()?.member);
+            let sites = Arc::clone(sites.context("the member lacks sites")?);
             let command = Some(SiteCommand::new(0, change.clone()));
             let request = AdminRequest { command, listing: None };
             match this.datacenter.wait(sites.administer(Some(Caller::certified(ROOT)), request))? {

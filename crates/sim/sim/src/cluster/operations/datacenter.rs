@@ -10,12 +10,13 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use crate::network::{self, MemoryNetwork};
 use anyhow::{Context as _, Result, ensure};
-use quorate_assembly::{LinkEvent, MemoryNetwork};
 use quorate_host::Identity;
 use quorate_net::handshake::CallerStanding;
 use quorate_node::Admission;
 use quorate_raft::{Mono, NodeId};
+use quorate_tikv_daemon::LinkEvent;
 use quorate_vfs::{CrashStyle, MemoryVfs};
 
 use super::{
@@ -219,7 +220,7 @@ impl Datacenter {
         }
         for (to, packet) in outbox.take_packets() {
             if let Some(receiver) = self.receiver(from, to)
-                && let Some(regions) = receiver.member.regions()
+                && let Some(regions) = network::regions(&receiver.member)
             {
                 regions.inbox().packet(id, packet);
                 receiver.has_store_input = true;

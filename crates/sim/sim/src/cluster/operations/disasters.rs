@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, Result};
 use quorate_engine::Engine;
-use quorate_etcd_api::{handle::snapshot::snapshot, standby};
+use quorate_etcd_api::handle::{snapshot::snapshot, standby};
 use quorate_etcd_archive::{Goal, Restore};
 use quorate_etcd_disk::backup::{Database, NewMember, restore};
 use quorate_etcd_kv::{

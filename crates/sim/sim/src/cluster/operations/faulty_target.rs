@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::network::BucketFault;
 use anyhow::{Context, Result, ensure};
-use quorate_assembly::BucketFault;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{Catalog, promise::Promise};
 

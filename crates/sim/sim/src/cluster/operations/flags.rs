@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use quorate_etcd_api::{
-    sites::UplinkConfig,
-    standby::{FeedConfig, SourceConfig, StandbyConfig},
-};
+use quorate_advice_runner::AdviceFlags;
+use quorate_backups_daemon::{ArchiveSettings, BackupSchedule};
 use quorate_etcd_kv::{COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_STORES};
 use quorate_etcd_server::ServerConfig;
+use quorate_etcd_standby::{FeedConfig, SourceConfig, StandbyConfig};
+use quorate_sites_uplink::UplinkConfig;
+use quorate_tikv_daemon::TikvSettings;
 
 use crate::{
     cluster::{bugs, member::peer_urls},
@@ -118,19 +119,19 @@ impl Flags {
             advertise_client_urls: client_urls(&[number]),
             new_cluster_level: self.level,
             forces_new_cluster: self.forces_new_cluster,
-            advice: self.advice.to_owned(),
             wal_segment_bytes: Some(SEGMENT_BYTES),
             ..ServerConfig::default()
         };
         // Its default depends on the machine.
         config.limits.slices_at_once = 1;
-        config.tikv.is_enabled = self.has_regions;
-        config.backups.archive.to = self.has_archive.then(|| ARCHIVE.to_owned());
+        self.advice.clone_into(&mut config.extensions.edit::<AdviceFlags>().advice);
+        config.extensions.edit::<TikvSettings>().is_enabled = self.has_regions;
+        archive(&mut config).to = self.has_archive.then(|| ARCHIVE.to_owned());
         match &self.role {
             Role::Main => {}
             Role::StandbyOf(source) => {
                 let feed = FeedConfig { urls: client_urls(source), credentials_file: None };
-                config.standby = Some(StandbyConfig {
+                config.extensions.set(StandbyConfig {
                     source: SourceConfig::Quorate(feed),
                     tls: None,
                     compare_interval: Duration::from_secs(2),
@@ -138,20 +139,24 @@ impl Flags {
             }
             Role::SiteOf(parent) => {
                 let urls = client_urls(parent);
-                config.uplink = Some(UplinkConfig { name: SITE.to_owned(), urls, tls: None });
+                config.extensions.set(UplinkConfig { name: SITE.to_owned(), urls, tls: None });
             }
         }
         if let Some(seed) = self.limits {
             lower_limits(&mut config, &mut Rng::new(seed));
         }
         if let Some(retention) = self.brisk_retention {
-            let archive = &mut config.backups.archive;
+            let archive = archive(&mut config);
             (archive.interval, archive.retention) = (Duration::from_millis(200), retention);
             archive.base_interval = Duration::from_secs(6);
         }
         bugs::switch_on(&mut config, self.mutant);
         config
     }
+}
+
+fn archive(config: &mut ServerConfig) -> &mut ArchiveSettings {
+    &mut config.extensions.edit::<BackupSchedule>().archive
 }
 
 /// Lowers each limit in half of the cases, so far that a short run reaches it.
@@ -162,9 +167,9 @@ fn lower_limits(config: &mut ServerConfig, rng: &mut Rng) {
         |it| it.memtable_bytes = 2_000,
         |it| it.store_limits.run_bytes_max = 1,
         |it| it.feed_buffer_bytes = 2_000,
-        |it| it.backups.archive.interval = Duration::from_millis(200),
-        |it| it.backups.archive.base_interval = Duration::from_secs(3),
-        |it| it.backups.archive.retention = Duration::from_secs(5),
+        |it| archive(it).interval = Duration::from_millis(200),
+        |it| archive(it).base_interval = Duration::from_secs(3),
+        |it| archive(it).retention = Duration::from_secs(5),
     ];
     for lower in lowerings {
         if rng.chance(500_000) {

@@ -2,13 +2,15 @@
 
 use std::sync::{Arc, atomic::AtomicU64};
 
+use crate::network::{MemoryNetwork, extensions, regions};
 use anyhow::{Result, bail};
-use quorate_assembly::{LinkEvent, Member, MemoryNetwork, Process, SteppedTasks};
+use quorate_assembly::{Member, Process, SteppedTasks};
 use quorate_etcd_api::Front;
 use quorate_etcd_kv::auth::{Caller, ROOT};
 use quorate_etcd_server::{Handle, ServerConfig, Started};
 use quorate_host::{Identity, NeverYield};
 use quorate_raft::{Mono, NodeId};
+use quorate_tikv_daemon::LinkEvent;
 use quorate_vfs::MemoryVfs;
 
 use super::flags::Flags;
@@ -61,7 +63,7 @@ impl Node {
         let backlog = OwnBacklog(Arc::default());
         let wall_zero_ms = WALL_ZERO_MS.saturating_add_signed(self.clock_error_ms);
         let ports = outbox.ports(tasks.runtime(clock, wall_zero_ms, seed), &self.disk, network);
-        let process = Process::start(&self.config(), Arc::default(), ports)?;
+        let process = Process::start(&self.config(), Arc::default(), ports, extensions())?;
         let metrics = Arc::clone(&process.metrics);
         let (loops, ()) = process.open_member(
             self.identity.clone(),
@@ -70,12 +72,12 @@ impl Node {
             Arc::new(NeverYield),
             |_| Ok(()),
         )?;
-        let rebuild = Box::new(|| Err("a simulated member is not rebuilt".to_owned()));
-        let mut member = Member::start(process, &loops.handle, None, rebuild)?;
+        let rebuild = Arc::new(|| Err("a simulated member is not rebuilt".to_owned()));
+        let mut member = Member::start(process, &loops.handle, rebuild)?;
         let front = Front::new(loops.handle.clone(), member.settings(), metrics);
         let front = Arc::new(front.for_caller(Some(Caller::certified(ROOT))));
         network.attach(&member, &front)?;
-        member.open_store()?;
+        member.open()?;
         self.running =
             Some(Running { member, front, outbox, has_store_input: false, loops, tasks, backlog });
         Ok(())
@@ -144,7 +146,7 @@ impl Running {
             LinkEvent::Down => self.handle().peer_disconnected(peer),
             LinkEvent::Gone => self.handle().peer_gone(peer),
         }
-        if let Some(regions) = self.member.regions() {
+        if let Some(regions) = regions(&self.member) {
             regions.inbox().link(peer, event);
         }
     }

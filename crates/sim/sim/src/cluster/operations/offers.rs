@@ -145,7 +145,7 @@ impl Deployment {
 
     fn reports_loss(&self) -> bool {
         let running = self.members.iter().filter_map(|it| self.datacenter.process(*it).ok());
-        let reports = running.map(|it| it.member.process().metrics.subsystems.examine());
+        let reports = running.map(|it| it.member.process.metrics.subsystems.examine());
         reports.flat_map(|report| report.findings).any(|it| LOSS_CODES.contains(&it.code.as_str()))
     }
 

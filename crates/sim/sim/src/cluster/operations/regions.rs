@@ -5,8 +5,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use http_body_util::Full;
-use quorate_assembly::Backends;
 use quorate_rpc::{ReplyBody, RequestBody};
+use quorate_tikv_daemon::Backends;
 use quorate_tikv_pd::{PdAgent, PdBug, region_meta};
 use quorate_tikv_proto::kvrpcpb::{self, ApiVersion, RawGetRequest, RawPutRequest};
 use quorate_tikv_region::PLACEMENT_REGION;
@@ -20,7 +20,9 @@ use crate::{
 };
 
 fn backends(process: &Running) -> Result<&Backends> {
-    process.member.regions().and_then(|it| it.backends()).context("the store is not open")
+    crate::network::regions(&process.member)
+        .and_then(|it| it.backends())
+        .context("the store is not open")
 }
 
 impl Deployment {

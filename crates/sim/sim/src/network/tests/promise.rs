@@ -12,7 +12,8 @@ use quorate_etcd_archive::{
 use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY, Setting, SettingRequest};
 
 use super::{World, config, disk, put};
-use crate::Member;
+use quorate_assembly::Member;
+use quorate_backups_daemon::BackupSchedule;
 
 struct Scene {
     world: World,
@@ -26,7 +27,7 @@ impl Scene {
     fn new(level: u8, base_interval: Duration, retention: Duration) -> Self {
         let (mut world, mut config) = (World::default(), config("a"));
         config.new_cluster_level = level;
-        let archive = &mut config.backups.archive;
+        let archive = &mut config.extensions.edit::<BackupSchedule>().archive;
         (archive.to, archive.interval) = (Some("bucket".into()), Duration::from_millis(50));
         (archive.base_interval, archive.retention) = (base_interval, retention);
         let (member, front) = world.start(&config, &disk(256)).unwrap();
@@ -52,7 +53,7 @@ impl Scene {
     }
 
     fn await_findings(&mut self, codes: &[&str]) {
-        let subsystems = &self.member.process().metrics.subsystems;
+        let subsystems = &self.member.process.metrics.subsystems;
         self.world.until(|| {
             let found = subsystems.examine().findings.into_iter().map(|it| it.code);
             found.filter(|code| code.starts_with("archive")).collect::<Vec<_>>() == codes
@@ -60,12 +61,12 @@ impl Scene {
     }
 
     fn await_promise(&mut self, holds: impl Fn(&Promise) -> bool) {
-        self.world.until(|| holds(&Promise::read(&self.member.handle().reader()).unwrap()));
+        self.world.until(|| holds(&Promise::read(&self.member.handle.reader()).unwrap()));
     }
 
     fn accept(&mut self) {
         let Setting { version, value } =
-            self.member.handle().reader().setting(PROMISE_SETTING).unwrap();
+            self.member.handle.reader().setting(PROMISE_SETTING).unwrap();
         let mut promise = Promise::parse(&value);
         promise.accept_losses();
         let replace = Some(Setting { version, value: promise.encode_to_vec().into() });
@@ -119,7 +120,7 @@ fn expiry_is_no_loss_and_a_loss_ages_out() {
     let mut scene =
         Scene::new(FEATURE_LEVEL_PROMISES, Duration::from_secs(2), Duration::from_secs(9));
     let (first, target) = (scene.names("/bases/").remove(0), Arc::clone(&scene.target));
-    let subsystems = &scene.member.process().metrics.subsystems;
+    let subsystems = &scene.member.process.metrics.subsystems;
     scene.world.until(|| {
         assert!(subsystems.examine().findings.iter().all(|it| !it.code.starts_with("archive")));
         target.get(&first).unwrap().is_none()

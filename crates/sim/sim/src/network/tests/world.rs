@@ -20,7 +20,8 @@ use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
 use quorate_vfs::MemoryVfs;
 
-use crate::{Member, MemoryNetwork, Ports, Process, Runtime, SteppedTasks, StorePeers};
+use crate::network::{MemoryNetwork, extensions};
+use quorate_assembly::{Member, Ports, Process, Runtime, SteppedTasks, StorePeers};
 
 pub(super) const WALL_ZERO_MS: u64 = 1_800_000_000_000;
 const STEP_NS: u64 = 10_000_000;
@@ -87,11 +88,11 @@ impl World {
             runtime,
             data_vfs: Arc::new(disk.clone()),
             volumes: Arc::new(disk.clone()),
-            dialer: self.network.dialer(),
+            dialers: self.network.dialers(),
             stores: Arc::clone(&self.wire) as _,
             on_failure: Arc::new(|error| panic!("{error:#}")),
         };
-        Process::start(config, Arc::default(), ports).unwrap()
+        Process::start(config, Arc::default(), ports, extensions()).unwrap()
     }
 
     /// Starts a member, and waits until it serves.
@@ -106,13 +107,13 @@ impl World {
         let (started, ()) =
             process.open_member(identity(config)?, alone.clone(), alone, turns, |_| Ok(()))?;
         let metrics = Arc::clone(&process.metrics);
-        let rebuild = Box::new(|| Err("it is alone".to_owned()));
-        let mut member = Member::start(process, &started.handle, None, rebuild)?;
-        member.open_store()?;
+        let rebuild = Arc::new(|| Err("it is alone".to_owned()));
+        let mut member = Member::start(process, &started.handle, rebuild)?;
+        member.open()?;
         let front = Arc::new(Front::new(started.handle.clone(), member.settings(), metrics));
         self.network.attach(&member, &front)?;
         self.loops.push(started);
-        self.until(|| member.handle().serves());
+        self.until(|| member.handle.serves());
         Ok((member, front))
     }
 

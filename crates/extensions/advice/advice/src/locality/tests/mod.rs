@@ -6,7 +6,7 @@ mod topology;
 
 use crate::locality::{Demand, Topology};
 
-const EXAMPLE: &str = include_str!("../../../../../../docs/topologies/three-regions.yaml");
+const EXAMPLE: &str = include_str!("../../../../../../../docs/topologies/three-regions.yaml");
 const WASHINGTON: usize = 0;
 const DALLAS: usize = 1;
 const FRANKFURT: usize = 2;

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use quorate_archive_target::Target;
+use quorate_ctl::print::{Answer, Lines, Table};
 use quorate_etcd_archive::{Catalog, Stretch};
 use serde::Serialize;
 
@@ -10,7 +11,6 @@ use super::{
     regions::{self, RegionStretch},
     shown_time,
 };
-use crate::print::{Answer, Lines, Table};
 
 /// The histories, oldest first.
 #[derive(Serialize)]

@@ -12,10 +12,10 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Subcommand;
 use quorate_archive_target::{Target, TargetUrl};
 use quorate_cli_common::CliError;
+use quorate_ctl::print::{self, Format};
 use quorate_etcd_archive::{Catalog, histories};
 
-pub(super) use crate::print::shown_time;
-use crate::print::{self, Format};
+pub(super) use quorate_ctl::print::shown_time;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ArchiveVerb {

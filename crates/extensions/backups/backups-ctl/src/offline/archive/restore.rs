@@ -10,6 +10,7 @@ use quorate_cli_common::{
     flags::human,
     progress::{ProgressReporter, ProgressUnit, files::Metered},
 };
+use quorate_ctl::{args::bad_arguments, offline::restore::RestoreArgs};
 use quorate_engine::Engine;
 use quorate_etcd_archive::{Catalog, Error, Goal, Restore};
 use quorate_etcd_disk::backup::{Database, NewMember};
@@ -22,7 +23,7 @@ use super::{
     shown_time,
     unnamed::UnnamedFile,
 };
-use crate::{args::bad_arguments, offline::restore::RestoreArgs};
+use crate::encryption::Decrypt;
 
 #[derive(Debug, Args)]
 #[command(
@@ -136,7 +137,7 @@ pub(in crate::offline) fn load(
     let progress = ProgressReporter::begin("download full copy", ProgressUnit::Bytes, None);
     let mut reached = progress.end(restore.download(copy.file()))?.revision;
     let database = Database::open_backup(&Metered(copy), Path::new(UnnamedFile::PATH))?;
-    let mut store = crate::offline::load(&database, engine)?;
+    let mut store = quorate_ctl::offline::load(&database, engine)?;
     drop(database);
     let revisions = restore.moment().revision.abs_diff(reached);
     let progress = ProgressReporter::begin(

@@ -8,6 +8,11 @@ use std::{
 use anyhow::{Context, Result, bail};
 use quorate_archive_target::Target;
 use quorate_cli_common::progress::files;
+use quorate_ctl::{
+    backup_file::refuse_foreign,
+    backup_keys::{DecryptionArgs, kind_of},
+    backup_scratch::check_room,
+};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{Error, copies::FullCopy};
 use quorate_text::FileKind;
@@ -15,12 +20,7 @@ use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
 
 use crate::{
-    backup_copy,
-    backup_file::refuse_foreign,
-    backup_keys::{DecryptionArgs, kind_of},
-    backup_manifest::WholeBackup,
-    backup_scratch::check_room,
-    offline::whole_backup::restore::BackupFiles,
+    encryption::Decrypt, fetch, manifest::WholeBackup, offline::whole_backup::restore::BackupFiles,
 };
 
 /// A backup of one moment. Fields that only a full read would tell are `None`.
@@ -157,7 +157,7 @@ impl SavedCopy {
                 let made = RealVfs.create_dir_all(scratch);
                 made.with_context(|| format!("make the directory {}", scratch.display()))?;
                 check_room(scratch, self.size_bytes)?;
-                let download = backup_copy::fetch(&**target, copy, scratch)?;
+                let download = fetch::fetch(&**target, copy, scratch)?;
                 Ok((BackupFiles::of(&WholeBackup::open(download.path())?), Some(download)))
             }
         }

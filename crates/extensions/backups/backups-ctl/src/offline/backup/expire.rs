@@ -14,6 +14,10 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_archive_target::{Error, Page, Target};
 use quorate_cli_common::{CliError, flags::human};
+use quorate_ctl::{
+    args::bad_arguments,
+    print::{self, Answer, Format, Lines},
+};
 use quorate_etcd_archive::{
     Expiry, copies,
     copy_expiry::{abandoned_copies, expired_copies},
@@ -23,11 +27,7 @@ use quorate_etcd_archive::{
 use quorate_tikv_backup::RegionArchive;
 use serde::Serialize;
 
-use crate::{
-    args::bad_arguments,
-    backup_upload::{location, now_ms},
-    print::{self, Answer, Format, Lines},
-};
+use crate::upload::{location, now_ms};
 
 /// The time between two full copies of the regions counts as this much at most, as for a member
 /// with the default interval.

@@ -5,6 +5,11 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_archive_target::Target;
 use quorate_cli_common::logging::{self, LogConfig, LogFormat};
+use quorate_ctl::{
+    backup_scratch::check_room,
+    backup_source::{Moment, Origin, Reach, RestoredKeys, SourceArgs},
+    offline::restore::open_keys,
+};
 use quorate_engine::Engine;
 use quorate_etcd_archive::{Catalog, Goal, Restore, Stretch};
 use quorate_storage::{EngineConfig, RedbEngine};
@@ -16,14 +21,21 @@ use super::{
     verify::STATE_SIZE_FACTOR,
 };
 use crate::{
-    backup_scratch::check_room,
-    backup_source::{Origin, Reach, RestoredKeys, SourceArgs},
-    offline::{self, archive::restore as archive, restore::open_keys},
+    encryption::Decrypt,
+    offline::{self, archive::restore as archive},
 };
 
-/// See [`RestoreKeys`](crate::backup_source::RestoreKeys).
+/// See [`RestoreKeys`](quorate_ctl::backup_source::RestoreKeys).
 pub(crate) fn restore_keys(args: &SourceArgs, reach: Reach, dir: &Path) -> Result<RestoredKeys> {
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
+    let goal_at = |moment| match moment {
+        Moment::Revision(revision) => Goal::Revision(revision),
+        Moment::Time(time_ms) => Goal::Time(time_ms),
+    };
+    let reach = match reach {
+        Reach::State(at) => Reach::State(at.map(goal_at)),
+        Reach::Changes(since) => Reach::Changes(since.map(goal_at)),
+    };
     let source = Source::open(args.from.as_deref().context("give --from BACKUP")?)?;
     let (history, copy) = (args.history.as_deref(), args.copy.as_deref());
     let is_single =
@@ -91,7 +103,7 @@ fn of_history(
     args: &SourceArgs,
     target: &dyn Target,
     catalog: &Catalog,
-    reach: Reach,
+    reach: Reach<Goal>,
     dir: &Path,
 ) -> Result<RestoredKeys> {
     let (identities, mut warnings) = (args.decryption.identities()?, Vec::new());

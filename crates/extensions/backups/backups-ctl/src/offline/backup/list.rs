@@ -6,15 +6,13 @@ use anyhow::{Context, Result};
 use clap::Args;
 use quorate_archive_target::Target;
 use quorate_cli_common::{go, output::listed};
+use quorate_ctl::print::{Answer, Lines, Table};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{Catalog, Lineage, Offer, Stretch};
 use serde::Serialize;
 
 use super::{copy::SavedCopy, source::Source};
-use crate::{
-    offline::archive::{regions, shown_time},
-    print::{Answer, Lines, Table},
-};
+use crate::offline::archive::{regions, shown_time};
 
 const EXAMPLES: &str = "Examples:
   quorate backup list /srv/backups

@@ -20,11 +20,9 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use quorate_cli_common::{CliError, configured_member::ConfigReader};
+use quorate_ctl::print::{self, Format};
 
-use crate::{
-    backup_manifest::WholeBackup,
-    print::{self, Format},
-};
+use crate::manifest::WholeBackup;
 
 const SOURCE_HELP: &str =
     "A repository (a directory or a bucket's URL), or an older backup's file or directory";

@@ -3,16 +3,15 @@
 use std::io::{self, ErrorKind};
 
 use quorate_cli_common::CliError;
-use quorate_etcd_archive::Error as KeysError;
-use quorate_tikv_backup::Error as RegionsError;
-use serde::Serialize;
-
-use crate::backup_scratch::NoRoom;
-use crate::{
+use quorate_ctl::{
     args::coded,
+    backup_scratch::NoRoom,
     exit,
     print::{Answer, Lines, Table},
 };
+use quorate_etcd_archive::Error as KeysError;
+use quorate_tikv_backup::Error as RegionsError;
+use serde::Serialize;
 
 #[derive(Default, Serialize)]
 pub(super) struct Report {

@@ -12,6 +12,7 @@ use quorate_cli_common::{
     configured_member::{ConfigReader, ConfiguredMember},
     output,
 };
+use quorate_ctl::args::bad_arguments;
 use quorate_etcd_archive::Moment;
 use quorate_etcd_disk::backup::NewMember;
 
@@ -20,12 +21,9 @@ use super::{
     copy::{Place, SavedCopy},
     source::Source,
 };
-use crate::{
-    args::bad_arguments,
-    offline::{
-        archive::{self, lineage::Descent, restore::ArchiveRestoreArgs, shown_time},
-        whole_backup,
-    },
+use crate::offline::{
+    archive::{self, lineage::Descent, restore::ArchiveRestoreArgs, shown_time},
+    whole_backup,
 };
 
 const EXAMPLES: &str =

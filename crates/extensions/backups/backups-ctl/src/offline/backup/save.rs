@@ -5,15 +5,19 @@ use std::path::PathBuf;
 use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 use quorate_archive_target::TargetUrl;
 use quorate_cli_common::CliError;
+use quorate_ctl::{
+    args::{Global, bad_arguments},
+    backup_keys::EncryptionArgs,
+    print::{self, Format},
+};
 use quorate_etcd_archive::copies;
 
 use crate::{
-    args::{Global, bad_arguments},
-    backup_keys::EncryptionArgs,
-    backup_upload::{CopyUpload, keep_name, location, staging_dir},
+    encryption::Encrypt,
     offline::whole_backup::save::StoppedSave,
-    print::{self, Format},
-    verbs::{tikv::backup::PaceArgs, whole_backup::save_running},
+    regions::PaceArgs,
+    upload::{CopyUpload, keep_name, location, staging_dir},
+    verbs::whole_backup::save_running,
 };
 
 const EXAMPLES: &str = "Examples:

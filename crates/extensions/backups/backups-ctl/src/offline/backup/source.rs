@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_archive_target::{Target, TargetUrl};
 use quorate_cli_common::datadir::{JOINED_STORE_DIR, etcd_dir::EtcdDir, holds_member};
+use quorate_ctl::{backup_file::MANIFEST, backup_keys::kind_of};
 use quorate_etcd_archive::{
     Catalog, Error,
     copies::{self, FullCopy},
@@ -21,7 +22,7 @@ use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_text::FileKind;
 
 use super::{copy::SavedCopy, scheduled};
-use crate::{backup_file::MANIFEST, backup_keys::kind_of, backup_manifest::WholeBackup};
+use crate::manifest::WholeBackup;
 
 /// The entries of a directory without backups that are inspected for a hint.
 const HINT_ENTRIES_MAX: usize = 64;

@@ -14,6 +14,12 @@ use quorate_cli_common::{
     datadir::PENDING_REGIONS,
     progress::{ProgressReporter, ProgressUnit, stages},
 };
+use quorate_ctl::{
+    backup_keys::DecryptionArgs,
+    backup_scratch::{check_room, with_scratch},
+    offline::restore::open_keys,
+    print::{self, Format},
+};
 use quorate_etcd_archive::{Catalog, Goal, Leg, Restore};
 use quorate_etcd_disk::backup::hash_kv;
 use quorate_etcd_kv::{HashKv, Store};
@@ -27,9 +33,7 @@ use super::{
     source::Source,
 };
 use crate::{
-    backup_keys::DecryptionArgs,
-    backup_scratch::{check_room, with_scratch},
-    backup_settings::RegionSettings,
+    encryption::Decrypt,
     offline::{
         self,
         archive::{
@@ -37,10 +41,9 @@ use crate::{
             restore::{self as archive, GoalArgs},
             shown_time,
         },
-        restore::open_keys,
     },
-    print::{self, Format},
-    verbs::tikv::backup as region_files,
+    region_settings::RegionSettings,
+    regions as region_files,
 };
 
 const EXAMPLES: &str = "Without a goal, it checks everything that `quorate backup list` offers.

@@ -8,15 +8,15 @@ use std::{
 };
 
 use anyhow::{Result, bail, ensure};
+use quorate_bft_ctl::directory;
 use quorate_cli_common::datadir::{
     JOINED_STORE_DIR, PENDING_REGIONS, STORE_DIR, etcd_dir::EtcdDir, member_dir,
 };
+use quorate_ctl::offline::{disk, open_stopped};
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{self, StoppedMember};
 use quorate_host::{DataDirError, RecoveredIdentity};
 use quorate_tikv_store::StoppedStore;
-
-use crate::offline::{bft, disk, open_stopped};
 
 /// The contents of the given directories.
 #[derive(Debug, Default)]
@@ -118,7 +118,7 @@ impl StoppedCluster {
     }
 
     fn add_bft_member(&mut self, dir: &Path) -> Result<()> {
-        match bft::open(dir) {
+        match directory::open(dir) {
             Ok(member) => {
                 self.require_same("cluster id", member.cluster_id(), dir)?;
                 self.bft_members.push(member);

@@ -16,17 +16,18 @@ use quorate_cli_common::{
     datadir::{PENDING_REGIONS, PENDING_SETTINGS},
     output,
 };
+use quorate_ctl::{
+    args::bad_arguments,
+    offline::{load, restore::RestoreArgs},
+};
 use quorate_duties::BackupPart;
 use quorate_etcd_disk::backup::NewMember;
 use quorate_etcd_kv::Store;
 use quorate_vfs::{RealVfs, Vfs};
 
 use crate::{
-    args::bad_arguments,
-    backup_manifest::WholeBackup,
-    backup_settings::RegionSettings,
-    offline::{archive::lineage::Descent, load, restore::RestoreArgs},
-    verbs::tikv::backup as regions,
+    manifest::WholeBackup, offline::archive::lineage::Descent, region_settings::RegionSettings,
+    regions,
 };
 
 /// The files of one moment.

@@ -8,6 +8,10 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use quorate_age::BackupRecipients;
 use quorate_cli_common::progress::{ProgressReporter, ProgressUnit, stages};
+use quorate_ctl::{
+    backup_file::{draft_of, publish},
+    offline::import_export::scratch_for,
+};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::copies::FullCopy;
 use quorate_etcd_bft_server::StoppedBftMember;
@@ -19,13 +23,11 @@ use quorate_tikv_txn::LockOutcomes;
 
 use super::directories::StoppedCluster;
 use crate::{
-    backup_file::{draft_of, publish},
-    backup_keys::BackupSink,
-    backup_manifest::{BackupManifest, WholeBackup, WholeBackupDraft, shortened},
-    backup_settings::RegionSettings,
-    backup_upload::now_ms,
-    offline::import_export::{scratch_for, write_backup},
-    verbs::tikv::backup::check_written,
+    encryption::{BackupSink, write_backup},
+    manifest::{BackupManifest, WholeBackup, WholeBackupDraft, shortened},
+    region_settings::RegionSettings,
+    regions::check_written,
+    upload::now_ms,
 };
 
 /// The settings of a backup of stopped members and stores.
@@ -138,7 +140,7 @@ fn write_keys(
     let given: BTreeSet<_> = members.iter().map(|(_, id, _)| *id).collect();
     while let Some((dir, _, member)) = members.pop() {
         let (absent, is_newest) = (member.absent_majority(&given), Some(member.last()) == newest);
-        let written = scratch_for(&path, recipients).and_then(|(_home, engine)| {
+        let written = scratch_for(&path, recipients.is_some()).and_then(|(_home, engine)| {
             let store = stages::follow(|meter| member.newest(engine, meter))?;
             let has_table = store.reader().store_table()?.is_some();
             write_backup(&store, Provenance::default(), &path, recipients)?;

@@ -36,7 +36,7 @@ use quorate_tasks::{Moment, Runtime, Task};
 
 use self::{record::Record, upkeep::Upkeep};
 use super::{ArchiveTask, Archiving, TICK, milliseconds, regions::LOGICAL_BITS};
-use crate::Process;
+use quorate_assembly::Process;
 
 /// How often a member without `--archive-to` looks whether its cluster has a promise.
 const BYSTANDER_TICK: Duration = Duration::from_secs(1);

@@ -224,16 +224,19 @@ impl Target for Metered {
 
 #[cfg(test)]
 mod tests {
+    use quorate_archive_target::Directory;
     use quorate_etcd_archive::promise::Mark;
+    use quorate_tasks::SteppedTasks;
 
     use super::*;
-    use crate::{MemoryNetwork, SteppedTasks};
 
     #[test]
     fn scrub_keeps_to_its_rate_and_waits_for_its_verdicts_to_be_recorded() {
         let clock = Arc::new(AtomicU64::new(0));
         let runtime = SteppedTasks::default().runtime(Arc::clone(&clock), 0, 0);
-        let (target, mut promise) = (MemoryNetwork::default().archive("a"), Promise::default());
+        let home = tempfile::tempdir().unwrap();
+        let target: Arc<dyn Target> = Arc::new(Directory::new(home.path().into()));
+        let mut promise = Promise::default();
         promise.enter("h", Mark::default());
         promise.keys.known_until = 100;
         for index in 0..200 {

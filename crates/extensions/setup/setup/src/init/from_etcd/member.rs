@@ -12,7 +12,9 @@ use super::{
     Options, pod,
     source::{Source, Supervisor},
 };
-use crate::{flags::of_etcd::EtcdSettings, init::hosts::is_plain};
+use quorate_daemon::flags::of_etcd::EtcdSettings;
+
+use crate::init::hosts::is_plain;
 
 /// The flags of a port that clients call. Only the first has a counterpart for a take-over.
 pub(super) const CLIENT_LISTENERS: [&str; 3] =

@@ -25,7 +25,7 @@ use self::{
     source::{Source, Supervisor},
 };
 use super::texts::Backups;
-use crate::flags::{of_etcd::EtcdSettings, read_text, yaml_documents};
+use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text, yaml_documents};
 
 /// The flags of a move.
 #[derive(Debug, Args)]

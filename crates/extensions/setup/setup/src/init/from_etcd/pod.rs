@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Value, json};
 
 use super::source::{Source, Supervisor, arguments_of_etcd, beside};
-use crate::flags::of_etcd::EtcdSettings;
+use quorate_daemon::flags::of_etcd::EtcdSettings;
 
 fn text<'v>(value: &'v Value, pointer: &str) -> Option<&'v str> {
     value.pointer(pointer)?.as_str()

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::flags::{of_etcd::EtcdSettings, read_text};
+use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
 
 /// The program that keeps a member of etcd running.
 #[derive(Debug, PartialEq, Eq)]

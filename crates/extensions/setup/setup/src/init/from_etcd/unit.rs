@@ -5,10 +5,9 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 use super::source::{Source, Supervisor, arguments_of_etcd, beside};
-use crate::{
-    flags::{of_etcd::EtcdSettings, read_text},
-    init::hosts::is_plain,
-};
+use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
+
+use crate::init::hosts::is_plain;
 
 /// These change which variables, files or callers etcd sees, and Quorate's unit would lack them.
 const NOT_CARRIED: [&str; 13] = [

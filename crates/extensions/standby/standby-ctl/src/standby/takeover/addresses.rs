@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, anyhow, bail};
-use quorate_etcd_api::serve::ListenAddress;
+use quorate_ctl::client::session::Session;
 use quorate_etcd_kv::standby::SourceMember;
+use quorate_rpc::server::ListenAddress;
 
 use super::{rehearsal::StandbyMember, source::address};
-use crate::client::session::Session;
 
 /// A client URL of the source, and the addresses that its host stands for.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use quorate_ctl::client::session::CallError;
 use quorate_etcd_kv::standby::{Comparison, Fault, SourceMember, StandbyRecord, Verdict};
 use quorate_etcd_proto::etcdserverpb::AlarmRequest;
 use tonic::Code;
@@ -12,7 +13,7 @@ use super::{
     source::{Probe, Source, drop_shared_urls, failed},
     until,
 };
-use crate::{client::session::CallError, verbs::standby::ask};
+use crate::standby::ask;
 
 /// The comparisons that a check makes while a member's verdict is unknown. A member may lack the
 /// compared revision for a moment, or be compacting.

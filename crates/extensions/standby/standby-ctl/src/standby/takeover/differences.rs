@@ -10,15 +10,15 @@ use clap::ValueEnum;
 use hyper::{Request, StatusCode, client::conn::http1, header::HOST};
 use hyper_util::rt::TokioIo;
 use prost::Message;
+use quorate_ctl::client::{cause::Cause, metrics::Metrics, session::Session};
 use quorate_dial::Target;
-use quorate_etcd_api::{MESSAGE_OVERHEAD_BYTES, errors::EtcdError};
+use quorate_etcd_common::{MESSAGE_OVERHEAD_BYTES, errors::EtcdError};
 use quorate_etcd_kv::standby::{ClientTerms, SourceMember};
 use quorate_etcd_proto::etcdserverpb::{self as pb, compare, request_op};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::body::Body;
 
 use super::{Command, rehearsal::StandbyMember, say, source::failed};
-use crate::client::{cause::Cause, metrics::Metrics, session::Session};
 
 /// The size of the largest probe. A standby that admits more is not compared.
 const LARGEST_PROBE_BYTES: usize = 64 << 20;

@@ -5,13 +5,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use quorate_ctl::client::channel::Channel;
 use quorate_etcd_kv::standby::{
     ProbeCall, SourceMember, StandbyCall, StandbyRecord, StandbyRequest, TakeoverStage,
 };
 use quorate_etcd_proto::etcdserverpb as pb;
 
 use super::{Command, checks::check_link, rehearsal::StandbyMember, say, source::failed, until};
-use crate::client::channel::Channel;
 
 /// etcd adds no member until all others have been connected for 5 s.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);

@@ -11,10 +11,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_ctl::client::channel::Channel;
 use quorate_etcd_proto::etcdserverpb::{self as pb, LeaseCheckpoint};
 use tokio::{sync::oneshot, task::JoinSet, time};
-
-use crate::client::channel::Channel;
 
 /// The longest wait for the list, for the first round, and for one lease. Writes pause meanwhile.
 const LEASE_READING: Duration = Duration::from_millis(300);

@@ -20,6 +20,11 @@ use std::{
 use anyhow::{Context, ensure};
 use clap::Args;
 use quorate_cli_common::{CliError, flags, output};
+use quorate_ctl::{
+    args::{bad_arguments, coded},
+    client::{channel::Channel, session::Session},
+    exit,
+};
 use quorate_etcd_kv::standby::{
     Advance, SourceMember, StandbyCall, StandbyRecord, StandbyRequest, StandbyStatus, Takeover,
     TakeoverStage as Phase,
@@ -31,11 +36,6 @@ use self::{
     leases::LeaseReader,
     plan::{Goal, Plan, Standby, Step},
     source::{Source, failed},
-};
-use crate::{
-    args::{bad_arguments, coded},
-    client::{channel::Channel, session::Session},
-    exit,
 };
 
 /// The pause between two looks at an awaited condition.

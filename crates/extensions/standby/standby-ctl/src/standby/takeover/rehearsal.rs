@@ -1,13 +1,13 @@
 //! Tries beforehand, on every member, what a take-over needs after the fence.
 
 use anyhow::ensure;
+use quorate_ctl::client::channel::Channel;
 use quorate_etcd_kv::standby::{
     SourceMember, StandbyCall, StandbyRequest, StandbyStatus, StatusCall,
 };
 use quorate_etcd_proto::etcdserverpb::MemberListRequest;
 
 use super::{Command, addresses, differences, hook, say, source::failed};
-use crate::client::channel::Channel;
 
 /// A member of the standby that serves clients, with its own answer.
 #[derive(Debug)]

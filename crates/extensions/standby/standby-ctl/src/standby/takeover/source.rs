@@ -3,15 +3,14 @@
 use std::{collections::BTreeSet, io::ErrorKind, time::Duration};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use quorate_ctl::client::{
+    channel::Channel,
+    session::{CallError, Session},
+};
 use quorate_etcd_kv::standby::{SourceMember, Takeover};
 use quorate_etcd_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 use tokio::net::TcpStream;
 use tonic::codegen::http::Uri;
-
-use crate::client::{
-    channel::Channel,
-    session::{CallError, Session},
-};
 
 /// The longest wait for the alarms of a source that may have no quorum.
 const ALARMS_WAIT: Duration = Duration::from_secs(1);

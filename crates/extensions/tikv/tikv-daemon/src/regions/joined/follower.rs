@@ -15,14 +15,14 @@ use quorate_tikv_region::StoreId;
 use quorate_tls::Tls;
 use tokio::sync::Notify;
 
-use crate::{
+use crate::regions::{
+    cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
+    gate::Gate,
+    questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
+};
+use quorate_assembly::{
     Ports, StorePeers,
-    peers::peer_hints::{self, PeerHints},
-    regions::{
-        cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
-        gate::Gate,
-        questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
-    },
+    peer_hints::{self, PeerHints},
 };
 
 /// The polling interval. Members with a store cut it short when something changes.
@@ -189,8 +189,9 @@ impl Follower {
         address: &str,
         question: &StoreQuestion,
     ) -> anyhow::Result<StoreAnswer> {
-        let answer =
-            self.ports.dialer.ask_store(address, question.encode_to_vec(), REPLY_TIMEOUT).await?;
+        let answer = crate::dialer::of(&self.ports, self.tls.clone())
+            .ask_store(address, question.encode_to_vec(), REPLY_TIMEOUT)
+            .await?;
         let answer = StoreAnswerFrame::decode(answer.as_slice())?.answer;
         answer.ok_or_else(|| anyhow::anyhow!("its answer is of a later version"))
     }

@@ -11,10 +11,8 @@ use quorate_cli_common::datadir::JOINED_STORE_DIR;
 use quorate_node::DirectoryId;
 use quorate_vfs::{Open, VfsLock};
 
-use crate::{
-    Volumes,
-    regions::{checked_file, directory::StoreDirectory},
-};
+use crate::regions::{checked_file, directory::StoreDirectory};
+use quorate_assembly::Volumes;
 
 const ID_FILE: &str = "id";
 const RETIRED_FILE: &str = "retired";

@@ -36,7 +36,7 @@ use super::{
     need,
     questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
 };
-use crate::{Process, StoreInbox, directories::Directories, peers::peer_hints::PeerHints, space};
+use quorate_assembly::{Directories, Process, StoreInbox, peer_hints::PeerHints, space};
 
 /// All that the process of a joined store runs. It fails with [`Retired`] once it has left its
 /// cluster.
@@ -85,9 +85,11 @@ impl JoinedStore {
         };
         let asking = store.clone();
         let ask = async move { asking.follower.run(hints, &asking.driver.gate).await };
-        self.process.tasks.push(ports.spawn_vital("store-table", ask).context("start a thread")?);
+        self.process
+            .tasks
+            .push(ports.spawn_vital("store-table", Box::pin(ask)).context("start a thread")?);
         let drive = store.drive(Box::new(connect));
-        self.store = Some(ports.spawn_vital("tikv", drive).context("start a thread")?);
+        self.store = Some(ports.spawn_vital("tikv", Box::pin(drive)).context("start a thread")?);
         Ok(())
     }
 

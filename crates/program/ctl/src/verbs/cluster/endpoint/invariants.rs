@@ -3,12 +3,12 @@
 //! It changes nothing, and needs no leader. [`judge`] has the invariants.
 
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_common::invariants::{
+    ASK_AGAIN_AFTER, RaftReport, Ruling, StateHash, Survey, Surveyed, judge,
+};
 use quorate_etcd_proto::{
     etcdserverpb::HashKvRequest,
     inspect::{RaftRequest, RaftResponse},
-};
-use quorate_etcd_server::invariants::{
-    ASK_AGAIN_AFTER, RaftReport, Ruling, StateHash, Survey, Surveyed, judge,
 };
 use quorate_raft::NodeId;
 use serde::Serialize;

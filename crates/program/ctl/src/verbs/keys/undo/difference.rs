@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     args::prefix_range,
-    backup_source::{Reach, RestoreKeys},
+    backup_source::Reach,
     client::{channel::Channel, session::Session},
     print::{Answer, Lines, Table, json, shown_text, units::size},
 };
@@ -95,7 +95,6 @@ pub(super) async fn find(
     session: &Session,
     prefix: Bytes,
     args: &UndoArgs,
-    restore: RestoreKeys,
 ) -> Result<(Difference, NamedTempFile), CliError> {
     let (key, range_end) = prefix_range(&prefix);
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
@@ -104,7 +103,7 @@ pub(super) async fn find(
         // A wrong endpoint or a missing permission must not wait for a long restore.
         session.unary(&probe).await?;
     }
-    let backup = args.source.open(restore, Reach::State(args.to.map(Into::into))).await?;
+    let backup = args.source.open(Reach::State(args.to)).await?;
     let channel = session.connect().await?;
     let header = channel.unary(&probe).await?.header.unwrap_or_default();
     let Past { scan: mut past, revision: to_revision, warnings } = match &backup {

@@ -27,7 +27,7 @@ use self::plan::Plan;
 use super::moment::Moment;
 use crate::{
     args::{bad_arguments, coded},
-    backup_source::{RestoreKeys, SourceArgs},
+    backup_source::SourceArgs,
     client::{credentials::input_line, session::Session},
     exit,
     print::Format,
@@ -68,11 +68,7 @@ pub(crate) struct UndoArgs {
 }
 
 /// Shows the difference, or writes one, or on a terminal does both.
-pub(crate) async fn run(
-    session: &Session,
-    args: UndoArgs,
-    restore: RestoreKeys,
-) -> Result<(), CliError> {
+pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliError> {
     if matches!(session.format, Format::Table | Format::Protobuf) {
         return Err(coded(exit::FEATURE, "undo prints the formats simple, json and fields"));
     }
@@ -80,7 +76,7 @@ pub(crate) async fn run(
     let mut stop = StopSignals::listen()?;
     let path = match &args.apply {
         Some(path) => path.clone(),
-        None => match stop.cancels(show(session, &args, restore)).await? {
+        None => match stop.cancels(show(session, &args)).await? {
             Some(confirmed) => confirmed,
             None => return Ok(()),
         },
@@ -104,17 +100,13 @@ pub(crate) async fn run(
 }
 
 /// Shows the difference. Returns its plan if the user has confirmed it on a terminal.
-async fn show(
-    session: &Session,
-    args: &UndoArgs,
-    restore: RestoreKeys,
-) -> Result<Option<PathBuf>, CliError> {
+async fn show(session: &Session, args: &UndoArgs) -> Result<Option<PathBuf>, CliError> {
     let prefix = args.prefix.clone().unwrap_or_default();
     if prefix.is_empty() && !args.all_keys {
         return Err(bad_arguments("give a --prefix that is not empty, or --all-keys"));
     }
     let (mut difference, file) =
-        difference::find(session, crate::args::bytes(prefix), args, restore).await?;
+        difference::find(session, crate::args::bytes(prefix), args).await?;
     if difference.is_empty() {
         return session.show(&difference).map(|()| None);
     }

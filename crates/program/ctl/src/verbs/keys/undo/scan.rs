@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use anyhow::Context;
 use prost::Message;
 use quorate_cli_common::CliError;
-use quorate_etcd_api::errors::EtcdError;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_kv::{RangeStream, Reader};
 use quorate_etcd_proto::{
     etcdserverpb::{RangeRequest, RangeResponse},

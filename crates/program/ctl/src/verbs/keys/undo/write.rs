@@ -10,7 +10,7 @@ use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_etcd_api::errors::EtcdError;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::{
     etcdserverpb::{
         Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,

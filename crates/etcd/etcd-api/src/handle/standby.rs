@@ -1,0 +1,19 @@
+//! Quorate's own request to a standby.
+
+use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus};
+
+use crate::{backend::ServerError, front::Front, standby::StandbyLayer};
+
+/// Serves the call of an operator with the `root` role.
+pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatus, ServerError> {
+    let refused = |why: &str| ServerError::Refused(why.to_owned());
+    let layer = front.settings.layer::<dyn StandbyLayer>().cloned();
+    let layer = layer.ok_or_else(|| refused("a standby needs --consensus raft"))?;
+    let call = request.call.ok_or_else(|| refused("this call of a standby is not known"))?;
+    front.confirm_root().await?;
+    let is_read = matches!(call, StandbyCall::Status(_) | StandbyCall::Probe(_));
+    let status = layer.answer(call).await?;
+    let permitted = front.permitted(|access| access.root()).map_err(ServerError::from);
+    permitted.map_err(|error| if is_read { error } else { error.after_apply() })?;
+    Ok(status)
+}

@@ -1,0 +1,8 @@
+//! The versions of keys, as applying and reading find them: by key in the index, and by revision
+//! in the history.
+
+pub(crate) mod change_search;
+pub(crate) mod hash;
+pub(crate) mod history;
+pub(crate) mod index;
+pub(crate) mod read_view;

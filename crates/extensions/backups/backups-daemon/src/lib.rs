@@ -1,0 +1,116 @@
+//! Adds backups to a server: the flags `--backup-*` and `--archive-*`, scheduled backups (the
+//! threads `backups` and `restore`), the continuous backup (the tasks `archive*`), their findings
+//! and metrics, and their part of the checklist.
+
+mod archive;
+mod checklist;
+mod flags;
+mod scheduled;
+mod settings;
+
+use std::sync::LazyLock;
+
+use anyhow::Context;
+use quorate_assembly::{Extension, Member, MemberPart, Process, Runtime, StopStage, Stopping};
+use quorate_daemon::{
+    DaemonExtension, OtherMember,
+    flags::{Settings, table::Topic},
+};
+use quorate_duties::HealthReport;
+use quorate_etcd_api::metrics::Metrics;
+use quorate_etcd_member::BackupMetrics;
+use quorate_etcd_server::ServerConfig;
+
+use crate::archive::{ArchiveMetrics, ArchiveTask, OwnCluster, RegionArchiveMetrics};
+pub use crate::{
+    archive::ArchiveDialer,
+    settings::{ArchiveSettings, BackupSchedule},
+};
+
+/// The extension `backups`.
+#[derive(Debug)]
+pub struct Backups;
+
+impl Extension for Backups {
+    fn name(&self) -> &'static str {
+        "backups"
+    }
+
+    fn start_member(&self, member: &mut Member) -> anyhow::Result<()> {
+        let Member { process, handle, .. } = member;
+        let archive = archive::begin(process, handle).context("use --archive-to")?;
+        let promise = archive::keep_promise(process, handle, archive.as_ref())?;
+        process.observers.extend(promise);
+        let runtime = process.ports.runtime.clone();
+        member.add_part(Box::new(ArchivePart { archive, runtime }));
+        Ok(())
+    }
+}
+
+impl DaemonExtension for Backups {
+    fn flags(&self) -> &'static [Topic] {
+        &[
+            Topic { rank: 60, heading: "Scheduled backups", flags: flags::scheduled::FLAGS },
+            Topic { rank: 70, heading: "Continuous backup", flags: flags::archive::FLAGS },
+        ]
+    }
+
+    fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {
+        let schedule: &mut BackupSchedule = settings.server.extensions.edit();
+        schedule.given_flags = settings.given.iter().copied().collect();
+        schedule.check_keys()?;
+        schedule.check_counts()
+    }
+
+    fn register_metrics(&self, metrics: &Metrics) {
+        metrics.registry.group::<ArchiveMetrics>();
+        metrics.registry.group::<RegionArchiveMetrics>();
+        metrics.registry.group::<BackupMetrics>();
+    }
+
+    fn check_setup(&self, config: &ServerConfig, is_member: bool, report: &mut HealthReport) {
+        if is_member {
+            report.check("scheduled backups", checklist::weak_backups(config));
+        }
+    }
+
+    fn before_ports(&self, member: &mut Member, _: &Settings) -> anyhow::Result<()> {
+        let Process { config, metrics, .. } = &member.process;
+        scheduled::begin(config, &member.handle, metrics).context("use --backup-dir")
+    }
+
+    fn join_other_mode(&self, member: &mut OtherMember<'_>) -> anyhow::Result<()> {
+        let Process { config, metrics, .. } = member.process;
+        let handle = member.handle.downcast_ref().context("this mode takes no backups")?;
+        scheduled::begin_bft(config, handle, metrics).context("use --backup-dir")
+    }
+}
+
+/// A member's continuous backup, until it has stopped.
+#[derive(Debug)]
+struct ArchivePart {
+    archive: Option<ArchiveTask>,
+    runtime: Runtime,
+}
+
+impl MemberPart for ArchivePart {
+    fn stop<'a>(&'a mut self, stage: StopStage, step: &'a dyn Fn(&'static str)) -> Stopping<'a> {
+        Box::pin(async move {
+            // The regions are read through the client port, so it must still be open.
+            if let Some(archive) = self.archive.as_ref().filter(|_| stage == StopStage::Serving) {
+                step("archive the last changes");
+                archive.archive_last_moment().await;
+            }
+            if let Some(archive) = self.archive.take_if(|_| stage == StopStage::Ended) {
+                archive.stop(&self.runtime).await;
+            }
+            true
+        })
+    }
+}
+
+/// The settings of this extension.
+fn schedule(config: &ServerConfig) -> &BackupSchedule {
+    static DEFAULT: LazyLock<BackupSchedule> = LazyLock::new(BackupSchedule::default);
+    config.extensions.get().unwrap_or(&DEFAULT)
+}

@@ -1,0 +1,103 @@
+//! Counts the passed tests, and names the failed ones.
+
+use std::fmt;
+
+const NO_RESULT: &str = "(the program ended without a result)";
+
+/// The results of the programs that have ended.
+#[derive(Default)]
+pub(super) struct Summary {
+    passed: usize,
+    /// Each failed test, after cargo's options that select its program.
+    failed: Vec<String>,
+    /// The indented lines since the last `failures:`, which at a program's end are test names.
+    listed: Vec<String>,
+    /// The failed tests of the program that has just ended.
+    failed_in_program: Vec<String>,
+}
+
+impl Summary {
+    fn read(&mut self, line: &str) {
+        if line == "failures:" {
+            self.listed.clear();
+        } else if let Some(name) = line.strip_prefix("    ") {
+            self.listed.push(name.to_owned());
+        } else if let Some(result) = line.strip_prefix("test result: ") {
+            self.passed += result.split(' ').nth(1).and_then(|it| it.parse().ok()).unwrap_or(0);
+            if result.starts_with("FAILED") {
+                self.failed_in_program.append(&mut self.listed);
+            }
+        } else if let Some((_, program)) = line.split_once("test failed, to rerun pass ") {
+            // Cargo runs the doc tests, and names the crate of those that failed.
+            if self.failed_in_program.is_empty() {
+                self.failed_in_program.push(NO_RESULT.to_owned());
+            }
+            let program = program.trim_matches('`');
+            let names = self.failed_in_program.drain(..);
+            self.failed.extend(names.map(|name| format!("{program} {name}")));
+        }
+    }
+
+    /// Adds the output of one program. Its status decides, so output that is not understood cannot
+    /// hide a failure.
+    pub(super) fn add(&mut self, program: &str, output: &str, has_succeeded: bool) {
+        let failed_before = self.failed.len();
+        self.listed.clear();
+        output.lines().for_each(|line| self.read(line));
+        let names = self.failed_in_program.drain(..);
+        self.failed.extend(names.map(|name| format!("{program} {name}")));
+        if !has_succeeded && self.failed.len() == failed_before {
+            self.failed.push(format!("{program} {NO_RESULT}"));
+        }
+    }
+
+    pub(super) fn has_failures(&self) -> bool {
+        !self.failed.is_empty()
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f)?;
+        for name in &self.failed {
+            writeln!(f, "FAILED {name}")?;
+        }
+        write!(f, "{} passed, {} failed", self.passed, self.failed.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE_FAILED: &str = "failures:\n    its output\nfailures:\n    log::cut\n\n\
+        test result: FAILED. 2 passed; 1 failed; 0 ignored\n";
+
+    #[test]
+    fn failed_tests_and_crashed_programs_are_named() {
+        let mut summary = Summary::default();
+        summary.add("-p a --lib", ONE_FAILED, false);
+        summary.add("-p b --test it", "", false);
+        summary.add("-p c --lib", "test result: ok. 40 passed; 0 failed; 0 ignored", true);
+        let expected = "\nFAILED -p a --lib log::cut\n\
+            FAILED -p b --test it (the program ended without a result)\n42 passed, 2 failed";
+        assert_eq!(summary.to_string(), expected);
+    }
+
+    #[test]
+    fn failed_doc_tests_are_named_by_their_crate() {
+        let mut summary = Summary::default();
+        let output = format!("{ONE_FAILED}error: doctest failed, to rerun pass `-p a --doc`");
+        summary.add("--workspace --doc", &output, false);
+        assert_eq!(summary.to_string(), "\nFAILED -p a --doc log::cut\n2 passed, 1 failed");
+    }
+
+    #[test]
+    fn status_decides_over_the_output() {
+        let mut summary = Summary::default();
+        summary.add("-p a --lib", "test result: ok. 3 passed;", true);
+        assert!(!summary.has_failures());
+        summary.add("-p b --lib", "test result: ok. 3 passed;", false);
+        assert!(summary.has_failures());
+    }
+}
