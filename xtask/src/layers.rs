@@ -39,20 +39,20 @@ const EXCEPTIONS: &Pairs = &[
 /// The extensions that use another, by their folders: the user, the used one, and the reason.
 const BETWEEN_EXTENSIONS: &Pairs = &[
     ("accountable", "console", "the console's API carries the calls of `ctl audit`"),
+    ("advice", "console", "it shows the adviser's state and history"),
     ("advice", "sites", "`place` moves prefixes between sites"),
     ("advice", "tikv", "`place` moves regions"),
     ("backups", "bft", "a Byzantine-safe member is saved too"),
     ("backups", "tikv", "a backup holds the regions"),
     ("bench", "tikv", "some loads use TiKV's API"),
-    ("console", "advice", "it shows the adviser's state and history"),
-    ("console", "bft", "a Byzantine-safe member has a console of its own"),
-    ("console", "sites", "it shows sites and their grants"),
-    ("console", "tikv", "it shows stores and regions"),
+    ("bft", "console", "it shows its state of consensus"),
     ("proxy", "bft", "the signing proxy signs requests and confirms replies"),
     ("setup", "backups", "`init` makes the backups' key, and checks their target"),
     ("sites", "advice", "the demo's topology file is the one that `place` reads"),
+    ("sites", "console", "it shows sites and their grants"),
     ("tikv", "advice", "the adviser counts the store's requests as load"),
     ("tikv", "backups", "the regions' backups are encrypted and stored as all others"),
+    ("tikv", "console", "it shows stores and regions"),
 ];
 
 type Pairs = [(&'static str, &'static str, &'static str)];

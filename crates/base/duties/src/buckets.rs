@@ -11,6 +11,7 @@ impl LatencyBuckets {
     }
 
     /// Adds the buckets of a histogram.
+    #[allow(clippy::cast_precision_loss, reason = "counts stay far below 2^53")]
     pub fn add(&mut self, buckets: impl Iterator<Item = (f64, u64)>) {
         self.merge(&Self(buckets.map(|(bound, count)| (bound, count as f64)).collect()));
     }

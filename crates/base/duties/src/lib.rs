@@ -11,6 +11,7 @@
 //! | `finding` | one piece of trouble: code, severity, remedy |
 //! | `process` | [`ProcessHealth`], the report as a process serves it |
 //! | `quorum`, `clocks` | the findings about a majority and about wall clocks, in every mode |
+//! | `buckets` | histograms of latencies as plain values, for plots and advice |
 //! | `changes` | which findings are new, for the log |
 //! | `task` | [`BackgroundTask`], the subsystem of work that keeps no data |
 //! | [`codes`] | every code, by topic |
@@ -21,6 +22,7 @@
 //!
 //! This crate observes nothing itself: it has no clock, disk or socket.
 
+mod buckets;
 mod changes;
 mod clocks;
 pub mod codes;
@@ -35,6 +37,7 @@ mod safety;
 mod subsystem;
 mod task;
 
+pub use buckets::LatencyBuckets;
 pub use changes::{FindingChange, FindingChanges};
 pub use clocks::{ClockJumps, ClockOffset, clock_skew};
 pub use disk::{DiskLevel, DiskRoom, DiskUser, shrink_factor};

@@ -1,18 +1,37 @@
-//! Samples older than this process's in-memory hour, which the adviser keeps on disk.
+//! The console's Advice page, and the samples older than its hour, which the adviser keeps on disk.
 
 #![allow(clippy::cast_precision_loss, reason = "ages become points of plots")]
 
-use quorate_advice::{Resolution, Series, SeriesHistory};
-use serde_json::Value;
+use std::sync::Arc;
 
-use crate::history::rounded;
+use quorate_advice::{Resolution, Series, SeriesHistory};
+use quorate_advice_runner::MemberAdviser;
+use quorate_console::{AdviceView, rounded};
+use quorate_duties::HealthFinding;
+use serde_json::{Value, json};
 
 /// The approximate number of points in a plot.
 const POINTS: u64 = 720;
 
+/// The view of a member's adviser.
+#[derive(Debug)]
+pub(crate) struct AdvicePage(pub(crate) Arc<MemberAdviser>);
+
+impl AdviceView for AdvicePage {
+    fn status(&self, findings: Vec<HealthFinding>) -> Result<Value, String> {
+        let mut status = self.0.status()?;
+        status.findings = findings;
+        Ok(json!(status))
+    }
+
+    fn prepend_history(&self, samples: &mut Value, seconds: u64) {
+        self.0.with_history(|now_ms, history| prepend(samples, history, now_ms, seconds));
+    }
+}
+
 /// Prepends the archived samples of the last `seconds` to the recent ones in `samples`. Figures
 /// that are not archived, and times when the member was down, become gaps.
-pub(crate) fn prepend(samples: &mut Value, history: &SeriesHistory, now_ms: u64, seconds: u64) {
+fn prepend(samples: &mut Value, history: &SeriesHistory, now_ms: u64, seconds: u64) {
     let Some(columns) = samples.as_object_mut() else { return };
     let oldest = columns.get("ages").and_then(|ages| ages.get(0)?.as_f64()).unwrap_or(0.0);
     let reaches = |it: &Resolution| it.millis() * it.steps() / 1000 >= seconds;
@@ -50,7 +69,6 @@ fn mean(values: &[f64]) -> f64 {
 #[cfg(test)]
 mod tests {
     use quorate_advice::SeriesSample;
-    use serde_json::json;
 
     use super::*;
 

@@ -1,6 +1,7 @@
 //! Adds advice to a server: the flags `--advice`, `--recovery-auto` and `--leader-*`, the adviser's
 //! tasks `advice` and `advice-files`, and its layer of etcd's API.
 
+mod console;
 mod flags;
 
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use quorate_advice_runner::{AbsentAdviser, MemberAdviser};
 use quorate_assembly::{Extension, Member, MemberPart, Process, StopStage, Stopping};
+use quorate_console::AdviceView;
 use quorate_daemon::{DaemonExtension, OtherMember, flags::table::Topic};
 use quorate_etcd_api::handle::advice::AdviceService;
 
@@ -32,6 +34,8 @@ impl Extension for Advice {
             MemberAdviser::start(&ports.runtime, vfs, &member.handle, metrics, config, rebuild);
         if let Some(adviser) = adviser.context("start the adviser")? {
             member.attachments.layers.insert::<Arc<dyn AdviceService>>(Arc::clone(&adviser) as _);
+            let page = Arc::new(console::AdvicePage(Arc::clone(&adviser)));
+            member.attachments.layers.insert::<Arc<dyn AdviceView>>(page);
             member.add_part(Box::new(AdviserPart(adviser)));
         }
         Ok(())

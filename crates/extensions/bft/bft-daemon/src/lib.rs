@@ -1,6 +1,7 @@
 //! Adds `--consensus bft` to a server: a member that runs in place of Raft's, and the flag
 //! `--require-signed-requests`.
 
+mod console;
 mod disk;
 mod server;
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use quorate_cli_common::lacks;
 use quorate_etcd_api::{ConsoleVisitor, backend::Backend, errors::EtcdError};
 use quorate_etcd_server::invariants::{Ruling, judge};
 use serde::Deserialize;
@@ -12,7 +13,7 @@ use serde_saphyr::granit_parser::{Parser, options};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use crate::{Console, member::Question, regions::RegionQuery};
+use crate::{Console, StoreCall, member::Question};
 
 /// The most characters of a parser's error that are returned. It may quote all its input, escaped.
 const COMPLAINT_CHARS_MAX: usize = 300;
@@ -42,7 +43,7 @@ enum Call {
     /// The sites, their grants and their backlogs.
     Sites,
     /// A page of regions.
-    Regions(RegionQuery),
+    Regions(Value),
     /// The locks in the regions from this region key on.
     Locks { from: String },
     /// A call of one of placement's routes. With a body it is a change.
@@ -163,7 +164,8 @@ impl Console {
             }
             Call::Sites => {
                 confirmed.await?;
-                self.sites()
+                let absent = || Status::unimplemented(lacks("the Sites page", "sites"));
+                self.views.sites.as_ref().ok_or_else(absent)?.sites()
             }
             Call::Consensus(call) => {
                 let answer = Arc::clone(self).answer_consensus(call, visitor.clone());
@@ -190,12 +192,12 @@ impl Console {
                 };
                 self.turns.actions.turn(user, act).await?
             }
-            Call::Stores => self.turns.store_reads.turn(user, self.store()?.stores()).await?,
+            Call::Stores => self.turns.store_reads.turn(user, self.store()?.answer(StoreCall::Stores)).await?,
             Call::Regions(query) => {
                 let store = self.store()?;
                 let read = async move {
                     confirmed.await?;
-                    store.regions(query).await
+                    store.answer(StoreCall::Regions(query)).await
                 };
                 self.turns.store_reads.turn(user, read).await?
             }
@@ -203,7 +205,7 @@ impl Console {
                 let store = self.store()?;
                 let read = async move {
                     confirmed.await?;
-                    store.locks(&from).await
+                    store.answer(StoreCall::Locks(from)).await
                 };
                 self.turns.store_reads.turn(user, read).await?
             }
@@ -214,7 +216,7 @@ impl Console {
                     if change.is_some() { &self.turns.actions } else { &self.turns.store_reads };
                 let act = async move {
                     confirmed.await?;
-                    let outcome = store.placement(&route, body).await;
+                    let outcome = store.answer(StoreCall::Placement { route, body }).await;
                     change.inspect(|change| audit(&visitor, change, &outcome));
                     outcome
                 };

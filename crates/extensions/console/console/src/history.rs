@@ -7,7 +7,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use quorate_advice::LatencyBuckets;
+use quorate_duties::LatencyBuckets;
 use quorate_etcd_api::{
     backend::Status,
     metrics::{Metrics, process_cpu_seconds, process_resident_bytes},
@@ -151,7 +151,7 @@ fn push<T>(ring: &mut VecDeque<T>, item: T, len_max: usize) {
 }
 
 /// Four significant digits keep the JSON short.
-pub(crate) fn rounded(figure: f64) -> f64 {
+pub fn rounded(figure: f64) -> f64 {
     format!("{figure:.3e}").parse().unwrap_or(f64::NAN)
 }
 

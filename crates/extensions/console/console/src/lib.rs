@@ -9,21 +9,19 @@
 //! - `calls`: the browser's calls and their permissions; `cluster`: the overview of all members;
 //!   `consensus`: the mode and its evidence;
 //! - `turns`, `lines`, `jobs`: concurrency limits, and fairness between users;
-//! - `member`: one member's answers; `history`: its last hour; `archive`: the weeks before;
-//!   `flight`: its recording, step by step;
-//! - `workload`: its sampled requests; `regions`: its store; `leadership`: moving the leader;
+//! - `member`: one member's answers; `history`: its last hour; `flight`: its recording, step by step;
+//! - `workload`: its sampled requests; `census`: its store's regions; `leadership`: moving the leader;
 //! - `events`: what it has seen happen; `timeline`: the events of all; `bundle`: the support bundle;
 //!   `support`: the calls for both; `continuity`: a standby's and the archive's figures;
-//! - `bft`: the console of a Byzantine-safe member.
+//! - `views`: what other extensions show; `untrusting`: the console of a member whose peers may lie.
 //!
 //! Ids, terms, indexes and revisions are strings in JSON, because JavaScript's numbers have 53
 //! bits. Times are ages, so no two clocks need to agree. The design is explained in
 //! `docs/decisions/0027-the-console-is-plain-modules.md`.
 
-mod archive;
-mod bft;
 mod bundle;
 mod calls;
+mod census;
 mod cluster;
 mod consensus;
 mod continuity;
@@ -35,11 +33,11 @@ mod jobs;
 mod leadership;
 mod lines;
 mod member;
-mod regions;
-mod sites;
 mod support;
 mod timeline;
 mod turns;
+mod untrusting;
+mod views;
 mod workload;
 
 use std::{
@@ -50,7 +48,6 @@ use std::{
 use bytes::Bytes;
 use http::{Response, request::Parts};
 use parking_lot::Mutex;
-use quorate_advice_runner::MemberAdviser;
 use quorate_duties::DiskRoom;
 use quorate_etcd_api::{
     ConsolePages, ConsoleVisitor, JsonAnswer, backend::Backend, metrics::Metrics,
@@ -58,15 +55,17 @@ use quorate_etcd_api::{
 use quorate_etcd_server::{Handle, ServerConfig};
 use serde::Serialize;
 
-pub use crate::bft::BftConsole;
 pub use crate::consensus::{ConsensusCall, ConsensusSource};
 pub use crate::events::EventLog;
-pub use crate::regions::{ConsoleStore, ConsoleStoreSource};
+pub use crate::history::rounded;
+pub use crate::untrusting::{UntrustingConsole, UntrustingMember};
+pub use crate::views::{AdviceView, SitesView, StoreCall, StoreSource, StoreView, ViewAnswer};
 use crate::{
     flight::Taken,
     history::{History, Readings},
     jobs::Jobs,
     turns::BrowserTurns,
+    views::Views,
     workload::{TikvCounts, Workload},
 };
 
@@ -86,10 +85,7 @@ pub struct Console {
     /// Unset in plain Raft.
     consensus: OnceLock<Arc<dyn ConsensusSource>>,
     recording: Mutex<Option<Arc<Taken>>>,
-    /// Unset without `--tikv`.
-    store: OnceLock<Arc<dyn ConsoleStoreSource>>,
-    /// Unset with `--advice off`.
-    adviser: OnceLock<Arc<MemberAdviser>>,
+    views: Views,
     /// The last census of regions, and when it expires.
     census: Mutex<Option<(Instant, serde_json::Value)>>,
     turns: BrowserTurns,
@@ -110,13 +106,20 @@ pub struct SettingInForce {
     pub help: String,
 }
 
+/// A layer of a member in another mode of consensus, if its console is enabled. The mode's extension
+/// opens the console with it.
+#[derive(Clone, Debug)]
+pub struct ConsoleSettings(pub Vec<SettingInForce>);
+
 impl Console {
-    /// Opens the console of a running member. From now on it answers the other members' consoles.
+    /// Opens the console of a running member, with the views among its `layers`. From now on it
+    /// answers the other members' consoles.
     pub fn open(
         handle: &Handle,
         metrics: &Arc<Metrics>,
         config: &ServerConfig,
         settings: &[SettingInForce],
+        layers: &http::Extensions,
     ) -> Arc<Self> {
         let console = Arc::new(Self {
             handle: handle.clone(),
@@ -131,8 +134,7 @@ impl Console {
             workload: Mutex::default(),
             consensus: OnceLock::new(),
             recording: Mutex::default(),
-            store: OnceLock::new(),
-            adviser: OnceLock::new(),
+            views: Views::among(layers),
             census: Mutex::default(),
             turns: BrowserTurns::new(),
             jobs: Jobs::default(),
@@ -141,16 +143,6 @@ impl Console {
         // The first drain switches the sampler on.
         metrics.transport.sampler.drain();
         console
-    }
-
-    /// Adds the pages about stores and regions. Only the first call has an effect.
-    pub fn attach_store(&self, source: Arc<dyn ConsoleStoreSource>) {
-        self.store.get_or_init(|| source);
-    }
-
-    /// Adds the Advice page, and older samples to the plots. Only the first call has an effect.
-    pub fn attach_adviser(&self, adviser: Arc<MemberAdviser>) {
-        self.adviser.get_or_init(|| adviser);
     }
 
     /// Records the history. Call it every [`quorate_etcd_server::TICK`], which is also the

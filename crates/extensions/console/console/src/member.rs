@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    Console, SettingInForce, archive, bundle,
+    Console, SettingInForce, bundle,
     continuity::ArchiveFigures,
     flight::Taken,
     hex,
@@ -112,18 +112,14 @@ impl Console {
             Question::History { seconds } => {
                 let span = Duration::from_secs(seconds);
                 let mut samples = self.history.lock().samples(self.opened.elapsed(), span);
-                self.adviser.get().and_then(|adviser| {
-                    adviser.with_history(|now_ms, it| {
-                        archive::prepend(&mut samples, it, now_ms, seconds);
-                    })
-                });
+                if let Some(advice) = &self.views.advice {
+                    advice.prepend_history(&mut samples, seconds);
+                }
                 Ok(samples)
             }
             Question::Advice => {
-                let adviser = self.adviser.get().ok_or("this member runs with --advice off")?;
-                let mut status = adviser.status()?;
-                status.findings = self.metrics.subsystems.examine().findings;
-                Ok(json!(status))
+                let advice = self.views.advice.as_ref().ok_or("this member runs with --advice off")?;
+                advice.status(self.metrics.subsystems.examine().findings)
             }
             Question::Events => Ok(json!(self.events.recent())),
             Question::Process => Ok(bundle::process(&self.handle, &self.metrics)),

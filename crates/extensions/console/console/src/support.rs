@@ -7,7 +7,7 @@ use serde_json::Value;
 use tonic::Status;
 
 use crate::{
-    Console,
+    Console, StoreCall,
     bundle::{self, ClusterParts},
     timeline,
 };
@@ -28,8 +28,8 @@ impl Console {
     ) -> Result<Value, Status> {
         let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
         let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);
-        let stores = match self.store.get().map(|source| source.store()) {
-            Some(Ok(store)) => Some(store.stores().await.map_err(|it| it.message().to_owned())),
+        let stores = match self.views.store.as_ref().map(|source| source.store()) {
+            Some(Ok(store)) => Some(store.answer(StoreCall::Stores).await.map_err(|it| it.message().to_owned())),
             Some(Err(why)) => Some(Err(why)),
             None => None,
         };
@@ -39,8 +39,8 @@ impl Console {
 
     /// `None` without `--tikv`.
     async fn plans(&self) -> Option<Result<Value, String>> {
-        let store = self.store.get()?.store();
-        let read = async move { store?.agent.plans().await.map_err(|error| error.to_string()) };
+        let store = self.views.store.as_ref()?.store();
+        let read = async move { store?.answer(StoreCall::Plans).await.map_err(|it| it.message().to_owned()) };
         let late = |_| Err("placement does not answer".to_owned());
         Some(tokio::time::timeout(PLANS_TIMEOUT, read).await.unwrap_or_else(late))
     }

@@ -1,11 +1,12 @@
-//! The console of a member with `--consensus bft`.
+//! The console of a member whose peers may lie, as with `--consensus bft`.
 //!
 //! It serves the same files. It supports the calls for the cluster overview, the members' history,
-//! their events, the support bundle, this member's settings and the state of consensus, and refuses the others by name. Another
-//! member's report is shown unverified.
+//! their events, the support bundle, this member's settings and the state of consensus, and refuses
+//! the others by name. Another member's report is shown unverified.
 
 use std::{
-    sync::Arc,
+    fmt::Debug,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -16,7 +17,6 @@ use quorate_duties::DiskRoom;
 use quorate_etcd_api::{
     ConsolePages, ConsoleVisitor, JsonAnswer, backend::Backend, errors::EtcdError, metrics::Metrics,
 };
-use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_server::{Respond, Respondent, ServerConfig};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ use tonic::Status;
 use crate::{
     ConsensusCall, EventLog, SettingInForce,
     bundle::{self, ClusterParts},
-    calls, cluster, files, hex,
+    calls, cluster, files,
     history::{History, Readings},
     member::{self, Question},
     timeline,
@@ -46,10 +46,35 @@ enum Call {
     Consensus(ConsensusCall),
 }
 
-/// The console of one Byzantine-safe member.
+/// What such a member's mode of consensus provides.
+pub trait UntrustingMember: Debug + Send + Sync + 'static {
+    /// The backend of its client API.
+    type Handle: Backend + Debug;
+
+    /// That backend.
+    fn handle(&self) -> &Self::Handle;
+
+    /// Lets `respondent` answer the other members' questions.
+    fn set_respondent(&self, respondent: Weak<dyn Respondent>);
+
+    /// Asks the respondent of a member, which may be this one. `None`: no answer came in time.
+    fn question(&self, member: u64, question: Bytes, timeout: Duration) -> impl Future<Output = Option<Bytes>> + Send;
+
+    /// The number of members that may lie.
+    fn faults_tolerated(&self) -> usize;
+
+    /// The Consensus page.
+    fn consensus(&self) -> Value;
+
+    /// Stores a revocation that the root has signed.
+    fn revoke_key(&self, pem: &str) -> impl Future<Output = Result<(), Status>> + Send;
+}
+
+/// The console of one such member.
 #[derive(Debug)]
-pub struct BftConsole {
-    handle: BftHandle,
+pub struct UntrustingConsole<M: UntrustingMember> {
+    mode: M,
+    handle: M::Handle,
     metrics: Arc<Metrics>,
     settings: Vec<SettingInForce>,
     build: String,
@@ -61,16 +86,17 @@ pub struct BftConsole {
     turns: BrowserTurns,
 }
 
-impl BftConsole {
+impl<M: UntrustingMember> UntrustingConsole<M> {
     /// Opens the console of a running member. From now on it answers the other members' consoles.
     pub fn open(
-        handle: &BftHandle,
+        mode: M,
         metrics: &Arc<Metrics>,
         config: &ServerConfig,
         settings: &[SettingInForce],
     ) -> Arc<Self> {
         let console = Arc::new(Self {
-            handle: handle.clone(),
+            handle: mode.handle().clone(),
+            mode,
             metrics: Arc::clone(metrics),
             settings: settings.to_vec(),
             build: config.build.clone(),
@@ -81,7 +107,7 @@ impl BftConsole {
             events: EventLog::of(metrics),
             turns: BrowserTurns::new(),
         });
-        handle.set_respondent(Arc::<Self>::downgrade(&console));
+        console.mode.set_respondent(Arc::<Self>::downgrade(&console));
         console
     }
 
@@ -150,14 +176,13 @@ impl BftConsole {
                     problem.map_err(|_| Status::internal("the YAML check did not finish"))?;
                 Ok(json!({ "problem": problem }))
             }
-            Call::Consensus(ConsensusCall::Status) => Ok(self.consensus()),
+            Call::Consensus(ConsensusCall::Status) => Ok(self.mode.consensus()),
             Call::Consensus(call) if call.needs_root() && !visitor.is_root => {
                 Err(EtcdError::PermissionDenied.into())
             }
             Call::Consensus(ConsensusCall::RevokeKey(pem)) => {
-                let refused = |why| Status::invalid_argument(format!("the revocation: {why:#}"));
-                let outcome = self.handle.revoke_key(&pem).await.map_err(refused);
-                let outcome = outcome.map(|()| self.consensus());
+                let outcome = self.mode.revoke_key(&pem).await;
+                let outcome = outcome.map(|()| self.mode.consensus());
                 calls::audit(&visitor, "audit revoke-key", &outcome);
                 outcome
             }
@@ -173,7 +198,7 @@ impl BftConsole {
         });
         let mut cluster = cluster.await?;
         let quorum = self.handle.members().len();
-        let quorum = quorum.saturating_sub(self.handle.report().faults_tolerated);
+        let quorum = quorum.saturating_sub(self.mode.faults_tolerated());
         if let Some(fields) = cluster.as_object_mut() {
             fields.insert("quorum".into(), quorum.into());
         }
@@ -203,40 +228,13 @@ impl BftConsole {
 
     async fn ask(self: Arc<Self>, member: u64, question: Question) -> Result<Value, String> {
         let body = json!(question).to_string().into();
-        let answer = self.handle.question(member, body, question.patience()).await;
+        let answer = self.mode.question(member, body, question.patience()).await;
         serde_json::from_slice(&answer.ok_or("this member does not answer")?)
             .map_err(|_| "this member's answer can't be read")?
     }
-
-    fn consensus(&self) -> Value {
-        let report = self.handle.report();
-        let figures = [
-            ("Members that may lie", report.faults_tolerated.to_string()),
-            ("Leader", hex(report.leader)),
-            ("Epoch", report.epoch.to_string()),
-            ("View", report.view.to_string()),
-            ("Height", report.height.to_string()),
-            ("Certified height", report.certified_height.to_string()),
-        ];
-        let counters = report.refusals.iter().map(|((peer, kind), count)| {
-            let explanation = "Refused without effect. The count does not prove the sender.";
-            json!({ "peer": hex(*peer), "kind": kind, "count": count, "explanation": explanation })
-        });
-        let keys = self.handle.revoked_keys().into_iter();
-        let keys =
-            keys.map(|it| json!({ "name": it.member, "serial": it.serial, "state": "revoked" }));
-        json!({
-            "mode": "bft",
-            "notes": ["This mode has not been audited.", "Only the serving member vouches for this."],
-            "figures": figures.map(|(name, value)| json!({ "name": name, "value": value })),
-            "counters": counters.collect::<Value>(),
-            "evidence": [],
-            "keys": keys.collect::<Value>(),
-        })
-    }
 }
 
-impl Respondent for BftConsole {
+impl<M: UntrustingMember> Respondent for UntrustingConsole<M> {
     /// A peer may lie about its user, so it gets only what `/metrics` exposes anyway.
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
         let (now, history) = (self.opened.elapsed(), &self.history);
@@ -262,7 +260,7 @@ impl Respondent for BftConsole {
     }
 }
 
-impl ConsolePages for BftConsole {
+impl<M: UntrustingMember> ConsolePages for UntrustingConsole<M> {
     fn file(&self, name: &str, request: &Parts) -> Response<Bytes> {
         files::serve(name, request)
     }

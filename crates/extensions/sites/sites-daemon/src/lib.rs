@@ -1,6 +1,7 @@
 //! Adds sites to a server: the flags `--site-*`, the rules of sites in the key space, the task
 //! `sites`, the parent's service, and `quorate demo --topology`.
 
+mod console;
 mod flags;
 mod topology;
 
@@ -8,6 +9,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use quorate_assembly::{Extension, Member, Process};
+use quorate_console::SitesView;
 use quorate_daemon::{
     DaemonExtension,
     demo::TopologyDemo,
@@ -52,6 +54,8 @@ impl Extension for Sites {
         member.attachments.layers.insert::<Arc<dyn SiteLayer>>(Arc::clone(&driver) as _);
         member.attachments.services.push(Arc::clone(&driver) as _);
         member.attachments.layers.insert(driver);
+        let page = Arc::new(console::SitesPage(member.handle.clone()));
+        member.attachments.layers.insert::<Arc<dyn SitesView>>(page);
         Ok(())
     }
 }

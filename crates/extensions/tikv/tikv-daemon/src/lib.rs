@@ -2,6 +2,7 @@
 //! port, the tasks `tikv` and `store*`, the subsystem `regions`, and the process of a store that is
 //! not a member.
 
+mod console;
 mod demo;
 mod dialer;
 mod flags;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use quorate_advice_daemon::AdviserPart;
 use quorate_assembly::{Directories, Member, MemberPart, Ports, StopStage, Stopping};
+use quorate_console::StoreSource;
 use quorate_etcd_server::Handle;
 use quorate_tasks::Task;
 
@@ -37,6 +38,7 @@ pub(crate) fn attach(member: &mut Member) {
     }
     member.store_inbox = Some(regions.inbox());
     member.attachments.layers.insert(regions.side());
+    member.attachments.layers.insert::<Arc<dyn StoreSource>>(Arc::new(regions.clone()));
     member.attachments.services.extend(regions.services());
     let handle = member.handle.clone();
     let directories = Arc::clone(&member.directories);

@@ -1,12 +1,11 @@
 //! A member's time series: means at three resolutions, each in a ring of its own.
 
-mod buckets;
 mod file;
 mod sample;
 
 use std::collections::VecDeque;
 
-pub use buckets::LatencyBuckets;
+pub use quorate_duties::LatencyBuckets;
 pub use sample::{Series, SeriesSample};
 
 /// The most steps that one query returns: the longest ring.

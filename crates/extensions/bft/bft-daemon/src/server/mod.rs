@@ -111,7 +111,8 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         attachments: Attachments::default(),
     };
     extensions().iter().try_for_each(|it| it.join_other_mode(&mut member))?;
-    let attachments = member.attachments;
+    let mut attachments = member.attachments;
+    crate::console::attach(&process, &handle, &mut attachments);
     let api = process.settings(&attachments);
     let serve_config = system::client_port(&process, api, traces.as_ref());
     let front = serve_bft_clients(handle.clone(), &serve_config).context("listen for clients")?;

@@ -58,7 +58,7 @@ impl LockSearch {
 
 impl ConsoleStore {
     /// Searches the regions from the one with the region key `from` on.
-    pub(crate) async fn locks(self, from: &str) -> Result<Value, Status> {
+    pub(super) async fn locks(self, from: &str) -> Result<Value, Status> {
         let page = self.page(from_hex(from)?, SEARCHED_REGIONS_MAX, RegionQuery::default()).await?;
         let now = self.agent.timestamp().await;
         let now = now.map_err(|error| Status::unavailable(format!("no timestamp: {error}")))?;
@@ -104,7 +104,7 @@ impl ConsoleStore {
     }
 
     /// The waits in the regions that this store leads.
-    pub(crate) fn lock_waits(&self) -> Value {
+    pub(super) fn listed_waits(&self) -> Value {
         let waits = self.tikv.lock_waits().into_iter().take(LISTED_LOCKS_MAX as usize);
         waits
             .map(|wait| {
@@ -122,7 +122,7 @@ fn shown(key: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::regions::tests::overviews;
+    use crate::console::tests::overviews;
 
     #[test]
     fn search_ends_behind_the_region_that_fills_it() {

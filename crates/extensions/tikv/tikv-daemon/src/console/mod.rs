@@ -1,4 +1,4 @@
-//! The pages about TiKV's regions, served through this member's store: the census behind the
+//! The console's pages about regions, served through this member's store: the census behind the
 //! banner, pages of regions, and placement's own routes for load, plans and draining. `locks` finds
 //! transactions.
 //!
@@ -7,15 +7,16 @@
 mod locks;
 
 use std::{
-    fmt::{Debug, Write},
+    fmt::Write,
     ops::ControlFlow,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::{BodyExt, Full};
+use quorate_console::{StoreCall, StoreSource, StoreView, ViewAnswer};
 use quorate_rpc::{ClientInfo, ClientTransport, RequestBody, Service};
 use quorate_tikv_api::TikvStore;
 use quorate_tikv_pd::{PdAgent, RegionHealth, RegionOverview};
@@ -25,34 +26,26 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-use crate::Console;
+use crate::{Backends, Regions};
 
 /// The most regions on one page.
 const PAGE_REGIONS_MAX: usize = 50;
-/// A census is cached for this multiple of the time it took.
-const CENSUS_PAUSE_FACTOR: u32 = 50;
+/// The most characters of a parser's error that are returned. It may quote all its input.
+const COMPLAINT_CHARS_MAX: usize = 300;
 
 /// The running store of the serving member.
 #[derive(Clone, Debug)]
-pub struct ConsoleStore {
-    /// Placement's agent.
-    pub agent: Arc<PdAgent>,
+struct ConsoleStore {
+    agent: Arc<PdAgent>,
     /// PD's service, without access control.
-    pub pd: Arc<dyn Service>,
-    /// The store's TiKV API.
-    pub tikv: Arc<TikvStore>,
-}
-
-/// Provides the member's store, which opens later than the console.
-pub trait ConsoleStoreSource: Debug + Send + Sync {
-    /// The store, or why it does not run.
-    fn store(&self) -> Result<ConsoleStore, String>;
+    pd: Arc<dyn Service>,
+    tikv: Arc<TikvStore>,
 }
 
 /// A filter for a page of regions.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct RegionQuery {
+struct RegionQuery {
     id: Option<u64>,
     /// The page begins with the region that has this region key.
     from: String,
@@ -61,6 +54,13 @@ pub(crate) struct RegionQuery {
 }
 
 impl RegionQuery {
+    fn parse(filter: Value) -> Result<Self, Status> {
+        serde_json::from_value(filter).map_err(|error| {
+            let why = error.to_string();
+            Status::invalid_argument(format!("invalid console call: {why:.COMPLAINT_CHARS_MAX$}"))
+        })
+    }
+
     fn admits(&self, found: &RegionOverview) -> bool {
         self.health.is_none_or(|health| health == found.health)
             && self.store.is_none_or(|store| found.region.replica_on(StoreId(store)).is_some())
@@ -92,46 +92,52 @@ impl RegionPage {
     }
 }
 
-impl Console {
-    pub(crate) fn store(&self) -> Result<ConsoleStore, Status> {
-        let none = || Status::failed_precondition("this member runs without --tikv");
-        self.store.get().ok_or_else(none)?.store().map_err(Status::unavailable)
+/// The member's store without its access control: the console applies etcd's users and permissions
+/// itself.
+impl StoreSource for Regions {
+    fn store(&self) -> Result<Arc<dyn StoreView>, String> {
+        let Backends { agent, pd, regions, .. } = self.open_store()?;
+        let store = ConsoleStore { agent: Arc::clone(agent), pd: Arc::clone(pd), tikv: Arc::clone(regions) };
+        Ok(Arc::new(store))
+    }
+}
+
+impl StoreView for ConsoleStore {
+    fn census(&self) -> Value {
+        let stores = self.agent.store_overviews().into_iter().map(|store| {
+            let down_seconds = store.down_for.as_ref().map(Duration::as_secs);
+            json!({ "id": store.id.0, "name": store.name, "down_seconds": down_seconds })
+        });
+        json!({
+            "stores": stores.collect::<Value>(),
+            "former_stores": self.agent.former_store_names(),
+            "census": self.agent.region_census(),
+        })
     }
 
-    /// The stores and the census, for the cluster overview. It has no keys, so any user may see it.
-    /// `null` without `--tikv`.
-    pub(crate) async fn sharding(&self) -> Value {
-        let agent = match self.store.get().map(|source| source.store()) {
-            None => return Value::Null,
-            Some(Err(reason)) => return json!({ "obstacle": reason }),
-            Some(Ok(store)) => store.agent,
-        };
-        let kept = self.census.lock().clone().filter(|(until, _)| Instant::now() < *until);
-        if let Some((_, census)) = kept {
-            return census;
-        }
-        let begun = Instant::now();
-        let census = spawn_blocking(move || {
-            let stores = agent.store_overviews().into_iter().map(|store| {
-                let down_seconds = store.down_for.as_ref().map(Duration::as_secs);
-                json!({ "id": store.id.0, "name": store.name, "down_seconds": down_seconds })
-            });
-            json!({
-                "stores": stores.collect::<Value>(),
-                "former_stores": agent.former_store_names(),
-                "census": agent.region_census(),
-            })
-        });
-        let census =
-            census.await.unwrap_or_else(|_| json!({ "obstacle": "the member is stopping" }));
-        *self.census.lock() = Some((begun + begun.elapsed() * CENSUS_PAUSE_FACTOR, census.clone()));
-        census
+    fn lock_waits(&self) -> Value {
+        self.listed_waits()
+    }
+
+    fn answer(&self, call: StoreCall) -> ViewAnswer {
+        let store = self.clone();
+        Box::pin(async move {
+            match call {
+                StoreCall::Stores => store.stores().await,
+                StoreCall::Plans => {
+                    store.agent.plans().await.map_err(|it| Status::unavailable(it.to_string()))
+                }
+                StoreCall::Regions(filter) => store.regions(RegionQuery::parse(filter)?).await,
+                StoreCall::Locks(from) => store.locks(&from).await,
+                StoreCall::Placement { route, body } => store.placement(&route, body).await,
+            }
+        })
     }
 }
 
 impl ConsoleStore {
     /// A page of regions, and the key at which the next begins.
-    pub(crate) async fn regions(self, query: RegionQuery) -> Result<Value, Status> {
+    async fn regions(self, query: RegionQuery) -> Result<Value, Status> {
         if let Some(id) = query.id {
             let found = self.agent.region_overview(RegionId(id));
             return Ok(json!({ "regions": found.iter().map(region).collect::<Value>() }));
@@ -157,14 +163,14 @@ impl ConsoleStore {
     }
 
     /// The load of the stores, without the keys of their hottest regions.
-    pub(crate) async fn stores(self) -> Result<Value, Status> {
+    async fn stores(self) -> Result<Value, Status> {
         let mut load = self.placement("quorate/load?limit=1", None).await?;
         load.as_object_mut().and_then(|load| load.remove("regions"));
         Ok(load)
     }
 
     /// Calls a route under `/pd/api/v1/`: a POST if there is a body.
-    pub(crate) async fn placement(self, route: &str, body: Option<Value>) -> Result<Value, Status> {
+    async fn placement(self, route: &str, body: Option<Value>) -> Result<Value, Status> {
         let request = Request::builder()
             .method(if body.is_some() { "POST" } else { "GET" })
             .uri(format!("/pd/api/v1/{}", checked_route(route)?))
@@ -272,6 +278,8 @@ mod tests {
     fn malformed_keys_and_foreign_routes_are_refused() {
         assert_eq!(from_hex(&to_hex(b"\0a\xff")).unwrap(), b"\0a\xff");
         assert!(["6", "+1", "zz", "é"].iter().all(|text| from_hex(text).is_err()));
+        let refusal = RegionQuery::parse(json!({ "health": "x".repeat(10_000) })).unwrap_err();
+        assert!(refusal.message().len() < 2 * COMPLAINT_CHARS_MAX);
         assert!(checked_route("quorate/plans/7/cancel").is_ok());
         assert!(["regions", "../v2/keyspaces", ""].iter().all(|it| checked_route(it).is_err()));
     }
