@@ -71,7 +71,7 @@ struct Leader {
     archived: Moment,
     failure: Option<String>,
     base_failure: Option<String>,
-    /// The failure of the last survey, or of the retention.
+    /// The failure of the last scan, or of the retention.
     upkeep_failure: Option<String>,
     is_after_gap: bool,
 }

@@ -5,12 +5,12 @@
 //! |---|---|
 //! | `terms` | how the members' flags seed and change the terms |
 //! | `ranges` | promised moments less offered ones |
-//! | `survey` | the moments that a target offers, and the check of one object |
+//! | `scan` | the moments that a target offers, and the check of one object |
 //!
 //! Format: `docs/formats/archive-promise.md`.
 
 mod ranges;
-mod survey;
+mod scan;
 mod terms;
 
 use prost::Message;
@@ -18,7 +18,7 @@ use quorate_etcd_kv::Reader;
 
 pub use self::{
     ranges::{Mark, Part, Range},
-    survey::{Survey, read_back},
+    scan::{Scan, read_back},
     terms::{MemberTerms, Terms},
 };
 use crate::Error;
@@ -123,9 +123,9 @@ impl Promise {
         (self.keys.copy_after, self.regions.copy_after) = (None, None);
     }
 
-    /// Compares the promise with the target. The surveys were given the names of `self.damaged`,
+    /// Compares the promise with the target. The scans were given the names of `self.damaged`,
     /// less those that were read back intact and with the new finds.
-    pub fn compare(&mut self, keys: &Survey, regions: &Survey) {
+    pub fn compare(&mut self, keys: &Scan, regions: &Scan) {
         self.keys.compare(keys);
         self.regions.compare(regions);
         let found: Vec<_> = keys.damaged.iter().chain(&regions.damaged).collect();
@@ -198,8 +198,8 @@ mod tests {
         let ranges = |from| (0..100).map(move |it| range(from + 4 * it, from + 4 * it, i64::MAX));
         for from in [far, far + 2] {
             let damaged = (0..100).map(|it| format!("{it:0120}")).collect();
-            let survey = Survey { offered: ranges(from).collect(), damaged, ..Survey::default() };
-            promise.compare(&survey, &survey);
+            let scan = Scan { offered: ranges(from).collect(), damaged, ..Scan::default() };
+            promise.compare(&scan, &scan);
         }
         let sizes = [promise.histories.len(), promise.damaged.len(), promise.keys.promised.len()];
         assert_eq!(sizes, [PROMISED_HISTORIES_MAX, DAMAGED_OBJECTS_MAX, PROMISED_RANGES_MAX]);

@@ -1,11 +1,11 @@
 //! The promised moments of one API, and their difference from those that the target offers.
 //!
 //! A moment is promised once it has been restorable. So a gap that was never archived is no loss,
-//! and the past that an earlier release has archived is promised by the first survey.
+//! and the past that an earlier release has archived is promised by the first scan.
 
 use prost::Message;
 
-use super::{Survey, keep_last};
+use super::{Scan, keep_last};
 
 /// The most promised ranges, and the most lost ones, of one API. The newest stay.
 pub(super) const PROMISED_RANGES_MAX: usize = 64;
@@ -49,7 +49,7 @@ pub struct Part {
     /// Ascending, with a gap between any two.
     #[prost(message, repeated, tag = "1")]
     pub promised: Vec<Range>,
-    /// Those of them that the last survey did not find.
+    /// Those of them that the last scan did not find.
     #[prost(message, repeated, tag = "2")]
     pub lost: Vec<Range>,
     /// The highest position that was ever promised.
@@ -77,18 +77,18 @@ impl Part {
         self.add(&without(&[written], &[Range { from: Mark::default(), to: known }]));
     }
 
-    pub(super) fn compare(&mut self, survey: &Survey) {
-        self.add(&survey.offered);
-        if let Some(cut) = survey.cut {
+    pub(super) fn compare(&mut self, scan: &Scan) {
+        self.add(&scan.offered);
+        if let Some(cut) = scan.cut {
             self.promised.retain(|it| it.to.position >= cut.position);
             let first = self.promised.first_mut();
             if let Some(first) = first.filter(|it| it.from.position < cut.position) {
                 first.from = cut;
             }
         }
-        self.lost = without(&self.promised, &survey.offered);
+        self.lost = without(&self.promised, &scan.offered);
         keep_last(&mut self.lost, PROMISED_RANGES_MAX);
-        self.copy_after = self.copy_after.max(survey.damaged_end);
+        self.copy_after = self.copy_after.max(scan.damaged_end);
     }
 
     pub(super) fn accept_losses(&mut self) {
@@ -140,7 +140,7 @@ mod tests {
 
     fn lost(part: &mut Part, offered: &[(u64, u64)], cut: Option<u64>) -> Vec<(u64, u64)> {
         let offered = offered.iter().map(|it| Range { from: mark(it.0), to: mark(it.1) }).collect();
-        part.compare(&Survey { offered, cut: cut.map(mark), ..Survey::default() });
+        part.compare(&Scan { offered, cut: cut.map(mark), ..Scan::default() });
         part.lost.iter().map(|it| (it.from.position, it.to.position)).collect()
     }
 

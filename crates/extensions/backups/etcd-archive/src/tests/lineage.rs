@@ -12,7 +12,7 @@ use crate::{
     Catalog, DirectoryBirth, Goal, Lineage, Parent, REVISION_STEP, RestoreNote,
     copies::{self, CopyWriter, FullCopy},
     histories,
-    promise::{Mark, Promise, Survey},
+    promise::{Mark, Promise, Scan},
 };
 
 /// A cluster at the same position as the original, which has revision 3.
@@ -103,16 +103,16 @@ fn copied_files_begin_a_child_while_the_original_is_down() {
 
 #[test]
 fn later_changes_of_the_original_hide_no_loss_of_its_copy() {
-    let survey = |promise: &mut Promise, world: &World| {
+    let scan = |promise: &mut Promise, world: &World| {
         let (present, former) = promise.histories.split_last().unwrap();
         let (histories, forever) = ((present.name.as_str(), former), (u64::MAX, IDLE_MS));
-        let (keys, _) = Survey::of_keys(&*world.target, histories, &[], forever, false).unwrap();
-        promise.compare(&keys, &Survey::default());
+        let (keys, _) = Scan::of_keys(&*world.target, histories, &[], forever, false).unwrap();
+        promise.compare(&keys, &Scan::default());
         (promise.keys.promised.last().unwrap().to.revision, promise.keys.lost.len())
     };
     let (mut original, mut promise) = (original(), Promise::default());
     promise.enter(&history(&original), Mark::default());
-    assert_eq!(survey(&mut promise, &original), (3, 0));
+    assert_eq!(scan(&mut promise, &original), (3, 0));
     let mut copy = copy_of(&original);
     set_birth(&mut copy, 1);
     copy.elect(0);
@@ -120,10 +120,10 @@ fn later_changes_of_the_original_hide_no_loss_of_its_copy() {
     copy.archive_puts(2);
     original.archive_puts(9);
     promise.enter(&history(&copy), Mark::default());
-    assert_eq!(survey(&mut promise, &copy), (5, 0));
+    assert_eq!(scan(&mut promise, &copy), (5, 0));
     let bases = format!("{}/bases/", history(&copy));
     copy.target.objects().by_name.retain(|name, _| !name.starts_with(&bases));
-    assert_eq!(survey(&mut promise, &copy), (5, 1));
+    assert_eq!(scan(&mut promise, &copy), (5, 1));
 }
 
 #[test]

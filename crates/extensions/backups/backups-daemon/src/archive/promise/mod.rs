@@ -5,7 +5,7 @@
 //! | Module | Topic |
 //! |---|---|
 //! | `record` | reads and changes the promise |
-//! | `upkeep` | the leader's surveys of the target, and the retention |
+//! | `upkeep` | the leader's scans of the target, and the retention |
 //! | `scrub` | reads every object back, slowly |
 //! | `findings` | what the doctor says of the promise |
 

@@ -46,7 +46,7 @@ pub(super) struct Scrub {
     /// The next part of the first of them.
     piece: u32,
     failed_reads: u32,
-    /// A call has failed, and no survey has succeeded since.
+    /// A call has failed, and no scan has succeeded since.
     is_halted: bool,
     verdicts: BTreeMap<String, bool>,
 }
@@ -84,13 +84,13 @@ impl Scrub {
         &self.verdicts
     }
 
-    /// Goes on after a survey, which has recorded the verdicts.
+    /// Goes on after a scan, which has recorded the verdicts.
     pub(super) fn resume(&mut self) {
         self.verdicts.clear();
         self.is_halted = false;
     }
 
-    /// An object that has expired meanwhile is noted too. The survey does not find it listed.
+    /// An object that has expired meanwhile is noted too. The scan does not find it listed.
     pub(super) fn note_damage(&mut self, object: String, why: &dyn Display) {
         tracing::warn!(object, %why, "an object of the archive cannot be read back");
         self.verdicts.insert(object, false);
@@ -114,7 +114,7 @@ impl Scrub {
                     pause = self.interval.saturating_mul(PASS_INTERVALS).min(PASS_PAUSE_MAX);
                     break;
                 }
-                // The survey reports a target that cannot be listed.
+                // The scan reports a target that cannot be listed.
                 Err(_) => self.is_halted = true,
             }
         }

@@ -1,6 +1,6 @@
-//! The leader's surveys of its target, and the retention.
+//! The leader's scans of its target, and the retention.
 //!
-//! A survey gives up the expired moments in the promise before their objects are removed. So no
+//! A scan gives up the expired moments in the promise before their objects are removed. So no
 //! removal looks like a loss, and a target that refuses removals needs no other treatment.
 
 use std::{
@@ -13,7 +13,7 @@ use quorate_archive_target::{Error::Denied, Target};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{
     Error, Expiry,
-    promise::{Mark, Promise, PromisedHistory, Range, Survey},
+    promise::{Mark, Promise, PromisedHistory, Range, Scan},
 };
 use quorate_tasks::Moment;
 use quorate_tikv_backup::{Error as RegionError, RegionArchive};
@@ -25,8 +25,8 @@ use crate::archive::{
     regions::LOGICAL_BITS,
 };
 
-/// A survey lists whole histories, so each object delays the next one by this much.
-const SURVEY_PAUSE_PER_OBJECT: Duration = Duration::from_millis(10);
+/// A scan lists whole histories, so each object delays the next one by this much.
+const SCAN_PAUSE_PER_OBJECT: Duration = Duration::from_millis(10);
 /// How often the scrub's place is recorded for the next leader.
 const PLACE_PAUSE: Duration = Duration::from_mins(10);
 
@@ -36,14 +36,14 @@ pub(super) struct Upkeep {
     term: u64,
     target: Arc<dyn Target>,
     scrub: Scrub,
-    /// The retention of the last survey.
+    /// The retention of the last scan.
     retention_ms: Option<u64>,
-    /// The end of the last survey, and the pause that its size demands.
-    surveyed: Option<(Moment, Duration)>,
+    /// The end of the last scan, and the pause that its size demands.
+    scanned: Option<(Moment, Duration)>,
     extended: Moment,
     placed: Moment,
     is_expiry_due: bool,
-    /// The last failure of a survey, and of the retention.
+    /// The last failure of a scan, and of the retention.
     failures: [Option<String>; 2],
     was_denied: bool,
 }
@@ -57,7 +57,7 @@ impl Upkeep {
             term,
             target,
             retention_ms: None,
-            surveyed: None,
+            scanned: None,
             extended: now,
             placed: now,
             is_expiry_due: false,
@@ -94,17 +94,17 @@ impl Upkeep {
         let before_ms = std::mem::replace(&mut self.retention_ms, retention_ms);
         let is_asked = self.shared.promise.wants_expiry.swap(false, Relaxed);
         self.is_expiry_due |= is_asked || retention_ms < before_ms;
-        let is_due = self.surveyed.is_none_or(|(ended, least)| {
+        let is_due = self.scanned.is_none_or(|(ended, least)| {
             let is_urgent = !self.scrub.verdicts().is_empty() && self.failures == [None, None];
             runtime.elapsed(ended) >= if is_urgent { least } else { least.max(period) }
         });
         if is_new || retention_ms != before_ms || is_asked || is_due {
-            let outcome = Box::pin(self.survey(record, &promise, &history, recipients)).await;
+            let outcome = Box::pin(self.scan(record, &promise, &history, recipients)).await;
             let objects = outcome.as_ref().map_or(0, |it| u32::try_from(*it).unwrap_or(u32::MAX));
-            self.surveyed = Some((runtime.now(), SURVEY_PAUSE_PER_OBJECT.saturating_mul(objects)));
-            let [surveying, expiring] = &mut self.failures;
-            *surveying = outcome.err().map(|error| format!("{error:#}"));
-            self.shared.health.note_upkeep(surveying.as_ref().or(expiring.as_ref()).cloned());
+            self.scanned = Some((runtime.now(), SCAN_PAUSE_PER_OBJECT.saturating_mul(objects)));
+            let [scanning, expiring] = &mut self.failures;
+            *scanning = outcome.err().map(|error| format!("{error:#}"));
+            self.shared.health.note_upkeep(scanning.as_ref().or(expiring.as_ref()).cloned());
         } else {
             self.scrub.step(&promise, &runtime);
         }
@@ -113,7 +113,7 @@ impl Upkeep {
 
     /// Compares the promise with the target, and applies the retention if that is due. Returns the
     /// number of listed objects.
-    async fn survey(
+    async fn scan(
         &mut self,
         record: &mut Record,
         promise: &Promise,
@@ -165,12 +165,12 @@ impl Upkeep {
         Ok(keys.objects + regions.objects)
     }
 
-    /// The surveys of the keys and of the regions, and the keys' expired objects if they are due.
+    /// The scans of the keys and of the regions, and the keys' expired objects if they are due.
     fn list(
         &self,
         promise: &Promise,
         history: &str,
-    ) -> anyhow::Result<(Survey, Survey, Option<Expiry>)> {
+    ) -> anyhow::Result<(Scan, Scan, Option<Expiry>)> {
         let verdicts = self.scrub.verdicts();
         let known = promise.damaged.iter().map(|it| &it.object);
         let found = verdicts.iter().filter(|(_, is_intact)| !**is_intact).map(|(name, _)| name);
@@ -182,12 +182,12 @@ impl Upkeep {
         let retention = (self.retention_ms.unwrap_or(u64::MAX), milliseconds(step_max));
         let (target, histories) = (&*self.target, (history, former.as_slice()));
         let (keys, expiry) =
-            Survey::of_keys(target, histories, &damaged, retention, self.is_expiry_due)?;
+            Scan::of_keys(target, histories, &damaged, retention, self.is_expiry_due)?;
         let has_stores = self.shared.handle.reader().store_table()?.is_some();
         let regions = if has_stores || !promise.regions.promised.is_empty() {
             self.list_regions(history, &former, &damaged)?
         } else {
-            Survey::default()
+            Scan::default()
         };
         Ok((keys, regions, expiry))
     }
@@ -197,22 +197,22 @@ impl Upkeep {
         history: &str,
         former: &[PromisedHistory],
         damaged: &[String],
-    ) -> anyhow::Result<Survey> {
+    ) -> anyhow::Result<Scan> {
         let mark = |position| Mark { position, time_ms: physical_ms(position), revision: 0 };
-        let ((retention, step_max), mut survey) = (self.regions_retention(), Survey::default());
+        let ((retention, step_max), mut scan) = (self.regions_retention(), Scan::default());
         // The present history comes last, and decides the single values.
         let former = former.iter().map(|it| (it.name.as_str(), it.regions_end));
         for (name, end) in former.chain([(history, Some(mark(u64::MAX)))]) {
-            let found = self.regions(name).survey(damaged, retention, step_max)?;
+            let found = self.regions(name).scan(damaged, retention, step_max)?;
             let ranges = found.ranges.iter();
             let ranges = ranges.map(|it| Range { from: mark(*it.start()), to: mark(*it.end()) });
-            survey.offered.extend(ranges.filter_map(|it| it.until(end)));
-            survey.damaged.extend(found.damaged);
-            survey.objects += found.objects;
-            [survey.cut, survey.newest_copy, survey.damaged_end] =
+            scan.offered.extend(ranges.filter_map(|it| it.until(end)));
+            scan.damaged.extend(found.damaged);
+            scan.objects += found.objects;
+            [scan.cut, scan.newest_copy, scan.damaged_end] =
                 [found.cut, found.newest_base, found.damaged_end].map(|it| it.map(mark));
         }
-        Ok(survey)
+        Ok(scan)
     }
 
     fn expire(&mut self, keys: &Expiry, history: &str, has_regions: bool) -> anyhow::Result<()> {
@@ -221,7 +221,7 @@ impl Upkeep {
                 self.tolerate(&error);
                 Ok(())
             }
-            // The next survey keeps an older copy instead.
+            // The next scan keeps an older copy instead.
             Err(error @ (Error::Missing(_) | Error::Damaged { .. })) => {
                 if let Some(manifest) = keys.kept_manifest() {
                     self.scrub.note_damage(manifest, &error);

@@ -14,7 +14,7 @@ use crate::{
 
 /// The state of one API's objects in the target.
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub struct Scan {
     /// The restorable ranges of all the cluster's histories.
     pub offered: Vec<Range>,
     /// The oldest moment that the retention needs; `None` if it needs all.
@@ -41,7 +41,7 @@ impl From<Point> for Mark {
     }
 }
 
-impl Survey {
+impl Scan {
     /// Lists the `present` history and the `former` ones. With `plans_expiry` it also returns the
     /// objects before the cut. The retention's arguments are those of [`expire`](crate::expire).
     pub fn of_keys(
@@ -51,23 +51,23 @@ impl Survey {
         (retention_ms, step_ms_max): (u64, u64),
         plans_expiry: bool,
     ) -> Result<(Self, Option<Expiry>), Error> {
-        let (mut survey, mut catalog) = (Self::default(), Catalog::read(target, present)?);
+        let (mut scan, mut catalog) = (Self::default(), Catalog::read(target, present)?);
         let is_intact = |base: BaseName| !damaged.contains(&base.manifest(present));
         let kept = retention::oldest_needed(&catalog, retention_ms, step_ms_max, is_intact);
         let expiry = plans_expiry.then(|| Expiry::before(target, &catalog, kept)).transpose()?;
-        survey.cut = kept.map(Mark::from);
-        let last_damaged = survey.add(&mut catalog, damaged);
-        survey.newest_copy = catalog.bases.last().map(|base| Mark::from(*base));
-        survey.damaged_end = last_damaged.filter(|it| Some(*it) > survey.newest_copy);
+        scan.cut = kept.map(Mark::from);
+        let last_damaged = scan.add(&mut catalog, damaged);
+        scan.newest_copy = catalog.bases.last().map(|base| Mark::from(*base));
+        scan.damaged_end = last_damaged.filter(|it| Some(*it) > scan.newest_copy);
         // No restore finds a history without its marker. The leader replaces only its own.
         let listed = if former.is_empty() { Vec::new() } else { histories(target)? };
         for history in former.iter().filter(|it| listed.contains(&it.name)) {
-            let known = survey.offered.len();
-            survey.add(&mut Catalog::read(target, &history.name)?, damaged);
-            let added = survey.offered.split_off(known);
-            survey.offered.extend(added.iter().filter_map(|it| it.until(history.keys_end)));
+            let known = scan.offered.len();
+            scan.add(&mut Catalog::read(target, &history.name)?, damaged);
+            let added = scan.offered.split_off(known);
+            scan.offered.extend(added.iter().filter_map(|it| it.until(history.keys_end)));
         }
-        Ok((survey, expiry))
+        Ok((scan, expiry))
     }
 
     /// Takes the damaged objects out of `catalog`, and adds what is left. Returns the last of them.
