@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::{Mutex, RwLock};
-use quorate_host::{Assistance, Peers};
+use quorate_host::{InlineWork, Peers};
 use quorate_net::{Damaged, Lane, Limits, PeerEvent, PeerListener, Tls, Transport};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
@@ -109,12 +109,12 @@ impl Link for Sockets {
         transport.deliver_within(move |deliver| {
             as_own(|| {
                 let mut lent = None;
-                let waker = rounds.host.quietly(|| lent = deliver());
+                let waker = rounds.host.without_wake(|| lent = deliver());
                 // No apply loop is shared: a state machine runs only on its own thread.
                 if lent == Some(Lane::Bulk) {
-                    waker.assist(Assistance::WriteAndApply);
+                    waker.run_inline_with(InlineWork::WriteAndApply);
                 } else {
-                    waker.attend();
+                    waker.run_inline();
                 }
             });
         });

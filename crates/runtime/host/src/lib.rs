@@ -62,7 +62,7 @@ pub use env::{
 };
 pub use error::Error;
 pub use host::{
-    Assistance, Host, HostConfig, HostTuning, Inspection, Leadership, Parts, RaftStatus, RaftWaker,
+    Host, HostConfig, HostTuning, InlineWork, Inspection, Leadership, Parts, RaftStatus, RaftWaker,
     Replica,
 };
 pub use log::{EXTERNAL_LOG_MARKER, HostLog, LogLoop, OpenLog};

@@ -130,7 +130,7 @@ impl Backend for Handle {
         let slot = Slot::here();
         let begun = self.0.host.clock.now();
         let ask = || self.0.replica.read(Waiter::Task(Arc::clone(&slot)));
-        self.0.host.put_attended(ask);
+        self.0.host.put_then_run_inline(ask);
         let confirmed = Wait(slot).await;
         if self.0.host.clock.elapsed(begun) > SLOW_READ {
             self.0.metrics.read_indexes_slow.increment();
@@ -464,7 +464,7 @@ impl Handle {
         let slot = Slot::here();
         let (waiter, mut trace) = (Waiter::Task(Arc::clone(&slot)), None);
         let propose = || trace = self.0.propose_admitted(command, waiter, admitted);
-        self.0.host.put_attended(propose);
+        self.0.host.put_then_run_inline(propose);
         reply(Wait(slot).await)
     }
 }

@@ -64,7 +64,11 @@ impl Handle {
                 let slot = Slot::here();
                 let filled = Arc::clone(&slot);
                 let done = move |answer| filled.fill(answer, &mut WakeBatch::default());
-                self.0.host.quietly(|| call.clone().serve(&self.0, done)).attend_last().await;
+                self.0
+                    .host
+                    .without_wake(|| call.clone().serve(&self.0, done))
+                    .run_inline_last()
+                    .await;
                 let answer = self.0.host.clock.before(deadline, Wait(slot)).await;
                 answer.unwrap_or(Answer::TryAgain)
             }
@@ -108,7 +112,7 @@ impl Handle {
         let mut answer = Wait(Arc::clone(&slot));
         while shared.replica.status.leader() == Some(leader) && shared.host.clock.now() < deadline {
             let ask = || shared.calls.ask(shared, leader, call, &slot, &mut asked);
-            shared.host.quietly(ask).attend_last().await;
+            shared.host.without_wake(ask).run_inline_last().await;
             let timeout_ns = nanoseconds(shared.config.election_timeout);
             let until = shared.host.clock.now().after(timeout_ns).min(deadline);
             if let Some(answer) = shared.host.clock.before(until, &mut answer).await {

@@ -4,9 +4,7 @@
 use std::sync::Arc;
 
 use quorate_assembly::{Extension, Member, Process};
-use quorate_console::{
-    Console, ConsoleSettings, EventLog, SettingInForce,
-};
+use quorate_console::{Console, ConsoleSettings, EventLog, SettingInForce};
 use quorate_daemon::{
     DaemonExtension, OtherMember,
     flags::{

@@ -192,7 +192,9 @@ impl Console {
                 };
                 self.turns.actions.turn(user, act).await?
             }
-            Call::Stores => self.turns.store_reads.turn(user, self.store()?.answer(StoreCall::Stores)).await?,
+            Call::Stores => {
+                self.turns.store_reads.turn(user, self.store()?.answer(StoreCall::Stores)).await?
+            }
             Call::Regions(query) => {
                 let store = self.store()?;
                 let read = async move {

@@ -118,7 +118,8 @@ impl Console {
                 Ok(samples)
             }
             Question::Advice => {
-                let advice = self.views.advice.as_ref().ok_or("this member runs with --advice off")?;
+                let advice =
+                    self.views.advice.as_ref().ok_or("this member runs with --advice off")?;
                 advice.status(self.metrics.subsystems.examine().findings)
             }
             Question::Events => Ok(json!(self.events.recent())),

@@ -29,7 +29,9 @@ impl Console {
         let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
         let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);
         let stores = match self.views.store.as_ref().map(|source| source.store()) {
-            Some(Ok(store)) => Some(store.answer(StoreCall::Stores).await.map_err(|it| it.message().to_owned())),
+            Some(Ok(store)) => {
+                Some(store.answer(StoreCall::Stores).await.map_err(|it| it.message().to_owned()))
+            }
             Some(Err(why)) => Some(Err(why)),
             None => None,
         };
@@ -40,7 +42,9 @@ impl Console {
     /// `None` without `--tikv`.
     async fn plans(&self) -> Option<Result<Value, String>> {
         let store = self.views.store.as_ref()?.store();
-        let read = async move { store?.answer(StoreCall::Plans).await.map_err(|it| it.message().to_owned()) };
+        let read = async move {
+            store?.answer(StoreCall::Plans).await.map_err(|it| it.message().to_owned())
+        };
         let late = |_| Err("placement does not answer".to_owned());
         Some(tokio::time::timeout(PLANS_TIMEOUT, read).await.unwrap_or_else(late))
     }

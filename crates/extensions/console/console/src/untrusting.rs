@@ -58,7 +58,12 @@ pub trait UntrustingMember: Debug + Send + Sync + 'static {
     fn set_respondent(&self, respondent: Weak<dyn Respondent>);
 
     /// Asks the respondent of a member, which may be this one. `None`: no answer came in time.
-    fn question(&self, member: u64, question: Bytes, timeout: Duration) -> impl Future<Output = Option<Bytes>> + Send;
+    fn question(
+        &self,
+        member: u64,
+        question: Bytes,
+        timeout: Duration,
+    ) -> impl Future<Output = Option<Bytes>> + Send;
 
     /// The number of members that may lie.
     fn faults_tolerated(&self) -> usize;

@@ -226,29 +226,29 @@ impl Driver {
     }
 
     /// Runs brief rounds on this thread. The caller wakes the coordinator for input that is left.
-    pub(crate) fn attend(&self, inbox: &Arc<Inbox>) -> Attendance {
+    pub(crate) fn run_inline(&self, inbox: &Arc<Inbox>) -> InlineTurn {
         for _ in 0..BRIEF_ROUNDS {
             if inbox.is_empty() {
                 break;
             }
-            let Some(mut state) = self.state.try_lock() else { return Attendance::Taken };
+            let Some(mut state) = self.state.try_lock() else { return InlineTurn::Taken };
             let round = || state.run(RegionStore::brief_round, self.began.elapsed());
-            let (deadline, waker) = inbox.quietly(round);
+            let (deadline, waker) = inbox.without_wake(round);
             // This thread looks at the inbox again in any case.
             waker.into_iter().for_each(crate::StoreWaker::disarm);
             if deadline.is_none_or(|deadline| deadline < state.alarm) {
                 drop(state);
                 inbox.call();
-                return Attendance::Taken;
+                return InlineTurn::Taken;
             }
         }
-        Attendance::Open
+        InlineTurn::Open
     }
 }
 
 /// Whether another thread will look at the inbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attendance {
+pub(crate) enum InlineTurn {
     Taken,
     Open,
 }

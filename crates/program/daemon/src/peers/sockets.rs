@@ -9,7 +9,7 @@ use std::{
 use quorate_assembly::{StoreAnswers, StoreInbox, StorePeers};
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::{Handle, ServerConfig};
-use quorate_host::{Assistance, Peers};
+use quorate_host::{InlineWork, Peers};
 use quorate_net::{
     Config, Damaged, Lane, Limits, PeerEvent, StorePacket, Transport, is_store_node,
 };
@@ -143,14 +143,15 @@ impl PeerSockets {
         transport.deliver_within(move |deliver| {
             if let Some(store) = &store {
                 // The store's packets share the lanes, and must not wait for the member's disk.
-                return store.deliver_within(&mut || host.quietly(|| _ = deliver()).attend());
+                return store
+                    .deliver_within(&mut || host.without_wake(|| _ = deliver()).run_inline());
             }
             let mut lent = None;
-            let waker = host.quietly(|| lent = deliver());
+            let waker = host.without_wake(|| lent = deliver());
             match lent {
-                Some(Lane::Bulk) => waker.assist(Assistance::WriteAndApply),
-                Some(Lane::Urgent) => waker.assist(Assistance::Apply),
-                None => waker.attend(),
+                Some(Lane::Bulk) => waker.run_inline_with(InlineWork::WriteAndApply),
+                Some(Lane::Urgent) => waker.run_inline_with(InlineWork::Apply),
+                None => waker.run_inline(),
             }
         });
         if let Some(answers) = answers {

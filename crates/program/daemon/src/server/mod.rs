@@ -220,7 +220,7 @@ impl Server {
         let apply = ApplyThread::new(apply);
         // With an interceptor, the apply may wait for messages that the peers' readers bring.
         if !peers.is_intercepted() {
-            threads.assist_with(Arc::clone(&apply));
+            threads.apply_inline(Arc::clone(&apply));
         }
         let apply = spawn(exit, "apply", move || apply.drive())?;
         let second = Arc::clone(&threads);

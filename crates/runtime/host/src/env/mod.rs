@@ -52,8 +52,8 @@ pub trait Peers: fmt::Debug + Send + Sync {
     }
 
     /// Gives other threads the connections whose readers have been
-    /// [assisting](crate::RaftWaker::assist) for `patience` or longer. Called several times in a
-    /// heartbeat interval. Never blocks.
+    /// [running inline](crate::RaftWaker::run_inline_with) for `patience` or longer. Called several
+    /// times in a heartbeat interval. Never blocks.
     fn relieve_readers(&self, patience: Duration) {
         let _ = patience;
     }

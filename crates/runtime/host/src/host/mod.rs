@@ -34,7 +34,7 @@ pub use self::{
     replica::{Parts, Replica},
     status::{Leadership, RaftStatus},
     tuning::HostTuning,
-    waker::{Assistance, RaftWaker},
+    waker::{InlineWork, RaftWaker},
 };
 pub(crate) use self::{
     inputs::{ApplyInput, NewGroup, RaftInput},

@@ -1,9 +1,9 @@
 //! Gives the Raft loop input without waking its thread.
 //!
 //! Waking a thread costs more than a round of the Raft loop. So a thread with input can queue it
-//! [quietly](Host::quietly) and then [run the round itself](RaftWaker::attend) if the loop's own
-//! thread sleeps or writes. A thread that can be relieved may also [assist](RaftWaker::assist)
-//! with the write and the apply that follow. See
+//! [without a wake-up](Host::without_wake) and then [run the round itself](RaftWaker::run_inline)
+//! if the loop's own thread sleeps or writes. A thread that can be relieved may also
+//! [go on](RaftWaker::run_inline_with) with the write and the apply that follow. See
 //! `docs/decisions/0033-who-brings-input-runs-the-round.md`.
 
 use std::{
@@ -22,19 +22,19 @@ pub(crate) trait InlineDriver: Send + Sync {
     fn run_inline(&self);
 
     /// As `run_inline`, and then does the quick work that the round has caused.
-    fn assist(&self, with: Assistance);
+    fn run_inline_with(&self, with: InlineWork);
 }
 
 /// The work that a thread with input may do after the round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Assistance {
+pub enum InlineWork {
     /// A small apply.
     Apply,
     /// A write of the log with its sync, and a small apply.
     WriteAndApply,
 }
 
-/// The obligation to get quietly queued input processed. Dropping it wakes the Raft loop's thread
+/// The obligation to process input that woke no thread. Dropping it wakes the Raft loop's thread
 /// if input is still queued.
 #[derive(Debug)]
 #[must_use = "dropping it at once wakes the Raft loop's thread"]
@@ -42,60 +42,66 @@ pub struct RaftWaker<'a>(&'a Host);
 
 impl Host {
     /// Runs `put`, whose proposals, reads and peer messages are queued without waking a thread.
-    pub fn quietly(&self, put: impl FnOnce()) -> RaftWaker<'_> {
+    pub fn without_wake(&self, put: impl FnOnce()) -> RaftWaker<'_> {
         let waker = RaftWaker(self);
-        queue::quietly(put);
+        queue::without_wake(put);
         waker
     }
 
-    /// As [`Host::quietly`], and a task of this thread's runtime then [attends](RaftWaker::attend),
+    /// The earlier name of [`Host::without_wake`].
+    #[deprecated = "renamed to `without_wake`"]
+    pub fn quietly(&self, put: impl FnOnce()) -> RaftWaker<'_> {
+        self.without_wake(put)
+    }
+
+    /// As [`Host::without_wake`], and a task of this thread's runtime then runs the round,
     /// once the thread has polled its sockets and its other tasks. That one task serves all who
     /// bring input until then, so none of them has to yield. The runtime must keep running.
-    pub fn put_attended(self: &Arc<Self>, put: impl FnOnce()) {
-        let waker = self.quietly(put);
-        let is_for_this = |attendant: Arc<Attendant>| Arc::ptr_eq(&attendant.0, self);
-        if ATTENDANT.with_borrow(Weak::upgrade).is_some_and(is_for_this) {
+    pub fn put_then_run_inline(self: &Arc<Self>, put: impl FnOnce()) {
+        let waker = self.without_wake(put);
+        let is_for_this = |pending: Arc<PendingRound>| Arc::ptr_eq(&pending.0, self);
+        if PENDING_ROUND.with_borrow(Weak::upgrade).is_some_and(is_for_this) {
             return waker.pass_on();
         }
         if !self.raft.has_unseen_items() {
             return;
         }
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return waker.attend() };
-        let attendant = Arc::new(Attendant(Arc::clone(self)));
-        ATTENDANT.set(Arc::downgrade(&attendant));
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return waker.run_inline() };
+        let pending = Arc::new(PendingRound(Arc::clone(self)));
+        PENDING_ROUND.set(Arc::downgrade(&pending));
         waker.pass_on();
         runtime.spawn(async move {
             tokio::task::yield_now().await;
-            // Input that is queued during the round may miss it, and needs the next attendant.
-            ATTENDANT.take();
-            RaftWaker(&attendant.0).attend();
+            // Input that is queued during the round may miss it, and needs the next task.
+            PENDING_ROUND.take();
+            RaftWaker(&pending.0).run_inline();
         });
     }
 }
 
 /// The obligation of a [`RaftWaker`], held by a task. It is also met if the task never runs.
-struct Attendant(Arc<Host>);
+struct PendingRound(Arc<Host>);
 
-impl Drop for Attendant {
+impl Drop for PendingRound {
     fn drop(&mut self) {
         self.0.raft.wake();
     }
 }
 
 thread_local! {
-    /// The attendant that this thread has spawned, until it begins its round.
-    static ATTENDANT: RefCell<Weak<Attendant>> = const { RefCell::new(Weak::new()) };
+    /// The task that this thread has spawned, until it begins its round.
+    static PENDING_ROUND: RefCell<Weak<PendingRound>> = const { RefCell::new(Weak::new()) };
 }
 
 impl RaftWaker<'_> {
-    /// Leaves the obligation to an [`Attendant`].
+    /// Leaves the obligation to a [`PendingRound`].
     fn pass_on(self) {
         std::mem::forget(self);
     }
 
     /// Drives the Raft loop on this thread, unless another thread does. That blocks on no disk or
     /// socket. It runs waiters' callbacks, so the caller must hold no lock.
-    pub fn attend(self) {
+    pub fn run_inline(self) {
         if self.0.raft.has_unseen_items()
             && let Some(threads) = self.0.threads.get().and_then(Weak::upgrade)
         {
@@ -103,20 +109,20 @@ impl RaftWaker<'_> {
         }
     }
 
-    /// As [`RaftWaker::attend`], and then does the work that `with` allows, if the last work of
+    /// As [`RaftWaker::run_inline`], and then does the work that `with` allows, if the last work of
     /// that kind was quick. That may block for any time, so the caller's other duties must pass to
     /// another thread on [`Peers::relieve_readers`](crate::Peers::relieve_readers).
-    pub fn assist(self, with: Assistance) {
+    pub fn run_inline_with(self, with: InlineWork) {
         if self.0.raft.has_unseen_items()
             && let Some(threads) = self.0.threads.get().and_then(Weak::upgrade)
         {
-            threads.assist(with);
+            threads.run_inline_with(with);
         }
     }
 
-    /// As [`RaftWaker::attend`], but after the other ready tasks of this thread, so that one round
-    /// takes the input of all.
-    pub async fn attend_last(self) {
+    /// As [`RaftWaker::run_inline`], but after the other ready tasks of this thread, so that one
+    /// round takes the input of all.
+    pub async fn run_inline_last(self) {
         let mut yields = self.0.raft.has_unseen_items();
         poll_fn(|cx| {
             if std::mem::take(&mut yields) {
@@ -126,7 +132,19 @@ impl RaftWaker<'_> {
             Poll::Ready(())
         })
         .await;
-        self.attend();
+        self.run_inline();
+    }
+
+    /// The earlier name of [`RaftWaker::run_inline`].
+    #[deprecated = "renamed to `run_inline`"]
+    pub fn attend(self) {
+        self.run_inline();
+    }
+
+    /// The earlier name of [`RaftWaker::run_inline_last`].
+    #[deprecated = "renamed to `run_inline_last`"]
+    pub async fn attend_last(self) {
+        self.run_inline_last().await;
     }
 }
 

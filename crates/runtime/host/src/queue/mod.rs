@@ -29,7 +29,7 @@ thread_local! {
 
 /// Runs `put`, whose [offers](Queue::offer) do not wake the consumer. The caller must call
 /// [`Queue::wake`] later.
-pub(crate) fn quietly<R>(put: impl FnOnce() -> R) -> R {
+pub(crate) fn without_wake<R>(put: impl FnOnce() -> R) -> R {
     struct Restore(bool);
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -146,7 +146,7 @@ impl<T> Queue<T> {
     }
 
     /// As [`Queue::put`], but the caller must call [`Queue::wake`] later.
-    pub(crate) fn put_quietly(&self, item: T) {
+    pub(crate) fn put_without_wake(&self, item: T) {
         let mut state = self.state.lock();
         if !state.closed {
             state.items.push(item);

@@ -460,7 +460,7 @@ impl RaftLoop {
                 let entries = apply.entries.iter().map(|entry| (apply.group, entry));
                 self.host.stopwatches.among(entries).reach(Milestone::Committed);
                 if self.driver_applies == Some(apply.group) {
-                    replica.apply.put_quietly(ApplyInput::Entries(apply));
+                    replica.apply.put_without_wake(ApplyInput::Entries(apply));
                 } else {
                     replica.apply.put(ApplyInput::Entries(apply));
                 }

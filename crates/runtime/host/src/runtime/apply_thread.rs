@@ -1,6 +1,6 @@
 //! The thread of an apply loop, which lets a thread that has committed a few commands apply them.
 //!
-//! The loop is behind a lock, which an assisting thread only tries. If it cannot apply, or leaves
+//! The loop is behind a lock, which an inline thread only tries. If it cannot apply, or leaves
 //! work or an earlier deadline behind, it wakes the loop's own thread.
 
 use std::{
@@ -19,15 +19,15 @@ use crate::{
     host::Replica,
 };
 
-/// The most commands that an assisting thread applies. More are worth a wake-up, since Raft then
+/// The most commands that an inline thread applies. More are worth a wake-up, since Raft then
 /// runs beside them.
 const INLINE_COMMANDS_MAX: usize = 16;
-/// The most payload that an assisting thread applies, in bytes.
+/// The most payload that an inline thread applies, in bytes.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// After a longer round, the next one is left to the loop's own thread.
 const QUICK_ROUND_MAX: Duration = Duration::from_millis(2);
 
-/// An apply loop as an assisting thread sees it.
+/// An apply loop as an inline thread sees it.
 pub(super) trait InlineApply: fmt::Debug + Send + Sync {
     fn group(&self) -> GroupId;
 
@@ -40,7 +40,7 @@ pub(super) trait InlineApply: fmt::Debug + Send + Sync {
 }
 
 /// An apply loop that its own thread shares with
-/// [assisting threads](crate::RaftThreads::assist_with).
+/// [threads that run inline](crate::RaftThreads::apply_inline).
 pub struct ApplyThread<M> {
     replica: Arc<Replica>,
     driver: Mutex<Driver<M>>,
@@ -74,7 +74,7 @@ impl<M: StateMachine> ApplyThread<M> {
     /// The loop's own thread: runs rounds until the loop ends.
     ///
     /// # Errors
-    /// The state machine failed, on this thread or an assisting one.
+    /// The state machine failed, on this thread or an inline one.
     pub fn drive(&self) -> anyhow::Result<()> {
         let Replica { host, apply: queue, .. } = &*self.replica;
         let mut driver = self.driver.lock();
@@ -180,7 +180,7 @@ mod tests {
             let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes };
             let entries = vec![Entry { meta, payload: vec![0; bytes as usize].into() }; count];
             let apply = Apply { group: replica.group, first: Index(1), entries };
-            replica.apply.put_quietly(ApplyInput::Entries(apply));
+            replica.apply.put_without_wake(ApplyInput::Entries(apply));
             shared.apply_or_wake();
             ran_on.recv_timeout(PATIENCE).unwrap()
         });

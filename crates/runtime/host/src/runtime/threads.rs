@@ -8,11 +8,11 @@
 //! |---|---|---|---|
 //! | main | when woken, and after a write | yes | no |
 //! | standby | while the main thread writes | no | no |
-//! | one that [attends](crate::RaftWaker::attend) | for its input | no | no |
-//! | one that [assists](crate::RaftWaker::assist) | for its input, and after a write | a quick write | a small run |
+//! | one that [runs the round](crate::RaftWaker::run_inline) | for its input | no | no |
+//! | one that [runs I/O inline](crate::RaftWaker::run_inline_with) | for its input, and after a write | a quick write | a small run |
 //!
 //! So one of the first two is always free for Raft, whatever the disk or a state machine does. The
-//! standby thread also has the transport replace a reader that assists for too long.
+//! standby thread also has the transport replace a reader that runs inline for too long.
 //!
 //! Proposals wait in the queue during a write, and form the next batch. All other input is served.
 //! See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
@@ -40,7 +40,7 @@ use super::apply_thread::{ApplyThread, InlineApply};
 use crate::{
     apply::StateMachine,
     env::{Job, Jobs, nanoseconds},
-    host::{Assistance, Host, InlineDriver, RaftInput},
+    host::{Host, InlineDriver, InlineWork, RaftInput},
     log::{LogJob, LogLoop},
     queue,
     raft::{Echoes, RaftLoop},
@@ -64,7 +64,7 @@ pub struct RaftThreads {
     log: LogLoop,
     tick: Duration,
     was_write_quick: AtomicBool,
-    /// Held by an assisting thread while it has the log.
+    /// Held by an inline thread while it has the log.
     inline_write: Mutex<()>,
     apply: OnceLock<Arc<dyn InlineApply>>,
 }
@@ -102,8 +102,8 @@ impl RaftThreads {
         threads
     }
 
-    /// Lets assisting threads run small rounds of `apply`. Only the first call has an effect.
-    pub fn assist_with<M: StateMachine + 'static>(&self, apply: Arc<ApplyThread<M>>) {
+    /// Lets inline threads run small rounds of `apply`. Only the first call has an effect.
+    pub fn apply_inline<M: StateMachine + 'static>(&self, apply: Arc<ApplyThread<M>>) {
         self.apply.get_or_init(|| apply);
     }
 
@@ -153,7 +153,8 @@ impl RaftThreads {
         Ok(())
     }
 
-    /// Runs a job of the log, and queues its outcome quietly, with the proposals that were held.
+    /// Runs a job of the log, and queues its outcome without a wake-up, with the proposals that
+    /// were held.
     fn write(&self, job: LogJob) {
         let begun = self.host.clock.now();
         let is_small = job.work.entries().nth(INLINE_ENTRIES_MAX).is_none();
@@ -213,7 +214,7 @@ impl RaftThreads {
         let Some(raft) = &mut driver.raft else { return };
         raft.driver_applies = applies;
         for _ in 0..INLINE_ROUNDS_MAX {
-            let outcome = catch_unwind(AssertUnwindSafe(|| queue::quietly(|| driver.round())));
+            let outcome = catch_unwind(AssertUnwindSafe(|| queue::without_wake(|| driver.round())));
             if driver.raft.is_none() {
                 driver.ended = Some(outcome);
                 return;
@@ -260,11 +261,11 @@ impl InlineDriver for RaftThreads {
         self.pass_on_job();
     }
 
-    fn assist(&self, with: Assistance) {
+    fn run_inline_with(&self, with: InlineWork) {
         let apply = self.apply.get();
         let applies = apply.map(|apply| apply.group());
         self.run_rounds(applies);
-        if with == Assistance::WriteAndApply && self.write_inline() {
+        if with == InlineWork::WriteAndApply && self.write_inline() {
             self.run_rounds(applies);
         }
         self.pass_on_job();

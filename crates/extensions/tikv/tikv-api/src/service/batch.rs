@@ -211,7 +211,7 @@ impl ReplySource for BatchStream {
         out: &mut Segments,
     ) -> Poll<Option<Result<(), Status>>> {
         let store = self.service.store.handle.clone();
-        super::inline::attended(&store, || self.poll_responses(cx, out))
+        super::inline::with_inline_round(&store, || self.poll_responses(cx, out))
     }
 }
 

@@ -18,10 +18,10 @@ use tokio::runtime::Handle;
 
 /// Runs `poll`. If that has made requests, the store's round follows this thread's other ready
 /// tasks.
-pub(super) fn attended<T>(store: &StoreHandle, poll: impl FnOnce() -> T) -> T {
-    let (result, waker) = store.quietly(poll);
+pub(super) fn with_inline_round<T>(store: &StoreHandle, poll: impl FnOnce() -> T) -> T {
+    let (result, waker) = store.without_wake(poll);
     if let Some(waker) = waker {
-        tokio::spawn(async move { waker.attend() });
+        tokio::spawn(async move { waker.run_inline() });
     }
     result
 }
@@ -35,7 +35,7 @@ pub(super) async fn drive<F: Future>(store: &StoreHandle, mut call: Pin<&mut F>)
             let relayed = Arc::new(Relayed { mailbox: Mailbox::here(), task: cx.waker().clone() });
             (Arc::clone(&relayed), relayed.into())
         });
-        attended(store, || call.as_mut().poll(&mut Context::from_waker(waker)))
+        with_inline_round(store, || call.as_mut().poll(&mut Context::from_waker(waker)))
     })
     .await
 }

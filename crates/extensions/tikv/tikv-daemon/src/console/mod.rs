@@ -6,12 +6,7 @@
 
 mod locks;
 
-use std::{
-    fmt::Write,
-    ops::ControlFlow,
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt::Write, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header::CONTENT_TYPE};
@@ -97,7 +92,11 @@ impl RegionPage {
 impl StoreSource for Regions {
     fn store(&self) -> Result<Arc<dyn StoreView>, String> {
         let Backends { agent, pd, regions, .. } = self.open_store()?;
-        let store = ConsoleStore { agent: Arc::clone(agent), pd: Arc::clone(pd), tikv: Arc::clone(regions) };
+        let store = ConsoleStore {
+            agent: Arc::clone(agent),
+            pd: Arc::clone(pd),
+            tikv: Arc::clone(regions),
+        };
         Ok(Arc::new(store))
     }
 }

@@ -141,8 +141,8 @@ impl StoreInbox for Links {
 
     fn deliver_within(&self, deliver: &mut dyn FnMut()) {
         let Some((local, _)) = self.local.get() else { return deliver() };
-        if let ((), Some(waker)) = local.quietly(deliver) {
-            waker.attend();
+        if let ((), Some(waker)) = local.without_wake(deliver) {
+            waker.run_inline();
         }
     }
 

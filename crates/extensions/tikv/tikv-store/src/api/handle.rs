@@ -279,10 +279,10 @@ impl StoreHandle {
     }
 
     /// Runs `put`, whose requests and packets for this store wake no thread. Waking one costs more
-    /// than a small round, so the caller can [run the round itself](StoreWaker::attend). There is
-    /// no waker if `put` queued nothing, or if a round is already on its way.
-    pub fn quietly<T>(&self, put: impl FnOnce() -> T) -> (T, Option<StoreWaker>) {
-        self.inbox.quietly(put)
+    /// than a small round, so the caller can [run the round itself](StoreWaker::run_inline). There
+    /// is no waker if `put` queued nothing, or if a round is already on its way.
+    pub fn without_wake<T>(&self, put: impl FnOnce() -> T) -> (T, Option<StoreWaker>) {
+        self.inbox.without_wake(put)
     }
 
     /// Receives a packet from another store's [`StoreNetwork`](crate::StoreNetwork).

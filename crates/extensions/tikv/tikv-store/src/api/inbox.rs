@@ -19,7 +19,7 @@ use super::{LinkEvent, Request, StoreConfig, StoreStats};
 use crate::{
     RegionStore, StoreError,
     disk::LogBatch,
-    threads::{Attendance, Driver},
+    threads::{Driver, InlineTurn},
     wire::Packet,
 };
 
@@ -40,12 +40,14 @@ pub(crate) enum Input {
 }
 
 thread_local! {
-    /// The address of the inbox that this thread fills quietly, and whether it owes that a round.
+    /// The address of the inbox that this thread fills without a wake-up, and whether it owes that
+    /// a round.
     static QUIET: Cell<(usize, bool)> = const { Cell::new((0, false)) };
 }
 
-/// The duty to get a round for input that was queued [quietly](crate::StoreHandle::quietly).
-/// Dropping it wakes the coordinator's thread, if input is still queued.
+/// The duty to get a round for input that was queued [without a
+/// wake-up](crate::StoreHandle::without_wake). Dropping it wakes the coordinator's thread, if input
+/// is still queued.
 #[derive(Debug)]
 #[must_use = "dropping it wakes the coordinator's thread"]
 pub struct StoreWaker(Option<Arc<Inbox>>);
@@ -53,10 +55,10 @@ pub struct StoreWaker(Option<Arc<Inbox>>);
 impl StoreWaker {
     /// Runs a [brief round](RegionStore::brief_round) on this thread, unless another thread is in
     /// a round. That calls callbacks and the observer, so the caller must hold no lock.
-    pub fn attend(self) {
+    pub fn run_inline(self) {
         if let Some(inbox) = &self.0
             && let Some(driver) = inbox.driver.get().and_then(Weak::upgrade)
-            && driver.attend(inbox) == Attendance::Taken
+            && driver.run_inline(inbox) == InlineTurn::Taken
         {
             self.disarm();
         }
@@ -199,7 +201,10 @@ impl Inbox {
     }
 
     /// Runs `put`, whose pushes wake no thread. There is no waker if another thread owes the round.
-    pub(crate) fn quietly<T>(self: &Arc<Self>, put: impl FnOnce() -> T) -> (T, Option<StoreWaker>) {
+    pub(crate) fn without_wake<T>(
+        self: &Arc<Self>,
+        put: impl FnOnce() -> T,
+    ) -> (T, Option<StoreWaker>) {
         struct Restore<'a>(&'a Inbox, (usize, bool));
         impl Drop for Restore<'_> {
             fn drop(&mut self) {
@@ -214,7 +219,7 @@ impl Inbox {
         (result, QUIET.get().1.then(|| StoreWaker(Some(Arc::clone(self)))))
     }
 
-    /// Whether this thread is inside [`Self::quietly`].
+    /// Whether this thread is inside [`Self::without_wake`].
     pub(crate) fn is_quiet_here(&self) -> bool {
         QUIET.get().0 == self.address()
     }

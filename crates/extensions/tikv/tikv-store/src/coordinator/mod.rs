@@ -325,8 +325,8 @@ impl RegionStore {
         let job = move || {
             if !inbox.is_closed() {
                 let logged = Input::Logged(batch.write().map(|()| batch).map_err(Box::new));
-                if let ((), Some(waker)) = inbox.quietly(|| inbox.push(logged)) {
-                    waker.attend();
+                if let ((), Some(waker)) = inbox.without_wake(|| inbox.push(logged)) {
+                    waker.run_inline();
                 }
             }
         };

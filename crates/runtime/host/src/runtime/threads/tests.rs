@@ -71,7 +71,7 @@ impl Leader {
         });
         let applier = ApplyThread::new(ApplyLoop::new(Arc::clone(&group.replica), machine));
         let main = RaftThreads::new(raft, log, heartbeat_interval);
-        main.assist_with(Arc::clone(&applier));
+        main.apply_inline(Arc::clone(&applier));
         let standby = Arc::clone(&main);
         let threads = [
             thread::spawn(move || main.drive()),
@@ -111,12 +111,12 @@ impl Leader {
         answered_on
     }
 
-    /// Proposes on a new thread, which then assists.
-    fn propose_and_assist(&self, with: Assistance) -> JoinHandle<()> {
+    /// Proposes on a new thread, which then runs inline.
+    fn propose_inline(&self, with: InlineWork) -> JoinHandle<()> {
         let (replica, pending) = (Arc::clone(&self.group.replica), Arc::clone(&self.group.pending));
         thread::spawn(move || {
             let propose = || replica.propose(&pending, b"x", Scope::Anywhere, None);
-            replica.host.quietly(propose).assist(with);
+            replica.host.without_wake(propose).run_inline_with(with);
         })
     }
 
@@ -137,13 +137,13 @@ impl Leader {
 const NEVER: Duration = Duration::from_hours(1);
 
 #[test]
-fn one_task_attends_to_the_input_of_all_or_wakes_the_main_thread() {
+fn one_task_runs_the_input_of_all_or_wakes_the_main_thread() {
     let leader = Leader::start(NEVER);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let read_thrice = || {
         let (_entered, mut answered_on) = (runtime.enter(), Vec::new());
         for _ in 0..3 {
-            leader.host.put_attended(|| answered_on.push(leader.read()));
+            leader.host.put_then_run_inline(|| answered_on.push(leader.read()));
         }
         assert_eq!(runtime.metrics().num_alive_tasks(), 1);
         answered_on
@@ -166,10 +166,10 @@ fn one_task_attends_to_the_input_of_all_or_wakes_the_main_thread() {
 fn waker_runs_the_round_inline_or_wakes_the_main_thread() {
     let leader = Leader::start(NEVER);
     let mut answered_on = Vec::new();
-    leader.host.quietly(|| answered_on.push(leader.read())).attend();
+    leader.host.without_wake(|| answered_on.push(leader.read())).run_inline();
     assert_eq!(answered_on.remove(0).try_recv(), Ok(thread::current().id()));
     leader.settle();
-    drop(leader.host.quietly(|| answered_on.push(leader.read())));
+    drop(leader.host.without_wake(|| answered_on.push(leader.read())));
     assert_eq!(answered_on[0].recv_timeout(PATIENCE), Ok(leader.ids()[0]));
     assert_eq!(leader.stop(), [""; 0]);
 }
@@ -179,7 +179,7 @@ fn failed_inline_round_ends_the_threads() {
     let end_by = |input| {
         let leader = Leader::start(NEVER);
         let offer = || assert!(leader.host.raft.offer(Source::Client, input, 0).is_ok());
-        leader.host.quietly(offer).attend();
+        leader.host.without_wake(offer).run_inline();
         leader.stop()
     };
     assert_eq!(end_by(RaftInput::Failed(anyhow::anyhow!("broken"))), ["broken"]);
@@ -220,22 +220,22 @@ fn slow_sync_holds_proposals_only_for_a_tick() {
 }
 
 #[test]
-fn raft_runs_while_an_assisting_thread_blocks() {
+fn raft_runs_while_an_inline_thread_blocks() {
     let leader = Leader::start(NEVER);
     let [main, ..] = leader.ids();
     let (sync_bar, apply_bar) = (leader.sync.bar.lock(), leader.apply.bar.lock());
-    let assistant = leader.propose_and_assist(Assistance::WriteAndApply);
-    assert_eq!(leader.sync.next_caller(), assistant.thread().id());
+    let inline = leader.propose_inline(InlineWork::WriteAndApply);
+    assert_eq!(leader.sync.next_caller(), inline.thread().id());
     assert_eq!(leader.read().recv_timeout(PATIENCE), Ok(main));
     leader.settle();
     drop(sync_bar);
-    assert_eq!(leader.apply.next_caller(), assistant.thread().id());
+    assert_eq!(leader.apply.next_caller(), inline.thread().id());
     leader.group.propose();
     let status = &leader.group.replica.status;
     wait_until("the next proposal is committed", || status.commit() == leader.base + 2);
     drop(apply_bar);
     wait_until("both are applied", || status.applied() == leader.base + 2);
-    assistant.join().unwrap();
+    inline.join().unwrap();
     assert_eq!(leader.stop(), [""; 0]);
 }
 
@@ -244,13 +244,13 @@ fn main_thread_writes_after_a_slow_sync_and_for_an_urgent_reader() {
     let leader = Leader::start(NEVER);
     let [main, ..] = leader.ids();
     let bar = leader.sync.bar.lock();
-    leader.propose_and_assist(Assistance::Apply).join().unwrap();
+    leader.propose_inline(InlineWork::Apply).join().unwrap();
     assert_eq!(leader.sync.next_caller(), main);
     leader.env.pass(QUICK_WRITE_MAX * 2);
     drop(bar);
     wait_until("it is applied", || leader.group.replica.status.applied() == leader.base + 1);
     leader.settle();
-    leader.propose_and_assist(Assistance::WriteAndApply).join().unwrap();
+    leader.propose_inline(InlineWork::WriteAndApply).join().unwrap();
     assert_eq!(leader.sync.next_caller(), main);
     assert_eq!(leader.stop(), [""; 0]);
 }
