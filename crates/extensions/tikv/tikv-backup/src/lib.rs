@@ -44,7 +44,7 @@ use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupRecipients, ReadBackKey};
 pub use crate::{
     archive::{
         ArchivingMember, IncrementWriter, MemberReading, RegionArchive, RegionCatalog, RegionGoal,
-        RegionGoalKind, RegionMiss, RegionMoment, RegionPlan, RegionSurvey, RegionTimeline,
+        RegionGoalKind, RegionMiss, RegionMoment, RegionPlan, RegionScan, RegionTimeline,
         RoundOutcome,
     },
     client::{ClusterClient, TransferPace, UnfinishedRestore},

@@ -18,7 +18,7 @@ mod checkpoint;
 mod increment;
 mod overlay;
 mod replay;
-mod survey;
+mod scan;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -38,7 +38,7 @@ use self::{
 pub use self::{
     catalog::{RegionCatalog, RegionMoment},
     checkpoint::{ArchivingMember, MemberReading},
-    survey::RegionSurvey,
+    scan::RegionScan,
     timeline::{RegionGoal, RegionGoalKind, RegionMiss, RegionPlan, RegionTimeline},
     writer::{IncrementWriter, RoundOutcome},
 };

@@ -13,7 +13,7 @@ use crate::{Error, error::Result};
 
 /// The state of the regions' objects in one history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RegionSurvey {
+pub struct RegionScan {
     /// The restorable timestamps.
     pub ranges: Vec<RangeInclusive<u64>>,
     /// The first of them after [`RegionArchive::expire`]; `None` if that has nothing to rely on.
@@ -34,12 +34,7 @@ impl RegionArchive {
     ///
     /// # Errors
     /// The target's.
-    pub fn survey(
-        &self,
-        damaged: &[String],
-        retention: u64,
-        step_max: u64,
-    ) -> Result<RegionSurvey> {
+    pub fn scan(&self, damaged: &[String], retention: u64, step_max: u64) -> Result<RegionScan> {
         let mut catalog = self.catalog()?;
         let objects = catalog.bases.len() + catalog.increments.len();
         let kept = oldest_needed(&catalog.bases, retention, step_max).copied();
@@ -65,7 +60,7 @@ impl RegionArchive {
             .collect();
         let newest_base = catalog.bases.last().map(|it| it.timestamp);
         let last = found.iter().map(|(it, _)| it.timestamp).max();
-        Ok(RegionSurvey {
+        Ok(RegionScan {
             ranges: catalog.ranges(),
             cut: kept.map(|it| it.other),
             damaged: found.iter().map(|(it, folder)| self.name(&it.name(folder))).collect(),
@@ -105,7 +100,7 @@ mod tests {
     };
 
     #[test]
-    fn survey_of_regions_leaves_out_what_is_damaged() {
+    fn scan_of_regions_leaves_out_what_is_damaged() {
         let home = tempfile::tempdir().unwrap();
         let archive = RegionArchive::new(Arc::new(Directory::new(home.path().into())), "h", None);
         let write = |folder, timestamp, other, parts: &[&'static [u8]]| {
@@ -125,16 +120,13 @@ mod tests {
         archive.target.put(&archive.name(&part), "rot".into()).unwrap();
         assert!(matches!(archive.read_back(&bases[0], 0), Err(Error::Object { .. })));
 
-        let survey = |damaged: &[&String]| {
+        let scan = |damaged: &[&String]| {
             let damaged: Vec<_> = damaged.iter().map(|it| archive.name(it)).collect();
-            let found = archive.survey(&damaged, 20, 100).unwrap();
+            let found = archive.scan(&damaged, 20, 100).unwrap();
             (found.ranges, found.cut, found.damaged.len(), found.damaged_end)
         };
-        assert_eq!(survey(&[]), (vec![10..=50], Some(10), 0, None));
-        assert_eq!(survey(&[&bases[0]]), (vec![30..=50], None, 1, None));
-        assert_eq!(
-            survey(&[&increments[3], &increments[2]]),
-            (vec![10..=30], Some(10), 1, Some(40))
-        );
+        assert_eq!(scan(&[]), (vec![10..=50], Some(10), 0, None));
+        assert_eq!(scan(&[&bases[0]]), (vec![30..=50], None, 1, None));
+        assert_eq!(scan(&[&increments[3], &increments[2]]), (vec![10..=30], Some(10), 1, Some(40)));
     }
 }
