@@ -5,12 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::{Args, builder::BoolishValueParser};
 use quorate_cli_common::{
     CliError,
     configured_member::ConfiguredMember,
-    datadir::{etcd_dir::EtcdDir, holds_member, member_dir::restore},
+    datadir::{
+        etcd_dir::EtcdDir,
+        holds_member,
+        member_dir::{refuse_joined_store, restore},
+    },
     flags, logging,
     output::{self, listed},
     progress::{files, stages},
@@ -161,7 +165,7 @@ impl RestoreArgs {
              give another",
             data_dir.display()
         );
-        Ok(())
+        refuse_joined_store(&data_dir)
     }
 
     /// Refuses a feature level at which the backup's regions cannot be loaded.
@@ -186,7 +190,11 @@ impl RestoreArgs {
         if !self.drop_protections {
             let registry = loaded.reader().inherited_registry()?;
             let certifies_commits = match registry {
-                Some(registry) => KEY_REGISTRY.require(ACCOUNTABLE_FLAG)?(&registry),
+                Some(registry) => {
+                    let unread =
+                        "the backup has a key registry, which --drop-protections would forget";
+                    KEY_REGISTRY.require(ACCOUNTABLE_FLAG).context(unread)?(&registry)
+                }
                 None => false,
             };
             ensure!(

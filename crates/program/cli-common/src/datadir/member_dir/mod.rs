@@ -30,7 +30,7 @@ use quorate_etcd_disk::backup::{Meter, NewMember, Restored};
 use quorate_etcd_kv::Store;
 use quorate_vfs::{Open, RealVfs, Vfs, VfsLock};
 
-use super::{PENDING_REGIONS, PENDING_SETTINGS, RESTORED_FROM};
+use super::{JOINED_STORE_DIR, PENDING_REGIONS, PENDING_SETTINGS, RESTORED_FROM};
 
 /// The folder of the data directory that holds the member.
 pub const MEMBER: &str = "member";
@@ -124,16 +124,31 @@ pub fn vacate(dir: &Path, more: &[&str]) -> Result<()> {
     Layout::of(dir).vacate(more)
 }
 
+/// Refuses the directory of a store that is not a member, as the place of a new member. With both
+/// in it, neither would start.
+///
+/// # Errors
+/// `dir` holds such a store.
+pub fn refuse_joined_store(dir: &Path) -> Result<()> {
+    ensure!(
+        !dir.join(JOINED_STORE_DIR).exists(),
+        "data-dir \"{}\" not empty: it holds a store that is not a member. Give another",
+        dir.display()
+    );
+    Ok(())
+}
+
 /// [`quorate_etcd_disk::backup::restore`] into this layout.
 ///
 /// # Errors
-/// `dir` holds a member; those of the restore and of [`arrange`].
+/// `dir` holds a member or a store; those of the restore and of [`arrange`].
 pub fn restore(
     dir: &Path,
     member: NewMember,
     load: impl FnOnce(Box<dyn Engine>) -> Result<Store>,
     meter: Meter<'_>,
 ) -> Result<Restored> {
+    refuse_joined_store(dir)?;
     let (layout, has_home) = (Layout::of(dir), dir.join(HOME).is_dir());
     if has_home && holds_member(dir) {
         let _locks = layout.lock()?;

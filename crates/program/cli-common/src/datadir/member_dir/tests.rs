@@ -253,3 +253,18 @@ fn vacating_keeps_the_member_and_removes_the_links() {
     assert_eq!(read_member(&root.path().join("superseded-1/quorate")), "a a a a");
     assert!(!Layout::of(root.path()).has_links());
 }
+
+#[test]
+fn restore_leaves_a_joined_store_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join(JOINED_STORE_DIR)).unwrap();
+    let members = crate::flags::first_members("m", "http://localhost:2380", None).unwrap();
+    let identity = quorate_etcd_disk::identity::initial_identity("m", &members, "t").unwrap();
+    let load = |_| bail!("the backup was read");
+    let outcome = crate::progress::stages::follow(|meter| {
+        restore(dir.path(), NewMember::new(identity), load, meter)
+    });
+    let error = outcome.map(drop).unwrap_err().to_string();
+    assert!(error.contains("holds a store that is not a member"), "{error}");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+}
