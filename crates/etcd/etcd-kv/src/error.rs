@@ -148,7 +148,7 @@ pub enum Error {
         what: String,
     },
     /// The state or the command needs a layer that the store was opened without.
-    #[error("the data needs the layer {0}, which this program lacks: use `quorate server`")]
+    #[error("the data needs the layer {0}, which this program lacks: use the released binary")]
     LayerMissing(&'static str),
     /// The entry does not follow the last applied one.
     #[error("entry {found} does not follow the applied entry {applied}")]

@@ -82,6 +82,10 @@ pub enum ServerStartError {
     /// The flags or the data need an extension that the member does not run.
     #[error(transparent)]
     Extension(MissingExtension),
+    /// The same for the rows and entries of an extension that the program lacks, or they can't be
+    /// read.
+    #[error(transparent)]
+    CheckExtensions(anyhow::Error),
     /// A flag conflicts with a feature that the cluster uses.
     #[error("this member's flags do not fit its cluster, so start it as before: {0}")]
     Conflict(quorate_duties::FeatureConflict),
@@ -146,6 +150,9 @@ pub fn start_with<T, E: From<ServerStartError>>(
     let has_chain = records.map_err(|it| ServerStartError::ReadChain(it.into()))?.chain.is_some();
     extensions::check_state(&config, has_chain, store.reader().has_sites())
         .map_err(ServerStartError::Extension)?;
+    let applied = quorate_raft::Index(store.applied().index);
+    extensions::check_directory(&config, &mut opening, &store.reader(), applied)
+        .map_err(ServerStartError::CheckExtensions)?;
     let store =
         crate::forced_revision::bump(&mut opening, &config, limits, installed.as_ref(), store)
             .map_err(ServerStartError::BumpRevision)?;

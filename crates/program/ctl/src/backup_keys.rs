@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use quorate_cli_common::progress::files::Metered;
 use quorate_text::FileKind;
@@ -98,11 +98,11 @@ impl DecryptionArgs {
     /// # Errors
     /// `path` is encrypted, and no key is given.
     pub fn key_file(&self, path: &Path) -> anyhow::Result<Option<&Path>> {
-        ensure!(
-            self.is_given() || !kind_of(path).is_some_and(is_age),
-            "{} is encrypted: give its private key with --decrypt-with FILE",
-            path.display()
-        );
+        if !self.is_given() && kind_of(path).is_some_and(is_age) {
+            let encrypted = format!("{} is encrypted", path.display());
+            crate::slot::refuse_absent("--decrypt-with").context(encrypted.clone())?;
+            bail!("{encrypted}: give its private key with --decrypt-with FILE");
+        }
         Ok(self.decrypt_with.as_deref())
     }
 

@@ -8,7 +8,10 @@ use crate::{backend::ServerError, front::Front, standby::StandbyLayer};
 pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatus, ServerError> {
     let refused = |why: &str| ServerError::Refused(why.to_owned());
     let layer = front.settings.layer::<dyn StandbyLayer>().cloned();
-    let layer = layer.ok_or_else(|| refused("a standby needs --consensus raft"))?;
+    let layer = layer.ok_or_else(|| match front.backend.layers() {
+        Some(_) => refused("this member was built without the extension `standby`"),
+        None => refused("a standby needs --consensus raft"),
+    })?;
     let call = request.call.ok_or_else(|| refused("this call of a standby is not known"))?;
     front.confirm_root().await?;
     let is_read = matches!(call, StandbyCall::Status(_) | StandbyCall::Probe(_));

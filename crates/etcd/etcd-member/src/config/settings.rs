@@ -78,6 +78,8 @@ pub struct ServerConfig {
     /// The protocol of sites, without which the member can be neither a parent nor a site.
     /// The assembly sets it.
     pub site_rules: Option<&'static quorate_etcd_kv::sites::SiteRules>,
+    /// The names of the extensions that the program lacks. The member stops at their data.
+    pub absent_extensions: Vec<&'static str>,
     /// The settings of the extensions.
     pub extensions: super::ExtensionConfigs,
     /// The most members that were added as learners (etcd: `--max-learners`).
@@ -257,6 +259,7 @@ impl Default for ServerConfig {
             apply_bytes_max: None,
             store_limits: quorate_etcd_kv::StoreLimits::default(),
             site_rules: None,
+            absent_extensions: Vec::new(),
             memtable_bytes: quorate_storage::EngineConfig::default().memtable_bytes,
             engine: super::EngineSettings::default(),
             lower_limits: None,

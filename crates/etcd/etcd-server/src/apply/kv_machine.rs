@@ -26,7 +26,7 @@ use quorate_storage::StateDir;
 
 use super::log_size;
 use super::publication::{Publication, Publications};
-use crate::extensions::{MissingExtension, fixes_account_mode};
+use crate::extensions::{MissingExtension, check_command, fixes_account_mode};
 use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
 use crate::shared::{MachineInput, Shared, hashes, key_count};
@@ -134,6 +134,10 @@ impl StateMachine for KvMachine {
         }
         if let Some(first) = committed.first_mut().filter(|_| substitute.is_some()) {
             first.command = substitute;
+        }
+        if !self.shared.config.absent_extensions.is_empty() {
+            let mut commands = committed.iter().filter_map(|entry| entry.command);
+            commands.try_for_each(|command| check_command(&self.shared.config, command))?;
         }
         let begun = self.shared.host.clock.now();
         let account = |applied, output: &_| match &mut self.chain {

@@ -5,12 +5,30 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::SeqCst},
 };
 
-use quorate_etcd_kv::{Command, sites::SiteRules};
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_kv::{
+    Command, SettingChange,
+    sites::SiteRules,
+    standby::{StandbyChange, StandbyCommand},
+};
 use quorate_etcd_member::ServerConfig;
 use quorate_node::Scope;
 use quorate_vfs::MemoryVfs;
 
-use crate::testing::{Cluster, MS, try_start};
+use crate::{
+    extensions::{check_command, check_rows},
+    testing::{Cluster, MS, try_start},
+};
+
+const RULES: &SiteRules = &SiteRules {
+    version_of: |command| Command::version_with_sites(command, |_| true),
+    apply: |mut writer, content| {
+        writer.put_row(b"site", content);
+        Ok("".into())
+    },
+    admit: |_, _| Ok(()),
+    capture: |_, _| Ok(()),
+};
 
 /// Adds the site `s`.
 fn add_site() -> Command {
@@ -54,15 +72,6 @@ fn command_of_an_absent_extension_stops_the_member_by_name() {
 
 #[test]
 fn directory_with_sites_needs_their_extension() {
-    const RULES: &SiteRules = &SiteRules {
-        version_of: |command| Command::version_with_sites(command, |_| true),
-        apply: |mut writer, content| {
-            writer.put_row(b"site", content);
-            Ok("".into())
-        },
-        admit: |_, _| Ok(()),
-        capture: |_, _| Ok(()),
-    };
     let mut cluster = lone(&ServerConfig { site_rules: Some(RULES), ..ServerConfig::default() });
     cluster.propose(0, &add_site()).unwrap();
     let config = ServerConfig { site_rules: None, ..cluster.handle(0).0.config.clone() };
@@ -77,4 +86,105 @@ fn directory_with_sites_needs_their_extension() {
     });
     let error = run.unwrap_err();
     assert!(format!("{error:#}").contains("extension `sites`"), "{error:#}");
+}
+
+fn lacking(name: &'static str, config: &ServerConfig) -> ServerConfig {
+    ServerConfig { absent_extensions: vec![name], ..config.clone() }
+}
+
+fn set(name: &str) -> Command {
+    Command::Setting(SettingChange {
+        name: name.into(),
+        value: vec![1].into(),
+        ..SettingChange::default()
+    })
+}
+
+fn begin_standby() -> Command {
+    Command::Standby(Box::new(StandbyCommand { change: Some(StandbyChange::Begin("etcd".into())) }))
+}
+
+/// One member that takes settings.
+fn lone_with_settings(config: &ServerConfig) -> Cluster {
+    let mut cluster = lone(config);
+    for level in [5, 6] {
+        cluster.propose(0, &Command::RaiseLevel(level)).unwrap();
+    }
+    cluster
+}
+
+#[test]
+fn forced_start_is_refused_before_it_forces_if_only_the_log_has_sites() {
+    let mut cluster = lone(&ServerConfig { site_rules: Some(RULES), ..ServerConfig::default() });
+    cluster.propose(0, &add_site()).unwrap();
+    let full = cluster.handle(0).0.config.clone();
+    let forced =
+        ServerConfig { forces_new_cluster: true, site_rules: None, ..lacking("sites", &full) };
+    let disk = Arc::new(cluster.copy_disk(0));
+    let recorded = |disk: &MemoryVfs| {
+        ["identity", "members"].map(|file| disk.content(&full.data_dir.join(file)).unwrap())
+    };
+    let before = recorded(&disk);
+    let error = try_start(Arc::clone(&disk) as _, &Arc::default(), forced).unwrap_err();
+    assert!(format!("{error:#}").contains("extension `sites`"), "{error:#}");
+    assert_eq!(recorded(&disk), before);
+}
+
+#[test]
+fn archived_cluster_needs_the_backups_in_its_log_and_in_its_state() {
+    let mut cluster = lone_with_settings(&ServerConfig::default());
+    let full = cluster.handle(0).0.config.clone();
+    let core = lacking("backups", &full);
+    let start = |cluster: &Cluster, config: &ServerConfig| {
+        try_start(Arc::new(cluster.copy_disk(0)), &Arc::default(), config.clone()).map(drop)
+    };
+    cluster.propose(0, &set("other")).unwrap();
+    start(&cluster, &core).unwrap();
+    check_rows(&core, &cluster.handle(0).reader()).unwrap();
+
+    cluster.propose(0, &set("archive")).unwrap();
+    start(&cluster, &lacking("qkd", &full)).unwrap();
+    let in_state = check_rows(&core, &cluster.handle(0).reader());
+    for error in
+        [start(&cluster, &core).unwrap_err().to_string(), in_state.unwrap_err().to_string()]
+    {
+        assert!(error.contains("extension `backups`"), "{error}");
+    }
+}
+
+#[test]
+fn state_of_a_standby_needs_its_extension() {
+    let mut cluster = lone_with_settings(&ServerConfig::default());
+    let core = lacking("standby", &cluster.handle(0).0.config);
+    check_rows(&core, &cluster.handle(0).reader()).unwrap();
+    cluster.propose(0, &begin_standby()).unwrap();
+    let error = check_rows(&core, &cluster.handle(0).reader()).unwrap_err();
+    assert!(error.to_string().contains("extension `standby`"), "{error}");
+}
+
+#[test]
+fn running_member_stops_at_the_command_of_an_archive() {
+    let mut cluster = lone_with_settings(&lacking("backups", &ServerConfig::default()));
+    cluster.hung.insert(0);
+    cluster.handle(0).0.propose(&set("archive"), Scope::Anywhere, None);
+    cluster.pass_ms(100);
+    let error = (0..100).find_map(|_| cluster.members[0].apply.round().err()).unwrap();
+    assert!(format!("{error:#}").contains("extension `backups`"), "{error:#}");
+}
+
+#[test]
+fn each_command_needs_only_its_own_extension() {
+    let commands = [
+        ("accountable", Command::Accountable(vec![0].into())),
+        ("sites", add_site()),
+        ("standby", begin_standby()),
+        ("backups", set("archive")),
+    ];
+    for (absent, _) in &commands {
+        for (needed, command) in &commands {
+            let outcome =
+                check_command(&lacking(absent, &ServerConfig::default()), &command.encode());
+            assert_eq!(outcome.is_err(), absent == needed, "{needed} without {absent}");
+        }
+    }
 }

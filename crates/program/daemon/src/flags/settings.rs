@@ -301,6 +301,7 @@ impl Draft {
             defragment_step_bytes: None,
             store_limits: quorate_etcd_kv::StoreLimits::default(),
             site_rules: None,
+            absent_extensions: super::added::get().absent.iter().map(|(name, _)| *name).collect(),
             memtable_bytes: self.memtable_bytes,
             engine: self.engine.clone(),
             lower_limits: None,

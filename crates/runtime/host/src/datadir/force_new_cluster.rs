@@ -18,7 +18,7 @@ use quorate_raft::{
 use super::DataDirError;
 
 /// The bytes of entries that are read from the log and applied at a time.
-const FOLDED_RUN_BYTES: u64 = 4 << 20;
+pub(crate) const FOLDED_RUN_BYTES: u64 = 4 << 20;
 
 /// Passes the unapplied entries of a group to `apply`, which makes their effect durable, and then
 /// replaces the whole log by a base at its last entry. Returns that log.

@@ -275,6 +275,33 @@ impl HostBuilder {
         self.forces
     }
 
+    /// Shows `check` the first group's entries behind `applied`, committed or not. It changes
+    /// nothing, so a start that `check` refuses leaves the directory as it was.
+    ///
+    /// # Errors
+    /// Those of `check`; the disk failed.
+    pub fn check_unapplied<E: From<StartError>>(
+        &mut self,
+        applied: Index,
+        mut check: impl FnMut(&Entry) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(known) = self.logs.get(&SYSTEM_GROUP) else { return Ok(()) };
+        let mut first = applied.max(known.base().index).next();
+        let last = known.last_index();
+        while first <= last {
+            let entries = self.log.read(
+                SYSTEM_GROUP,
+                EntryRange { first, last },
+                force_new_cluster::FOLDED_RUN_BYTES,
+            );
+            let entries =
+                entries.map_err(DataDirError::log("read the log")).map_err(StartError::DataDir)?;
+            entries.iter().try_for_each(&mut check)?;
+            first = Index(first.0 + entries.len() as u64);
+        }
+        Ok(())
+    }
+
     /// Makes a forced start irrevocable, has `apply` durably apply the first group's log behind
     /// `applied`, and then cuts that log. Every later member gets the state by a snapshot, so the
     /// caller may then change it without an entry. `apply` gets runs of entries with their first

@@ -31,6 +31,7 @@ impl KvMachine {
     pub(super) fn layers_restored(&mut self, reader: &Reader) -> anyhow::Result<()> {
         let has_chain = reader.account_records().context("read the hash chain")?.chain.is_some();
         check_state(&self.shared.config, has_chain, reader.has_sites())?;
+        crate::extensions::check_rows(&self.shared.config, reader)?;
         if let Some(chain) = &mut self.chain {
             chain.reload(reader).context("read the hash chain")?;
             self.shared.publish_chain(&mut **chain);
