@@ -21,6 +21,8 @@ BY_LEAF = re.compile("Test(Member(Add|Remove|Promote)|RuntimeReconfig.*|CtlV3Mem
 # These load the machine or measure time. They run after the others, one at a time.
 HEAVY = re.compile("TestWatchDelay|TestCurlV3_MaxStreams|TestEtcdHealthyWithTiny|TestCtlV3AuthCertCNWithWithConcurrent"
                    "|TestCtlV3ConsistentMemberList|TestTxnRangeConsistency|TestAuthority")
+# This one gives 400 processes of etcdctl 40 seconds, which etcd also misses on a busy machine.
+NEEDS_QUIET = re.compile("TestCtlV3AuthCertCNWithWithConcurrent")
 
 
 @dataclass
@@ -32,10 +34,13 @@ class Suite:
     tests_module: Path
     etcd_module: Path
 
-    def run_share(self, only, parts, seed, jobs):
-        """Whether one of so many parts of the listed tests passes. Successive seeds take the parts in turn."""
+    def run_share(self, only, parts, seed, jobs, quiet=None):
+        """Whether one of so many parts of the listed tests passes. Successive seeds take the parts in turn.
+
+        `quiet` is "skip" or "only", for the tests of that part that need a quiet machine."""
         listed = [leaf for leaf in self.listed() if re.search(only, leaf)]
         units = sorted({unit_of(leaf) for leaf in listed})[seed % parts::parts]
+        units = [unit for unit in units if not quiet or bool(NEEDS_QUIET.match(unit)) == (quiet == "only")]
         results = self.run_units(units, jobs)
         return self.tell({leaf: results.get(leaf, "not run") for leaf in listed if unit_of(leaf) in units})
 

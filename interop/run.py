@@ -303,7 +303,7 @@ def job_suite(options):
         if options.suite_all:
             yield f"suite/{suite.name}", suite.run_all(options.suite_only, options.suite_jobs)
         else:
-            yield f"suite/{suite.name}", suite.run_share(options.suite_only, options.suite_parts, options.seed, options.suite_jobs)
+            yield f"suite/{suite.name}", suite.run_share(options.suite_only, options.suite_parts, options.seed, options.suite_jobs, options.suite_quiet)
 
 
 def job_members(options):
@@ -548,6 +548,7 @@ def main():
     parser.add_argument("--suite-jobs", type=int, default=1, help="how many of them run side by side, where network namespaces are allowed")
     parser.add_argument("--suite-only", default="", metavar="REGEX", help="only the tests with such a name")
     parser.add_argument("--proxy-all", action="store_true", help="all of etcd's tests of keys, watches and leases through the proxy, not one")
+    parser.add_argument("--suite-quiet", choices=["skip", "only"], help="leave out the tests that need a quiet machine, or run only them")
     parser.add_argument("--suite-all", action="store_true", help="run all that apply, and write the lists of those that pass")
     parser.add_argument("--suite-own-tools", action="store_true", help="the binary is etcdctl and etcdutl too")
     parser.add_argument("--mishap-parts", type=int, default=1, help="run one of so many parts of the mishaps' cells, chosen by --seed")
