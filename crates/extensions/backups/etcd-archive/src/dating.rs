@@ -1,8 +1,8 @@
 //! The times that a member's feed does not tell truthfully, and their records in the archive.
 //!
 //! The feed dates a change when the member applies it. That is the time of its commit only while
-//! the member keeps up with its leader. After a start or a change of leader it is just an upper
-//! bound, until the member has caught up.
+//! the member keeps up with its leader. After a start, a change of leader or a read barrier that
+//! times out it is just an upper bound, until the member has caught up.
 
 use std::{collections::VecDeque, fmt};
 
@@ -15,6 +15,8 @@ use crate::{Error, catalog::listed, clock::CLOCK_SKEW_MS_MAX, names::SegmentName
 
 /// The spans of late entries that a member keeps apart. Beyond that, the oldest two are joined.
 const LATE_SPANS_MAX: usize = 16;
+/// While entries are committed, a member checks this often that it keeps up.
+const BARRIER_PERIOD_MS: u64 = 1_000;
 
 /// A member's role, position and clocks at one instant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub struct DatingReading {
 #[derive(Clone, Debug, Default)]
 pub struct Dating {
     last: Option<DatingReading>,
+    /// The reading at the end of the last read barrier.
+    confirmed: DatingReading,
     /// The entries after this index are late, and the member has not caught up since.
     late_after: Option<u64>,
     /// Earlier late entries: the index before each span, and its last.
@@ -66,6 +70,19 @@ impl Dating {
         self.late_after.is_some()
     }
 
+    /// Whether a read barrier is due at the last reading, if the log is `committed` up to there.
+    pub fn needs_barrier(&self, committed: u64) -> bool {
+        let due_ms = self.confirmed.steady_ms.saturating_add(BARRIER_PERIOD_MS);
+        let is_due = self.last.is_some_and(|now| now.steady_ms >= due_ms);
+        self.is_late() || (is_due && committed > self.confirmed.index)
+    }
+
+    /// Takes note that a read barrier timed out: the member's link or its disk is slow. The entries
+    /// up to the reading `asked` keep their times, so the death of a leader costs none.
+    pub fn fell_behind(&mut self, asked: DatingReading) {
+        self.distrust_after(asked.index);
+    }
+
     /// Takes note of a reading. Frequent ones keep the unknown times short.
     pub fn observe(&mut self, now: DatingReading) {
         let Some(last) = self.last.replace(now) else { return };
@@ -89,6 +106,7 @@ impl Dating {
     /// Takes note that the member has applied all that was committed before the reading `asked`.
     pub fn caught_up(&mut self, asked: DatingReading, now: DatingReading) {
         self.observe(now);
+        self.confirmed = now;
         let Some(after) = self.late_after.take_if(|_| asked.has_role_of(now)) else { return };
         self.late.push_back((after, now.index));
         if self.late.len() > LATE_SPANS_MAX
@@ -214,6 +232,27 @@ mod tests {
             dating.caught_up(reading(term, term * 10), reading(term, term * 10 + 1));
         }
         assert_eq!((dating.late.len(), dating.late[0]), (LATE_SPANS_MAX, (10, 51)));
+    }
+
+    #[test]
+    fn barrier_is_due_once_a_period_while_entries_are_committed() {
+        let at = |steady_ms| DatingReading { steady_ms, wall_ms: steady_ms, ..reading(1, 5) };
+        let mut dating = Dating::after_start();
+        assert!(dating.needs_barrier(0));
+        dating.caught_up(at(0), at(10));
+        dating.observe(at(9 + BARRIER_PERIOD_MS));
+        assert!(!dating.needs_barrier(6));
+        dating.observe(at(10 + BARRIER_PERIOD_MS));
+        assert!(dating.needs_barrier(6) && !dating.needs_barrier(5));
+    }
+
+    #[test]
+    fn entries_of_a_slow_follower_are_late_without_a_change_of_leader() {
+        let mut dating = Dating::default();
+        dating.observe(reading(1, 5));
+        dating.fell_behind(reading(1, 5));
+        dating.caught_up(reading(1, 7), reading(1, 9));
+        assert_eq!(dating.late, [(5, 9)]);
     }
 
     #[test]

@@ -1,10 +1,15 @@
 //! Follows which times in this member's feed are true, from its role and its clocks.
 
+use std::time::Duration;
+
 use parking_lot::Mutex;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{Dating, DatingReading};
 use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime};
+
+/// A member whose read barrier takes longer is behind.
+const BARRIER_WAIT: Duration = Duration::from_secs(1);
 
 /// Takes a reading at each use.
 pub(super) struct FeedDating {
@@ -24,10 +29,16 @@ impl FeedDating {
         self.dating.lock().clone()
     }
 
-    /// Whether the member should catch up, so that later changes have known times.
-    pub(super) fn is_late(&self) -> bool {
-        self.observe();
-        self.dating.lock().is_late()
+    /// Finds out, if that is due, whether the member keeps up with its cluster.
+    pub(super) async fn check_lag(&self, committed: u64) {
+        let asked = self.observe();
+        if !self.dating.lock().needs_barrier(committed) {
+            return;
+        }
+        let barrier = self.catch_up(self.handle.read_barrier());
+        if !matches!(self.runtime.timeout(BARRIER_WAIT, barrier).await, Ok(Ok(()))) {
+            self.dating.lock().fell_behind(asked);
+        }
     }
 
     /// Takes note if the read `barrier` succeeds.
@@ -41,7 +52,7 @@ impl FeedDating {
         Ok(())
     }
 
-    fn observe(&self) -> DatingReading {
+    pub(super) fn observe(&self) -> DatingReading {
         let reading = self.reading();
         self.dating.lock().observe(reading);
         reading

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
 use quorate_archive_target::{Bounded, Target, TargetUrl};
 use quorate_etcd_api::backend::{Backend, Status};
-use quorate_etcd_archive::{Archiver, Origin, SEGMENT_BYTES};
+use quorate_etcd_archive::{Archiver, SEGMENT_BYTES};
 use quorate_etcd_kv::standby::StandbyRefusal;
 use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime, Task};
@@ -39,8 +39,6 @@ const TICK: Duration = Duration::from_millis(100);
 const CALL_TIME_MAX: Duration = Duration::from_mins(1);
 /// How long a new leader waits for another member to fill a gap.
 const FILL_WAIT: Duration = Duration::from_secs(3);
-/// The longest wait of one attempt to catch up after a start or a change of leader.
-const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// The leader inspects its history after this many intervals, or after this time if that is less.
 const INSPECT_INTERVALS: u32 = 30;
 const INSPECT_PAUSE_MAX: Duration = Duration::from_mins(1);
@@ -200,12 +198,13 @@ impl Segments {
         let (handle, interval) = (self.shared.handle.clone(), self.shared.settings.interval);
         let (mut known, mut leading, mut audit) = (None, None, None);
         while runtime.timeout(TICK.min(interval), &mut stopping).await.is_err() {
-            let Status { leader, raft_term, is_learner, .. } = handle.status();
+            let Status { leader, raft_term, is_learner, commit_index, .. } = handle.status();
             let is_standby = self.shared.is_standby();
             self.shared.metrics.note_buffer(self.member.buffer_bytes());
-            if self.member.dating.is_late() && leader.is_some() && !is_standby && !is_learner {
-                // The next tick tries again.
-                drop(runtime.timeout(CATCH_UP_WAIT, self.member.catch_up()).await);
+            if leader.is_some() && !is_standby && !is_learner {
+                self.member.dating.check_lag(commit_index).await;
+            } else {
+                self.member.dating.observe();
             }
             let role = (raft_term, leader, is_standby);
             if known.replace(role) != Some(role) {

@@ -78,10 +78,12 @@ impl Deployment {
     /// The member still reaches the target.
     fn isolate_member(&mut self) -> Result<()> {
         let victim = self.any_member()?;
+        let cut_ns = self.datacenter.now();
         self.datacenter.isolate(victim)?;
         self.write()?;
         self.datacenter.pass(self.rng.below(2 * SECOND))?;
         self.datacenter.node(victim)?.is_isolated = false;
+        self.told.isolations.push(cut_ns..=self.datacenter.now());
         Ok(())
     }
 

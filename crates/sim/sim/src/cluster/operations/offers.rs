@@ -22,6 +22,8 @@ use crate::{
 
 /// The member that archives a write may apply it this much later than the one that answers.
 const APPLY_LAG_MS: i64 = 250;
+/// A member that is cut off for longer notices it, and records that its times are unknown.
+const UNNOTICED_ISOLATION_NS: u64 = 2 * SECOND;
 /// Clocks that differ by more are not just skewed.
 const SKEW_MS_MAX: i64 = 10_000;
 /// Skewed clocks may make the retention this much shorter.
@@ -52,6 +54,8 @@ pub(super) struct ToldWrite {
 #[derive(Debug, Default)]
 pub(super) struct Told {
     pub(super) writes: Vec<ToldWrite>,
+    /// The times in which a member was cut off.
+    pub(super) isolations: Vec<RangeInclusive<u64>>,
     /// The errors that any member's clock has had, beside none.
     pub(super) clock_errors_ms: BTreeSet<i64>,
     /// The harm that was done to an object.
@@ -83,6 +87,17 @@ impl Told {
         Ok(())
     }
 
+    /// The latest time that the archive may give a write.
+    fn dated_by_ms(&self, write: &ToldWrite) -> i64 {
+        // A follower learns of a commit after the client does.
+        let is_missed = |cut: &&RangeInclusive<u64>| {
+            milliseconds(*cut.start()) <= milliseconds(write.told_ns) + APPLY_LAG_MS
+        };
+        let healed_ns = self.isolations.iter().filter(is_missed).map(|cut| *cut.end()).max();
+        let latest_ns = write.told_ns + UNNOTICED_ISOLATION_NS;
+        milliseconds(healed_ns.unwrap_or(0).clamp(write.told_ns, latest_ns)) + APPLY_LAG_MS
+    }
+
     /// The revisions that the cluster may have had when any of its clocks showed `time_ms`.
     ///
     /// A clock that is far off from one process to the next looks like an outage, so the archive
@@ -95,16 +110,17 @@ impl Told {
             return 0..=i64::MAX;
         }
         let (first, last) = (shown_ms - ahead_ms, shown_ms - behind_ms);
-        let told = self.writes.iter().rfind(|it| milliseconds(it.told_ns) + APPLY_LAG_MS < first);
+        let told = self.writes.iter().rfind(|it| self.dated_by_ms(it) < first);
         let later = self.writes.iter().find(|it| milliseconds(it.begun_ns) > last);
         told.map_or(0, |it| it.revision)..=later.map_or(i64::MAX, |it| it.revision - 1)
     }
 
     /// The times at which a wrong date of a write would show, by every clock.
     fn telling_times(&self) -> BTreeSet<u64> {
-        let edges = self.writes.iter().flat_map(|it| {
-            [milliseconds(it.begun_ns) - 1, milliseconds(it.told_ns) + APPLY_LAG_MS + 1]
-        });
+        let edges = self
+            .writes
+            .iter()
+            .flat_map(|it| [milliseconds(it.begun_ns) - 1, self.dated_by_ms(it) + 1]);
         let errors = || self.clock_errors_ms.iter().chain([&0]);
         let shown = edges.flat_map(|edge_ms| errors().map(move |error_ms| edge_ms + error_ms));
         shown.map(|it| WALL_ZERO_MS.saturating_add_signed(it)).collect()
