@@ -11,6 +11,7 @@ Jobs, all by default:
   ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror, check, fencing tokens
   differential   the same random requests to etcd 3.5, 3.6 or 3.7 and to Quorate; every reply, event and hash compared
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
+  h2spec         the conformance suite of HTTP/2, in the clear and under TLS; conformance.py lists the checks that may fail
   suite          etcd's tests/common and tests/e2e: those that are listed as passing, a share of them, or all that apply
   console        Chromium walks every page of the web console, with axe-core
   members        members come, leave, move and are replaced under writes
@@ -73,6 +74,7 @@ import archive
 import bft
 import book
 import buckets
+import conformance
 import ctl
 import damage
 import differential
@@ -495,6 +497,7 @@ JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "ti
 JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["standby"] = lambda options: standby.job(options, options.standby_etcd or etcd(), lambda: rust_program("differential"))
+JOBS["h2spec"] = lambda options: conformance.job(options.binary, go_program("h2spec", "h2spec", "github.com/summerwind/h2spec/cmd/h2spec"), options.port + 30)
 JOBS["takeover"] = job_takeover
 JOBS["migrate"] = job_migrate
 JOBS["sharded"] = job_sharded
@@ -511,7 +514,7 @@ HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken"
 EVERY_TURN = ["suite", "kill"]
 TURNS = {
     "clients": ["clients", "secured", "differential", "quake", "post-quantum"],
-    "tools": ["ctl", "gateway", "crowds", "proxy", "load", "book", "syscalls"],
+    "tools": ["ctl", "gateway", "h2spec", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "archive", "buckets"],

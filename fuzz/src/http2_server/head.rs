@@ -25,6 +25,8 @@ pub(crate) struct Head {
     pub(crate) mirrored: Vec<HeaderValue>,
     pub(crate) content_length: Option<u64>,
     pub(crate) has_timeout: bool,
+    /// Whether it is a gRPC call with another method than `POST`.
+    pub(crate) lacks_post: bool,
     /// Whether its method is `HEAD`.
     pub(crate) wants_no_body: bool,
 }
@@ -123,8 +125,10 @@ impl Head {
         }
         let kind = head.headers.get("content-type").map_or(&[][..], HeaderValue::as_bytes);
         let kind = kind.split(|it| b"+;".contains(it)).next();
+        let is_grpc = kind == Some(b"application/grpc");
         Some(Self {
-            behaviour: Behaviour::of(head.uri.path(), kind == Some(b"application/grpc")),
+            behaviour: Behaviour::of(head.uri.path(), is_grpc),
+            lacks_post: is_grpc && head.method != Method::POST,
             description: describe(&head),
             mirrored: head.headers.get_all("x").iter().cloned().collect(),
             content_length,

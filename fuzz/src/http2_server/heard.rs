@@ -58,7 +58,7 @@ impl Heard {
     pub(crate) fn assert_nothing_is_owed(&self, said: &Said) {
         self.assert_calls_are_over(said, U31_MAX);
         assert!(said.unanswered.is_empty(), "not acknowledged: {:?}", said.unanswered);
-        assert_eq!(self.goaway, said.has_left.then_some((U31_MAX, NO_ERROR)));
+        assert_eq!(self.goaway.map(|it| it.1), said.has_left.then_some(NO_ERROR));
         // The server may keep back half as much as is open.
         assert!(said.own_window >= CONNECTION_WINDOW * 2 / 3, "a part of the window is lost");
     }
@@ -138,7 +138,7 @@ impl Heard {
 
     fn go_away(&mut self, last: u32, code: u32, said: &Said) {
         assert!(self.goaway.is_none_or(|it| last <= it.0), "the last stream has risen");
-        let has_cause = said.violation.is_some() || said.may_exceed_limit();
+        let has_cause = said.violation.is_some() || said.may_exceed_limit() || said.may_be_cut_off;
         assert!(code == NO_ERROR || has_cause, "error {code} without cause");
         // The client would repeat such a call.
         let mut later = said.calls.range(last + 1..);
@@ -156,7 +156,7 @@ impl Heard {
             REFUSED_STREAM => may_refuse && !call.reply.has_head,
             INTERNAL_ERROR => call.head.as_ref().is_ok_and(may_give_up),
             PROTOCOL_ERROR => call.is_spoiled,
-            _ => call.is_spoiled && call.head.is_ok(),
+            _ => call.is_spoiled && !matches!(call.head, Err(BadHead::Malformed)),
         };
         assert!(has_cause, "stream {stream} is reset with {code}: {:?}", call.head);
         call.reply.is_reset = true;
@@ -215,10 +215,14 @@ fn values<'a>(fields: &'a Fields, name: &'a str) -> impl Iterator<Item = &'a [u8
 fn headers(call: &mut Call, fields: &Fields, ends: bool) {
     assert!(!call.reply.has_ended, "headers after the end");
     let pseudo = fields.iter().filter(|it| it.0.starts_with(b":")).count();
+    if values(fields, ":status").eq([b"100"]) {
+        return assert!(!ends && !call.reply.has_head, "a misplaced interim response");
+    }
     if std::mem::replace(&mut call.reply.has_head, true) {
         assert!(ends && pseudo == 0, "invalid trailers");
     } else {
         let status = match &call.head {
+            Ok(head) if head.lacks_post => "405",
             Ok(_) => "200",
             Err(BadHead::TooLarge) => "431",
             Err(BadHead::Malformed) => panic!("a malformed request is answered"),

@@ -59,7 +59,7 @@ async fn converse(data: &[u8]) {
     let mut script = Script::new(input);
     while client.said.bytes + client.heard.bytes + script.unsent.len() < TRAFFIC_BYTES_MAX
         && script.streams < STREAMS_MAX
-        && !client.serving.is_finished()
+        && !client.is_closed()
         && let Some(step) = script.next()
     {
         match step {
@@ -99,8 +99,6 @@ struct Client {
     limits: TransportLimits,
     serving: JoinHandle<()>,
     meter: Arc<Mutex<Meter>>,
-    /// Whether a timeout or the memory budget may have closed the connection.
-    may_be_cut_off: bool,
 }
 
 impl Client {
@@ -135,8 +133,14 @@ impl Client {
             polled
         }));
         socket.send(PREFACE);
-        let (said, heard) = (Said::new(&limits), Heard::default());
-        Self { socket, said, heard, transport, limits, serving, meter, may_be_cut_off: has(0x31) }
+        let mut said = Said::new(&limits);
+        said.may_be_cut_off = has(0x31);
+        Self { socket, said, heard: Heard::default(), transport, limits, serving, meter }
+    }
+
+    /// The server may still read and discard.
+    fn is_closed(&self) -> bool {
+        self.socket.is_shut_down() || self.serving.is_finished()
     }
 
     async fn send(&mut self, bytes: &[u8]) {
@@ -152,7 +156,7 @@ impl Client {
     }
 
     async fn wait(&mut self, time: Duration) {
-        self.may_be_cut_off |= time >= KEEPALIVE;
+        self.said.may_be_cut_off |= time >= KEEPALIVE;
         self.pass(time).await;
     }
 
@@ -161,7 +165,7 @@ impl Client {
         self.meter.lock().unwrap().polls = 0;
         sleep(time).await;
         self.said.pass(time);
-        self.may_be_cut_off |= self.said.owed_for >= self.limits.header_wait;
+        self.said.may_be_cut_off |= self.said.owed_for >= self.limits.header_wait;
         self.heard.take(&self.socket.receive(), &mut self.said);
     }
 
@@ -187,10 +191,10 @@ impl Client {
         self.send(&last).await;
         self.wait(2 * LATE).await;
         if self.said.violation.is_some() {
-            assert!(self.serving.is_finished(), "{:?} was accepted", self.said.violation);
-        } else if !self.serving.is_finished() {
+            assert!(self.is_closed(), "{:?} was accepted", self.said.violation);
+        } else if !self.is_closed() {
             self.heard.assert_nothing_is_owed(&self.said);
-        } else if !self.may_be_cut_off && !self.said.may_exceed_limit() {
+        } else if !self.said.may_be_cut_off && !self.said.may_exceed_limit() {
             self.heard.assert_graceful_end(&self.said);
         }
     }

@@ -40,6 +40,10 @@ pub(crate) struct Said {
     /// For how long the server may have waited for the first settings or a header block.
     pub(crate) owed_for: Duration,
     pub(crate) streams_max: usize,
+    /// Whether a timeout or the memory budget may have closed the connection.
+    pub(crate) may_be_cut_off: bool,
+    /// Whether a second request has used a stream, which is fatal if the server had closed it.
+    has_reused_stream: bool,
     /// Whether a window of the connection may have been exceeded, depending on frames under way.
     may_overflow: bool,
     pings: usize,
@@ -110,6 +114,8 @@ impl Said {
             has_left: false,
             owed_for: Duration::ZERO,
             streams_max: limits.concurrent_streams_max as usize,
+            may_be_cut_off: false,
+            has_reused_stream: false,
             may_overflow: false,
             pings: 0,
             errors: 0,
@@ -145,7 +151,7 @@ impl Said {
 
     /// Whether the server may end the connection though no frame is wrong by itself.
     pub(crate) fn may_exceed_limit(&self) -> bool {
-        self.may_overflow || self.pings > PINGS_MAX || self.errors > self.errors_max
+        self.may_overflow || self.has_reused_stream || self.pings > PINGS_MAX || self.errors > self.errors_max
     }
 
     /// Bytes that help to complete the frame or header block that is begun.
@@ -274,7 +280,11 @@ impl Said {
         require(bytes <= 4 * LIST_BYTES_MAX, "a list that is far too large")?;
         let ends = first.has(END_STREAM);
         if first.stream <= self.last_stream() {
-            self.on_call(first.stream, |call| ends && call.add(&[], true));
+            let is_request =
+                bytes <= LIST_BYTES_MAX && fields.iter().any(|it| it.0.starts_with(b":"));
+            require(!is_request || self.calls.contains_key(&first.stream), "a lower stream id")?;
+            self.has_reused_stream |= is_request;
+            self.on_call(first.stream, |call| ends && !is_request && call.add(&[], true));
             return Ok(());
         }
         let head = match bytes {

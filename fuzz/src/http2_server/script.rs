@@ -17,8 +17,9 @@ use crate::{
 const SIZES: [usize; 8] = [0, 120, 1016, 2040, 4056, 16_376, 32_760, 65_528];
 const NUMBERS: [u32; 10] = [0, 1, 9, 100, 4096, 16_384, 65_535, 1 << 20, 1 << 30, U31_MAX];
 const WAITS_MS: [u64; 6] = [5, 600, 1200, 6000, 21_000, 7_200_000];
-const FIELDS: [(&str, &str); 12] = [
+const FIELDS: [(&str, &str); 13] = [
     ("x", "1"),
+    ("expect", "100-continue"),
     ("te", "trailers"),
     ("content-type", "application/grpc"),
     ("content-length", "0"),

@@ -27,6 +27,7 @@ struct State {
     write_bytes_max: usize,
     traffic: usize,
     is_closed: bool,
+    is_shut_down: bool,
     /// Each half wakes only a task that it has made wait, so no wake-up hides a missing one.
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -60,6 +61,11 @@ impl Socket {
     /// The bytes that the server has read and written.
     pub(crate) fn traffic(&self) -> usize {
         self.state().traffic
+    }
+
+    /// Whether the server has ended its output.
+    pub(crate) fn is_shut_down(&self) -> bool {
+        self.state().is_shut_down
     }
 
     pub(crate) fn close(&self) {
@@ -132,6 +138,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        self.state().is_shut_down = true;
         self.poll_flush(cx)
     }
 }

@@ -42,6 +42,11 @@ pub struct TransportLimits {
     pub header_wait: Duration,
     /// Time from an HTTP/1.1 response to the end of the next request's head.
     pub idle_wait: Duration,
+    /// Time between pings to an HTTP/2 client, at least a second. If this or
+    /// [`keepalive_timeout`](Self::keepalive_timeout) is zero, both have their defaults, as in etcd.
+    pub keepalive_interval: Duration,
+    /// Time for the answer to a ping, or for any other frame.
+    pub keepalive_timeout: Duration,
 }
 
 impl Default for TransportLimits {
@@ -57,6 +62,8 @@ impl Default for TransportLimits {
             handshake_wait: Duration::from_secs(5),
             header_wait: Duration::from_secs(10),
             idle_wait: Duration::from_mins(5),
+            keepalive_interval: Duration::from_hours(2),
+            keepalive_timeout: Duration::from_secs(20),
         }
     }
 }

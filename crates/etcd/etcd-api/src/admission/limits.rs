@@ -90,6 +90,10 @@ pub struct Limits {
     /// Clients of the gateway keep connections in pools, and lose a request that they send while
     /// one is being closed.
     pub idle_wait: Duration,
+    /// See [`TransportLimits::keepalive_interval`].
+    pub keepalive_interval: Duration,
+    /// See [`TransportLimits::keepalive_timeout`].
+    pub keepalive_timeout: Duration,
     /// Bytes that are buffered of a range not sorted by value. The rest is read twice: once to
     /// measure its length, and again as the client reads it.
     pub range_kept_bytes_max: usize,
@@ -174,6 +178,8 @@ impl Default for Limits {
             handshake_wait: transport.handshake_wait,
             header_wait: transport.header_wait,
             idle_wait: transport.idle_wait,
+            keepalive_interval: transport.keepalive_interval,
+            keepalive_timeout: transport.keepalive_timeout,
             answer_bytes_max: 64 << 20,
             answers_waiting_max: 4_096,
             proposal_bytes_max: 16 << 20,
@@ -214,6 +220,8 @@ impl Limits {
             handshake_wait: self.handshake_wait,
             header_wait: self.header_wait,
             idle_wait: self.idle_wait,
+            keepalive_interval: self.keepalive_interval,
+            keepalive_timeout: self.keepalive_timeout,
         }
     }
 }

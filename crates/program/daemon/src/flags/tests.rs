@@ -295,6 +295,9 @@ fn each_flag_for_a_limit_sets_its_own() {
         ("client-handshake-timeout 7s", "handshake_wait: 7s"),
         ("client-header-timeout 7s", "header_wait: 7s"),
         ("client-idle-timeout 7s", "idle_wait: 7s"),
+        ("grpc-keepalive-interval 7s", "keepalive_interval: 7s"),
+        ("grpc-keepalive-timeout 7s", "keepalive_timeout: 7s"),
+        ("grpc-keepalive-timeout -1s", "keepalive_timeout: 0ns"),
         ("client-stall-timeout 7s", "stall_max: 7s"),
     ] {
         let limits = settings(&format!("--{flag}")).server.limits;

@@ -3,7 +3,9 @@
 //! Pings are answered however often they come, unless they come in bursts: gRPC clients ping as
 //! often as they are configured to, and a server that answers `too_many_pings` would lose them.
 
-use std::{convert::Infallible, fmt::Display, future::poll_fn, pin::pin, sync::Arc};
+use std::{
+    convert::Infallible, fmt::Display, future::poll_fn, pin::pin, sync::Arc, time::Duration,
+};
 
 use http::Request;
 use hyper::{
@@ -20,15 +22,18 @@ use tokio::{
 };
 
 use super::{
-    drain::Unanswered,
-    hangup, http2,
+    drain::{DRAIN_PERIOD, Unanswered},
+    hangup,
+    http2::{self, Closing},
     io::CountedIo,
     protocol_detect::{self, Protocol},
     router::{Dispatcher, Router},
     stopped,
     tls::ClientSocket,
 };
-use crate::{ClientInfo, ClientTransport, RequestBody, UpgradeTask, spread::Lender};
+use crate::{
+    ClientConnection, ClientInfo, ClientTransport, RequestBody, UpgradeTask, spread::Lender,
+};
 
 /// The read buffer of an HTTP/1.1 connection, which must hold a request's whole head.
 const HTTP1_BUFFER_BYTES: usize = 256 * 1024;
@@ -41,6 +46,8 @@ pub(super) struct Server {
     router: Router,
     http1: http1::Builder,
     pub(super) unanswered: Unanswered,
+    /// See [`ListenConfig::drain`](super::ListenConfig::drain).
+    pub(super) drain: Duration,
     /// `None`: the thread does all the work of its connections.
     pub(super) lender: Option<Arc<Lender>>,
 }
@@ -54,7 +61,8 @@ impl Server {
             .max_headers(HTTP1_HEADERS_MAX)
             .max_buf_size(HTTP1_BUFFER_BYTES);
         let transport = Arc::clone(transport);
-        Self { transport, router, http1, unanswered: Unanswered::default(), lender: None }
+        let unanswered = Unanswered::default();
+        Self { transport, router, http1, unanswered, drain: DRAIN_PERIOD, lender: None }
     }
 
     /// Serves a connection until the client leaves or `stop`; then open calls are finished first.
@@ -62,7 +70,7 @@ impl Server {
         &self,
         mut stream: T,
         info: ClientInfo,
-        stop: watch::Receiver<bool>,
+        mut stop: watch::Receiver<bool>,
     ) where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -72,23 +80,26 @@ impl Server {
         // Also after `stop`: its first request may be on its way.
         match timeout(header_wait, protocol_detect::read(&mut stream)).await {
             Ok(Ok((Protocol::Unknown, _))) => tracing::debug!("a connection does not speak HTTP"),
-            Ok(Ok((protocol, first))) => {
+            Ok(Ok((Protocol::Http1, first))) => {
+                let connection = self.connect(info);
+                let dispatcher = self.router.connect(&connection);
                 let io = CountedIo::new(stream, first, metrics);
-                let lending = self.lender.as_ref().map(Lender::for_connection);
-                let connection = self.transport.connect_listed(info, lending);
-                let dispatcher = self.router.connect(&connection, &self.unanswered);
+                let (io, left) = hangup::watched(io, self.transport.limits.idle_wait);
                 tokio::select! {
                     // The client must see a lost connection, not ended calls: only then it resumes
                     // its streams.
                     biased;
-                    held_bytes = connection.account.evicted() => {
-                        metrics.hit("client_bytes");
-                        let info = &connection.info;
-                        let (remote, common_name) = (info.remote.map(tracing::field::display), info.common_name.as_deref());
-                        let user = connection.activity.read(|record| record.user.clone());
-                        tracing::warn!(remote, user = &*user, common_name, held_bytes, "clients hold more than --max-client-bytes: closed the connection that held most");
-                    }
-                    () = self.serve_http(&dispatcher, protocol, io, stop) => {}
+                    () = evicted(&connection) => {}
+                    () = self.serve_http1(&dispatcher, io, stop) => {}
+                    left = left => log_end(left),
+                }
+            }
+            Ok(Ok((Protocol::Http2, first))) => {
+                let _unanswered = self.unanswered.clone();
+                let io = CountedIo::new(stream, first, metrics);
+                if let Some(closing) = self.serve_http2(io, info, &mut stop).await {
+                    // Boxed, so that an open connection does not carry its state.
+                    Box::pin(closing.run(stop)).await;
                 }
             }
             Ok(Err(error)) => {
@@ -99,32 +110,26 @@ impl Server {
         metrics.connections.add(-1);
     }
 
-    async fn serve_http<T>(
+    fn connect(&self, info: ClientInfo) -> Arc<ClientConnection> {
+        self.transport.connect_listed(info, self.lender.as_ref().map(Lender::for_connection))
+    }
+
+    /// Returns the socket, if it remains to be closed.
+    async fn serve_http2<T: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        dispatcher: &Dispatcher<'_>,
-        protocol: Protocol,
-        io: CountedIo<T>,
-        stop: watch::Receiver<bool>,
-    ) where
-        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        match protocol {
-            Protocol::Unknown => {}
-            Protocol::Http1 => {
-                let (io, left) = hangup::watched(io, self.transport.limits.idle_wait);
-                tokio::select! {
-                    () = self.serve_http1(dispatcher, io, stop) => {}
-                    left = left => log_end(left),
-                }
-            }
-            Protocol::Http2 => {
-                let ended = http2::serve(io, dispatcher, stop).await;
-                if let Some(limit) = ended.as_ref().err().and_then(http2::ConnectionError::limit) {
-                    self.transport.metrics.hit(limit);
-                }
-                log_end(ended);
-            }
+        io: T,
+        info: ClientInfo,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Option<Closing<T>> {
+        let connection = self.connect(info);
+        let dispatcher = self.router.connect(&connection);
+        let (ended, closing) =
+            http2::serve(io, &dispatcher, stop, self.drain, evicted(&connection)).await;
+        if let Some(limit) = ended.as_ref().err().and_then(http2::ConnectionError::limit) {
+            self.transport.metrics.hit(limit);
         }
+        log_end(ended);
+        closing
     }
 
     async fn serve_http1(
@@ -134,9 +139,12 @@ impl Server {
         mut stop: watch::Receiver<bool>,
     ) {
         let (asked, upgrade) = (Notify::new(), &Mutex::new(None));
+        // Kept beyond the handler: after a stop, the connection ends when its response is written.
+        let unanswered = Mutex::new(None);
         let service = service_fn(|request: Request<Incoming>| {
             asked.notify_one();
             let mut dispatched = dispatcher.http(request.map(RequestBody::new));
+            *unanswered.lock() = dispatched.is_awaited.then(|| self.unanswered.clone());
             async move {
                 let mut response = poll_fn(|cx| dispatched.poll(cx)).await.into_response();
                 *upgrade.lock() = response.extensions_mut().remove::<UpgradeTask>();
@@ -168,6 +176,22 @@ impl Server {
             () = stopped(&mut stop) => {}
         }
     }
+}
+
+/// Resolves when the memory budget has evicted `connection`, and reports that.
+async fn evicted(connection: &ClientConnection) {
+    let held_bytes = connection.account.evicted().await;
+    connection.transport.metrics.hit("client_bytes");
+    let remote = connection.info.remote.map(tracing::field::display);
+    let common_name = connection.info.common_name.as_deref();
+    let user = connection.activity.read(|record| record.user.clone());
+    tracing::warn!(
+        remote,
+        user = &*user,
+        common_name,
+        held_bytes,
+        "clients hold more than --max-client-bytes: closed the connection that held most"
+    );
 }
 
 /// Clients cause these errors, so they are logged at debug level only.

@@ -1,24 +1,27 @@
 //! The drain phase of a stopping thread.
 //!
 //! Streams never end by themselves, and their clients resume them at another member, so they are
-//! cut soon. The client of a write that is cut can't know its outcome, so the drain waits for calls
-//! that await their response.
+//! cut soon. The client of a write that is cut can't know its outcome, so the drain waits until
+//! single responses are written. An HTTP/2 connection ends itself by these rules; the drain only
+//! limits its time.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
+/// The default of [`ListenConfig::drain`](super::ListenConfig::drain).
+pub(super) const DRAIN_PERIOD: Duration = Duration::from_millis(500);
 /// The number of periods for which the drain waits for unanswered calls. By default that is 7 s,
 /// after which a request has timed out.
 const DRAIN_PERIODS_MAX: u32 = 14;
 
-/// Counts the calls of one thread whose answer has not begun: each holds a clone.
+/// Counts the connections of one thread that may owe their client a response: each holds a clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unanswered(Arc<()>);
 
 impl Unanswered {
-    /// Waits until connections have `ended`, or a period has begun and ended without unanswered
-    /// calls. Returns whether they have ended.
+    /// Waits until connections have `ended`, or a period has begun and ended in which none
+    /// was counted. Returns whether they have ended.
     pub(super) async fn drain(&self, period: Duration, ended: impl Future<Output = ()>) -> bool {
         let mut ended = pin!(ended);
         let is_idle = || Arc::strong_count(&self.0) == 1;

@@ -67,8 +67,8 @@ pub struct ListenConfig {
     pub listen_metrics: Vec<ListenAddress>,
     /// Number of serving threads; 0 means one for each core.
     pub threads: usize,
-    /// The time for which streams may continue after [`Running::stop`]. Calls that await their
-    /// response get up to fourteen times as long.
+    /// The time for which streams may continue after [`Running::stop`]. Single responses, and
+    /// the orderly close of a connection, get up to fourteen times as long.
     pub drain: Duration,
     /// For `https://` addresses; `None`: their connections are closed.
     pub tls: Option<Arc<Tls>>,
@@ -81,7 +81,7 @@ impl Default for ListenConfig {
             listen_http: Vec::new(),
             listen_metrics: Vec::new(),
             threads: 0,
-            drain: Duration::from_millis(500),
+            drain: drain::DRAIN_PERIOD,
             tls: None,
         }
     }
@@ -221,6 +221,7 @@ impl ClientPort {
             let (lender, guard) = pool.as_ref().map(|pool| pool.join(number)).unzip();
             let mut server = Server::new(&transport, router);
             server.lender = lender;
+            server.drain = config.drain;
             let worker = Worker::new(server, &config, arrivals, stop.clone());
             running.threads.push(thread.start(worker.run(guard))?);
         }

@@ -8,9 +8,9 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Request, Response, Version, header::CONTENT_TYPE};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header::ALLOW};
 
-use super::{ServeError, drain::Unanswered, http2::RequestHead};
+use super::{ServeError, http2::RequestHead};
 use crate::{
     ClientConnection, ClientTransport, HttpFuture, ListenerRole, ReplyBody, RequestBody, Service,
     ServiceLimits,
@@ -60,15 +60,11 @@ impl Router {
     }
 
     /// The services as they serve `connection`.
-    pub(super) fn connect<'a>(
-        &'a self,
-        connection: &'a Arc<ClientConnection>,
-        unanswered: &'a Unanswered,
-    ) -> Dispatcher<'a> {
+    pub(super) fn connect<'a>(&'a self, connection: &'a Arc<ClientConnection>) -> Dispatcher<'a> {
         let instance =
             |it: &Arc<dyn Service>| it.for_connection(connection).unwrap_or_else(|| Arc::clone(it));
         let services = self.services.iter().map(instance).collect();
-        Dispatcher { router: self, services, connection, unanswered }
+        Dispatcher { router: self, services, connection }
     }
 }
 
@@ -78,13 +74,14 @@ pub(super) struct Dispatcher<'a> {
     /// In the order of `Router::services`.
     services: Vec<Arc<dyn Service>>,
     pub(super) connection: &'a Arc<ClientConnection>,
-    unanswered: &'a Unanswered,
 }
 
 /// A request that has its handler.
 pub(super) struct Dispatched {
     handler: Handler,
-    _unanswered: Option<Unanswered>,
+    /// Whether a stop waits until the response is written. It does not for a stream, or for a
+    /// request that may block without end.
+    pub(super) is_awaited: bool,
 }
 
 enum Handler {
@@ -102,12 +99,14 @@ impl Dispatcher<'_> {
         body: RequestBody,
         batch: &mut CallBatch<'_>,
     ) -> Dispatched {
-        let content_type = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let serves_calls =
             matches!(self.connection.info.role, ListenerRole::Clients | ListenerRole::Grpc);
-        if serves_calls && content_type.is_some_and(is_grpc) {
+        if serves_calls && head.is_grpc {
+            if head.method != Method::POST {
+                return Dispatched::ready(needs_post(&head.method));
+            }
             let call = self.call(head, timeout, body, batch);
-            return call.unwrap_or_else(|status| self.ready(grpc::refusal(&status)));
+            return call.unwrap_or_else(|status| Dispatched::ready(grpc::refusal(&status)));
         }
         let mut request = Request::new(body);
         *request.version_mut() = Version::HTTP_2;
@@ -145,12 +144,12 @@ impl Dispatcher<'_> {
                 connection: Arc::clone(self.connection),
                 request,
             };
-            return Ok(self.counted(Handler::Lent(batch.lend(call)), false));
+            return Ok(Dispatched { handler: Handler::Lent(batch.lend(call)), is_awaited: true });
         }
         let (scope, call) =
             CallScope::begin(&route.method, route.limits, self.connection, request)?;
         let handler = Handler::Call(scope.start(Arc::clone(service).call(call)));
-        Ok(self.counted(handler, spec.is_blocking))
+        Ok(Dispatched { handler, is_awaited: !spec.is_blocking && !spec.is_response_stream() })
     }
 
     /// Starts a plain HTTP request.
@@ -165,12 +164,12 @@ impl Dispatcher<'_> {
             Some((*prefix, self.services.get(*at)?))
         };
         let Some((prefix, service)) = owner(if serves_http { head.uri.path() } else { "" }) else {
-            return self.ready(not_found());
+            return Dispatched::ready(not_found());
         };
         if !prefix.is_empty()
             && let Some(refusal) = owner("").and_then(|(_, fallback)| fallback.refuse_http(&head))
         {
-            return self.ready(refusal);
+            return Dispatched::ready(refusal);
         }
         let is_blocking = service.is_blocking_http(head.uri.path());
         let request = Request::from_parts(head, body);
@@ -180,20 +179,15 @@ impl Dispatcher<'_> {
             let _charge = charge;
             response.await
         };
-        self.counted(Handler::Http(Box::pin(charged)), is_blocking)
-    }
-
-    fn ready(&self, response: Response<ReplyBody>) -> Dispatched {
-        self.counted(Handler::Http(Box::pin(std::future::ready(response))), false)
-    }
-
-    /// A shutdown waits for the request, unless it may block without end.
-    fn counted(&self, handler: Handler, is_blocking: bool) -> Dispatched {
-        Dispatched { handler, _unanswered: (!is_blocking).then(|| self.unanswered.clone()) }
+        Dispatched { handler: Handler::Http(Box::pin(charged)), is_awaited: !is_blocking }
     }
 }
 
 impl Dispatched {
+    fn ready(response: Response<ReplyBody>) -> Self {
+        Self { handler: Handler::Http(Box::pin(std::future::ready(response))), is_awaited: true }
+    }
+
     /// Runs the handler until it has the head of the response.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
         match &mut self.handler {
@@ -204,23 +198,12 @@ impl Dispatched {
     }
 }
 
-/// Whether a content type is gRPC's own; gRPC-Web is another protocol.
-fn is_grpc(content_type: &[u8]) -> bool {
-    let rest = content_type.strip_prefix(b"application/grpc");
-    rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn grpc_is_known_by_its_content_type() {
-        for kind in ["application/grpc", "application/grpc+proto", "application/grpc;charset=x"] {
-            assert!(is_grpc(kind.as_bytes()), "{kind}");
-        }
-        for kind in ["application/grpc-web", "application/json", ""] {
-            assert!(!is_grpc(kind.as_bytes()), "{kind}");
-        }
-    }
+/// The refusal of a gRPC call with another method, which a proxy or a cache may take for harmless.
+#[cold]
+fn needs_post(method: &Method) -> Response<ReplyBody> {
+    let status = tonic::Status::internal(format!("a gRPC call needs POST, not {method}"));
+    let mut response = grpc::refusal(&status);
+    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+    response
 }

@@ -1,6 +1,6 @@
 //! A serving thread: its connections, and how they end.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc};
 
 use tokio::{
     net::{TcpStream, UnixStream},
@@ -22,7 +22,6 @@ pub(super) struct Worker {
     handshaker: Arc<Handshaker>,
     arrivals: mpsc::Receiver<Accepted>,
     stop: watch::Receiver<bool>,
-    drain: Duration,
     connections: JoinSet<()>,
 }
 
@@ -38,14 +37,7 @@ impl Worker {
         let handshaker =
             Arc::new(Handshaker::new(config.tls.clone(), metrics.clone(), limits.handshake_wait));
         let server = Arc::new(server);
-        Self {
-            server,
-            handshaker,
-            arrivals,
-            stop,
-            drain: config.drain,
-            connections: JoinSet::new(),
-        }
+        Self { server, handshaker, arrivals, stop, connections: JoinSet::new() }
     }
 
     /// Serves until no more connections arrive, then lets open calls end for a while. With a `guard`
@@ -63,7 +55,7 @@ impl Worker {
             }
         }
         let ended = async { while self.connections.join_next().await.is_some() {} };
-        if !self.server.unanswered.drain(self.drain, ended).await {
+        if !self.server.unanswered.drain(self.server.drain, ended).await {
             tracing::debug!(
                 connections = self.connections.len(),
                 "closing connections with open calls"

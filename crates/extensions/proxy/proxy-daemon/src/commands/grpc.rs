@@ -52,6 +52,8 @@ pub(super) fn run(flags: &Flags) -> Result<(), CliError> {
             0 => defaults.concurrent_streams_max,
             streams => streams.min(defaults.concurrent_streams_max),
         },
+        keepalive_interval: flags.grpc_keepalive_interval,
+        keepalive_timeout: flags.grpc_keepalive_timeout,
         ..defaults
     };
     drop(entered);

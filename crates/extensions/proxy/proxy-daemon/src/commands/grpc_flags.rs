@@ -102,6 +102,12 @@ pub(super) struct Flags {
     /// Open calls of one connection; 0 for the most
     #[arg(long, default_value_t = 1 << 20, value_name = "COUNT", help_heading = CLIENTS)]
     pub(super) max_concurrent_streams: u32,
+    /// Interval between pings to a client, at least 1s
+    #[arg(long, default_value = "2h", value_parser = duration, value_name = "DURATION", help_heading = CLIENTS)]
+    pub(super) grpc_keepalive_interval: Duration,
+    /// Time for a client's answer to a ping
+    #[arg(long, default_value = "20s", value_parser = duration, value_name = "DURATION", help_heading = CLIENTS)]
+    pub(super) grpc_keepalive_timeout: Duration,
 
     /// Sign all calls with this user's key, and accept only replies that f+1 members confirm;
     /// --endpoints must name every member
@@ -129,10 +135,6 @@ struct Unsupported {
     experimental_serializable_ordering: bool,
     #[arg(long, hide = true, default_value = "")]
     experimental_leasing_prefix: String,
-    #[arg(long, hide = true, default_value = "2h", value_parser = duration)]
-    grpc_keepalive_interval: Duration,
-    #[arg(long, hide = true, default_value = "20s", value_parser = duration)]
-    grpc_keepalive_timeout: Duration,
     #[arg(long, hide = true, default_value = "5s", value_parser = duration)]
     grpc_keepalive_min_time: Duration,
 }
@@ -157,7 +159,6 @@ impl Flags {
     /// A warning for each flag that is set and has no effect.
     pub(super) fn warnings(&self) -> Vec<String> {
         let it = &self.unsupported;
-        let pings = "clients are pinged after 2h, and have 20s to answer";
         let flags = [
             (it.enable_pprof, "enable-pprof", "there is no Go runtime to profile; use perf"),
             (
@@ -165,12 +166,6 @@ impl Flags {
                 "experimental-enable-grpc-logging",
                 "keys and values are never logged; --debug logs each call",
             ),
-            (
-                it.grpc_keepalive_interval != Duration::from_hours(2),
-                "grpc-keepalive-interval",
-                pings,
-            ),
-            (it.grpc_keepalive_timeout != Duration::from_secs(20), "grpc-keepalive-timeout", pings),
             (
                 it.grpc_keepalive_min_time != Duration::from_secs(5),
                 "grpc-keepalive-min-time",

@@ -29,13 +29,9 @@ fn unsupported_flags_are_accepted_with_their_defaults() {
 
 #[test]
 fn flags_without_effect_give_warnings() {
-    for flag in [
-        "--enable-pprof",
-        "--experimental-enable-grpc-logging",
-        "--grpc-keepalive-min-time=10s",
-        "--grpc-keepalive-interval=30s",
-        "--grpc-keepalive-timeout=10s",
-    ] {
+    for flag in
+        ["--enable-pprof", "--experimental-enable-grpc-logging", "--grpc-keepalive-min-time=10s"]
+    {
         let flags = flags(&format!("grpc-proxy start {flag}"));
         assert_eq!(flags.check(), Ok(()));
         assert!(flags.warnings()[0].starts_with(flag.split('=').next().unwrap()));

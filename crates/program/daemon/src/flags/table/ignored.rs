@@ -62,8 +62,6 @@ pub(super) const FLAGS: &[Flag] = &[
     ignored("enable-v2", Kind::Bool, "'false'", V2),
     // Connections.
     ignored("grpc-keepalive-min-time", Kind::Duration, "'5s'", FIXED_LIMIT),
-    ignored("grpc-keepalive-interval", Kind::Duration, "'2h'", FIXED_LIMIT),
-    ignored("grpc-keepalive-timeout", Kind::Duration, "'20s'", FIXED_LIMIT),
     ignored("socket-reuse-port", Kind::Bool, "'false'", FIXED_LIMIT),
     ignored("socket-reuse-address", Kind::Bool, "'false'", FIXED_LIMIT),
     ignored("raft-read-timeout", Kind::Duration, "'5s'", FIXED_LIMIT),

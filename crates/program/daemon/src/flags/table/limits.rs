@@ -5,7 +5,7 @@ use std::{num::ParseIntError, str::FromStr, time::Duration};
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::Limits;
 
-use super::{Flag, Modes, Protects, text};
+use super::{Flag, Modes, Protects, duration, text};
 use crate::flags::settings::Draft;
 
 /// Limits on requests, watches and leases.
@@ -235,6 +235,23 @@ pub(super) const CONNECTION_FLAGS: &[Flag] = &[
         "Close an HTTP/1.1 connection that is idle for this long.",
     )
     .own(),
+    duration(
+        "grpc-keepalive-interval",
+        "'2h'",
+        Modes::ALL,
+        Protects::Nothing,
+        |draft, value| set_keepalive(&mut draft.limits.keepalive_interval, value),
+        "Interval between pings to an HTTP/2 client, at least 1s.",
+    ),
+    duration(
+        "grpc-keepalive-timeout",
+        "'20s'",
+        Modes::ALL,
+        Protects::Nothing,
+        |draft, value| set_keepalive(&mut draft.limits.keepalive_timeout, value),
+        "Close a connection that sends nothing for this long after a ping. If this or the \
+         interval is 0, both have their defaults.",
+    ),
     text(
         "client-stall-timeout",
         "DURATION",
@@ -251,6 +268,15 @@ fn set_time(limit: &mut Duration, value: &str) -> Result<(), ValueError> {
     *limit = values::duration(value)?;
     let is_sane = (Duration::from_millis(1)..=Duration::from_hours(24)).contains(limit);
     if is_sane { Ok(()) } else { Err("must be from 1ms to 24h".to_owned()) }
+}
+
+/// etcd takes a negative duration for 0.
+fn set_keepalive(limit: &mut Duration, value: &str) -> Result<(), ValueError> {
+    *limit = match value.strip_prefix('-') {
+        Some(amount) => values::duration(amount).map(|_| Duration::ZERO)?,
+        None => values::duration(value)?,
+    };
+    Ok(())
 }
 
 pub(super) fn set<N: FromStr<Err = ParseIntError> + Default + PartialEq>(

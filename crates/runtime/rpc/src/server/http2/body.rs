@@ -1,8 +1,8 @@
 //! The body of a request, between the connection and its handler.
 //!
 //! Most requests arrive with their headers, and are handed over whole. The rest of any other goes
-//! through an [`Inbox`], which is charged to the connection. The client gets its window back only
-//! when the handler reads.
+//! through an [`Inbox`], which is charged to the connection. The client gets the stream's window
+//! back only when the handler reads.
 
 use std::{
     mem,

@@ -97,16 +97,18 @@ impl Reason {
     }
 }
 
-/// The cause for which a connection is closed.
+/// The cause for which a connection is closed. The client gets its text in a GOAWAY frame.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::server) enum ConnectionError {
-    /// The client broke the protocol or a limit. It gets the text in a GOAWAY frame.
+    /// The client broke the protocol or a limit.
     #[error("{}", .0.text)]
     Violation(Violation),
     #[error("a preface or headers took too long")]
     HeaderTimeout,
     #[error("the client did not answer a ping")]
     Silent,
+    #[error("clients hold more than --max-client-bytes, and this connection held most")]
+    Evicted,
     #[error(transparent)]
     Io(#[from] IoError),
 }
@@ -131,12 +133,22 @@ impl ConnectionError {
         Self::new(Reason::EnhanceYourCalm, text)
     }
 
+    /// The code for the GOAWAY frame.
+    pub(super) fn reason(&self) -> Reason {
+        match self {
+            Self::Violation(it) => it.reason,
+            Self::HeaderTimeout | Self::Evicted => Reason::EnhanceYourCalm,
+            Self::Silent | Self::Io(_) => Reason::NoError,
+        }
+    }
+
     /// The name of the limit at which the connection was closed, if it was.
     pub(in crate::server) fn limit(&self) -> Option<&'static str> {
         match self {
             Self::Violation(it) => (it.reason == Reason::EnhanceYourCalm).then_some("frames"),
             Self::HeaderTimeout => Some("header_timeout"),
-            Self::Silent | Self::Io(_) => None,
+            // The eviction itself is counted.
+            Self::Evicted | Self::Silent | Self::Io(_) => None,
         }
     }
 }

@@ -10,11 +10,25 @@
 //! | [`receive`], [`request`], [`body`] | a client's frames, heads and bodies |
 //! | [`session`], [`stream`], [`wakeups`] | the open calls, and when each is polled |
 //! | [`send`], [`output`] | responses within the client's windows, and their bytes |
+//! | [`closing`] | the socket, once the calls are over |
+//!
+//! # The end of a connection
+//!
+//! A stop of the server, or the client's own GOAWAY, ends a connection in order:
+//!
+//! 1. The first GOAWAY announces the end, with a ping. Calls that are on their way are still taken.
+//! 2. At the ping's answer, or after [`FAREWELL_WAIT`], the last GOAWAY names the last call taken.
+//! 3. The open calls end. A stop waits only for single responses, and cuts streams.
+//! 4. The socket is [closed](closing).
+//!
+//! A fault of the client, or its eviction, leads straight to a last GOAWAY with the reason, and to
+//! step 4.
 //!
 //! Left out: priorities, server push, `CONNECT`, and the upgrade from HTTP/1.1.
 
 mod body;
 mod buffer;
+mod closing;
 mod frame;
 mod hpack;
 mod keepalive;
@@ -32,7 +46,7 @@ mod window;
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -40,19 +54,20 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     sync::watch,
     task::coop::unconstrained,
-    time::{Sleep, sleep, timeout},
+    time::{Sleep, sleep},
 };
 
 pub(crate) use self::body::Http2Body;
 use self::{
     buffer::BUFFER_BYTES,
+    closing::{FAULT_LINGER, LINGER},
     frame::Reason,
     keepalive::KeepAlive,
     receive::Turn,
     send::OUTPUT_BYTES_MAX,
     session::{Session, Stage},
 };
-pub(super) use self::{frame::ConnectionError, request::RequestHead};
+pub(super) use self::{closing::Closing, frame::ConnectionError, request::RequestHead};
 use super::{protocol_detect::PREFACE, router::Dispatcher, stopped};
 use crate::admission::{Charge, yield_to_io};
 
@@ -65,46 +80,68 @@ const TURN_WRITES: usize = 4;
 const BACKLOG_BYTES_MAX: usize = OUTPUT_BYTES_MAX + (128 << 10);
 /// The delay before a connection without calls frees the room that many calls took.
 const SHRINK_AFTER: Duration = Duration::from_secs(1);
-/// The time for which the server tries to tell a client why its connection is closed.
-const GOAWAY_WAIT: Duration = Duration::from_secs(1);
+/// The time that a client has to answer the ping after the first GOAWAY. Its later calls are
+/// refused, and not every client repeats those.
+const FAREWELL_WAIT: Duration = Duration::from_secs(3);
 
-/// Serves a connection that begins with the [`PREFACE`], until the client leaves or `stop`; then
-/// open calls are finished first.
+/// Serves a connection that begins with the [`PREFACE`], until the client leaves, or it is
+/// `evicted`, or its calls have ended after `stop`. Streams are cut `drain` after `stop`.
 ///
-/// # Errors
-/// The client broke the protocol or a limit, or the socket failed.
+/// Returns the error, if the client broke the protocol or a limit or the socket failed, and the
+/// socket, if it remains to be closed.
 pub(super) async fn serve<T>(
     mut socket: T,
     dispatcher: &Dispatcher<'_>,
-    mut stop: watch::Receiver<bool>,
-) -> Result<(), ConnectionError>
+    stop: &mut watch::Receiver<bool>,
+    drain: Duration,
+    evicted: impl Future<Output = ()>,
+) -> (Result<(), ConnectionError>, Option<Closing<T>>)
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    socket.read_exact(&mut [0; PREFACE.len()]).await?;
+    if let Err(error) = socket.read_exact(&mut [0; PREFACE.len()]).await {
+        return (Err(error.into()), None);
+    }
     let mut driver = Driver {
         socket,
         session: Session::new(dispatcher),
         input: Vec::new(),
         charge: dispatcher.connection.account.charge(0),
-        pings: KeepAlive::new(),
+        pings: KeepAlive::new(&dispatcher.connection.transport.limits),
         header_deadline: None,
         shrink_at: None,
+        farewell_at: None,
+        cut_at: None,
     };
-    let mut stopped = pin!(stopped(&mut stop));
+    let mut stopped = pin!(stopped(stop));
+    let mut evicted = pin!(evicted);
     let ended = poll_fn(|cx| {
-        if driver.session.stage == Stage::Open && stopped.as_mut().poll(cx).is_ready() {
+        if evicted.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Err(ConnectionError::Evicted));
+        }
+        if driver.cut_at.is_none() && stopped.as_mut().poll(cx).is_ready() {
+            driver.cut_at = Some(Box::pin(sleep(drain)));
             driver.session.leave();
         }
         driver.poll(cx)
     })
     .await;
-    match &ended {
-        Err(ConnectionError::Violation(it)) => driver.abort(it.reason, it.text).await,
-        Err(ConnectionError::Silent) => driver.abort(Reason::NoError, "").await,
-        Ok(()) | Err(ConnectionError::HeaderTimeout | ConnectionError::Io(_)) => {}
-    }
-    ended
+    let closing = match &ended {
+        Ok(End::ClientClosed) | Err(ConnectionError::Io(_)) => None,
+        Ok(End::CallsOver) => Some(driver.into_closing(LINGER)),
+        Err(fault) => {
+            driver.session.go_away(fault.reason(), &fault.to_string());
+            Some(driver.into_closing(FAULT_LINGER))
+        }
+    };
+    (ended.map(drop), closing)
+}
+
+/// An end of a connection that is no error.
+#[derive(Clone, Copy, Debug)]
+enum End {
+    ClientClosed,
+    CallsOver,
 }
 
 /// A connection with its socket.
@@ -120,6 +157,10 @@ struct Driver<'a, T> {
     /// number of those before it.
     header_deadline: Option<(u64, Pin<Box<Sleep>>)>,
     shrink_at: Option<Pin<Box<Sleep>>>,
+    /// The latest time for the last GOAWAY, once the first is sent.
+    farewell_at: Option<Pin<Box<Sleep>>>,
+    /// The time from which streams are cut, once the server stops.
+    cut_at: Option<Pin<Box<Sleep>>>,
 }
 
 /// The reason why a turn stopped reading.
@@ -134,21 +175,22 @@ enum ReadEnd {
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Driver<'_, T> {
     /// Runs one turn.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<End, ConnectionError>> {
         self.session.streams.wakeups.begin_turn();
         let read_end = self.read(cx)?;
         if read_end == ReadEnd::Closed {
-            return Poll::Ready(Ok(()));
+            return Poll::Ready(Ok(End::ClientClosed));
         }
         self.pings.check(cx, &mut self.session.sender.output)?;
         self.session.run_calls();
         let is_written = self.write(cx)?;
-        // The caller closes an evicted connection at once. Its client must not see calls end.
+        // The next poll ends an evicted connection. Its client must see a lost connection, not ended
+        // calls: only then it resumes its streams.
         if self.session.connection.account.is_evicted() {
             return Poll::Pending;
         }
-        if is_written && self.session.is_closing() && self.session.streams.len() == 0 {
-            return Pin::new(&mut self.socket).poll_shutdown(cx).map_err(Into::into);
+        if self.session.stage != Stage::Open && self.are_calls_over(cx, is_written) {
+            return Poll::Ready(Ok(End::CallsOver));
         }
         self.shrink_when_idle(cx);
         buffer::give_back(&mut self.input);
@@ -160,6 +202,22 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<'_, T> {
             self.session.streams.wakeups.wait(cx.waker());
         }
         Poll::Pending
+    }
+
+    /// Sends the last GOAWAY when it is due. Returns whether nothing is left to wait for.
+    fn are_calls_over(&mut self, cx: &mut Context<'_>, is_written: bool) -> bool {
+        if self.session.stage == Stage::Leaving {
+            let due = self.farewell_at.get_or_insert_with(|| Box::pin(sleep(FAREWELL_WAIT)));
+            if due.as_mut().poll(cx).is_ready() {
+                self.session.go_away(Reason::NoError, "");
+                // The next turn writes it.
+                cx.waker().wake_by_ref();
+            }
+            return false;
+        }
+        let streams = &self.session.streams;
+        let is_cut = self.cut_at.as_mut().is_some_and(|it| it.as_mut().poll(cx).is_ready());
+        if is_cut { !streams.has_awaited() } else { is_written && streams.len() == 0 }
     }
 
     fn has_backlog(&self) -> bool {
@@ -243,17 +301,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<'_, T> {
         }
     }
 
-    /// Ends the calls, and tells the client why.
-    async fn abort(self, reason: Reason, text: &str) {
-        let Self { mut socket, mut session, charge: _charge, .. } = self;
-        session.go_away(reason, text);
-        let mut output = std::mem::take(&mut session.sender.output);
+    /// Drops the open calls and their memory.
+    fn into_closing(self, linger: Duration) -> Closing<T> {
+        let Self { socket, session, mut charge, .. } = self;
+        let unsent = session.sender.output.to_vec();
         drop(session);
-        let close = poll_fn(|cx| {
-            ready!(output.poll_write(cx, &mut socket))?;
-            Pin::new(&mut socket).poll_shutdown(cx)
-        });
-        // The client may have gone, or may not read.
-        let _ = timeout(GOAWAY_WAIT, close).await;
+        charge.set(unsent.len());
+        Closing { socket, unsent, charge, linger }
     }
 }

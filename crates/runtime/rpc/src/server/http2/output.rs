@@ -150,6 +150,11 @@ impl Output {
         Poll::Ready(Ok(()))
     }
 
+    /// A copy of the unsent bytes, which keeps no response's buffer alive.
+    pub(super) fn to_vec(&self) -> Vec<u8> {
+        self.parts().collect::<Vec<_>>().concat()
+    }
+
     /// Ends a turn. Returns the memory that the output keeps, apart from the uncopied payloads.
     pub(super) fn settle(&mut self) -> usize {
         self.open = None;
@@ -181,15 +186,19 @@ impl Output {
         }
     }
 
-    /// The first unsent bytes, in their order.
-    fn slices(&self) -> Vec<IoSlice<'_>> {
+    /// The unsent bytes, in their order.
+    fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let mut from = self.written;
         let places = self.shared.iter().map(|it| (it.at, &*it.bytes));
-        let parts = places.chain([(self.copied.len(), &[][..])]).flat_map(|(at, bytes)| {
+        places.chain([(self.copied.len(), &[][..])]).flat_map(move |(at, bytes)| {
             [self.copied.get(std::mem::replace(&mut from, at)..at).unwrap_or_default(), bytes]
-        });
+        })
+    }
+
+    /// The first of them.
+    fn slices(&self) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity(SLICES_MAX.min(2 * self.shared.len() + 1));
-        slices.extend(parts.filter(|it| !it.is_empty()).take(SLICES_MAX).map(IoSlice::new));
+        slices.extend(self.parts().filter(|it| !it.is_empty()).take(SLICES_MAX).map(IoSlice::new));
         slices
     }
 

@@ -1,6 +1,7 @@
 //! A client's frames, and the work that one turn may spend on them.
 //!
 //! Frames of a stream that is closed are ignored, since the client may not have seen its end yet.
+//! Only a new request with such a stream's id is an error.
 //!
 //! Source: RFC 9113, 5.1 (states of streams), 5.4 (errors), 6 (frames), 8.1.1 (malformed requests).
 
@@ -15,7 +16,7 @@ use super::{
         SETTINGS, U31_MAX, WINDOW_UPDATE,
     },
     request::{BadHead, HEADER_LIST_BYTES},
-    session::{FAREWELL_PING, Session, Stage},
+    session::{CALL_BYTES, FAREWELL_PING, Session, Stage},
     stream::{Phase, Stream},
     window::{ReceiveWindow, STREAM_WINDOW_BYTES},
 };
@@ -30,9 +31,6 @@ const FRAME_COST: usize = 16;
 const HEADER_BYTES_PER_COST: usize = 512;
 /// Pings that may be read in one turn. A client has one or two outstanding, however often it pings.
 const PINGS_AT_ONCE_MAX: usize = 32;
-/// The charge for an open call, on top of its headers: its handler, a small request with the buffer
-/// that it lies in, and a small response.
-const CALL_BYTES: usize = 8 << 10;
 /// The size of the buffer that small requests share.
 const ARENA_BYTES: usize = 4 << 10;
 /// The size of a priority, in a frame of its own or before a header block.
@@ -149,19 +147,25 @@ impl Session<'_> {
         if self.window.receive(head.len).is_none() {
             return Err(ConnectionError::new(Reason::FlowControl, "data beyond the window"));
         }
+        if let Some(increment) = self.window.release(head.len) {
+            self.sender.output.frame(WINDOW_UPDATE, 0, 0, &[&increment.to_be_bytes()]);
+        }
         let kept_bytes = match self.streams.get(head.stream) {
             Some((stream, _)) => take_data(stream, head, data, later_bytes, &mut self.arena),
             None => Ok(0),
         };
         match kept_bytes {
-            Ok(kept_bytes) => {
-                self.release(head.stream, head.len - kept_bytes);
-                Ok(())
-            }
-            Err(reason) => {
-                self.release_connection(head.len);
-                self.refuse(head.stream, reason)
-            }
+            Ok(0) if head.has(END_STREAM) => self.close_if_answered(head.stream),
+            Ok(kept_bytes) => self.release(head.stream, head.len - kept_bytes),
+            Err(reason) => return self.refuse(head.stream, reason),
+        }
+        Ok(())
+    }
+
+    /// Closes a stream whose request has ended, if its response has ended before.
+    fn close_if_answered(&mut self, id: u32) {
+        if self.streams.get(id).is_some_and(|(it, _)| it.phase.is_discarding()) {
+            self.close(id);
         }
     }
 
@@ -214,7 +218,10 @@ impl Session<'_> {
             Err(BadHead::TooLarge) => {
                 self.connection.transport.metrics.hit("frames");
                 self.sender.status(id, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
-                return if has_ended { Ok(()) } else { self.refuse(id, Reason::NoError) };
+                if !has_ended {
+                    self.discard_request(id);
+                }
+                return Ok(());
             }
         };
         let expected_bytes = head.content_length;
@@ -225,6 +232,8 @@ impl Session<'_> {
             id,
             charge: self.connection.account.charge(CALL_BYTES + head.bytes),
             wants_body: head.method != Method::HEAD,
+            is_grpc: head.is_grpc,
+            is_awaited: false,
             phase: Phase::Arriving { head, timeout, data: BytesMut::new() },
             inbox: None,
             has_ended,
@@ -236,16 +245,43 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Opens a stream for the body of a request that was refused for its head.
+    fn discard_request(&mut self, id: u32) {
+        let stream = Stream {
+            id,
+            charge: self.connection.account.charge(CALL_BYTES),
+            wants_body: false,
+            is_grpc: false,
+            is_awaited: false,
+            phase: Phase::discarding(),
+            inbox: None,
+            has_ended: false,
+            expected_bytes: None,
+            window: ReceiveWindow::new(STREAM_WINDOW_BYTES),
+            credit: 0,
+        };
+        self.arrived.push(self.streams.insert(stream));
+    }
+
     /// Ends a request's body. No handler reads the fields.
     fn trailers(&mut self, id: u32, ends: bool) -> Received {
-        let Some((stream, _)) = self.streams.get(id) else { return Ok(()) };
+        let is_request = self.heads.has_pseudo_header();
+        let Some((stream, _)) = self.streams.get(id) else {
+            let reused =
+                ConnectionError::protocol("a new stream needs a higher id than all before");
+            return if is_request { Err(reused) } else { Ok(()) };
+        };
         let end = FrameHead { len: 0, kind: DATA, flags: END_STREAM, stream: id };
-        let taken = if ends || stream.has_ended {
+        let taken = if (ends && !is_request) || stream.has_ended {
             take_data(stream, end, &[], 0, &mut self.arena)
         } else {
             Err(Reason::Protocol)
         };
-        taken.map(drop).or_else(|reason| self.refuse(id, reason))
+        if let Err(reason) = taken {
+            return self.refuse(id, reason);
+        }
+        self.close_if_answered(id);
+        Ok(())
     }
 
     /// A client that resets its calls waits for no response, so only short turns slow it down.

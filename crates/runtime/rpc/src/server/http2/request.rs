@@ -43,6 +43,10 @@ pub(in crate::server) struct RequestHead {
     pub(in crate::server) method: Method,
     pub(in crate::server) uri: Uri,
     pub(in crate::server) headers: Arc<HeaderMap>,
+    /// Whether its content type is gRPC's.
+    pub(in crate::server) is_grpc: bool,
+    /// Whether the client waits for the status 100 before it sends the body: RFC 9110, 10.1.1.
+    pub(super) expects_continue: bool,
     pub(super) content_length: Option<u64>,
     /// The memory that it takes.
     pub(super) bytes: usize,
@@ -134,6 +138,12 @@ impl HeadReader {
         Ok((head, self.timeout))
     }
 
+    /// Whether the last block has a pseudo-header, and so cannot be trailers.
+    pub(super) fn has_pseudo_header(&self) -> bool {
+        self.list_bytes <= HEADER_LIST_BYTES
+            && fields(&self.list).any(|(name, _)| name.starts_with(b":"))
+    }
+
     /// Frees the room that a large block took. Returns the memory of the remembered heads.
     pub(super) fn settle(&mut self) -> usize {
         if self.list.capacity() > 2 * KNOWN_LIST_BYTES_MAX {
@@ -152,15 +162,23 @@ pub(super) fn is_of_http1(name: &HeaderName) -> bool {
     )
 }
 
-/// `None` if the request is malformed.
-fn parse(mut list: &[u8]) -> Option<RequestHead> {
-    let mut bytes = list.len();
-    let [mut method, mut scheme, mut path, mut authority] = [None; 4];
-    let mut headers = HeaderMap::new();
-    while let Some((&[a, b, c, d], mut rest)) = list.split_first_chunk() {
+/// The names and values in a [list](HeadReader::list).
+fn fields(mut list: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let (&[a, b, c, d], mut rest) = list.split_first_chunk()?;
         let name = rest.split_off(..usize::from(u16::from_le_bytes([a, b])))?;
         let value = rest.split_off(..usize::from(u16::from_le_bytes([c, d])))?;
         list = rest;
+        Some((name, value))
+    })
+}
+
+/// `None` if the request is malformed.
+fn parse(list: &[u8]) -> Option<RequestHead> {
+    let mut bytes = list.len();
+    let [mut method, mut scheme, mut path, mut authority] = [None; 4];
+    let mut headers = HeaderMap::new();
+    for (name, value) in fields(list) {
         let pseudo = match name {
             b":method" => &mut method,
             b":scheme" => &mut scheme,
@@ -189,7 +207,18 @@ fn parse(mut list: &[u8]) -> Option<RequestHead> {
         Some(_) => return None,
         None => None,
     };
-    Some(RequestHead { method, uri, headers: Arc::new(headers), content_length, bytes })
+    let is_grpc = headers.get(header::CONTENT_TYPE).is_some_and(|it| is_grpc(it.as_bytes()));
+    let expects_continue = (headers.get_all(header::EXPECT).iter())
+        .flat_map(|it| it.as_bytes().split(|byte| *byte == b','))
+        .any(|it| it.trim_ascii().eq_ignore_ascii_case(b"100-continue"));
+    let headers = Arc::new(headers);
+    Some(RequestHead { method, uri, headers, is_grpc, expects_continue, content_length, bytes })
+}
+
+/// Whether a content type is gRPC's own; gRPC-Web is another protocol.
+fn is_grpc(content_type: &[u8]) -> bool {
+    let rest = content_type.strip_prefix(b"application/grpc");
+    rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
 fn uri(scheme: &[u8], authority: Option<&[u8]>, path: &[u8]) -> Option<Uri> {
@@ -217,6 +246,16 @@ fn digits(value: &HeaderValue) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn grpc_is_known_by_its_content_type() {
+        for kind in ["application/grpc", "application/grpc+proto", "application/grpc;charset=x"] {
+            assert!(is_grpc(kind.as_bytes()), "{kind}");
+        }
+        for kind in ["application/grpc-web", "application/json", ""] {
+            assert!(!is_grpc(kind.as_bytes()), "{kind}");
+        }
+    }
 
     #[test]
     fn repeated_block_means_what_the_table_holds_now() {

@@ -114,12 +114,8 @@ impl Sender {
         if let Phase::Handling(handler) = &mut stream.phase {
             let Poll::Ready(answer) = handler.poll(cx) else { return Progress::Pending };
             let sending = match answer {
-                Answer::Message(message) if stream.wants_body => {
-                    self.begin_message(stream, message, has_turn)
-                }
-                Answer::Message(_) | Answer::Response(_) => {
-                    self.begin_response(stream, answer.into_response())
-                }
+                Answer::Message(message) => self.begin_message(stream, message, has_turn),
+                Answer::Response(response) => self.begin_response(stream, *response),
             };
             let Some(sending) = sending else { return Progress::Done };
             stream.charge.add(sending.body.made_bytes().saturating_sub(SMALL_BYTES));
@@ -128,10 +124,10 @@ impl Sender {
         self.poll_body(cx, stream, has_turn)
     }
 
-    /// Sends a response without a body.
+    /// Sends a response without a body. An interim one leaves the stream open.
     pub(super) fn status(&mut self, stream: u32, status: StatusCode) {
         let encode = |out: &mut _| self.encoder.block(Some(status), &HeaderMap::new(), out);
-        self.output.headers(stream, true, encode);
+        self.output.headers(stream, !status.is_informational(), encode);
     }
 
     /// Sends the head of a unary call's response, and all of it if it is small.
@@ -171,8 +167,14 @@ impl Sender {
     }
 
     fn poll_body(&mut self, cx: &mut Context<'_>, stream: &mut Stream, has_turn: bool) -> Progress {
-        let Stream { id, phase: Phase::Sending(sending), charge, credit, .. } = stream else {
-            return Progress::Pending;
+        let Stream { id, phase, charge, credit, .. } = stream;
+        let sending = match phase {
+            Phase::Sending(sending) => sending,
+            Phase::Discarding(deadline) => {
+                let is_over = deadline.as_mut().poll(cx).is_ready();
+                return if is_over { Progress::Done } else { Progress::Pending };
+            }
+            Phase::Arriving { .. } | Phase::Handling(_) => return Progress::Pending,
         };
         let mut share = if has_turn { SHARE_BYTES } else { 0 };
         loop {

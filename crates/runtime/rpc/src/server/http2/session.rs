@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use http::StatusCode;
 use tokio::task::coop::has_budget_remaining;
 
 use super::{
@@ -23,13 +24,18 @@ use super::{
     window::{CONNECTION_WINDOW_BYTES, ReceiveWindow, STREAM_WINDOW_BYTES},
 };
 use crate::{
-    ClientConnection, RequestBody, admission::SMALL_BYTES, server::router::Dispatcher,
+    ClientConnection, RequestBody,
+    admission::{Charge, SMALL_BYTES},
+    server::router::Dispatcher,
     spread::CallBatch,
 };
 
 /// The calls that a connection polls, of those woken and of those that wait to send, before other
 /// connections have their turn.
 const TURN_POLLS: usize = 256;
+/// The charge for an open call, on top of its headers: its handler, a small request with the buffer
+/// that it lies in, and a small response.
+pub(super) const CALL_BYTES: usize = 8 << 10;
 /// The payload of the ping whose answer shows that the client has seen the first GOAWAY.
 pub(super) const FAREWELL_PING: [u8; 8] = *b"farewell";
 
@@ -169,9 +175,8 @@ impl<'a> Session<'a> {
         self.consumed = consumed;
     }
 
-    /// Gives `bytes` back to the windows of the connection and, while it is receiving, of `stream`.
+    /// Gives `bytes` back to the window of `stream`, while it is receiving.
     pub(super) fn release(&mut self, stream: u32, bytes: usize) {
-        self.release_connection(bytes);
         if bytes > 0
             && let Some((open, _)) = self.streams.get(stream).filter(|(it, _)| !it.has_ended)
             && let Some(increment) = open.window.release(bytes)
@@ -180,29 +185,38 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub(super) fn release_connection(&mut self, bytes: usize) {
-        if let Some(increment) = self.window.release(bytes) {
-            self.sender.output.frame(WINDOW_UPDATE, 0, 0, &[&increment.to_be_bytes()]);
-        }
-    }
-
     /// Drops a stream with its handler. Returns whether it was open and its request incomplete.
     pub(super) fn close(&mut self, id: u32) -> bool {
-        let Some(Stream { mut phase, charge, has_ended, .. }) = self.streams.remove(id) else {
+        let Some(Stream { phase, charge, has_ended, .. }) = self.streams.remove(id) else {
             return false;
         };
-        match &mut phase {
-            Phase::Arriving { data, .. } => self.release_connection(data.len()),
-            Phase::Handling(_) => {}
-            Phase::Sending(sending) => {
-                for charge in sending.piece_charge.take().into_iter().chain([charge]) {
-                    self.sender.output.hold(charge);
-                }
+        self.drop_handler(phase, charge);
+        !has_ended
+    }
+
+    #[inline]
+    fn drop_handler(&mut self, mut phase: Phase, charge: Charge) {
+        if let Phase::Sending(sending) = &mut phase {
+            for charge in sending.piece_charge.take().into_iter().chain([charge]) {
+                self.sender.output.hold(charge);
             }
         }
         // A handler's destructors may panic as it may itself.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(phase)));
-        !has_ended
+    }
+
+    /// Drops the handler of a request that is answered, and lets the client send the rest.
+    fn discard_rest(&mut self, id: u32) {
+        let Some((stream, waker)) = self.streams.get(id) else { return };
+        let phase = mem::replace(&mut stream.phase, Phase::discarding());
+        let charge = mem::replace(&mut stream.charge, self.connection.account.charge(CALL_BYTES));
+        stream.inbox = None;
+        stream.is_awaited = false;
+        // A client that has seen a refusal may end its request short of the announced length.
+        stream.expected_bytes = None;
+        // The next poll starts the timer.
+        waker.wake_by_ref();
+        self.drop_handler(phase, charge);
     }
 
     /// Ends a stream, which need not be open.
@@ -261,15 +275,23 @@ impl<'a> Session<'a> {
             let (body, inbox) =
                 Http2Body::open(first, id, self.connection.account.charge(0), wakeups);
             stream.inbox = Some(inbox);
+            if head.expects_continue {
+                self.sender.status(id, StatusCode::CONTINUE);
+            }
             body
         };
         let body = RequestBody::http2(body);
         let dispatch = || self.dispatcher.dispatch_http2(head, *timeout, body, batch);
         match catch_unwind(AssertUnwindSafe(dispatch)) {
-            Ok(handler) => stream.phase = Phase::Handling(handler),
+            Ok(handler) => {
+                stream.is_awaited = handler.is_awaited;
+                stream.phase = Phase::Handling(handler);
+            }
             Err(_) => self.reset(id, Reason::Internal),
         }
-        if has_ended { self.release_connection(first_bytes) } else { self.release(id, first_bytes) }
+        if !has_ended {
+            self.release(id, first_bytes);
+        }
     }
 
     fn poll_slot(&mut self, at: usize, has_turn: bool) {
@@ -290,6 +312,11 @@ impl<'a> Session<'a> {
                 if !mem::replace(is_queued, true) {
                     self.queue.push_back(at);
                 }
+            }
+            Progress::Done
+                if !(stream.has_ended || stream.is_grpc || stream.phase.is_discarding()) =>
+            {
+                self.discard_rest(id);
             }
             Progress::Done => {
                 // The client may stop sending: RFC 9113, 8.1.

@@ -1,8 +1,9 @@
 //! The open streams of a connection.
 
-use std::{collections::HashMap, sync::Arc, task::Waker, time::Duration};
+use std::{collections::HashMap, pin::Pin, sync::Arc, task::Waker, time::Duration};
 
 use bytes::BytesMut;
+use tokio::time::{Sleep, sleep};
 
 use super::{
     body::Inbox,
@@ -17,6 +18,8 @@ use crate::{admission::Charge, server::router::Dispatched};
 const KEPT_SLOTS_MAX: usize = 16;
 /// The memory of a slot, with its waker and its entries in the lists.
 const SLOT_BYTES: usize = 2 * size_of::<Slot>() + 256;
+/// The time for which the rest of an answered request is read.
+const DISCARD_WAIT: Duration = Duration::from_secs(10);
 
 /// One call.
 pub(super) struct Stream {
@@ -29,6 +32,9 @@ pub(super) struct Stream {
     pub(super) has_ended: bool,
     /// The response to `HEAD` has no body, whatever its handler returns: RFC 9110, 9.3.2.
     pub(super) wants_body: bool,
+    pub(super) is_grpc: bool,
+    /// See [`Dispatched::is_awaited`].
+    pub(super) is_awaited: bool,
     /// The part of the request's `content-length` that has not arrived.
     pub(super) expected_bytes: Option<u64>,
     pub(super) window: ReceiveWindow,
@@ -47,6 +53,20 @@ pub(super) enum Phase {
     },
     Handling(Dispatched),
     Sending(Sending),
+    /// The response to a plain HTTP request is complete. The rest of the request is discarded until
+    /// this time, and only then is the stream reset. RFC 9113, 8.1 allows the reset at once, but
+    /// curl 7.88 then loses the response, and Java 17's client hangs.
+    Discarding(Pin<Box<Sleep>>),
+}
+
+impl Phase {
+    pub(super) fn discarding() -> Self {
+        Self::Discarding(Box::pin(sleep(DISCARD_WAIT)))
+    }
+
+    pub(super) fn is_discarding(&self) -> bool {
+        matches!(self, Self::Discarding(_))
+    }
 }
 
 /// The place of a stream, which later ones reuse.
@@ -119,6 +139,11 @@ impl Streams {
                 slot.waker.wake_by_ref();
             }
         }
+    }
+
+    /// Whether a stop still has to wait for a response.
+    pub(super) fn has_awaited(&self) -> bool {
+        self.slots.iter().filter_map(|slot| slot.stream.as_ref()).any(|it| it.is_awaited)
     }
 
     /// The number of slots, in use or free.

@@ -4,7 +4,8 @@
 
 /// The flow-control window of one call.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The flow-control window of a connection.
+/// The flow-control window of a connection. It is given back as data arrives, so that calls which do
+/// not read hold up no others. The memory budget bounds the sum of their unread data.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 /// Each byte of the window is open, unread or released.
@@ -28,7 +29,7 @@ impl ReceiveWindow {
     }
 
     /// Counts data as read, and returns the increment to send, if an update is due. The threshold
-    /// falls with the open part, since calls that do not read may hold the rest for ever.
+    /// falls with the open part, since a handler may leave the rest unread for ever.
     pub(super) fn release(&mut self, bytes: usize) -> Option<u32> {
         self.released += bytes;
         if self.released == 0 || self.released < self.open / 2 {

@@ -8,13 +8,13 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf},
     time::Instant,
 };
 
 use super::{
-    Served, pass,
-    wire::{Heard, call, call_fields, field, frame, greeting},
+    Served, after, after_with, pass,
+    wire::{call, call_fields, field, frame, greeting},
 };
 use crate::{
     TransportLimits,
@@ -26,13 +26,6 @@ use crate::{
         protocol_detect::PREFACE,
     },
 };
-
-async fn after(said: &[u8]) -> (Served, DuplexStream, Heard) {
-    let (served, mut pipe) = Served::start(TransportLimits::default(), 8 << 20);
-    let mut heard = Heard::default();
-    heard.after(&mut pipe, &[&greeting(), said].concat()).await;
-    (served, pipe, heard)
-}
 
 #[tokio::test(start_paused = true)]
 async fn dripping_client_is_cut_off() {
@@ -47,10 +40,11 @@ async fn dripping_client_is_cut_off() {
         pipe.write_all(&said).await.unwrap();
         let began = Instant::now();
         for byte in dripped {
-            pass(Duration::from_secs(3)).await;
-            if pipe.write_all(&[byte]).await.is_err() {
+            pass(Duration::from_millis(2500)).await;
+            if served.task.is_finished() {
                 break;
             }
+            pipe.write_all(&[byte]).await.unwrap();
         }
         assert_eq!((began.elapsed().as_secs(), served.hits("header_timeout")), (12, 1));
     }
@@ -58,15 +52,34 @@ async fn dripping_client_is_cut_off() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_client_is_pinged_and_then_closed() {
-    let (served, mut pipe, mut heard) = after(&[]).await;
-    for answer in [frame(PING, ACK, 0, &[0; 8]), Vec::new()] {
-        pass(Duration::from_hours(2)).await;
-        assert!(!served.task.is_finished());
-        heard.after(&mut pipe, &answer).await;
-        assert_eq!(heard.others.pop().unwrap().0, PING);
-        pass(Duration::from_secs(21)).await;
+    let seconds = Duration::from_secs;
+    // Each pair: the interval and the timeout.
+    for (given, taken) in [
+        ((seconds(2), seconds(10)), (2, 10)),
+        ((seconds(10), seconds(2)), (10, 2)),
+        ((Duration::from_nanos(1), seconds(3)), (1, 3)),
+        ((seconds(0), seconds(3)), (7200, 20)),
+        ((seconds(3), seconds(0)), (7200, 20)),
+    ] {
+        let (keepalive_interval, keepalive_timeout) = given;
+        let limits =
+            TransportLimits { keepalive_interval, keepalive_timeout, ..TransportLimits::default() };
+        let (_served, mut pipe, _) = after_with(limits, &[]).await;
+        let began = Instant::now();
+        let elapsed = || (began.elapsed() + Duration::from_millis(100)).as_secs();
+        let mut ping = [0; 17];
+        for round in 1..=3 {
+            pipe.read_exact(&mut ping).await.unwrap();
+            assert_eq!((ping[3], elapsed()), (PING, round * taken.0), "{given:?}");
+            if round < 3 {
+                pipe.write_all(&frame(PING, ACK, 0, &[0; 8])).await.unwrap();
+            }
+        }
+        let mut rest = Vec::new();
+        pipe.read_to_end(&mut rest).await.unwrap();
+        assert_eq!(elapsed(), 3 * taken.0 + taken.1, "{given:?}");
+        assert!(rest.ends_with(b"did not answer a ping"));
     }
-    assert!(served.task.is_finished());
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,7 +113,7 @@ async fn blocks_that_never_end_are_refused() {
     let more = frame(CONTINUATION, 0, 1, &[0x83; 16_000]).repeat(5);
     let (served, _pipe, heard) = after(&[frame(HEADERS, 0, 1, &[]), more].concat()).await;
     assert_eq!(heard.goaways, [(0, Reason::EnhanceYourCalm as u32)]);
-    assert!(served.task.is_finished() && served.hits("frames") == 1);
+    assert!(heard.is_closed && served.hits("frames") == 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,7 +125,7 @@ async fn small_block_that_names_large_fields_is_refused() {
     assert_eq!(heard.streams[&1].fields, [":status=431"]);
     assert!(heard.streams[&3].body.starts_with(b"GET /\na: bbb"));
     heard.after(&mut pipe, &frame(HEADERS, END_HEADERS, 1, &[0xbe; 10_000])).await;
-    assert!(served.task.is_finished() && served.hits("frames") == 2);
+    assert!(heard.is_closed && served.hits("frames") == 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,6 +167,36 @@ async fn response_to_head_has_a_length_and_no_body() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn grpc_call_needs_post() {
+    let block = [&[0x82], &call_fields("One")[1..]].concat();
+    let said = [frame(HEADERS, END_HEADERS, 1, &block), frame(DATA, END_STREAM, 1, &[0; 5])];
+    let (_served, _pipe, heard) = after(&said.concat()).await;
+    let reply = &heard.streams[&1];
+    assert!(reply.fields[0] == ":status=405" && reply.body.is_empty());
+    assert!(reply.fields.contains(&"grpc-status=13".to_owned()), "{reply:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_that_expects_it_is_asked_for_its_body() {
+    let block = [vec![0x83, 0x86, 0x84], field(0, "expect", "100-Continue")].concat();
+    let (_served, mut pipe, mut heard) = after(&frame(HEADERS, END_HEADERS, 1, &block)).await;
+    assert_eq!(heard.streams[&1].fields, [":status=100"]);
+    heard.after(&mut pipe, &frame(DATA, END_STREAM, 1, b"body")).await;
+    let reply = &heard.streams[&1];
+    assert!(reply.fields[1] == ":status=200" && reply.body.ends_with(b"body"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_on_a_lower_stream_is_an_error_and_late_trailers_are_not() {
+    let (_served, mut pipe, mut heard) = after(&call(5, "One")).await;
+    let trailers = frame(HEADERS, END_HEADERS | END_STREAM, 5, &field(0, "done", "yes"));
+    heard.after(&mut pipe, &trailers).await;
+    assert!(heard.goaways.is_empty());
+    heard.after(&mut pipe, &call(3, "One")).await;
+    assert_eq!(heard.goaways, [(5, Reason::Protocol as u32)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn panic_of_a_handler_ends_only_its_call() {
     let (_served, _pipe, heard) = after(&[call(1, "Panic"), call(3, "One")].concat()).await;
     assert_eq!(heard.streams[&1].reset, Some(Reason::Internal as u32));
@@ -172,16 +215,18 @@ async fn raised_initial_window_resumes_a_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn data_beyond_a_window_ends_its_stream_or_its_connection() {
+async fn unread_data_holds_up_only_its_own_stream() {
     let flood = |stream, frames| {
         let data = frame(DATA, 0, stream, &[0; 16_384]).repeat(frames);
         [frame(HEADERS, END_HEADERS, stream, &call_fields("Never")), data].concat()
     };
-    let (_served, mut pipe, mut heard) = after(&flood(1, 65)).await;
+    let (served, mut pipe, mut heard) = after(&flood(1, 65)).await;
     let flow_control = Reason::FlowControl as u32;
     assert_eq!((heard.streams[&1].reset, heard.goaways.len()), (Some(flow_control), 0));
     heard.after(&mut pipe, &[3, 5, 7, 9, 11].map(|stream| flood(stream, 64)).concat()).await;
-    assert_eq!(heard.goaways, [(11, flow_control)]);
+    heard.after(&mut pipe, &call(13, "One")).await;
+    assert!(heard.streams[&13].has_ended && heard.goaways.is_empty());
+    assert!(served.transport.memory_load().used >= 5 << 20);
 }
 
 #[tokio::test(start_paused = true)]

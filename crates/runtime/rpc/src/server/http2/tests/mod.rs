@@ -2,6 +2,7 @@
 
 mod allocations;
 mod differential;
+mod endings;
 mod limits;
 mod traffic;
 mod wire;
@@ -18,6 +19,7 @@ use tokio::{
     time::timeout,
 };
 
+use self::wire::{Heard, greeting};
 use crate::{
     CallFuture, CallReporting, ClientConnection, ClientInfo, ClientTransport, HttpFuture,
     ReplyBody, RequestBody, Service, ServiceSpec, TransportLimits,
@@ -28,7 +30,8 @@ use crate::{
 
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// Returns each message of a call. Answers any other request with a [description](describe) of it.
+/// Returns each message of a call. Answers any other request with a [description](describe) of it,
+/// but one to `/early` without reading it.
 #[derive(Debug)]
 struct Echo;
 
@@ -57,6 +60,9 @@ impl Service for Echo {
     ) -> HttpFuture {
         Box::pin(async move {
             let (head, body) = request.into_parts();
+            if head.uri.path() == "/early" {
+                return Response::new(ReplyBody::Plain("no".into()));
+            }
             let Ok(body) = body.collect().await else { return std::future::pending().await };
             let mut response = Response::new(ReplyBody::Plain(describe(&head, &body.to_bytes())));
             response.headers_mut().extend(
@@ -80,6 +86,7 @@ fn describe(head: &Parts, body: &[u8]) -> Bytes {
 /// A connection to [`Echo`].
 struct Served {
     transport: Arc<ClientTransport>,
+    server: Arc<Server>,
     task: JoinHandle<()>,
     stop: watch::Sender<bool>,
 }
@@ -96,9 +103,11 @@ impl Served {
         let transport = Arc::new(transport);
         let server =
             Server::new(&transport, Router::new(&transport, vec![Arc::new(Echo)]).unwrap());
+        let server = Arc::new(server);
+        let serving = Arc::clone(&server);
         let (stop, stopped) = watch::channel(false);
-        let serve = async move { server.serve(socket, ClientInfo::default(), stopped).await };
-        Self { transport, task: tokio::spawn(serve), stop }
+        let serve = async move { serving.serve(socket, ClientInfo::default(), stopped).await };
+        Self { transport, server, task: tokio::spawn(serve), stop }
     }
 
     fn hits(&self, limit: &str) -> u64 {
@@ -106,6 +115,18 @@ impl Served {
         self.transport.metrics.limit_hits.feed([limit], |hits| count = hits.get());
         count
     }
+}
+
+/// A connection on which the client has `said` something after its greeting.
+async fn after(said: &[u8]) -> (Served, DuplexStream, Heard) {
+    after_with(TransportLimits::default(), said).await
+}
+
+async fn after_with(limits: TransportLimits, said: &[u8]) -> (Served, DuplexStream, Heard) {
+    let (served, mut pipe) = Served::start(limits, 8 << 20);
+    let mut heard = Heard::default();
+    heard.after(&mut pipe, &[&greeting(), said].concat()).await;
+    (served, pipe, heard)
 }
 
 /// Lets the clock run for `time`, and every task until it is idle.

@@ -60,6 +60,10 @@ pub(super) struct Heard {
     pub(super) streams: BTreeMap<u32, Reply>,
     /// The last stream and the code of each GOAWAY.
     pub(super) goaways: Vec<(u32, u32)>,
+    /// The text of the last GOAWAY.
+    pub(super) reason: String,
+    /// Whether the server has shut its side down.
+    pub(super) is_closed: bool,
     /// The type, flags and payload of the other frames.
     pub(super) others: Vec<(u8, u8, Vec<u8>)>,
     decoder: Decoder,
@@ -79,7 +83,7 @@ impl Heard {
         // The server may have closed the connection.
         let _ = pipe.write_all(said).await;
         let mut read = Vec::new();
-        let _ = timeout(MOMENT, pipe.read_to_end(&mut read)).await;
+        self.is_closed = timeout(MOMENT, pipe.read_to_end(&mut read)).await.is_ok();
         let mut rest = read.as_slice();
         while let Some(head) = FrameHead::read(rest) {
             let payload = &rest.split_off(..HEAD_BYTES + head.len).unwrap()[HEAD_BYTES..];
@@ -91,7 +95,10 @@ impl Heard {
     fn take(&mut self, head: FrameHead, payload: &[u8]) {
         let word = |at: usize| u32::from_be_bytes(payload[at..at + 4].try_into().unwrap());
         match head.kind {
-            GOAWAY => return self.goaways.push((word(0), word(4))),
+            GOAWAY => {
+                self.reason = payload[8..].escape_ascii().to_string();
+                return self.goaways.push((word(0), word(4)));
+            }
             DATA | HEADERS | RST_STREAM => {}
             kind => return self.others.push((kind, head.flags, payload.to_vec())),
         }
