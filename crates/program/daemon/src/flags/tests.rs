@@ -295,14 +295,21 @@ fn each_flag_for_a_limit_sets_its_own() {
         ("client-handshake-timeout 7s", "handshake_wait: 7s"),
         ("client-header-timeout 7s", "header_wait: 7s"),
         ("client-idle-timeout 7s", "idle_wait: 7s"),
-        ("grpc-keepalive-interval 7s", "keepalive_interval: 7s"),
-        ("grpc-keepalive-timeout 7s", "keepalive_timeout: 7s"),
-        ("grpc-keepalive-timeout -1s", "keepalive_timeout: 0ns"),
         ("client-stall-timeout 7s", "stall_max: 7s"),
     ] {
         let limits = settings(&format!("--{flag}")).server.limits;
         assert!(format!("{limits:?}").contains(field), "{flag}");
         assert!(problem(&format!("--{}", flag.replace('7', "0"))).contains("must be"));
+    }
+}
+
+#[test]
+fn keepalive_flags_reach_the_transport_with_any_value_that_etcd_takes() {
+    for (value, seconds) in [("7s", 7), ("0", 0), ("-1s", 0)] {
+        let line = format!("--grpc-keepalive-interval {value} --grpc-keepalive-timeout {value}");
+        let limits = settings(&line).server.limits.transport();
+        let expected = Duration::from_secs(seconds);
+        assert_eq!([limits.keepalive_interval, limits.keepalive_timeout], [expected; 2]);
     }
 }
 
