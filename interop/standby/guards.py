@@ -1,5 +1,6 @@
 """What keeps a standby and its take-over from harming etcd and its clients."""
 import shutil
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 from harness.processes import until
@@ -21,6 +22,7 @@ def rehearsal(both: Clusters, _: Load) -> None:
     """The dry run finds what differs, a failed hook lifts the fence, and an etcd that returns is reported."""
     (standby,) = both.standbys
     secure = f"https://127.0.0.1:{both.ports[0] + 2}"
+    spare = ("127.0.0.2", both.ports[0])
     tls = [f"--cacert={both.home}/ca.pem", f"--cert={both.home}/peer.pem", f"--key={both.home}/peer.key"]
     has_v2 = both.minor < 6
 
@@ -28,7 +30,7 @@ def rehearsal(both: Clusters, _: Load) -> None:
         both.start([0], *STRICT, f"--listen-client-urls={both.url(0)},{secure}", f"--advertise-client-urls={secure}", *["--enable-v2"] * has_v2)
 
     def start_standby(*flags: str) -> None:
-        both.start([standby], f"--listen-takeover-urls={secure}", *flags)
+        both.start([standby], f"--listen-takeover-urls={secure},http://{spare[0]}:{spare[1]}", *flags)
 
     def says(text: str, *flags: str) -> None:
         until(lambda: text in both.ctl(*tls, "standby", "take-over", *["--accept=v2-store"] * has_v2, *flags), text)
@@ -49,6 +51,8 @@ def rehearsal(both: Clusters, _: Load) -> None:
     until(lambda: differences in both.ctl(*tls, "standby", "take-over", "--dry-run"), "the differences")
     both.kill([standby])
     start_standby(*STRICT)
+    with socket.create_server(spare):
+        says("it is in use, and the source does not answer there", "--dry-run")
     says("nothing was changed", "--dry-run")
     says("is no executable command", "--dry-run", "--stop-hook=./no-such-hook")
     says("--check-hook failed for n0", "--dry-run", "--check-hook=false")
@@ -71,6 +75,7 @@ def rehearsal(both: Clusters, _: Load) -> None:
     start_standby(*STRICT)
     codes = ("standby-source-returned", "standby-address-unserved")
     until(lambda: all(code in both.ctl("doctor") for code in codes), "the findings")
+    until(lambda: socket.create_connection(spare).close() is None, "the address that is free")
     (fence,) = both.must(0, "maintenance/alarm")["alarms"]
     both.kill([0])
     until(lambda: not any(code in both.ctl("doctor") for code in codes), "the end of the findings")

@@ -1,11 +1,25 @@
 //! This member's part of a take-over's checks: its terms for clients, and its addresses.
 
-use std::{io, net::SocketAddr, path::Path};
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    path::Path,
+    time::Duration,
+};
 
+use anyhow::{Context, Result};
+use quorate_dial::grpc::{CallError, decode, frame};
 use quorate_etcd_api::serve::ListenAddress;
-use quorate_etcd_kv::standby::ClientTerms;
+use quorate_etcd_kv::standby::{ClientTerms, StandbyRecord};
+use quorate_etcd_proto::etcdserverpb::{StatusRequest, StatusResponse};
 use quorate_etcd_server::{Handle, ServerConfig};
+use quorate_tasks::Runtime;
 use tokio::net::TcpSocket;
+
+use crate::{GrpcDialer, SourceConfig, SourceDialer, StandbyConfig};
+
+/// The time that the holder of an address gets to name its cluster.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings that a take-over depends on.
 #[derive(Debug)]
@@ -15,6 +29,8 @@ pub(crate) struct Rehearsal {
     takeover: Vec<ListenAddress>,
     /// The addresses at which the member already serves clients and metrics.
     taken: Vec<ListenAddress>,
+    /// With the certificates for the source's client port.
+    dialer: GrpcDialer,
 }
 
 impl Rehearsal {
@@ -29,7 +45,13 @@ impl Rehearsal {
         };
         let taken = [&server.listen_client, &server.listen_client_http, &server.listen_metrics];
         let taken = taken.map(Vec::as_slice).concat();
-        Self { terms, takeover: server.listen_takeover.clone(), taken }
+        let tls = server.extensions.get::<StandbyConfig>().and_then(|it| match &it.source {
+            SourceConfig::Etcd(learner) => {
+                learner.trial.as_ref().map_or(&it.tls, |it| &it.tls).clone()
+            }
+            SourceConfig::Quorate(_) => it.tls.clone(),
+        });
+        Self { terms, takeover: server.listen_takeover.clone(), taken, dialer: GrpcDialer(tls) }
     }
 
     /// The terms in force.
@@ -52,6 +74,61 @@ impl Rehearsal {
         }
         obstacles
     }
+
+    /// The `--listen-takeover-urls` that something else than the source holds, and will not leave.
+    pub(crate) async fn foreign_holders(
+        &self,
+        runtime: &Runtime,
+        record: &StandbyRecord,
+    ) -> Vec<String> {
+        let source = record.comparison.iter().flat_map(|it| &it.members);
+        let ports: Vec<u16> = (source.flat_map(|member| &member.client_urls))
+            .filter_map(|url| url.rsplit_once(':')?.1.parse().ok())
+            .collect();
+        let mut obstacles = Vec::new();
+        for address in &self.takeover {
+            let Ok(mut socket) = socket_address(address) else { continue };
+            if !try_address(address).is_ok_and(|it| it == Use::Held) {
+                continue;
+            }
+            let is_secure = matches!(address, ListenAddress::Tls(_));
+            // The source's certificate may lack this IP, or it may listen at another IP of the host.
+            let may_hide =
+                (is_secure || socket.ip().is_unspecified()) && ports.contains(&socket.port());
+            if socket.ip().is_unspecified() {
+                socket.set_ip(Ipv4Addr::LOCALHOST.into());
+            }
+            let url = format!("{}://{socket}", if is_secure { "https" } else { "http" });
+            let answer = runtime.timeout(HOLDER_TIMEOUT, self.cluster_at(&url)).await;
+            match answer.context("timed out").flatten() {
+                Ok(Some(id)) if id != record.source_id => {
+                    obstacles.push(format!("{address}: another cluster has it"));
+                }
+                Err(error) if !may_hide => obstacles.push(format!(
+                    "{address}: it is in use, and the source does not answer there ({error:#})"
+                )),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        obstacles
+    }
+
+    /// The id of the cluster that answers. `None` if it wants a login first.
+    async fn cluster_at(&self, url: &str) -> Result<Option<u64>> {
+        let channel = self.dialer.connect(url).await?;
+        match channel.unary("/etcdserverpb.Maintenance/Status", frame(&StatusRequest {})?).await {
+            Ok(status) => Ok(decode::<StatusResponse>(status)?.header.map(|it| it.cluster_id)),
+            Err(CallError::Status { .. }) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// The state of an address that this process may bind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Use {
+    Free,
+    Held,
 }
 
 fn socket_address(address: &ListenAddress) -> Result<SocketAddr, &Path> {
@@ -74,16 +151,16 @@ fn overlap(one: &ListenAddress, other: &ListenAddress) -> bool {
 
 /// Binds without listening, which never keeps the source from starting. The system reports a
 /// foreign address and a privileged port before it reports that the address is in use.
-fn try_address(address: &ListenAddress) -> io::Result<()> {
+fn try_address(address: &ListenAddress) -> io::Result<Use> {
     let address = match socket_address(address) {
         Ok(address) => address,
-        Err(path) => return path.with_file_name(".").metadata().map(drop),
+        Err(path) => return path.with_file_name(".").metadata().map(|_| Use::Free),
     };
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     match socket.bind(address) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Ok(()),
-        bound => bound,
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Ok(Use::Held),
+        bound => bound.map(|()| Use::Free),
     }
 }
 

@@ -26,6 +26,10 @@ impl StandbyDriver {
         self.handle.read_barrier().await?;
         let mut obstacles = None;
         match call {
+            StandbyCall::Probe(ProbeCall { learner_urls }) if learner_urls.is_empty() => {
+                let record = self.record().unwrap_or_default();
+                obstacles = Some(self.rehearsal.foreign_holders(&self.runtime, &record).await);
+            }
             StandbyCall::Probe(ProbeCall { learner_urls }) => {
                 let source = self.source.clone();
                 let source = source.ok_or_else(|| {

@@ -16,7 +16,7 @@ use quorate_duties::{BackgroundTask, Severity, codes::standby::STANDBY_ADDRESS_U
 use quorate_etcd_api::{
     backend::Backend,
     metrics::Metrics,
-    serve::{ClientPort, ListenAddress},
+    serve::{ClientPort, ListenAddress, Running, ServeError},
 };
 use quorate_etcd_kv::standby::{Phase, StandbyRefusal};
 use quorate_etcd_server::Handle;
@@ -54,46 +54,36 @@ impl TakeoverListener {
         let failure = report_failure(metrics);
         let (alive, dropped) = mpsc::channel();
         let follow = move || {
-            let (mut running, mut failures) = (None, 0);
+            let mut listeners = Listeners { port, closed: addresses.clone(), open: Vec::new() };
+            let mut failures = 0;
             while dropped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
                 // A read error stops the member by another path.
                 let Ok(record) = handle.reader().standby() else { continue };
                 let serves = record.as_ref().is_some_and(|it| it.phase() == Phase::Serving);
-                // While a member replays its log, the phase may be that of an undone take-over.
-                if serves && running.is_none() && handle.serves() {
-                    running = port.open(addresses.clone()).map_or_else(
-                        |error| {
-                            let error = format!("{:#}", anyhow::Error::new(error));
-                            if failures % FAILURES_PER_LINE == 0 {
-                                tracing::error!(
-                                    error,
-                                    "free the addresses of --listen-takeover-urls"
-                                );
-                            }
-                            failures += 1;
-                            *failure.lock() = Some(error);
-                            None
-                        },
-                        |opened| {
-                            let addresses = listed(&addresses);
-                            tracing::info!(addresses, "serving at the source's addresses");
-                            Some(opened)
-                        },
-                    );
-                } else if let Some(opened) = running.take_if(|_| !serves) {
-                    opened.stop();
-                    tracing::info!("left the source's addresses");
-                } else if running.is_some() && record.is_some_and(|it| it.is_written) {
+                if !serves {
+                    if !listeners.open.is_empty() {
+                        listeners.stop();
+                        listeners.closed.clone_from(&addresses);
+                        tracing::info!("left the source's addresses");
+                    }
+                    *failure.lock() = None;
+                } else if listeners.closed.is_empty() && record.is_some_and(|it| it.is_written) {
                     // The phase is final. This returns when the server stops.
                     let _ = dropped.recv();
-                }
-                if running.is_some() || !serves {
-                    *failure.lock() = None;
+                } else if !listeners.closed.is_empty() && handle.serves() {
+                    // While a member replays its log, the phase may be that of an undone take-over.
+                    let error =
+                        listeners.open_free().map(|it| format!("{:#}", anyhow::Error::new(it)));
+                    if let Some(error) = &error {
+                        if failures % FAILURES_PER_LINE == 0 {
+                            tracing::error!(error, "free the addresses of --listen-takeover-urls");
+                        }
+                        failures += 1;
+                    }
+                    *failure.lock() = error;
                 }
             }
-            if let Some(opened) = running {
-                opened.stop();
-            }
+            listeners.stop();
         };
         let thread = thread::Builder::new().name("takeover".into()).spawn(follow)?;
         Ok(Some(Self { alive, thread }))
@@ -106,6 +96,50 @@ impl TakeoverListener {
             tracing::error!("the thread of --listen-takeover-urls panicked");
         }
     }
+}
+
+/// The addresses, of which some may be open.
+struct Listeners {
+    port: ClientPort,
+    closed: Vec<ListenAddress>,
+    open: Vec<Running>,
+}
+
+impl Listeners {
+    /// Opens the addresses that are free: one that is not must not keep clients from the others.
+    /// Returns the first error.
+    fn open_free(&mut self) -> Option<ServeError> {
+        let mut free = self.closed.clone();
+        let mut first_error = None;
+        while !free.is_empty() {
+            let error = match self.port.open(free.clone()) {
+                Ok(running) => {
+                    tracing::info!(addresses = listed(&free), "serving at the source's addresses");
+                    self.closed.retain(|address| !free.contains(address));
+                    self.open.push(running);
+                    break;
+                }
+                Err(error) => error,
+            };
+            match &error {
+                ServeError::Listen { address, .. } if free.contains(address) => {
+                    free.retain(|other| socket_of(other) != socket_of(address));
+                }
+                _ => free.clear(),
+            }
+            first_error.get_or_insert(error);
+        }
+        first_error
+    }
+
+    fn stop(&mut self) {
+        self.open.drain(..).for_each(Running::stop);
+    }
+}
+
+/// An address without its scheme. One socket serves a port that is named with and without TLS.
+fn socket_of(address: &ListenAddress) -> Option<String> {
+    Some(address.to_string().split_once("://")?.1.to_owned())
 }
 
 /// Returns the place for the reason why the addresses are not served, which is then a finding.

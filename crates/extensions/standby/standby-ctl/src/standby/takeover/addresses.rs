@@ -1,13 +1,16 @@
 //! Checks beforehand that the standby's members will listen at the source's client addresses.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context, anyhow, bail};
 use quorate_ctl::client::session::Session;
-use quorate_etcd_kv::standby::SourceMember;
+use quorate_etcd_kv::standby::{ProbeCall, SourceMember, StandbyCall, StandbyRequest};
 use quorate_rpc::server::ListenAddress;
 
-use super::{rehearsal::StandbyMember, source::address};
+use super::{
+    rehearsal::StandbyMember,
+    source::{address, failed},
+};
 
 /// A client URL of the source, and the addresses that its host stands for.
 #[derive(Debug)]
@@ -22,10 +25,18 @@ pub(super) async fn check(
     session: &Session,
     standby: &[StandbyMember],
     source: &[SourceMember],
+    timeout: Duration,
 ) -> anyhow::Result<()> {
     let mut offered = Vec::new();
-    for StandbyMember { name, status, .. } in standby {
-        if let Some(obstacle) = status.obstacles.first() {
+    for StandbyMember { name, status, channel, .. } in standby {
+        let mut obstacles = status.obstacles.clone();
+        if obstacles.is_empty() && !status.takeover_urls.is_empty() {
+            // Without a learner's URLs, the member asks who holds its addresses.
+            let call = Some(StandbyCall::Probe(ProbeCall { learner_urls: Vec::new() }));
+            let probed = channel.unary_within(timeout, &StandbyRequest { call }).await;
+            obstacles = probed.map_err(failed)?.obstacles;
+        }
+        if let Some(obstacle) = obstacles.first() {
             bail!(
                 "the standby's member {name:?} cannot listen at {obstacle}; correct its --listen-takeover-urls"
             );

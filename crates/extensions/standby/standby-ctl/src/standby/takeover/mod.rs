@@ -88,8 +88,8 @@ pub(crate) struct GoBackArgs {
     /// --stop-hook
     #[arg(long, value_name = "COMMAND")]
     start_hook: Option<String>,
-    /// Timeout for the hook, and for the source's return
-    #[arg(long, default_value = "60s", value_parser = flags::duration)]
+    /// Timeout for the hook, and for the source's return, for which a kubelet needs minutes
+    #[arg(long, default_value = "10m", value_parser = flags::duration)]
     timeout: Duration,
 }
 

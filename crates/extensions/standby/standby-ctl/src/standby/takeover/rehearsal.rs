@@ -28,7 +28,7 @@ impl Command<'_> {
         }
         let standby = self.standby_members().await?;
         if !self.args.own_addresses {
-            addresses::check(self.session, &standby, source).await?;
+            addresses::check(self.session, &standby, source, self.args.timeout).await?;
         }
         let found = self.differences(&standby, source).await?;
         differences::judge(found, &self.args.accept)?;
