@@ -2,6 +2,7 @@
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 import tomllib
@@ -82,9 +83,7 @@ class Release:
     def ctl(self, *arguments, ordinal=0, check=True):
         """Run in a pod, against its own member."""
         pod = self.pod(ordinal)
-        variables = pod.environment()
-        variables["ETCDCTL_ENDPOINTS"] = variables["ETCDCTL_ENDPOINTS"].replace("//db.", f"//{pod.name}.db-members.")
-        return run(*pod.sandbox(), "quorate", "ctl", "--dial-timeout=30s", "--command-timeout=30s", *arguments, env=variables, check=check)
+        return run(*pod.sandbox(), "quorate", "ctl", "--dial-timeout=30s", "--command-timeout=30s", *arguments, env=pod.environment(), check=check)
 
     def voters(self, count):
         """Their ids by ordinal, once the pods are up to date and ready, and the members are exactly those."""
@@ -158,6 +157,7 @@ class Release:
         """An install may found a cluster, and its two empty pods would be a majority of that."""
         self.scale(1)
         before = self.settles(1, "shrunk again")
+        self.rolls_back_typo(1)
         self.helm("uninstall", "db")
         self.lose(pods=[0], volumes=[1, 2])
         self.install()
@@ -171,6 +171,21 @@ class Release:
         assert self.settles(3, "all killed at once") == before
         self.lose(pods=[0], volumes=[0])
         assert self.settles(3, "a volume lost")[0] != before[0]
+
+    def rolls_back_typo(self, count):
+        self.helm("upgrade", "db", CHART, "--reuse-values", "--set", "extraArgs={--mistyped}")
+        until(lambda: "unknown flag --mistyped" in self.pod(count - 1).log.read_text(), "the failed start")
+        self.helm("rollback", "db")
+        self.settles(count, f"a mistyped flag rolled back on {count}")
+
+    def helps_in_a_pod(self):
+        """ctl has room for a backup, and reaches its member while the Service has no pods."""
+        self.ctl("snapshot", "save", "/tmp/saved.db")
+        for ordinal in (1, 2):
+            self.pod(ordinal).send(signal.SIGSTOP)
+        until(lambda: not any(self.pod(ordinal).is_ready for ordinal in range(3)), "the loss of the majority")
+        assert "db-0" in self.ctl("member", "list", "--consistency=s")
+        self.lose(pods=[1, 2])
 
     def keeps_budget(self):
         evicted = self.pod(1)
@@ -205,6 +220,9 @@ class Release:
             (home / "db.yaml").write_text(json.dumps(values))
             self.install()
             self.settles(3, step)
+            if step == "backed up":
+                self.helps_in_a_pod()
+                self.settles(3, "a majority again")
             revision = json.loads(self.ctl("get", step, "-w", "json"))["header"]["revision"]
             listing = [self.node.binary, "archive", "list", self.pod(0).volumes["backups"] / "db"]
             until(lambda command=listing, end=revision: re.search(rf"restorable .* to {end}$", run(*command, check=False), re.MULTILINE), "the backup")
@@ -248,6 +266,10 @@ class Release:
         self.api("pods/db-store-1", method="DELETE")
         until(lambda: self.pod("store-1") is not old, "a new pod")
         assert self.stores_settle(2, "a pod restarted") == first, "a restart has retired a store"
+        self.helm("upgrade", "db", CHART, "--reuse-values", "--set", "tikv.extraArgs={--mistyped}")
+        until(lambda: {pod for pod, state, _ in self.stores().values() if state != "Up"} == {"db-2", "db-store-1"}, "the failed starts")
+        self.helm("rollback", "db")
+        assert self.stores_settle(2, "a mistyped flag rolled back") == first
         run_block(self.stores_block, self.node.home, KUBECONFIG=self.api.kubeconfig, STORES="0")
         assert not [row for row in self.stores().values() if "store" in row[0] and row[2]], "pods went before their regions"
         self.stores_settle(0, "drained")
@@ -272,6 +294,7 @@ def story(binary, kubeconform, home):
             release.installs()
             release.scales()
             release.restarts()
+            release.rolls_back_typo(3)
             release.keeps_budget()
             release.installs_again()
             release.never_founds_again()

@@ -22,10 +22,16 @@ from .programs import fetch, run
 HOSTS_BYTES = 4096
 
 
+def expanded(text, variables):
+    return re.sub(r"\$\$|\$\((\w+)\)", lambda found: "$" if found[0] == "$$" else variables.get(found[1], found[0]), text)
+
+
 class Pod:
     def __init__(self, node, manifest, number):
         self.node, self.metadata, self.spec = node, manifest["metadata"], manifest["spec"]
-        self.name, (self.container,) = self.metadata["name"], self.spec["containers"]
+        self.name, (main,) = self.metadata["name"], self.spec["containers"]
+        # The one that runs now, and those after it.
+        self.container, *self.later = *self.spec.get("initContainers", []), main
         self.network, self.address = f"pod{number}", f"10.1.0.{number}"
         self.log = node.home / f"pod-{self.name}.log"
         self.process = self.pid = self.reported = None
@@ -74,7 +80,10 @@ class Pod:
         return variable.get("value", "")
 
     def environment(self):
-        return {"PATH": "/opt:/usr/bin:/usr/sbin"} | {variable["name"]: self.value(variable) for variable in self.container["env"]}
+        variables = {"PATH": "/opt:/usr/bin:/usr/sbin"}
+        for variable in self.container["env"]:
+            variables[variable["name"]] = expanded(variable["value"], variables) if "value" in variable else self.value(variable)
+        return variables
 
     def sandbox(self, *flags):
         """What stands before a command that is to run in this pod."""
@@ -91,11 +100,7 @@ class Pod:
 
     def start(self):
         variables = self.environment()
-
-        def expand(found):
-            return "$" if found[0] == "$$" else variables.get(found[1], found[0])
-
-        command = [re.sub(r"\$\$|\$\((\w+)\)", expand, word) for word in self.container["command"] + self.container.get("args", [])]
+        command = [expanded(word, variables) for word in self.container["command"] + self.container.get("args", [])]
         told, tells = os.pipe()
         with open(self.log, "ab") as log, open(told) as info:
             sandbox = self.sandbox("--unshare-pid", "--as-pid-1", "--info-fd", str(tells))
@@ -121,9 +126,11 @@ class Pod:
         return True
 
     def tend(self):
+        if self.later and self.process is not None and self.process.poll() == 0:
+            self.container, self.process = self.later.pop(0), None
         if self.process is None or (not self.runs() and self.spec["restartPolicy"] == "Always"):
             self.start()
-        self.is_ready = self.runs() and self.passes_probes()
+        self.is_ready = not self.later and self.runs() and self.passes_probes()
         is_over = self.spec["restartPolicy"] == "Never" and not self.runs()
         phase = "Running" if not is_over else "Failed" if self.process.returncode else "Succeeded"
         if self.reported != (phase, self.is_ready):

@@ -3,9 +3,10 @@
 use std::{fs, os::unix::fs::symlink, process::Command};
 
 /// `quorate` serves the members in `$ALL`, except at the pod `$DOWN`, and lists the stores in
-/// `$LISTED`. It refuses to drain the store `$NEEDED`. A wait ends the script.
+/// `$LISTED`. It refuses to drain the store `$NEEDED`. The names in `$PODS` resolve. A wait ends the script.
 const CLUSTER: &str = r#"
 sleep() { echo waits; exit 0; }
+getent() { case " ${PODS:-} " in *" $2 "*) ;; *) return 2 ;; esac; }
 quorate() {
     case $ETCDCTL_ENDPOINTS in *//db-$DOWN.*) return 1 ;; esac
     case "$2 $3 ${4:-}" in
@@ -62,6 +63,32 @@ fn upgrade_waits_until_every_remaining_voter_is_healthy() {
     assert_eq!(hook(5, "4"), "waits\n");
     assert_eq!(hook(3, "0"), "waits\n");
     assert_eq!(hook(3, "4"), "removes 4\nremoves 3\n");
+}
+
+#[test]
+fn rollback_does_not_wait_for_the_pods_that_it_replaces_first() {
+    let hook = |replicas, more: &[_]| {
+        let rollback = [("IS_ROLLBACK", "true"), ("FOUNDERS", "0"), ("LISTED", NOT_SERVED)];
+        hook_with(replicas, &[&rollback, more].concat())
+    };
+    assert_eq!(hook(5, &[("DOWN", "4")]), "");
+    assert_eq!(hook(5, &[("DOWN", "3")]), "waits\n");
+    assert_eq!(hook(4, &[("DOWN", "3")]), "waits\n");
+
+    let listed = (
+        "LISTED",
+        "5, address db-4.svc:2379, state Down\n6, address db-store-0.stores:2379, state Down",
+    );
+    assert_eq!(hook(5, &[listed]), "");
+    assert_eq!(hook(5, &[listed, ("STORES", "2")]), "waits\n");
+
+    let no_majority = ("ETCDCTL_ENDPOINTS", "http://db-none.svc:2379");
+    assert_eq!(hook(1, &[no_majority, ("PODS", "db-0.svc")]), "");
+    for (replicas, pods) in
+        [(1, "db-0.svc db-1.svc"), (1, "db-0.svc db-store-1.stores"), (1, ""), (3, "db-0.svc")]
+    {
+        assert_eq!(hook(replicas, &[no_majority, ("PODS", pods)]), "waits\n", "{pods}");
+    }
 }
 
 #[test]

@@ -25,8 +25,13 @@ read_stores() {
         }')
 }
 
+# Before a rollback that drains nothing, the last pod of each set may be down: it replaces those first.
 remaining_stores_are_up() {
-    down=$(echo "$stores" | awk '$3 == "stays" && ($2 == "Disconnected" || $2 == "Down") { print $1 " at " $4; exit }')
+    first=
+    if [ -n "${IS_ROLLBACK:-}" ] && ! echo "$stores" | grep -q ' goes '; then
+        first=" $SET_NAME-$((REPLICAS - 1)).$MEMBERS_DOMAIN:2379 $SET_NAME-store-$((STORES - 1)).$STORES_DOMAIN:2379 "
+    fi
+    down=$(echo "$stores" | awk -v first="$first" '$3 == "stays" && !index(first, " " $4 " ") && ($2 == "Disconnected" || $2 == "Down") { print $1 " at " $4; exit }')
     [ -z "$down" ] || say "waiting for store $down, which is down; if its volume is lost, drain it"
     [ -z "$down" ]
 }

@@ -1,6 +1,8 @@
 # shellcheck shell=sh
-# What the other scripts share. ETCDCTL_ENDPOINTS names the Service of the pods that are ready.
+# What the other scripts share.
 set -eu
+# They ask the Service of the pods that are ready. An operator's ctl in a member's pod asks that member.
+export ETCDCTL_ENDPOINTS="${SERVICE_ENDPOINT:-$ETCDCTL_ENDPOINTS}"
 
 say() {
     echo "chart: $*" >&2

@@ -1,11 +1,16 @@
 # shellcheck shell=sh disable=SC2154
 # Decides whether this pod restarts, founds, joins or replaces a member, and then becomes the server.
 # Any step may be cut short: the next start reads the membership again and goes on from there.
+# Under the name restore.sh it only fills a founder's empty volume from a backup, in an init container, which no probe cuts short.
 
 ordinal=${ETCD_NAME##*-}
 # This file lasts as long as the pod, and the data directory as long as the volume.
 has_served=/run/quorate/has-served
 trap 'exit 0' TERM
+
+founders() {
+    for n in $(seq 0 $((FOUNDERS - 1))); do echo "$SET_NAME-$n=$(peer_url "$n")"; done | paste -sd ,
+}
 
 # Whether the server will find a member on the volume: docs/formats/directory.md.
 holds_member() {
@@ -54,7 +59,7 @@ restores() (
     IFS='
 '
     # shellcheck disable=SC2086
-    quorate backup restore "$RESTORE_FROM" $RESTORE_ARGS --data-dir "$ETCD_DATA_DIR" --name "$ETCD_NAME" --initial-cluster "$cluster" \
+    quorate backup restore "$RESTORE_FROM" $RESTORE_ARGS --data-dir "$ETCD_DATA_DIR" --name "$ETCD_NAME" --initial-cluster "$(founders)" \
         --initial-cluster-token "$MEMBERS_DOMAIN" --initial-advertise-peer-urls "$(peer_url "$ordinal")"
 )
 
@@ -63,16 +68,11 @@ founds() {
         say "waiting for a majority; if this cluster has never run, upgrade with --no-hooks --set bootstrap=true and delete the pods"
         return 1
     fi
-    cluster=$(for n in $(seq 0 $((FOUNDERS - 1))); do echo "$SET_NAME-$n=$(peer_url "$n")"; done | paste -sd ,)
     if [ -n "${RESTORE_FROM:-}" ]; then
-        say "restoring a cluster of $FOUNDERS"
-        state=existing
-        restores && return 0
-        say "the restore has failed, and is tried again in a minute"
-        sleep 60 &
-        wait
+        say "waiting for the cluster that the init container has found; delete this pod to restore instead"
         return 1
     fi
+    cluster=$(founders)
     # Every earlier cluster had a pod 0. If that has kept its volume, the empty pods must not make a majority without it.
     if [ "$ordinal" -ne 0 ] && ! is_expected; then
         say "waiting until $SET_NAME-0 founds a cluster, or serves the one that it has"
@@ -109,6 +109,18 @@ begins() {
         founds
     fi
 }
+
+if [ "$0" = restore.sh ]; then
+    # A pod that finds a cluster joins it instead.
+    until holds_member || [ "$ordinal" -ge "$FOUNDERS" ] || read_members; do
+        say "restoring a cluster of $FOUNDERS"
+        restores && break
+        say "the restore has failed, and is tried again in a minute"
+        sleep 60 &
+        wait
+    done
+    exit 0
+fi
 
 restarts || until begins; do sleep 1; done
 touch "$has_served"

@@ -30,6 +30,11 @@ http{{ if .Values.tls.peerSecret }}s{{ end }}
 {{ ternary .Values.replicas 0 (or (eq $bootstrap "true") (and (eq $bootstrap "auto") .Release.IsInstall)) }}
 {{- end }}
 
+{{/* The time that the hook before an upgrade or a rollback may take. */}}
+{{- define "quorate.shrinkSeconds" -}}
+{{ ternary ((.Values.tikv).drainSeconds | default 3600) 240 ((.Values.tikv).enabled | default false) | int }}
+{{- end }}
+
 {{- define "quorate.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -96,8 +101,6 @@ securityContext:
   value: {{ include "quorate.domain" . }}
 - name: PEER_SCHEME
   value: {{ include "quorate.peerScheme" . }}
-- name: ETCDCTL_ENDPOINTS
-  value: {{ include "quorate.endpoint" . }}
 {{- if .Values.tls.clientSecret }}
 - name: ETCDCTL_CACERT
   value: /etc/quorate/client/ca.crt

@@ -1,17 +1,20 @@
-{{/* A hook that runs the script of its name. Takes a dict of chart (the top context), name, hook, seconds and isOptional (of its Secrets). */}}
+{{/* A hook that runs the script of its name. Takes a dict of chart (the top context), name, hook, seconds (0 for no limit) and isOptional (of its Secrets). */}}
 {{- define "quorate.job" -}}
 {{- $job := . -}}
+{{- $isRollback := eq .hook "pre-rollback" -}}
 {{- with .chart -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "quorate.name" . }}-{{ $job.name }}
+  name: {{ include "quorate.name" . }}-{{ ternary "revert" $job.name $isRollback }}
   {{- include "quorate.metadata" . | nindent 2 }}
   annotations:
     helm.sh/hook: {{ $job.hook }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  activeDeadlineSeconds: {{ $job.seconds }}
+  {{- with $job.seconds }}
+  activeDeadlineSeconds: {{ . }}
+  {{- end }}
   # The scripts repeat what may pass. One that ends with an error has refused the upgrade.
   backoffLimit: 1
   template:
@@ -38,6 +41,10 @@ spec:
               {{- end }}
               {{- .Files.Get (printf "scripts/%s.sh" $job.name) | nindent 14 }}
           env:
+            {{- if $isRollback }}
+            - name: IS_ROLLBACK
+              value: "true"
+            {{- end }}
             - name: REPLICAS
               value: {{ .Values.replicas | quote }}
             - name: TIKV
@@ -53,6 +60,8 @@ spec:
             - name: FOUNDERS
               valueFrom:
                 configMapKeyRef: {name: {{ include "quorate.name" . }}-bootstrap, key: founders, optional: true}
+            - name: ETCDCTL_ENDPOINTS
+              value: {{ include "quorate.endpoint" . }}
             {{- include "quorate.scriptEnv" . | nindent 12 }}
             {{- include "quorate.rootEnv" (dict "secret" .Values.rootPasswordSecret "isOptional" $job.isOptional) | nindent 12 }}
       {{- with .Values.tls.clientSecret }}

@@ -40,6 +40,29 @@
 {{- end }}
 {{- end }}
 
+{{- define "quorate.memberEnv" -}}
+- name: FOUNDERS
+  valueFrom:
+    configMapKeyRef: {name: {{ include "quorate.name" . }}-bootstrap, key: founders}
+{{- with (.Values.restore).from }}
+- name: RESTORE_FROM
+  value: {{ quote . }}
+# One on each line.
+- name: RESTORE_ARGS
+  {{- $key := ternary (list "--decrypt-with=/etc/quorate/restore/backup.key") list (not (empty $.Values.restore.privateKeySecret)) }}
+  value: {{ concat ($.Values.restore.args | default list) $key | join "\n" | quote }}
+{{- end }}
+- name: POD_NAME
+  valueFrom:
+    fieldRef: {fieldPath: metadata.name}
+# The Service has no pods without a majority, which is when an operator needs ctl most.
+- name: ETCDCTL_ENDPOINTS
+  value: {{ include "quorate.clientScheme" . }}://$(POD_NAME).{{ include "quorate.domain" . }}:2379
+- name: SERVICE_ENDPOINT
+  value: {{ include "quorate.endpoint" . }}
+{{ include "quorate.serverEnv" . }}
+{{- end }}
+
 {{- define "quorate.serviceAccount" -}}
 {{- with .Values.serviceAccount }}
 {{- if or .create .name }}
@@ -49,9 +72,6 @@ serviceAccountName: {{ .name | default (include "quorate.name" $) | quote }}
 {{- end }}
 
 {{- define "quorate.serverContainer" -}}
-{{- with .Values.extraEnvFrom -}}
-envFrom: {{ toJson . }}
-{{ end -}}
 ports:
   - {name: client, containerPort: 2379}
   - {name: peer, containerPort: 2380}
@@ -71,9 +91,23 @@ readinessProbe:
   periodSeconds: 2
   timeoutSeconds: 2
   failureThreshold: 3
+{{ include "quorate.serverInputs" . }}
+{{- end }}
+
+{{- define "quorate.serverInputs" -}}
+{{- with .Values.extraEnvFrom -}}
+envFrom: {{ toJson . }}
+{{ end -}}
 volumeMounts:
   - {name: data, mountPath: /var/lib/quorate}
   - {name: run, mountPath: /run/quorate}
+  {{- $hasTmp := false }}
+  {{- range .Values.extraVolumeMounts }}
+  {{- $hasTmp = or $hasTmp (eq (clean .mountPath) "/tmp") }}
+  {{- end }}
+  {{- if not $hasTmp }}
+  - {name: quorate-tmp, mountPath: /tmp}
+  {{- end }}
   {{- if .Values.tls.clientSecret }}
   - {name: client-tls, mountPath: /etc/quorate/client, readOnly: true}
   {{- end }}
@@ -94,6 +128,8 @@ volumeMounts:
 {{- define "quorate.serverVolumes" -}}
 volumes:
   - name: run
+    emptyDir: {}
+  - name: quorate-tmp
     emptyDir: {}
   {{- with .Values.tls.clientSecret }}
   - name: client-tls

@@ -3,7 +3,7 @@ Ends the time in which pods may found a cluster: a Job waits for a majority, and
 bootstrap.yaml, so no pod needs access to Kubernetes' API. A rollback to this revision would bring the first one back.
 */}}
 {{- if and .Release.IsInstall (eq (toString .Values.bootstrap) "auto") }}
-{{ include "quorate.job" (dict "chart" . "name" "founded" "hook" "post-install" "seconds" 1800 "isOptional" false) }}
+{{ include "quorate.job" (dict "chart" . "name" "founded" "hook" "post-install" "seconds" (ternary 1800 0 (empty (.Values.restore).from)) "isOptional" false) }}
 ---
 apiVersion: v1
 kind: ConfigMap

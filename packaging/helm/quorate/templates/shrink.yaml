@@ -5,5 +5,4 @@
 {{- fail (printf "a new name would replace the cluster by an empty one: set fullnameOverride=%s" .metadata.name) }}
 {{- end }}
 {{- end }}
-{{- $seconds := ternary ((.Values.tikv).drainSeconds | default 3600) 240 ((.Values.tikv).enabled | default false) }}
-{{ include "quorate.job" (dict "chart" . "name" "shrink" "hook" "pre-upgrade,pre-rollback" "seconds" (int $seconds) "isOptional" .Release.IsInstall) }}
+{{ include "quorate.job" (dict "chart" . "name" "shrink" "hook" "pre-upgrade" "seconds" (include "quorate.shrinkSeconds" . | int) "isOptional" .Release.IsInstall) }}

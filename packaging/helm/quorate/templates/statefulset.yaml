@@ -35,6 +35,22 @@ spec:
                   matchLabels:
                     {{- include "quorate.selector" . | nindent 20 }}
         {{- end }}
+      {{- if (.Values.restore).from }}
+      initContainers:
+        - name: restore
+          {{- include "quorate.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
+          command:
+            - /bin/sh
+            - -c
+            - |
+              {{- .Files.Get "scripts/members.sh" | nindent 14 }}
+              {{- .Files.Get "scripts/start.sh" | nindent 14 }}
+            - restore.sh
+          env:
+            {{- include "quorate.memberEnv" . | nindent 12 }}
+          {{- include "quorate.serverInputs" . | nindent 10 }}
+      {{- end }}
       containers:
         - name: quorate
           {{- include "quorate.container" . | nindent 10 }}
@@ -70,18 +86,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           env:
-            - name: FOUNDERS
-              valueFrom:
-                configMapKeyRef: {name: {{ include "quorate.name" . }}-bootstrap, key: founders}
-            {{- with (.Values.restore).from }}
-            - name: RESTORE_FROM
-              value: {{ quote . }}
-            # One on each line.
-            - name: RESTORE_ARGS
-              {{- $key := ternary (list "--decrypt-with=/etc/quorate/restore/backup.key") list (not (empty $.Values.restore.privateKeySecret)) }}
-              value: {{ concat ($.Values.restore.args | default list) $key | join "\n" | quote }}
-            {{- end }}
-            {{- include "quorate.serverEnv" . | nindent 12 }}
+            {{- include "quorate.memberEnv" . | nindent 12 }}
           {{- include "quorate.serverContainer" . | nindent 10 }}
       {{- include "quorate.serverVolumes" . | nindent 6 }}
   {{- include "quorate.claim" .Values.storage | nindent 2 }}

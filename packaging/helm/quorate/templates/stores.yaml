@@ -72,6 +72,8 @@ spec:
           env:
             - name: STORES_DOMAIN
               value: {{ $domain }}
+            - name: ETCDCTL_ENDPOINTS
+              value: {{ include "quorate.endpoint" . }}
             {{- include "quorate.serverEnv" . | nindent 12 }}
           {{- include "quorate.serverContainer" . | nindent 10 }}
       {{- include "quorate.serverVolumes" . | nindent 6 }}

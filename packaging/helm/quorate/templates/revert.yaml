@@ -1,0 +1,1 @@
+{{ include "quorate.job" (dict "chart" . "name" "shrink" "hook" "pre-rollback" "seconds" (include "quorate.shrinkSeconds" . | int) "isOptional" .Release.IsInstall) }}
