@@ -208,3 +208,9 @@ def check_image(binary, base, home):
         run(*beside, "ip", "link", "set", "lo", "up")
         run(*beside, binary, "ctl", "put", "greeting", "hello")
         member.kill()
+
+    run_block(block("etcd-image"), home / "packages", before=["unshare", "--net", *settings])
+    run(*buildah, "from", "--pull-never", "--name", "etcd", run(*buildah, "images", "--quiet", "registry.example/quorate/etcd"))
+    tools = "id -u; cd /usr/local/bin; ./etcd --version; ./etcdctl version; ./etcdutl version"
+    said = run(*apart, *buildah, "run", "etcd", "sh", "-ec", tools).splitlines()
+    assert said[0] == "0" and {"etcd", "etcdctl", "etcdutl"} <= {line.split(" ")[0] for line in said}, said

@@ -3,6 +3,7 @@ import json
 import re
 import shutil
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from book import blocks_of_job
@@ -31,11 +32,18 @@ WantedBy=multi-user.target
 DROP_IN = "[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES=4294967296 ETCD_MAX_TXN_OPS=256\n"
 # Like an API server's unit, it must outlive etcd, and asks for it at every boot.
 DEPENDENT = "[Unit]\nRequires=etcd.service\n[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n"
-# A container is the unit of its name.
+# A container is the unit of its name, which restarts while its manifest is there.
 CRICTL = """#!/bin/sh
 case "$*" in
-"ps --quiet --name ^etcd$ --label io.kubernetes.pod.namespace=kube-system") ! systemctl is-active --quiet etcd || echo etcd ;;
+"ps --quiet --name ^"*"$ --label io.kubernetes.pod.namespace=kube-system")
+    name=$(echo "$4" | tr -d '^$')
+    [ "$(systemctl show --value --property MainPID "$name")" = 0 ] || echo "$name" ;;
 "stop --timeout 0 etcd") systemctl kill --signal KILL --kill-who main etcd ;;
+"stop --timeout 60 "*)
+    systemctl stop "$4"
+    ! ls /etc/kubernetes/manifests | grep -q "^$4" || systemctl start --no-block "$4" ;;
+"exec "*) pid=$(systemctl show --value --property MainPID "$2") && shift 2 && exec nsenter --mount --target "$pid" "$@" ;;
+"inspecti registry.example/quorate/etcd:"*) ;;
 *) exit 1 ;;
 esac
 """
@@ -52,7 +60,8 @@ class Site(setup.Site):
         self.binds += [f"--bind-ro={etcd}:/usr/bin/etcd", f"--bind-ro={binary}:/opt/quorate"]
         self.version = run(etcd, "--version").split()[2]
         (self.plan, self.start, self.certify, self.rehearse, self.take_over, self.go_back, self.finish, self.replace, self.restore,
-         self.start_pods) = blocks_of_job("migrate-from-etcd.md", "migrate")
+         self.start_pods, self.hand_over) = blocks_of_job("migrate-from-etcd.md", "migrate")
+        self.restore_pods = blocks_of_job("kubeadm.md", "migrate")
 
     def kubeadm(self, root: Path, host: str, *commands: str) -> None:
         members = ",".join(f"{name}=https://{self.address(name)}:2380" for name in HOSTS)
@@ -92,27 +101,48 @@ class Site(setup.Site):
             (root / path).write_text(text)
         self.machines[host].sh("systemctl enable --now --no-block etcd dependent")
 
-    def start_pod(self, host: str) -> None:
+    def start_pod(self, host: str, manifest: str) -> None:
         """Does the kubelet's part: the manifest's command sees only its mounts of the host's state."""
-        pod = json.loads((self.roots[host] / MANIFESTS / "quorate.json").read_text())["spec"]
+        pod = json.loads((self.roots[host] / MANIFESTS / manifest).read_text())["spec"]
         (container,) = pod["containers"]
         volumes = {volume["name"]: volume["hostPath"] for volume in pod["volumes"]}
-        settings = ["Type=notify", "TemporaryFileSystem=/etc:ro /var:ro /mnt:ro", "BindReadOnlyPaths=/opt/quorate:/usr/bin/quorate"]
-        settings += [f"Environment={variable['name']}={variable['value']}" for variable in container["env"]]
+        settings = ["Type=notify", "TemporaryFileSystem=/etc:ro /var:ro /mnt:ro"]
+        settings += [f"BindReadOnlyPaths=/opt/quorate:/usr/bin/{name}" for name in ("quorate", "etcd")]
+        settings += [f"Environment={variable['name']}={variable['value']}" for variable in container.get("env", [])]
         for mount in container["volumeMounts"]:
             volume = volumes[mount["name"]]
             if volume["type"] == "DirectoryOrCreate":
                 self.machines[host].sh(f"mkdir -p {volume['path']}")
-            settings.append(f"{'BindReadOnlyPaths' if mount['readOnly'] else 'BindPaths'}={volume['path']}:{mount['mountPath']}")
+            settings.append(f"{'BindReadOnlyPaths' if mount.get('readOnly') else 'BindPaths'}={volume['path']}:{mount['mountPath']}")
+        name = container["name"]
         unit = ["[Service]", f"ExecStart={' '.join(container['command'])}", *settings, ""]
-        (self.roots[host] / "etc/systemd/system/quorate.service").write_text("\n".join(unit))
-        self.machines[host].sh("systemctl daemon-reload && systemctl restart --no-block quorate")
+        self.machines[host].sh(f"systemctl reset-failed && cat >/etc/systemd/system/{name}.service && "
+                               f"systemctl daemon-reload && systemctl restart --no-block {name}", input="\n".join(unit))
+
+    def hands_over(self) -> None:
+        """Each host's script waits for the pod that its kubelet starts."""
+        configuration = "/registry/configmaps/kube-system/kubeadm-config"
+        self.ctl("put", configuration, "kind: ClusterConfiguration")
+        assert "kubeadm's configuration lacks" in self.machines["db1"].sh("/root/db1/install.sh --to-kubeadm", check=False)
+        self.ctl("put", configuration, f"kind: ClusterConfiguration\n{(self.home / 'prod/kubeadm.yaml').read_text()}")
+        added = "cp /etc/quorate/quorate.yaml /root; echo 'metrics: extensive' >>/etc/quorate/quorate.yaml"
+        refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --to-kubeadm 2>&1; cp /root/quorate.yaml /etc/quorate")
+        assert "lacks these settings of /etc/quorate/quorate.yaml: metrics" in refusal, refusal
+        with ThreadPoolExecutor() as pool:
+            handing_over = pool.submit(self.follow, self.hand_over)
+            for host in HOSTS:
+                until(lambda root=self.roots[host]: handing_over.done() or (root / MANIFESTS / "etcd.yaml").exists(), "the manifest")
+                if not handing_over.done():
+                    self.start_pod(host, "etcd.yaml")
+            handing_over.result()
+        assert self.ctl("member", "list").count(":2380,") == len(HOSTS)
+        assert not any(machine.sh("ls -A /var/lib/quorate") for machine in self.machines.values())
 
     def etcd_states(self) -> set[str]:
         return {machine.sh("systemctl is-active etcd", check=False) for machine in self.machines.values()}
 
     def assert_closed(self) -> None:
-        for port in (2379, 2479):
+        for port in {2379, *re.findall(r":(2479)", (self.home / "prod/ctl.env").read_text())}:
             line = ("--endpoints", f"https://db1:{port}", "--cacert", f"ca/{PKI}/etcd/ca.crt", "--dial-timeout=1s", "get", "/app/")
             answer = run("quorate", "ctl", *line, cwd=self.home, check=False)
             assert "Error" in answer and "certificate" in answer.lower(), answer
@@ -157,6 +187,9 @@ class Site(setup.Site):
             assert self.machines["db2"].sh("systemctl start etcd; systemctl is-active etcd", check=False) == "inactive"
             self.assert_whole("rebooted")
 
+            self.machines["db3"].sh("systemctl stop quorate")
+            assert "would cost the majority" in self.machines["db1"].sh("/root/db1/install.sh --finish", check=False)
+            self.machines["db3"].sh("systemctl start quorate")
             self.follow(self.finish)
             metrics = "exec 3<>/dev/tcp/127.0.0.1/2381; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3"
             assert "quorate_" in self.machines["db1"].sh("bash", input=metrics)
@@ -182,17 +215,22 @@ class Site(setup.Site):
             self.machines[host].sh(f"systemd-run --unit etcd etcd {' '.join(self.flags_of_pod(host))}")
         self.follow(self.start_pods)
         for host in HOSTS:
-            self.start_pod(host)
+            self.start_pod(host, "quorate.json")
         self.follow(self.certify)
         self.moves("moved from pods")
-        self.follow(self.finish)
+        with self.load():
+            self.follow(self.finish)
+            self.assert_whole("finished pods")
+            until(lambda: "outside-kubeadm" in self.ctl("doctor", check=False), "the finding")
+            self.hands_over()
+            self.assert_whole("in kubeadm's pods")
+        assert "outside-kubeadm" not in self.ctl("doctor", check=False)
+        assert "kubeadm owns" in self.machines["db1"].sh("/root/db1/install.sh", check=False)
+        for block in self.restore_pods:
+            self.follow(block)
         for host in HOSTS:
-            assert [path.name for path in (self.roots[host] / MANIFESTS).iterdir()] == ["quorate.json"]
-            assert '"stage": "finished"' in (self.roots[host] / MANIFESTS / "quorate.json").read_text()
-            self.start_pod(host)
-            self.machines[host].sh("systemctl start quorate")
-        self.assert_whole("finished pods")
-        self.machines["db1"].sh(f"/etc/quorate/etcd start && test -e /{MANIFESTS}/etcd.yaml")
+            self.start_pod(host, "etcd.yaml")
+        self.assert_whole("restored pods")
 
     def walk(self) -> None:
         (self.home / "ca").mkdir()

@@ -13,7 +13,7 @@ EXPOSURE_MAX = 15
 
 def block(name):
     """One of the blocks of install.md, all of which must have a name here."""
-    return dict(zip(("release", "install", "start", "image"), blocks_of_job("install.md", "packages"), strict=True))[name]
+    return dict(zip(("release", "install", "start", "image", "etcd-image"), blocks_of_job("install.md", "packages"), strict=True))[name]
 
 
 def release(binary, out, *flags, **options):

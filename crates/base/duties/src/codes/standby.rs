@@ -16,6 +16,9 @@ codes! {
     STANDBY_ADDRESS_UNSERVED = "standby-address-unserved",
         "The cluster has taken over, and a member cannot listen at its --listen-takeover-urls. Clients there reach no server, or the old source.",
         "Stop the process that has the address, which is often the old etcd after a reboot, or correct the flag. The member then listens there by itself.";
+    OUTSIDE_KUBEADM = "outside-kubeadm",
+        "The member has taken the place of kubeadm's etcd, and runs in a pod of its own. kubeadm adds and removes no members for it. If its configuration has etcd as external, it renews none of etcd's certificates, and they expire within a year.",
+        "Hand the member over with `install.sh --to-kubeadm`, as the book's page on the move from etcd describes. A plan of 0.3.0 lacks that step: plan again, from each host's /etc/kubernetes/etcd.yaml.stopped-by-quorate.";
     STANDBY_TAKING_OVER = "standby-taking-over",
         "A take-over, or the way back from one, has begun and not ended. Neither cluster may be accepting writes.",
         "If no command is running, repeat `quorate ctl standby take-over`, or run `quorate ctl standby go-back`.";

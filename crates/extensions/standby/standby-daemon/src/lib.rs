@@ -3,6 +3,7 @@
 //! addresses.
 
 mod flags;
+mod kubeadm;
 mod takeover;
 
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use quorate_etcd_standby::{
     GrpcDialer, SourceDialer, StandbyConfig, StandbyDriver, StandbyMetrics,
 };
 
-use crate::takeover::TakeoverListener;
+use crate::{kubeadm::OwnPod, takeover::TakeoverListener};
 
 /// The extension `standby`.
 #[derive(Debug)]
@@ -64,6 +65,9 @@ impl DaemonExtension for Standby {
         if let Some(standby) = flags.open(settings.tls_policy.clone())? {
             settings.server.extensions.set(standby);
         }
+        if let Some(pod) = OwnPod::of(settings) {
+            settings.server.extensions.set(pod);
+        }
         Ok(())
     }
 
@@ -73,6 +77,9 @@ impl DaemonExtension for Standby {
 
     fn after_ports(&self, member: &mut Member, port: &ClientPort) -> anyhow::Result<()> {
         let Process { config, metrics, .. } = &member.process;
+        if config.extensions.get::<OwnPod>().is_some() {
+            OwnPod::report(member.handle.clone(), metrics);
+        }
         let addresses = config.listen_takeover.clone();
         let listener =
             TakeoverListener::start(member.handle.clone(), port.clone(), addresses, metrics);

@@ -3,6 +3,7 @@
 # With --join, the host takes the place of a member that `quorate ctl member replace` has replaced.
 # With --renew, only the certificates are installed, and the running member takes them.
 # With --finish, a standby that has taken over from etcd restarts as an ordinary member.
+# With --to-kubeadm, a finished member's pod becomes kubeadm's own pod etcd.
 set -eu
 cd "$(dirname "$0")"
 
@@ -42,9 +43,9 @@ check_host() {
     done
 }
 
-# The kubelet starts the pod, or restarts it for its new label. It skips names that begin with a dot.
+# The kubelet skips names that begin with a dot.
 install_pod() {
-    sed "s/\"stage\": \"standby\"/\"stage\": \"$1\"/" quorate.json >/etc/kubernetes/manifests/.quorate.json
+    cp quorate.json /etc/kubernetes/manifests/.quorate.json
     chmod 600 /etc/kubernetes/manifests/.quorate.json
     mv /etc/kubernetes/manifests/.quorate.json /etc/kubernetes/manifests/quorate.json
     sync /etc/kubernetes/manifests/quorate.json /etc/kubernetes/manifests
@@ -55,13 +56,17 @@ finish() {
     check_host
     ./etcd is-stopped ||
         fail "the hook has not stopped this host's etcd: take over first, or run /etc/quorate/etcd stop"
+    ./member may-stop
     install -m 644 finished.yaml /etc/quorate/
     check_configuration /etc/quorate/finished.yaml
     mv -b /etc/quorate/finished.yaml /etc/quorate/quorate.yaml
     sync /etc/quorate/quorate.yaml /etc/quorate
-    if [ -e quorate.json ]; then install_pod finished; else systemctl restart quorate; fi
+    ./member restart
 }
 
+if [ -e /etc/quorate/before-kubeadm/quorate.json ] && [ "$*" != --to-kubeadm ]; then
+    fail "kubeadm owns this host's member now: use its commands, or move /etc/quorate aside"
+fi
 case "$*" in
 "") state=new ;;
 --join) state=existing ;;
@@ -75,7 +80,11 @@ case "$*" in
     finish
     exit
     ;;
-*) echo "usage: install.sh [--join | --renew | --finish]" >&2 && exit 2 ;;
+--to-kubeadm)
+    [ -e to-kubeadm ] || fail "--to-kubeadm is for a move from kubeadm's static pods"
+    exec ./to-kubeadm
+    ;;
+*) echo "usage: install.sh [--join | --renew | --finish | --to-kubeadm]" >&2 && exit 2 ;;
 esac
 if [ ! -x /usr/bin/quorate ] && [ ! -e quorate.json ]; then
     fail "/usr/bin/quorate is missing: install the package, or copy the program there"
@@ -104,7 +113,7 @@ if [ -e quorate.json ]; then
     install -d -m 700 /var/lib/quorate
     install_certificates
     check_configuration /etc/quorate/quorate.yaml
-    if [ $configuration = quorate.yaml ]; then install_pod standby; else install_pod finished; fi
+    install_pod
     exit
 fi
 

@@ -203,6 +203,9 @@ fn write(draft: &Path, arguments: &Arguments, plan: &Plan<'_>) -> anyhow::Result
 fn write_move(draft: &Path, plan: &from_etcd::Move<'_>) -> anyhow::Result<()> {
     fs::create_dir_all(draft.join("clients/root")).context("create clients/root")?;
     put(&draft.join("hook"), plan.hook().as_bytes(), 0o755)?;
+    if let Some(text) = plan.cluster_configuration() {
+        put(&draft.join("kubeadm.yaml"), text.as_bytes(), 0o644)?;
+    }
     write_hosts(draft, &plan.profile(), plan.hosts())
 }
 

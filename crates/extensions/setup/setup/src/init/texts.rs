@@ -20,10 +20,15 @@ pub(super) struct Backups<'a> {
 }
 
 impl Backups<'_> {
+    pub(super) const RETENTION: &'static str = "7d";
+
     /// The lines of a configuration. `recipients` is the path of the public key.
     pub(super) fn settings(&self, recipients: &str) -> String {
         let (target, recipients) = (yaml(self.target), yaml(recipients));
-        format!("archive-to: {target}\narchive-retention: 7d\nbackup-encrypt-to: {recipients}\n")
+        let retention = Self::RETENTION;
+        format!(
+            "archive-to: {target}\narchive-retention: {retention}\nbackup-encrypt-to: {recipients}\n"
+        )
     }
 
     /// What the unit needs in order to reach the target.

@@ -94,12 +94,18 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     quorate_text::decode(&bytes).map_err(|error| problem(&error))
 }
 
-/// The documents of any YAML or JSON file, in which every scalar is text.
+/// The documents of any YAML or JSON file. Plain booleans and whole numbers have their types, and
+/// every other scalar is text.
 pub fn yaml_documents(text: &str, name: &str) -> Result<Vec<serde_json::Value>, String> {
     fn convert(node: &Node) -> serde_json::Value {
         match &node.value {
             Value::Null => serde_json::Value::Null,
-            Value::Plain(text) | Value::Text(text) => text.as_str().into(),
+            Value::Plain(text) => {
+                let number = || Some(yaml::whole_number(text)?.parse::<i64>().ok()?.into());
+                let typed = yaml::boolean(text).map(Into::into).or_else(number);
+                typed.unwrap_or_else(|| text.as_str().into())
+            }
+            Value::Text(text) => text.as_str().into(),
             Value::List(items) => items.iter().map(|item| convert(item)).collect(),
             Value::Map(entries) => entries.iter().map(|it| (&*it.key, convert(&it.node))).collect(),
         }

@@ -179,7 +179,12 @@ impl Member {
         };
         let best = self.urls(flag).iter().filter(is_own);
         best.min_by_key(|url| (is_loopback(url), !values::is_secure(url))).cloned().ok_or_else(
-            || format!("{flag} has no address of this member alone: give etcd one, and restart it"),
+            || {
+                format!(
+                    "{flag} has no address of this member alone: in the copy, write the one that \
+                 `etcdctl member list` shows, or give etcd one if that shows none"
+                )
+            },
         )
     }
 }
@@ -221,6 +226,13 @@ fn refuse(settings: &EtcdSettings) -> Result<(), String> {
 fn leave_out(settings: &mut EtcdSettings) {
     let EtcdSettings { given, notes } = settings;
     for (flag, setting) in given.iter().filter(|it| ["data-dir", "wal-dir"].contains(it.0)) {
+        if setting.value.starts_with("/var/lib/rancher/") {
+            notes.push(
+                "k3s and RKE2 start etcd themselves, and have no unit for it: rewrite each host's \
+                 script `etcd`, so that it stops and starts theirs"
+                    .to_owned(),
+            );
+        }
         if !setting.value.starts_with("/var/lib/etcd") {
             notes.push(format!(
                 "etcd's {flag} is {}: mount a disk as fast at /var/lib/quorate",
@@ -257,6 +269,18 @@ fn urls(settings: &EtcdSettings) -> Result<BTreeMap<&'static str, Vec<String>>, 
             ));
         }
         all.insert(flag, urls);
+    }
+    // An etcd with data needs no such flag, and k3s and RKE2 then write none.
+    if !settings.given.contains_key("initial-advertise-peer-urls") {
+        let listened = all.get("listen-peer-urls").into_iter().flatten();
+        let own: Vec<_> = listened.filter(|url| !is_loopback(url)).cloned().collect();
+        // Of several, only the list of members tells the one in use.
+        if !own.is_empty() {
+            all.insert(
+                "initial-advertise-peer-urls",
+                if own.len() == 1 { own } else { Vec::new() },
+            );
+        }
     }
     Ok(all)
 }

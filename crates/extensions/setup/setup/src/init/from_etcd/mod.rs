@@ -2,8 +2,9 @@
 //!
 //! [`unit`] and [`pod`] read how each member of etcd is started, [`member`] decides what carries
 //! over, and [`texts`] writes the files. The standby uses etcd's hosts and certificates, and each of
-//! etcd's ports plus an offset.
+//! etcd's ports plus an offset. [`kubeadm`] gives a pod back to kubeadm in the end.
 
+mod kubeadm;
 mod member;
 mod pod;
 mod source;

@@ -18,18 +18,23 @@ fn list<'v>(value: &'v Value, pointer: &str) -> &'v [Value] {
     value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
+/// The position of etcd's container: the only one, or the one of that name.
+pub(super) fn etcd_container(pod: &Value) -> Option<usize> {
+    let containers = list(pod, "/spec/containers");
+    containers.iter().position(|it| containers.len() == 1 || text(it, "/name") == Some("etcd"))
+}
+
 /// Reads etcd's manifest.
 pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
     if text(pod, "/kind") != Some("Pod") {
         return Err("its kind is not Pod: give /etc/kubernetes/manifests/etcd.yaml".to_owned());
     }
-    if !text(pod, "/spec/hostNetwork").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+    if pod.pointer("/spec/hostNetwork") != Some(&Value::Bool(true)) {
         return Err("the pod lacks hostNetwork, so no other pod can take its addresses".to_owned());
     }
-    let ([container], []) = (list(pod, "/spec/containers"), list(pod, "/spec/initContainers"))
-    else {
-        return Err("other containers are not carried over: leave only etcd's in the copy".into());
-    };
+    let containers = list(pod, "/spec/containers");
+    let container = etcd_container(pod).and_then(|at| containers.get(at));
+    let container = container.ok_or("no container is named etcd: leave only etcd's in the copy")?;
     if !list(container, "/envFrom").is_empty() {
         return Err("envFrom: in the copy, write the variables".to_owned());
     }
@@ -37,6 +42,9 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
     for variable in list(container, "/env") {
         let name = text(variable, "/name").unwrap_or_default();
         let value = text(variable, "/value").unwrap_or_default();
+        if variable.get("value").is_some_and(|it| !it.is_string() && !it.is_null()) {
+            return Err(format!("the value of {name} is no text: in the copy, quote it"));
+        }
         if name.starts_with("ETCD_")
             && (variable.get("valueFrom").is_some() || value.contains("$("))
         {
@@ -50,9 +58,14 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
         .map(|it| it.map(str::to_owned))
         .collect::<Option<_>>()
         .ok_or("an argument is no text, or has a $(VARIABLE): in the copy, write its value")?;
-    let settings = EtcdSettings::of_command(arguments_of_etcd(&command)?, &environment, |it| {
-        beside(file, it)
-    })?;
+    let mut settings =
+        EtcdSettings::of_command(arguments_of_etcd(&command)?, &environment, |it| {
+            beside(file, it)
+        })?;
+    if containers.len() > 1 || !list(pod, "/spec/initContainers").is_empty() {
+        let note = "the pod's other containers stop with etcd, and only kubeadm's own pod has them";
+        settings.notes.push(note.to_owned());
+    }
     let mount = |mount: &Value| {
         let volumes = list(pod, "/spec/volumes");
         let volume = volumes.iter().find(|it| it.get("name") == mount.get("name"))?;
@@ -64,6 +77,7 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
         container: text(container, "/name").ok_or("the container has no name")?.to_owned(),
         namespace: text(pod, "/metadata/namespace").unwrap_or("default").to_owned(),
         mounts: list(container, "/volumeMounts").iter().filter_map(mount).collect(),
+        manifest: pod.clone(),
     };
     Ok(Source { settings, supervisor })
 }
@@ -102,8 +116,7 @@ pub(super) fn manifest(image: &str, keys: &BTreeSet<String>, backups: Option<&st
         "metadata": {
             "name": "quorate",
             "namespace": "kube-system",
-            // install.sh changes the stage, so that the kubelet restarts the pod.
-            "labels": {"component": "quorate", "tier": "control-plane", "stage": "standby"},
+            "labels": {"component": "quorate", "tier": "control-plane"},
         },
         "spec": {
             "hostNetwork": true,
@@ -113,6 +126,8 @@ pub(super) fn manifest(image: &str, keys: &BTreeSet<String>, backups: Option<&st
             "containers": [{
                 "name": "quorate",
                 "image": image,
+                // The store must start while the registry is away, whatever the image's tag.
+                "imagePullPolicy": "IfNotPresent",
                 "command": ["/usr/bin/quorate", "server", "--config-file", "/etc/quorate/quorate.yaml"],
                 // The image's own value would contradict the file.
                 "env": [{"name": "ETCD_DATA_DIR", "value": ""}],

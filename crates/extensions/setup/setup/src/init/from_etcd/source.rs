@@ -6,14 +6,16 @@ use std::{
 };
 
 use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
+use serde_json::Value;
 
 /// The program that keeps a member of etcd running.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Supervisor {
     /// systemd, with the unit's name and the names of the drop-ins that were read.
     Unit { name: String, drop_ins: Vec<String> },
-    /// The kubelet, with the container's name and namespace, and each mount's path on the host.
-    Pod { container: String, namespace: String, mounts: BTreeMap<String, String> },
+    /// The kubelet, with the container's name and namespace, each mount's path on the host, and
+    /// the whole manifest.
+    Pod { container: String, namespace: String, mounts: BTreeMap<String, String>, manifest: Value },
 }
 
 /// A member's settings, and what runs it.

@@ -89,7 +89,8 @@ fn plan(
     let backups = Backups { target: "/mnt/b", directory: Some("/mnt/b".to_owned()) };
     let plan = Move::plan(&options, "/prod", "token".to_owned(), backups)?;
     let files = plan.hosts().next().unwrap().1;
-    Ok(files.into_iter().chain([("hook", plan.hook())]).collect())
+    let kubeadm = plan.cluster_configuration().map(|it| ("kubeadm.yaml", it));
+    Ok(files.into_iter().chain([("hook", plan.hook())]).chain(kubeadm).collect())
 }
 
 fn of_debian(unit: &str, variables: &str) -> Result<BTreeMap<&'static str, String>, String> {
@@ -172,6 +173,8 @@ fn pod_reads_etcds_keys_from_the_host() {
         (&mount["mountPath"], &mount["readOnly"]),
         (&"/etc/kubernetes/pki/etcd".into(), &true.into())
     );
+    assert_eq!(pod["spec"]["containers"][0]["imagePullPolicy"], "IfNotPresent");
+    assert!(!files.contains_key("etcd.yaml"), "kubeadm mounts each path at its own place");
     for (from, to, words) in [
         ("hostNetwork: true", "hostNetwork: false", "hostNetwork"),
         ("=db1", "=$(NAME)", "$(VARIABLE)"),
@@ -181,6 +184,81 @@ fn pod_reads_etcds_keys_from_the_host() {
     ] {
         let refusal = plan(&[("etcd.yaml", &POD.replace(from, to))], Some("image")).unwrap_err();
         assert!(refusal.contains(words), "{to}: {refusal}");
+    }
+}
+
+#[test]
+fn kubeadms_pod_keeps_what_the_operator_has_patched() {
+    let patched = "    - --data-dir=/var/lib/etcd
+    livenessProbe: {httpGet: {port: 2381}, failureThreshold: 8}
+    resources: {limits: {cpu: \"2\"}}
+    volumeMounts: [{name: certs, mountPath: /pki}, {name: data, mountPath: /var/lib/etcd}]
+  - {name: exporter, image: exporter, tty: true}
+  volumes: [{name: certs, hostPath: {path: /pki}}, {name: data, hostPath: {path: /var/lib/etcd}}]
+";
+    let pod = format!("{}{patched}", POD.split_once("    volumeMounts").unwrap().0);
+    let files = plan(&[("etcd.yaml", &pod)], Some("r/quorate:1.2.3")).unwrap();
+    let pod: serde_json::Value = serde_json::from_str(&files["etcd.yaml"]).unwrap();
+    let (etcd, exporter) = (&pod["spec"]["containers"][0], &pod["spec"]["containers"][1]);
+    assert_eq!(etcd["image"], "r/quorate/etcd:1.2.3");
+    assert_eq!(etcd["livenessProbe"]["httpGet"]["port"], 2381);
+    assert_eq!(etcd["resources"]["limits"]["cpu"], "2");
+    assert_eq!(exporter["tty"], true);
+    assert_eq!(etcd["volumeMounts"][2]["mountPath"], "/mnt/b");
+    let flags = [
+        r#""--listen-peer-urls=https://[fd00::1]:2380,https://[fd00::1]:2480","#,
+        r#""--archive-to=/mnt/b","#,
+        r#""--backup-encrypt-to=/pki/backup.pub","#,
+    ];
+    assert_has(&files["etcd.yaml"], &flags);
+    let kept = [r#"imageRepository: "r/quorate""#, "- name: archive-to", r#"value: "/mnt/b""#];
+    assert_has(&files["kubeadm.yaml"], &kept);
+    assert_has(&files["etcd-quorate+strategic.json"], &[r#""path": "/mnt/b","#]);
+}
+
+#[test]
+fn file_of_rke2_needs_no_initial_url() {
+    let file = |peers: &str| {
+        let text = format!(
+            "name: s1\ndata-dir: /var/lib/rancher/rke2/server/db/etcd\n\
+             listen-client-urls: http://10.0.0.1:2379\nadvertise-client-urls: http://10.0.0.1:2379\n\
+             listen-peer-urls: http://127.0.0.1:2380,{peers}\n"
+        );
+        plan(&[("config", &text)], None)
+    };
+    let files = file("http://10.0.0.1:2380").unwrap();
+    assert_has(&files["quorate.yaml"], &[r#"initial-cluster: "s1=http://10.0.0.1:2480""#]);
+    for unclear in ["http://0.0.0.0:2381", "http://10.0.0.1:2380,http://10.1.0.1:2380"] {
+        assert!(file(unclear).unwrap_err().contains("in the copy"), "{unclear}");
+    }
+}
+
+#[test]
+fn member_may_stop_only_while_the_others_are_a_majority() {
+    let files = plan(&[("etcd.yaml", POD)], Some("image")).unwrap();
+    // Member N has the id aN and the URL uN. Only the URLs in $UP answer, and `balancer` as db1.
+    let crictl = r#"crictl() {
+        [ $1 != ps ] || { echo container; return; }
+        case "$*" in
+        *json*) for n in $UP; do case "$*" in *" u$n "*) echo "{\"member_id\":$((0xa$n)),}"; return ;; esac; done
+            case "$*" in *balancer*) echo '{"member_id":161,}' ;; *) return 1 ;; esac ;;
+        *) for n in $(seq $COUNT); do echo "a$n, started, db$n, p$n, balancer,u$n, false"; done ;;
+        esac
+    }"#;
+    for (count, up, may_stop) in [
+        ("3", "2 3", true),
+        ("3", "2", false),
+        ("5", "2 3 4", true),
+        ("5", "2 3", false),
+        ("2", "2", true),
+        ("1", "", true),
+    ] {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("{crictl}\n{}", files["member"]), "member", "may-stop"]);
+        let ended = shell.envs([("COUNT", count), ("UP", up)]).output().unwrap();
+        let complaint = String::from_utf8(ended.stderr).unwrap();
+        assert_eq!(ended.status.success(), may_stop, "{up} of {count}: {complaint}");
+        assert_eq!(complaint.contains("would cost the majority"), !may_stop);
     }
 }
 

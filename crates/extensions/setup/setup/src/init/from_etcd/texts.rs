@@ -6,6 +6,7 @@ use quorate_cli_common::{flags::values, output::listed};
 
 use super::{
     Move, Urls,
+    kubeadm::{EtcdImage, Slot},
     member::{CLIENT_LISTENERS, Member},
     pod, ports,
     source::Supervisor,
@@ -31,6 +32,7 @@ impl Move<'_> {
                 ("quorate.yaml", self.configuration(member, &self.as_standby(member, urls))),
                 ("finished.yaml", self.configuration(member, &as_finished(member, urls))),
                 ("install.sh", INSTALL.to_owned()),
+                ("member", member_script(member, urls)),
             ];
             match &member.supervisor {
                 Supervisor::Unit { name, drop_ins } => {
@@ -51,6 +53,7 @@ impl Move<'_> {
                     ]);
                 }
             }
+            files.extend(Slot::of(member).iter().flat_map(|it| self.for_kubeadm(it, member, urls)));
             if !member.copies.is_empty() {
                 let copy =
                     |(name, path): (&String, &String)| format!("copy {} {name}", shell(path));
@@ -63,6 +66,36 @@ impl Move<'_> {
             }
             (&*member.name, files)
         })
+    }
+
+    /// The files of `install.sh --to-kubeadm`.
+    fn for_kubeadm(
+        &self,
+        slot: &Slot<'_>,
+        member: &Member,
+        urls: &Urls,
+    ) -> Vec<(&'static str, String)> {
+        let image = EtcdImage::beside(self.image);
+        let values = [
+            ("name", &*member.name),
+            ("repository", &image.repository),
+            ("tag", &image.tag),
+            ("data", slot.data),
+            ("peer_url", &urls.etcd_peer),
+            ("recipients", &slot.recipients),
+        ];
+        let mut files = vec![
+            ("to-kubeadm", script(include_str!("to-kubeadm.sh"), &assignments(&values))),
+            ("etcd.yaml", slot.manifest(&image, &self.backups, &listed(&urls.listen_peer))),
+        ];
+        files.extend(slot.patch(&self.backups).map(|it| ("etcd-quorate+strategic.json", it)));
+        files
+    }
+
+    /// The part of kubeadm's `ClusterConfiguration` for Quorate, if the pods are kubeadm's.
+    pub(in crate::init) fn cluster_configuration(&self) -> Option<String> {
+        let slot = self.members.iter().find_map(|(member, _)| Slot::of(member))?;
+        Some(slot.cluster_configuration(&EtcdImage::beside(self.image), &self.backups))
     }
 
     /// The whole configuration, around the lines of its `stage`.
@@ -145,6 +178,18 @@ enable-console: false
             files if files.is_empty() => files,
             files => format!("Put {files} of etcd's administrator into {at}/clients/root.\n"),
         };
+        let last = if self.image.is_empty() {
+            String::new()
+        } else if self.members.iter().all(|(member, _)| Slot::of(member).is_some()) {
+            format!(
+                "Then push the image {}, merge {at}/kubeadm.yaml into kubeadm's configuration, and \
+                 run on one host after the other:\n  NAME/install.sh --to-kubeadm\n",
+                EtcdImage::beside(self.image).name()
+            )
+        } else {
+            "The pods are not laid out as kubeadm's, so Quorate stays in pods of its own.\n"
+                .to_owned()
+        };
         format!(
             "Wrote {at}, for the members {members}.\n{notes}\
              Let the firewall treat the ports {ports} like etcd's own.\n\
@@ -153,6 +198,7 @@ enable-console: false
              If authentication is on and no certificate names a root user, export ETCDCTL_USER=root:PASSWORD.\n\
              Then rehearse, and repeat without --dry-run:\n  . {at}/ctl.env\n  \
              quorate ctl standby take-over --check-hook {check} --stop-hook {stop} --dry-run\n\
+             Afterwards run on one host after the other:\n  NAME/install.sh --finish\n{last}\
              Keep {at} off the members, and keep a copy: no backup can be restored without its \
              backup.key.",
             members = listed(self.members.iter().map(|it| &it.0.name)),
@@ -160,6 +206,28 @@ enable-console: false
             ports = listed(ports(urls)),
         )
     }
+}
+
+/// The script that asks and restarts a member. Its client port has etcd's settings, so it takes the
+/// files with which the standby has called etcd's.
+fn member_script(member: &Member, urls: &Urls) -> String {
+    let file = |name: &str| member.towards_etcd.get(name).map(String::as_str);
+    let has_own = file("standby-client-trusted-ca-file").is_some();
+    let tls = |name: &str| {
+        let path = file(&format!("standby-{}{name}", if has_own { "client-" } else { "" }));
+        path.filter(|_| values::is_secure(&urls.etcd_client)).unwrap_or_default()
+    };
+    let is_pod = matches!(member.supervisor, Supervisor::Pod { .. });
+    let values = [
+        ("name", &*member.name),
+        ("url", &urls.etcd_client),
+        ("cacert", tls("trusted-ca-file")),
+        ("cert", tls("cert-file")),
+        ("key", tls("key-file")),
+        ("credentials", file("standby-credentials-file").unwrap_or_default()),
+        ("container", if is_pod { "quorate" } else { "" }),
+    ];
+    script(include_str!("member.sh"), &assignments(&values))
 }
 
 /// An ordinary member at all of etcd's client URLs. It keeps its own too, which the profile names.

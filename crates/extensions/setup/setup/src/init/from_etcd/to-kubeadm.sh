@@ -1,0 +1,118 @@
+#!/bin/sh
+# Moves this host's member into kubeadm's own pod etcd, for install.sh. If it is interrupted, repeat it.
+set -eu
+# generated
+name=example
+repository=registry.example/quorate
+tag=1.0.0
+data=/var/lib/etcd
+peer_url=https://example:2380
+recipients=/etc/kubernetes/pki/etcd/backup.pub
+# generated
+manifests=/etc/kubernetes/manifests
+# The step is under way, or done, once the member's own manifest is here.
+retired=/etc/quorate/before-kubeadm
+source=/var/lib/quorate
+
+fail() {
+    printf '%s\n' "$1" >&2
+    exit 1
+}
+
+# A setting that was added on the host is not in the plan's manifest.
+check_settings() {
+    grep -qx "name: \"$name\"" /etc/quorate/quorate.yaml ||
+        fail "/etc/quorate/quorate.yaml has another name: copy this host's own directory"
+    ! grep -q '^standby-of-etcd:' /etc/quorate/quorate.yaml || fail "the member is still a standby: run install.sh --finish first"
+    lost=$(grep -v -e '^ *#' -e '^ *$' -e '^initial-cluster' /etc/quorate/quorate.yaml | grep -vxF -f finished.yaml | cut -d : -f 1 | xargs)
+    [ -z "$lost" ] || fail "the plan lacks these settings of /etc/quorate/quorate.yaml: $lost. \
+Add them to etcd.yaml here and to kubeadm's extraArgs, copy that file over finished.yaml here, and repeat"
+    variables=$(grep -o '"[A-Z][A-Z0-9_]*_[A-Z0-9_]*"' $manifests/quorate.json | grep -vx '"ETCD_DATA_DIR"' || true)
+    for variable in $variables; do
+        grep -qF "$variable" etcd.yaml ||
+            fail "the plan lacks the variable $variable of quorate.json: add it to etcd.yaml here and to kubeadm's extraEnvs, and repeat"
+    done
+}
+
+# Otherwise kubeadm's next upgrade or join would start etcd's own image, or leave the backups out.
+check_cluster_configuration() {
+    stored=$(./member ctl get /registry/configmaps/kube-system/kubeadm-config --print-value-only | tr -d '\0')
+    case $stored in
+    *'kind: ClusterConfiguration'*) ;;
+    *) echo "warning: kubeadm's configuration is absent or encrypted: see that it has the plan's kubeadm.yaml" >&2 && return ;;
+    esac
+    for text in "$repository" "$tag" archive-to backup-encrypt-to; do
+        case $stored in
+        *"$text"*) ;;
+        *) fail "kubeadm's configuration lacks $text: merge the plan's kubeadm.yaml into it, by kubectl -n kube-system edit configmap kubeadm-config" ;;
+        esac
+    done
+    case $stored in
+    *'  external:'*) fail "kubeadm's configuration has etcd as external: replace that by the plan's kubeadm.yaml" ;;
+    esac
+}
+
+# A link crosses mounts no more than a rename does. mv would copy, and could be cut short.
+can_rename() {
+    ln -f $source/member/snap "$data/.probe" 2>/dev/null && rm "$data/.probe"
+}
+
+check_host() {
+    [ ! -e $manifests/etcd.yaml ] || fail "$manifests/etcd.yaml exists: run /etc/quorate/etcd stop first"
+    [ ! -e "$data/member/quorate" ] || fail "$data holds a member of Quorate already: move $data/member aside"
+    crictl inspecti "$repository/etcd:$tag" >/dev/null 2>&1 || crictl pull "$repository/etcd:$tag" >/dev/null ||
+        fail "this host cannot get $repository/etcd:$tag: build the Containerfile's target etcd, and push it under that name"
+    [ -d "$data" ] || install -d -m 700 "$data"
+    needed_kib=$(du -sk $source/member | cut -f 1)
+    can_rename || [ "$needed_kib" -lt "$(df -k --output=avail "$data" | tail -n 1)" ] ||
+        fail "$data has no room for a copy of $source, $needed_kib KiB: delete etcd's old $data/member, or enlarge the disk"
+}
+
+# A renamed directory goes on with its history in the backups, and a copy begins a new one.
+move_data() {
+    [ ! -e "$data/member" ] || mv -T "$data/member" "$(mktemp -d "$data/.before-quorate-XXXXXX")/member"
+    if can_rename; then
+        mv -T $source/member "$data/member"
+    else
+        rm -rf "$data/.arriving"
+        cp -a $source/member "$data/.arriving"
+        sync -f "$data"
+        mv -T "$data/.arriving" "$data/member"
+    fi
+    sync "$data" $source
+}
+
+if [ -e $manifests/quorate.json ]; then
+    check_settings
+    check_host
+    [ -n "$(./member running)" ] || fail "the member does not run: start it first"
+    ./member may-stop
+    check_cluster_configuration
+    install -d $retired
+    mv $manifests/quorate.json $retired/
+    sync $retired /etc/quorate $manifests
+fi
+[ -e $retired/quorate.json ] || fail "this host has no pod of a move from etcd"
+# A container that the kubelet still restarts finds no configuration, and the hook no longer reaches the pod etcd.
+for file in /etc/quorate/quorate.yaml /etc/quorate/etcd /etc/kubernetes/etcd.yaml.stopped-by-quorate; do
+    [ ! -e $file ] || mv $file $retired/
+done
+./member stop
+[ -e "$data/member/quorate" ] || move_data
+if [ ! -e $manifests/etcd.yaml ]; then
+    install -m 644 /etc/quorate/backup.pub "$recipients"
+    [ ! -e etcd-quorate+strategic.json ] || install -D -m 644 -t /etc/kubernetes/patches etcd-quorate+strategic.json
+    # The kubelet skips names that begin with a dot.
+    install -m 600 etcd.yaml $manifests/.etcd.yaml
+    sync -f $manifests
+    mv $manifests/.etcd.yaml $manifests/etcd.yaml
+    sync $manifests
+fi
+
+# The manifest listens at both peer ports, so the member is reached before and after the update.
+export MEMBER_CONTAINER=etcd
+./member await
+id=$(./member ctl member list | awk -F ', ' -v name="$name" '$3 == name { print $1 }')
+./member ctl member update "$id" --peer-urls "$peer_url"
+./member await
+find $source -mindepth 1 -maxdepth 1 ! -name lost+found ! -name '.before-restore-*' -exec rm -rf {} +
