@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Whether the member drops the connection, once it has tried to tell the client why.
-    async fn is_closed(self) -> bool {
+    async fn gets_closed(self) -> bool {
         timeout(Duration::from_secs(3), self.served).await.is_ok()
     }
 
@@ -160,7 +160,7 @@ async fn whatever_a_connection_holds_counts_against_one_budget() {
         let member = Member::new(Limits { client_bytes_max: BUDGET_BYTES, ..Limits::default() });
         let modest = member.hear(&calls(1 << 20, 1, WATCH, &watch(b"k", 0))).await;
         let greedy = member.hear(&said).await;
-        assert!(greedy.is_closed().await && !modest.served.is_finished(), "{what}");
+        assert!(greedy.gets_closed().await && !modest.served.is_finished(), "{what}");
         assert_eq!(member.hits("client_bytes"), 1, "{what}");
         drop(modest);
         settle().await;
@@ -217,7 +217,7 @@ async fn pings_may_come_often_but_not_in_heaps() {
         assert!(client.say(&ping.repeat(2)).await);
     }
     client.say(&ping.repeat(100)).await;
-    assert!(client.is_closed().await);
+    assert!(client.gets_closed().await);
     assert_eq!(member.hits("frames"), 1);
 }
 
@@ -302,7 +302,7 @@ async fn a_connection_is_closed_after_too_many_malformed_calls() {
         assert!(!client.served.is_finished());
         client.say(&frame(HEADERS, END_HEADERS, stream, &malformed)).await;
     }
-    assert!(client.is_closed().await);
+    assert!(client.gets_closed().await);
     assert_eq!(member.hits("frames"), 1);
 }
 

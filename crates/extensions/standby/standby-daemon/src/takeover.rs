@@ -121,11 +121,12 @@ impl Listeners {
                 }
                 Err(error) => error,
             };
-            match &error {
-                ServeError::Listen { address, .. } if free.contains(address) => {
-                    free.retain(|other| socket_of(other) != socket_of(address));
-                }
-                _ => free.clear(),
+            if let ServeError::Listen { address, .. } = &error
+                && free.contains(address)
+            {
+                free.retain(|other| socket_of(other) != socket_of(address));
+            } else {
+                free.clear();
             }
             first_error.get_or_insert(error);
         }
