@@ -210,7 +210,7 @@ def check_image(binary, base, home):
         member.kill()
 
     run_block(block("etcd-image"), home / "packages", before=["unshare", "--net", *settings])
-    run(*buildah, "from", "--pull-never", "--name", "etcd", run(*buildah, "images", "--quiet", "registry.example/quorate/etcd"))
+    run(*buildah, "from", "--pull-never", "--name", "etcd", re.search(r"--tag (\S+)", block("etcd-image"))[1])
     tools = "id -u; cd /usr/local/bin; ./etcd --version; ./etcdctl version; ./etcdutl version"
     said = run(*apart, *buildah, "run", "etcd", "sh", "-ec", tools).splitlines()
     assert said[0] == "0" and {"etcd", "etcdctl", "etcdutl"} <= {line.split(" ")[0] for line in said}, said
