@@ -16,7 +16,7 @@ use quorate_node::Scope;
 use quorate_vfs::MemoryVfs;
 
 use crate::{
-    extensions::{check_command, check_rows},
+    extensions::{MissingExtension, check_command, check_rows, check_state},
     testing::{Cluster, MS, try_start},
 };
 
@@ -68,6 +68,16 @@ fn command_of_an_absent_extension_stops_the_member_by_name() {
         let error = (0..100).find_map(|_| cluster.members[0].apply.round().err()).unwrap();
         assert!(format!("{error:#}").contains(name), "{error:#}");
     }
+}
+
+#[test]
+fn state_with_a_chain_or_sites_needs_their_mode() {
+    let plain = ServerConfig::default();
+    assert_eq!(check_state(&plain, false, false), Ok(()));
+    assert_eq!(check_state(&plain, true, false), Err(MissingExtension::Accountable));
+    assert_eq!(check_state(&plain, false, true), Err(MissingExtension::Sites));
+    let both = ServerConfig { is_accountable: true, site_rules: Some(RULES), ..plain };
+    assert_eq!(check_state(&both, true, true), Ok(()));
 }
 
 #[test]
