@@ -40,7 +40,7 @@ const SAMPLED_BATCHES: u32 = 16;
 #[derive(Default)]
 pub(crate) struct PrefetchGauge {
     credit: AtomicU32,
-    batches: AtomicU32,
+    batches_to_skip: AtomicU32,
 }
 
 impl PrefetchGauge {
@@ -51,12 +51,17 @@ impl PrefetchGauge {
             return;
         }
         let mut credit = self.credit.load(Relaxed);
-        if credit == 0 && !self.batches.fetch_add(1, Relaxed).is_multiple_of(SAMPLED_BATCHES) {
-            return;
+        if credit == 0
+            && let Some(left) = self.batches_to_skip.load(Relaxed).checked_sub(1)
+        {
+            return self.batches_to_skip.store(left, Relaxed);
         }
         for was_needed in prefetches {
             credit = if was_needed { NEEDLESS_MAX } else { credit.saturating_sub(1) };
             if credit == 0 {
+                // Only here, so that an empty batch leaves its turn to the next. Callers that
+                // alternate between empty and full batches could otherwise miss every sample.
+                self.batches_to_skip.store(SAMPLED_BATCHES - 1, Relaxed);
                 break;
             }
         }
@@ -257,5 +262,19 @@ mod tests {
         assert_eq!(tried(2 * SAMPLED_BATCHES, false), 2);
         assert_eq!(tried(3, true), 300);
         assert_eq!(tried(3, false), NEEDLESS_MAX);
+    }
+
+    /// A watch that catches up announces nothing for its stream, and then its history.
+    #[test]
+    fn prefetching_starts_although_every_other_batch_is_empty() {
+        for earlier in 0..SAMPLED_BATCHES {
+            let (gauge, mut tried) = (PrefetchGauge::default(), 0);
+            (0..earlier).for_each(|_| gauge.run([false].into_iter()));
+            for _ in 0..SAMPLED_BATCHES {
+                gauge.run(std::iter::empty());
+                gauge.run(std::iter::repeat_n(true, 100).inspect(|_| tried += 1));
+            }
+            assert!(tried >= 50 * SAMPLED_BATCHES, "{earlier}: {tried}");
+        }
     }
 }
