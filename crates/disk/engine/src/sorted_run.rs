@@ -183,6 +183,9 @@ impl SortedRun {
 
     fn within(&self, range: KeyBounds<'_>) -> &[Slot] {
         let (low, high) = range;
+        if (low, high) == (Bound::Unbounded, Bound::Unbounded) {
+            return &self.slots;
+        }
         let is_before = |slot: &Slot| match low {
             Bound::Included(low) => self.key(slot) < low,
             Bound::Excluded(low) => self.key(slot) <= low,

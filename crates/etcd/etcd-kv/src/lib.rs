@@ -9,7 +9,7 @@
 //!
 //! | Module | Topic |
 //! |---|---|
-//! | `command`, [`check`], `cost` | a command: its encoding, its validation, the estimate of its work |
+//! | `command`, `wire`, [`check`], `cost` | a command: its encoding, its validation, the estimate of its work |
 //! | `store` | [`Store`], the single writer, and what it keeps in memory |
 //! | `layers` | each optional feature, as a layer around `apply` |
 //! | `apply`, `txn`, `lease` | a run of entries in the plain key space |
@@ -53,6 +53,7 @@ mod store;
 pub mod transfer;
 mod txn;
 pub mod watch;
+mod wire;
 
 pub use apply::cut_reply::{CutReply, LongReply};
 pub use apply::deletion::Deletions;

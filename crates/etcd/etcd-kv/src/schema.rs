@@ -31,11 +31,14 @@
 use std::{borrow::Cow, fmt::Write as _, ops::Deref};
 
 use bytes::{Buf, Bytes};
-use prost::encoding::{self, WireType, decode_varint, encode_key, encode_varint};
+use prost::encoding::decode_varint;
 use quorate_engine::Table;
 use quorate_etcd_proto::mvccpb::KeyValue;
 
-use crate::{Applied, Error};
+use crate::{
+    Applied, Error,
+    wire::{push_integer, push_length, push_varint},
+};
 
 quorate_engine::replicated_tables! {
     /// Every table of the key space, as a snapshot must carry them.
@@ -189,28 +192,33 @@ pub(crate) fn change_bytes(key: &[u8], value: &[u8]) -> u64 {
 
 /// The value of a `rev` row in three parts, so that the pair's value is not copied to encode it.
 pub(crate) fn pair_parts<'a>(pair: &'a KeyValue, scratch: &'a mut Vec<u8>) -> [&'a [u8]; 3] {
-    let length = |tag, bytes: &[u8], out: &mut Vec<u8>| {
-        if !bytes.is_empty() {
-            encode_key(tag, WireType::LengthDelimited, out);
-            encode_varint(bytes.len() as u64, out);
-        }
-    };
-    let number = |tag, number: i64, out: &mut Vec<u8>| {
-        if number != 0 {
-            encoding::int64::encode(tag, &number, out);
-        }
-    };
     scratch.clear();
-    length(1, &pair.key, scratch);
-    scratch.extend_from_slice(&pair.key);
-    number(2, pair.create_revision, scratch);
-    number(3, pair.mod_revision, scratch);
-    number(4, pair.version, scratch);
-    length(5, &pair.value, scratch);
+    push_pair_head(pair, scratch);
     let head_bytes = scratch.len();
-    number(6, pair.lease, scratch);
+    push_integer(6, pair.lease, scratch);
     let (head, tail) = scratch.split_at(head_bytes);
     [head, &pair.value, tail]
+}
+
+/// Appends the encoded pair.
+pub(crate) fn push_pair(pair: &KeyValue, out: &mut Vec<u8>) {
+    push_pair_head(pair, out);
+    out.extend_from_slice(&pair.value);
+    push_integer(6, pair.lease, out);
+}
+
+/// Appends all of an encoded pair that precedes the bytes of its value.
+fn push_pair_head(pair: &KeyValue, out: &mut Vec<u8>) {
+    if !pair.key.is_empty() {
+        push_length(1, pair.key.len(), out);
+        out.extend_from_slice(&pair.key);
+    }
+    push_integer(2, pair.create_revision, out);
+    push_integer(3, pair.mod_revision, out);
+    push_integer(4, pair.version, out);
+    if !pair.value.is_empty() {
+        push_length(5, pair.value.len(), out);
+    }
 }
 
 /// The position of a change in history.
@@ -286,22 +294,19 @@ pub(crate) struct KeyOnly {
 
 impl State {
     pub(crate) fn encode(&self) -> Bytes {
-        prost::Message::encode_to_vec(&self.record()).into()
+        let mut encoded = Vec::new();
+        self.encode_into(&mut encoded);
+        encoded.into()
     }
 
+    /// Appends a [`StateRecord`].
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
-        prost::Message::encode_raw(&self.record(), out);
-    }
-
-    fn record(&self) -> StateRecord {
-        StateRecord {
-            applied_index: self.applied.index,
-            applied_term: self.applied.term,
-            revision: self.revision,
-            compact_revision: self.compact_revision,
-            purge_target: self.purge_target,
-            purge_main: self.purge_next.main,
-            purge_sub: self.purge_next.sub,
+        let Self { applied, revision, compact_revision, purge_target, purge_next } = *self;
+        let [index, term] = [applied.index, applied.term].map(u64::cast_signed);
+        let Rev { main, sub } = purge_next;
+        let fields = [index, term, revision, compact_revision, purge_target, main, sub.into()];
+        for (number, value) in (1..).zip(fields) {
+            push_integer(number, value, out);
         }
     }
 
@@ -344,14 +349,14 @@ impl KeyMeta {
 
     pub(crate) fn encode_into(&self, author: &[u8], out: &mut Vec<u8>) {
         out.push(if self.tombstone { TOMBSTONE_FLAG } else { 0 });
-        encode_varint(u64::from(self.rev.sub), out);
+        push_varint(u64::from(self.rev.sub), out);
         if !self.tombstone {
             for field in [self.create_revision, self.version, self.lease] {
-                encode_varint(field.cast_unsigned(), out);
+                push_varint(field.cast_unsigned(), out);
             }
         }
         if !self.tombstone || !author.is_empty() {
-            encode_varint(self.pair_bytes as u64, out);
+            push_varint(self.pair_bytes as u64, out);
         }
         out.extend_from_slice(author);
     }

@@ -203,6 +203,10 @@ impl History for CachedHistory<'_> {
         disk_wait::before_wait().map_err(|source| ReadError::Store(refused(source).into()))
     }
 
+    fn prefetch_places(&self, changes: &mut dyn Iterator<Item = &KeyValue>) {
+        self.reader.prefetch_places(changes);
+    }
+
     fn prefetch_previous(
         &self,
         changes: &mut dyn Iterator<Item = (&KeyValue, Option<Predecessor>)>,

@@ -98,6 +98,9 @@ pub(crate) struct Change<'r> {
     /// The bytes of keys that deletions of ranges and leases may still add to `made`.
     key_room: usize,
     reply: &'r mut ReplyRoom,
+    /// The command compares before it writes. Such keys are swapped again, usually under a watch
+    /// that wants the previous value, so the first value that it puts is cached.
+    pub(crate) is_swap: bool,
 }
 
 impl<'r> Change<'r> {
@@ -119,6 +122,7 @@ impl<'r> Change<'r> {
             compact_revision: state.compact_revision,
             made: RevisionEvents::new(state.revision + 1, Vec::new()),
             reply,
+            is_swap: false,
         }
     }
 
@@ -373,9 +377,20 @@ impl<'r> Change<'r> {
             tombstone: false,
             pair_bytes: kv.encoded_len(),
         };
-        self.write(&kv, meta, old);
+        let replaced_value = self.write(&kv, meta, old);
+        if rev.sub == 0 {
+            self.made.replaced_value =
+                replaced_value.filter(|_| old.map(|it| it.lease) == Some(lease));
+        }
         let event = Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None };
         self.made.push(event, old.map(predecessor));
+        if cfg!(debug_assertions)
+            && self.known.limits.cross_checks
+            && let Some((pair, old)) = self.made.replaced(rev.sub as usize).zip(old)
+            && let Ok(stored) = self.read_view().load(old)
+        {
+            debug_assert_eq!(pair, stored, "a cached previous value");
+        }
     }
 
     /// Deletes a key that is alive. The next put of it starts at version 1
@@ -387,8 +402,9 @@ impl<'r> Change<'r> {
         kv
     }
 
-    /// Writes a change that replaces the live version `old`.
-    fn write(&mut self, pair: &KeyValue, meta: KeyMeta, old: Option<KeyMeta>) {
+    /// Writes a change that replaces the live version `old`. Returns the value of that, if it was
+    /// cached.
+    fn write(&mut self, pair: &KeyValue, meta: KeyMeta, old: Option<KeyMeta>) -> Option<Bytes> {
         let Known { scratch, coming_bytes, caches, author, .. } = self.known;
         let parts = schema::pair_parts(pair, scratch);
         *coming_bytes = coming_bytes.saturating_sub(meta.pair_bytes);
@@ -400,11 +416,13 @@ impl<'r> Change<'r> {
         meta.encode_into(author, scratch);
         let (index_key, entry) = scratch.split_at(key_bytes);
         self.staged.put(IDX, index_key, entry);
-        caches.keys.set(&pair.key, meta, old.map(|old| old.rev));
         let more_keys = i64::from(!meta.tombstone) - i64::from(old.is_some());
         if more_keys != 0 {
             caches.counts.changed(index_key, meta.rev.main, more_keys);
         }
+        let is_cached = self.is_swap && meta.rev.sub == 0 && !meta.tombstone;
+        let value = is_cached.then_some(&*pair.value);
+        caches.keys.replace(&pair.key, meta, old.map(|old| old.rev), value)
     }
 
     /// Detaches the key from its old lease and attaches it to the new one; 0 is none

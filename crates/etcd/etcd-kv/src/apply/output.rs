@@ -92,12 +92,15 @@ pub struct RevisionEvents {
     /// The predecessors that apply has found, by the position of their event. The first is apart,
     /// so that a revision with one event allocates nothing for it.
     predecessors: (Option<Predecessor>, Vec<Option<Predecessor>>),
+    /// The value that the first event has replaced, if apply had it in memory. That event is then a
+    /// put which has kept the key's lease.
+    pub(crate) replaced_value: Option<bytes::Bytes>,
 }
 
 /// Predecessors only save a search, and a revision that is read from history has none.
 impl PartialEq for RevisionEvents {
     fn eq(&self, other: &Self) -> bool {
-        let Self { revision, events, unlisted, predecessors: _ } = self;
+        let Self { revision, events, unlisted, predecessors: _, replaced_value: _ } = self;
         (revision, events, unlisted) == (&other.revision, &other.events, &other.unlisted)
     }
 }
@@ -105,7 +108,13 @@ impl PartialEq for RevisionEvents {
 impl RevisionEvents {
     /// A revision with all its events.
     pub fn new(revision: i64, events: Vec<mvccpb::Event>) -> Self {
-        Self { revision, events, unlisted: Deletions::default(), predecessors: (None, Vec::new()) }
+        Self {
+            revision,
+            events,
+            unlisted: Deletions::default(),
+            predecessors: (None, Vec::new()),
+            replaced_value: None,
+        }
     }
 
     /// Adds an event, which replaces `predecessor`.
@@ -126,6 +135,20 @@ impl RevisionEvents {
     pub fn predecessor(&self, at: usize) -> Option<Predecessor> {
         let (first, later) = &self.predecessors;
         at.checked_sub(1).map_or(*first, |nth| *later.get(nth)?)
+    }
+
+    /// The pair that the event at `at` has replaced, if it is known without a read.
+    pub(crate) fn replaced(&self, at: usize) -> Option<mvccpb::KeyValue> {
+        let value = self.replaced_value.as_ref().filter(|_| at == 0)?;
+        let pair = self.events.first()?.kv.as_ref()?;
+        Some(mvccpb::KeyValue {
+            key: pair.key.clone(),
+            create_revision: pair.create_revision,
+            mod_revision: self.predecessor(0)?.main,
+            version: pair.version - 1,
+            value: value.clone(),
+            lease: pair.lease,
+        })
     }
 
     /// The number of keys that it changes.

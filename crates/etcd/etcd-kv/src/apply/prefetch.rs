@@ -13,15 +13,34 @@ use crate::{
 
 /// The entries whose keys are named at once.
 pub(crate) const PREFETCHED_ENTRIES: usize = 64;
+/// A shorter command has too few keys to be worth parsing, if it is applied alone.
+const LONE_COMMAND_BYTES: usize = 1 << 10;
 /// The most keys that are named at once.
 const PREFETCHED_KEYS_MAX: usize = 512;
 
 /// Names the keys of `entries`. They are parsed only as far as the engine asks.
 pub(crate) fn index_of(view: &dyn View, entries: &[Committed<'_>]) {
+    if let [only] = entries
+        && only.command.is_none_or(|command| command.len() < LONE_COMMAND_BYTES)
+    {
+        return;
+    }
     let keys = entries.iter().filter_map(|entry| entry.command).flat_map(written_keys);
     let newest = |key| schema::index_key(schema::index_prefix(key), i64::MAX);
     // The first is read next in any case.
     view.prefetch(IDX, &mut keys.skip(1).take(PREFETCHED_KEYS_MAX).map(newest));
+}
+
+/// Names the index entries that tell which values these changes have replaced, unless the cache
+/// does.
+pub(crate) fn places_before(
+    read_view: &ReadView<'_>,
+    changes: &mut dyn Iterator<Item = &KeyValue>,
+) {
+    let unknown = changes.filter(|kv| !read_view.is_resident(&kv.key, kv.mod_revision - 1));
+    let entry =
+        |kv: &KeyValue| schema::index_key(schema::index_prefix(&kv.key), kv.mod_revision - 1);
+    read_view.view.prefetch(IDX, &mut unknown.map(entry));
 }
 
 /// Names the values that these changes have replaced.

@@ -11,8 +11,9 @@
 //! readers. Whatever replaces the history, as a snapshot does, begins a new cache; earlier readers
 //! keep the old one.
 //!
-//! Only readers add values, at the second read of a version. So writes copy nothing here, and data
-//! that is not read again takes no memory for its values. No result depends on the contents.
+//! Keys and values have a bound each, so that values never displace the keys that every write looks
+//! up. Readers add a value at the second read of a version, and the writer only the small value of
+//! a swap. So data that is not used again takes little memory. No result depends on the contents.
 
 mod shard;
 #[cfg(test)]
@@ -35,6 +36,8 @@ use crate::schema::{KeyMeta, Rev};
 const KEY_BYTES_MAX: usize = 512;
 /// Longer values are not cached: the engine shares them without a copy.
 const VALUE_BYTES_MAX: usize = 16 << 10;
+/// The writer caches no longer value. A node's lease in Kubernetes has half as much.
+const WRITTEN_VALUE_BYTES_MAX: usize = 1 << 10;
 /// Threads rarely meet at one of so many locks, and a shard grows in short steps.
 const SHARDS: usize = 64;
 
@@ -53,23 +56,35 @@ pub(crate) enum Cached {
     Unknown,
 }
 
+/// The bounds of a cache or a shard, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CacheBounds {
+    pub(crate) keys: usize,
+    pub(crate) values: usize,
+}
+
 pub(crate) struct KeyCache {
     shards: Box<[Mutex<Shard>]>,
-    bytes_max: AtomicUsize,
+    key_bytes_max: AtomicUsize,
+    value_bytes_max: AtomicUsize,
 }
 
 impl KeyCache {
     /// An empty cache for a store at `revision`.
-    pub(crate) fn new(revision: i64, bytes_max: usize) -> Self {
+    pub(crate) fn new(revision: i64, bounds: CacheBounds) -> Self {
         let shards = (0..SHARDS).map(|_| Mutex::new(Shard::new(revision))).collect();
-        Self { shards, bytes_max: bytes_max.into() }
+        Self { shards, key_bytes_max: bounds.keys.into(), value_bytes_max: bounds.values.into() }
     }
 
-    /// Sets the bound. A cache that is above it shrinks as keys come in.
-    pub(crate) fn resize(&self, bytes_max: usize) {
-        // A store would take the cache line from every reader.
-        if self.bytes_max.load(Relaxed) != bytes_max {
-            self.bytes_max.store(bytes_max, Relaxed);
+    /// Sets the bounds. A cache that is above them shrinks as keys and values come in.
+    pub(crate) fn resize(&self, bounds: CacheBounds) {
+        for (bound, bytes) in
+            [(&self.key_bytes_max, bounds.keys), (&self.value_bytes_max, bounds.values)]
+        {
+            // A store would take the cache line from every reader.
+            if bound.load(Relaxed) != bytes {
+                bound.store(bytes, Relaxed);
+            }
         }
     }
 
@@ -96,15 +111,29 @@ impl KeyCache {
     /// Records the newest change of `key`, for the writer. `previous` is the put that it replaces,
     /// if that is known.
     pub(crate) fn set(&self, key: &[u8], meta: KeyMeta, previous: Option<Rev>) {
-        if let Some((mut shard, hash)) = self.shard(key) {
-            shard.set(key, hash, meta, previous, self.shard_bytes());
+        self.replace(key, meta, previous, None);
+    }
+
+    /// The same, and offers the new `value`. Returns the value of `previous`, if it was cached.
+    pub(crate) fn replace(
+        &self,
+        key: &[u8],
+        meta: KeyMeta,
+        previous: Option<Rev>,
+        value: Option<&[u8]>,
+    ) -> Option<Bytes> {
+        let ((mut shard, hash), bounds) = (self.shard(key)?, self.shard_bounds());
+        let replaced = shard.set(key, hash, meta, previous, bounds.keys);
+        if let Some(value) = value.filter(|it| it.len() <= WRITTEN_VALUE_BYTES_MAX) {
+            shard.offer_value(key, hash, meta.rev, value, bounds.values);
         }
+        replaced
     }
 
     /// Offers the last change of `key` that a reader found at `revision`.
     pub(crate) fn offer(&self, key: &[u8], meta: KeyMeta, revision: i64) {
         if let Some((mut shard, hash)) = self.shard(key) {
-            shard.offer(key, hash, meta, revision, self.shard_bytes());
+            shard.offer(key, hash, meta, revision, self.shard_bounds().keys);
         }
     }
 
@@ -112,7 +141,7 @@ impl KeyCache {
     pub(crate) fn offer_value(&self, key: &[u8], rev: Rev, value: &[u8]) {
         if let Some((mut shard, hash)) = self.shard(key).filter(|_| value.len() <= VALUE_BYTES_MAX)
         {
-            shard.offer_value(key, hash, rev, value, self.shard_bytes());
+            shard.offer_value(key, hash, rev, value, self.shard_bounds().values);
         }
     }
 
@@ -131,8 +160,9 @@ impl KeyCache {
         }
     }
 
-    fn shard_bytes(&self) -> usize {
-        self.bytes_max.load(Relaxed) / SHARDS
+    fn shard_bounds(&self) -> CacheBounds {
+        let share = |bound: &AtomicUsize| bound.load(Relaxed) / SHARDS;
+        CacheBounds { keys: share(&self.key_bytes_max), values: share(&self.value_bytes_max) }
     }
 
     /// The shard of a cacheable key, and the key's hash in it.
@@ -144,7 +174,7 @@ impl KeyCache {
 
 impl fmt::Debug for KeyCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyCache").field("bytes_max", &self.bytes_max).finish_non_exhaustive()
+        f.debug_struct("KeyCache").field("shard", &self.shard_bounds()).finish_non_exhaustive()
     }
 }
 

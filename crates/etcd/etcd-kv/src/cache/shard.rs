@@ -87,7 +87,11 @@ pub(super) struct Shard {
     entries: Vec<Entry>,
     /// The next candidate for eviction.
     hand: usize,
+    /// The same for dropping only a value.
+    value_hand: usize,
+    /// The memory of the entries, without their values.
     pub(super) bytes: usize,
+    pub(super) value_bytes: usize,
     /// No key without an entry has changed after this revision.
     forgotten: i64,
     /// The offers since it first was full.
@@ -96,7 +100,16 @@ pub(super) struct Shard {
 
 impl Shard {
     pub(super) fn new(forgotten: i64) -> Self {
-        Self { sets: Vec::new(), entries: Vec::new(), hand: 0, bytes: 0, forgotten, offers: 0 }
+        Self {
+            sets: Vec::new(),
+            entries: Vec::new(),
+            hand: 0,
+            value_hand: 0,
+            bytes: 0,
+            value_bytes: 0,
+            forgotten,
+            offers: 0,
+        }
     }
 
     /// The entry of `key`, which now counts as used.
@@ -106,6 +119,7 @@ impl Shard {
         Some(entry)
     }
 
+    /// Returns the value of `previous`, if the entry had it.
     pub(super) fn set(
         &mut self,
         key: &[u8],
@@ -113,17 +127,18 @@ impl Shard {
         meta: KeyMeta,
         previous: Option<Rev>,
         bytes_max: usize,
-    ) {
+    ) -> Option<Bytes> {
         if let Some(entry) = self.find(key, hash) {
+            let was_previous = previous == Some(entry.meta.rev);
             (entry.meta, entry.previous, entry.was_read) = (meta, previous, false);
             let old = entry.value.take();
-            self.bytes -= value_bytes(old.as_deref());
-        } else {
-            let (key, value) = (Key::new(key), None);
-            let entry =
-                Entry { key, hash, meta, previous, value, was_read: false, was_used: false };
-            self.insert(entry, bytes_max);
+            self.value_bytes -= value_bytes(old.as_deref());
+            return old.filter(|_| was_previous);
         }
+        let (key, value) = (Key::new(key), None);
+        let entry = Entry { key, hash, meta, previous, value, was_read: false, was_used: false };
+        self.insert(entry, bytes_max);
+        None
     }
 
     pub(super) fn offer(
@@ -135,7 +150,7 @@ impl Shard {
         bytes_max: usize,
     ) {
         let is_newest = self.forgotten <= revision && self.find(key, hash).is_none();
-        if is_newest && self.admits(entry_bytes(key), bytes_max) {
+        if is_newest && self.admits(self.bytes + entry_bytes(key), bytes_max) {
             let (key, previous, value) = (Key::new(key), None, None);
             let entry = Entry { key, hash, meta, previous, value, was_read: true, was_used: false };
             self.insert(entry, bytes_max);
@@ -152,14 +167,14 @@ impl Shard {
     ) {
         let bytes = value_bytes(Some(value));
         if bytes <= bytes_max / 4
-            && self.admits(bytes, bytes_max)
+            && self.admits(self.value_bytes + bytes, bytes_max)
             && let Some(entry) = self.find(key, hash)
             && entry.meta.rev == rev
             && entry.value.is_none()
         {
             entry.value = Some(Bytes::copy_from_slice(value));
-            self.bytes += bytes;
-            self.shrink_to(bytes_max);
+            self.value_bytes += bytes;
+            self.drop_values(bytes_max);
         }
     }
 
@@ -170,8 +185,9 @@ impl Shard {
         }
     }
 
+    /// Whether to take an offer with which it would hold `bytes`.
     fn admits(&mut self, bytes: usize, bytes_max: usize) -> bool {
-        if self.bytes + bytes <= bytes_max {
+        if bytes <= bytes_max {
             return true;
         }
         self.offers = self.offers.wrapping_add(1);
@@ -245,16 +261,29 @@ impl Shard {
             // After an eviction, this passes the newest entry, which has taken the free position.
             self.hand = nth + 1;
         }
-        // Values may have taken the place of many entries.
+        // The bound may have fallen.
         if self.entries.capacity() > self.entries.len() * 3 / 2 + 4 {
             self.entries.shrink_to(self.entries.len() + 2);
+        }
+    }
+
+    /// Drops values in turn, down to `bytes`. Their keys stay.
+    fn drop_values(&mut self, bytes: usize) {
+        while self.value_bytes > bytes {
+            let nth = if self.value_hand < self.entries.len() { self.value_hand } else { 0 };
+            let Some(entry) = self.entries.get_mut(nth) else { break };
+            if entry.value.is_some() && !std::mem::take(&mut entry.was_used) {
+                self.value_bytes -= value_bytes(entry.value.take().as_deref());
+            }
+            self.value_hand = nth + 1;
         }
     }
 
     fn evict(&mut self, nth: usize) {
         let Entry { key, hash, meta, value, .. } = self.entries.swap_remove(nth);
         self.forgotten = self.forgotten.max(meta.rev.main);
-        self.bytes -= entry_bytes(key.bytes()) + value_bytes(value.as_deref());
+        self.bytes -= entry_bytes(key.bytes());
+        self.value_bytes -= value_bytes(value.as_deref());
         self.change_way(hash, Way::new(hash, nth), Way::FREE);
         if let Some(moved) = self.entries.get(nth).map(|moved| moved.hash) {
             self.change_way(moved, Way::new(moved, self.entries.len()), Way::new(moved, nth));

@@ -4,15 +4,23 @@ fn put_at(main: i64) -> KeyMeta {
     KeyMeta { rev: Rev { main, sub: 0 }, tombstone: false, ..KeyMeta::ABSENT }
 }
 
+fn cache_of(keys: usize, values: usize) -> KeyCache {
+    KeyCache::new(1, CacheBounds { keys, values })
+}
+
 fn held_bytes(cache: &KeyCache) -> usize {
     cache.shards.iter().map(|shard| lock(shard).bytes).sum()
+}
+
+fn value_bytes(cache: &KeyCache) -> usize {
+    cache.shards.iter().map(|shard| lock(shard).value_bytes).sum()
 }
 
 /// Readers at older revisions offer what they see, while the writer changes and evicts keys.
 #[test]
 fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
     const BYTES_MAX: usize = 256 << 10;
-    let (cache, mut history) = (KeyCache::new(1, BYTES_MAX), vec![vec![1]; 1_500]);
+    let (cache, mut history) = (cache_of(BYTES_MAX, BYTES_MAX / 8), vec![vec![1]; 1_500]);
     let draw = |seed: i64| usize::try_from(hash(&seed.to_be_bytes()) % 1_500).unwrap();
     let key = |number: usize| format!("{number:0width$}", width = 4 + number % 100).into_bytes();
     let (mut metas, mut values, mut previous) = (0, 0, 0);
@@ -47,6 +55,7 @@ fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
             cache.offer_value(&key(number), put_at(seen).rev, &seen.to_be_bytes());
         }
         assert!(main % 64 != 0 || held_bytes(&cache) <= BYTES_MAX);
+        assert!(main % 64 != 0 || value_bytes(&cache) <= BYTES_MAX / 8);
     }
     assert!(metas > 20_000 && values > 5_000 && previous > 500, "{metas} {values} {previous}");
     assert!(held_bytes(&cache) > BYTES_MAX * 3 / 4);
@@ -54,7 +63,7 @@ fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
 
 #[test]
 fn forgotten_key_leaves_the_others_and_is_not_revived_by_an_older_reader() {
-    let cache = KeyCache::new(1, 1 << 20);
+    let cache = cache_of(1 << 20, 0);
     let keys = || (0..500_u16).map(u16::to_be_bytes);
     keys().for_each(|key| cache.set(&key, put_at(2), None));
     keys().skip(250).for_each(|key| cache.forget(&key, 3));
@@ -76,7 +85,7 @@ fn keys_with_one_hash_evict_each_other() {
 
 #[test]
 fn long_keys_and_values_are_not_cached() {
-    let (cache, meta) = (KeyCache::new(1, 64 << 20), put_at(2));
+    let (cache, meta) = (cache_of(64 << 20, 64 << 20), put_at(2));
     let long = vec![b'k'; KEY_BYTES_MAX + 1];
     cache.set(&long, meta, None);
     assert_eq!(cache.newest(&long), None);
@@ -85,4 +94,28 @@ fn long_keys_and_values_are_not_cached() {
     for wants_value in [false, true] {
         assert_eq!(cache.at(b"k", 2, true), Cached::Newest { meta, value: None, wants_value });
     }
+}
+
+#[test]
+fn values_beyond_their_bound_displace_no_key() {
+    const VALUE_BYTES: usize = 256 << 10;
+    let (cache, keys) = (cache_of(8 << 20, VALUE_BYTES), || (0..2_000_u16).map(u16::to_be_bytes));
+    keys().for_each(|key| drop(cache.replace(&key, put_at(2), None, Some(&[0; 500]))));
+    assert!((VALUE_BYTES / 2..=VALUE_BYTES).contains(&value_bytes(&cache)));
+    // A full set of the index evicts a few in any case.
+    assert!(keys().filter(|key| cache.newest(key).is_some()).count() > 1_980);
+}
+
+#[test]
+fn writer_gets_back_only_the_small_value_that_it_replaces() {
+    let cache = cache_of(1 << 20, 1 << 20);
+    let replace = |main, previous, bytes| {
+        let value = vec![0; bytes];
+        let old = cache.replace(b"k", put_at(main), Some(put_at(previous).rev), Some(&value));
+        old.map(|it| it.len())
+    };
+    assert_eq!(replace(2, 1, WRITTEN_VALUE_BYTES_MAX), None);
+    assert_eq!(replace(3, 2, WRITTEN_VALUE_BYTES_MAX + 1), Some(WRITTEN_VALUE_BYTES_MAX));
+    assert_eq!(replace(4, 3, 1), None);
+    assert_eq!(replace(5, 3, 1), None, "the cached value is that of revision 4");
 }

@@ -10,10 +10,10 @@
 use core::net::{IpAddr, SocketAddr};
 
 use bytes::{Buf, BufMut};
-use prost::encoding::{
-    WireType, decode_key, decode_varint, encode_key, encode_varint, encoded_len_varint,
-};
+use prost::encoding::{WireType, decode_varint, encode_varint, encoded_len_varint};
 use quorate_etcd_proto::inspect::Author;
+
+use crate::wire;
 
 /// A user's name is cut to this length.
 const AUTHOR_USER_BYTES_MAX: usize = 128;
@@ -21,8 +21,8 @@ const AUTHOR_USER_BYTES_MAX: usize = 128;
 const AUTHOR_BYTES_MAX: usize = 1 + 10 + 18 + AUTHOR_USER_BYTES_MAX;
 /// The same with the field's number and length.
 pub const AUTHOR_FIELD_BYTES_MAX: usize = 3 + 2 + AUTHOR_BYTES_MAX;
-/// The field's number in a command.
-const AUTHOR_TAG: u32 = 100_040;
+/// The start of the field in a command: number 100,040, with a length.
+const AUTHOR_KEY: [u8; 3] = [0xc2, 0xec, 0x30];
 
 const HAS_IPV4: u8 = 1;
 const HAS_IPV6: u8 = 2;
@@ -54,7 +54,7 @@ impl Requester<'_> {
     }
 
     fn write(&self, command: &mut impl BufMut) {
-        encode_key(AUTHOR_TAG, WireType::LengthDelimited, command);
+        command.put_slice(&AUTHOR_KEY);
         encode_varint(self.content_len() as u64, command);
         let ip = self.address.map(|it| it.ip().to_canonical());
         let family = ip.map_or(0, |ip| if ip.is_ipv4() { HAS_IPV4 } else { HAS_IPV6 });
@@ -92,15 +92,19 @@ pub fn split_author(encoded: &[u8]) -> (&[u8], &[u8]) {
         let mut rest = encoded.get(1..)?;
         loop {
             let start = encoded.len() - rest.len();
-            let (tag, wire_type) = decode_key(&mut rest).ok()?;
-            if wire_type != WireType::LengthDelimited {
-                return None;
-            }
-            let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
-            let content = rest.split_off(..length)?;
-            if rest.is_empty() {
-                let is_author = tag == AUTHOR_TAG && length <= AUTHOR_BYTES_MAX;
-                return encoded.get(..start).filter(|_| is_author).map(|it| (it, content));
+            if let Some(author) = rest.strip_prefix(&AUTHOR_KEY) {
+                rest = author;
+                let content = wire::delimited(&mut rest)?;
+                if rest.is_empty() {
+                    let is_author = content.len() <= AUTHOR_BYTES_MAX;
+                    return encoded.get(..start).filter(|_| is_author).map(|it| (it, content));
+                }
+            } else {
+                let key = u32::try_from(wire::varint(&mut rest)?).ok()?;
+                if key >> 3 == 0 || key & 7 != WireType::LengthDelimited as u32 {
+                    return None;
+                }
+                wire::delimited(&mut rest)?;
             }
         }
     };

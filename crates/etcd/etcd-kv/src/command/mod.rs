@@ -6,21 +6,22 @@
 //! keeps its decoder, since later builds replay the log. Format: `docs/formats/kv.md`.
 
 pub(crate) mod author;
-mod plain_put;
+mod plain;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::{
     Message,
-    encoding::{WireType, decode_varint, message, uint32},
+    encoding::{WireType, message, uint32},
 };
 use quorate_etcd_proto::etcdserverpb as pb;
 
-use self::plain_put::PlainPut;
+use self::plain::{PlainPut, PlainSwap};
 use crate::{
     Error, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY,
     FEATURE_LEVEL_STORES, MemberDirectories, MemberInfo, SettingChange, StoreCommand,
     auth::{AuthCommand, Caller},
     standby::StandbyCommand,
+    wire,
 };
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
@@ -149,17 +150,20 @@ struct SkimmedTxn {
     failure: Option<pb::RequestOp>,
 }
 
-/// Whether the encoded command has one field, a transaction of the first version.
-fn is_plain_txn(bytes: &[u8]) -> bool {
-    let Some(mut rest) = bytes.strip_prefix(&[COMMAND_VERSION_FIRST, TXN_KEY]) else {
-        return false;
-    };
-    decode_varint(&mut rest).is_ok_and(|length| length == rest.len() as u64)
+/// The content of an encoded command of the first version, if its one field begins with `key`.
+#[inline]
+fn only_field(bytes: &[u8], key: u8) -> Option<&[u8]> {
+    wire::only_field(bytes.strip_prefix(&[COMMAND_VERSION_FIRST])?, key)
 }
 
-/// The encoded command, if it is a plain put of the first version.
+#[inline]
 fn plain_put(bytes: &[u8]) -> Option<PlainPut<'_>> {
-    PlainPut::of(bytes.strip_prefix(&[COMMAND_VERSION_FIRST])?, PUT_KEY)
+    PlainPut::of(only_field(bytes, PUT_KEY)?)
+}
+
+#[inline]
+fn plain_swap(bytes: &[u8]) -> Option<PlainSwap<'_>> {
+    PlainSwap::of(only_field(bytes, TXN_KEY)?)
 }
 
 impl Command {
@@ -289,8 +293,10 @@ impl Command {
         let (alone, _) = crate::split_author(bytes);
         match bytes.first() {
             Some(version) if *version > COMMAND_VERSION => Some(*version),
-            _ if plain_put(alone).is_some() => Some(COMMAND_VERSION_FIRST),
-            _ if is_plain_txn(alone) => {
+            _ if plain_put(alone).is_some() || plain_swap(alone).is_some() => {
+                Some(COMMAND_VERSION_FIRST)
+            }
+            _ if only_field(alone, TXN_KEY).is_some() => {
                 SkimmedRecord::decode(bytes.slice(1..)).is_ok().then_some(COMMAND_VERSION_FIRST)
             }
             _ => Self::decode_shared(bytes).ok().filter(applies).map(|command| command.version()),
@@ -379,6 +385,10 @@ impl Command {
         let first = record.first().filter(|_| outer.start <= inner.start && inner.end <= outer.end);
         if let Some(put) = first.and_then(|_| plain_put(bytes)) {
             return Some(Ok(Self::Put(put.share(buffer))));
+        }
+        if let Some(swap) = first.and_then(|_| plain_swap(bytes)) {
+            swap.share(buffer, spare);
+            return Some(Ok(Self::Txn(std::mem::take(spare))));
         }
         let kind = match *first? {
             PUT_KEY | DELETE_RANGE_KEY => None,
@@ -565,6 +575,29 @@ mod tests {
             assert_eq!(plain_put(&put.encode()).is_some(), !prev_kv);
             assert_shortcuts_agree(&put.encode());
             assert_shortcuts_agree(&Command::By(Caller::certified("u"), put.into()).encode());
+        }
+    }
+
+    #[test]
+    fn shortcuts_agree_with_the_decoder_on_damaged_swaps() {
+        use pb::{compare::TargetUnion, request_op::Request};
+        let op = |request| pb::RequestOp { request: Some(request) };
+        for (revision, lease, gets) in [(0, 0, false), (70_000, 0, true), (-1, 300, true)] {
+            let put = pb::PutRequest { key: "p".into(), value: "v".into(), ..<_>::default() };
+            let get = pb::RangeRequest { key: "g".into(), ..<_>::default() };
+            let swap = Command::Txn(pb::TxnRequest {
+                compare: vec![pb::Compare {
+                    target: pb::compare::CompareTarget::Mod.into(),
+                    key: "c".into(),
+                    target_union: Some(TargetUnion::ModRevision(revision)),
+                    ..<_>::default()
+                }],
+                success: vec![op(Request::RequestPut(pb::PutRequest { lease, ..put }))],
+                failure: gets.then(|| op(Request::RequestRange(get))).into_iter().collect(),
+            });
+            assert!(plain_swap(&swap.encode()).is_some());
+            assert_shortcuts_agree(&swap.encode());
+            assert_shortcuts_agree(&Command::By(Caller::certified("u"), swap.into()).encode());
         }
     }
 

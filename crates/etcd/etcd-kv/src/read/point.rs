@@ -66,6 +66,12 @@ impl ReadView<'_> {
         Ok(Ok(Some(pair)))
     }
 
+    /// Whether the cache knows the place of that version.
+    pub(crate) fn is_resident(&self, key: &[u8], revision: i64) -> bool {
+        let at = |it: Resident<'_>| it.cache.at(key, revision.min(self.revision), false);
+        self.resident.map(at).is_some_and(|cached| cached != Cached::Unknown)
+    }
+
     /// The key in `rev` of that version.
     pub(crate) fn row_of(&self, key: &[u8], revision: i64) -> Result<Option<RevKey>, Error> {
         let meta = match self.cached(key, revision, false) {

@@ -48,7 +48,7 @@ impl Known {
     /// Empty caches for a store at `revision`.
     pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
         let caches = Caches {
-            keys: KeyCache::new(revision, limits.key_cache_bytes(0)),
+            keys: KeyCache::new(revision, limits.key_cache_bounds(0)),
             counts: KeyCounts::new(revision, limits.count_span_steps, limits.count_bytes_max),
             cross_checks: limits.cross_checks,
         };

@@ -19,6 +19,7 @@ use crate::{
         prefetch::{self, PREFETCHED_ENTRIES},
         run::{Finished, Run},
     },
+    cache::CacheBounds,
     layers::{Applier, Applying, LayerState, Stack},
     purge::{self, Purge, Removals},
     schema::{META, STATE_KEY, State},
@@ -26,10 +27,15 @@ use crate::{
 
 /// The bytes that a row of the history has beyond those of the command that put it, about.
 const ROW_OVERHEAD_BYTES: usize = 48;
-/// The cache of newest versions takes this fraction of the live data.
-const KEY_CACHE_SHARE: u64 = 16;
-/// It may have this size however little data there is, and takes only what its keys need.
+/// The cache of newest versions takes this fraction of the live data for keys. That holds them all
+/// unless their values are shorter than about 300 bytes.
+const CACHED_KEYS_SHARE: u64 = 2;
+/// And this fraction for values.
+const CACHED_VALUES_SHARE: u64 = 16;
+/// Either may have this size however little data there is, and takes only what it needs.
 const KEY_CACHE_BYTES_LEAST: usize = 8 << 20;
+/// Values take at most this fraction of [`StoreLimits::key_cache_bytes_max`], and keys the rest.
+const CACHED_VALUES_LIMIT_SHARE: usize = 4;
 
 /// Limits of a [`Store`]. No result depends on them; tests lower them so that they are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,10 +61,19 @@ pub struct StoreLimits {
 }
 
 impl StoreLimits {
-    /// The size of the cache of newest versions for `live_bytes` of data.
-    pub(crate) fn key_cache_bytes(&self, live_bytes: u64) -> usize {
-        let share = usize::try_from(live_bytes / KEY_CACHE_SHARE).unwrap_or(usize::MAX);
-        share.max(KEY_CACHE_BYTES_LEAST).min(self.key_cache_bytes_max)
+    /// The bounds of the cache of newest versions for `live_bytes` of data.
+    pub(crate) fn key_cache_bounds(&self, live_bytes: u64) -> CacheBounds {
+        // Whole mebibytes, so that the bounds rarely change.
+        let share = |divisor: u64| {
+            let bytes = (live_bytes / divisor) >> 20 << 20;
+            usize::try_from(bytes).unwrap_or(usize::MAX).max(KEY_CACHE_BYTES_LEAST)
+        };
+        let values_max = self.key_cache_bytes_max / CACHED_VALUES_LIMIT_SHARE;
+        let values = share(CACHED_VALUES_SHARE).min(values_max);
+        CacheBounds {
+            keys: share(CACHED_KEYS_SHARE).min(self.key_cache_bytes_max - values),
+            values,
+        }
     }
 }
 
@@ -70,7 +85,7 @@ impl Default for StoreLimits {
             deletion_part_bytes: 32 << 20,
             count_span_steps: 256,
             count_bytes_max: 8 << 20,
-            key_cache_bytes_max: 256 << 20,
+            key_cache_bytes_max: 320 << 20,
             cross_checks: true,
         }
     }
@@ -131,12 +146,10 @@ impl Store {
         Self { known: Known::new(self.state.revision, limits), ..self }
     }
 
-    /// Sizes the cache of newest versions for `live_bytes` of data: a sixteenth of it, at least
-    /// 8 MiB, and at most [`StoreLimits::key_cache_bytes_max`].
+    /// Sizes the cache of newest versions for `live_bytes` of data: half of it for keys and a
+    /// sixteenth for values, and together at most [`StoreLimits::key_cache_bytes_max`].
     pub fn fit_cache(&self, live_bytes: u64) {
-        // Whole mebibytes, so that the bound rarely changes.
-        let live_bytes = live_bytes - live_bytes % (KEY_CACHE_SHARE << 20);
-        self.known.caches.keys.resize(self.known.limits.key_cache_bytes(live_bytes));
+        self.known.caches.keys.resize(self.known.limits.key_cache_bounds(live_bytes));
     }
 
     /// The last applied entry. The next one that [`Store::apply`] takes is the one after it.
@@ -429,5 +442,21 @@ impl Store {
     /// Returns the engine. Views stay valid.
     pub fn into_engine(self) -> Box<dyn Engine> {
         self.writer.engine
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_bounds_follow_the_data_up_to_their_limit() {
+        let mebibytes = |limits: StoreLimits, live: u64| {
+            let CacheBounds { keys, values } = limits.key_cache_bounds(live << 20);
+            (keys >> 20, values >> 20)
+        };
+        let usual = StoreLimits::default();
+        assert_eq!([0, 160, 100_000].map(|it| mebibytes(usual, it)), [(8, 8), (80, 10), (240, 80)]);
+        assert_eq!(mebibytes(StoreLimits { key_cache_bytes_max: 4 << 20, ..usual }, 160), (3, 1));
     }
 }

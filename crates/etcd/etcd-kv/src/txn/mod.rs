@@ -118,6 +118,7 @@ pub(crate) fn write(
     request: &mut pb::TxnRequest,
 ) -> Result<pb::TxnResponse, ReadError> {
     let succeeded = compare::all_hold(change, &request.compare)?;
+    change.is_swap = !request.compare.is_empty();
     let mut nested = Path::new();
     choose(change, branch(request, succeeded), &mut nested)?;
     let path = || std::iter::once(succeeded).chain(nested.iter().copied());

@@ -82,7 +82,7 @@ impl WatchStream {
                     }
                 }
             };
-            self.prefetch(history, responses, run.revisions.iter());
+            self.prefetch(history, responses, run.revisions.iter(), budget_bytes);
             let (through, goes_on) = self.deliver_run(responses, &run, budget_bytes)?;
             if through >= cursor {
                 self.advance_behind(through + 1);

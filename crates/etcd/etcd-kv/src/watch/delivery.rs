@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{ReadError, RevisionEvents};
 
-/// The events for which a poll prefetches the previous values; a few more than it usually sends.
-const PREFETCHED_EVENTS: usize = 16;
+/// The most events for which a poll prefetches the previous values.
+const PREFETCHED_EVENTS: usize = 256;
 /// A stream with more watchers prefetches nothing, since it would match each event twice.
 const PREFETCHING_WATCHERS_MAX: usize = 64;
 
@@ -92,7 +92,7 @@ impl WatchStream {
         let mut responses =
             Responses::new(history, &shared.encoded, self.limits, self.answers.drain(..));
         let share = if self.behind.is_empty() { budget_bytes } else { budget_bytes / 2 };
-        self.prefetch(history, &responses, self.feed.iter());
+        self.prefetch(history, &responses, self.feed.iter(), share);
         let outcome = self
             .feed_in_step(&mut responses, share)
             .and_then(|()| self.catch_up(history, &shared.keys, &mut responses, budget_bytes));
@@ -163,23 +163,36 @@ impl WatchStream {
         }
     }
 
-    /// Announces the previous values that the first events of `revisions` need.
+    /// Announces the previous values that the first events of `revisions` need, as many as fill
+    /// `budget_bytes` without them.
     pub(super) fn prefetch<'a, H: History + ?Sized>(
         &self,
         history: &H,
         responses: &Responses<'_, H>,
-        revisions: impl Iterator<Item = &'a Arc<RevisionEvents>>,
+        revisions: impl Iterator<Item = &'a Arc<RevisionEvents>> + Clone,
+        budget_bytes: usize,
     ) {
         if self.watchers.len() > PREFETCHING_WATCHERS_MAX
             || !self.watchers.values().any(|watcher| watcher.prev_kv)
         {
             return;
         }
-        let events = revisions.flat_map(|it| (0..it.events.len()).map(move |at| (it, at)));
+        let events = revisions.flat_map(|it| {
+            it.events
+                .iter()
+                .enumerate()
+                .filter_map(move |(at, event)| Some((it, at, event.kv.as_ref()?)))
+        });
+        let events = events.scan(0, move |bytes, event @ (_, _, pair)| {
+            let fits = *bytes < budget_bytes;
+            *bytes += pair.key.len() + pair.value.len();
+            fits.then_some(event)
+        });
         // The first is read next in any case.
-        let events = events.skip(1).take(PREFETCHED_EVENTS);
-        history.prefetch_previous(&mut events.filter_map(|(revision, at)| {
-            let pair = revision.events.get(at)?.kv.as_ref()?;
+        let mut read = events.skip(1).take(PREFETCHED_EVENTS).filter_map(|(revision, at, pair)| {
+            if at == 0 && revision.replaced_value.is_some() {
+                return None;
+            }
             let mut is_wanted = false;
             self.matching.visit(&pair.key, |id| {
                 is_wanted |= self.watchers.get(&id).is_some_and(|watcher| watcher.prev_kv);
@@ -187,7 +200,14 @@ impl WatchStream {
             let form = EventId::new(history, revision, at, is_wanted);
             let is_read = form.has_previous && responses.encoded.get(form).is_none();
             is_read.then(|| (pair, revision.predecessor(at)))
-        }));
+        });
+        // Only events from storage lack their predecessors' places.
+        if self.reads_history() {
+            let mut unplaced =
+                read.clone().filter_map(|(pair, place)| place.is_none().then_some(pair));
+            history.prefetch_places(&mut unplaced);
+        }
+        history.prefetch_previous(&mut read);
     }
 
     /// Delivers what was pulled to the watchers in step.

@@ -97,16 +97,24 @@ impl EncodedEvents {
             return Ok(built);
         }
         let prev_kv = match event.kv.as_ref().filter(|_| id.has_previous) {
-            Some(pair) => history.previous(pair, revision.predecessor(id.at))?,
+            Some(pair) => match revision.replaced(id.at) {
+                None => history.previous(pair, revision.predecessor(id.at))?,
+                known @ Some(_) => known,
+            },
             None => None,
         };
         let previous_bytes = prev_kv.as_ref().map_or(0, Message::encoded_len);
-        let event = Event { r#type: event.r#type, kv: event.kv.clone(), prev_kv };
-        if !event.kv.as_ref().is_none_or(|pair| is_shared_encoded(pair, event.prev_kv.as_ref())) {
+        let pair = event.kv.as_ref();
+        if !pair.is_none_or(|pair| is_shared_encoded(pair, prev_kv.as_ref())) {
+            let event = Event { r#type: event.r#type, kv: pair.cloned(), prev_kv };
             let part = EventPart::Large(Arc::new(event));
             return Ok(Built { bytes: part.bytes(), part, previous_bytes });
         }
-        let part = EventPart::encode(std::slice::from_ref(&event));
+        let pairs = [
+            pair.map(|it| (it, it.encoded_len())),
+            prev_kv.as_ref().map(|it| (it, previous_bytes)),
+        ];
+        let part = EventPart::encode_one(event.r#type, pairs);
         let built = Built { bytes: part.bytes(), part, previous_bytes };
         if let Some(Ok(mut slot)) = self.slot(id).map(Mutex::lock) {
             *slot = Some((id, built.clone()));

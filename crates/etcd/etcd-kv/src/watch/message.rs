@@ -9,12 +9,17 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use prost::{
     DecodeError, Message,
-    encoding::{self, DecodeContext, WireType},
+    encoding::{self, DecodeContext, WireType, encoded_len_varint},
 };
-use quorate_etcd_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
+use quorate_etcd_proto::{
+    etcdserverpb::WatchResponse,
+    mvccpb::{Event, KeyValue},
+};
+
+use crate::{schema, wire};
 
 /// The number of `WatchResponse.events`. It is the last field, so its bytes follow all others.
-const EVENTS_FIELD: u32 = 11;
+const EVENTS_FIELD: u8 = 11;
 
 /// Events in a form that responses can share.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,7 +33,25 @@ pub enum EventPart {
 impl EventPart {
     pub(super) fn encode(events: &[Event]) -> Self {
         let mut encoded = Vec::with_capacity(events.iter().map(WatchMessage::event_bytes).sum());
-        encoding::message::encode_repeated(EVENTS_FIELD, events, &mut encoded);
+        encoding::message::encode_repeated(EVENTS_FIELD.into(), events, &mut encoded);
+        Self::Encoded(encoded.into())
+    }
+
+    /// Encodes one event, whose pairs have been measured.
+    pub(super) fn encode_one(kind: i32, pairs: [Option<(&KeyValue, usize)>; 2]) -> Self {
+        let field_bytes = |bytes: usize| 1 + encoded_len_varint(bytes as u64) + bytes;
+        let kind_bytes = if kind == 0 { 0 } else { encoding::int32::encoded_len(1, &kind) };
+        let pair_bytes = pairs.iter().flatten().map(|(_, bytes)| field_bytes(*bytes));
+        let event_bytes = kind_bytes + pair_bytes.sum::<usize>();
+        let mut encoded = Vec::with_capacity(field_bytes(event_bytes));
+        wire::push_length(EVENTS_FIELD, event_bytes, &mut encoded);
+        wire::push_integer(1, kind.into(), &mut encoded);
+        for (number, pair) in (2..).zip(pairs) {
+            if let Some((pair, bytes)) = pair {
+                wire::push_length(number, bytes, &mut encoded);
+                schema::push_pair(pair, &mut encoded);
+            }
+        }
         Self::Encoded(encoded.into())
     }
 
@@ -80,7 +103,7 @@ impl WatchMessage {
 
     /// The bytes that an event adds to a response.
     pub(super) fn event_bytes(event: &Event) -> usize {
-        encoding::message::encoded_len(EVENTS_FIELD, event)
+        encoding::message::encoded_len(EVENTS_FIELD.into(), event)
     }
 
     /// The bytes of the parts.
@@ -137,7 +160,7 @@ impl Message for WatchMessage {
             match part {
                 EventPart::Encoded(encoded) => buffer.put_slice(encoded),
                 EventPart::Large(event) => {
-                    encoding::message::encode(EVENTS_FIELD, &**event, buffer);
+                    encoding::message::encode(EVENTS_FIELD.into(), &**event, buffer);
                 }
             }
         }
@@ -159,5 +182,25 @@ impl Message for WatchMessage {
 
     fn clear(&mut self) {
         *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_event_is_encoded_as_prost_does() {
+        let (key, value) = (Bytes::from("key"), Bytes::from(vec![7; 200]));
+        let full =
+            KeyValue { key, create_revision: 1, mod_revision: 300, version: 2, value, lease: -1 };
+        let pairs = [None, Some(KeyValue::default()), Some(full)];
+        for (r#type, kv) in [0, 1].into_iter().flat_map(|it| pairs.iter().map(move |kv| (it, kv))) {
+            for prev_kv in &pairs {
+                let measured = [kv, prev_kv].map(|it| it.as_ref().map(|it| (it, it.encoded_len())));
+                let event = Event { r#type, kv: kv.clone(), prev_kv: prev_kv.clone() };
+                assert_eq!(EventPart::encode_one(r#type, measured), EventPart::encode(&[event]));
+            }
+        }
     }
 }

@@ -228,6 +228,10 @@ pub trait History {
         Ok(())
     }
 
+    /// Announces calls of [`previous`](Self::previous) without a place, so that their searches
+    /// overlap.
+    fn prefetch_places(&self, _changes: &mut dyn Iterator<Item = &KeyValue>) {}
+
     /// Announces calls of [`previous`](Self::previous).
     fn prefetch_previous(
         &self,
@@ -237,6 +241,10 @@ pub trait History {
 }
 
 impl History for Reader {
+    fn prefetch_places(&self, changes: &mut dyn Iterator<Item = &KeyValue>) {
+        crate::apply::prefetch::places_before(&self.read_view(), changes);
+    }
+
     fn prefetch_previous(
         &self,
         changes: &mut dyn Iterator<Item = (&KeyValue, Option<Predecessor>)>,

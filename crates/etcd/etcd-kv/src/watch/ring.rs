@@ -13,7 +13,8 @@ pub(super) fn size_bytes(revision: &RevisionEvents) -> usize {
     let size = |event: &quorate_etcd_proto::mvccpb::Event| {
         event.kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len()) + EVENT_OVERHEAD_BYTES
     };
-    revision.events.iter().map(size).sum()
+    let replaced_bytes = revision.replaced_value.as_ref().map_or(0, bytes::Bytes::len);
+    replaced_bytes + revision.events.iter().map(size).sum::<usize>()
 }
 
 /// A window over the newest revisions, bounded in number and in bytes.

@@ -22,6 +22,7 @@ mod large_revisions;
 mod leases;
 mod members;
 mod model;
+mod previous_values;
 mod props;
 mod purge;
 mod ranges;
