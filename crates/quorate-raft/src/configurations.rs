@@ -23,11 +23,13 @@ impl Configurations {
     }
 
     /// The membership in effect.
+    #[inline]
     pub(crate) fn newest(&self) -> &Membership {
         self.changes.back().map_or(&self.base, |(_, membership)| membership)
     }
 
     /// The index of the newest change; `None` if the log holds none.
+    #[inline]
     pub(crate) fn changed_at(&self) -> Option<Index> {
         self.changes.back().map(|(index, _)| *index)
     }

@@ -256,6 +256,9 @@ fn host_config(config: &ServerConfig) -> HostConfig {
     }
 }
 
+/// The longest time between two batches for which a leader holds the second back.
+const BATCH_SPACING_MAX: std::time::Duration = std::time::Duration::from_millis(2);
+
 fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfig {
     let raft = Config {
         id: me,
@@ -268,6 +271,7 @@ fn node_config(config: &ServerConfig, me: NodeId, incarnation: u64) -> NodeConfi
         ..Config::default()
     };
     let mut usual = NodeConfig::new(raft, incarnation);
+    usual.batch_spacing_ns_max = nanoseconds(BATCH_SPACING_MAX.min(config.heartbeat_interval / 10));
     usual.apply_lag_max = config.limits.apply_lag_max;
     if let Some(lower) = &config.lower_limits {
         lower.lower_node(&mut usual);

@@ -27,6 +27,9 @@ pub struct NodeConfig {
     pub batch_entries_max: usize,
     /// The most content of one round's proposals, or of one message of forwarded ones, in bytes.
     pub batch_bytes_max: u64,
+    /// The longest time, in nanoseconds, from one of a leader's batches to the next for which it
+    /// holds that back while several clients write. 0: it never does.
+    pub batch_spacing_ns_max: u64,
     /// How many forwarded proposals a leader holds for the next rounds before it takes no more.
     pub inbox_max: usize,
     /// The most payload of those forwarded proposals, in bytes. An empty queue accepts one of any
@@ -111,6 +114,7 @@ impl NodeConfig {
             reads_max: 1 << 16,
             batch_entries_max: 4_096,
             batch_bytes_max: 4 << 20,
+            batch_spacing_ns_max: 0,
             inbox_max: 1 << 14,
             inbox_bytes_max: 64 << 20,
             cache_bytes_max: 4 << 20,

@@ -32,6 +32,7 @@
 mod api;
 mod command;
 mod config;
+mod deadline;
 mod group;
 mod log;
 mod node;
@@ -53,6 +54,7 @@ pub use command::CommandPort;
 pub use command::Unreadable;
 pub use command::{ENVELOPE_BYTES, ENVELOPE_VERSION, Envelope, EnvelopeError};
 pub use config::{GroupConfig, NodeConfig, NodeTuning};
+pub use deadline::earliest;
 pub use group::{GroupStart, StateLogMismatch};
 pub use log::{Entry, LogError, LogRecord, LogStore};
 pub use log::{GroupLog, MemoryLogStore};

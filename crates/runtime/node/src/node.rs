@@ -14,6 +14,7 @@ use crate::api::{
     REMOVED, ReadAnswer,
 };
 use crate::config::NodeConfig;
+use crate::deadline::earliest;
 use crate::group::{Group, GroupSlot, GroupStart, HibernatedGroup, RecorderPool, Round};
 use crate::log::LogStore;
 use crate::peers::{Liveness, Pacer, PeerMessage, PeerNews};
@@ -46,7 +47,8 @@ struct NodeShared {
     budget: Budget,
     /// The newest version of commands that every member can apply.
     command_version: u8,
-    effects: quorate_raft::Effects,
+    /// `None` before the first step of a core, and during one.
+    effects: Option<Box<quorate_raft::Effects>>,
 }
 
 /// The arguments of every call from the driver.
@@ -123,7 +125,7 @@ impl Node {
             config,
             tuned: tuning::TuningInForce::default(),
             command_version: 0,
-            effects: quorate_raft::Effects::default(),
+            effects: None,
         };
         let mut node = Self {
             groups: GroupTable::default(),
@@ -273,7 +275,7 @@ impl Node {
     /// Ends a round and batches what was queued. Call it before executing the effects. Its cost is
     /// proportional to the groups that had events.
     pub fn finish(&mut self, now: Mono, log: &mut dyn LogStore, out: &mut NodeEffects) {
-        for id in self.unpacked.take() {
+        while let Some(id) = self.unpacked.get_mut().pop() {
             self.groups.get_mut(id).into_iter().for_each(GroupSlot::drop_unpacked_core);
         }
         let mut call = Call { now, log, out };
@@ -372,10 +374,7 @@ impl Node {
     /// the past means at once.
     pub fn next_deadline(&self) -> Option<Mono> {
         let nodes = self.liveness.next_deadline(&self.shared.config.raft);
-        [self.scheduler.next_deadline(), nodes, self.pacer.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        earliest([self.scheduler.next_deadline(), nodes, self.pacer.next_deadline()])
     }
 
     fn step_group(&mut self, id: GroupId, event: NodeEvent, call: &mut Call<'_>) {

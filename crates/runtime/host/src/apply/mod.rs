@@ -217,7 +217,13 @@ impl<M: StateMachine> ApplyLoop<M> {
         }
         let Some(input) = self.inputs.pop_front() else { return Ok(false) };
         match input {
-            ApplyInput::Entries(apply) => self.take_entries(apply)?,
+            ApplyInput::Entries(apply) => {
+                self.take_entries(apply)?;
+                // The maintenance above has just had its turn.
+                if !self.entries.is_empty() {
+                    self.apply_run()?;
+                }
+            }
             ApplyInput::Role(change) => self.machine.change_role(&change),
             ApplyInput::Install(snapshot) => self.install(&snapshot)?,
             ApplyInput::Look => self.machine.look()?,
@@ -307,6 +313,9 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     /// Closes replaced states without readers, and the oldest ones beyond the limit.
     fn drop_replaced(&mut self) {
+        if self.replaced.is_empty() {
+            return;
+        }
         self.replaced_looked_at = self.replica.host.clock.now();
         self.replaced.retain(|engine| engine.views_held() > 0);
         while self.replaced.len() > REPLACED_MAX {

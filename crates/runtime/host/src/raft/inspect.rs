@@ -35,6 +35,10 @@ struct Captured {
 }
 
 impl Inspections {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.new.is_empty() && self.captured.is_empty()
+    }
+
     /// Queues a request.
     pub(crate) fn push(&mut self, now: Mono, group: GroupId, waiter: Waiter<Inspection>) {
         self.new.push((now, group, waiter));

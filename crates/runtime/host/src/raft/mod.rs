@@ -2,8 +2,8 @@
 //!
 //! A round takes all queued input, steps the node, sends the messages that may leave at once, and
 //! then hands the log loop the records to make durable, one batch at a time. Meanwhile the peers
-//! already work on the same entries, and the next batch gathers. There are no batch timers,
-//! unless a [tuning](crate::HostTuning) spaces the log's writes.
+//! already work on the same entries, and the next batch gathers. The node may space a leader's
+//! batches, and a [tuning](crate::HostTuning) the log's writes.
 //!
 //! Durability order: the node holds back votes and acknowledgements until it learns that their
 //! batch is synced. Entries go to the state machine only when they are durable here. The record of
@@ -30,7 +30,7 @@ use std::{
 };
 
 use anyhow::Context;
-use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer};
+use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer, earliest};
 use quorate_raft::{GroupId, Index, Mono, NodeId, Notice, SnapshotMeta, Term, View};
 
 pub(crate) use self::echoes::Echoes;
@@ -60,7 +60,9 @@ pub struct RaftLoop {
     log: LogWriter,
     replicas: BTreeMap<GroupId, Arc<Replica>>,
     active: ActiveGroups,
-    effects: NodeEffects,
+    effects: Box<NodeEffects>,
+    /// Empty effects, which stand in while the others are carried out.
+    spare_effects: Option<Box<NodeEffects>>,
     inputs: Vec<RaftInput>,
     /// The waiters of linearizable reads, by the id that the node knows.
     reads: BTreeMap<u64, Vec<Waiter<()>>>,
@@ -127,7 +129,8 @@ impl RaftLoop {
             log,
             replicas,
             active,
-            effects: NodeEffects::default(),
+            effects: Box::default(),
+            spare_effects: None,
             inputs: Vec::new(),
             reads: BTreeMap::new(),
             reads_begun: 0,
@@ -162,10 +165,7 @@ impl RaftLoop {
         let pending =
             self.active.oldest_proposal().map(|since| since.after(self.proposal_timeout_ns()));
         let write = self.log.has_held_write().then_some(self.next_write_at);
-        [self.node.next_deadline(), inspections, pending, write, self.end_at]
-            .into_iter()
-            .flatten()
-            .min()
+        earliest([self.node.next_deadline(), inspections, pending, write, self.end_at])
     }
 
     /// Whether a round has work to do now.
@@ -283,7 +283,7 @@ impl RaftLoop {
         self.take_inputs(now, |_| true)?;
         self.inputs.clear();
         self.begin_reads(now);
-        for (group, to) in std::mem::take(&mut self.unsent) {
+        while let Some((group, to)) = self.unsent.pop_first() {
             self.step(now, NodeEvent::Unsent { group, to });
         }
         if self.node.next_deadline().is_some_and(|deadline| deadline <= now) {
@@ -405,15 +405,20 @@ impl RaftLoop {
     }
 
     fn carry_out(&mut self, now: Mono) -> anyhow::Result<()> {
-        let mut effects = std::mem::take(&mut self.effects);
+        // The steps borrow the whole loop. Boxes change places for less than the effects would.
+        let mut effects = self.spare_effects.take().unwrap_or_default();
+        std::mem::swap(&mut effects, &mut self.effects);
         let outcome = self.carry_out_all(now, &mut effects);
         effects.clear();
-        self.effects = effects;
+        self.spare_effects = Some(std::mem::replace(&mut self.effects, effects));
         outcome
     }
 
     /// Captures and answers the requests for Raft state.
     fn show(&mut self, now: Mono) -> anyhow::Result<()> {
+        if self.inspections.is_empty() {
+            return Ok(());
+        }
         let Self { log, replicas, .. } = self;
         let applied = |group| {
             replicas.get(&group).map_or(Index(0), |replica| Index(replica.status.applied()))
@@ -432,21 +437,40 @@ impl RaftLoop {
         if let Some(echoes) = &mut self.echoes {
             effects.send.retain(|(to, message)| !echoes.is_echo(now, *to, message));
         }
-        self.unsent.extend(self.host.send_all(&mut effects.send));
-        self.unsent.append(&mut effects.unsent);
-        self.report(now, effects);
-        self.hand_over(effects);
-        self.answer(effects);
-        for order in effects.snapshots.drain(..) {
-            if let Some(replica) = self.replicas.get(&order.group) {
-                Snapshots::send(replica, order);
-            }
+        if !effects.send.is_empty() {
+            self.unsent.extend(self.host.send_all(&mut effects.send));
+        }
+        // A round has few kinds of effects, and even an empty list costs something to drain.
+        if !effects.unsent.is_empty() {
+            self.unsent.append(&mut effects.unsent);
+        }
+        let NodeEffects { roles, notices, refused, unreadable, .. } = &*effects;
+        if roles.len() + notices.len() + refused.len() + unreadable.len() > 0 {
+            self.report(now, effects);
+        }
+        self.active.show_commits(&self.node);
+        if !effects.apply.is_empty() {
+            self.hand_over(effects);
+        }
+        if effects.answers.len() + effects.reads.len() + effects.changes.len() > 0 {
+            self.answer(effects);
+        }
+        if !effects.snapshots.is_empty() {
+            self.order_snapshots(effects);
         }
         if let Some(error) = effects.fault.take() {
             return Err(error).context("the log can't be read");
         }
         self.write(now, effects);
         Ok(())
+    }
+
+    fn order_snapshots(&self, effects: &mut NodeEffects) {
+        for order in effects.snapshots.drain(..) {
+            if let Some(replica) = self.replicas.get(&order.group) {
+                Snapshots::send(replica, order);
+            }
+        }
     }
 
     /// Passes committed entries to the apply loops.
@@ -495,7 +519,9 @@ impl RaftLoop {
                 replica.apply.put(ApplyInput::Install(snapshot.clone()));
             }
         }
-        self.log.stage(&mut effects.io);
+        if !effects.io.is_empty() {
+            self.log.stage(&mut effects.io);
+        }
         self.log.holds_writes = now < self.next_write_at;
         let job = self.log.next_job();
         if self.sync_interval_ns > 0 && job.is_some() && self.log.runs_write() {
@@ -559,6 +585,5 @@ impl RaftLoop {
         for (from, refusal) in effects.unreadable.drain(..) {
             self.notices.log_unreadable(&self.host, now, from, refusal);
         }
-        self.active.show_commits(&self.node);
     }
 }

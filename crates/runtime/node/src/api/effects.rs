@@ -72,7 +72,9 @@ impl NodeEffects {
         self.answers.clear();
         self.reads.clear();
         self.changes.clear();
-        self.unsent.clear();
+        if !self.unsent.is_empty() {
+            self.unsent.clear();
+        }
         self.snapshots.clear();
         self.roles.clear();
         self.notices.clear();

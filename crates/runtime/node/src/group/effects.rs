@@ -15,6 +15,7 @@ use crate::api::{Apply, NodeIo, Refused, RoleChange, SnapshotOrder};
 use crate::command::{Envelope, Unreadable};
 use crate::log::{Entry, LogError};
 use crate::peers::PeerMessage;
+use crate::requests::Spacing;
 
 /// The most content of one [`Apply`], in bytes; a single larger entry goes alone.
 const APPLY_BYTES_MAX: u64 = 4 << 20;
@@ -43,7 +44,7 @@ impl Group {
         content: Content<'_>,
         round: &mut Round<'_>,
     ) -> Verdict {
-        let mut effects = std::mem::take(round.effects);
+        let mut effects = round.effects.take().unwrap_or_default();
         effects.clear();
         if let Some(recorder) = &mut self.recorder {
             recorder.before(round.now, &self.core, event);
@@ -55,7 +56,7 @@ impl Group {
             round.out.broken.get_or_insert((self.id, broken));
         }
         self.execute_effects(&mut effects, content, round);
-        *round.effects = effects;
+        *round.effects = Some(effects);
         verdict
     }
 
@@ -140,27 +141,29 @@ impl Group {
         content: Content<'_>,
         round: &mut Round<'_>,
     ) {
-        for io in effects.io.drain(..) {
-            self.persist(io, content, round);
+        // A step has few kinds of effects, and even an empty list costs something to drain.
+        if !effects.io.is_empty() {
+            effects.io.drain(..).for_each(|io| self.persist(io, content, round));
         }
-        for send in effects.send.drain(..) {
-            self.post(send, round);
+        if !effects.send.is_empty() {
+            effects.send.drain(..).for_each(|send| self.post(send, round));
         }
-        for notice in effects.notices.drain(..) {
-            self.on_notice(notice, round);
+        for notice in &effects.notices {
+            self.on_notice(*notice, round);
         }
-        if let Some(range) = effects.commit.take() {
+        if let Some(range) = effects.commit {
             self.committed = self.committed.max(range.last);
+            self.spacing.committed(round.now, range.last);
             self.dispatch_committed(round);
         }
-        for grant in effects.reads.drain(..) {
+        for grant in &effects.reads {
             self.reads.grant(grant.context, grant.index);
         }
-        for context in effects.reads_dropped.drain(..) {
-            self.reads.refuse(context, round.now.after(round.config.refused_read_pause_ns()));
+        for context in &effects.reads_dropped {
+            self.reads.refuse(*context, round.now.after(round.config.refused_read_pause_ns()));
         }
-        let (group, term) = (self.id, self.core.view().term);
-        for to in effects.snapshots.drain(..) {
+        for &to in &effects.snapshots {
+            let (group, term) = (self.id, self.core.view().term);
             self.holds.begin(to, self.checkpoint.min(self.applied), round.now);
             round.out.snapshots.push(SnapshotOrder { group, to, term });
         }
@@ -219,6 +222,9 @@ impl Group {
     /// writing.
     pub(crate) fn read_again(&mut self, round: &mut Round<'_>) {
         self.dispatch_committed(round);
+        if self.starved.is_empty() {
+            return;
+        }
         for send in std::mem::take(&mut self.starved) {
             self.post(send, round);
         }
@@ -285,6 +291,7 @@ impl Group {
         if let Notice::RoleChanged { role, term, leader } = notice {
             let leads = self.leads();
             self.holds.clear();
+            self.spacing = Spacing::default();
             self.proposals.unbind(leads, &mut round.answer(self.id));
             self.reads.hurry();
             round.out.roles.push(RoleChange { group: self.id, role, term, leader });

@@ -45,9 +45,10 @@ use self::snapshot_holds::SnapshotHolds;
 use self::unwritten::Unwritten;
 use crate::api::{Answer, NodeEffects, NodeEvent, ProposeError, ReadAnswer};
 use crate::config::{GroupConfig, NodeConfig};
+use crate::deadline::earliest;
 use crate::log::{EntryCache, LogStore};
 use crate::peers::{PeerMessage, PeerNews};
-use crate::requests::{ForwardedQueue, Proposals, Reads};
+use crate::requests::{ForwardedQueue, Proposals, Reads, Spacing};
 use crate::sharing::{Amounts, ScheduleEntry};
 
 /// One group on this node.
@@ -98,6 +99,9 @@ pub(crate) struct Group {
     pub(crate) counted: Amounts,
     /// The last batch was full, and more proposals wait.
     more: bool,
+    spacing: Spacing,
+    /// The next batch is held back until then.
+    batch_due: Option<Mono>,
     /// The node counts it among its quiet groups.
     pub(crate) is_quiet: bool,
 }
@@ -113,7 +117,7 @@ pub(crate) struct Round<'a> {
     /// The amounts that all groups hold together.
     pub(crate) held: Amounts,
     /// The buffer for the core's effects, shared by all groups.
-    pub(crate) effects: &'a mut quorate_raft::Effects,
+    pub(crate) effects: &'a mut Option<Box<quorate_raft::Effects>>,
     pub(crate) log: &'a mut dyn LogStore,
     pub(crate) out: &'a mut NodeEffects,
 }
@@ -203,6 +207,8 @@ impl Group {
             schedule: ScheduleEntry::default(),
             counted: Amounts::default(),
             more: false,
+            spacing: Spacing::default(),
+            batch_due: None,
             is_quiet: false,
         }
     }
@@ -323,7 +329,7 @@ impl Group {
         let resend = self.proposals.resend_at().filter(|_| follows);
         let expiry = self.oldest().map(|oldest| oldest.after(config.request_timeout_ns));
         let change = self.change.as_ref().map(|one| one.deadline(config.request_timeout_ns));
-        [self.core.next_deadline(), question, resend, expiry, change].into_iter().flatten().min()
+        earliest([self.core.next_deadline(), question, resend, expiry, change, self.batch_due])
     }
 
     /// The term in which this node leads, if it does.
@@ -425,7 +431,7 @@ impl Group {
     }
 
     fn oldest(&self) -> Option<Mono> {
-        [self.proposals.oldest(), self.reads.oldest()].into_iter().flatten().min()
+        earliest([self.proposals.oldest(), self.reads.oldest()])
     }
 
     /// Fails the requests that have timed out. An election fails none early: a request that is in

@@ -97,7 +97,7 @@ impl Group {
     }
 
     pub(super) fn send_proposals(&mut self, round: &mut Round<'_>) {
-        (self.more, self.lacks_room) = (false, false);
+        (self.more, self.lacks_room, self.batch_due) = (false, false, None);
         let (role, term, leader) = {
             let view = self.core.view();
             (view.role, view.term, view.leader)
@@ -113,6 +113,17 @@ impl Group {
     /// Appends the forwarded and the local proposals in one `Propose`, up to a round's limits.
     fn append_proposals(&mut self, term: Term, round: &mut Round<'_>) {
         let own = self.proposals.may_send_in(term);
+        let waiting =
+            self.forwarded_queue.len() + if own { self.proposals.queued().len() } else { 0 };
+        if waiting == 0 {
+            return;
+        }
+        let uncommitted = self.core.view().last.index.0.saturating_sub(self.committed.0);
+        let spacing_ns_max = round.config.batch_spacing_ns_max;
+        self.batch_due = self.spacing.hold(round.now, waiting as u64, uncommitted, spacing_ns_max);
+        if self.batch_due.is_some() {
+            return;
+        }
         let room_bytes = self.unwritten.room_bytes(round);
         let mut batch = Batch::new(round.config, room_bytes);
         let forwarded = batch.take(self.forwarded_queue.waiting());
@@ -125,7 +136,8 @@ impl Group {
         // Counted before the step: in a group of one, the step's own effects commit nothing yet,
         // since nothing is durable.
         match self.step_core(event, Content::Proposed(&batch.payloads), round) {
-            Verdict::Proposed { term, .. } => {
+            Verdict::Proposed { term, range } => {
+                self.spacing.appended(round.now, range.last, range.len(), uncommitted);
                 self.forwarded_queue.appended(forwarded);
                 self.proposals.appended(queued, term);
                 self.more = batch.is_full;

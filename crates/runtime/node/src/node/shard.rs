@@ -104,7 +104,7 @@ impl Node {
                 tuned: self.shared.tuned,
                 budget,
                 command_version: self.shared.command_version,
-                effects: quorate_raft::Effects::default(),
+                effects: None,
             },
             groups: Vec::with_capacity(2 * ready.len() / count),
             deadlines: Vec::new(),

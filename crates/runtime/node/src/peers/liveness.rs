@@ -57,9 +57,12 @@ impl Liveness {
 
     /// When the next `Alive` or timeout is due.
     pub(crate) fn next_deadline(&self, config: &Config) -> Option<Mono> {
+        if self.quiet == 0 {
+            return None;
+        }
         let there = self.partners.values().filter(|partner| !partner.is_silent);
         let silent_at = there.map(|one| one.heard.after(config.election_timeout_ns)).min();
-        (self.quiet > 0).then(|| silent_at.map_or(self.say_at, |at| at.min(self.say_at)))
+        Some(silent_at.map_or(self.say_at, |at| at.min(self.say_at)))
     }
 
     /// The nodes to which an `Alive` is due now.

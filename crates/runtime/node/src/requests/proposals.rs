@@ -104,7 +104,7 @@ impl Proposals {
     }
 
     /// The queued payloads, oldest first.
-    pub(crate) fn queued(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn queued(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.queue.iter().map(|waiting| &waiting.proposal.payload)
     }
 

@@ -17,4 +17,5 @@ mod promises;
 mod quiet;
 mod recordings;
 mod scenarios;
+mod spacing;
 mod world;

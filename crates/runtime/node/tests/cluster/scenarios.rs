@@ -16,6 +16,7 @@ pub(crate) fn small_limits(config: &mut NodeConfig, group: &mut GroupConfig) {
     group.snapshot_catchup_entries = 10;
     config.cache_bytes_max = 2_000;
     config.batch_entries_max = 7;
+    config.batch_spacing_ns_max = 2 * MS;
     config.inbox_max = 20;
     config.apply_bytes_max = 300;
     config.unwritten_bytes_max = 300;

@@ -1,0 +1,146 @@
+//! Spaces a leader's batches while several clients write.
+//!
+//! A batch costs every member a sync, messages and wake-ups, whatever it holds: as much as thirty
+//! small writes do. So a leader that has just appended lets the next batch gather a little longer.
+//!
+//! - The time between two appends follows the time that a commit takes, so the delay stays a part
+//!   of a write's latency on any hardware. A disk that is slower than the limit spaces the appends
+//!   by itself, and nothing is added.
+//! - A batch leaves at once when as many writes are under way as lately ever were, since clients
+//!   that wait for their answers send no more. So a lone client is not held back.
+//! - A wait that no write has joined lowers that number, and the waiting ends with the load.
+
+use quorate_raft::{Index, Mono};
+
+/// Two appends are at most this many commit times apart, if the second is held back.
+const SPACING_COMMITS: u64 = 2;
+/// A new commit time has this weight in the average, as a divisor.
+const AVERAGED_COMMITS: u64 = 8;
+/// A batch with this many writes has little left to save.
+const LARGE_BATCH: u64 = 64;
+/// The number of concurrent writes is lowered by one after this many batches without that many.
+const DECAY_BATCHES: u8 = 16;
+
+/// A leader's knowledge of its load.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Spacing {
+    appended_at: Mono,
+    /// The last index of the batch whose commit is being timed, and when it was appended.
+    timed: Option<(Index, Mono)>,
+    /// The moving average of the time from an append to its commit.
+    commit_ns: u64,
+    /// The most writes that were under way at once, lately.
+    concurrency: u64,
+    /// The batches since that many were.
+    smaller_batches: u8,
+    /// The writes in the batch when it was first held back.
+    held_writes: Option<u64>,
+}
+
+impl Spacing {
+    /// Until when a batch of `waiting` writes is held back, behind `uncommitted` others.
+    pub(crate) fn hold(
+        &mut self,
+        now: Mono,
+        waiting: u64,
+        uncommitted: u64,
+        spacing_ns_max: u64,
+    ) -> Option<Mono> {
+        let spacing_ns = self.commit_ns.saturating_mul(SPACING_COMMITS).min(spacing_ns_max);
+        let due = self.appended_at.after(spacing_ns);
+        let expects_more = waiting + uncommitted < self.concurrency && waiting < LARGE_BATCH;
+        (now < due && expects_more).then(|| {
+            self.held_writes.get_or_insert(waiting);
+            due
+        })
+    }
+
+    /// Takes note of a batch of `count` writes that ends at `last`, behind `uncommitted` others.
+    pub(crate) fn appended(&mut self, now: Mono, last: Index, count: u64, uncommitted: u64) {
+        let under_way = count + uncommitted;
+        let was_in_vain = self.held_writes.take() == Some(count);
+        self.smaller_batches += 1;
+        if under_way >= self.concurrency || was_in_vain {
+            (self.concurrency, self.smaller_batches) = (under_way, 0);
+        } else if self.smaller_batches == DECAY_BATCHES {
+            (self.concurrency, self.smaller_batches) = (self.concurrency - 1, 0);
+        }
+        self.appended_at = now;
+        self.timed.get_or_insert((last, now));
+    }
+
+    /// Takes note of the commit index.
+    pub(crate) fn committed(&mut self, now: Mono, index: Index) {
+        if let Some((_, appended_at)) = self.timed.take_if(|(last, _)| *last <= index) {
+            let rest_ns = self.commit_ns - self.commit_ns / AVERAGED_COMMITS;
+            self.commit_ns = rest_ns + now.since(appended_at) / AVERAGED_COMMITS;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COMMIT_NS: u64 = 800;
+    const NOW: Mono = Mono(1_000_000);
+
+    /// Has just appended a batch of `count` writes, after many that took `COMMIT_NS`.
+    fn after_batches_of(count: u64) -> Spacing {
+        let mut spacing = Spacing { commit_ns: COMMIT_NS, ..Spacing::default() };
+        spacing.appended(NOW, Index(count), count, 0);
+        spacing
+    }
+
+    #[test]
+    fn lone_client_is_not_held_back() {
+        assert_eq!(after_batches_of(1).hold(NOW, 1, 0, u64::MAX), None);
+    }
+
+    #[test]
+    fn batch_waits_for_two_commit_times_at_most_and_within_the_limit() {
+        let mut spacing = after_batches_of(3);
+        let due = NOW.after(2 * COMMIT_NS);
+        assert_eq!(spacing.hold(NOW, 1, 1, u64::MAX), Some(due));
+        assert_eq!(spacing.hold(due, 1, 1, u64::MAX), None);
+        assert_eq!(spacing.hold(NOW, 1, 1, 5), Some(NOW.after(5)));
+        assert_eq!(spacing.hold(NOW, 1, 1, 0), None);
+    }
+
+    #[test]
+    fn batch_leaves_when_it_is_large_or_no_more_can_come() {
+        assert_eq!(after_batches_of(3).hold(NOW, 2, 1, u64::MAX), None);
+        assert!(after_batches_of(500).hold(NOW, LARGE_BATCH - 1, 0, u64::MAX).is_some());
+        assert_eq!(after_batches_of(500).hold(NOW, LARGE_BATCH, 0, u64::MAX), None);
+    }
+
+    #[test]
+    fn client_that_is_left_alone_waits_once() {
+        let mut spacing = after_batches_of(50);
+        let due = spacing.hold(NOW, 1, 0, u64::MAX).unwrap();
+        spacing.appended(due, Index(51), 1, 0);
+        assert_eq!(spacing.hold(due, 1, 0, u64::MAX), None);
+    }
+
+    #[test]
+    fn concurrency_falls_with_the_load() {
+        let mut spacing = after_batches_of(3);
+        for _ in 0..DECAY_BATCHES {
+            assert_eq!(spacing.concurrency, 3);
+            spacing.appended(NOW, Index(9), 2, 0);
+        }
+        assert_eq!(spacing.concurrency, 2);
+    }
+
+    #[test]
+    fn commit_time_follows_the_timed_batches() {
+        let (mut spacing, mut now) = (Spacing::default(), NOW);
+        for last in (2..200).step_by(2).map(Index) {
+            spacing.appended(now, last, 2, 0);
+            spacing.committed(now.after(1), last.previous());
+            now = now.after(COMMIT_NS);
+            spacing.committed(now, last);
+        }
+        assert!(spacing.commit_ns.abs_diff(COMMIT_NS) < AVERAGED_COMMITS, "{spacing:?}");
+    }
+}
