@@ -35,6 +35,9 @@ use quorate_assembly::{Ports, Process};
 
 /// How often the task looks at the member's role and at its feed.
 const TICK: Duration = Duration::from_millis(100);
+/// How often a task looks whether it has work, while another member does that work or none is asked
+/// for.
+const IDLE_TICK: Duration = Duration::from_secs(1);
 /// The deadline of one call of the target.
 const CALL_TIME_MAX: Duration = Duration::from_mins(1);
 /// How long a new leader waits for another member to fill a gap.

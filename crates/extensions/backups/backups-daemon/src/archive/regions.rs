@@ -20,7 +20,8 @@ use quorate_tikv_backup::{ClusterClient, IncrementWriter, RegionArchive, RoundOu
 use quorate_tikv_client::physical_ms;
 
 use super::{
-    Archiving, OwnCluster, TICK, health::ArchiveHealth, milliseconds, stop::RecordedMember,
+    Archiving, IDLE_TICK, OwnCluster, TICK, health::ArchiveHealth, milliseconds,
+    stop::RecordedMember,
 };
 
 /// The least pause after a failed round.
@@ -121,7 +122,8 @@ impl Regions {
                 Box::pin(self.lead(&history, &mut bases)).await;
                 self.health.change_role(false);
             }
-            self.shared.runtime.sleep(TICK).await;
+            let tick = if self.shared.has_stores() { TICK } else { IDLE_TICK };
+            self.shared.runtime.sleep(tick).await;
         }
     }
 

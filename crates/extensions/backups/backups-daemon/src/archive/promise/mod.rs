@@ -35,11 +35,9 @@ use quorate_raft::NodeId;
 use quorate_tasks::{Moment, Runtime, Task};
 
 use self::{record::Record, upkeep::Upkeep};
-use super::{ArchiveTask, Archiving, TICK, milliseconds, regions::LOGICAL_BITS};
+use super::{ArchiveTask, Archiving, IDLE_TICK, TICK, milliseconds, regions::LOGICAL_BITS};
 use quorate_assembly::Process;
 
-/// How often a member without `--archive-to` looks whether its cluster has a promise.
-const BYSTANDER_TICK: Duration = Duration::from_secs(1);
 /// How long a leader waits for every member's flags before it seeds the terms from those it has.
 const SEED_WAIT: Duration = Duration::from_secs(30);
 
@@ -155,11 +153,15 @@ struct Leading {
 
 impl Keeper {
     async fn run(mut self) {
-        let tick = if self.shared.is_some() { TICK } else { BYSTANDER_TICK };
+        let mut is_settled = false;
         loop {
-            self.runtime.sleep(tick).await;
+            let is_idle = self.shared.is_none() || is_settled;
+            self.runtime.sleep(if is_idle { IDLE_TICK } else { TICK }).await;
+            let has_leader = self.handle.status().leader.is_some();
             // A proposal fails during an election, and the next turn repeats it.
-            if let Err(error) = Box::pin(self.turn()).await {
+            let turn = Box::pin(self.turn()).await;
+            is_settled = has_leader && turn.is_ok() && self.leading.is_none();
+            if let Err(error) = turn {
                 tracing::debug!(error = format!("{error:#}"), "the promise was not updated");
             }
             if let Ok(promise) = self.record.read() {
