@@ -1,0 +1,228 @@
+"""Counts the user-space instructions that three members spend on one request, with callgrind.
+
+    python3 bench/instructions.py target/release/quorate [LOAD...]
+
+Requests go in waves: 32 in one TCP write, or one for a lone load, to each member in turn, and the next wave waits for
+the answers. So batches do not depend on the machine's speed or on other work, and the counts repeat within 2 %. A very
+busy machine adds up to 12 %. It takes a minute, and needs valgrind and a build with symbols.
+
+A put and a get have keys of 64 bytes and values of 256. A swap is Kubernetes' compare-and-swap of a node's lease of 487
+bytes, with a prev_kv watch on each member. Not counted: TLS, the kernel, the threads of periodic tasks, and the engine's
+flushes and compactions, which run by the clock.
+"""
+import argparse
+import itertools
+import os
+import random
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from raw_grpc import PATIENCE_SECONDS, Connection, field, fields
+
+KEYS, WAVE = 1200, 32
+# The requests of a wave, and the waves. In this order, since the watches of the swaps stay.
+LOADS = {"get": (WAVE, 48), "lone-get": (1, 150), "lone-put": (1, 150), "put": (WAVE, 48), "lone-swap": (1, 150), "swap": (WAVE, 24)}
+# A thread is known by a function that it has run, and a job by its outermost function.
+SERVES = re.compile(r"RaftLoop::round|ApplyLoop<M>::finish_round|LogLoop::run|http2::Driver|net::reader::Reader")
+JOBS = re.compile(r"quorate_lsm::store::Store(::flush|>::compact)$")
+# Valgrind counts each byte of a `rep movsb` as an instruction.
+TUNABLES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("movsb", "stosb"))
+# Long timers, so that slowness causes no heartbeats, elections, warnings or compression.
+FLAGS = ["--heartbeat-interval=4000", "--election-timeout=20000", "--peer-compression-round-trip=1h",
+         "--warning-apply-duration=1h", "--warning-unary-request-duration=1h", "--client-threads=1"]
+CHECKPOINT_SECONDS = 6
+
+Request = Callable[[Connection, Sequence[int]], None]
+
+
+class Clients:
+    def __init__(self, connections: list[Connection]) -> None:
+        self.connections = connections
+        self.random = random.Random(1)
+        self.revisions: dict[int, int] = {}
+        self.watches: list[tuple[Connection, int]] = []
+        # No lease is swapped twice in a load, so its previous value has left the memtable, as 10 s after a renewal.
+        self.order = itertools.cycle(self.random.sample(range(KEYS), KEYS))
+
+    def key(self, number: int) -> bytes:
+        return (b"/bench/%010d/" % number).ljust(64, b"k")
+
+    def put(self, to: Connection, numbers: Sequence[int]) -> None:
+        to.calls(b"KV/Put", [field(1, self.key(number)) + field(2, self.random.randbytes(256)) for number in numbers])
+
+    def get(self, to: Connection, numbers: Sequence[int]) -> None:
+        if not all(answer[2] for answer in to.calls(b"KV/Range", [field(1, self.key(number)) for number in numbers])):
+            sys.exit("a key is missing")
+
+    def swap(self, to: Connection, numbers: Sequence[int]) -> None:
+        def txn(number: int) -> bytes:
+            key = b"/registry/leases/kube-node-lease/node-%07d" % number
+            compare = field(2, 2) + field(3, key) + field(6, self.revisions.get(number, 0))
+            put = field(2, field(1, key) + field(2, self.random.randbytes(487)))
+            return field(1, compare) + field(2, put) + field(3, field(1, field(1, key)))
+
+        for number, answer in zip(numbers, to.calls(b"KV/Txn", [txn(number) for number in numbers]), strict=True):
+            if answer[2] != [1]:
+                sys.exit("a swap failed")
+            self.revisions[number] = fields(answer[1][0])[3][0]
+        for connection, stream in self.watches:
+            events = 0
+            while events < len(numbers):
+                events += len(connection.message(stream)[11])
+
+    def watch(self) -> None:
+        create = field(1, field(1, b"/registry/leases/") + field(2, b"/registry/leases0") + field(6, 1))
+        for connection in self.connections:
+            [stream] = connection.send(b"Watch/Watch", [create], ends=False)
+            connection.message(stream)
+            self.watches.append((connection, stream))
+
+    def fill(self) -> None:
+        for request in (self.put, self.swap):
+            for first in range(0, KEYS, 50):
+                request(self.connections[0], range(first, first + 50))
+        # A value is cached at its second read.
+        for connection in self.connections * 2:
+            for first in range(0, KEYS, 100):
+                self.get(connection, range(first, first + 100))
+        time.sleep(CHECKPOINT_SECONDS)
+
+    def run(self, request: Request, wave: int, waves: int) -> None:
+        for turn in range(waves):
+            request(self.connections[turn % 3], list(itertools.islice(self.order, wave)))
+
+
+def serving_instructions(dumps: Iterable[Path]) -> Counter[str]:
+    """The instructions of the threads that serve requests, by function."""
+    serving: Counter[str] = Counter()
+    for dump in dumps:
+        names: dict[str, str] = {}
+        current: dict[str, str] = {}
+        own: Counter[str] = Counter()
+        jobs, is_call = 0, False
+        for line in dump.read_text().splitlines():
+            if named := re.match(r"(c?fn)=\((\d+)\) ?(.*)", line):
+                current[named[1]] = names.setdefault(named[2], re.sub(r"'\d+$", "", named[3]))
+            elif line.startswith("calls="):
+                is_call = True
+            elif re.match(r"[0-9+*-]", line):
+                cost = int([*line.split(), "0"][1])
+                own[current["fn"]] += 0 if is_call else cost
+                jobs += cost if is_call and JOBS.search(current["cfn"]) else 0
+                is_call = False
+        if any(map(SERVES.search, +own)):
+            serving.update(own)
+            serving["jobs of a later thread with the same number"] -= jobs
+    return serving
+
+
+def leads(connection: Connection) -> bool:
+    [status] = connection.calls(b"Maintenance/Status", [b""])
+    return fields(status[1][0])[2] == status[4]
+
+
+class Cluster:
+    """Three members under callgrind, which end with `stack`."""
+
+    def __init__(self, program: Path, stack: ExitStack) -> None:
+        self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.dumps = 0
+        with ExitStack() as listeners:
+            ports = [listeners.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(6)]
+        urls = [f"http://127.0.0.1:{port}" for port in ports]
+        (self.home / "etcd").symlink_to(program.resolve())
+        # A build without extensions refuses the flag.
+        has_advice = subprocess.run([self.home / "etcd", "--advice=off", "--version"], capture_output=True, check=False).returncode == 0
+        log = stack.enter_context((self.home / "log").open("ab"))
+        self.members = []
+        for number in range(3):
+            line = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes",
+                    f"--vgdb-prefix={self.home}/vgdb", f"--callgrind-out-file=m{number}.out", "./etcd", f"--name=m{number}",
+                    f"--listen-client-urls={urls[number]}", f"--advertise-client-urls={urls[number]}",
+                    f"--listen-peer-urls={urls[3 + number]}", f"--initial-advertise-peer-urls={urls[3 + number]}",
+                    "--initial-cluster=" + ",".join(f"m{other}={urls[3 + other]}" for other in range(3)),
+                    *FLAGS, *["--advice=off"] * has_advice]
+            environment = {"PATH": os.environ["PATH"], "GLIBC_TUNABLES": TUNABLES}
+            member = stack.enter_context(subprocess.Popen(line, cwd=self.home, env=environment, stdout=log, stderr=log))
+            stack.callback(member.kill)
+            self.members.append(member)
+        self.connections = [self.connect(port) for port in ports[:3]]
+
+    def connect(self, port: int) -> Connection:
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while time.monotonic() < deadline and all(member.poll() is None for member in self.members):
+            try:
+                connection = Connection(port)
+                connection.calls(b"KV/Range", [field(1, b"ready")])
+            except OSError:
+                time.sleep(0.2)
+            else:
+                return connection
+        sys.exit("the members did not start:\n" + (self.home / "log").read_text()[-2000:])
+
+    def tell_callgrind(self, *command: str) -> None:
+        lines = [["vgdb", f"--vgdb-prefix={self.home}/vgdb", f"--pid={member.pid}", *command] for member in self.members]
+        for process in [subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for line in lines]:
+            process.wait(PATIENCE_SECONDS)
+
+    def profile(self, clients: Clients, request: Request, wave: int, waves: int) -> list[list[Path]]:
+        """Runs a load, and returns the dumps of each member's threads, the leader's first."""
+        for _ in range(3):
+            clients.run(request, wave, 6)
+            order = sorted(range(3), key=lambda number: not leads(self.connections[number]))
+            self.tell_callgrind("zero")
+            clients.run(request, wave, waves)
+            self.tell_callgrind("dump")
+            self.dumps += 1
+            if leads(self.connections[order[0]]):
+                return [list(self.home.glob(f"m{number}.out.{self.dumps}-*")) for number in order]
+        sys.exit("the leader keeps changing: the machine is too busy")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", type=Path)
+    parser.add_argument("loads", nargs="*", metavar="LOAD", help=f"of {', '.join(LOADS)}; all by default")
+    parser.add_argument("--top", type=int, default=0, metavar="N", help="list the N functions that take the most")
+    parser.add_argument("--keep", type=Path, metavar="DIR", help="keep the profiles there, for callgrind_annotate")
+    options = parser.parse_args()
+    if unknown := set(options.loads) - set(LOADS):
+        parser.error(f"unknown load {min(unknown)}: choose from {', '.join(LOADS)}")
+    if not shutil.which("valgrind"):
+        parser.error("valgrind is missing: install it")
+    with ExitStack() as stack:
+        cluster = Cluster(options.program, stack)
+        clients = Clients(cluster.connections)
+        clients.fill()
+        cluster.tell_callgrind("instrumentation", "on")
+        print(f"{'instructions per':<17}{'all three':>10}{'leader':>10}{'follower':>10}")
+        for name, (wave, waves) in LOADS.items():
+            if options.loads and name not in options.loads:
+                continue
+            kind = name.removeprefix("lone-")
+            if kind == "swap" and not clients.watches:
+                clients.watch()
+            dumps = cluster.profile(clients, {"get": clients.get, "put": clients.put, "swap": clients.swap}[kind], wave, waves)
+            profiles = [serving_instructions(of_member) for of_member in dumps]
+            leader, *followers = [profile.total() / (wave * waves) for profile in profiles]
+            print(f"{name:<17}{leader + sum(followers):>10,.0f}{leader:>10,.0f}{sum(followers) / 2:>10,.0f}", flush=True)
+            for function, cost in sum(profiles, Counter[str]()).most_common(options.top):
+                print(f"{cost / (wave * waves):>27,.0f}  {function[:120]}")
+            if options.keep:
+                options.keep.mkdir(parents=True, exist_ok=True)
+                for role, threads in zip(["leader", "follower1", "follower2"], dumps, strict=True):
+                    for dump in filter(os.path.getsize, threads):
+                        shutil.copy(dump, options.keep / f"{name}.{role}.thread{dump.name.rsplit('-')[-1]}")
+
+
+if __name__ == "__main__":
+    main()
