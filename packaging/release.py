@@ -80,6 +80,9 @@ def build(crates, *flags):
         "CC_SHELL_ESCAPED_FLAGS": "1",
         "CARGO_INCREMENTAL": "0",
     }
+    # A profile tells which calls between crates are worth inlining. Both of its builds need the setting, since it changes the symbols.
+    if flags:
+        settings["CARGO_PROFILE_RELEASE_LTO"] = "thin"
     command = ["cargo", "build", "--locked", "--release", "--package", sbom.PROGRAM, "--target-dir", target]
     subprocess.run(command, cwd=ROOT, env=inherited | settings, check=True)
     return target / "release" / "quorate"
@@ -182,7 +185,7 @@ def main():
     parser.add_argument("out", type=Path, help="an empty or new directory for the files")
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--binary", type=Path, help="a binary of this commit to package, instead of building one")
-    source.add_argument("--pgo", action="store_true", help="build twice, the second time by a profile of `quorate bench`; not reproducible")
+    source.add_argument("--pgo", action="store_true", help="build twice with ThinLTO, the second time by a profile of `quorate bench`; not reproducible")
     parser.add_argument("--revision", default="1", help="the revision of the Debian package")
     parser.add_argument("--maintainer", help="'NAME <ADDRESS>' for the Debian package; by default the committer")
     options = parser.parse_args()
