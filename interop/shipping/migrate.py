@@ -128,6 +128,7 @@ class Site(setup.Site):
         added = "cp /etc/quorate/quorate.yaml /root; echo 'metrics: extensive' >>/etc/quorate/quorate.yaml"
         refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --to-kubeadm 2>&1; cp /root/quorate.yaml /etc/quorate")
         assert "lacks these settings of /etc/quorate/quorate.yaml: metrics" in refusal, refusal
+        self.machines["db1"].sh("echo kept >/var/lib/quorate/saved.db")
         with ThreadPoolExecutor() as pool:
             handing_over = pool.submit(self.follow, self.hand_over)
             for host in HOSTS:
@@ -136,7 +137,8 @@ class Site(setup.Site):
                     self.start_pod(host, "etcd.yaml")
             handing_over.result()
         assert self.ctl("member", "list").count(":2380,") == len(HOSTS)
-        assert not any(machine.sh("ls -A /var/lib/quorate") for machine in self.machines.values())
+        assert not any("member" in machine.sh("ls -A /var/lib/quorate").split() for machine in self.machines.values())
+        assert self.machines["db1"].sh("cat /var/lib/quorate/saved.db") == "kept"
 
     def etcd_states(self) -> set[str]:
         return {machine.sh("systemctl is-active etcd", check=False) for machine in self.machines.values()}

@@ -115,4 +115,8 @@ export MEMBER_CONTAINER=etcd
 id=$(./member ctl member list | awk -F ', ' -v name="$name" '$3 == name { print $1 }')
 ./member ctl member update "$id" --peer-urls "$peer_url"
 ./member await
-find $source -mindepth 1 -maxdepth 1 ! -name lost+found ! -name '.before-restore-*' -exec rm -rf {} +
+# Only what has moved. The pod could write nowhere else, so a saved backup may lie here.
+rm -rf $source/member $source/member.token
+find $source -mindepth 1 -maxdepth 1 -type l -lname 'member/quorate/*' -delete
+left=$(ls -A --ignore=lost+found $source)
+[ -z "$left" ] || printf 'no longer used, and kept in %s:\n%s\n' $source "$left" >&2
