@@ -52,6 +52,11 @@ const REST_CPU: Duration = Duration::from_millis(100);
 const REST_WRITTEN_BYTES: u64 = 1 << 20;
 /// The longest wait for that.
 const REST_WAIT_MAX: Duration = Duration::from_mins(10);
+/// A smaller fill adds little to a server's memory.
+const LARGE_FILL_BYTES: usize = 16 << 20;
+/// etcd takes a snapshot every 10,000 entries, and then keeps 5,000 more.
+const DISPLACING_WRITES: usize = 16_000;
+const DISPLACING_WRITERS: usize = 100;
 /// With `nodes`, the time that watches have to catch up after the last write.
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -111,11 +116,29 @@ async fn fill(cluster: &mut Cluster, writers: &Writers, load: &Workload) -> Resu
     let objects = Objects::fill(&leader, writers, load).await?;
     cluster.ready(load).await?;
     let processes = cluster.processes().context("the cluster was not started for this load")?;
+    // etcd keeps its recent log in memory, and loads it again at a restart. The fill's large
+    // transactions would count as the memory of the run, which is then nearly four times as much.
+    if objects.bytes() >= LARGE_FILL_BYTES {
+        displace_log(&leader, load).await?;
+    }
     come_to_rest(&leader, processes, load).await?;
-    // A server may keep the heap that the fill's large transactions took. Without a restart, that
-    // would count as the memory of the run: for etcd, nearly four times as much.
     processes.restart()?;
     Ok(objects)
+}
+
+/// Writes so many empty values that no earlier entry stays in a member's log.
+async fn displace_log(leader: &Channel, load: &Workload) -> Result<()> {
+    let mut writers = JoinSet::new();
+    for _ in 0..DISPLACING_WRITERS {
+        let (leader, key) = (leader.clone(), load.key(0));
+        writers.spawn(async move {
+            for _ in 0..DISPLACING_WRITES / DISPLACING_WRITERS {
+                patiently(requests::touch(&leader, key.clone())).await?;
+            }
+            Ok(())
+        });
+    }
+    all_succeed(writers).await
 }
 
 /// The API servers of one run, connected and watching.
