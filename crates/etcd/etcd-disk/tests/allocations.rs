@@ -111,7 +111,8 @@ fn put_allocates_its_event_and_a_share_of_its_run() {
 #[test]
 fn swap_allocates_responses_only_where_it_is_answered() {
     let mut store = filled();
-    for (what, is_foreign, most) in [("foreign swap", true, 35), ("own swap", false, 45)] {
+    // One more than a put: the cache keeps the value for the next swap's event.
+    for (what, is_foreign, most) in [("foreign swap", true, 45), ("own swap", false, 55)] {
         let swaps = swaps(&store);
         assert_tenths(what, &apply(&mut store, &swaps, RUN, is_foreign), most);
     }

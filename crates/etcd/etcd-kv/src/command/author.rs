@@ -90,7 +90,7 @@ impl Requester<'_> {
 pub fn split_author(encoded: &[u8]) -> (&[u8], &[u8]) {
     let find = || {
         let mut rest = encoded.get(1..)?;
-        loop {
+        while !rest.is_empty() {
             let start = encoded.len() - rest.len();
             if let Some(author) = rest.strip_prefix(&AUTHOR_KEY) {
                 rest = author;
@@ -107,6 +107,7 @@ pub fn split_author(encoded: &[u8]) -> (&[u8], &[u8]) {
                 wire::delimited(&mut rest)?;
             }
         }
+        None
     };
     find().unwrap_or((encoded, &[]))
 }
