@@ -92,7 +92,8 @@ class Clusters:
     def ask(self, member: int, path: str, **body: object) -> Json:
         """The JSON gateway's answer to root; one with `code` is an error."""
         answer = self.post(member, path, body, self.tokens.get(member, ""))
-        if any(text in answer.get("message", "") for text in ("auth token", "user name is empty", "revision of auth store")):
+        # With a TLS port too, etcd may take a call without a token for one of its own certificate's user.
+        if any(text in answer.get("message", "") for text in ("auth token", "user name is empty", "revision of auth store", "permission denied")):
             self.tokens[member] = self.post(member, "auth/authenticate", {"name": "root", "password": "secret"}, "").get("token", "")
             return self.post(member, path, body, self.tokens[member])
         return answer
