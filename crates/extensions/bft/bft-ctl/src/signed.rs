@@ -6,11 +6,11 @@ use quorate_cli_common::CliError;
 use quorate_ctl::{
     args::bad_arguments,
     client::{
-        rpc::Encoded,
         session::{Pending, Session},
         signer::Signer,
     },
 };
+use quorate_dial::Encoded;
 use quorate_etcd_signed::{Client, read_keys};
 use tonic::{
     Streaming,

@@ -5,6 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
+use quorate_etcd_client::Unary;
 use quorate_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseRevokeRequest, Member,
     MemberListResponse, PutRequest, RangeRequest, RangeResponse, ResponseHeader,
@@ -83,7 +84,7 @@ impl Registry {
         };
         tokio::select! { () = register => {}, () = stop => {} }
         if let Some(id) = lease {
-            let (path, request) = ("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest { id });
+            let (path, request) = (LeaseRevokeRequest::PATH, LeaseRevokeRequest { id });
             let revoke = self.upstream.unary(path, &Caller::default(), encode(&request));
             // If this fails, the lease expires.
             let _ = time::timeout(CALL_TIMEOUT, revoke).await;
@@ -113,13 +114,13 @@ impl Registry {
     async fn write(&self, Registration { prefix, ttl }: &Registration) -> Result<i64, Status> {
         let (caller, Advertisement { name, url, .. }) = (Caller::default(), &self.own);
         let grant = encode(&LeaseGrantRequest { ttl: (*ttl).into(), id: 0 });
-        let granted = self.upstream.unary("/etcdserverpb.Lease/LeaseGrant", &caller, grant).await;
+        let granted = self.upstream.unary(LeaseGrantRequest::PATH, &caller, grant).await;
         let lease = decode::<LeaseGrantResponse>(granted?)?.id;
         let value =
             json!({ "Op": 0, "Addr": url, "Metadata": json!({ "name": name }).to_string() });
         let key = self.namespace.key(format!("{prefix}/{url}").as_bytes());
         let put = PutRequest { key, value: value.to_string().into(), lease, ..Default::default() };
-        self.upstream.unary("/etcdserverpb.KV/Put", &caller, encode(&put)).await?;
+        self.upstream.unary(PutRequest::PATH, &caller, encode(&put)).await?;
         tracing::info!(url, ttl, "registered the proxy");
         Ok(lease)
     }

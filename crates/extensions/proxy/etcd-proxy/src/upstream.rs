@@ -9,8 +9,14 @@ use std::{fmt, pin::Pin, time::Duration};
 use bytes::Bytes;
 use http::HeaderValue;
 use prost::Message;
-use quorate_etcd_proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, RangeRequest, WatchRequest, WatchResponse,
+use quorate_etcd_client::{Streamed, Unary};
+use quorate_etcd_proto::{
+    etcdserverpb::{
+        LeaseKeepAliveRequest, LeaseKeepAliveResponse, MemberListRequest, RangeRequest,
+        WatchRequest, WatchResponse,
+    },
+    v3electionpb::CampaignRequest,
+    v3lockpb::LockRequest,
 };
 use tokio_stream::Stream;
 use tonic::{Code, Status};
@@ -83,12 +89,12 @@ pub trait Upstream: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
-pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-pub(crate) const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+pub(crate) const RANGE: &str = <RangeRequest as Unary>::PATH;
+pub(crate) const WATCH: &str = WatchRequest::PATH;
+pub(crate) const KEEP_ALIVE: &str = LeaseKeepAliveRequest::PATH;
+pub(crate) const MEMBER_LIST: &str = MemberListRequest::PATH;
 /// The unary methods that wait for other clients.
-pub(crate) const BLOCKING: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"];
+pub(crate) const BLOCKING: [&str; 2] = [LockRequest::PATH, CampaignRequest::PATH];
 
 /// The message of `UNAVAILABLE` from a member without a leader.
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";

@@ -1,18 +1,14 @@
 //! A site's calls to its parent, over a socket.
 
-use std::error::Error;
-
-use crate::UplinkConfig;
 use parking_lot::Mutex;
+use prost::Message;
 use quorate_dial::{Connector, Greeting, Target};
+use quorate_etcd_client::{Call, Delivery, decode};
 use quorate_sites::{LINK_PATH, LinkReply, LinkRequest};
 use quorate_tasks::BoxFuture;
-use tonic::{
-    Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel,
-};
-use tonic_prost::ProstCodec;
+use tonic::{Code, Status, transport::Channel};
 
-use crate::{CallError, ParentLink};
+use crate::{CallError, ParentLink, UplinkConfig};
 
 /// The [`ParentLink`] of a server.
 #[derive(Debug)]
@@ -31,12 +27,15 @@ struct Connection {
 
 impl CallError {
     fn new(status: &Status, greeting: &Greeting) -> Self {
-        // A status with a cause comes from the connection, and not from the parent.
-        let cause = std::iter::successors(status.source(), |&error| error.source()).last();
-        let text = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
+        let (text, is_denied) = match Delivery::of(status) {
+            Delivery::Unsent(cause) | Delivery::Broken(cause) => (cause, false),
+            Delivery::Answered => {
+                (status.message().to_owned(), status.code() == Code::PermissionDenied)
+            }
+        };
         if greeting.get().is_some_and(|reply| reply.is_certificate_error()) {
             Self::Certificate(text)
-        } else if cause.is_none() && status.code() == Code::PermissionDenied {
+        } else if is_denied {
             Self::Denied(text)
         } else {
             Self::Unreachable(text)
@@ -78,8 +77,7 @@ impl ParentLink for GrpcLink {
 }
 
 async fn send(channel: Channel, request: LinkRequest) -> Result<LinkReply, Status> {
-    let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
-    grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
-    let path = PathAndQuery::from_static(LINK_PATH);
-    Ok(grpc.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+    let mut call = Call::new(LINK_PATH);
+    call.response_bytes_max = usize::MAX;
+    decode(call.unary(Box::new(channel), request.encode_to_vec().into()).await?)
 }

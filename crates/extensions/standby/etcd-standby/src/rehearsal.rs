@@ -10,6 +10,7 @@ use std::{
 use anyhow::{Context, Result};
 use quorate_dial::grpc::{CallError, decode, frame};
 use quorate_etcd_api::serve::ListenAddress;
+use quorate_etcd_client::Unary;
 use quorate_etcd_kv::standby::{ClientTerms, StandbyRecord};
 use quorate_etcd_proto::etcdserverpb::{StatusRequest, StatusResponse};
 use quorate_etcd_server::{Handle, ServerConfig};
@@ -116,7 +117,7 @@ impl Rehearsal {
     /// The id of the cluster that answers. `None` if it wants a login first.
     async fn cluster_at(&self, url: &str) -> Result<Option<u64>> {
         let channel = self.dialer.connect(url).await?;
-        match channel.unary("/etcdserverpb.Maintenance/Status", frame(&StatusRequest {})?).await {
+        match channel.unary(StatusRequest::PATH, frame(&StatusRequest {})?).await {
             Ok(status) => Ok(decode::<StatusResponse>(status)?.header.map(|it| it.cluster_id)),
             Err(CallError::Status { .. }) => Ok(None),
             Err(error) => Err(error.into()),

@@ -1,10 +1,10 @@
 //! The stores' part of `quorate demo`.
 
 use anyhow::ensure;
-use http::uri::PathAndQuery;
+use bytes::Bytes;
+use quorate_etcd_client::{Call, decode};
 use quorate_tikv_proto::pdpb::GetMembersResponse;
-use tonic::{Request, client::Grpc, transport::Channel};
-use tonic_prost::ProstCodec;
+use tonic::transport::Channel;
 
 /// A first transaction, which a demo with stores prints.
 pub(crate) const SNIPPET: &str = r#"
@@ -22,11 +22,8 @@ pub(crate) async fn probe(channel: Channel, stores: usize) -> anyhow::Result<()>
     if stores == 0 {
         return Ok(());
     }
-    let mut client = Grpc::new(channel);
-    client.ready().await?;
-    let path = PathAndQuery::from_static("/pdpb.PD/GetMembers");
-    let reply = client.unary(Request::new(()), path, ProstCodec::default()).await?;
-    let members: GetMembersResponse = reply.into_inner();
+    let reply = Call::new("/pdpb.PD/GetMembers").unary(Box::new(channel), Bytes::new()).await?;
+    let members: GetMembersResponse = decode(reply)?;
     ensure!(members.leader.is_some() && members.members.len() >= stores, "stores are missing");
     Ok(())
 }

@@ -1,12 +1,13 @@
 //! Calls of a member's adviser. Requests and responses are JSON, which the caller defines.
 
 use quorate_cli_common::CliError;
+use quorate_etcd_client::ADVICE_CHANGE;
 use quorate_etcd_proto::inspect::{AdviceRequest, AdviceResponse};
 use serde::de::DeserializeOwned;
 use tonic::{Code, Status};
 
 use super::{
-    rpc::{ADVICE_CHANGE, Call},
+    rpc::Call,
     session::{CallError, Session},
 };
 use crate::{Work, args::coded, print::plain};

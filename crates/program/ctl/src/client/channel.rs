@@ -4,27 +4,21 @@
 //! no longer valid, or the member (a witness, a learner, one that is catching up) does not serve
 //! the call. A call with an unknown outcome is never retried.
 
-use std::{
-    collections::VecDeque,
-    future::poll_fn,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
+use quorate_etcd_client::{Cause, Exchange, Streamed, Transport};
+use quorate_etcd_proto::etcdserverpb::{LeaseKeepAliveRequest, WatchRequest};
 use tonic::{
     Status,
     body::Body,
-    codegen::{
-        BoxFuture, Service,
-        http::{Request, Response},
-    },
+    codegen::http::{Request, Response},
     transport::Channel as Connection,
 };
 
-use super::{cause::Cause, session::Session};
+use super::session::Session;
 use crate::args::consistency::CONSISTENCY;
 
 /// The most token renewals for one call. Every change to a user or role invalidates signed tokens,
@@ -35,7 +29,7 @@ const TOKEN_RENEWALS_MAX: usize = 8;
 const MESSAGE_PREFIX_BYTES: usize = 5;
 
 /// The calls that stream requests. Their callers resume them.
-const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
+const STREAMS: [&str; 2] = [WatchRequest::PATH, LeaseKeepAliveRequest::PATH];
 
 /// A connection to one member, with failover to the other endpoints.
 #[derive(Clone, Debug)]
@@ -108,9 +102,7 @@ impl Channel {
             request.headers_mut().insert("token", token);
         }
         self.session.debug(format_args!("calling {}", request.uri().path()));
-        let broken = |error| Status::from_error(Box::new(error));
-        poll_fn(|cx| connection.poll_ready(cx)).await.map_err(broken)?;
-        connection.call(request).await.map_err(broken)
+        connection.exchange(request).await
     }
 
     fn check_size(&self, message: &Bytes) -> Result<(), Status> {
@@ -132,16 +124,8 @@ impl Channel {
     }
 }
 
-impl Service<Request<Body>> for Channel {
-    type Response = Response<Body>;
-    type Error = Status;
-    type Future = BoxFuture<Self::Response, Self::Error>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+impl Transport for Channel {
+    fn exchange(&mut self, request: Request<Body>) -> Exchange {
         Box::pin(self.clone().send(request))
     }
 }

@@ -1,13 +1,14 @@
 //! Calls of a member's console, which shares the client port.
 
-use std::{future::poll_fn, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, StatusCode};
+use quorate_etcd_client::Transport;
 use serde_json::Value;
-use tonic::{body::Body, codegen::Service};
+use tonic::body::Body;
 
 use super::{channel::Channel, session::Pending};
 
@@ -24,8 +25,7 @@ pub fn post<'a>(
         let mut channel = channel.clone();
         let exchange = async move {
             let broken = |status: tonic::Status| anyhow!(status.message().to_owned());
-            poll_fn(|cx| channel.poll_ready(cx)).await.map_err(broken)?;
-            let (head, body) = channel.call(request).await.map_err(broken)?.into_parts();
+            let (head, body) = channel.exchange(request).await.map_err(broken)?.into_parts();
             anyhow::Ok((head.status, read(body, bytes_max).await?))
         };
         let late = || format!("no answer within {timeout:?} (--command-timeout)");

@@ -45,7 +45,7 @@ impl DialError {
 }
 
 /// The innermost cause. The libraries wrap it in texts such as "transport error".
-pub(crate) fn root_cause(error: &(dyn Error + 'static)) -> String {
+fn root_cause(error: &(dyn Error + 'static)) -> String {
     causes(error).last().unwrap_or(error).to_string()
 }
 

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use clap::Parser;
 use quorate_cli_common::{CliError, discovery::DiscoveryClient};
+use quorate_etcd_client::Unary;
 use quorate_etcd_proto::{
     etcdserverpb::{PutRequest, RangeRequest},
     mvccpb::KeyValue,
 };
 use tokio::runtime::{Builder, Runtime};
 
-use super::{rpc::Unary, session::Session};
+use super::session::Session;
 use crate::{
     Program,
     args::{Global, prefix_end, syntax},

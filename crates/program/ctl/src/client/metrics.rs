@@ -6,8 +6,9 @@ use anyhow::anyhow;
 use http_body_util::BodyExt;
 use hyper::{Request, client::conn::http1, header::HOST};
 use hyper_util::rt::TokioIo;
+use quorate_etcd_client::Transport;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::{body::Body, codegen::Service};
+use tonic::body::Body;
 
 use super::{
     channel::Channel,
@@ -99,7 +100,7 @@ impl Metrics {
 async fn page(session: &Session, endpoint: &str, mut channel: Channel) -> anyhow::Result<Vec<u8>> {
     let target = session.target(endpoint).map_err(|text| anyhow!(text))?;
     if target.is_secure() {
-        let response = channel.call(Request::get("/metrics").body(Body::empty())?).await?;
+        let response = channel.exchange(Request::get("/metrics").body(Body::empty())?).await?;
         return read_page(response.into_body()).await;
     }
     page_by_http1(target.connect().await?, target.host()).await

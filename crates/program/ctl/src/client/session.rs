@@ -13,19 +13,15 @@ use std::{
 
 use quorate_cli_common::{CliError, output};
 use quorate_dial::{Connector, EndpointError, FirstReply, Target, grpc};
+use quorate_etcd_client::{Cause, Credentials, Delivery};
 use quorate_etcd_common::errors::EtcdError;
-use quorate_etcd_proto::grpc::{
-    kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
-    watch_client::WatchClient,
-};
 use quorate_tls::{DatedKind, Tls};
-use tonic::{Code, Request, Status, metadata::MetadataValue, transport::Channel as Connection};
+use tonic::{Code, Status, transport::Channel as Connection};
 
 use super::{
-    cause::Cause,
     channel::Channel,
-    credentials::Credentials,
-    dial_error::{self, DialError},
+    credentials,
+    dial_error::DialError,
     signer::{SIGNER, Signer},
 };
 use crate::{
@@ -93,14 +89,14 @@ impl CallError {
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
-        // A transport failure has a source; a server's error has none.
-        let is_broken = std::error::Error::source(&status).is_some();
+        let delivery = Delivery::of(&status);
+        let is_broken = delivery != Delivery::Answered;
         let is_transient = status.code() == Code::Unavailable || is_broken;
         let late = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
         let text = if late && !status.message().starts_with("etcdserver") {
             TIMED_OUT.to_owned()
-        } else if is_broken {
-            format!("the connection broke: {}", dial_error::root_cause(&status))
+        } else if let Delivery::Unsent(cause) | Delivery::Broken(cause) = delivery {
+            format!("the connection broke: {cause}")
         } else if status.message().starts_with("etcdserver") {
             status.message().to_owned()
         } else if status.message().starts_with("unknown service quorate.") {
@@ -141,7 +137,7 @@ impl Session {
         }
         let format = print::format_named(&global.write_out)?;
         let tls = global.tls()?.map(Arc::new);
-        let credentials = Arc::new(Credentials::new(&global, prompt)?);
+        let credentials = Arc::new(credentials::from_flags(&global, prompt)?);
         let global = Arc::new(global);
         let session = Self { program, global, credentials, format, tls, signer: None };
         let signer = SIGNER.get().map_or(Ok(None), |open| open(&session))?;
@@ -361,35 +357,30 @@ pub(crate) async fn within<T>(
     Ok(outcome.map_err(timed_out)??)
 }
 
-/// A request that fails with "no leader" when its member loses the leader, so that the client can
-/// move to another member. This is etcd's `WithRequireLeader`, which etcdctl uses for watches and
-/// lease keep-alives.
-pub(crate) fn leader_required<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-    request
-}
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_api::backend::ServerError;
+    use quorate_etcd_common::errors::{AWAITS_APPROVALS, NO_PEER_REPORT};
 
-/// The client for `RangeStream`.
-pub(crate) fn kv(channel: Channel) -> KvClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    KvClient::new(channel).max_decoding_message_size(limit)
-}
+    use super::*;
 
-/// The client for `Watch`.
-pub(crate) fn watch(channel: Channel) -> WatchClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    WatchClient::new(channel).max_decoding_message_size(limit)
-}
-
-/// The client for `LeaseKeepAlive`.
-pub(crate) fn lease(channel: Channel) -> LeaseClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    LeaseClient::new(channel).max_decoding_message_size(limit)
-}
-
-/// The client for `Snapshot`.
-pub(crate) fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
-    let limit = channel.answer_bytes_max();
-    MaintenanceClient::new(channel).max_decoding_message_size(limit)
+    #[test]
+    fn server_errors_are_classified() {
+        let approvals = ServerError::Refused(format!("{AWAITS_APPROVALS}: 3 of 4"));
+        let rewrapped = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
+        for (status, cause) in [
+            (EtcdError::AuthFailed.into(), Cause::Etcd(EtcdError::AuthFailed)),
+            (Status::unknown(rewrapped), Cause::Etcd(EtcdError::InvalidAuthToken)),
+            (ServerError::Witness.into(), Cause::WrongMember),
+            (ServerError::NotSupportedForLearner.into(), Cause::WrongMember),
+            (ServerError::CatchingUp("it lags".into()).into(), Cause::WrongMember),
+            (approvals.into(), Cause::AwaitsApprovals),
+            (Status::failed_precondition(NO_PEER_REPORT), Cause::NoHealthReport),
+            (Status::cancelled("Timeout expired"), Cause::Deadline),
+            (Status::unimplemented(""), Cause::Unimplemented),
+            (Status::internal("etcdserver: open wal: permission denied"), Cause::Other),
+        ] {
+            assert_eq!(Cause::of(&status), cause, "{status:?}");
+        }
+    }
 }

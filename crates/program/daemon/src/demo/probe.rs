@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use prost::Message;
 use quorate_dial::{Connector, Target};
-use quorate_etcd_proto::{etcdserverpb::RangeRequest, grpc::kv_client::KvClient};
+use quorate_etcd_client::{Call, Unary};
+use quorate_etcd_proto::etcdserverpb::RangeRequest;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::extension::extensions;
@@ -40,7 +42,8 @@ async fn ask(endpoint: &str, is_member: bool, stores: usize) -> anyhow::Result<(
     let request = RangeRequest { key: "\0".into(), limit: 1, ..RangeRequest::default() };
     let channel = Connector::new(&target).connect(&endpoint).await?;
     if is_member {
-        KvClient::new(channel.clone()).range(request).await?;
+        let request = request.encode_to_vec().into();
+        Call::new(RangeRequest::PATH).unary(Box::new(channel.clone()), request).await?;
     }
     for extension in extensions() {
         extension.probe_demo(channel.clone(), stores).await?;

@@ -21,18 +21,16 @@ use std::{
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use prost::Message;
 use quorate_dial::{Connector, Target};
 use quorate_duties::{BackgroundTask, Severity, codes::process::TRACES_DROPPED};
 use quorate_etcd_api::{
     metrics::Metrics,
     trace::{EndedSpan, Tracer},
 };
+use quorate_etcd_client::{Call, decode};
 use quorate_etcd_server::ServerConfig;
-use tonic::{
-    Code, Request, Status, client::Grpc, codegen::http::uri::PathAndQuery, metadata::MetadataMap,
-    transport::Channel,
-};
-use tonic_prost::ProstCodec;
+use tonic::{Code, Status, metadata::MetadataMap, transport::Channel};
 
 pub(crate) use environment::{ExportOptions, OtelVariables};
 pub(crate) use metrics::TraceMetrics;
@@ -128,7 +126,7 @@ struct Exporter {
     resource: otlp::Resource,
     collector: Target,
     options: ExportOptions,
-    connection: Option<Grpc<Channel>>,
+    connection: Option<Channel>,
     /// A batch to retry, and its number of failures.
     retry: Option<(Vec<EndedSpan>, u32)>,
     /// The reason if the last batch was dropped.
@@ -164,20 +162,19 @@ impl Exporter {
 
     /// Returns the number of rejected spans. The connection is kept only after a success.
     async fn export(&mut self, spans: &[EndedSpan]) -> anyhow::Result<u64> {
-        let mut connection = if let Some(connection) = self.connection.take() {
+        let connection = if let Some(connection) = self.connection.take() {
             connection
         } else {
             let connector = Connector::new(&self.collector);
-            Grpc::new(connector.connect(&self.collector.endpoint()).await?)
+            connector.connect(&self.collector.endpoint()).await?
         };
-        connection.ready().await?;
-        let mut request = Request::new(otlp::ExportRequest::new(self.resource.clone(), spans));
-        *request.metadata_mut() = MetadataMap::from_headers(self.options.headers.clone());
-        let codec = ProstCodec::<_, otlp::ExportResponse>::default();
-        let path = PathAndQuery::from_static(otlp::EXPORT_PATH);
-        let response = connection.unary(request, path, codec).await?;
+        let request = otlp::ExportRequest::new(self.resource.clone(), spans).encode_to_vec();
+        let mut call = Call::new(otlp::EXPORT_PATH);
+        call.metadata = MetadataMap::from_headers(self.options.headers.clone());
+        let response = call.unary(Box::new(connection.clone()), request.into()).await?;
+        let response: otlp::ExportResponse = decode(response)?;
         self.connection = Some(connection);
-        Ok(response.get_ref().rejected())
+        Ok(response.rejected())
     }
 
     /// Counts a batch that is delivered or given up, and logs when drops begin and end.

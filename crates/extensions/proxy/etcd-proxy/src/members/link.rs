@@ -1,29 +1,19 @@
 //! The connections to one member, which carry encoded messages.
 
-use std::{
-    error::Error,
-    io, iter,
-    net::IpAddr,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{io, net::IpAddr, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
-use http::{HeaderMap, HeaderValue, uri::PathAndQuery};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-use quorate_dial::{Connector, Encoded, EndpointError, Target};
+use quorate_dial::{Connector, EndpointError, Target};
+use quorate_etcd_client::{Call, Delivery, Exchange, Transport};
+use quorate_etcd_common::errors::EtcdError;
 use quorate_tls::{Tls, TlsConfig, common_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{
-    ConnectError, Request, Status,
+    Status,
     body::Body,
-    client::Grpc,
-    codegen::Service,
-    metadata::MetadataMap,
     transport::{Channel, Endpoint},
 };
 
@@ -44,9 +34,6 @@ pub(super) const LONG_CALLS_MAX: usize = 100;
 pub(super) const LONG_CONNECTIONS_MAX: usize = 8;
 /// The size of a member's page of metrics.
 const METRICS_BYTES_MAX: u64 = 16 << 20;
-
-/// Small first buffers, since a proxy has many calls and streams open.
-const CODEC: Encoded = Encoded::with_buffer_bytes(512);
 
 /// The settings of connections to members.
 #[derive(Clone, Debug)]
@@ -147,17 +134,9 @@ struct Filtered {
     filter: Option<OversizeFilter>,
 }
 
-impl Service<http::Request<Body>> for Filtered {
-    type Response = http::Response<Body>;
-    type Error = tonic::transport::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.channel.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let (response, filter) = (self.channel.call(request), self.filter.take());
+impl Transport for Filtered {
+    fn exchange(&mut self, request: http::Request<Body>) -> Exchange {
+        let (response, filter) = (self.channel.exchange(request), self.filter.take());
         Box::pin(async move {
             let Some(mut filter) = filter else { return response.await };
             Ok(response.await?.map(|body| {
@@ -193,14 +172,15 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    /// A status from the member has no source; one that tonic made of a local error has.
     fn of(endpoint: &str, status: Status) -> Self {
-        let causes = || iter::successors(status.source(), |&cause| cause.source());
-        let Some(cause) = causes().last() else { return Self::Refused(status) };
-        if causes().any(<dyn Error>::is::<ConnectError>) {
-            Self::Unsent(format!("the proxy cannot reach {endpoint}: {cause}"))
-        } else {
-            Self::Broken(format!("the proxy lost its connection to {endpoint}: {cause}"))
+        match Delivery::of(&status) {
+            Delivery::Unsent(cause) => {
+                Self::Unsent(format!("the proxy cannot reach {endpoint}: {cause}"))
+            }
+            Delivery::Broken(cause) => {
+                Self::Broken(format!("the proxy lost its connection to {endpoint}: {cause}"))
+            }
+            Delivery::Answered => Self::Refused(status),
         }
     }
 
@@ -209,7 +189,7 @@ impl Failure {
         match self {
             Self::Unsent(_) => true,
             Self::Broken(_) => false,
-            Self::Refused(it) => it.message() == "etcdserver: rpc not supported for learner",
+            Self::Refused(it) => it.message() == EtcdError::NotSupportedForLearner.text(),
         }
     }
 }
@@ -286,26 +266,23 @@ impl Link {
         caller: &Caller,
         requests: Requests<Bytes>,
     ) -> Result<Messages, Failure> {
-        let mut headers = HeaderMap::new();
+        let mut call = Call::new(path);
         let token = caller.token.clone().map(|token| ("token", token));
-        let leader =
-            caller.requires_leader.then(|| ("hasleader", HeaderValue::from_static("true")));
-        for (name, value) in caller.headers.iter().cloned().chain(token).chain(leader) {
-            headers.insert(name, value);
+        for (name, value) in caller.headers.iter().cloned().chain(token) {
+            call.metadata.as_mut().insert(name, value);
         }
-        let mut request = Request::new(requests);
-        *request.metadata_mut() = MetadataMap::from_headers(headers);
-        let (mut bytes_max, mut filter) = (self.factory.response_bytes_max, None);
-        if path == WATCH {
-            bytes_max = bytes_max.max(HEAD_BYTES);
-            filter = Some(OversizeFilter::new(bytes_max));
+        if caller.requires_leader {
+            call = call.requiring_leader();
         }
+        call.response_bytes_max = self.factory.response_bytes_max;
+        let filter = (path == WATCH).then(|| {
+            call.response_bytes_max = call.response_bytes_max.max(HEAD_BYTES);
+            OversizeFilter::new(call.response_bytes_max)
+        });
         let (channel, endpoint) = (connection.clone(), self.endpoint.clone());
-        let mut grpc = Grpc::new(Filtered { channel, filter }).max_decoding_message_size(bytes_max);
-        grpc.ready().await.map_err(|error| Failure::Unsent(format!("{endpoint}: {error}")))?;
-        let response = grpc.streaming(request, PathAndQuery::from_static(path), CODEC).await;
+        let response = call.open(Box::new(Filtered { channel, filter }), requests).await;
         let failure = move |status| Failure::of(&endpoint, status);
-        Ok(Box::pin(response.map_err(&failure)?.into_inner().map_err(failure)))
+        Ok(Box::pin(response.map_err(&failure)?.map_err(failure)))
     }
 
     pub(super) async fn unary(

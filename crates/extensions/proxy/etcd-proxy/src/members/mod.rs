@@ -18,9 +18,14 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quorate_etcd_proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, MemberListRequest, MemberListResponse,
-    WatchRequest, WatchResponse,
+use quorate_etcd_client::Unary;
+use quorate_etcd_proto::{
+    etcdserverpb::{
+        AuthStatusRequest, AuthenticateRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+        LeaseLeasesRequest, LeaseTimeToLiveRequest, MemberListRequest, MemberListResponse,
+        StatusRequest, WatchRequest, WatchResponse,
+    },
+    v3electionpb::LeaderRequest,
 };
 use tokio::{sync::watch, time};
 use tonic::{Code, Status};
@@ -43,12 +48,12 @@ const MEMBER_WAIT_MAX: Duration = Duration::from_secs(30);
 const READS: [&str; 8] = [
     RANGE,
     MEMBER_LIST,
-    "/etcdserverpb.Lease/LeaseTimeToLive",
-    "/etcdserverpb.Lease/LeaseLeases",
-    "/etcdserverpb.Maintenance/Status",
-    "/etcdserverpb.Auth/AuthStatus",
-    "/etcdserverpb.Auth/Authenticate",
-    "/v3electionpb.Election/Leader",
+    LeaseTimeToLiveRequest::PATH,
+    LeaseLeasesRequest::PATH,
+    StatusRequest::PATH,
+    AuthStatusRequest::PATH,
+    AuthenticateRequest::PATH,
+    LeaderRequest::PATH,
 ];
 
 /// A client of a plain cluster. Clones share the connections.

@@ -8,6 +8,7 @@ use quorate_dial::{
     Target,
     grpc::{Call, CallError, Channel},
 };
+use quorate_etcd_client::Streamed;
 use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use quorate_tls::Tls;
 
@@ -73,7 +74,7 @@ impl SourceChannel for Channel {
     fn snapshot(&self) -> BoxFuture<Result<Box<dyn SourceCall>, CallError>> {
         let channel = self.clone();
         Box::pin(async move {
-            let call = channel.request("/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {});
+            let call = channel.request(SnapshotRequest::PATH, &SnapshotRequest {});
             Ok(Box::new(call.await?) as _)
         })
     }

@@ -10,11 +10,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use prost::Message;
 use quorate_dial::grpc::{Call, CallError, Code, decode, frame};
+use quorate_etcd_client::{Streamed, Unary};
 use quorate_etcd_kv::{
-    feed::{FEED_READ_PATH, FeedPosition, FeedReply, FeedRequest},
-    standby::{Phase, STANDBY_PATH, StandbyCall, StandbyRequest, StandbyStatus, StatusCall},
+    feed::{FeedPosition, FeedReply, FeedRequest},
+    standby::{Phase, StandbyCall, StandbyRequest, StatusCall},
 };
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_tasks::Runtime;
@@ -71,27 +71,24 @@ impl Member {
     }
 
     pub(crate) async fn status(&self) -> Result<pb::StatusResponse> {
-        self.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await
+        self.call(&pb::StatusRequest {}).await
     }
 
     pub(crate) async fn members(&self, linearizable: bool) -> Result<Vec<pb::Member>> {
-        let request = pb::MemberListRequest { linearizable };
-        let listed: pb::MemberListResponse =
-            self.call("/etcdserverpb.Cluster/MemberList", &request).await?;
-        Ok(listed.members)
+        Ok(self.call(&pb::MemberListRequest { linearizable }).await?.members)
     }
 
     /// Opens a stream of watches with its first request.
     pub(crate) async fn watch(&self, request: pb::WatchRequest) -> Result<Call> {
         let channel = self.channel.socket().context("the connection cannot watch")?;
-        let call = channel.stream("/etcdserverpb.Watch/Watch", &request);
+        let call = channel.stream(pb::WatchRequest::PATH, &request);
         self.runtime.timeout(ANSWER_TIMEOUT, call).await.context("timed out")?.map_err(explained)
     }
 
     /// Reads the file anew, so that a password can change without a restart.
     async fn log_in(&mut self, path: &Path) -> Result<()> {
         let request = credentials(&std::fs::read_to_string(path)?)?;
-        match self.call("/etcdserverpb.Auth/Authenticate", &request).await {
+        match self.call(&request).await {
             Ok(pb::AuthenticateResponse { token, .. }) => {
                 self.channel = self.channel.with_token(token)?;
                 Ok(())
@@ -102,22 +99,17 @@ impl Member {
         }
     }
 
-    pub(crate) async fn call<A: Message + Default>(
-        &self,
-        path: &'static str,
-        request: &impl Message,
-    ) -> Result<A> {
-        self.call_within(ANSWER_TIMEOUT, path, request).await
+    pub(crate) async fn call<R: Unary>(&self, request: &R) -> Result<R::Response> {
+        self.call_within(ANSWER_TIMEOUT, request).await
     }
 
-    pub(crate) async fn call_within<A: Message + Default>(
+    pub(crate) async fn call_within<R: Unary>(
         &self,
         patience: Duration,
-        path: &'static str,
-        request: &impl Message,
-    ) -> Result<A> {
-        let answer =
-            self.runtime.timeout(patience, self.channel.unary(path, frame(request)?)).await;
+        request: &R,
+    ) -> Result<R::Response> {
+        let call = self.channel.unary(R::PATH, frame(request)?);
+        let answer = self.runtime.timeout(patience, call).await;
         let answer = answer
             .context("timed out")
             .and_then(|answer| answer.and_then(decode).map_err(explained));
@@ -131,13 +123,13 @@ impl Member {
     /// The changes after a position. Without one, it only makes the member record its changes.
     pub(crate) async fn read(&self, after: Option<FeedPosition>) -> Result<FeedReply> {
         let request = FeedRequest { after, wait_ms: FEED_WAIT_MS };
-        self.call_within(FEED_TIMEOUT, FEED_READ_PATH, &request).await
+        self.call_within(FEED_TIMEOUT, &request).await
     }
 
     /// Refuses a cluster that stands by, as the standby itself does: its feed has no changes.
     async fn check_serves(&self) -> Result<()> {
         let call = Some(StandbyCall::Status(StatusCall { compare: false }));
-        let status: StandbyStatus = self.call(STANDBY_PATH, &StandbyRequest { call }).await?;
+        let status = self.call(&StandbyRequest { call }).await?;
         let serves = status.record.is_none_or(|record| record.phase() == Phase::Serving);
         ensure!(serves, "it is a standby: name the cluster that takes the writes");
         Ok(())

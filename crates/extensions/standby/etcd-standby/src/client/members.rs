@@ -142,7 +142,7 @@ impl ClientPort {
         let member = self.connect_to(cluster_id, listed).await?;
         let request = pb::HashKvRequest { revision };
         let pb::HashKvResponse { header, hash, compact_revision, .. } =
-            member.call_within(HASH_TIMEOUT, "/etcdserverpb.Maintenance/HashKV", &request).await?;
+            member.call_within(HASH_TIMEOUT, &request).await?;
         let newest = header.unwrap_or_default().revision;
         let hash_revision = if revision == 0 { newest } else { revision };
         Ok(HashKv { hash, compact_revision, hash_revision })

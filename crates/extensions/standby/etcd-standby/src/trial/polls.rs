@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use crate::client::{Member, code};
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
 /// The shortest time between two listings of leases and users.
 const LISTING_INTERVAL: Duration = Duration::from_secs(3);
 /// The leases that are asked for side by side.
@@ -61,14 +60,12 @@ impl Polls {
             return Ok(commands);
         }
         self.listed = Some(Instant::now());
-        let auth: pb::AuthStatusResponse =
-            member.call("/etcdserverpb.Auth/AuthStatus", &pb::AuthStatusRequest {}).await?;
+        let auth = member.call(&pb::AuthStatusRequest {}).await?;
         let own = (reader.auth().is_enabled(), reader.auth().revision());
         self.has_other_users = (auth.enabled, auth.auth_revision) != own;
         self.lacks_auth = auth.enabled && !own.0;
 
-        let listed: pb::LeaseLeasesResponse =
-            member.call("/etcdserverpb.Lease/LeaseLeases", &pb::LeaseLeasesRequest {}).await?;
+        let listed = member.call(&pb::LeaseLeasesRequest {}).await?;
         let theirs: BTreeSet<_> = listed.leases.iter().map(|it| it.id).collect();
         let ours: BTreeSet<_> = reader.leases()?.into_iter().map(|(id, _)| id).collect();
         let new: Vec<_> = theirs.difference(&ours).copied().take(LEASES_PER_LISTING).collect();
@@ -93,13 +90,13 @@ fn probe(revision: i64, serializable: bool) -> pb::RangeRequest {
 
 /// The newest revision of the cluster, which the member has applied afterwards.
 pub(super) async fn revision(member: &Member) -> Result<i64> {
-    let answer: pb::RangeResponse = member.call(RANGE, &probe(0, false)).await?;
+    let answer = member.call(&probe(0, false)).await?;
     Ok(answer.header.unwrap_or_default().revision)
 }
 
 /// The member must have reached `revision`.
 async fn is_compacted(member: &Member, revision: i64) -> Result<bool> {
-    match member.call::<pb::RangeResponse>(RANGE, &probe(revision, true)).await {
+    match member.call(&probe(revision, true)).await {
         Err(error) if code(&error) == Some(Code::OutOfRange) => Ok(true),
         answer => answer.map(|_| false),
     }
@@ -132,8 +129,7 @@ async fn compaction<F: Future<Output = Result<bool>>>(
 pub(super) async fn grants(member: &Member, ids: &[i64]) -> Result<Vec<Command>> {
     let grant = |id| async move {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-        let answer: pb::LeaseTimeToLiveResponse =
-            member.call("/etcdserverpb.Lease/LeaseTimeToLive", &request).await?;
+        let answer = member.call(&request).await?;
         anyhow::Ok(Command::LeaseGrant(pb::LeaseGrantRequest {
             id,
             ttl: answer.granted_ttl.max(1),

@@ -8,10 +8,10 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate_cli_common::CliError;
 use quorate_ctl::client::{
-    cause::Cause,
     rpc::NO_TIMEOUT,
     session::{CallError, Session},
 };
+use quorate_etcd_client::Cause;
 use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus, StatusCall};
 
 /// `standby`

@@ -6,6 +6,7 @@ pub(super) mod user;
 use clap::Subcommand;
 use prost::Message;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
@@ -14,10 +15,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use serde::Serialize;
 
 use crate::{
-    client::{
-        cause::Cause,
-        session::{CallError, Session},
-    },
+    client::session::{CallError, Session},
     print::{Answer, Lines, json},
 };
 

@@ -3,9 +3,9 @@
 
 use prost::Message;
 use quorate_cli_common::output;
+use quorate_etcd_client::Cause;
 
 use crate::client::{
-    cause::Cause,
     rpc::Call,
     session::{CallError, Session},
 };

@@ -4,6 +4,7 @@ use anyhow::Context;
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::CliError;
+use quorate_etcd_client::Cause;
 use quorate_etcd_proto::{
     etcdserverpb::{
         Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -20,7 +21,6 @@ use super::{approvals, member::MemberJson, member_id, member_wait};
 use crate::{
     args::{bad_arguments, coded},
     client::{
-        cause::Cause,
         channel::Channel,
         rpc::Call,
         session::{CallError, Session},

@@ -14,16 +14,14 @@ use quorate_duties::{
     ClockOffset, HealthFinding, HealthReport, ProcessHealth, Severity, clock_skew,
     codes::process::{CERTIFICATE_EXPIRED, CLOCK_SKEW, NOT_EXAMINED},
 };
+use quorate_etcd_client::Cause;
 use serde::Serialize;
 
 use self::{
     checklist::{ClusterFacts, UNSEEN},
     survey::Survey,
 };
-use crate::client::{
-    cause::Cause,
-    session::{CallError, Session},
-};
+use crate::client::session::{CallError, Session};
 use crate::print::{Shown, plain};
 
 /// The time for which a critical finding must persist. Members that have just started connect and

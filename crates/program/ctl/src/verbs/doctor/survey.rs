@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_cli_common::CliError;
 use quorate_duties::{ClockOffset, HealthFinding, HealthReport, ListedMember, ProcessHealth};
+use quorate_etcd_client::Cause;
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::client::{
     adviser,
-    cause::Cause,
     health::{self, TimedHealth},
     pd_http::{PdHttp, endpoint_of},
     session::{CallError, Session},

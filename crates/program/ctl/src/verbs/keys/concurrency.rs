@@ -13,7 +13,6 @@ use clap::Args;
 use quorate_cli_common::CliError;
 use quorate_etcd_proto::{
     etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse},
-    grpc_election::election_client::ElectionClient,
     v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse},
     v3lockpb::LockRequest,
 };
@@ -25,7 +24,7 @@ use crate::{
     args::{bad_arguments, bytes, coded},
     client::{
         rpc::NO_TIMEOUT,
-        session::{CallError, RESUME_PAUSE, Session, leader_required},
+        session::{CallError, RESUME_PAUSE, Session},
     },
     print::{Format, Lines},
     signals::StopSignals,
@@ -139,9 +138,8 @@ enum ObserveError {
 async fn observe(session: &Session, name: &Bytes, attempt: usize) -> Result<(), ObserveError> {
     let lost = |status| ObserveError::Server(CallError::from(status));
     let channel = session.connect_from(attempt).await.map_err(ObserveError::Server)?;
-    let request = leader_required(LeaderRequest { name: name.clone() });
-    let answer = ElectionClient::new(channel).observe(request).await;
-    let mut leaders = answer.map_err(lost)?.into_inner();
+    let request = tokio_stream::once(LeaderRequest { name: name.clone() });
+    let mut leaders = channel.stream(request).await.map_err(lost)?;
     while let Some(LeaderResponse { header, kv }) = leaders.message().await.map_err(lost)? {
         let leader = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
         session.show(&leader).map_err(ObserveError::Output)?;

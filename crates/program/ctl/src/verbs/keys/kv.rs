@@ -10,13 +10,10 @@ use bytes::Bytes;
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::{CliError, output, terminal};
-use quorate_etcd_proto::{
-    etcdserverpb::{
-        CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-        RangeRequest, RangeResponse,
-        range_request::{SortOrder, SortTarget},
-    },
-    grpc::kv_client::KvClient,
+use quorate_etcd_proto::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse,
+    range_request::{SortOrder, SortTarget},
 };
 use serde::Serialize;
 
@@ -27,7 +24,7 @@ use crate::{
     client::{
         channel::Channel,
         rpc::NO_TIMEOUT,
-        session::{self, Session, within},
+        session::{Session, within},
     },
     exit,
     print::{Answer, Format, Lines, json},
@@ -338,8 +335,8 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
     let answer = if verify {
         VERIFIED_RANGE.require("--verify")?(session, request).await?
     } else if stream {
-        let client = session::kv(session.connect().await?);
-        within(session.global.command_timeout, streamed(client, request)).await?
+        let channel = session.connect().await?;
+        within(session.global.command_timeout, streamed(channel, request)).await?
     } else {
         session.unary(&request).await?
     };
@@ -355,11 +352,8 @@ pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliE
 }
 
 /// Joins the chunks of a streamed range into one response.
-async fn streamed(
-    mut client: KvClient<Channel>,
-    request: RangeRequest,
-) -> Result<RangeResponse, tonic::Status> {
-    let mut pieces = client.range_stream(request).await?.into_inner();
+async fn streamed(channel: Channel, request: RangeRequest) -> Result<RangeResponse, tonic::Status> {
+    let mut pieces = channel.request(&request).await?;
     let mut whole = RangeResponse::default();
     while let Some(piece) = pieces.message().await? {
         let piece = piece.range_response.unwrap_or_default();

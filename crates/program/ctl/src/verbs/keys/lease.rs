@@ -6,6 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::{Args, Subcommand};
 use prost::Message;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_client::Responses;
 use quorate_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseTimeToLiveRequest,
@@ -14,11 +15,10 @@ use quorate_etcd_proto::etcdserverpb::{
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use crate::{
     args::{bad_arguments, coded, exactly, lease_id, no_number},
-    client::session::{self, CallError, RESUME_PAUSE, Session, leader_required, within},
+    client::session::{CallError, RESUME_PAUSE, Session, within},
     exit,
     print::{Answer, Done, Lines, json},
 };
@@ -162,7 +162,7 @@ pub(crate) async fn keep(session: &Session, id: i64) -> CliError {
 }
 
 /// Both directions of a keep-alive stream.
-type KeepAliveStream = (mpsc::Sender<LeaseKeepAliveRequest>, Streaming<LeaseKeepAliveResponse>);
+type KeepAliveStream = (mpsc::Sender<LeaseKeepAliveRequest>, Responses<LeaseKeepAliveResponse>);
 
 /// Renews one lease.
 struct Keeper {
@@ -220,13 +220,11 @@ impl Keeper {
         session: &Session,
         timeout: Duration,
     ) -> Result<KeepAliveStream, CallError> {
-        let mut client = session::lease(session.connect_from(self.failures).await?);
+        let channel = session.connect_from(self.failures).await?;
         let (sender, requests) = mpsc::channel(1);
         // The channel has room for it.
         let _ = sender.send(LeaseKeepAliveRequest { id: self.id }).await;
-        let requests = leader_required(ReceiverStream::new(requests));
-        let answers = within(timeout, client.lease_keep_alive(requests)).await?;
-        Ok((sender, answers.into_inner()))
+        Ok((sender, within(timeout, channel.stream(ReceiverStream::new(requests))).await?))
     }
 
     /// The timeout of one attempt, which leaves time for two more before the lease expires.

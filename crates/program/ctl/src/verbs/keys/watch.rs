@@ -8,6 +8,7 @@ use std::{ffi::OsString, io, process::Command, sync::Arc, thread};
 use clap::{Args, Parser};
 use prost::Message;
 use quorate_cli_common::{CliError, go, output};
+use quorate_etcd_client::Responses;
 use quorate_etcd_proto::{
     etcdserverpb::{
         WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -18,14 +19,14 @@ use quorate_etcd_proto::{
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::txn;
 use crate::{
     args::{bad_arguments, bytes, coded, no_end, prefix_end, syntax},
     client::{
         channel::Channel,
-        session::{self, CallError, RESUME_PAUSE, Session, leader_required, within},
+        session::{CallError, RESUME_PAUSE, Session, within},
     },
     exit,
     print::{Answer, Lines, json},
@@ -285,9 +286,8 @@ impl Watch {
         let create = WatchCreateRequest { start_revision, ..self.request.clone() };
         // The channel has room for it.
         let _ = requests.send(watch_request(RequestUnion::CreateRequest(create))).await;
-        let outgoing = leader_required(ReceiverStream::new(outgoing));
         let opening = async {
-            let mut answers = session::watch(channel).watch(outgoing).await?.into_inner();
+            let mut answers = channel.stream(ReceiverStream::new(outgoing)).await?;
             Ok((answers.message().await?, answers))
         };
         let (mut answer, mut answers) = match within(session.global.command_timeout, opening).await
@@ -308,7 +308,7 @@ impl Watch {
     /// Waits for the next response, and forwards progress requests meanwhile.
     async fn next(
         &mut self,
-        answers: &mut Streaming<WatchResponse>,
+        answers: &mut Responses<WatchResponse>,
         requests: &mpsc::Sender<WatchRequest>,
     ) -> Result<Option<WatchResponse>, Status> {
         loop {

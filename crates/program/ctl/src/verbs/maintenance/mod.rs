@@ -16,6 +16,7 @@ use quorate_cli_common::{
     CliError, go, output,
     progress::{ProgressReporter, ProgressUnit},
 };
+use quorate_etcd_client::Cause;
 use quorate_etcd_proto::etcdserverpb::{
     DefragmentRequest, DowngradeRequest, DowngradeResponse, downgrade_request::DowngradeAction,
 };
@@ -26,7 +27,6 @@ use crate::{
     Program,
     args::bad_arguments,
     client::{
-        cause::Cause,
         channel::Channel,
         metrics::Metrics,
         session::{CallError, Session},

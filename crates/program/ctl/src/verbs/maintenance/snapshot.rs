@@ -24,7 +24,7 @@ use crate::{
     backup_keys::{EncryptionArgs, Encryptor, TrailingHash},
     client::{
         pd_http,
-        session::{self, CallError, Session},
+        session::{CallError, Session},
     },
     exit,
 };
@@ -89,12 +89,12 @@ async fn download(
     );
     check_target(path)?;
     let failed = |error: CallError| anyhow!(error.text);
-    let mut client = session::maintenance(session.connect().await.map_err(failed)?);
+    let channel = session.connect().await.map_err(failed)?;
     let (progress, mut saved_bytes) =
         (ProgressReporter::begin("save snapshot", ProgressUnit::Bytes, None), 0);
-    let pieces =
-        client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
-    let (mut pieces, draft, mut version) = (pieces.into_inner(), draft_of(path)?, String::new());
+    let mut pieces =
+        channel.request(&SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
+    let (draft, mut version) = (draft_of(path)?, String::new());
     let encrypted = encryptor.map(|it| it.begin(draft.as_file())).transpose()?;
     let mut encrypted = encrypted.map(|out| (out, TrailingHash::default()));
     while let Some(piece) = pieces.message().await.map_err(|status| failed(status.into()))? {

@@ -3,6 +3,7 @@
 //! It changes nothing, and needs no leader. [`judge`] has the invariants.
 
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_client::Cause;
 use quorate_etcd_common::invariants::{
     ASK_AGAIN_AFTER, RaftReport, Ruling, StateHash, Survey, Surveyed, judge,
 };
@@ -16,7 +17,6 @@ use serde::Serialize;
 use crate::{
     args::coded,
     client::{
-        cause::Cause,
         channel::Channel,
         session::{CallError, Session},
     },

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate_cli_common::{CliError, go, output};
+use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{
     AlarmRequest, AlarmType, HashKvRequest, HashKvResponse, MemberListRequest, RangeRequest,
@@ -18,10 +19,7 @@ use quorate_etcd_proto::etcdserverpb::{
 
 use crate::{
     args::coded,
-    client::{
-        cause::Cause,
-        session::{CallError, Session},
-    },
+    client::session::{CallError, Session},
     exit,
 };
 use answers::{EndpointResponse, Hashes, Health, Healths, Statuses};

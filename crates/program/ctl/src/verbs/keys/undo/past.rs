@@ -1,6 +1,7 @@
 //! Finds the state that an undo goes back to, in the cluster's history or in a backup.
 
 use quorate_cli_common::CliError;
+use quorate_etcd_client::Cause;
 use quorate_etcd_proto::{
     etcdserverpb::{MemberListRequest, RangeRequest, ResponseHeader},
     inspect::RevisionAtRequest,
@@ -10,7 +11,7 @@ use super::scan::Scan;
 use crate::{
     args::{bad_arguments, coded},
     backup_source::{OpenBackup, Origin},
-    client::{cause::Cause, channel::Channel},
+    client::channel::Channel,
     verbs::keys::moment::{Dating, Moment},
 };
 

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use anyhow::Context;
 use prost::Message;
 use quorate_cli_common::CliError;
+use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_kv::{RangeStream, Reader};
 use quorate_etcd_proto::{
@@ -15,7 +16,7 @@ use tonic::Code;
 
 use crate::{
     args::coded,
-    client::{cause::Cause, channel::Channel, rpc::Call},
+    client::{channel::Channel, rpc::Call},
 };
 
 /// etcd's API limits a page only by its keys, so their number starts low, and follows their sizes.

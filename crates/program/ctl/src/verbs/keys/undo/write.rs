@@ -10,6 +10,7 @@ use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
+use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::{
     etcdserverpb::{
@@ -30,7 +31,6 @@ use super::{
 use crate::{
     args::coded,
     client::{
-        cause::Cause,
         channel::Channel,
         session::{CallError, Session},
     },

@@ -1,4 +1,4 @@
-//! Classifies gRPC errors. No other module looks at a server's error text.
+//! Classifies gRPC errors. No caller looks at a server's error text.
 //!
 //! The status code is not enough: etcd's errors share codes, and its own client also identifies
 //! them by their exact texts.
@@ -73,7 +73,7 @@ impl Cause {
     }
 
     /// Classifies a failed connection. The HTTP/2 library passes on only the text of a TLS error.
-    pub(crate) fn of_transport(error: &str) -> Self {
+    pub fn of_transport(error: &str) -> Self {
         let error = error.to_lowercase();
         if error.contains("certificate") && error.contains("expired") {
             Self::CertificateExpired
@@ -83,7 +83,7 @@ impl Cause {
     }
 
     /// Whether a new token may help. A call has no user if authentication was enabled meanwhile.
-    pub(crate) fn needs_new_token(self) -> bool {
+    pub fn needs_new_token(self) -> bool {
         use EtcdError::{AuthOldRevision, InvalidAuthToken, UserEmpty};
         matches!(self, Self::Etcd(InvalidAuthToken | AuthOldRevision | UserEmpty))
     }
@@ -98,31 +98,4 @@ impl Cause {
 /// Whether a standby has refused the call because it lacks its source's data.
 pub(crate) fn is_standby_loading(status: &Status) -> bool {
     status.message().ends_with(&StandbyRefusal::Loading.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_etcd_api::backend::ServerError;
-
-    use super::*;
-
-    #[test]
-    fn server_errors_are_classified() {
-        let approvals = ServerError::Refused(format!("{AWAITS_APPROVALS}: 3 of 4"));
-        let rewrapped = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-        for (status, cause) in [
-            (EtcdError::AuthFailed.into(), Cause::Etcd(EtcdError::AuthFailed)),
-            (Status::unknown(rewrapped), Cause::Etcd(EtcdError::InvalidAuthToken)),
-            (ServerError::Witness.into(), Cause::WrongMember),
-            (ServerError::NotSupportedForLearner.into(), Cause::WrongMember),
-            (ServerError::CatchingUp("it lags".into()).into(), Cause::WrongMember),
-            (approvals.into(), Cause::AwaitsApprovals),
-            (Status::failed_precondition(NO_PEER_REPORT), Cause::NoHealthReport),
-            (Status::cancelled("Timeout expired"), Cause::Deadline),
-            (Status::unimplemented(""), Cause::Unimplemented),
-            (Status::internal("etcdserver: open wal: permission denied"), Cause::Other),
-        ] {
-            assert_eq!(Cause::of(&status), cause, "{status:?}");
-        }
-    }
 }
