@@ -49,7 +49,7 @@ impl<'a, K, V> Entry<'a, K, V> {
     }
 
     /// Changes the value, if there is one.
-    #[must_use]
+    #[expect(clippy::return_self_not_must_use, reason = "the change may be all that is wanted")]
     pub fn and_modify(mut self, change: impl FnOnce(&mut V)) -> Self {
         if let Self::Occupied(entry) = &mut self {
             change(entry.get_mut());

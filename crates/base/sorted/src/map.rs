@@ -187,10 +187,33 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        Range(self.span(range.start_bound(), range.end_bound()))
+        let (start, end) = self.gaps(range.start_bound(), range.end_bound());
+        Range(Shared::between(&self.0, start, end))
     }
 
-    fn span<Q: Ord + ?Sized>(&self, start: Bound<&Q>, end: Bound<&Q>) -> Shared<'_, (K, V)>
+    /// Removes and returns the pairs in `range` that `take` accepts, all at once.
+    pub fn extract_if(
+        &mut self,
+        range: impl RangeBounds<K>,
+        mut take: impl FnMut(&K, &mut V) -> bool,
+    ) -> Vec<(K, V)> {
+        let (mut at, _) = self.gaps(range.start_bound(), Bound::Unbounded);
+        let mut taken = Vec::new();
+        while self.0.get(at).is_some_and(|(key, _)| range.contains(key)) {
+            let (key, value) = self.0.item_mut(at);
+            if take(key, value) {
+                taken.push(self.0.remove(at));
+            } else {
+                at.item += 1;
+            }
+            if self.0.get(at).is_none() {
+                at = Position { chunk: at.chunk + 1, item: 0 };
+            }
+        }
+        taken
+    }
+
+    fn gaps<Q: Ord + ?Sized>(&self, start: Bound<&Q>, end: Bound<&Q>) -> (Position, Position)
     where
         K: Borrow<Q>,
     {
@@ -208,7 +231,7 @@ impl<K: Ord, V> SortedMap<K, V> {
             Bound::Excluded(key) => gap(key, false),
             Bound::Unbounded => self.0.end(),
         };
-        Shared::between(&self.0, start, end)
+        (start, end)
     }
 
     /// Moves the pairs from `key` on into a new map.

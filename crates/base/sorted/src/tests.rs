@@ -64,7 +64,12 @@ fn map_behaves_as_a_b_tree() {
                     ours.retain(|key, _| key % 16 == step % 16);
                     model.retain(|key, _| key % 16 == step % 16);
                 }
-                351..360 => {
+                351..353 => {
+                    let (range, step) = (key..key + keys / 8, 1 + step % 3);
+                    let taken = ours.extract_if(range.clone(), |key, _| key % step == 0);
+                    assert!(model.extract_if(range, |key, _| key % step == 0).eq(taken));
+                }
+                353..360 => {
                     let (mut upper, mut expected) = (ours.split_off(&key), model.split_off(&key));
                     assert_same(&ours, &model);
                     assert_same(&upper, &expected);

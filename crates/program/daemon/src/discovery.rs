@@ -16,6 +16,7 @@ use quorate_cli_common::{
 use quorate_etcd_proto::mvccpb::KeyValue;
 use quorate_etcd_server::{ServerConfig, identity};
 use quorate_host::address;
+use quorate_sorted::SharedSort;
 
 /// The polling interval while waiting for the other members to register.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -127,7 +128,7 @@ fn registered(
     let size: NonZeroUsize =
         size.parse().with_context(|| format!("discovery: _config/size is {size:?}"))?;
     pairs.retain(|pair| pair.key.starts_with(members.as_bytes()));
-    pairs.sort_by_key(|pair| pair.create_revision);
+    pairs.shared_sort_by_key(|pair| pair.create_revision);
     let Some(first) = pairs.get(..size.get()) else { return Ok(None) };
     ensure!(
         first.iter().any(|pair| pair.key == own_key),

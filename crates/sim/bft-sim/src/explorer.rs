@@ -19,13 +19,12 @@
 //!
 //! Messages, signatures, catch-up and epochs are not in this model; the simulator covers those.
 
-use std::collections::BTreeSet;
-
 use quorate_bft::{
     self as bft,
     protocol::{VotingRules, first_round},
 };
 use quorate_random::mix;
+use quorate_sorted::{SharedSort, SortedSet};
 
 const MEMBERS: usize = 4;
 /// The most rounds in all: a block's name has two bits for each.
@@ -85,7 +84,7 @@ struct Explorer {
     bound: ExplorerBound,
     rules: VotingRules,
     /// 128-bit fingerprints.
-    seen: BTreeSet<(u64, u64)>,
+    seen: SortedSet<(u64, u64)>,
     committing: usize,
     path: Vec<Step>,
 }
@@ -97,7 +96,7 @@ pub fn explore(bound: ExplorerBound, mutant: Option<bft::Mutant>) -> Result<Expl
     }
     let rules = VotingRules { mutant, ..VotingRules::default() };
     let mut explorer =
-        Explorer { bound, rules, seen: BTreeSet::new(), committing: 0, path: Vec::new() };
+        Explorer { bound, rules, seen: SortedSet::new(), committing: 0, path: Vec::new() };
     let members = std::array::from_fn(|_| Honest { rules, ..Honest::default() });
     let is_safe = explorer.visit(&State { slot: 0, certified: vec![0], tc: None, members });
     let steps = || explorer.path.iter().map(|step| explorer.describe(*step)).collect();
@@ -126,7 +125,7 @@ impl State {
             let words = [rules.voted_round, rules.high_round, timeout.unwrap_or(u64::MAX)];
             words.into_iter().chain(votes.iter().copied().map(u64::from)).fold((1, 2), absorb)
         });
-        members.sort_unstable();
+        members.shared_sort();
         let words = [self.slot.into(), self.tc.map_or(u64::MAX, |(_, round)| round)].into_iter();
         let words = words.chain(members.into_iter().flat_map(|(a, b)| [a, b]));
         words.chain(self.certified.iter().copied().map(u64::from)).fold((3, 4), absorb)
@@ -186,7 +185,7 @@ impl Explorer {
             for block in blocks.filter(|block| !member.votes.contains(block)) {
                 let mut next = Honest { rules, ..member.clone() };
                 next.votes.push(block);
-                next.votes.sort_unstable();
+                next.votes.shared_sort();
                 moves.push((Step::Vote(place, block), next));
             }
         }
@@ -210,7 +209,7 @@ impl Explorer {
                 member.rules.voted_round = 0;
             }
         }
-        votes.sort_unstable();
+        votes.shared_sort();
         let enough = votes.chunk_by(|a, b| a == b).filter(|votes| votes.len() >= needed);
         for block in enough.filter_map(|votes| votes.first().copied()) {
             let first = prefix(block, state.slot) | 1 << (2 * state.slot);
@@ -219,7 +218,7 @@ impl Explorer {
         if next.slot.is_multiple_of(self.bound.rounds) {
             let timeouts = next.members.iter_mut().filter_map(|member| member.timeout.take());
             let mut reported: Vec<u64> = timeouts.collect();
-            reported.sort_unstable();
+            reported.shared_sort();
             let view = u64::from(state.slot / self.bound.rounds);
             next.tc = reported.get(needed - 1).map(|round| (view, *round));
         }

@@ -1,9 +1,8 @@
 //! The offline audit: compares the journals of several members, and trusts none of them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
+
+use quorate_sorted::{SortedMap, SortedSet};
 
 use crate::{
     chain::ChainHash,
@@ -27,7 +26,7 @@ pub struct AuditFindings {
     /// The number of valid statements that were not compared, since their signer has too many.
     pub skipped: usize,
     /// The names of the members whose statements were seen.
-    pub signers: BTreeSet<String>,
+    pub signers: SortedSet<String>,
     /// The lowest index for which members of one cluster signed different hashes.
     pub fork: Option<u64>,
 }
@@ -41,11 +40,11 @@ pub(crate) const AUDITED_STATEMENTS_MAX: usize = 1 << 16;
 pub struct Auditor {
     keyring: Keyring,
     findings: AuditFindings,
-    proofs: BTreeMap<(String, Misdeed), (Conviction, MisdeedProof)>,
-    ledgers: BTreeMap<(String, String, Signatory), Ledger>,
-    hashes: BTreeMap<(u64, u64), ChainHash>,
+    proofs: SortedMap<(String, Misdeed), (Conviction, MisdeedProof)>,
+    ledgers: SortedMap<(String, String, Signatory), Ledger>,
+    hashes: SortedMap<(u64, u64), ChainHash>,
     /// The number of statements compared for each name, up to `statements_max`.
-    compared: BTreeMap<String, usize>,
+    compared: SortedMap<String, usize>,
     pub(crate) statements_max: usize,
 }
 
@@ -55,10 +54,10 @@ impl Auditor {
         Self {
             keyring: Keyring::new(Arc::clone(verifier)),
             findings: AuditFindings::default(),
-            proofs: BTreeMap::new(),
-            ledgers: BTreeMap::new(),
-            hashes: BTreeMap::new(),
-            compared: BTreeMap::new(),
+            proofs: SortedMap::new(),
+            ledgers: SortedMap::new(),
+            hashes: SortedMap::new(),
+            compared: SortedMap::new(),
             statements_max: AUDITED_STATEMENTS_MAX,
         }
     }

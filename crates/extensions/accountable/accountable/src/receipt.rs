@@ -1,8 +1,9 @@
 //! Receipts: an entry, its path to an attested hash, and the signatures over that hash.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use quorate_raft::EntryKind;
+use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -38,7 +39,7 @@ impl WriteReceipt {
     pub fn verify(
         &self,
         verifier: &Arc<dyn StatementVerifier>,
-    ) -> Result<(String, BTreeMap<String, u64>), EvidenceError> {
+    ) -> Result<(String, SortedMap<String, u64>), EvidenceError> {
         let mut keyring = Keyring::new(Arc::clone(verifier));
         for certificate in &self.certificates {
             keyring.learn(certificate).ok_or(EvidenceError::Uncertified)?;
@@ -47,7 +48,7 @@ impl WriteReceipt {
         let end =
             (self.at.index.checked_add(self.digests.len() as u64), follow(own, &self.digests));
         let first = self.statements.first().ok_or(EvidenceError::Malformed("receipt"))?;
-        let (cluster, mut names) = (keyring.verify(first)?.cluster, BTreeMap::new());
+        let (cluster, mut names) = (keyring.verify(first)?.cluster, SortedMap::new());
         for signed in &self.statements {
             let holder = keyring.verify(signed)?;
             let attests = signed.body.attests().map(|(at, hash)| (Some(at.index), hash));

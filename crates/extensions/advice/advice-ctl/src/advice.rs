@@ -13,6 +13,7 @@ use quorate_ctl::{
     verbs::cluster::member_id,
 };
 use quorate_etcd_proto::etcdserverpb::MemberListRequest;
+use quorate_sorted::SharedSort;
 use unicode_width::UnicodeWidthStr;
 
 /// `advice`
@@ -110,7 +111,7 @@ async fn set_mode(session: &Session, family: &str, mode: AdviceMode) -> Result<(
         }
     }
     if !done.is_empty() {
-        done.sort();
+        done.shared_sort();
         let text = format!("{family}: {} on {}", mode.name(), output::listed(&done));
         session.show(&Shown(text, done))?;
     }

@@ -1,7 +1,6 @@
 //! A directory as a target: each object is a file, which only its owner can read.
 
 use std::{
-    collections::BTreeSet,
     fs::{self, File},
     io::{self, ErrorKind, Read, Write},
     path::{Path, PathBuf},
@@ -9,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate_sorted::SortedSet;
 use tempfile::NamedTempFile;
 
 use crate::{Error, OBJECT_BYTES_MAX, Page, Target};
@@ -114,7 +114,7 @@ impl Target for Directory {
             None => String::new(),
         };
         self.check_root()?;
-        let (mut names, mut is_truncated) = (BTreeSet::new(), false);
+        let (mut names, mut is_truncated) = (SortedSet::new(), false);
         self.walk(&folder, prefix, &mut |name| {
             if name.as_str() > after && names.insert(name) && names.len() > self.page_names_max {
                 names.pop_last();

@@ -1,6 +1,7 @@
 //! The restorable ranges and the gaps of a history, from the names of its objects.
 
 use quorate_archive_target::{Target, list_all};
+use quorate_sorted::SharedSort;
 
 use crate::{
     Error, clock,
@@ -204,6 +205,6 @@ pub(crate) fn listed<T: Ord>(
 
 fn parsed<T: Ord>(names: &[String], folder: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<T> {
     let mut known: Vec<T> = names.iter().filter_map(|it| parse(it.strip_prefix(folder)?)).collect();
-    known.sort_unstable();
+    known.shared_sort();
     known
 }

@@ -3,6 +3,8 @@
 
 use std::ops::RangeInclusive;
 
+use quorate_sorted::SharedSort;
+
 use crate::{Error, catalog::Step, names::SegmentName};
 
 /// A time that is earlier than its predecessor by less than this comes from another member's clock.
@@ -45,7 +47,7 @@ pub(crate) fn step_at(steps: impl Iterator<Item = Step>, time_ms: u64) -> Result
 pub(crate) fn usual_step_ms_max(segments: &[SegmentName]) -> u64 {
     let pairs = segments.iter().zip(segments.iter().skip(1));
     let mut steps: Vec<_> = pairs.map(|(from, to)| to.until_ms.abs_diff(from.until_ms)).collect();
-    steps.sort_unstable();
+    steps.shared_sort();
     let median = steps.get(steps.len().saturating_sub(1) / 2).copied().unwrap_or(0);
     median.saturating_mul(10).clamp(DEFAULT_STEP_MS_MAX, STEADY_STEP_MS_MAX)
 }

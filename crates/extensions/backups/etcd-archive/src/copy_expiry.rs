@@ -3,9 +3,10 @@
 //! A copy goes only if a newer one of its cluster replaces it, and was just read back. A kept copy
 //! never goes, and neither does one whose manifest has a later format.
 
-use std::{collections::BTreeSet, num::NonZeroUsize};
+use std::num::NonZeroUsize;
 
 use quorate_archive_target::Target;
+use quorate_sorted::{SharedSort, SortedSet};
 
 use crate::{
     Error,
@@ -48,11 +49,11 @@ pub fn usable_copies(target: &dyn Target) -> Result<Vec<FullCopy>, Error> {
 /// Sorts copies into their clusters. Several may have one id, so copies belong together only if a
 /// chain of common [homes](FullCopy::homes) links them, or if neither has any.
 pub(crate) fn by_cluster(copies: Vec<FullCopy>) -> Vec<Vec<FullCopy>> {
-    let mut clusters: Vec<(BTreeSet<_>, Vec<FullCopy>)> = Vec::new();
+    let mut clusters: Vec<(SortedSet<_>, Vec<FullCopy>)> = Vec::new();
     for copy in copies {
         let homes =
             copy.homes.iter().copied().map(Some).chain(copy.homes.is_empty().then_some(None));
-        let own: BTreeSet<_> = homes.map(|home| (copy.cluster_id, home)).collect();
+        let own: SortedSet<_> = homes.map(|home| (copy.cluster_id, home)).collect();
         let mut linked = clusters.extract_if(.., |(known, _)| !known.is_disjoint(&own));
         let (mut known, mut all) = linked.next().unwrap_or_default();
         for (more, copies) in linked {
@@ -146,7 +147,7 @@ impl Jump {
     fn among(times: &[u64]) -> Self {
         let pauses = times.iter().zip(times.iter().skip(1)).map(|(from, to)| (to - from, *from));
         let mut pauses: Vec<_> = pauses.collect();
-        pauses.sort_unstable();
+        pauses.shared_sort();
         let [.., (usual_ms, _), (longest_ms, from_ms)] = *pauses else { return Self::default() };
         if longest_ms <= usual_ms.saturating_mul(JUMP_PAUSES).max(JUMP_MS_MIN) {
             return Self::default();
@@ -173,7 +174,7 @@ pub fn expired_copies(
 ) -> Result<Vec<String>, Error> {
     let mut expired = Vec::new();
     for mut copies in by_cluster(usable_copies(target)?) {
-        copies.sort_by_key(FullCopy::time_ms);
+        copies.shared_sort_by_key(FullCopy::time_ms);
         let complete = || copies.iter().rev().filter(|copy| copy.gaps.is_empty());
         let end_ms = complete().next().map_or(0, FullCopy::time_ms).min(now_ms);
         let times: Vec<_> = complete().rev().map(|copy| copy.time_ms().min(end_ms)).collect();

@@ -1,6 +1,7 @@
 //! Removes a whole history, or a [full copy](crate::copies), by its name.
 
 use quorate_archive_target::{Target, list_all};
+use quorate_sorted::SharedSort;
 
 use crate::{
     Catalog, Error, base,
@@ -180,7 +181,7 @@ fn has_regions(target: &dyn Target, history: &str) -> Result<bool, Error> {
 /// restorable, and can be repeated.
 fn remove_history(target: &dyn Target, history: &str) -> Result<(), Error> {
     let mut objects = list_all(target, &format!("{history}/"), "")?;
-    objects.sort_by_key(|name| !name.contains("/bases/"));
+    objects.shared_sort_by_key(|name| !name.contains("/bases/"));
     objects.iter().try_for_each(|name| target.delete(name))?;
     Ok(target.delete(&names::marker(history))?)
 }

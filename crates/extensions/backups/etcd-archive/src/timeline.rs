@@ -1,11 +1,9 @@
 //! The times of a history that lead to one known state. A listing and a restore decide them here.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
-};
+use std::ops::RangeInclusive;
 
 use quorate_archive_target::Target;
+use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 
 use crate::{Catalog, Error, Point, catalog::Step, clock, dating::Undated};
 
@@ -25,7 +23,7 @@ pub struct Timeline {
     steps: Vec<(Step, Point)>,
     records: Vec<Undated>,
     /// By the number of their step.
-    unknown: BTreeMap<usize, Vec<RangeInclusive<u64>>>,
+    unknown: SortedMap<usize, Vec<RangeInclusive<u64>>>,
 }
 
 /// Times without a hole, and the numbers of their first and last step.
@@ -37,7 +35,7 @@ impl Timeline {
         let ranges = catalog.stretches().into_iter().filter(|it| it.is_restorable);
         let steps: Vec<_> =
             ranges.flat_map(|it| catalog.steps(it.from).map(move |step| (step, it.to))).collect();
-        let (records, mut unknown) = (Undated::list(target, catalog.history())?, BTreeMap::new());
+        let (records, mut unknown) = (Undated::list(target, catalog.history())?, SortedMap::new());
         for record in &records {
             let first = steps.partition_point(|(step, _)| step.to.index < record.after);
             let near = steps.iter().enumerate().skip(first);
@@ -143,8 +141,8 @@ impl Timeline {
         for times in self.unknown.values().flatten().chain(allowed) {
             add(times, None);
         }
-        edges.sort_unstable();
-        let (mut passing, mut pieces) = (BTreeSet::new(), Vec::<Piece>::new());
+        edges.shared_sort();
+        let (mut passing, mut pieces) = (SortedSet::new(), Vec::<Piece>::new());
         for (&(from_ms, number), &(next_ms, _)) in edges.iter().zip(edges.iter().skip(1)) {
             if let Some(number) = number
                 && !passing.remove(&number)

@@ -5,6 +5,7 @@ use std::{
     fmt,
 };
 
+use quorate_sorted::SharedSort;
 use serde_json::{Map, Value, json};
 
 use crate::{costs::ThreadName, kubernetes::Timed, load::Workload};
@@ -215,7 +216,7 @@ impl Spread {
 
     fn over(values: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = values.filter(|value| value.is_finite()).collect();
-        sorted.sort_by(f64::total_cmp);
+        sorted.shared_sort_by(f64::total_cmp);
         let (least, most) = (*sorted.first()?, *sorted.last()?);
         let median = sorted.get((sorted.len() - 1) / 2)?.midpoint(*sorted.get(sorted.len() / 2)?);
         Some(Self { least, median, most })

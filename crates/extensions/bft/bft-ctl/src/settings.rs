@@ -2,7 +2,7 @@
 //!
 //! Members' reports are not signed, and f of them may lie. So no single report decides a value.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::time::Instant;
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
@@ -20,6 +20,7 @@ use quorate_ctl::{
 use quorate_duties::{ProcessHealth, codes::members::QUOTA_ALARM};
 use quorate_etcd_kv::{Setting, SettingChange, SettingRequest};
 use quorate_etcd_signed::faulty;
+use quorate_sorted::{SharedSort, SortedMap};
 
 use crate::signed;
 
@@ -34,14 +35,14 @@ struct Reached {
 /// The members at `--endpoints`.
 struct Survey {
     /// By id.
-    reached: BTreeMap<u64, Reached>,
+    reached: SortedMap<u64, Reached>,
     /// One for each endpoint that has reported nothing.
     problems: Vec<String>,
 }
 
 impl Survey {
     async fn of(session: &Session) -> Self {
-        let (mut reached, mut problems) = (BTreeMap::new(), Vec::new());
+        let (mut reached, mut problems) = (SortedMap::new(), Vec::new());
         for endpoint in session.endpoints() {
             let ask = async {
                 let channel = session.connect_to(&endpoint).await?;
@@ -65,8 +66,8 @@ impl Survey {
     }
 
     /// The members' names by id, as most reports list them.
-    fn names(&self) -> BTreeMap<u64, String> {
-        let names = |report: &ProcessHealth| -> BTreeMap<_, _> {
+    fn names(&self) -> SortedMap<u64, String> {
+        let names = |report: &ProcessHealth| -> SortedMap<_, _> {
             report.members.iter().map(|it| (it.id, shown_text(it.name.as_bytes()))).collect()
         };
         most_common(self.reports().map(names)).map(|it| it.0).unwrap_or_default()
@@ -96,7 +97,7 @@ impl Survey {
 
 /// The most frequent item, and its count.
 fn most_common<T: Ord>(items: impl Iterator<Item = T>) -> Option<(T, usize)> {
-    let mut counts = BTreeMap::<T, usize>::new();
+    let mut counts = SortedMap::<T, usize>::new();
     for item in items {
         *counts.entry(item).or_default() += 1;
     }
@@ -108,7 +109,7 @@ pub(crate) async fn warn_of_differences(session: &Session) {
     let survey = Survey::of(session).await;
     let names = survey.names();
     for flag in StorageFlag::ALL {
-        let mut holders = BTreeMap::<String, Vec<&str>>::new();
+        let mut holders = SortedMap::<String, Vec<&str>>::new();
         for report in survey.reports() {
             if let (Some(own), Some(name)) = (flag.own(report), names.get(&report.member)) {
                 holders.entry(shown_text(own.value.as_bytes())).or_default().push(name);
@@ -206,13 +207,13 @@ async fn wanted_quota(
 ) -> Result<u64, CliError> {
     let wanted = survey.reports().map(|report| storage::wanted_quota(text, report));
     let mut quotas = wanted.collect::<Result<Vec<_>, _>>()?;
-    quotas.sort_unstable();
+    quotas.shared_sort();
     let bytes = quotas.into_iter().nth_back(liars).ok_or_else(|| anyhow!("too few members"))?;
     let mut sizes = Vec::new();
     for member in survey.reached.values() {
         sizes.extend(storage::data_bytes(&member.channel).await.ok());
     }
-    sizes.sort_unstable();
+    sizes.shared_sort();
     let size = sizes.into_iter().nth_back(liars);
     let size = size.ok_or_else(|| anyhow!("too few members tell the data's size: try again"))?;
     storage::check_size(size, bytes, is_forced)?;
@@ -270,10 +271,10 @@ async fn give(
     refusal.filter(|_| !is_taken).map_or(Ok(()), Err)
 }
 
-fn tell_who(survey: &Survey, names: &BTreeMap<u64, String>, holders: &[u64]) {
+fn tell_who(survey: &Survey, names: &SortedMap<u64, String>, holders: &[u64]) {
     let (have, lack): (Vec<_>, Vec<_>) = names.iter().partition(|(id, _)| holders.contains(id));
     let mut have: Vec<_> = have.into_iter().map(|(_, name)| name.as_str()).collect();
-    have.sort_unstable();
+    have.shared_sort();
     if !have.is_empty() {
         output::complain(format_args!("Taken by {}.", have.join(", ")));
     }

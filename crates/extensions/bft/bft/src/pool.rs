@@ -1,6 +1,8 @@
 //! Verified batches that wait to be committed, and how long each origin's next one has waited.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use quorate_sorted::SortedMap;
 
 use crate::{
     BLOCK_BATCHES_MAX, BLOCK_BYTES_MAX, MemberId, ORIGIN_BATCHES_MAX,
@@ -9,7 +11,7 @@ use crate::{
 
 #[derive(Debug, Clone, Default)]
 struct Origin {
-    batches: BTreeMap<BatchNumber, SignedBatch>,
+    batches: SortedMap<BatchNumber, SignedBatch>,
     /// The origin's last executed batch.
     executed: BatchNumber,
     /// Since when a batch that could execute next has been here, in this view.
@@ -30,7 +32,7 @@ impl Origin {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pool {
-    origins: BTreeMap<MemberId, Origin>,
+    origins: SortedMap<MemberId, Origin>,
 }
 
 impl Pool {
@@ -95,7 +97,7 @@ impl Pool {
     /// the first, so that large batches of one origin do not starve another.
     pub(crate) fn select(
         &self,
-        mut last: BTreeMap<MemberId, BatchNumber>,
+        mut last: SortedMap<MemberId, BatchNumber>,
         turn: u64,
     ) -> Vec<SignedBatch> {
         let mut turns: VecDeque<_> = self.origins.iter().collect();

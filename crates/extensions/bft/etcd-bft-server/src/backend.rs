@@ -29,6 +29,7 @@ use quorate_etcd_proto::{
     inspect::RaftResponse,
 };
 use quorate_rpc::metrics::MetricsPage;
+use quorate_sorted::SharedSort;
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
@@ -364,7 +365,7 @@ impl BftHandle {
     /// The members, by id.
     pub(crate) fn listed(&self) -> Vec<bft::Member> {
         let mut members = self.0.published.lock().members.clone();
-        members.sort_unstable_by_key(|member| member.id);
+        members.shared_sort_by_key(|member| member.id);
         members
     }
 
@@ -491,7 +492,7 @@ pub(crate) fn members_after(
         let why = format!("--consensus bft needs at least {MEMBERS_MIN} members: add one first");
         return Err(ServerError::Refused(why));
     }
-    next.sort_unstable_by_key(|member| member.id);
+    next.shared_sort_by_key(|member| member.id);
     Ok((id, next))
 }
 

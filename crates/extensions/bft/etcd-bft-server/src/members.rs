@@ -4,6 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_bft as bft;
 use quorate_keys::signing::sha256;
+use quorate_sorted::SharedSort;
 
 /// The smallest cluster that tolerates one faulty member.
 pub(crate) const MEMBERS_MIN: usize = 4;
@@ -28,7 +29,7 @@ impl Listing {
     }
 
     pub(crate) fn into_member(mut self, id: u64, key: &[u8]) -> bft::Member {
-        self.peer_urls.sort_unstable();
+        self.peer_urls.shared_sort();
         bft::Member { id, key: Bytes::copy_from_slice(key), info: self.encode_to_vec().into() }
     }
 }

@@ -1,7 +1,5 @@
 //! Writes, and their delivery exactly once.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_proto::etcdserverpb::{
@@ -10,6 +8,7 @@ use quorate_etcd_proto::etcdserverpb::{
     request_op::Request,
     response_op::Response,
 };
+use quorate_sorted::SortedSet;
 use redb::{ReadableDatabase, ReadableTable, Table};
 
 use crate::{
@@ -134,7 +133,7 @@ impl Device {
         let view = self.0.begin_read()?;
         let state = State::read(&view.open_table(STATE)?)?;
         let (mut requests, mut keys, mut bytes, mut marker) =
-            (Vec::new(), BTreeSet::new(), 0, None);
+            (Vec::new(), SortedSet::new(), 0, None);
         for row in view.open_table(OUTBOX)?.iter()?.take(DELIVERY_WRITES) {
             let (seq, row) = row?;
             let write = Write::read(row.value(), &state, seq.value())?;

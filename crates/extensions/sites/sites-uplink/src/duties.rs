@@ -1,7 +1,6 @@
 //! The layer of sites as a subsystem of the process. `quorate_sites::health` makes the findings.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -14,6 +13,7 @@ use quorate_sites::{
     health::{self, LinkFailure, LinkFault, ParentObservations},
     parent::{self, SilenceWatch},
 };
+use quorate_sorted::SortedMap;
 use quorate_tasks::Moment;
 
 use crate::SiteDriver;
@@ -35,7 +35,7 @@ pub(crate) struct Observed {
     /// At a parent: the sites' silence.
     pub(crate) watch: SilenceWatch,
     /// At a parent: the last refused call of each site.
-    refusals: BTreeMap<String, (LinkFailure, Moment)>,
+    refusals: SortedMap<String, (LinkFailure, Moment)>,
     report: HealthReport,
 }
 

@@ -3,6 +3,7 @@
 use std::{fmt, io::Write, time::SystemTime};
 
 use bytes::Bytes;
+use quorate_sorted::SharedSort;
 use quorate_tikv_client::physical_ms;
 use quorate_tikv_proto::keyspacepb::KeyspaceMeta;
 
@@ -41,7 +42,7 @@ impl<'w> RegionBackupWriter<'w> {
     ) -> Result<Self> {
         let mut file = FileWriter::begin(out, timestamp, cluster_id)?;
         let mut boundaries: Vec<_> = boundaries.iter().map(|it| boundary_near(it)).collect();
-        boundaries.sort_unstable();
+        boundaries.shared_sort();
         boundaries.dedup();
         for part in boundaries.chunks(BOUNDARIES_PER_RECORD) {
             file.push(&Record::Boundaries(part.to_vec()))?;

@@ -1,9 +1,10 @@
 //! The records that flow between clusters and files, and their order.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_sorted::SortedMap;
 use quorate_tikv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
 
@@ -133,9 +134,9 @@ pub struct BackupContents {
     /// The number of its regions.
     pub regions: u64,
     /// The spaces that have keys.
-    pub spaces: BTreeMap<DataSpace, SpaceTotals>,
+    pub spaces: SortedMap<DataSpace, SpaceTotals>,
     /// The names of its keyspaces, by id.
-    pub keyspaces: BTreeMap<u32, String>,
+    pub keyspaces: SortedMap<u32, String>,
 }
 
 impl BackupContents {

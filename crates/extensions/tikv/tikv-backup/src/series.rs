@@ -19,6 +19,7 @@ use std::{
 };
 
 use quorate_age::BackupRecipients;
+use quorate_sorted::SharedSort;
 
 use crate::{
     BackupFileInfo, CheckedBackup, ClusterClient, Error,
@@ -90,7 +91,7 @@ impl RegionBackupSeries {
             Some((seconds.parse().ok()?, entry.path()))
         };
         let mut backups: Vec<_> = entries.iter().filter_map(parse).collect();
-        backups.sort_unstable();
+        backups.shared_sort();
         Ok(backups)
     }
 }

@@ -1,9 +1,6 @@
 //! `store recover`: shows the recovery plan, and with `--yes` makes a store execute it.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -12,6 +9,7 @@ use quorate_ctl::{
     client::{pd_http::PdHttp, session::Session},
     print::{Answer, Lines},
 };
+use quorate_sorted::SortedSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -146,7 +144,7 @@ pub(crate) async fn run(
 /// Polls until the state is not `waiting`.
 async fn next(pd: &PdHttp, path: &str, acts: bool) -> anyhow::Result<Recovery> {
     let mut progressed_at = Instant::now();
-    let mut reasons = BTreeSet::new();
+    let mut reasons = SortedSet::new();
     loop {
         let json = if acts { pd.post(path, &Value::Null).await? } else { pd.get(path).await? };
         let answer = Recovery::deserialize(&json).context("read the state of the recovery")?;

@@ -11,6 +11,7 @@ use quorate_ctl::{
     client::{pd_http::PdHttp, session::Session},
     print::{Done, PdListing},
 };
+use quorate_sorted::SharedSort;
 use quorate_tikv_txn::memcomparable;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -149,7 +150,7 @@ impl Peer {
 impl Region {
     fn row(&self) -> Vec<String> {
         let mut peers: Vec<_> = self.peers.iter().collect();
-        peers.sort_by_key(|peer| peer.store_id);
+        peers.shared_sort_by_key(|peer| peer.store_id);
         vec![
             self.id.to_string(),
             key_text(&self.start_key),

@@ -1,8 +1,9 @@
 //! Regions as [`check_step`] sees them: which stores have a copy, and in what state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quorate_duties::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
+use quorate_sorted::{SharedSort, SortedMap};
 use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
 
 use crate::{OperatorStep, RegionTable, StoreProfile, ZoneRule};
@@ -13,7 +14,7 @@ pub struct CopyFacts<'a> {
     /// The regions, and which of their replicas are damaged.
     pub table: &'a RegionTable,
     /// The stores. One that is missing is gone for good, with its replicas.
-    pub stores: &'a BTreeMap<StoreId, StoreProfile>,
+    pub stores: &'a SortedMap<StoreId, StoreProfile>,
     /// The ranges that are tied to zones, in the order of their keys.
     pub rules: &'a [ZoneRule],
 }
@@ -99,7 +100,9 @@ impl CopyFacts<'_> {
         let mut staying: BTreeSet<u64> = voters.union(goal).copied().map(holder).collect();
         // All go in one change, so only its result counts. In this order no step is worse off.
         let mut leaving: Vec<StoreId> = voters.difference(goal).copied().collect();
-        leaving.sort_by_key(|store| self.stores.get(store).is_some_and(|it| it.condition.is_up));
+        leaving.shared_sort_by_key(|store| {
+            self.stores.get(store).is_some_and(|it| it.condition.is_up)
+        });
         for holder in leaving.into_iter().map(holder) {
             group.voters = vec![staying.clone()];
             check_step([&group], ReplicaStep::Remove(holder))?;

@@ -5,14 +5,10 @@
 //! version. So ranges never overlap, and a current descriptor is never displaced. There is a hole
 //! while only a part of a split has been reported.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Bound,
-    sync::Arc,
-    time::Duration,
-};
+use std::{ops::Bound, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_region::{RangeIndex, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -92,15 +88,15 @@ pub struct StoreCounts {
 /// All known regions.
 #[derive(Clone, Debug, Default)]
 pub struct RegionTable {
-    entries: BTreeMap<RegionId, RegionEntry>,
+    entries: SortedMap<RegionId, RegionEntry>,
     ranges: RangeIndex,
-    counts: BTreeMap<StoreId, StoreCounts>,
+    counts: SortedMap<StoreId, StoreCounts>,
     /// The regions with a replica on each store: learners and the placement region too.
-    by_store: BTreeMap<StoreId, BTreeSet<RegionId>>,
+    by_store: SortedMap<StoreId, SortedSet<RegionId>>,
     /// The regions with a split key.
-    oversized: BTreeSet<RegionId>,
+    oversized: SortedSet<RegionId>,
     /// The regions whose replica each store has last reported as damaged.
-    damaged: BTreeMap<StoreId, BTreeSet<RegionId>>,
+    damaged: SortedMap<StoreId, SortedSet<RegionId>>,
 }
 
 impl RegionTable {
@@ -160,7 +156,7 @@ impl RegionTable {
     }
 
     /// Replaces the list of a store's damaged replicas.
-    pub fn set_damaged(&mut self, store: StoreId, regions: BTreeSet<RegionId>) {
+    pub fn set_damaged(&mut self, store: StoreId, regions: SortedSet<RegionId>) {
         self.damaged.insert(store, regions);
         self.damaged.retain(|_, regions| !regions.is_empty());
     }
@@ -216,7 +212,7 @@ impl RegionTable {
 
     /// The number of regions with a replica of any kind on a store, the placement region included.
     pub fn replicas_on(&self, store: StoreId) -> usize {
-        self.by_store.get(&store).map_or(0, BTreeSet::len)
+        self.by_store.get(&store).map_or(0, SortedSet::len)
     }
 
     /// Those regions, each once, beginning after `region` and wrapping around.

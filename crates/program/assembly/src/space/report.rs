@@ -11,6 +11,7 @@ use quorate_duties::{
 };
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::{DiskSettings, ServerConfig};
+use quorate_sorted::SharedSort;
 
 use super::alarm::MARK_FILE;
 
@@ -30,7 +31,7 @@ impl DiskReport {
     fn with_uses(&self, mut finding: HealthFinding) -> HealthFinding {
         let all = self.metrics.upgrade().map(|it| it.subsystems.all()).unwrap_or_default();
         let mut uses: Vec<_> = all.iter().filter_map(|it| Some((it.name(), it.space()?))).collect();
-        uses.sort_by_key(|(_, space)| std::cmp::Reverse(space.used_bytes));
+        uses.shared_sort_by_key(|(_, space)| std::cmp::Reverse(space.used_bytes));
         for (name, SpaceUse { used_bytes, remedy }) in uses {
             if used_bytes >> 20 > 0 {
                 let _ =

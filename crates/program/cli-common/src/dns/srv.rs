@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, ensure};
+use quorate_sorted::SharedSort;
 use simple_dns::{
     CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer, rdata::RData,
 };
@@ -75,7 +76,7 @@ fn targets(answer: &Packet<'_>) -> anyhow::Result<Vec<String>> {
             records.push((srv.priority, format!("{host}:{}", srv.port)));
         }
     }
-    records.sort_by_key(|(priority, _)| *priority);
+    records.shared_sort_by_key(|(priority, _)| *priority);
     let mut targets = Vec::new();
     for (_, target) in records {
         if !targets.contains(&target) {

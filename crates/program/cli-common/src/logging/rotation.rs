@@ -11,6 +11,7 @@ use std::{
 };
 
 use flate2::{Compression, write::GzEncoder};
+use quorate_sorted::SharedSort;
 use serde::Deserialize;
 
 use super::timestamp::Timestamp;
@@ -96,7 +97,7 @@ fn old_names(path: &Path) -> io::Result<Vec<String>> {
     let entries = fs::read_dir(path.parent().unwrap_or(path))?;
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let mut names: Vec<_> = names.filter(is_old).collect();
-    names.sort_unstable_by(|one, other| other.cmp(one));
+    names.shared_sort_by(|one, other| other.cmp(one));
     Ok(names)
 }
 

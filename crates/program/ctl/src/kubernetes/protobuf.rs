@@ -1,6 +1,7 @@
 //! The envelope behind `k8s\0`, and the object in it.
 
 use prost::encoding::decode_varint;
+use quorate_sorted::SharedSort;
 use serde_json::Value;
 
 use super::{
@@ -75,7 +76,7 @@ fn fields(mut rest: &[u8]) -> Result<Vec<Field<'_>>, String> {
         let wire = if tag & 7 == 2 { Wire::Bytes(bytes) } else { Wire::Number(fixed()) };
         fields.push((number, wire));
     }
-    fields.sort_by_key(|(number, _)| *number);
+    fields.shared_sort_by_key(|(number, _)| *number);
     Ok(fields)
 }
 

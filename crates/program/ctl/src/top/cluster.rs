@@ -1,12 +1,10 @@
 //! The cluster as `top` sees it: each endpoint's latest probe result, and the history since `top`
 //! started.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    time::Instant,
-};
+use std::{collections::VecDeque, time::Instant};
 
 use quorate_etcd_proto::etcdserverpb::Member;
+use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 
 use super::probe::{ProbeResult, Report};
 
@@ -35,7 +33,7 @@ pub(super) struct Leadership {
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
     given: Vec<String>,
-    results: BTreeMap<String, ProbeResult>,
+    results: SortedMap<String, ProbeResult>,
     /// The cluster id of the first member that responded.
     pub(super) id: Option<u64>,
     /// Sorted by name.
@@ -53,7 +51,7 @@ impl Cluster {
     }
 
     /// The endpoints to probe: the given ones, and every member's.
-    pub(super) fn endpoints(&self) -> BTreeSet<String> {
+    pub(super) fn endpoints(&self) -> SortedSet<String> {
         let listed = self.members.iter().filter_map(|member| self.endpoint_of(member));
         self.given.iter().chain(listed).cloned().collect()
     }
@@ -137,7 +135,7 @@ impl Cluster {
         let with_members = self.reports().filter(|report| !report.members.is_empty());
         if let Some(report) = with_members.max_by_key(|report| report.status.raft_applied_index) {
             self.members = report.members.clone();
-            self.members.sort_by_key(|member| (member.name.clone(), member.id));
+            self.members.shared_sort_by_key(|member| (member.name.clone(), member.id));
         }
         let endpoints = self.endpoints();
         self.results.retain(|endpoint, _| endpoints.contains(endpoint));

@@ -10,7 +10,6 @@ mod tests;
 mod view;
 
 use std::{
-    collections::BTreeSet,
     ffi::OsString,
     io,
     time::{Duration, Instant},
@@ -19,6 +18,7 @@ use std::{
 use anyhow::Context;
 use clap::Parser;
 use quorate_cli_common::{CliError, flags, output, terminal::Screen};
+use quorate_sorted::SortedSet;
 use ratatui::{Terminal, backend::TermionBackend};
 use termion::{event::Key, input::TermRead, raw::IntoRawMode, screen::IntoAlternateScreen};
 use tokio::{sync::mpsc, task::JoinSet};
@@ -102,7 +102,7 @@ struct Survey {
     interval: Duration,
     /// All probes poll at the same instants, since their Raft indexes are compared.
     next_round: Instant,
-    probed: BTreeSet<String>,
+    probed: SortedSet<String>,
     probes: JoinSet<(Probe, ProbeResult)>,
     cluster: Cluster,
 }
@@ -115,7 +115,7 @@ impl Survey {
             session,
             interval,
             next_round: Instant::now(),
-            probed: BTreeSet::new(),
+            probed: SortedSet::new(),
             probes: JoinSet::new(),
             cluster,
         };

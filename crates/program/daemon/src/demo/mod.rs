@@ -30,6 +30,7 @@ use std::{
 use anyhow::{Context, bail};
 use clap::Parser;
 use quorate_cli_common::{CliError, lacks, output};
+use quorate_sorted::SharedSort;
 use rustix::process::Signal;
 
 use crate::demo_signals::Task;
@@ -167,7 +168,7 @@ fn check_directory(home: &Path, plans: &[Plan]) -> anyhow::Result<()> {
 pub fn other_ports(plans: &[Plan]) -> Option<Vec<u16>> {
     let mut asked: Vec<u16> =
         plans.iter().filter(|plan| plan.is_member).map(Plan::peer_port).collect();
-    asked.sort_unstable();
+    asked.shared_sort();
     plans.iter().filter_map(Plan::remembered_ports).find(|ports| *ports != asked)
 }
 

@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::Context;
+use quorate_sorted::SharedSort;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{LISTENING, POLL_INTERVAL, TIED};
@@ -103,7 +104,7 @@ impl Plan {
         let members = text.lines().filter_map(|line| line.strip_prefix("peer "));
         let port = |member: &str| member.split(' ').nth(1)?.rsplit(':').next()?.parse().ok();
         let mut ports: Vec<u16> = members.filter_map(port).collect();
-        ports.sort_unstable();
+        ports.shared_sort();
         Some(ports)
     }
 

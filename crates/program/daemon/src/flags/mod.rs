@@ -26,11 +26,7 @@ mod tls;
 mod unused;
 mod upkeep;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ffi::OsString,
-    path::Path,
-};
+use std::{ffi::OsString, path::Path};
 
 use quorate_cli_common::{
     flags::{
@@ -42,6 +38,7 @@ use quorate_cli_common::{
     terminal,
 };
 use quorate_etcd_server::ServerConfig;
+use quorate_sorted::{SortedMap, SortedSet};
 
 use crate::{
     consensus::{ConsensusMode, SigningKeys},
@@ -87,7 +84,7 @@ pub struct Settings {
     /// The member's keys, in a mode that signs.
     pub signing_keys: Option<SigningKeys>,
     /// The flags that were given, without their dashes.
-    pub given: BTreeSet<&'static str>,
+    pub given: SortedSet<&'static str>,
     /// Every setting with its origin.
     pub effective: Vec<EffectiveSetting>,
     /// Discovery of the initial members, if they are not listed.
@@ -161,7 +158,7 @@ pub fn variable(flag: &str) -> String {
 
 fn etcd_variables(
     environment: Vec<(OsString, OsString)>,
-) -> Result<BTreeMap<String, String>, String> {
+) -> Result<SortedMap<String, String>, String> {
     let ours = environment.into_iter().filter_map(|(name, value)| {
         let name = name.into_string().ok().filter(|name| name.starts_with("ETCD_"))?;
         Some((name, value))
@@ -178,7 +175,7 @@ fn apply_file(
     draft: &mut Draft,
     path: &Path,
     given: &Given,
-    environment: &BTreeMap<String, String>,
+    environment: &SortedMap<String, String>,
 ) -> Result<(), String> {
     let file = config_file::read(path)?;
     for (loss, text) in &file.unused {
@@ -233,7 +230,7 @@ fn unknown_variable<'v>(
 fn apply_given(
     draft: &mut Draft,
     given: &Given,
-    environment: &BTreeMap<String, String>,
+    environment: &SortedMap<String, String>,
 ) -> Result<(), String> {
     let in_force = |flag: &str| {
         given.value(flag).or_else(|| environment.get(&variable(flag))).map(String::as_str)

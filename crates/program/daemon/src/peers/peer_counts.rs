@@ -1,16 +1,17 @@
 //! The transport's counters, for `/metrics`.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use quorate_etcd_api::metrics::Metrics;
 use quorate_net::PeerStats;
 use quorate_raft::NodeId;
+use quorate_sorted::SortedMap;
 
 /// Copies the transport's counters to the metrics.
 #[derive(Debug, Default)]
 pub struct PeerCounts {
     /// The last recorded round-trip time of each peer.
-    round_trips: BTreeMap<NodeId, Duration>,
+    round_trips: SortedMap<NodeId, Duration>,
 }
 
 impl PeerCounts {

@@ -3,10 +3,11 @@
 //! Platforms set these variables for every process, so an unsupported value gives a warning and
 //! never stops the start. Warnings show no values: headers and URLs may hold credentials.
 
-use std::{collections::BTreeMap, ffi::OsString, time::Duration};
+use std::{ffi::OsString, time::Duration};
 
 use percent_encoding::percent_decode_str;
 use quorate_etcd_api::trace::TraceSettings;
+use quorate_sorted::SortedMap;
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
 /// The default timeout of one export attempt, including the connection.
@@ -21,7 +22,7 @@ pub(crate) struct ExportOptions {
     pub(super) headers: HeaderMap,
     pub(super) timeout: Duration,
     /// Attributes of the resource, besides the service's name, instance and version.
-    pub(super) attributes: BTreeMap<String, String>,
+    pub(super) attributes: SortedMap<String, String>,
 }
 
 impl Default for ExportOptions {
@@ -29,7 +30,7 @@ impl Default for ExportOptions {
         Self {
             headers: HeaderMap::new(),
             timeout: EXPORT_TIME_DEFAULT,
-            attributes: BTreeMap::new(),
+            attributes: SortedMap::new(),
         }
     }
 }
@@ -37,7 +38,7 @@ impl Default for ExportOptions {
 /// The `OTEL_*` variables that are set, not empty and not read yet.
 #[derive(Debug, Default)]
 pub(crate) struct OtelVariables {
-    unread: BTreeMap<String, String>,
+    unread: SortedMap<String, String>,
     warnings: Vec<String>,
 }
 
@@ -138,7 +139,7 @@ fn timeout(milliseconds: &str) -> Result<Duration, &'static str> {
 }
 
 /// Reads `key=value,key=value`, where the values are percent-encoded.
-fn pairs(list: &str) -> Result<BTreeMap<String, String>, &'static str> {
+fn pairs(list: &str) -> Result<SortedMap<String, String>, &'static str> {
     let pair = |item: &str| {
         let (key, value) = item.split_once('=').filter(|(key, _)| !key.trim().is_empty())?;
         let value = percent_decode_str(value.trim()).decode_utf8().ok()?;

@@ -3,8 +3,6 @@
 //!
 //! All liars of a run collude: they share the messages that they receive, and sign for each other.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use quorate_bft::{
     self as bft,
@@ -14,6 +12,7 @@ use quorate_bft::{
     },
 };
 use quorate_random::SplitMix64;
+use quorate_sorted::{SharedSort, SortedMap};
 
 use crate::stand_in::{CLUSTER, StandInKey};
 
@@ -64,7 +63,7 @@ impl Lie {
 /// A block that the adversary has proposed beside the engine's.
 #[derive(Debug)]
 struct Shadow {
-    votes: BTreeMap<bft::MemberId, SignedVote>,
+    votes: SortedMap<bft::MemberId, SignedVote>,
     audience: Vec<bft::MemberId>,
     /// The number of further blocks to build on it.
     depth: u64,
@@ -76,7 +75,7 @@ pub(super) type Sends = Vec<(bft::MemberId, Bytes)>;
 #[derive(Debug)]
 pub(super) struct Adversary {
     lies: Vec<Lie>,
-    signers: BTreeMap<bft::MemberId, Signer<StandInKey>>,
+    signers: SortedMap<bft::MemberId, Signer<StandInKey>>,
     everyone: Vec<bft::MemberId>,
     /// A bit for each member that is sent nothing.
     shunned: u64,
@@ -84,7 +83,7 @@ pub(super) struct Adversary {
     heard: Vec<Bytes>,
     qcs: Vec<QuorumCert>,
     batches: Vec<SignedBatch>,
-    shadows: BTreeMap<BlockSubject, Shadow>,
+    shadows: SortedMap<BlockSubject, Shadow>,
     /// The epoch and round of the last proposal, and the members that get only its shadow.
     split: ((u64, u64), Vec<bft::MemberId>),
 }
@@ -92,7 +91,7 @@ pub(super) struct Adversary {
 impl Adversary {
     pub(super) fn new(
         lies: Vec<Lie>,
-        signers: BTreeMap<bft::MemberId, Signer<StandInKey>>,
+        signers: SortedMap<bft::MemberId, Signer<StandInKey>>,
         everyone: Vec<bft::MemberId>,
         mut rng: SplitMix64,
     ) -> Self {
@@ -106,7 +105,7 @@ impl Adversary {
             heard: Vec::new(),
             qcs: Vec::new(),
             batches: Vec::new(),
-            shadows: BTreeMap::new(),
+            shadows: SortedMap::new(),
             split: ((0, 0), Vec::new()),
         }
     }
@@ -273,7 +272,7 @@ impl Adversary {
             let older =
                 |qc: &&QuorumCert| qc.subject.epoch == epoch && qc.subject < block.qc.subject;
             let mut older: Vec<_> = self.qcs.iter().filter(older).collect();
-            older.sort_by_key(|qc| qc.subject.round);
+            older.shared_sort_by_key(|qc| qc.subject.round);
             older.dedup_by_key(|qc| qc.subject.round);
             if let Some(qc) = older.iter().rev().nth(self.rng.index(3)) {
                 block.qc = (*qc).clone();
@@ -286,7 +285,7 @@ impl Adversary {
         audience.retain(|_| forks || repeats || self.rng.one_in(2));
         // A member of the audience may get the engine's block as well.
         self.split.1 = audience.iter().copied().filter(|_| !self.rng.one_in(4)).collect();
-        let shadow = Shadow { votes: BTreeMap::new(), audience, depth: 1 + self.rng.below(3) };
+        let shadow = Shadow { votes: SortedMap::new(), audience, depth: 1 + self.rng.below(3) };
         self.propose_shadow(id, block, proposal.tc.clone(), shadow, out);
     }
 
@@ -326,7 +325,7 @@ impl Adversary {
         let qc = QuorumCert { subject, votes: shadow.votes.values().cloned().collect() };
         let (audience, round) = (shadow.audience.clone(), subject.round + 1);
         if let Some(depth) = shadow.depth.checked_sub(1) {
-            let next = Shadow { votes: BTreeMap::new(), audience, depth };
+            let next = Shadow { votes: SortedMap::new(), audience, depth };
             let block = Block { round, qc, batches: Vec::new() };
             self.propose_shadow(id, block, None, next, out);
         } else {

@@ -19,7 +19,7 @@ pub(crate) fn believes(account: &AccountLink, by: NodeId) -> bool {
         let by = format!("{:x}", by.0);
         tracing::warn!(by, "a peer says that this member was removed or has lost its directory");
     }
-    let is_majority = 2 * rejecting.intersection(&voters).count() > voters.len();
+    let is_majority = 2 * rejecting.iter().filter(|it| voters.contains(it)).count() > voters.len();
     if !is_majority {
         account.anomalies.count(by, PeerAnomaly::Hearsay);
     }

@@ -1,6 +1,6 @@
 //! The data directories that members have signed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_sorted::{SortedMap, SortedSet};
 
 use super::{Accountant, AccountantEffects, AccountedCluster};
 use crate::{
@@ -55,8 +55,8 @@ impl Accountant {
     pub fn signed_directories(
         &self,
         cluster: &dyn AccountedCluster,
-    ) -> BTreeMap<u64, BTreeSet<u64>> {
-        let (is_believed, mut signed) = (self.belief(cluster), BTreeMap::<_, BTreeSet<_>>::new());
+    ) -> SortedMap<u64, SortedSet<u64>> {
+        let (is_believed, mut signed) = (self.belief(cluster), SortedMap::<_, SortedSet<_>>::new());
         for claim in self.directories.iter().filter(|claim| is_believed(claim)) {
             signed.entry(claim.by.member).or_default().insert(claim.by.directory);
         }

@@ -7,12 +7,10 @@ mod certificates;
 mod directories;
 mod inbound;
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use quorate_raft::Message;
+use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 
 #[cfg(test)]
 pub(crate) use self::{
@@ -49,13 +47,13 @@ pub trait AccountedCluster {
     fn admits(&self, by: Signatory, name: &str) -> bool;
 
     /// The voters.
-    fn voters(&self) -> BTreeSet<u64>;
+    fn voters(&self) -> SortedSet<u64>;
 
     /// A member's name, if it is known.
     fn name(&self, member: u64) -> Option<String>;
 
     /// The directories of the peers that this member has met itself.
-    fn met(&self) -> BTreeMap<u64, u64>;
+    fn met(&self) -> SortedMap<u64, u64>;
 }
 
 /// The effects that the driver must execute, in this order.
@@ -107,13 +105,13 @@ pub struct Accountant {
     keyring: Keyring,
     guard: SigningGuard,
     window: ChainWindow,
-    dossiers: BTreeMap<u64, Dossier>,
+    dossiers: SortedMap<u64, Dossier>,
     /// Batches that match this member's chain and wait for a quorum, oldest first.
     open: VecDeque<(LogPosition, ChainHash)>,
     /// A quorum's statements for the attested entry.
     attested: Vec<SignedStatement>,
-    proofs: BTreeMap<(String, Misdeed), (Conviction, MisdeedProof)>,
-    counters: BTreeMap<(u64, PeerAnomaly), u64>,
+    proofs: SortedMap<(String, Misdeed), (Conviction, MisdeedProof)>,
+    counters: SortedMap<(u64, PeerAnomaly), u64>,
     ticks: u64,
     /// `None` until commits are certified.
     continuity: Option<Continuity>,
@@ -139,11 +137,11 @@ impl Accountant {
             keyring,
             guard: SigningGuard::default(),
             window: ChainWindow::default(),
-            dossiers: BTreeMap::new(),
+            dossiers: SortedMap::new(),
             open: VecDeque::new(),
             attested: Vec::new(),
-            proofs: BTreeMap::new(),
-            counters: BTreeMap::new(),
+            proofs: SortedMap::new(),
+            counters: SortedMap::new(),
             ticks: 0,
             continuity: None,
             directories: Vec::new(),
@@ -190,7 +188,7 @@ impl Accountant {
             self.keyring.certificates().cloned().chain(claims).map(JournalRecord::Certificate);
         let mut statements: Vec<_> =
             self.dossiers.values().flat_map(|it| it.ledger.all()).collect();
-        statements.sort_by_key(|signed| signed.body.sequence);
+        statements.shared_sort_by_key(|signed| signed.body.sequence);
         let statements = statements.into_iter().cloned().map(JournalRecord::Statement);
         let proofs = self.proofs.values().map(|(_, it)| JournalRecord::Proof(Box::new(it.clone())));
         let revocations = self.keyring.revocations().cloned().map(JournalRecord::Revocation);
@@ -342,7 +340,7 @@ impl Accountant {
     }
 
     /// The anomalies since the start, by peer and kind.
-    pub fn counters(&self) -> &BTreeMap<(u64, PeerAnomaly), u64> {
+    pub fn counters(&self) -> &SortedMap<(u64, PeerAnomaly), u64> {
         &self.counters
     }
 

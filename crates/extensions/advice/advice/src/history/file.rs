@@ -3,6 +3,8 @@
 //! A finished step is one small write in place, never synced. Each row has a checksum, so a torn or
 //! damaged row costs that row. The layout is in `docs/formats/history.md`.
 
+use quorate_sorted::SharedSort;
+
 use super::{Resolution, Series, SeriesHistory, SeriesSample};
 
 /// The step's number, 30 values, and the checksum.
@@ -38,7 +40,7 @@ impl SeriesHistory {
                     None => damaged += 1,
                 }
             }
-            rows.sort_unstable_by_key(|(step, _)| *step);
+            rows.shared_sort_by_key(|(step, _)| *step);
             history.ring_mut(resolution).rows = rows.into();
         }
         Some((history, damaged))

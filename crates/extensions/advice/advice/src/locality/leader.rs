@@ -5,7 +5,9 @@
 //! lasted, and only from a leader that has had its rest, so that shifting clients cause no
 //! oscillation.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
+
+use quorate_sorted::SortedMap;
 
 use crate::locality::{Demand, GroupLayout, LatencyModel, model::share};
 
@@ -87,7 +89,7 @@ impl Default for LeaderPolicy {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeaderVerdict {
     /// The averaged prediction of the mean latency in seconds, for each member that could lead.
-    pub latencies: BTreeMap<u64, f64>,
+    pub latencies: SortedMap<u64, f64>,
     /// The member that should lead instead, and for how long that has been so.
     pub better: Option<(u64, Duration)>,
     /// Whether that is by the operator's preference.
@@ -109,14 +111,14 @@ pub struct LeaderPlacer {
     policy: LeaderPolicy,
     leading_since: Duration,
     last_look: Duration,
-    averages: BTreeMap<u64, Faded>,
-    better_since: BTreeMap<u64, Duration>,
+    averages: SortedMap<u64, Faded>,
+    better_since: SortedMap<u64, Duration>,
 }
 
 impl LeaderPlacer {
     /// For a member that has become the leader at `now`.
     pub fn new(policy: LeaderPolicy, now: Duration) -> Self {
-        let (averages, better_since) = (BTreeMap::new(), BTreeMap::new());
+        let (averages, better_since) = (SortedMap::new(), SortedMap::new());
         Self { policy, leading_since: now, last_look: now, averages, better_since }
     }
 
@@ -154,7 +156,7 @@ impl LeaderPlacer {
         LeaderVerdict { latencies, better: Some((seat.id, lasted)), is_pinned, is_due }
     }
 
-    fn predict(&mut self, facts: &LeaderFacts<'_>, now: Duration) -> BTreeMap<u64, f64> {
+    fn predict(&mut self, facts: &LeaderFacts<'_>, now: Duration) -> SortedMap<u64, f64> {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.last_look, now));
         let span = (self.policy.hold / SMOOTHING_DIVISOR).as_secs_f64();
         let kept = share(span, span + elapsed.as_secs_f64());

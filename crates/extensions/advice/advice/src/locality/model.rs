@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use quorate_sorted::SharedSort;
+
 use crate::locality::Distances;
 
 /// A link counts as no busier than this, so that overloaded layouts can still be ranked.
@@ -74,7 +76,7 @@ impl LatencyModel<'_> {
     fn majority(&self, layout: &GroupLayout, count: f64, bytes: f64) -> Option<f64> {
         let trips = layout.voters.iter().map(|to| self.trip(layout.leader, *to, count, bytes));
         let mut trips: Vec<f64> = trips.flatten().collect();
-        trips.sort_by(f64::total_cmp);
+        trips.shared_sort_by(f64::total_cmp);
         trips.get(layout.voters.len() / 2).copied()
     }
 

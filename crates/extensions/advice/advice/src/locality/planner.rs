@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_sorted::SharedSort;
+
 use crate::locality::{DataSpec, Demand, GroupLayout, LatencyModel, Topology};
 
 /// If there are more zones, only this many of those nearest to the clients are combined.
@@ -146,7 +148,7 @@ impl Planner<'_> {
     ) -> Assessment {
         let mut zones: Vec<usize> = stores.to_vec();
         zones.retain(|place| self.obstacle(*place).is_none());
-        zones.sort_by(|one, other| {
+        zones.shared_sort_by(|one, other| {
             self.remoteness(*one).total_cmp(&self.remoteness(*other)).then(one.cmp(other))
         });
         zones.dedup();
@@ -162,7 +164,7 @@ impl Planner<'_> {
             );
         }
         let present = present.and_then(|mut layout| {
-            layout.voters.sort_unstable();
+            layout.voters.shared_sort();
             let is_spread = candidates.iter().any(|it| it.layout.voters == layout.voters);
             let mut present = self.candidate(None, layout, true)?;
             let crowded = (!is_spread).then(|| "its replicas could be in better zones".to_owned());
@@ -226,7 +228,7 @@ impl Planner<'_> {
 }
 
 fn ranked(present: Option<Candidate>, mut candidates: Vec<Candidate>) -> Assessment {
-    candidates.sort_by(|one, other| {
+    candidates.shared_sort_by(|one, other| {
         let by_constraints = one.forbidden.is_some().cmp(&other.forbidden.is_some());
         by_constraints.then(one.cost.total().total_cmp(&other.cost.total()))
     });
@@ -251,7 +253,7 @@ fn spreads(zones: &[usize], count: usize, room: &dyn Fn(usize) -> usize) -> Vec<
     }
     choices.retain(|choice| choice.len() == count);
     for choice in &mut choices {
-        choice.sort_unstable();
+        choice.shared_sort();
     }
     choices
 }

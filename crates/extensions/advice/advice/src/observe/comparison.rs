@@ -5,7 +5,9 @@
 //! each member and kind, or none for lack of data. A symptom begins when 8 of the last 10 verdicts
 //! are bad and ends when at most 2 are.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use quorate_sorted::{SharedSort, SortedMap};
 
 use super::{MemberView, ObservedCluster, Symptom, SymptomKind, duration_text, size_text};
 use crate::history::Series;
@@ -48,9 +50,9 @@ struct Verdicts {
 /// The verdicts of the last ticks.
 #[derive(Debug, Default)]
 pub(crate) struct PeerComparison {
-    verdicts: BTreeMap<(SymptomKind, u64), Verdicts>,
+    verdicts: SortedMap<(SymptomKind, u64), Verdicts>,
     /// The usual round trip from one member to another. Distance alone is no symptom.
-    usual: BTreeMap<(u64, u64), f64>,
+    usual: SortedMap<(u64, u64), f64>,
     commits: VecDeque<u64>,
 }
 
@@ -188,7 +190,7 @@ fn is_overloaded(cluster: &ObservedCluster) -> bool {
 /// The upper median of the values that are numbers; NaN without any.
 pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.filter(|value| value.is_finite()).collect();
-    values.sort_unstable_by(f64::total_cmp);
+    values.shared_sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 

@@ -3,9 +3,8 @@
 mod comparison;
 mod symptom;
 
-use std::collections::BTreeMap;
-
 pub(crate) use comparison::{PeerComparison, median};
+use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 pub use symptom::{Symptom, SymptomKind};
 pub(crate) use symptom::{duration_text, size_text};
@@ -65,7 +64,7 @@ pub struct Vitals {
     /// The delay to add to writes. Only the leader's value is used.
     pub throttle_ms: u64,
     /// The data that its families share, by family name.
-    pub shared: BTreeMap<String, Vec<u8>>,
+    pub shared: SortedMap<String, Vec<u8>>,
 }
 
 /// A connection to a peer.

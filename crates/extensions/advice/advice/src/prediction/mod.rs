@@ -12,9 +12,10 @@ mod score;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use quorate_random::SplitMix64;
+use quorate_sorted::{SharedSort, SortedMap};
 use serde::{Deserialize, Serialize};
 
 use self::{
@@ -43,7 +44,7 @@ const PREDICTIONS_KEPT_MAX: usize = 30;
 #[derive(Debug, Default, Deserialize, Serialize)]
 struct Learned {
     model: Model,
-    tallies: BTreeMap<Predictor, Tally>,
+    tallies: SortedMap<Predictor, Tally>,
     /// The newest first.
     scored: VecDeque<(Prediction, Ending)>,
 }
@@ -80,7 +81,7 @@ struct Watched {
 #[derive(Debug)]
 pub struct FailurePrediction {
     learned: Learned,
-    watched: BTreeMap<u64, Watched>,
+    watched: SortedMap<u64, Watched>,
     random: SplitMix64,
     now_ms: u64,
     fit_at_ms: u64,
@@ -89,7 +90,7 @@ pub struct FailurePrediction {
 impl FailurePrediction {
     /// An untrained instance. The seed picks the examples that are kept.
     pub fn new(seed: u64) -> Self {
-        let (learned, watched) = (Learned::default(), BTreeMap::new());
+        let (learned, watched) = (Learned::default(), SortedMap::new());
         Self { learned, watched, random: SplitMix64::new(seed), now_ms: 0, fit_at_ms: 0 }
     }
 
@@ -181,7 +182,7 @@ impl FailurePrediction {
 /// The three features with the most weight, as ratios.
 fn leading(features: &Features, weight: &Features) -> String {
     let mut all: Vec<_> = FEATURE_NAMES.iter().zip(features).zip(weight).collect();
-    all.sort_by(|one, other| other.1.total_cmp(one.1));
+    all.shared_sort_by(|one, other| other.1.total_cmp(one.1));
     let named = all.iter().take(3).map(|((name, value), _)| format!("{name} x{:.1}", value.exp()));
     named.collect::<Vec<_>>().join(", ")
 }

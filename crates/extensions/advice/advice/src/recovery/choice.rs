@@ -6,6 +6,8 @@
 //! in the playbook's order. That attempt is optimistic, so a remedy that keeps failing gives way to
 //! one that was never tried. There is no randomness: `dry-run` shows the actual choice.
 
+use quorate_sorted::SharedSort;
+
 use super::{
     log::{RecoveryLog, Stage},
     remedy::{Remedy, Steps},
@@ -89,7 +91,7 @@ pub(super) fn rank(
     let mut ranked: Vec<_> =
         Remedy::playbook(symptom.kind).iter().enumerate().map(candidate).collect();
     if policy == RecoveryPolicy::Record {
-        ranked.sort_by(|one, other| one.score.total_cmp(&other.score));
+        ranked.shared_sort_by(|one, other| one.score.total_cmp(&other.score));
     }
     ranked
 }

@@ -1,12 +1,14 @@
 //! Summaries of samples. They are 0 for an empty sample.
 
+use quorate_sorted::SharedSort;
+
 pub(crate) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len().max(1) as f64
 }
 
 fn sorted(values: &[f64]) -> Vec<f64> {
     let mut values = values.to_vec();
-    values.sort_by(f64::total_cmp);
+    values.shared_sort_by(f64::total_cmp);
     values
 }
 

@@ -13,7 +13,6 @@ mod tests;
 mod transport;
 
 use std::{
-    collections::BTreeSet,
     fmt,
     mem::take,
     sync::{Arc, mpsc},
@@ -23,6 +22,7 @@ use std::{
 use bytes::Bytes;
 use object_store::{ObjectMeta, ObjectStoreExt, list::PaginatedListOptions, path::Path};
 use parking_lot::Mutex;
+use quorate_sorted::SortedSet;
 use tokio::runtime::Runtime;
 
 pub use self::location::BucketLocation;
@@ -165,7 +165,7 @@ impl Bucket {
         // Consoles make empty objects whose keys end with `/`, as folders. The library cuts it off.
         let end = if self.service == Service::Azure { "/</Name>" } else { "/</Key>" };
         let before_ends = text.match_indices(end).filter_map(|(at, _)| text.get(..at));
-        let folders: BTreeSet<_> = before_ends.filter_map(|it| it.rsplit('>').next()).collect();
+        let folders: SortedSet<_> = before_ends.filter_map(|it| it.rsplit('>').next()).collect();
         let is_folder = |it: &ObjectMeta| it.size == 0 && folders.contains(it.location.as_ref());
         let objects = page.result.objects.into_iter().filter(|it| !is_folder(it));
         Ok((objects.map(|it| String::from(it.location)).collect(), token))

@@ -6,6 +6,7 @@ use quorate_cli_common::datadir::RESTORED_FROM;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{Census, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise};
 use quorate_etcd_server::Handle;
+use quorate_sorted::SharedSort;
 
 use quorate_assembly::Process;
 
@@ -48,7 +49,7 @@ impl DirectoryFacts {
             .into_iter()
             .map(|it| if it.name.is_empty() { format!("{:x}", it.id) } else { it.name })
             .collect();
-        members.sort_unstable();
+        members.shared_sort();
         let keys = handle.key_count().map(i64::unsigned_abs);
         Ok(Census { members, awaited, keys, restored: self.restored.clone() })
     }

@@ -4,6 +4,7 @@
 //! and the past that an earlier release has archived is promised by the first scan.
 
 use prost::Message;
+use quorate_sorted::SharedSort;
 
 use super::{Scan, keep_last};
 
@@ -98,7 +99,7 @@ impl Part {
 
     fn add(&mut self, ranges: &[Range]) {
         let mut all = [&std::mem::take(&mut self.promised), ranges].concat();
-        all.sort_unstable();
+        all.shared_sort();
         for range in all {
             match self.promised.last_mut() {
                 Some(last) if range.from.position <= last.to.position.saturating_add(1) => {

@@ -4,6 +4,7 @@
 //! with it, so a rolling restart changes the terms and a single wrong flag does not.
 
 use prost::Message;
+use quorate_sorted::SharedSort;
 
 use super::Promise;
 
@@ -56,7 +57,7 @@ impl Promise {
         if terms.has_target() || !self.flags.is_empty() || self.terms.is_some() {
             self.flags.retain(|it| it.member != member);
             self.flags.push(MemberTerms { member, terms: terms.clone() });
-            self.flags.sort_by_key(|it| it.member);
+            self.flags.shared_sort_by_key(|it| it.member);
         }
     }
 

@@ -1,7 +1,6 @@
 //! The first start: this member serves its key certificate, and fetches those of the others.
 
 use std::{
-    collections::BTreeMap,
     fs::{self, File},
     io::{self, ErrorKind, Write},
     path::Path,
@@ -15,6 +14,7 @@ use quorate_etcd_server::ServerConfig;
 use quorate_keys::signing::MemberKeys;
 use quorate_net::Transport;
 use quorate_node::Admission;
+use quorate_sorted::SortedMap;
 use quorate_vfs::{RealVfs, Vfs};
 use signal_hook::consts::SIGUSR1;
 
@@ -77,7 +77,7 @@ pub(super) fn find_origin(
     let transport = Transport::start(waiting, |_, _| Admission::Unavailable, |_, _| {});
     let transport = transport.context("listen for peers")?;
     transport.serve_member_list(move |_| hello.clone());
-    let (sockets, mut logged) = (BftSockets::new(config), BTreeMap::new());
+    let (sockets, mut logged) = (BftSockets::new(config), SortedMap::new());
     loop {
         for (name, url) in founding.others() {
             if let Err(error) =

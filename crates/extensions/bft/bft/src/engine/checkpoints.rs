@@ -3,9 +3,8 @@
 //! An epoch's last block is a checkpoint. A member enters the next epoch only with its certificate,
 //! so it can always prove to a member that lags where the epoch ended.
 
-use std::collections::BTreeMap;
-
 use quorate_probe::rare;
+use quorate_sorted::SortedMap;
 
 use super::{Engine, Epoch};
 use crate::{
@@ -33,9 +32,9 @@ pub(super) struct Checkpoints {
     pub(super) endings: Vec<CheckpointCert>,
     /// The newest checkpoint of which the host has the snapshot.
     pub(super) stable: Option<CheckpointCert>,
-    open: BTreeMap<u64, Open>,
+    open: SortedMap<u64, Open>,
     /// Each member's highest shares of this epoch, by height.
-    shares: BTreeMap<MemberId, BTreeMap<u64, (Hash, CheckpointShare)>>,
+    shares: SortedMap<MemberId, SortedMap<u64, (Hash, CheckpointShare)>>,
     /// Committed since the last checkpoint.
     blocks: u64,
     bytes: u64,

@@ -1,8 +1,7 @@
 //! The log's records, and the start from an anchor and those records.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::Bytes;
+use quorate_sorted::{SortedMap, SortedSet};
 
 use super::{
     Engine, Epoch, catch_up::CatchUp, checkpoints::Checkpoints, incarnations::Incarnations,
@@ -85,13 +84,13 @@ impl<C: Crypto> Engine<C> {
             outbox: Outbox::new(incarnations.begin(executed, &config)),
             incarnations,
             lost_records,
-            revoked: BTreeSet::new(),
+            revoked: SortedSet::new(),
             config,
             signer,
             ledger,
             checkpoints,
             catch_up: CatchUp::default(),
-            refusals: BTreeMap::new(),
+            refusals: SortedMap::new(),
             now,
             progress_ms: now.mono_ms,
             proposed_ms: now.mono_ms,

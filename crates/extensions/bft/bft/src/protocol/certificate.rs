@@ -1,6 +1,7 @@
 //! Votes and timeouts, and the certificates that a quorum of them makes.
 
 use bytes::Bytes;
+use quorate_sorted::SharedSort;
 
 use super::{
     codec::{Checked, wire_struct},
@@ -56,7 +57,7 @@ impl QuorumCert {
     /// between two honest clocks.
     pub(crate) fn median_ms(&self) -> u64 {
         let mut times: Vec<u64> = self.votes.iter().map(|vote| vote.time_ms).collect();
-        times.sort_unstable();
+        times.shared_sort();
         times.get(times.len() / 2).copied().unwrap_or(0)
     }
 }

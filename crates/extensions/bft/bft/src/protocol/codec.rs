@@ -2,9 +2,8 @@
 //!
 //! Decoding copies byte strings, so a small part that is kept does not pin a large message.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_sorted::SortedMap;
 
 use crate::{Hash, MEMBERS_MAX, Member, Refusal, State};
 
@@ -176,7 +175,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     }
 }
 
-impl<T: Wire> Wire for BTreeMap<u64, T> {
+impl<T: Wire> Wire for SortedMap<u64, T> {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(self.len(), out);
         for (key, value) in self {

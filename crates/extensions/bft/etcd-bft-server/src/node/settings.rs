@@ -1,9 +1,8 @@
 //! The loop's part in this member's own settings: it stores a change, and then obeys it.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
 use quorate_etcd_kv::SettingChange;
+use quorate_sorted::SortedMap;
 
 use super::BftNode;
 use crate::{
@@ -29,7 +28,7 @@ impl BftNode {
 
     /// Takes the changes that administrators have signed in the block at `height`.
     pub(super) fn take_signed_settings(&self, executed: &[Executed], height: u64) -> Result<()> {
-        let mut last = BTreeMap::new();
+        let mut last = SortedMap::new();
         for request in executed {
             for step in request.statement.iter().flat_map(|(_, steps)| steps) {
                 if let Step::Setting(change) = step {

@@ -6,6 +6,7 @@ use anyhow::Result;
 use quorate_bft as bft;
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::Reader;
+use quorate_sorted::SharedSort;
 
 use super::BftNode;
 use crate::{approvals::Approvals, outcomes::BlockState, shared::Approval, state::Executed};
@@ -48,7 +49,7 @@ impl BftNode {
             return;
         }
         let (shared, mut members) = (&self.handle.0, self.members.clone());
-        members.sort_unstable_by_key(|member| member.id);
+        members.shared_sort_by_key(|member| member.id);
         let state = BlockState {
             reader: Reader::clone(&shared.reader.load()),
             clock_ms: self.machine.leases().1,

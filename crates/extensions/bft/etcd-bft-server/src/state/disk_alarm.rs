@@ -10,9 +10,8 @@
 //! quota, which every release enforces when it applies a block. The next such put then raises the
 //! quota's alarm, which only an operator clears; that is why members do not close it at once.
 
-use std::collections::BTreeMap;
-
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
+use quorate_sorted::{SharedSort, SortedMap};
 
 use crate::{members::faulty, request::Announcement};
 
@@ -24,7 +23,7 @@ pub(super) const OVERRUN_COMMAND_BYTES: u64 = 64;
 
 /// An alarm for each full member of a cluster of size `members`, unless all of them may be lying.
 pub(super) fn in_force(
-    announced: &BTreeMap<u64, Announcement>,
+    announced: &SortedMap<u64, Announcement>,
     members: usize,
 ) -> Vec<AlarmMember> {
     let full = announced.iter().filter(|(_, announcement)| announcement.is_disk_full());
@@ -38,6 +37,6 @@ pub(super) fn in_force(
 /// Adds `disk_alarms` to the key space's `alarms`, and keeps their order by kind and member.
 pub(crate) fn merge_alarms(alarms: &mut Vec<AlarmMember>, disk_alarms: &[AlarmMember]) {
     alarms.extend(disk_alarms);
-    alarms.sort_unstable_by_key(|it| (it.alarm, it.member_id));
+    alarms.shared_sort_by_key(|it| (it.alarm, it.member_id));
     alarms.dedup();
 }

@@ -3,10 +3,7 @@
 //! A session is kept until the latest deadline of its statements has passed. After that none of
 //! them can run, so forgetting it allows no replay.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::ControlFlow,
-};
+use std::ops::ControlFlow;
 
 use anyhow::{Context, Result};
 use bytes::Buf;
@@ -15,6 +12,7 @@ use quorate_etcd_signed::wire::Statement;
 use quorate_keys::signing::{
     MemberKeys, RootPublicKey, SigningError, UserCertificate, UserClaims, sha256,
 };
+use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 
 use super::SIGNERS;
 
@@ -69,13 +67,13 @@ fn row(kind: u8, rest: &[u8]) -> Vec<u8> {
 pub(crate) struct Certificates {
     root: RootPublicKey,
     cluster: String,
-    known: BTreeMap<Hash, UserClaims>,
+    known: SortedMap<Hash, UserClaims>,
 }
 
 impl Certificates {
     pub(crate) fn new(keys: &MemberKeys) -> Self {
         let (root, cluster) = (keys.root.clone(), keys.claims().cluster.clone());
-        Self { root, cluster, known: BTreeMap::new() }
+        Self { root, cluster, known: SortedMap::new() }
     }
 
     pub(crate) fn claims(&mut self, certificate: &[u8]) -> Result<UserClaims, SigningError> {
@@ -108,7 +106,7 @@ impl Certificates {
         let (root, cluster) = stored.split_first_chunk::<33>()?;
         let (root, cluster) =
             (RootPublicKey::from_bytes(root).ok()?, str::from_utf8(cluster).ok()?);
-        Some(Self { root, cluster: cluster.to_owned(), known: BTreeMap::new() })
+        Some(Self { root, cluster: cluster.to_owned(), known: SortedMap::new() })
     }
 }
 
@@ -124,12 +122,12 @@ pub(super) struct Signers {
     /// Set once the cluster requires signatures. The root is stored, so that no later change of a
     /// flag can make members differ.
     pub(super) adopted: Option<Certificates>,
-    sessions: BTreeMap<SessionKey, Session>,
-    by_deadline: BTreeSet<(u64, SessionKey)>,
-    sessions_of_user: BTreeMap<Hash, usize>,
-    revoked: BTreeSet<Hash>,
+    sessions: SortedMap<SessionKey, Session>,
+    by_deadline: SortedSet<(u64, SessionKey)>,
+    sessions_of_user: SortedMap<Hash, usize>,
+    revoked: SortedSet<Hash>,
     /// The revision that each member's automatic compaction has asked for.
-    compactions: BTreeMap<u64, i64>,
+    compactions: SortedMap<u64, i64>,
 }
 
 impl Signers {
@@ -237,7 +235,7 @@ impl Signers {
         self.compactions.insert(member, revision);
         batch.put(SIGNERS, row(COMPACTION_ROW, &member.to_be_bytes()), revision.to_be_bytes());
         let mut revisions: Vec<_> = self.compactions.values().copied().collect();
-        revisions.sort_unstable();
+        revisions.shared_sort();
         revisions.into_iter().nth_back(liars)
     }
 }

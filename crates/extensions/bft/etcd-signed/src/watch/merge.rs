@@ -7,12 +7,13 @@
 //! Only the hashes of events are kept. The last of f+1 honest responses with a revision finds all
 //! earlier ones delivered, and brings the events itself.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_sorted::{SharedSort, SortedMap};
 
 /// The events of one response's revisions, each as a `WatchResponse`, by their hash.
-pub(crate) type Encoded = BTreeMap<[u8; 32], Bytes>;
+pub(crate) type Encoded = SortedMap<[u8; 32], Bytes>;
 
 /// A part of a watch's stream.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,12 +72,12 @@ pub(crate) struct Merge<G> {
     pub(crate) position: i64,
     /// f+1.
     pub(crate) needed: usize,
-    sources: BTreeMap<usize, Source<G>>,
+    sources: SortedMap<usize, Source<G>>,
 }
 
 impl<G> Merge<G> {
     pub(crate) fn new(position: i64, needed: usize) -> Self {
-        Self { position, needed, sources: BTreeMap::new() }
+        Self { position, needed, sources: SortedMap::new() }
     }
 
     /// Forgets an endpoint's stream. Its next one must start directly after the position: a start
@@ -134,8 +135,8 @@ impl<G> Merge<G> {
     /// The largest value that f+1 members reach, and thus an honest one.
     fn confirmed(&self, value: impl Fn(&Source<G>) -> Option<i64>) -> Option<i64> {
         let pairs = self.sources.values().filter_map(|it| Some((it.member, value(it)?)));
-        let mut values: Vec<_> = pairs.collect::<BTreeMap<_, _>>().into_values().collect();
-        values.sort_unstable();
+        let mut values: Vec<_> = pairs.collect::<SortedMap<_, _>>().into_values().collect();
+        values.shared_sort();
         values.into_iter().nth_back(self.needed - 1)
     }
 }

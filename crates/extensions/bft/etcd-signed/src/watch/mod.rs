@@ -7,15 +7,12 @@ pub(crate) mod merge;
 pub(crate) mod split;
 mod stream;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use quorate_etcd_proto::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
+use quorate_sorted::{SortedMap, SortedSet};
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, watch},
     task::JoinHandle,
@@ -69,9 +66,9 @@ impl Drop for Reader {
 struct Watch {
     create: WatchCreateRequest,
     merge: Merge<Arc<OwnedSemaphorePermit>>,
-    readers: BTreeMap<usize, Reader>,
+    readers: SortedMap<usize, Reader>,
     /// By endpoint: the member whose stream works, or the last failure.
-    heard: BTreeMap<usize, Result<u64, String>>,
+    heard: SortedMap<usize, Result<u64, String>>,
     failed_checks: u32,
     /// Tells the open streams the revision at which to report progress.
     asked: watch::Sender<i64>,
@@ -79,7 +76,7 @@ struct Watch {
 
 impl Watch {
     fn has_enough_streams(&self) -> bool {
-        self.heard.values().flatten().collect::<BTreeSet<_>>().len() >= self.merge.needed
+        self.heard.values().flatten().collect::<SortedSet<_>>().len() >= self.merge.needed
     }
 
     /// Takes a verified response. Returns the responses that it confirms, each with its revision.
@@ -125,7 +122,7 @@ impl Watch {
 #[derive(Debug)]
 struct Watches {
     client: Client,
-    by_id: BTreeMap<i64, Watch>,
+    by_id: SortedMap<i64, Watch>,
     next_id: i64,
     streams: u64,
     /// Unbounded, since each response in it holds a permit of its stream.
@@ -149,7 +146,7 @@ impl Client {
             (mpsc::channel(1), mpsc::unbounded_channel());
         let watches = Watches {
             client: self.clone(),
-            by_id: BTreeMap::new(),
+            by_id: SortedMap::new(),
             next_id: 0,
             streams: 0,
             inbox,

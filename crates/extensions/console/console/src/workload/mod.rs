@@ -13,6 +13,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_rpc::sampling::{RequestSample, SampleBatch, SampledApi};
+use quorate_sorted::SharedSort;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{heat::heat, ranking::ranking};
@@ -169,7 +170,7 @@ impl TikvCounts {
     pub(crate) fn of(batch: &SampleBatch) -> Self {
         let mut samples: Vec<_> =
             batch.samples.iter().filter(|it| it.api == SampledApi::Tikv).collect();
-        samples.sort_by_key(|it| it.took);
+        samples.shared_sort_by_key(|it| it.took);
         let sum = |measure: Measure| samples.iter().fold(0.0, |sum, it| sum + measure.of(it));
         let mut slower = sum(Measure::Requests) / 100.0;
         let p99 = samples.iter().rev().find(|it| {

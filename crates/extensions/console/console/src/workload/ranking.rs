@@ -1,10 +1,11 @@
 //! The sources of a member's load: its busiest clients, prefixes, keys and methods, and its slowest
 //! requests.
 
-use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_rpc::sampling::RequestSample;
+use quorate_sorted::{SharedSort, SortedMap};
 use serde_json::{Value, json};
 
 use super::{Filter, Measure, SampleQuery, Window, Workload, client_of};
@@ -29,12 +30,12 @@ pub(crate) fn ranking(
     let samples = windows.clone().flat_map(|window| &window.batch.samples);
     let samples: Vec<_> = samples.filter(|sample| filter.admits(sample)).collect();
     let list = |name_of: &dyn Fn(&RequestSample) -> Option<String>| {
-        let mut groups = BTreeMap::<String, Vec<&RequestSample>>::new();
+        let mut groups = SortedMap::<String, Vec<&RequestSample>>::new();
         for (name, sample) in samples.iter().filter_map(|it| Some((name_of(it)?, *it))) {
             groups.entry(name).or_default().push(sample);
         }
         let mut groups: Vec<_> = groups.iter().map(|it| (sum(it.1, query.measure), it)).collect();
-        groups.sort_by(|one, other| other.0.total_cmp(&one.0));
+        groups.shared_sort_by(|one, other| other.0.total_cmp(&one.0));
         let rows = groups.iter().take(RANKED_MAX);
         rows.map(|(_, (name, samples))| row(name, samples, seconds)).collect::<Value>()
     };
@@ -42,7 +43,7 @@ pub(crate) fn ranking(
         .flat_map(|window| window.batch.slowest.iter().map(|sample| (window.to, sample)))
         .filter(|(_, sample)| filter.admits(sample))
         .collect();
-    slowest.sort_by_key(|(_, sample)| Reverse(sample.took));
+    slowest.shared_sort_by_key(|(_, sample)| Reverse(sample.took));
     let slowest = slowest.iter().take(RANKED_MAX);
     Ok(json!({
         "samples": samples.len(),

@@ -10,7 +10,9 @@
 
 #![allow(clippy::indexing_slicing, reason = "all indices come from permutations of the key")]
 
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
+
+use quorate_sorted::SortedSet;
 
 use crate::bb84::chance::Chance;
 
@@ -46,7 +48,7 @@ pub(crate) fn correct(
         let block_bits = [first_bits, 4 * first_bits].get(number).copied().unwrap_or(usize::MAX);
         let pass = Pass::new(alice, block_bits.min(alice.len().div_ceil(2)), chance);
         // By pass and block, so that the smallest blocks are searched first.
-        let mut odd = BTreeSet::new();
+        let mut odd = SortedSet::new();
         for block in 0..bob.len().div_ceil(pass.block_bits) {
             if pass.differs(pass.range(block), bob, &mut cost) {
                 odd.insert((number, block));

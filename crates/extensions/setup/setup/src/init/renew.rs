@@ -1,10 +1,11 @@
 //! `quorate init --renew`: new certificates for all members and users, in place of their last.
 
-use std::{collections::BTreeSet, fs, path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::Context;
 use quorate_cli_common::output;
 use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
+use quorate_sorted::SortedSet;
 
 use super::hand_out;
 
@@ -51,7 +52,7 @@ pub(super) fn all(directory: &Path, validity: Duration) -> anyhow::Result<String
 }
 
 /// The names of the directories in `parent`.
-fn folders(parent: &Path) -> anyhow::Result<BTreeSet<String>> {
+fn folders(parent: &Path) -> anyhow::Result<SortedSet<String>> {
     let paths = fs::read_dir(parent).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let paths = paths.with_context(|| format!("list {}", parent.display()))?.into_iter();
     Ok(paths

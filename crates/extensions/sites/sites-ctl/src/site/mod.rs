@@ -17,6 +17,7 @@ use quorate_sites::{
     ADMIN_PATH, AdminReply, AdminRequest, GrantOrder, PrefixGrant, PrefixOrder, SiteChange,
     SiteEnrolment, WriteListing, shown,
 };
+use quorate_sorted::SharedSort;
 
 /// The interval between polls of a pending handover.
 const HANDOVER_POLL: Duration = Duration::from_millis(50);
@@ -272,7 +273,7 @@ async fn recover_between_grants(
         let grants = admin(session, AdminRequest::status()).await?.grants;
         for grant in grants.into_iter().filter(|it| it.site == site && !it.is_releasing) {
             let mut both = [grant.prefix.clone(), order.prefix.clone()];
-            both.sort_by_key(Bytes::len);
+            both.shared_sort_by_key(Bytes::len);
             let [shorter, prefix] = both;
             if !prefix.starts_with(&shorter) {
                 continue;

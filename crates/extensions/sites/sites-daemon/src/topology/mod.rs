@@ -19,6 +19,7 @@ use std::{
 use anyhow::{Context, ensure};
 use quorate_advice::locality::{DataApi, Topology};
 use quorate_cli_common::output;
+use quorate_sorted::SharedSort;
 use tokio::runtime::{Builder, Runtime};
 
 use self::{
@@ -120,7 +121,7 @@ fn connect(
             let trip = topology.distances.hop(site.place, place).map(|hop| hop.round_trip);
             urls.push((trip, format!("http://127.0.0.1:{port}")));
         }
-        urls.sort();
+        urls.shared_sort();
         let urls: Vec<String> = urls.into_iter().map(|(_, url)| url).collect();
         for plan in cluster {
             let name = topology.name(site.place);

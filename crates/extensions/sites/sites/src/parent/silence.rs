@@ -4,7 +4,7 @@
 //! first saw a site's last renewal, which is after the site sent it. A member that restarts counts
 //! from zero, so a term may end late, and never early.
 
-use std::collections::BTreeMap;
+use quorate_sorted::SortedMap;
 
 use super::grants;
 use crate::{
@@ -20,9 +20,9 @@ const LAPSES_AT_ONCE: usize = 256;
 #[derive(Debug, Default)]
 pub struct SilenceWatch {
     /// By name: the count and the time of the last renewal, and when they were first seen.
-    sites: BTreeMap<String, ((u64, u64), u64)>,
+    sites: SortedMap<String, ((u64, u64), u64)>,
     /// By epoch: the grant, and when it was first seen.
-    grants: BTreeMap<u64, (PrefixGrant, u64)>,
+    grants: SortedMap<u64, (PrefixGrant, u64)>,
     seen_ms: u64,
 }
 

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use quorate_etcd_kv::{HashKv, standby::Fault};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_raft::NodeId;
+use quorate_sorted::SharedSort;
 
 use super::{ClientPort, Server, member::Member};
 use crate::{Sink, SourceError, SourceHash};
@@ -134,7 +135,7 @@ impl ClientPort {
             });
         }
         let mut hashes = join_all(asked).await;
-        hashes.sort_by(|one, other| one.name.cmp(&other.name));
+        hashes.shared_sort_by(|one, other| one.name.cmp(&other.name));
         Ok(hashes)
     }
 

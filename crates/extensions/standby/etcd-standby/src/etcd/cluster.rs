@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use hyper::{Request, StatusCode, http::request::Builder};
 use quorate_etcd_kv::{HashKv, standby::Fault};
 use quorate_etcd_learner::Release;
+use quorate_sorted::SharedSort;
 use serde::Deserialize;
 use tokio::{task::JoinSet, time::timeout};
 
@@ -224,7 +225,7 @@ impl Cluster {
             });
         }
         let mut hashes = asked.join_all().await;
-        hashes.sort_by(|one, other| one.name.cmp(&other.name));
+        hashes.shared_sort_by(|one, other| one.name.cmp(&other.name));
         hashes
     }
 }

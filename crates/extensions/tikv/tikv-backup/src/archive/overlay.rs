@@ -1,8 +1,9 @@
 //! The net effect of increments, in memory, and its merge with a backup.
 
-use std::{collections::BTreeMap, io::Write, iter::Peekable, mem::take, ops::Bound};
+use std::{io::Write, iter::Peekable, mem::take, ops::Bound};
 
 use bytes::Bytes;
+use quorate_sorted::{SharedSort, SortedMap};
 use quorate_tikv_proto::{
     changes::{ChangeSection, ReplacedRange},
     keyspacepb::KeyspaceMeta,
@@ -27,12 +28,12 @@ type State = Option<(Bytes, u64)>;
 
 #[derive(Default)]
 pub(super) struct Overlay {
-    keys: BTreeMap<Key, State>,
+    keys: SortedMap<Key, State>,
     /// The ranges in which the backup's keys are dropped, by their starts. An empty end is no bound.
     replaced: Vec<(Key, Bytes)>,
-    keyspaces: BTreeMap<u32, KeyspaceMeta>,
+    keyspaces: SortedMap<u32, KeyspaceMeta>,
     /// Those that were listed after the restored moment. They count only if they are new.
-    later_keyspaces: BTreeMap<u32, KeyspaceMeta>,
+    later_keyspaces: SortedMap<u32, KeyspaceMeta>,
     /// An upper bound of its memory.
     pub(super) bytes: usize,
 }
@@ -87,7 +88,7 @@ impl Overlay {
         timestamp: u64,
     ) -> Result<BackupFileInfo> {
         let Self { keys, mut replaced, keyspaces, later_keyspaces: mut all_keyspaces, .. } = self;
-        replaced.sort_unstable();
+        replaced.shared_sort();
         let writer = FileWriter::begin(out, timestamp, input.info().contents.cluster_id)?;
         let mut output = Output { writer, space: DataSpace::Txn, pairs: Vec::new(), bytes: 0 };
         let (mut keys, mut replaced) = (keys.into_iter().peekable(), replaced.iter().peekable());

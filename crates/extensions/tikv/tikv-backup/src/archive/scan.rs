@@ -1,8 +1,9 @@
 //! The timestamps that a target offers, by its listing and the known damage, and the check of one
 //! object.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+use std::ops::RangeInclusive;
 
+use quorate_sorted::SortedSet;
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -41,7 +42,8 @@ impl RegionArchive {
         let take = |entries: &mut Vec<Entry>, folder| {
             let folder = self.name(folder);
             let named = damaged.iter().filter_map(|it| Entry::parse(it.strip_prefix(&folder)?));
-            let found: BTreeSet<_> = named.filter(|it| entries.binary_search(it).is_ok()).collect();
+            let found: SortedSet<_> =
+                named.filter(|it| entries.binary_search(it).is_ok()).collect();
             entries.retain(|it| !found.contains(it));
             found
         };
@@ -49,7 +51,7 @@ impl RegionArchive {
             (take(&mut catalog.bases, BASES), take(&mut catalog.increments, CHANGES));
         let kept = kept.filter(|it| !bases.contains(it));
         // The first damaged increment after a base stands for all up to the next base.
-        let mut stretches = BTreeSet::new();
+        let mut stretches = SortedSet::new();
         let increments = increments.into_iter().filter(|it| {
             stretches.insert(catalog.bases.partition_point(|base| base.timestamp < it.timestamp))
         });

@@ -1,8 +1,9 @@
 //! Restores from bases and increments that are written by hand, against a model.
 
-use std::{collections::BTreeMap, fs, io::Write};
+use std::{fs, io::Write};
 
 use quorate_archive_target::{Directory, list_all};
+use quorate_sorted::SortedMap;
 use quorate_tikv_proto::changes::{ChangeSection, KeyChange, ReplacedRange};
 use quorate_tikv_txn::memcomparable;
 use tempfile::TempDir;
@@ -18,7 +19,7 @@ use crate::{
     record::{Pair, Record},
 };
 
-type Model = BTreeMap<(DataSpace, Bytes), Bytes>;
+type Model = SortedMap<(DataSpace, Bytes), Bytes>;
 
 const SPACES: [DataSpace; 2] = [DataSpace::Txn, DataSpace::RawV1];
 

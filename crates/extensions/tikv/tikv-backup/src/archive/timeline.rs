@@ -10,6 +10,7 @@ mod tests;
 
 use std::ops::RangeInclusive;
 
+use quorate_sorted::SharedSort;
 use quorate_tikv_client::physical_ms;
 
 use super::{
@@ -170,7 +171,7 @@ impl RegionTimeline {
         let all = self.rounds.iter().map(|round| &round.times).filter(|it| !it.is_empty());
         let edges = all.flat_map(|it| [(*it.start(), 1), (it.end().saturating_add(1), -1)]);
         let mut edges: Vec<(u64, i64)> = edges.collect();
-        edges.sort_unstable();
+        edges.shared_sort();
         let (mut rounds, mut times) = (0, Vec::<RangeInclusive<u64>>::new());
         for (&(from_ms, change), &(next_ms, _)) in edges.iter().zip(edges.iter().skip(1)) {
             rounds += change;
@@ -244,7 +245,7 @@ fn timestamp_of(time_ms: u64) -> u64 {
 /// The rounds of the range that begins at `base`.
 fn rounds(base: Entry, chain: &[Entry], checkpoints: &[Checkpoint]) -> Vec<Round> {
     let mut steps: Vec<_> = chain.iter().map(|it| it.timestamp.saturating_sub(it.other)).collect();
-    steps.sort_unstable();
+    steps.shared_sort();
     let guessed_ms = steps.get(steps.len().saturating_sub(1) / 2).map_or(0, |it| physical_ms(*it));
     let guessed_ms = guessed_ms.min(GUESSED_INTERVAL_MS_MAX);
     let later = chain.iter().skip(1).map(|next| next.timestamp).chain([u64::MAX]);

@@ -11,9 +11,10 @@
 //! leads then. A leader whose journal does not reach back to its cursor sends all keys of its
 //! region.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use quorate_sorted::SortedMap;
 use quorate_tikv_client::{Error as ClientError, Region, physical_ms};
 use quorate_tikv_proto::{
     changes::{
@@ -74,7 +75,7 @@ struct Tip {
     cursors: Cursors,
 }
 
-type Cursors = BTreeMap<u64, JournalCursor>;
+type Cursors = SortedMap<u64, JournalCursor>;
 
 /// The result of a round.
 #[derive(Clone, Debug)]

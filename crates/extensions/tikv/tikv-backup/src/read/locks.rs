@@ -3,9 +3,8 @@
 //! The primary key decides a transaction's fate. A transaction that is alive is never rolled back:
 //! it is pushed to commit above the reader's timestamp if it allows that, and else waited for.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use quorate_sorted::{SharedSort, SortedMap};
 use quorate_tikv_client::{Error, Region, Router, physical_ms};
 use quorate_tikv_proto::kvrpcpb::{self as pb, Action, LockInfo};
 
@@ -30,7 +29,7 @@ pub(crate) struct Resolver<'c> {
 impl Resolver<'_> {
     /// Resolves those of the locks that can be resolved now.
     pub(crate) async fn resolve(&mut self, locks: Vec<LockInfo>) -> Result<()> {
-        let mut transactions = BTreeMap::<u64, (LockInfo, Vec<Bytes>)>::new();
+        let mut transactions = SortedMap::<u64, (LockInfo, Vec<Bytes>)>::new();
         for lock in locks {
             let key = lock.key.clone();
             transactions.entry(lock.lock_version).or_insert((lock, Vec::new())).1.push(key);
@@ -92,7 +91,7 @@ impl Resolver<'_> {
     /// `None` if a prewrite fell back to two phases, so that the primary decides.
     async fn check_secondaries(&self, primary: &LockInfo) -> Result<Option<u64>> {
         let mut keys = primary.secondaries.clone();
-        keys.sort_unstable();
+        keys.shared_sort();
         let (mut rest, mut commit_ts, mut is_async) = (&keys[..], primary.min_commit_ts, true);
         while let Some(first) = rest.first() {
             let request = |context, region: &_| pb::CheckSecondaryLocksRequest {

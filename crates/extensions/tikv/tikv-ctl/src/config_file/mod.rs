@@ -6,10 +6,11 @@
 mod complete;
 mod keys;
 
-use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
+use std::{fs::File, io::Read, path::Path};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_cli_common::flags::values;
+use quorate_sorted::SortedMap;
 use toml_span::Value;
 
 use self::{
@@ -24,7 +25,7 @@ const TOML_KEY_BYTES_MAX: usize = 256;
 /// What the server takes in `--tikv-labels`.
 const LABELS_BYTES: usize = 1 << 10;
 
-type Items<'v> = BTreeMap<String, &'v Value<'v>>;
+type Items<'v> = SortedMap<String, &'v Value<'v>>;
 
 pub(crate) fn translate_file(path: &Path) -> Result<String> {
     let (mut bytes, name) = (Vec::new(), || path.display().to_string());
@@ -45,7 +46,7 @@ fn translate(file: &[u8]) -> Result<String> {
     let is_set = |key: &str| items.get(key).is_some_and(|value| value.as_str() != Some(""));
     let is_secure = is_set("security.ca-path") || is_set("security.cacert-path");
     let (mut flags, mut commands) = (ServerFlags::default(), Vec::new());
-    let (mut sources, mut left) = (BTreeMap::new(), BTreeMap::<String, String>::new());
+    let (mut sources, mut left) = (SortedMap::new(), SortedMap::<String, String>::new());
     for &(key, form, target) in EQUIVALENTS {
         let Some(value) = items.remove(key) else { continue };
         let value = match sources.get(target) {

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::Context;
 use quorate_cli_common::datadir::STORE_DIR;
+use quorate_sorted::SharedSort;
 pub(super) use quorate_tikv_lifecycle::StoreClaim as Claim;
 use quorate_tikv_lifecycle::{FoundStore, USE_ANYWAY_FILE};
 use quorate_vfs::Open;
@@ -93,7 +94,7 @@ impl StoreDirectory {
         let path = |number| self.path.join(format!("{START_PREFIX}{number}"));
         let count = || {
             let mut earlier = self.starts()?;
-            earlier.sort_unstable();
+            earlier.shared_sort();
             let last = earlier.pop();
             earlier.into_iter().try_for_each(|other| self.volumes.remove(&path(other)))?;
             match last {

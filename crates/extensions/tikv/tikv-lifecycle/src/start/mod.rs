@@ -10,6 +10,7 @@ mod tests;
 use quorate_etcd_kv::{
     FEATURE_LEVEL_RECOVERY, StoreAdoption, StoreChange, StoreRow, StoreStart, StoreTable,
 };
+use quorate_sorted::SharedSort;
 
 use crate::{FoundStore, StoreClaim, StoreNeed, StoreObstacle};
 
@@ -244,8 +245,8 @@ fn set_old_copy_aside(store: u32, need: StoreNeed) -> StartStep {
 /// The members that get the founding stores: `me` if it is one of the `voters`, then the first
 /// others.
 pub fn founders(me: u64, mut voters: Vec<u64>, replicas: usize) -> Vec<u64> {
-    voters.sort_unstable_by_key(|voter| (*voter != me, *voter));
+    voters.shared_sort_by_key(|voter| (*voter != me, *voter));
     voters.truncate(replicas.min(FOUNDERS_MAX));
-    voters.sort_unstable();
+    voters.shared_sort();
     voters
 }

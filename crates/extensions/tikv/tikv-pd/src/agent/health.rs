@@ -2,18 +2,14 @@
 //!
 //! Trouble that starts, elections, splits and moves bring with them is reported only once it lasts.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Display,
-    ops::ControlFlow,
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt::Display, ops::ControlFlow, time::Duration};
 
 use quorate_duties::{
     HealthFinding, HealthReport,
     Severity::{Critical, Note, Warning},
     codes::{damage, process, regions as codes},
 };
+use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     GC_WORKER, LOGICAL_BITS, STEP_PROBATION, SettingName, StoreProfile, StoreStage, duration_text,
 };
@@ -48,9 +44,9 @@ pub(super) struct HealthWatch {
     /// The collectable point, and when it last moved or had nothing to wait for.
     collected: (u64, Duration),
     /// The two replicas that differed. The entry is removed when either is replaced.
-    diverged: BTreeMap<RegionId, [ReplicaId; 2]>,
+    diverged: SortedMap<RegionId, [ReplicaId; 2]>,
     /// When this store first saw each present eviction.
-    evicted: BTreeMap<StoreId, Duration>,
+    evicted: SortedMap<StoreId, Duration>,
 }
 
 impl HealthWatch {
@@ -233,7 +229,7 @@ impl Core {
     fn too_few_stores(
         &self,
         state: &State,
-        stores: &BTreeMap<StoreId, StoreProfile>,
+        stores: &SortedMap<StoreId, StoreProfile>,
     ) -> Option<HealthFinding> {
         let (count, wanted) = (stores.len(), self.replicas_in(state));
         let has_had_others = state.catalog.stores.keys().any(|it| *it != self.config.store.id);
@@ -247,7 +243,7 @@ impl Core {
 
     /// A store that is down may have left its address to its successor.
     fn shared_addresses(&self, state: &State) -> Vec<HealthFinding> {
-        let mut by_url = BTreeMap::<String, Vec<StoreId>>::new();
+        let mut by_url = SortedMap::<String, Vec<StoreId>>::new();
         for store in self.store_views(state) {
             if let Some(url) = store.info.client_urls.first()
                 && store.down_for.is_none()
@@ -267,7 +263,7 @@ impl Core {
     fn bad_copies(
         &self,
         state: &State,
-        stores: &BTreeMap<StoreId, StoreProfile>,
+        stores: &SortedMap<StoreId, StoreProfile>,
     ) -> Vec<HealthFinding> {
         let (mut damaged, mut severity) = (Examples::default(), Warning);
         for (store, region) in state.table.damaged().filter(|(it, _)| stores.contains_key(it)) {
@@ -300,7 +296,7 @@ impl Core {
     fn stuck_moves(
         &self,
         state: &State,
-        stores: &BTreeMap<StoreId, StoreProfile>,
+        stores: &SortedMap<StoreId, StoreProfile>,
     ) -> Vec<HealthFinding> {
         let has_heard_all = self.now() >= state.peers.started_at + DOWN_GRACE;
         let draining = stores.iter().filter(|(_, it)| it.stage == StoreStage::Draining);

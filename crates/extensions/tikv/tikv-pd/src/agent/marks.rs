@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_sorted::SharedSort;
 use quorate_tikv_placement::{
     PlacementCommand, RegionEntry, SchedulerMode, StoreMark, StoreProfile, StoreStage,
 };
@@ -34,7 +35,7 @@ impl Core {
         mut stores: Vec<StoreId>,
         evicts: bool,
     ) -> Result<(), PdError> {
-        stores.sort_unstable();
+        stores.shared_sort();
         stores.dedup();
         for store in &stores {
             if self.drain_status(*store).await?.stage == StoreStage::Retired {

@@ -5,6 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
+use quorate_sorted::SortedSet;
 use quorate_tikv_placement::{
     PlacementCatalog, PlacementCommand, PlacementQuery, PlacementReply, RegionReport,
     ReplicatedSettings, StoreInfo, StoreLoadReport,
@@ -49,7 +50,7 @@ pub(super) enum Message {
     Hurry(RegionId),
     /// A client's operator holds these regions, or has failed and releases them.
     Manual {
-        regions: BTreeSet<RegionId>,
+        regions: SortedSet<RegionId>,
         holds: bool,
     },
     /// These ranges have no lock below the announced safe point.

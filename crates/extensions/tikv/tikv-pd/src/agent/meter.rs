@@ -6,13 +6,13 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 use quorate_tikv_placement::{
     KeySamples, LOAD_WINDOW, LoadRates, RegionLoadReport, SettingName, StoreLoadReport,
     WINDOW_SAMPLES_MAX,
@@ -68,7 +68,7 @@ struct Shard(Mutex<ShardState>);
 
 #[derive(Default)]
 struct ShardState {
-    ranges: BTreeMap<Range, Tally>,
+    ranges: SortedMap<Range, Tally>,
     overflow: LoadRates,
     /// A linear congruential generator. Every shard's begins alike, so a simulation repeats.
     random: u64,
@@ -83,9 +83,9 @@ pub(super) struct Meter {
 #[derive(Default)]
 struct Window {
     began: Duration,
-    samples: BTreeMap<Range, KeySamples>,
+    samples: SortedMap<Range, KeySamples>,
     /// The sampled regions that were contended.
-    contended: BTreeSet<RegionId>,
+    contended: SortedSet<RegionId>,
     totals: LoadRates,
     was_active: bool,
 }
@@ -134,7 +134,7 @@ impl Meter {
         if length < LOAD_WINDOW {
             return None;
         }
-        let (mut ranges, mut rest) = (BTreeMap::<Range, Tally>::new(), LoadRates::default());
+        let (mut ranges, mut rest) = (SortedMap::<Range, Tally>::new(), LoadRates::default());
         for shard in &self.shards {
             let mut shard = shard.0.lock();
             rest += std::mem::take(&mut shard.overflow);
@@ -154,7 +154,7 @@ impl Meter {
                 .map(|count| count.saturating_mul(1_000).saturating_add(length_ms / 2) / length_ms)
         };
         let mut ranges: Vec<_> = ranges.into_iter().collect();
-        ranges.sort_by_key(|(_, tally)| Reverse(tally.counts.load()));
+        ranges.shared_sort_by_key(|(_, tally)| Reverse(tally.counts.load()));
         let (mut earlier, mut regions) = (std::mem::take(&mut window.samples), Vec::new());
         window.totals += rest;
         let sampled = ranges.iter().take(SAMPLED_REGIONS_MAX);

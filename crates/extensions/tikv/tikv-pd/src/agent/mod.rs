@@ -34,7 +34,7 @@ mod time;
 mod timestamps;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fmt,
     sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
     time::Duration,
@@ -43,6 +43,7 @@ use std::{
 use bytes::Bytes;
 use futures_channel::oneshot;
 use parking_lot::{Mutex, RwLock};
+use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{
     ClockReading, LoadTable, PlacementCatalog, RegionTable, ReplicatedSettings, SafePointPace,
     Scheduler, SteadyClock,
@@ -238,7 +239,7 @@ pub(crate) struct Core {
 
 struct State {
     /// This store's replicas.
-    local: BTreeMap<RegionId, RegionStatus>,
+    local: SortedMap<RegionId, RegionStatus>,
     table: RegionTable,
     load: LoadTable,
     catalog: PlacementCatalog,
@@ -247,12 +248,12 @@ struct State {
     status: StatusExchange,
     watch: HealthWatch,
     pace: SafePointPace,
-    calls: BTreeMap<Ticket, PendingCall>,
+    calls: SortedMap<Ticket, PendingCall>,
     last_ticket: Ticket,
     /// Futures that wait for the next tick or report.
     waiters: Vec<oneshot::Sender<()>>,
     /// The regions that were hurried since the last pass.
-    hurried: BTreeSet<RegionId>,
+    hurried: SortedSet<RegionId>,
     lost_stores: recovery::LostStores,
     floor_search: Option<floors::FloorSearch>,
     /// The highest external timestamp that this process has heard of. Only a recovery reads it.
@@ -271,7 +272,7 @@ struct State {
 impl State {
     fn new(config: &PdConfig, now: Duration) -> Self {
         Self {
-            local: BTreeMap::new(),
+            local: SortedMap::new(),
             table: RegionTable::default(),
             load: LoadTable::default(),
             catalog: PlacementCatalog::default(),
@@ -280,10 +281,10 @@ impl State {
             status: StatusExchange::default(),
             watch: HealthWatch::new(now),
             pace: SafePointPace::default(),
-            calls: BTreeMap::new(),
+            calls: SortedMap::new(),
             last_ticket: Ticket { incarnation: config.incarnation, sequence: 0 },
             waiters: Vec::new(),
-            hurried: BTreeSet::new(),
+            hurried: SortedSet::new(),
             lost_stores: recovery::LostStores::default(),
             floor_search: None,
             external_timestamp: 0,

@@ -5,14 +5,11 @@
 //! the lost stores leave the store table, which ends all packets from and to them, and before the
 //! table has written them off, which keeps them from returning.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_raft::Term;
+use quorate_sorted::{SharedSort, SortedMap};
 use quorate_tikv_placement::{DataFloors, PlacementFloors, StoreStage, recovered_rows};
 use quorate_tikv_region::{
     PLACEMENT_REGION, RecoveryFacts, RecoveryPlan, RecoveryStep, RegionEpoch, RegionId, StoreId,
@@ -92,7 +89,7 @@ pub(crate) struct RecoveryRequest {
     /// Whether steps are taken, or only planned.
     pub(crate) acts: bool,
     /// Names for the keyspaces whose records are lost, by id.
-    pub(crate) keyspace_names: BTreeMap<u32, String>,
+    pub(crate) keyspace_names: SortedMap<u32, String>,
     /// The safe point stays at the newest surviving one, even if that may be outdated.
     pub(crate) keeps_safe_point: bool,
 }
@@ -143,7 +140,7 @@ impl Core {
             all.add(*other);
         }
         // The median, since timestamps never come back from a clock that is far ahead.
-        clocks.sort_unstable();
+        clocks.shared_sort();
         all.floors.unix_ms = clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0);
         all.check(&survivors, &request.lost)?;
         let mut facts = RecoveryFacts {

@@ -1,11 +1,9 @@
 //! The status that stores request from each other once a second: clocks, settings, flags and
 //! damaged replicas.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::time::Duration;
 
+use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{ClockReport, ReplicatedSettings, SettingName, SettingSeed};
 use quorate_tikv_region::{RegionId, StoreId};
 use quorate_tikv_store::StoreHandle;
@@ -29,15 +27,15 @@ pub(super) struct StoreStatusReport {
     asked: (u64, Duration),
     clock: ClockReport,
     settings: ReplicatedSettings,
-    seeds: BTreeMap<SettingName, SettingSeed>,
-    damaged: BTreeSet<RegionId>,
+    seeds: SortedMap<SettingName, SettingSeed>,
+    damaged: SortedSet<RegionId>,
 }
 
 #[derive(Default)]
 pub(super) struct StatusExchange {
     next_probe: Duration,
     /// This store's damaged replicas, each with the time of the last report.
-    damaged: BTreeMap<RegionId, Duration>,
+    damaged: SortedMap<RegionId, Duration>,
 }
 
 impl State {

@@ -1,9 +1,10 @@
 //! Keyspaces, for gRPC and for HTTP.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_rpc::Status;
+use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     KeyspaceRecord, KeyspaceStatus, PlacementCommand, PlacementQuery, PlacementReply,
 };
@@ -39,7 +40,7 @@ pub fn keyspace_meta(keyspace: KeyspaceRecord) -> KeyspaceMeta {
         }),
         created_at: keyspace.created_s.cast_signed(),
         state_changed_at: keyspace.changed_s.cast_signed(),
-        config: keyspace.config,
+        config: keyspace.config.into_iter().collect(),
     }
 }
 
@@ -59,7 +60,7 @@ pub(super) async fn list(
 pub(super) async fn create(
     core: &Arc<Core>,
     name: String,
-    config: BTreeMap<String, String>,
+    config: SortedMap<String, String>,
 ) -> Result<KeyspaceMeta, PdError> {
     let command = PlacementCommand::CreateKeyspace { name, config, now_s: core.unix_seconds() };
     let keyspace = metas(core.write(command).await?)?.pop().ok_or_else(unexpected_reply)?;

@@ -1,7 +1,7 @@
 //! A cluster of stores and agents on one thread.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::Path,
     pin::pin,
     sync::{
@@ -15,6 +15,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::{Staged, Table};
+use quorate_sorted::SortedMap;
 use quorate_tikv_placement::Operator;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, StoreId};
 use quorate_tikv_store::{
@@ -122,7 +123,7 @@ pub(super) struct Process {
 }
 
 pub(super) struct Cluster {
-    pub(super) running: BTreeMap<u32, Process>,
+    pub(super) running: SortedMap<u32, Process>,
     /// Stores whose packets are lost, in both directions, without any notice.
     pub(super) cut_off: BTreeSet<u32>,
     /// The share of packets that are lost or delayed, in percent.
@@ -130,7 +131,7 @@ pub(super) struct Cluster {
     /// The bytes of all packets so far.
     pub(super) traffic: usize,
     delayed: Vec<(u32, StoreId, Bytes)>,
-    disks: BTreeMap<u32, Arc<MemoryVfs>>,
+    disks: SortedMap<u32, Arc<MemoryVfs>>,
     founding: Vec<RegionDescriptor>,
     configure: fn(&mut PdConfig),
     feature_level: u8,
@@ -151,12 +152,12 @@ impl Cluster {
     pub(super) fn at_level(level: u8, count: u32, seed: u64, configure: fn(&mut PdConfig)) -> Self {
         let founders = (1..=count).map(StoreId).collect();
         let mut cluster = Self {
-            running: BTreeMap::new(),
+            running: SortedMap::new(),
             cut_off: BTreeSet::new(),
             loss: 0,
             traffic: 0,
             delayed: Vec::new(),
-            disks: BTreeMap::new(),
+            disks: SortedMap::new(),
             founding: RegionDescriptor::founding(&founders, &[boundary("m")]),
             configure,
             feature_level: level,

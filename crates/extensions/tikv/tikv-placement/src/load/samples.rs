@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_sorted::SharedSort;
 
 /// The most keys of a region that are sampled in one window.
 pub const WINDOW_SAMPLES_MAX: usize = 64;
@@ -36,7 +37,7 @@ impl KeySamples {
         if keys.len() < SAMPLES_MIN || self.0.len() < 2 {
             return None;
         }
-        keys.sort_unstable();
+        keys.shared_sort();
         let starts = keys.iter().zip(keys.iter().skip(1)).zip(1_usize..);
         let starts = starts.filter(|((before, key), _)| before != key);
         let ((_, cut), _) = starts.min_by_key(|(_, below)| (2 * below).abs_diff(keys.len()))?;

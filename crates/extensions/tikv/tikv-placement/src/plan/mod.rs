@@ -11,9 +11,10 @@
 
 mod progress;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_sorted::SortedSet;
 use quorate_tikv_region::{RegionEpoch, RegionId, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -159,7 +160,7 @@ impl PlanDraft {
     }
 
     /// The regions that no other open plan may have.
-    pub fn regions(&self) -> BTreeSet<RegionId> {
+    pub fn regions(&self) -> SortedSet<RegionId> {
         self.steps.iter().filter_map(Operator::merge_target).chain([self.region]).collect()
     }
 

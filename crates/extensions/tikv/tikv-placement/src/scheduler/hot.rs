@@ -7,6 +7,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
+use quorate_sorted::SharedSort;
 use quorate_tikv_region::StoreId;
 
 use super::round::{Round, swapped};
@@ -70,7 +71,7 @@ impl<'a> Round<'a> {
         stores.sort_by_cached_key(|store| Reverse(self.share(*store).load));
         for store in stores.into_iter().take(RELIEVED_STORES_MAX) {
             let mut regions = self.active.remove(&store).unwrap_or_default();
-            regions.sort_by_key(|(load, _)| Reverse(*load));
+            regions.shared_sort_by_key(|(load, _)| Reverse(*load));
             if self.is_over(store, LOWER_PERCENT) {
                 while self.split_hottest(store, &regions, SPLIT_FIRST_PERCENT) {}
             }

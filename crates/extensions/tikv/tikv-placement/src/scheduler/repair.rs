@@ -1,10 +1,8 @@
 //! Keeping each region at its number of voters, on stores that can keep them, and far apart.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::{cmp::Reverse, collections::BTreeSet};
 
+use quorate_sorted::{SharedSort, SortedMap};
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 use super::{
@@ -58,7 +56,7 @@ impl Round<'_> {
 
     /// Goes straight to the regions of the stores that have to be emptied, which the sweep would
     /// take minutes to find in a large cluster.
-    pub(super) fn empty_stores(&mut self, cursors: &mut BTreeMap<StoreId, RegionId>) {
+    pub(super) fn empty_stores(&mut self, cursors: &mut SortedMap<StoreId, RegionId>) {
         let table = self.cluster.table;
         let evicted = table.stores().filter_map(|store| Some((self.eviction(store)?, store)));
         let evicted: BTreeSet<(Eviction, StoreId)> = evicted.collect();
@@ -142,7 +140,7 @@ impl Round<'_> {
         }
         let mut kept: Vec<StoreId> = leaving.into_iter().collect();
         kept.retain(|store| self.eviction(*store) != Some(Eviction::Gone));
-        kept.sort_by_key(|store| (!self.is_up(*store), Reverse(self.eviction(*store))));
+        kept.shared_sort_by_key(|store| (!self.is_up(*store), Reverse(self.eviction(*store))));
         let missing = self.replicas.saturating_sub(goal.len());
         goal.extend(kept.into_iter().take(missing));
         goal

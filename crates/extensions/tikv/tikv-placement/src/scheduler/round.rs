@@ -1,11 +1,9 @@
 //! One round of planning: the stores' shares as they will be when all plans are done, and the
 //! limits on new plans.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
+use quorate_sorted::SortedMap;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 use super::{ClusterFacts, DiskState, Scheduler, SchedulerConfig};
@@ -46,11 +44,11 @@ pub(super) struct Round<'a> {
     /// Whether the stores are in more than one location.
     pub(super) has_locations: bool,
     /// The regions with a trusted load, by the store that leads them.
-    pub(super) active: BTreeMap<StoreId, Vec<(u64, &'a RegionEntry)>>,
+    pub(super) active: SortedMap<StoreId, Vec<(u64, &'a RegionEntry)>>,
     scheduler: &'a Scheduler,
-    shares: BTreeMap<StoreId, Share>,
+    shares: SortedMap<StoreId, Share>,
     /// The regions that have a plan, each with whether that is only a proposal.
-    busy: BTreeMap<RegionId, bool>,
+    busy: SortedMap<RegionId, bool>,
     slots: Vec<Slot>,
     drafts: Vec<PlanDraft>,
     /// The stores to which the drafts give a replica, if that rate is limited.
@@ -79,10 +77,10 @@ impl<'a> Round<'a> {
             highest_load: 0,
             replicas: config.replicas.min(unretired),
             has_locations: stores.values().any(|store| Some(&store.location) != first),
-            active: BTreeMap::new(),
+            active: SortedMap::new(),
             scheduler,
             shares: stores.keys().map(share).collect(),
-            busy: BTreeMap::new(),
+            busy: SortedMap::new(),
             slots: Vec::new(),
             drafts: Vec::new(),
             received: BTreeSet::new(),

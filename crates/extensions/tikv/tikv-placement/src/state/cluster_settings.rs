@@ -1,7 +1,8 @@
 //! The settings of the whole cluster, which the stores' flags only seed.
 
-use std::{collections::BTreeMap, fmt::Write, ops::RangeInclusive};
+use std::{fmt::Write, ops::RangeInclusive};
 
+use quorate_sorted::SortedMap;
 use quorate_tikv_region::StoreId;
 use serde::{Deserialize, Serialize};
 
@@ -132,9 +133,9 @@ pub struct ReplicatedSettings {
     /// Rises with each change; 0 until they are seeded.
     pub revision: u64,
     /// The values.
-    pub values: BTreeMap<SettingName, u64>,
+    pub values: SortedMap<SettingName, u64>,
     /// The marks on stores that are on record.
-    pub marks: BTreeMap<StoreId, StoreMark>,
+    pub marks: SortedMap<StoreId, StoreMark>,
 }
 
 impl ReplicatedSettings {
@@ -152,7 +153,7 @@ impl ReplicatedSettings {
     }
 
     /// A seed changes no setting that has a value.
-    pub(super) fn change(&mut self, mut values: BTreeMap<SettingName, u64>, is_seed: bool) {
+    pub(super) fn change(&mut self, mut values: SortedMap<SettingName, u64>, is_seed: bool) {
         values.retain(|name, new| self.values.get(name).is_none_or(|old| !is_seed && old != new));
         self.revision += u64::from(!values.is_empty());
         self.values.extend(values);

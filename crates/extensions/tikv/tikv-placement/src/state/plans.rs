@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use quorate_engine::{Error, Staged, View};
+use quorate_sorted::SharedSort;
 use serde::{Deserialize, Serialize};
 
 use super::{PLACEMENT, PlacementReply, SchedulerMode, catalog, get, put};
@@ -43,7 +44,7 @@ pub(super) fn skip_ids(state: &mut Staged, jump: impl FnOnce(u64) -> u64) -> Res
 pub(super) fn list(view: &dyn View) -> Result<Vec<RegionPlan>, Error> {
     let index: PlanIndex = get(view, PLAN_INDEX)?.unwrap_or_default();
     let mut plans = read_all(view, index.open.iter().chain(&index.ended))?;
-    plans.sort_unstable_by_key(|plan| std::cmp::Reverse(plan.id));
+    plans.shared_sort_by_key(|plan| std::cmp::Reverse(plan.id));
     Ok(plans)
 }
 

@@ -1,6 +1,7 @@
 //! Rules that tie key ranges to zones.
 
 use bytes::Bytes;
+use quorate_sorted::SharedSort;
 use quorate_tikv_region::RegionDescriptor;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +53,7 @@ pub(super) fn checked(mut rules: Vec<ZoneRule>) -> Result<Vec<ZoneRule>, String>
             "there are at most {ZONE_RULES_MAX} rules, of {ZONE_RULES_BYTES_MAX} bytes together"
         ));
     }
-    rules.sort_by(|one, other| one.start.cmp(&other.start));
+    rules.shared_sort_by(|one, other| one.start.cmp(&other.start));
     let mut covered = &Bytes::new();
     for rule in &rules {
         let wrong = |why| Err(format!("the rule from {} {why}", rule.start.escape_ascii()));

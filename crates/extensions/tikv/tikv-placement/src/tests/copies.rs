@@ -1,9 +1,10 @@
 //! Moves, merges and losses of stores, under the shared safety check of steps.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_duties::UnsafeStep;
+use quorate_sorted::SortedMap;
 use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
 
 use crate::{CopyFacts, RegionTable, StoreCondition, StoreLocation, StoreProfile, ZoneRule};
@@ -11,7 +12,7 @@ use crate::{CopyFacts, RegionTable, StoreCondition, StoreLocation, StoreProfile,
 /// Regions 2 and 3 on stores 1 to 3 of five; a rule keeps region 2 from store 5. One letter a
 /// store: `W` whole, `D` region 2 is damaged, `E` region 3 is; lower case is down, `-` is gone.
 fn verdict(stores: &str, ask: impl Fn(CopyFacts<'_>) -> Result<(), UnsafeStep>) -> &'static str {
-    let (mut table, mut profiles) = (RegionTable::default(), BTreeMap::new());
+    let (mut table, mut profiles) = (RegionTable::default(), SortedMap::new());
     for region in RegionDescriptor::founding(&[1, 2, 3].map(StoreId).into(), &["m".into()]) {
         table.learn(&region, Duration::ZERO);
     }

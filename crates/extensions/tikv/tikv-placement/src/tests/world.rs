@@ -1,7 +1,8 @@
 //! The scheduler, the stored plans and their progress, on the model of regions.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use quorate_sorted::SortedMap;
 use quorate_tikv_region::StoreId;
 
 use super::{
@@ -19,7 +20,7 @@ pub(super) struct World {
     pub(super) regions: Regions,
     pub(super) table: RegionTable,
     pub(super) load: LoadTable,
-    pub(super) stores: BTreeMap<StoreId, StoreProfile>,
+    pub(super) stores: SortedMap<StoreId, StoreProfile>,
     pub(super) state: Region,
     pub(super) open: Vec<RegionPlan>,
     /// Every plan that has ended, in order.
@@ -29,7 +30,7 @@ pub(super) struct World {
     settings: SchedulerSettings,
     rules: Vec<ZoneRule>,
     /// By plan and position.
-    watches: BTreeMap<(u64, (crate::PlanState, usize, usize)), StepWatch>,
+    watches: SortedMap<(u64, (crate::PlanState, usize, usize)), StepWatch>,
 }
 
 impl World {
@@ -42,7 +43,7 @@ impl World {
             regions: Regions::new(founders, &boundaries),
             table: RegionTable::default(),
             load: LoadTable::default(),
-            stores: BTreeMap::new(),
+            stores: SortedMap::new(),
             state: Region::new(),
             open: Vec::new(),
             ended: Vec::new(),
@@ -50,7 +51,7 @@ impl World {
             scheduler: Scheduler::new(config),
             settings: SchedulerSettings::default(),
             rules: Vec::new(),
-            watches: BTreeMap::new(),
+            watches: SortedMap::new(),
         };
         (1..=founders).for_each(|store| world.set(store, true));
         world.regions.report(&mut world.table, world.now);

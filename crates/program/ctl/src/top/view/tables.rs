@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_etcd_proto::{etcdserverpb::Member, inspect::PeerLink};
 use quorate_raft::NodeId;
+use quorate_sorted::SharedSort;
 use ratatui::{
     style::{Style, Stylize},
     text::{Line, Span},
@@ -121,7 +122,7 @@ pub(super) fn network(cluster: &Cluster, width: u16) -> Vec<Line<'static>> {
     let reports = cluster.members.iter().filter_map(|member| cluster.report(member.id));
     let mut rows: Vec<_> =
         reports.flat_map(|it| it.links.iter().map(|link| row(it.header.member_id, link))).collect();
-    rows.sort_by(|one, other| one.1.cmp(&other.1));
+    rows.shared_sort_by(|one, other| one.1.cmp(&other.1));
     table(&NETWORK_COLUMNS, rows, width)
 }
 

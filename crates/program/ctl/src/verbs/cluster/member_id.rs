@@ -2,6 +2,7 @@
 
 use quorate_cli_common::CliError;
 use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};
+use quorate_sorted::SharedSort;
 
 use crate::{
     args::{bad_arguments, no_number},
@@ -36,7 +37,7 @@ fn find_listed(members: &[Member], text: &str) -> Result<u64, String> {
         name => name.escape_debug().to_string(),
     };
     let mut names: Vec<_> = members.iter().map(shown).collect();
-    names.sort();
+    names.shared_sort();
     Err(format!("no member has the name or ID {text:?}: there are {}", names.join(", ")))
 }
 

@@ -5,7 +5,6 @@ mod survey;
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
@@ -15,6 +14,7 @@ use quorate_duties::{
     codes::process::{CERTIFICATE_EXPIRED, CLOCK_SKEW, NOT_EXAMINED},
 };
 use quorate_etcd_client::Cause;
+use quorate_sorted::{SharedSort, SortedMap};
 use serde::Serialize;
 
 use self::{
@@ -36,9 +36,9 @@ struct Diagnosis {
     /// The most urgent first.
     findings: Vec<MergedFinding>,
     /// Each process's whole report, by its name.
-    processes: BTreeMap<String, ProcessHealth>,
+    processes: SortedMap<String, ProcessHealth>,
     /// The error of each process without a report.
-    unanswered: BTreeMap<String, String>,
+    unanswered: SortedMap<String, String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -118,7 +118,7 @@ impl Diagnosis {
                 clock_skew(&clocks).map(|it| HealthFinding { severity: Severity::Note, ..it });
             among.or(here).into_iter().for_each(|skew| this.add(skew, None));
         }
-        this.findings.sort_by_key(|it| Reverse(it.finding.severity));
+        this.findings.shared_sort_by_key(|it| Reverse(it.finding.severity));
         this
     }
 
@@ -129,7 +129,7 @@ impl Diagnosis {
             self.add_report(cluster.examine_process(process, processes.values()), Some(name));
         }
         self.processes = processes;
-        self.findings.sort_by_key(|it| Reverse(it.finding.severity));
+        self.findings.shared_sort_by_key(|it| Reverse(it.finding.severity));
     }
 
     fn add_report(&mut self, report: HealthReport, by: Option<&String>) {

@@ -1,6 +1,7 @@
 //! Flags for corruption checks, and etcd's feature gates.
 
 use quorate_cli_common::flags::values::{self, ValueError};
+use quorate_sorted::SharedSort;
 
 use super::{Flag, Modes, OLD_NAME, Protects, duration, switch, text};
 use crate::flags::{
@@ -84,7 +85,7 @@ fn feature_gates(draft: &mut Draft, value: &str) -> Result<(), ValueError> {
     let mut gates: Vec<_> =
         value.split(',').map(str::trim).filter(|gate| !gate.is_empty()).collect();
     // An individual gate overrides `AllAlpha` and `AllBeta`.
-    gates.sort_by_key(|gate| !gate.starts_with("All"));
+    gates.shared_sort_by_key(|gate| !gate.starts_with("All"));
     for gate in gates {
         let (name, is_on) =
             gate.split_once('=').ok_or_else(|| format!("missing bool value for {gate}"))?;

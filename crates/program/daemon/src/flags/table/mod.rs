@@ -24,6 +24,7 @@ mod traces;
 use std::sync::LazyLock;
 
 use quorate_cli_common::flags::{self, values::ValueError};
+use quorate_sorted::SharedSort;
 
 pub use self::{member::optional_urls, tls::set_bool};
 use super::added;
@@ -55,7 +56,7 @@ const CORE: &[Topic] = &[
 static TOPICS: LazyLock<Vec<Topic>> = LazyLock::new(|| {
     let mut topics = CORE.to_vec();
     topics.extend(&added::get().topics);
-    topics.sort_by_key(|topic| topic.rank);
+    topics.shared_sort_by_key(|topic| topic.rank);
     topics
 });
 

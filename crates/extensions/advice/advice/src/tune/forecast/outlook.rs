@@ -1,6 +1,8 @@
 //! Conclusions from a forecast: the next trough, the load that saturates a member, and the time
 //! until the quota is full.
 
+use quorate_sorted::SharedSort;
+
 use super::backtest::BandPoint;
 use crate::tune::statistics::{line, mean, quantile};
 
@@ -46,7 +48,7 @@ pub(super) fn capacity(load: &[f64], cpu: &[f64], latency: &[f64]) -> Option<(f6
 
 /// The lowest load from which on every hour was slow.
 fn knee(mut hours: Vec<(f64, f64)>) -> Option<f64> {
-    hours.sort_by(|one, other| other.0.total_cmp(&one.0));
+    hours.shared_sort_by(|one, other| other.0.total_cmp(&one.0));
     let quiet: Vec<f64> = hours.iter().skip(hours.len() / 2).map(|hour| hour.1).collect();
     let bar = LATENCY_SATURATED * quantile(&quiet, 0.5);
     let slow = hours.iter().take_while(|hour| bar > 0.0 && hour.1 > bar);

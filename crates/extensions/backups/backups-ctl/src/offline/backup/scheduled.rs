@@ -9,6 +9,7 @@ use std::{
 };
 
 use quorate_cli_common::progress::files;
+use quorate_sorted::SharedSort;
 
 use super::copy::{Place, SavedCopy, parts};
 use crate::offline::whole_backup::restore::BackupFiles;
@@ -49,7 +50,7 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<SavedCopy>> {
     for entry in fs::read_dir(dir)? {
         found.extend(entry?.file_name().to_str().and_then(ScheduledFile::parse));
     }
-    found.sort();
+    found.shared_sort();
     let series = found.chunk_by(|one, other| one.series == other.series);
     Ok(series.flat_map(|series| copies(dir, series)).collect())
 }

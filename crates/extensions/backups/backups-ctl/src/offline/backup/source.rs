@@ -19,6 +19,7 @@ use quorate_etcd_archive::{
     histories,
 };
 use quorate_etcd_bft_server::StoppedBftMember;
+use quorate_sorted::SharedSort;
 use quorate_text::FileKind;
 
 use super::{copy::SavedCopy, scheduled};
@@ -63,7 +64,7 @@ impl Source {
             source.copies.extend(scheduled::list(path).with_context(|| format!("list {url}"))?);
         }
         source.read_repository(url.open()?).with_context(|| format!("list {url}"))?;
-        source.copies.sort_by_key(|copy| copy.time_ms);
+        source.copies.shared_sort_by_key(|copy| copy.time_ms);
         if source.histories.is_empty() && source.copies.is_empty() && source.unreadable.is_empty() {
             match path {
                 Some(dir) => bail!("{url} {}", instead_of_backups(dir)),
@@ -116,7 +117,7 @@ fn instead_of_backups(dir: &Path) -> String {
     }
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().take(HINT_ENTRIES_MAX);
     let mut entries: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    entries.sort();
+    entries.shared_sort();
     let hint = |path: &PathBuf| {
         let (shown, kind) = (path.display(), kind_of(path));
         if WholeBackup::is_in(path) || is_repository(path) {

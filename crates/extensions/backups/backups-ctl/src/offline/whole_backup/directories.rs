@@ -1,7 +1,6 @@
 //! Opens the directories of a stopped cluster, and checks that they belong together.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
@@ -16,6 +15,7 @@ use quorate_ctl::offline::{disk, open_stopped};
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{self, StoppedMember};
 use quorate_host::{DataDirError, RecoveredIdentity};
+use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 use quorate_tikv_store::StoppedStore;
 
 /// The contents of the given directories.
@@ -35,14 +35,14 @@ pub(super) struct StoppedCluster {
     /// The stores that cannot be opened.
     pub(super) store_problems: Vec<String>,
     /// For each kind of id, its first value and the directory that has it.
-    ids: BTreeMap<&'static str, (u64, PathBuf)>,
+    ids: SortedMap<&'static str, (u64, PathBuf)>,
 }
 
 impl StoppedCluster {
     /// Opens the directories. A damaged one is recorded and skipped, since others may have its
     /// data.
     pub(super) fn open(data_dirs: &[PathBuf]) -> Result<Self> {
-        let (mut cluster, mut seen) = (Self::default(), BTreeSet::new());
+        let (mut cluster, mut seen) = (Self::default(), SortedSet::new());
         for dir in data_dirs {
             let shown = dir.display();
             ensure!(dir.is_dir(), "there is no directory {shown}");
@@ -85,7 +85,9 @@ impl StoppedCluster {
             cluster.bft_members.is_empty() || (cluster.members.is_empty() && !cluster.has_stores),
             "only some of the directories are of --consensus bft: give the directories of one cluster"
         );
-        cluster.members.sort_by_key(|(.., member)| (member.last().term, member.last().index));
+        cluster
+            .members
+            .shared_sort_by_key(|(.., member)| (member.last().term, member.last().index));
         Ok(cluster)
     }
 

@@ -1,7 +1,7 @@
 //! Reads every full copy, segment and increment back, at a bounded rate, pass after pass.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     fmt::Display,
     sync::{
         Arc,
@@ -16,6 +16,7 @@ use quorate_etcd_archive::{
     Error,
     promise::{Promise, read_back},
 };
+use quorate_sorted::{SharedSort, SortedMap};
 use quorate_tasks::{Moment, Runtime};
 use quorate_tikv_backup::{Error as RegionError, RegionArchive};
 
@@ -48,7 +49,7 @@ pub(super) struct Scrub {
     failed_reads: u32,
     /// A call has failed, and no scan has succeeded since.
     is_halted: bool,
-    verdicts: BTreeMap<String, bool>,
+    verdicts: SortedMap<String, bool>,
 }
 
 /// Why an object was not read.
@@ -71,7 +72,7 @@ impl Scrub {
             piece: 0,
             failed_reads: 0,
             is_halted: true,
-            verdicts: BTreeMap::new(),
+            verdicts: SortedMap::new(),
         }
     }
 
@@ -80,7 +81,7 @@ impl Scrub {
     }
 
     /// The objects that are not as the promise has them: `true` if they are intact.
-    pub(super) fn verdicts(&self) -> &BTreeMap<String, bool> {
+    pub(super) fn verdicts(&self) -> &SortedMap<String, bool> {
         &self.verdicts
     }
 
@@ -134,7 +135,7 @@ impl Scrub {
             *self.ends.get_or_insert([promise.keys.known_until, promise.regions.known_until]);
         let keys = (promise.keys.oldest().map_or(0, |it| it.position), keys_end);
         let mut histories: Vec<_> = promise.histories.iter().map(|it| &it.name).collect();
-        histories.sort_unstable();
+        histories.shared_sort();
         for (history, folder) in histories.iter().flat_map(|it| FOLDERS.map(|own| (it, own))) {
             let (first, last) =
                 if folder.starts_with("regions/") { (0, regions_end) } else { keys };

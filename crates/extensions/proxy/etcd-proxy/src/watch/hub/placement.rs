@@ -6,7 +6,9 @@
 //! its topic. If there is none, one is opened without watchers. The old feed serves until then, so
 //! a refusal or a compaction in between costs the watchers nothing.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
+
+use quorate_sorted::SortedSet;
 
 use super::{Feed, FeedId, Hub, SessionId, StreamId, Topic};
 use crate::upstream::Caller;
@@ -31,7 +33,7 @@ impl Hub {
             self.new_sessions.push((id, topic.caller.clone()));
         }
         self.sessions.entry(session).or_default().add(id);
-        let watchers = BTreeSet::new();
+        let watchers = SortedSet::new();
         self.feeds.insert(id, Feed { topic, next, opened_at: None, watchers, session, is_live });
         id
     }

@@ -13,13 +13,11 @@ mod tests;
 mod texts;
 mod unit;
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_cli_common::{flags::values, output::listed};
+use quorate_sorted::SortedSet;
 
 use self::{
     member::{CLIENT_LISTENERS, Member, shifted},
@@ -199,6 +197,6 @@ impl Urls {
     }
 }
 
-fn ports<'u>(urls: impl IntoIterator<Item = &'u String>) -> BTreeSet<String> {
+fn ports<'u>(urls: impl IntoIterator<Item = &'u String>) -> SortedSet<String> {
     urls.into_iter().filter_map(|url| Some(url.rsplit_once(':')?.1.to_owned())).collect()
 }

@@ -1,10 +1,8 @@
 //! Static pods: etcd's manifest, as kubeadm writes it, and the one for Quorate.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::path::Path;
 
+use quorate_sorted::{SortedMap, SortedSet};
 use serde_json::{Value, json};
 
 use super::source::{Source, Supervisor, arguments_of_etcd, beside};
@@ -38,7 +36,7 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
     if !list(container, "/envFrom").is_empty() {
         return Err("envFrom: in the copy, write the variables".to_owned());
     }
-    let mut environment = BTreeMap::new();
+    let mut environment = SortedMap::new();
     for variable in list(container, "/env") {
         let name = text(variable, "/name").unwrap_or_default();
         let value = text(variable, "/value").unwrap_or_default();
@@ -84,7 +82,7 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
 
 /// The host's path of a file in the container, and that of the mount which holds it.
 pub(super) fn on_host<'m>(
-    mounts: &'m BTreeMap<String, String>,
+    mounts: &'m SortedMap<String, String>,
     path: &str,
 ) -> Option<(String, &'m str)> {
     // The innermost mount sorts last.
@@ -97,7 +95,7 @@ pub(super) fn on_host<'m>(
 
 /// Quorate's manifest. Each path is mounted at its own place, so that one configuration is right
 /// on the host and in the pod. It runs as root, like etcd, whose keys it reads.
-pub(super) fn manifest(image: &str, keys: &BTreeSet<String>, backups: Option<&str>) -> String {
+pub(super) fn manifest(image: &str, keys: &SortedSet<String>, backups: Option<&str>) -> String {
     let read = keys.iter().map(|it| (&**it, true, "")).chain([("/etc/quorate", true, "Directory")]);
     let written = backups.into_iter().chain(["/var/lib/quorate"]);
     let paths = read.chain(written.map(|it| (it, false, "DirectoryOrCreate")));

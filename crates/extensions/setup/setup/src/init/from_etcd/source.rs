@@ -1,11 +1,9 @@
 //! One member of etcd, as copies of its files describe it.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
+use quorate_sorted::SortedMap;
 use serde_json::Value;
 
 /// The program that keeps a member of etcd running.
@@ -15,7 +13,7 @@ pub(super) enum Supervisor {
     Unit { name: String, drop_ins: Vec<String> },
     /// The kubelet, with the container's name and namespace, each mount's path on the host, and
     /// the whole manifest.
-    Pod { container: String, namespace: String, mounts: BTreeMap<String, String>, manifest: Value },
+    Pod { container: String, namespace: String, mounts: SortedMap<String, String>, manifest: Value },
 }
 
 /// A member's settings, and what runs it.

@@ -1,4 +1,6 @@
-use std::{collections::BTreeMap, fs, process::Command};
+use std::{fs, process::Command};
+
+use quorate_sorted::SortedMap;
 
 use super::*;
 
@@ -70,7 +72,7 @@ spec:
 fn plan(
     files: &[(&str, &str)],
     image: Option<&str>,
-) -> Result<BTreeMap<&'static str, String>, String> {
+) -> Result<SortedMap<&'static str, String>, String> {
     let home = tempfile::tempdir().unwrap();
     for (name, text) in files {
         fs::create_dir_all(home.path().join(name).parent().unwrap()).unwrap();
@@ -93,7 +95,7 @@ fn plan(
     Ok(files.into_iter().chain([("hook", plan.hook())]).chain(kubeadm).collect())
 }
 
-fn of_debian(unit: &str, variables: &str) -> Result<BTreeMap<&'static str, String>, String> {
+fn of_debian(unit: &str, variables: &str) -> Result<SortedMap<&'static str, String>, String> {
     plan(&[("copy.txt", unit), ("etcd", variables), ("hostname", "db1\n")], None)
 }
 

@@ -1,8 +1,7 @@
 //! The text of each file of a move. Text from etcd's files reaches a shell only in quotes.
 
-use std::collections::BTreeSet;
-
 use quorate_cli_common::{flags::values, output::listed};
+use quorate_sorted::SortedSet;
 
 use super::{
     Move, Urls,
@@ -167,7 +166,7 @@ enable-console: false
         let at = format!("{here}{}", directory.trim_end_matches('/'));
         let hook = |verb| shell(&format!("{} {verb}", shell(&format!("{at}/hook"))));
         let (check, stop, at) = (hook("check"), hook("stop"), shell(&at));
-        let notes: BTreeSet<_> = self.members.iter().flat_map(|it| &it.0.notes).collect();
+        let notes: SortedSet<_> = self.members.iter().flat_map(|it| &it.0.notes).collect();
         let urls = self.members.iter().flat_map(|(_, it)| it.beside_etcd().chain([&it.learner.1]));
         let start = match (self.image, &self.backups.directory) {
             ("", _) => format!("  systemctl enable --now --no-block quorate\n{}\n", self.backups.next_step()),
@@ -248,7 +247,7 @@ fn peers(urls: &Urls) -> [(&'static str, String); 2] {
 /// The unit that copies the keys again when they change. A stale copy of a revocation list would
 /// admit a certificate that etcd refuses.
 fn watcher(member: &Member) -> String {
-    let paths: BTreeSet<_> = member.copies.values().collect();
+    let paths: SortedSet<_> = member.copies.values().collect();
     format!(
         "[Unit]\nDescription=Watch etcd's certificates for Quorate\n\n[Path]\n{}\n\
          [Install]\nWantedBy=multi-user.target\n",

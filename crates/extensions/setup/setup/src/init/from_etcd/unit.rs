@@ -2,10 +2,11 @@
 //!
 //! Sources: systemd.syntax(7), systemd.exec(5), and "Command lines" in systemd.service(5).
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{fs, path::Path};
 
 use super::source::{Source, Supervisor, arguments_of_etcd, beside};
 use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
+use quorate_sorted::{SharedSort, SortedMap};
 
 use crate::init::hosts::is_plain;
 
@@ -55,7 +56,7 @@ pub(super) fn read(file: &Path, text: &str, name: Option<&str>) -> Result<Source
     let listed = fs::read_dir(&folder).into_iter().flatten().flatten();
     let mut listed: Vec<_> = listed.filter_map(|it| it.file_name().into_string().ok()).collect();
     listed.retain(|name| name.strip_suffix(".conf").is_some() && !drop_ins.contains(name));
-    listed.sort();
+    listed.shared_sort();
     for drop_in in listed {
         service.apply(&read_text(&folder.join(&drop_in))?.replace("\r\n", "\n"))?;
         drop_ins.push(drop_in);
@@ -86,7 +87,7 @@ pub(super) fn unit_name(name: &str) -> Result<String, String> {
 
 /// The values of each key of `[Service]`. An empty assignment resets its key.
 #[derive(Default)]
-struct Service(BTreeMap<String, Vec<String>>);
+struct Service(SortedMap<String, Vec<String>>);
 
 impl Service {
     fn apply(&mut self, text: &str) -> Result<(), String> {
@@ -128,7 +129,7 @@ impl Service {
         &self,
         file: &Path,
         specify: &dyn Fn(&str) -> String,
-    ) -> Result<(Vec<String>, BTreeMap<String, String>), String> {
+    ) -> Result<(Vec<String>, SortedMap<String, String>), String> {
         let is_on = |it: &String| !["no", "false", "off", "0"].contains(&&**it);
         if let Some(key) = NOT_CARRIED.iter().find(|key| self.all(key).last().is_some_and(is_on)) {
             return Err(format!(
@@ -144,7 +145,7 @@ impl Service {
                     .to_owned(),
             );
         }
-        let mut environment = BTreeMap::new();
+        let mut environment = SortedMap::new();
         for line in self.all("Environment") {
             for word in words(line).map_err(|it| format!("Environment: {it}"))? {
                 let word = specify(&word);
@@ -249,7 +250,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// `$NAME` alone becomes the words of its value, and `${NAME}` stays within its word.
-fn expand(word: &str, environment: &BTreeMap<String, String>) -> Result<Vec<String>, String> {
+fn expand(word: &str, environment: &SortedMap<String, String>) -> Result<Vec<String>, String> {
     if let Some(name) = word.strip_prefix('$').filter(|it| is_variable(it)) {
         return environment.get(name).map_or(Ok(Vec::new()), |value| words(value));
     }

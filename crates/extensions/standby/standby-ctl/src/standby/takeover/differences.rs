@@ -16,6 +16,7 @@ use quorate_etcd_client::Cause;
 use quorate_etcd_common::{MESSAGE_OVERHEAD_BYTES, errors::EtcdError};
 use quorate_etcd_kv::standby::{ClientTerms, SourceMember};
 use quorate_etcd_proto::etcdserverpb::{self as pb, compare, request_op};
+use quorate_sorted::SharedSort;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::body::Body;
 
@@ -52,7 +53,7 @@ pub(super) type Found = Vec<(Difference, String)>;
 
 /// Refuses the differences that are not `accepted`, all in one error.
 pub(super) fn judge(mut found: Found, accepted: &[Difference]) -> anyhow::Result<()> {
-    found.sort_by_key(|(kind, _)| *kind);
+    found.shared_sort_by_key(|(kind, _)| *kind);
     found.dedup_by_key(|(kind, _)| *kind);
     let (mut names, mut texts) = (Vec::new(), Vec::new());
     for (kind, text) in found {

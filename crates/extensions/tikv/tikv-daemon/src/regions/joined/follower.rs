@@ -10,6 +10,7 @@ use quorate_etcd_kv::StoreTable;
 use quorate_host::dial_address;
 use quorate_net::store_node;
 use quorate_raft::NodeId;
+use quorate_sorted::SharedSort;
 use quorate_tasks::Moment;
 use quorate_tikv_region::StoreId;
 use quorate_tls::Tls;
@@ -115,7 +116,7 @@ impl Follower {
         loop {
             let known = peer_hints::addresses(hints.urls(), self.seeds.iter());
             let mut addresses = Vec::from_iter(known);
-            addresses.sort_by_key(|it| (Some(it) != last.as_ref(), !self.is_seed(it)));
+            addresses.shared_sort_by_key(|it| (Some(it) != last.as_ref(), !self.is_seed(it)));
             let pause = match self.ask(addresses).await? {
                 Ok((address, view)) => {
                     if warned_at.take().is_some() {

@@ -1,8 +1,9 @@
 //! PD's configuration and store limits.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use http::request::Parts;
+use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     SchedulerChange, SchedulerMode, SettingName, duration_millis, duration_text,
 };
@@ -59,7 +60,7 @@ pub(crate) async fn show(core: &Arc<Core>, section: &str) -> Result<Value, Failu
 pub(crate) async fn change(core: &Arc<Core>, items: Map<String, Value>) -> Result<Value, Failure> {
     core.refresh().await?;
     let (config, mut values, mut change) =
-        (whole(core), BTreeMap::new(), SchedulerChange::default());
+        (whole(core), SortedMap::new(), SchedulerChange::default());
     for (key, value) in &items {
         let (section, name) = key.split_once('.').unwrap_or(("", key));
         let mut sections = SECTIONS.iter().filter(|it| section.is_empty() || **it == section);

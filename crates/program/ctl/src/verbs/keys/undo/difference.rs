@@ -1,6 +1,6 @@
 //! Compares the past with the present, key by key, and shows what an undo would write.
 
-use std::{cmp::Ordering, collections::BTreeMap, path::Path};
+use std::{cmp::Ordering, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use quorate_etcd_proto::{
     etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, ResponseHeader},
     mvccpb::KeyValue,
 };
+use quorate_sorted::{SharedSort, SortedMap};
 use serde::{Serialize, Serializer};
 use tempfile::NamedTempFile;
 
@@ -121,7 +122,7 @@ pub(super) async fn find(
     let name = backup.as_ref().map(|it| it.keys.name.clone());
     let mut difference =
         Difference { header, prefix, to_revision, backup: name, warnings, ..<_>::default() };
-    let mut leases = Leases { channel, are_gone: BTreeMap::new() };
+    let mut leases = Leases { channel, are_gone: SortedMap::new() };
     let progress = ProgressReporter::begin("compare", ProgressUnit::Items("keys"), None);
     loop {
         let order = match (past.peek().await?, present.peek().await?) {
@@ -142,13 +143,13 @@ pub(super) async fn find(
         }
     }
     progress.finish();
-    difference.keys.sort_by_key(|it| it.action);
+    difference.keys.shared_sort_by_key(|it| it.action);
     Ok((difference, plan.finish()?))
 }
 
 struct Leases {
     channel: Channel,
-    are_gone: BTreeMap<i64, bool>,
+    are_gone: SortedMap<i64, bool>,
 }
 
 impl Leases {
@@ -196,7 +197,7 @@ impl Leases {
     }
 }
 
-fn remember(are_gone: &mut BTreeMap<i64, bool>, id: i64, is_gone: bool) {
+fn remember(are_gone: &mut SortedMap<i64, bool>, id: i64, is_gone: bool) {
     if are_gone.len() >= KNOWN_LEASES_MAX {
         are_gone.clear();
     }
@@ -357,7 +358,7 @@ mod tests {
 
     #[test]
     fn known_leases_are_limited() {
-        let mut are_gone = BTreeMap::new();
+        let mut are_gone = SortedMap::new();
         for id in 0..10_000 {
             remember(&mut are_gone, id, true);
             assert!(are_gone.len() <= KNOWN_LEASES_MAX && are_gone.contains_key(&id));
