@@ -3,8 +3,9 @@
 use quorate_etcd_proto::{
     etcdserverpb::{
         PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnResponse,
+        WatchResponse,
     },
-    mvccpb::KeyValue,
+    mvccpb::{Event, KeyValue},
 };
 
 use crate::{
@@ -25,6 +26,18 @@ fn ctl_takes_no_answer_beyond_its_limit() {
     ctl(&server.endpoint, &["--max-recv-bytes=1100", "get", "k"]).unwrap();
     let problem = ctl(&server.endpoint, &["--max-recv-bytes=900", "get", "k"]).unwrap_err();
     assert!(problem.contains("900"), "{problem}");
+}
+
+#[test]
+fn watch_ends_at_an_event_beyond_its_limit() {
+    let pair = KeyValue { key: "k".into(), value: vec![b'v'; 1_000].into(), ..KeyValue::default() };
+    let events = vec![Event { kv: Some(pair), ..Event::default() }];
+    let server = FakeEtcd::start([Script::done(&[
+        WatchResponse { created: true, ..WatchResponse::default() },
+        WatchResponse { events, ..WatchResponse::default() },
+    ])]);
+    let problem = ctl(&server.endpoint, &["--max-recv-bytes=900", "watch", "k"]).unwrap_err();
+    assert!(problem.contains("900 bytes; raise --max-recv-bytes"), "{problem}");
 }
 
 #[test]

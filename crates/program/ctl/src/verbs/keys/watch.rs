@@ -19,7 +19,7 @@ use quorate_etcd_proto::{
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::txn;
 use crate::{
@@ -270,6 +270,10 @@ impl Watch {
             if broken.is_wrong_password() {
                 // The password was changed, so every endpoint will reject it.
                 return Err(broken.into());
+            }
+            if broken.status.as_ref().is_some_and(|status| status.code() == Code::OutOfRange) {
+                // Every member would send the same events.
+                return Err(coded(1, format!("{}; raise --max-recv-bytes", broken.text)));
             }
             if !self.position.created && attempt + 1 >= session.endpoints().len() {
                 return Err(broken.into());
