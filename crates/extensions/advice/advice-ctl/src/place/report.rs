@@ -55,6 +55,8 @@ pub(super) fn candidates(topology: &Topology, findings: &[Finding<'_>]) -> PdLis
                 (None, _) => "costs more".to_owned(),
             };
             let MonthlyCost { latency: waiting, traffic, storage } = candidate.cost;
+            // An empty sum is -0.0, and would print its sign.
+            let [waiting, traffic, storage] = [waiting, traffic, storage].map(|cost| cost + 0.0);
             let now = if Some(candidate) == present { " (now)" } else { "" };
             let (prefix, shape) = (&finding.data.prefix, shape(topology, finding, candidate));
             json.push(json!({ "prefix": prefix, "candidate": shape, "verdict": verdict }));
