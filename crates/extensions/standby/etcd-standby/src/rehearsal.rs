@@ -31,7 +31,7 @@ pub(crate) struct Rehearsal {
     /// The addresses at which the member already serves clients and metrics.
     taken: Vec<ListenAddress>,
     /// With the certificates for the source's client port.
-    dialer: GrpcDialer,
+    dialer: Box<dyn SourceDialer>,
 }
 
 impl Rehearsal {
@@ -52,7 +52,8 @@ impl Rehearsal {
             }
             SourceConfig::Quorate(_) => it.tls.clone(),
         });
-        Self { terms, takeover: server.listen_takeover.clone(), taken, dialer: GrpcDialer(tls) }
+        let dialer = Box::new(GrpcDialer(tls));
+        Self { terms, takeover: server.listen_takeover.clone(), taken, dialer }
     }
 
     /// The terms in force.
@@ -167,7 +168,107 @@ fn try_address(address: &ListenAddress) -> io::Result<Use> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use prost::Message;
+    use quorate_dial::grpc::Code;
+    use quorate_etcd_kv::standby::{Comparison, SourceMember};
+    use quorate_etcd_proto::etcdserverpb::ResponseHeader;
+
     use super::*;
+    use crate::{BoxFuture, SourceCall, SourceChannel};
+
+    const SOURCE_ID: u64 = 7;
+
+    /// The program that listens at an address.
+    #[derive(Clone, Copy, Debug)]
+    enum Holder {
+        Cluster(u64),
+        WantsLogin,
+        NoServer,
+    }
+
+    impl SourceDialer for Holder {
+        fn connect(&self, _: &str) -> BoxFuture<Result<Arc<dyn SourceChannel>>> {
+            Box::pin(std::future::ready(Ok(Arc::new(*self) as _)))
+        }
+    }
+
+    impl SourceChannel for Holder {
+        fn with_token(&self, _: String) -> Result<Arc<dyn SourceChannel>> {
+            anyhow::bail!("a rehearsal does not log in")
+        }
+
+        fn unary(&self, _: &'static str, _: Bytes) -> BoxFuture<Result<Bytes, CallError>> {
+            Box::pin(std::future::ready(match *self {
+                Self::Cluster(cluster_id) => {
+                    let header = Some(ResponseHeader { cluster_id, ..<_>::default() });
+                    Ok(StatusResponse { header, ..<_>::default() }.encode_to_vec().into())
+                }
+                Self::WantsLogin => {
+                    Err(CallError::Status { code: Code::InvalidArgument, message: String::new() })
+                }
+                Self::NoServer => Err(CallError::Incomplete("a response")),
+            }))
+        }
+
+        fn snapshot(&self) -> BoxFuture<Result<Box<dyn SourceCall>, CallError>> {
+            Box::pin(std::future::ready(Err(CallError::Incomplete("a snapshot"))))
+        }
+    }
+
+    #[tokio::test]
+    async fn held_address_must_be_the_sources() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let held = listener.local_addr().unwrap().port();
+        let (other_cluster, silent) = (Some("another cluster has it"), Some("does not answer"));
+        for (host, port, source_port, holder, obstacle) in [
+            ("http://127.0.0.1", held, held, Holder::Cluster(SOURCE_ID), None),
+            ("http://127.0.0.1", held, held, Holder::Cluster(SOURCE_ID + 1), other_cluster),
+            ("http://127.0.0.1", held, held, Holder::WantsLogin, None),
+            ("http://127.0.0.1", held, held, Holder::NoServer, silent),
+            // The source may be behind a certificate without this IP, or at another IP.
+            ("https://127.0.0.1", held, held, Holder::NoServer, None),
+            ("http://0.0.0.0", held, held, Holder::NoServer, None),
+            ("https://127.0.0.1", held, 1, Holder::NoServer, silent),
+            // Port 0 is always free, so nothing is asked.
+            ("http://127.0.0.1", 0, held, Holder::NoServer, None),
+        ] {
+            let listen_takeover = vec![format!("{host}:{port}").parse().unwrap()];
+            let rehearsal = Rehearsal {
+                dialer: Box::new(holder),
+                ..Rehearsal::new(&ServerConfig { listen_takeover, ..<_>::default() })
+            };
+            let client_urls = vec![format!("https://db1:{source_port}")];
+            let members = vec![SourceMember { client_urls, ..<_>::default() }];
+            let comparison = Some(Comparison { members, ..<_>::default() });
+            let record = StandbyRecord { source_id: SOURCE_ID, comparison, ..<_>::default() };
+            let found = rehearsal.foreign_holders(&Runtime::system(), &record).await;
+            assert_eq!(found.len(), obstacle.iter().len(), "{host} {holder:?}: {found:?}");
+            assert!(
+                found.iter().zip(obstacle).all(|(text, part)| text.contains(part)),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn addresses_overlap_on_one_port_of_a_shared_ip() {
+        for (one, other, overlaps) in [
+            ("http://10.0.0.1:1", "https://10.0.0.1:1", true),
+            ("http://10.0.0.1:1", "http://10.0.0.1:2", false),
+            ("http://10.0.0.1:1", "http://10.0.0.2:1", false),
+            ("http://0.0.0.0:1", "http://10.0.0.2:1", true),
+            ("http://0.0.0.0:1", "http://[fd00::1]:1", false),
+            ("unix://a", "unix://a", true),
+            ("unix://a", "unix://b", false),
+        ] {
+            let addresses = [one, other].map(|url| url.parse::<ListenAddress>().unwrap());
+            assert_eq!(overlap(&addresses[0], &addresses[1]), overlaps, "{one} {other}");
+            assert_eq!(overlap(&addresses[1], &addresses[0]), overlaps, "{other} {one}");
+        }
+    }
 
     #[test]
     fn address_is_an_obstacle_unless_only_the_source_has_it() {

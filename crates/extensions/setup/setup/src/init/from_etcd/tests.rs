@@ -218,6 +218,43 @@ fn kubeadms_pod_keeps_what_the_operator_has_patched() {
     assert_has(&files["etcd-quorate+strategic.json"], &[r#""path": "/mnt/b","#]);
 }
 
+/// A pod with kubeadm's layout, in which each path lies at its own place.
+fn kubeadms_pod() -> String {
+    let rest = "    - --data-dir=/var/lib/etcd
+    volumeMounts: [{name: certs, mountPath: /pki}, {name: data, mountPath: /var/lib/etcd}]
+  volumes: [{name: certs, hostPath: {path: /pki}}, {name: data, hostPath: {path: /var/lib/etcd}}]
+";
+    format!("{}{rest}", POD.split_once("    volumeMounts").unwrap().0)
+}
+
+/// The hand-over moves the data to the path that the flag names, on the host.
+#[test]
+fn only_a_pod_with_kubeadms_layout_is_handed_over() {
+    let is_handed_over = |pod: &str| {
+        plan(&[("etcd.yaml", pod)], Some("r/quorate:1.2.3")).unwrap().contains_key("etcd.yaml")
+    };
+    assert!(is_handed_over(&kubeadms_pod()));
+    for (kubeadms, other) in [
+        ("namespace: kube-system", "namespace: default"),
+        ("  - name: etcd", "  - name: store"),
+        ("{path: /var/lib/etcd}", "{path: /srv/etcd}"),
+        ("{path: /pki}", "{path: /srv/pki}"),
+        ("--listen-peer-urls=", "--listen-peer-urls\n    - "),
+    ] {
+        assert!(!is_handed_over(&kubeadms_pod().replace(kubeadms, other)), "{other}");
+    }
+}
+
+#[test]
+fn mount_that_the_pod_has_is_not_added_again() {
+    let pod = kubeadms_pod()
+        .replace("volumeMounts: [", "volumeMounts: [{name: share, mountPath: /mnt/b}, ")
+        .replace("volumes: [", "volumes: [{name: share, hostPath: {path: /mnt/b}}, ");
+    let files = plan(&[("etcd.yaml", &pod)], Some("r/quorate:1.2.3")).unwrap();
+    assert!(!files["etcd.yaml"].contains("quorate-backups"));
+    assert!(!files.contains_key("etcd-quorate+strategic.json"));
+}
+
 #[test]
 fn file_of_rke2_needs_no_initial_url() {
     let file = |peers: &str| {
