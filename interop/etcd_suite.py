@@ -21,8 +21,9 @@ BY_LEAF = re.compile("Test(Member(Add|Remove|Promote)|RuntimeReconfig.*|CtlV3Mem
 # These load the machine or measure time. They run after the others, one at a time.
 HEAVY = re.compile("TestWatchDelay|TestCurlV3_MaxStreams|TestEtcdHealthyWithTiny|TestCtlV3AuthCertCNWithWithConcurrent"
                    "|TestCtlV3ConsistentMemberList|TestTxnRangeConsistency|TestAuthority")
-# This one gives 400 processes of etcdctl 40 seconds, which etcd also misses on a busy machine.
-NEEDS_QUIET = re.compile("TestCtlV3AuthCertCNWithWithConcurrent")
+# The first gives 400 processes of etcdctl 40 seconds, which etcd also misses on a busy machine. The others signal etcdctl,
+# do not wait for its end, and then read once whether its watch is counted as canceled.
+NEEDS_QUIET = re.compile("TestCtlV3AuthCertCNWithWithConcurrent|TestV3Metrics(Secure|Insecure)")
 
 
 @dataclass
