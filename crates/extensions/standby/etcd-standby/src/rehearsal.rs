@@ -173,7 +173,7 @@ mod tests {
     use bytes::Bytes;
     use prost::Message;
     use quorate_dial::grpc::Code;
-    use quorate_etcd_kv::standby::{Comparison, SourceMember};
+    use quorate_etcd_kv::standby::{Comparison, MemberHash};
     use quorate_etcd_proto::etcdserverpb::ResponseHeader;
 
     use super::*;
@@ -241,7 +241,7 @@ mod tests {
                 ..Rehearsal::new(&ServerConfig { listen_takeover, ..<_>::default() })
             };
             let client_urls = vec![format!("https://db1:{source_port}")];
-            let members = vec![SourceMember { client_urls, ..<_>::default() }];
+            let members = vec![MemberHash { client_urls, ..<_>::default() }];
             let comparison = Some(Comparison { members, ..<_>::default() });
             let record = StandbyRecord { source_id: SOURCE_ID, comparison, ..<_>::default() };
             let found = rehearsal.foreign_holders(&Runtime::system(), &record).await;
