@@ -182,7 +182,7 @@ def check_mentions(text, commands):
 
 def check_jobs(page_name, steps):
     """A block that is left to a job is not simply left out."""
-    sources = "".join(path.read_text() for pattern in ("*.py", "shipping/*.py", "tikv_clients/*.py") for path in (ROOT / "interop").glob(pattern))
+    sources = "".join(path.read_text() for pattern in ("*.py", "kubeadm/*.py", "shipping/*.py", "tikv_clients/*.py") for path in (ROOT / "interop").glob(pattern))
     for step in steps:
         if step.job and f'blocks_of_job("{page_name}", "{step.job}")' not in sources:
             raise Wrong(f"line {step.line}: the job {step.job} does not read this page")

@@ -7,6 +7,7 @@ usage: run.py [--binary PATH] [--breakable PATH] [--kill-seconds N] [--quake-sec
 Jobs, all by default:
   clients        the scripts of the Go, Python, npm and Rust clients and of etcdctl, against three members
   secured        those scripts and one of jetcd, under authentication and TLS, and through the leader's death
+  restarts       a rolling restart under the Go, Java, Python and Rust clients, on a link of 100 Mbit/s, some of them paused; needs root
   post-quantum   three members move to ML-DSA certificates and the strict policy; OpenSSL 3.5 or later checks handshake and signatures
   ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror, check, fencing tokens
   differential   the same random requests to etcd 3.5, 3.6 or 3.7 and to Quorate; every reply, event and hash compared
@@ -40,6 +41,7 @@ Jobs, all by default:
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   setup          with --clean-root: three hosts on IPv6 are set up from the package, one is replaced, certificates are renewed, all are restored
   migrate        with --clean-root: three hosts move from etcd's units under writes, and go on as in setup; then from kubeadm's static pods
+  kubeadm        nodes with a real kubelet, under a writer: a new cluster and a move from etcd meet renewal, upgrade, reset, join, a power cut and a restore; the chart
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
   damage         one bit flipped anywhere in a member's directory
@@ -68,6 +70,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 
 import archive
@@ -81,12 +84,14 @@ import differential
 import etcd_suite
 import etcdctl_script
 import fencing
+import kubeadm
 import members
 import mishaps
 import moving
 import recovery
 import post_quantum
 import proxy
+import restarts
 import secured
 import sharded
 import sites
@@ -237,13 +242,17 @@ def jetcd():
     return home / "*"
 
 
+def java_script(name: str) -> list[str | Path]:
+    return ["java", "-XX:TieredStopAtLevel=1", "-Dslf4j.internal.verbosity=ERROR", "-cp", jetcd(), HERE / "java" / name]
+
+
 # How each client's script is started, but for its endpoints.
 SCRIPTS = {
     "go": lambda: [go_program("go-clients", "go", "./clients")],
     "python": lambda: [python_with_etcd3(), HERE / "python" / "clients.py"],
     "node": lambda: [node(), HERE / "node" / "clients.mjs"],
     "rust": lambda: [rust_program("clients")],
-    "java": lambda: ["java", "-XX:TieredStopAtLevel=1", "-Dslf4j.internal.verbosity=ERROR", "-cp", jetcd(), HERE / "java" / "Clients.java"],
+    "java": lambda: java_script("Clients.java"),
 }
 
 
@@ -251,6 +260,15 @@ def job_secured(options):
     program = etcdctl()
     for name, script in SCRIPTS.items():
         yield f"secured/{name}", secured.run(options.binary, program, options.port, script())
+
+
+def job_restarts(options: argparse.Namespace) -> Iterator[tuple[str, bool]]:
+    yield from restarts.job(options.binary, {
+        "go": [go_program("go-restarts", "go", "./restarts")],
+        "java": java_script("Restarts.java"),
+        "python": [python_with_etcd3(), HERE / "python" / "restarts.py"],
+        "rust": [rust_program("restarts")],
+    })
 
 
 def job_post_quantum(options):
@@ -498,8 +516,10 @@ JOBS["buckets"] = lambda options: [("buckets", buckets.run(options.binary))]
 JOBS["proxy"] = functools.partial(proxy.job, etcdctl=etcdctl, suites=suites)
 JOBS["standby"] = lambda options: standby.job(options, options.standby_etcd or etcd(), lambda: rust_program("differential"))
 JOBS["h2spec"] = lambda options: conformance.job(options.binary, go_program("h2spec", "h2spec", "github.com/summerwind/h2spec/cmd/h2spec"), options.port + 30)
+JOBS["restarts"] = job_restarts
 JOBS["takeover"] = job_takeover
 JOBS["migrate"] = job_migrate
+JOBS["kubeadm"] = functools.partial(kubeadm.job, etcd=etcd)
 JOBS["sharded"] = job_sharded
 JOBS["kubelets"] = job_kubelets
 JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180, options.seed)
@@ -508,18 +528,18 @@ JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_onl
 
 # These keep the processors busy, or check how soon something happens.
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
-         "quake-tikv", "balance", "recovery", "kubelets", "sharded"}
+         "quake-tikv", "balance", "recovery", "kubelets", "kubeadm", "sharded", "restarts"}
 
 # Continuous integration runs these at every commit, and those of one turn. The jobs of a turn share their builds.
 EVERY_TURN = ["suite", "kill"]
 TURNS = {
-    "clients": ["clients", "secured", "differential", "quake", "post-quantum"],
+    "clients": ["clients", "secured", "restarts", "differential", "quake", "post-quantum"],
     "tools": ["ctl", "gateway", "h2spec", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "archive", "buckets"],
     "shipping": ["packages", "setup", "chart", "monitoring", "console"],
-    "fuzz": [],
+    "fuzz": ["kubeadm"],
 }
 assert sorted(JOBS) == sorted(sum(TURNS.values(), EVERY_TURN)), "each job needs one turn"
 
@@ -573,6 +593,9 @@ def main():
     parser.add_argument("--differential-etcd", action="append", choices=ETCD_RELEASES,
                         help="a release to compare with; may be repeated; all by default")
     parser.add_argument("--migrate-etcd", action="append", choices=ETCD_RELEASES, help="a release to move from; may be repeated; all by default")
+    parser.add_argument("--kubeadm-part", action="append", choices=kubeadm.PARTS, help="a part of the kubeadm job; may be repeated; all by default")
+    parser.add_argument("--kubeadm-keep", type=Path, metavar="DIR", help="leave its nodes running, below DIR; a further run goes on with the first step that has not passed")
+    parser.add_argument("--kubeadm-until", metavar="STEP", help="the last step of that part to take")
     parser.add_argument("--lanes", type=int, default=1,
                         help="how many jobs run side by side, each in a network namespace; needs root")
     parser.add_argument("--inside", nargs=2, help=argparse.SUPPRESS)

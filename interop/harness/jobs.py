@@ -15,6 +15,8 @@ from pathlib import Path
 from .builds import BUILD, OUTER_NETWORK
 
 JOB_SECONDS_MAX = 3600
+# Before a release it runs its three parts, which mostly wait for kubelets.
+LONGER_SECONDS_MAX = {"kubeadm": 3 * JOB_SECONDS_MAX}
 ISOLATED = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
 Results = list[tuple[str, bool]]
@@ -63,7 +65,7 @@ def run_isolated(job: str, command: list[str]) -> Results:
     environment = os.environ | {OUTER_NETWORK: f"/proc/{os.getpid()}/ns/net", "PYTHONUNBUFFERED": "1"}
     began = time.monotonic()
     with tempfile.NamedTemporaryFile("r") as file, log.open("w") as output:
-        line = ["timeout", str(JOB_SECONDS_MAX), *ISOLATED, *command, "--inside", job, file.name]
+        line = ["timeout", str(LONGER_SECONDS_MAX.get(job, JOB_SECONDS_MAX)), *ISOLATED, *command, "--inside", job, file.name]
         process = subprocess.Popen(line, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         _, status, usage = os.wait4(process.pid, 0)
         # `timeout` leads a process group, in which a failed job may have left servers.

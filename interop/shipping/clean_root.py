@@ -16,7 +16,7 @@ CONFIGURATION = "/etc/quorate/quorate.yaml"
 
 
 @locked("clean-root")
-def bootstrap(base):
+def bootstrap(base, packages="systemd,passwd,ca-certificates", *options):
     """Of this machine's Debian release, whose glibc the binary needs, and from the mirror that its apt uses."""
     assert os.geteuid() == 0, "--clean-root needs root"
     if base.exists():
@@ -28,7 +28,7 @@ def bootstrap(base):
     unfinished = base.with_name(f"{base.name}.unfinished")
     shutil.rmtree(unfinished, ignore_errors=True)
     unfinished.mkdir(parents=True)
-    build(base.parent, "unshare", "--mount", "mmdebstrap", "--variant=essential", "--include=systemd,passwd,ca-certificates", suite, unfinished, mirrors[0])
+    build(base.parent, "unshare", "--mount", "mmdebstrap", "--variant=essential", f"--include={packages}", *options, suite, unfinished, mirrors[0])
     unfinished.rename(base)
 
 
