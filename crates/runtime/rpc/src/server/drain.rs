@@ -41,7 +41,7 @@ impl Unanswered {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 
@@ -53,5 +53,20 @@ mod tests {
             assert!(!unanswered.drain(period, std::future::pending()).await);
             assert_eq!(began.elapsed(), period * periods);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn last_response_has_a_whole_period_to_be_sent() {
+        let unanswered = Unanswered::default();
+        let period = Duration::from_secs(2);
+        let call = unanswered.clone();
+        let began = Instant::now();
+        let never_ends = async {
+            sleep(period / 2).await;
+            drop(call);
+            std::future::pending::<()>().await;
+        };
+        assert!(!unanswered.drain(period, never_ends).await);
+        assert_eq!(began.elapsed(), 2 * period);
     }
 }

@@ -143,3 +143,27 @@ async fn rest_of_an_answered_request_is_discarded_for_a_limited_time() {
         assert_eq!([1, 3].map(|stream| heard.streams[&stream].reset), [None, Some(0)]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn answered_request_holds_its_stream_until_it_ends() {
+    let limits = TransportLimits { concurrent_streams_max: 1, ..TransportLimits::default() };
+    let early = [vec![0x83, 0x86], field(0, ":path", "/early")].concat();
+    let trailers = frame(HEADERS, END_HEADERS | END_STREAM, 1, &field(0, "done", "yes"));
+    for end in [frame(DATA, END_STREAM, 1, b"end"), trailers] {
+        let (_served, mut pipe, mut heard) =
+            after_with(limits, &frame(HEADERS, END_HEADERS, 1, &early)).await;
+        let whole = frame(HEADERS, END_HEADERS | END_STREAM, 5, &early);
+        for said in [frame(DATA, 0, 1, b"more"), call(3, "One"), end, whole, call(7, "One")] {
+            heard.after(&mut pipe, &said).await;
+        }
+        let resets = [1, 3, 5, 7].map(|stream| heard.streams[&stream].reset);
+        assert_eq!(resets, [None, Some(Reason::RefusedStream as u32), None, None]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_is_answered_early_is_reset_at_once() {
+    let (_served, _pipe, heard) =
+        after(&frame(HEADERS, END_HEADERS, 1, &call_fields("Unknown"))).await;
+    assert_eq!((heard.streams[&1].has_ended, heard.streams[&1].reset), (true, Some(0)));
+}

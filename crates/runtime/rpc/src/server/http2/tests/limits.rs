@@ -13,15 +13,15 @@ use tokio::{
 };
 
 use super::{
-    Served, after, after_with, pass,
-    wire::{call, call_fields, field, frame, greeting},
+    MOMENT, Served, after, after_with, pass,
+    wire::{Heard, call, call_fields, field, frame, greeting},
 };
 use crate::{
     TransportLimits,
     server::{
         http2::frame::{
             ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, Reason,
-            SETTINGS, U31_MAX,
+            SETTINGS, U31_MAX, WINDOW_UPDATE,
         },
         protocol_detect::PREFACE,
     },
@@ -53,11 +53,13 @@ async fn dripping_client_is_cut_off() {
 #[tokio::test(start_paused = true)]
 async fn silent_client_is_pinged_and_then_closed() {
     let seconds = Duration::from_secs;
+    let year = 365 * 24 * 3600;
     // Each pair: the interval and the timeout.
     for (given, taken) in [
         ((seconds(2), seconds(10)), (2, 10)),
         ((seconds(10), seconds(2)), (10, 2)),
         ((Duration::from_nanos(1), seconds(3)), (1, 3)),
+        ((Duration::MAX, Duration::MAX), (year, year)),
         ((seconds(0), seconds(3)), (7200, 20)),
         ((seconds(3), seconds(0)), (7200, 20)),
     ] {
@@ -194,6 +196,40 @@ async fn request_on_a_lower_stream_is_an_error_and_late_trailers_are_not() {
     assert!(heard.goaways.is_empty());
     heard.after(&mut pipe, &call(3, "One")).await;
     assert_eq!(heard.goaways, [(5, Reason::Protocol as u32)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn trailers_must_end_the_request_and_have_no_pseudo_header() {
+    for (flags, block) in [(0, field(0, "done", "yes")), (END_STREAM, vec![0x84])] {
+        let head = frame(HEADERS, END_HEADERS, 1, &[0x83, 0x86, 0x84]);
+        let trailers = frame(HEADERS, END_HEADERS | flags, 1, &block);
+        let (_served, _pipe, heard) = after(&[head, trailers].concat()).await;
+        assert_eq!(heard.streams[&1].reset, Some(Reason::Protocol as u32));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_that_comes_with_the_head_is_given_back_to_the_window() {
+    let data = frame(DATA, 0, 1, &[0; 16_384]);
+    let head = frame(HEADERS, END_HEADERS, 1, &[0x83, 0x86, 0x84]);
+    let (_served, mut pipe, mut heard) = after(&[head, data.clone()].concat()).await;
+    heard.others.clear();
+    // An update is due at a third of the window.
+    heard.after(&mut pipe, &data.repeat(21)).await;
+    assert_eq!(heard.others, [(WINDOW_UPDATE, 0, (22 * 16_384_u32).to_be_bytes().to_vec())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn response_is_charged_until_it_is_written() {
+    let (served, mut pipe) = Served::start(TransportLimits::default(), 1000);
+    let head = frame(HEADERS, END_HEADERS, 1, &[0x83, 0x86, 0x84]);
+    let body = frame(DATA, 0, 1, &[0; 16_384]).repeat(3);
+    let said = [greeting(), head, body, frame(DATA, END_STREAM, 1, &[])];
+    pipe.write_all(&said.concat()).await.unwrap();
+    pass(MOMENT).await;
+    assert!(served.transport.memory_load().used >= 48 << 10);
+    Heard::default().after(&mut pipe, &[]).await;
+    assert!(served.transport.memory_load().used < 8 << 10);
 }
 
 #[tokio::test(start_paused = true)]
