@@ -172,6 +172,8 @@ down() {
   (($#)) || set -- db1 db2 db3 admin
   for host; do
     if first=$(pid "$host"); then kill -KILL "$first"; fi
+    # Until it is reaped, the process would pass for a running host.
+    rm -f "$dir/$host/pid"
   done
   for host; do
     [[ -e $dir/$host/cgroups ]] || continue

@@ -198,7 +198,8 @@ class Story:
         if step.outage:
             page, words = step.outage
             assert words in (BOOK / page).read_text(), f"{page} no longer says: {words}"
-            assert down > 1, f"the writer has missed the loss of the majority: {figures}"
+            # A host without power refuses no connection.
+            assert down > 1 or pause > writer.TIMEOUT_SECONDS, f"the writer has missed the loss of the majority: {figures}"
         else:
             assert down <= step.down_max and pause <= step.pause_seconds_max, f"the step has cost the majority: {figures}"
         return f"{figures}, all {self.assert_whole(step.members)} acknowledged writes kept"
