@@ -175,6 +175,8 @@ mod tests {
     use quorate_dial::grpc::Code;
     use quorate_etcd_kv::standby::{Comparison, MemberHash};
     use quorate_etcd_proto::etcdserverpb::ResponseHeader;
+    use quorate_etcd_server::{AutoCompaction, testing};
+    use quorate_vfs::MemoryVfs;
 
     use super::*;
     use crate::{BoxFuture, SourceCall, SourceChannel};
@@ -254,6 +256,17 @@ mod tests {
     }
 
     #[test]
+    fn terms_have_the_quota_and_the_compaction_in_force() {
+        let auto_compaction = AutoCompaction::Revision(1000);
+        let config =
+            ServerConfig { quota_backend_bytes: 3 << 30, auto_compaction, ..<_>::default() };
+        let rehearsal = Rehearsal::new(&config);
+        let server = testing::started(&Arc::new(MemoryVfs::new()), &Arc::default(), config);
+        let terms = rehearsal.terms(&server.handle);
+        assert_eq!((terms.quota_bytes, terms.compacts), (3 << 30, true));
+    }
+
+    #[test]
     fn addresses_overlap_on_one_port_of_a_shared_ip() {
         for (one, other, overlaps) in [
             ("http://10.0.0.1:1", "https://10.0.0.1:1", true),
@@ -282,6 +295,8 @@ mod tests {
         assert_eq!(obstacles(&[&held, "unix://socket"]), [""; 0]);
         assert!(obstacles(&[&held, &format!("http://0.0.0.0:{port}")])[0].contains("overlaps"));
         assert!(obstacles(&["https://127.0.0.1:2379"])[0].contains("overlaps"));
+        // An address for documentation, which no host has.
+        assert_eq!(obstacles(&["http://192.0.2.1:1"]).len(), 1);
         assert_eq!(obstacles(&["unix:///no/such/directory/socket"]).len(), 1);
     }
 }
