@@ -9,7 +9,6 @@ from shipping.programs import PACKAGING
 
 from . import software
 from .hosts import PATIENCE_SECONDS, Hosts
-from .store import RESTORE_BUMP
 from .story import Step, Story, data_block, wait_for
 
 PAGE = "kubernetes.md"
@@ -108,6 +107,4 @@ class Chart(Story):
     def restores(self) -> None:
         self.hosts.write("admin", "restore.yaml", data_block(PAGE, "restore:"))
         self.follow(self.restore_block)
-        self.await_writes(len(PORTS))
-        revision = json.loads(self.ctl(0, "get none --write-out json"))["header"]["revision"]
-        assert revision > RESTORE_BUMP, f"the revision {revision} is not that of a restored cluster"
+        self.assert_restored()

@@ -14,7 +14,6 @@ from .story import Step, Story, data_block, etcd_image, wait_for
 MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 # The certificates that kubeadm renews only for a store in its own pod, and the ports that show them.
 CERTIFICATES = {"etcd/server": 2379, "etcd/peer": 2380, "etcd/healthcheck-client": None, "apiserver-etcd-client": None}
-RESTORE_BUMP = 1_000_000_000
 # An operator's own change to etcd's pod.
 OWN_ANNOTATION = "example.com/owner"
 TAKE_OVER_SECONDS_MAX = 60
@@ -54,19 +53,20 @@ class New(Story):
         nodes = NODES[:step.members]
         voters = re.findall(r"^\w+, started, (\w+), .*, false$", listed := self.ctl(0, "member list"), re.MULTILINE)
         assert sorted(voters) == list(nodes) and len(listed.splitlines()) == len(nodes), listed
-        record = self.hosts.home / "configmaps"
         for node in nodes:
-            self.await_api(node)
-            kubectl = f"kubectl --server https://{address(node)}:6443 --request-timeout 30s"
-            name = f"{step.name}-at-{node}"
-            written = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}})
-            # It has a connection to its store for each kind of object, and /readyz speaks for one.
-            wait_for(lambda line=kubectl, text=written: self.admin(f"{line} apply --server-side --validate=false -f -", given=text),
-                     f"a write by the API server of {node}")
-            with open(record, "a") as file:
-                print(f"configmap/{name}", file=file)
-            lost = set(record.read_text().split()) - set(self.admin(f"{kubectl} get configmaps --output name").split())
-            assert not lost, f"the API server of {node} lacks {lost}"
+            self.assert_api_serves(node, f"{step.name}-at-{node}")
+
+    def assert_api_serves(self, node: str, configmap: str) -> None:
+        wait_for(lambda: self.admin(f"curl -sSk --max-time 10 https://{address(node)}:6443/readyz") == "ok", f"the API server of {node}")
+        kubectl = f"kubectl --server https://{address(node)}:6443 --request-timeout 30s"
+        written = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": configmap}})
+        # It has a connection to its store for each kind of object, and /readyz speaks for one.
+        wait_for(lambda: self.admin(f"{kubectl} apply --server-side --validate=false -f -", given=written), f"a write by the API server of {node}")
+        record = self.hosts.home / "configmaps"
+        with open(record, "a") as file:
+            print(f"configmap/{configmap}", file=file)
+        lost = set(record.read_text().split()) - set(self.admin(f"{kubectl} get configmaps --output name").split())
+        assert not lost, f"the API server of {node} lacks {lost}"
 
     def container(self, node: str) -> str:
         """The id of the one that runs in kubeadm's pod."""
@@ -85,8 +85,9 @@ class New(Story):
     def certificates(self, node: str) -> dict[str, str]:
         return {name: serial(self.hosts.sh(node, f"cat /etc/kubernetes/pki/{name}.crt")) for name in CERTIFICATES}
 
-    def served(self, node: str, port: int) -> str:
-        return serial(run(*self.hosts.in_network(), "openssl", "s_client", "-connect", f"{address(node)}:{port}", input="", check=False))
+    def await_served(self, node: str, port: int, wanted: str) -> None:
+        line = [*self.hosts.in_network(), "openssl", "s_client", "-connect", f"{address(node)}:{port}"]
+        wait_for(lambda: serial(run(*line, input="", check=False)) == wanted, f"the new certificate at {node}:{port}")
 
     def renews(self) -> None:
         before = {node: (self.certificates(node), self.container(node)) for node in NODES}
@@ -96,7 +97,7 @@ class New(Story):
             assert not set(old.values()) & set(new.values()), f"kubeadm has skipped one on {node}: {old} became {new}"
             for name, port in CERTIFICATES.items():
                 if port:
-                    wait_for(lambda at=(node, port), wanted=new[name]: self.served(*at) == wanted, f"the new certificate at {node}:{port}")
+                    self.await_served(node, port, new[name])
             assert self.container(node) == container, f"the member of {node} has restarted"
 
     def edit_configuration(self, block: str, change: Callable[[str], str]) -> None:
@@ -122,6 +123,7 @@ class New(Story):
         self.follow(self.reset_block, HOST="db3")
         left = self.hosts.sh("db3", "find /var/lib -type f '(' -path '/var/lib/etcd/*' -o -path '/var/lib/quorate/*' ')'")
         assert not left, f"the reset has left data:\n{left}"
+        self.hosts.sh("db3", "test ! -e /etc/kubernetes/pki/etcd/backup.pub")
 
     def loses_power(self) -> None:
         self.hosts.down(*NODES)
@@ -130,9 +132,7 @@ class New(Story):
     def restores(self) -> None:
         for block in blocks_of_job("kubeadm.md", "migrate"):
             self.follow(block)
-        self.await_writes(len(NODES))
-        revision = json.loads(self.ctl(0, "get none --write-out json"))["header"]["revision"]
-        assert revision > RESTORE_BUMP, f"the revision {revision} is not that of a restored cluster"
+        self.assert_restored()
 
 
 class Moved(New):

@@ -1,5 +1,6 @@
 """What the parts share: a first node, the pages' blocks, and the judgement of each step under the writer."""
 import contextlib
+import json
 import re
 import shutil
 import subprocess
@@ -16,11 +17,12 @@ from shipping import packages
 from shipping.programs import run_block
 
 from . import software, writer
-from .hosts import NODES, PATIENCE_SECONDS, Hosts, address, at_once
+from .hosts import NODES, PATIENCE_SECONDS, Hosts, at_once
 from .writer import Attempts
 
 # An election on a busy machine takes less. The kubelet takes more to replace a pod of its own store.
 PAUSE_SECONDS_MAX = 20
+RESTORE_BUMP = 1_000_000_000
 CONFIGURATION = """apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 nodeRegistration: {{taints: []}}
@@ -155,13 +157,10 @@ class Story:
         self.admin("mkdir -p .kube /mnt/client && scp root@db1:/etc/kubernetes/admin.conf .kube/config && "
                    "scp 'root@db1:/etc/kubernetes/pki/etcd/healthcheck-client.*' root@db1:/etc/kubernetes/pki/etcd/ca.crt /mnt/client")
 
-    def await_api(self, node: str) -> None:
-        wait_for(lambda: self.admin(f"curl -sSk --max-time 10 https://{address(node)}:6443/readyz") == "ok", f"the API server of {node}")
-
     @contextlib.contextmanager
     def writing(self) -> Iterator[None]:
         self.log.touch()
-        line = [*self.hosts.in_network(), sys.executable, writer.__file__, self.log, self.hosts.shared / "client", *self.urls]
+        line = [*self.hosts.in_network(), sys.executable, writer.__file__, str(self.log), f"{self.hosts.shared}/client", *self.urls]
         with subprocess.Popen(line, stdin=subprocess.PIPE):
             self.await_writes(0)
             yield
@@ -184,6 +183,11 @@ class Story:
             lost = expected - {key for key, value in zip(lines[::2], lines[1::2], strict=True) if key == value}
             assert not lost, f"{self.urls[member]} lacks {len(lost)} of {len(expected)} acknowledged writes, such as {sorted(lost)[:5]}"
         return len(expected)
+
+    def assert_restored(self) -> None:
+        self.await_writes(len(self.urls))
+        revision = json.loads(self.ctl(0, "get none --write-out json"))["header"]["revision"]
+        assert revision > RESTORE_BUMP, f"the revision {revision} is not that of a restored cluster"
 
     def judge(self, step: Step) -> str:
         began = time.monotonic()
