@@ -84,14 +84,22 @@ impl Server {
                 let connection = self.connect(info);
                 let dispatcher = self.router.connect(&connection);
                 let io = CountedIo::new(stream, first, metrics);
-                let (io, left) = hangup::watched(io, self.transport.limits.idle_wait);
-                tokio::select! {
+                let (io, mut input) = hangup::watched(io);
+                let lingers = tokio::select! {
                     // The client must see a lost connection, not ended calls: only then it resumes
                     // its streams.
                     biased;
-                    () = evicted(&connection) => {}
-                    () = self.serve_http1(&dispatcher, io, stop) => {}
-                    left = left => log_end(left),
+                    () = evicted(&connection) => false,
+                    lingers = self.serve_http1(&dispatcher, io, stop) => lingers,
+                    left = input.left(self.transport.limits.idle_wait) => {
+                        log_end(left);
+                        false
+                    }
+                };
+                drop(dispatcher);
+                drop(connection);
+                if lingers {
+                    input.linger().await;
                 }
             }
             Ok(Ok((Protocol::Http2, first))) => {
@@ -132,12 +140,13 @@ impl Server {
         closing
     }
 
+    /// Returns whether the client may still be sending a request that was answered.
     async fn serve_http1(
         &self,
         dispatcher: &Dispatcher<'_>,
         io: Box<dyn ClientSocket>,
         mut stop: watch::Receiver<bool>,
-    ) {
+    ) -> bool {
         let (asked, upgrade) = (Notify::new(), &Mutex::new(None));
         // Kept beyond the handler: after a stop, the connection ends when its response is written.
         let unanswered = Mutex::new(None);
@@ -158,23 +167,29 @@ impl Server {
             biased;
             ended = connection.as_mut() => Some(ended),
             Err(_) = timeout(self.transport.limits.header_wait, asked.notified()) => {
-                return self.transport.metrics.hit("header_timeout");
+                self.transport.metrics.hit("header_timeout");
+                return false;
             }
             () = stopped(&mut stop) => None,
         };
         let Some(ended) = ended else {
             UpgradeableConnection::graceful_shutdown(connection.as_mut());
-            return log_end(connection.await);
+            log_end(connection.await);
+            return false;
         };
-        if ended.as_ref().is_err_and(hyper::Error::is_timeout) {
+        let is_idle = ended.as_ref().is_err_and(hyper::Error::is_timeout);
+        if is_idle {
             self.transport.metrics.hit("idle_timeout");
         }
         log_end(ended);
-        let Some(task) = upgrade.lock().take().and_then(|task| task.take()) else { return };
+        let Some(task) = upgrade.lock().take().and_then(|task| task.take()) else {
+            return !is_idle;
+        };
         tokio::select! {
             () = task => {}
             () = stopped(&mut stop) => {}
         }
+        false
     }
 }
 

@@ -1,4 +1,4 @@
-//! Notices that an HTTP/1.1 client has left.
+//! Notices that an HTTP/1.1 client has left, and waits for that once the server has ended.
 //!
 //! hyper does not poll a socket while unread bytes follow the request that it is answering. If that
 //! request is a watch or waits for a lock, it would outlive its client. So the socket is read
@@ -7,37 +7,66 @@
 use std::{io, time::Duration};
 
 use tokio::{
-    io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, duplex, join, split},
+    io::{
+        AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream, ReadHalf,
+        duplex, join, split,
+    },
     time::{sleep, timeout},
 };
 
-use super::tls::ClientSocket;
+use super::{
+    http2::{FAULT_LINGER, LINGER},
+    tls::ClientSocket,
+};
 
 /// The size of the read-ahead buffer.
 const AHEAD_BYTES: usize = 16 << 10;
 /// The time for which pending output is still sent to a client that has closed its side.
-const LINGER: Duration = Duration::from_millis(500);
+const HALF_CLOSED_WAIT: Duration = Duration::from_millis(500);
 
-/// Returns the connection to serve, and a future that must be polled beside it. The future resolves
-/// when the client has left, or when its input has not been read for `idle_wait`.
-pub(super) fn watched<T>(
-    stream: T,
-    idle_wait: Duration,
-) -> (Box<dyn ClientSocket>, impl Future<Output = io::Result<()>>)
+/// The input of a connection, before it reaches hyper.
+pub(super) struct Input<T> {
+    reader: BufReader<ReadHalf<T>>,
+    /// `None` once the client has closed its side.
+    ahead: Option<DuplexStream>,
+}
+
+/// Returns the connection to serve, and its input, whose [`Input::left`] must be polled beside it.
+pub(super) fn watched<T>(stream: T) -> (Box<dyn ClientSocket>, Input<T>)
 where
     T: AsyncRead + AsyncWrite + Send + 'static,
 {
     let (reader, writer) = split(stream);
-    let (mut ahead, behind) = duplex(AHEAD_BYTES);
-    let left = async move {
-        let mut reader = BufReader::new(reader);
-        while let piece @ [_, ..] = reader.fill_buf().await? {
+    let (ahead, behind) = duplex(AHEAD_BYTES);
+    (Box::new(join(behind, writer)), Input { reader: BufReader::new(reader), ahead: Some(ahead) })
+}
+
+impl<T: AsyncRead> Input<T> {
+    /// Resolves when the client has left, or when its input has not been read for `idle_wait`.
+    pub(super) async fn left(&mut self, idle_wait: Duration) -> io::Result<()> {
+        while let (Some(ahead), piece @ [_, ..]) = (&mut self.ahead, self.reader.fill_buf().await?)
+        {
             let passed = timeout(idle_wait, ahead.write(piece)).await??;
-            reader.consume(passed);
+            self.reader.consume(passed);
         }
-        drop(ahead);
-        sleep(LINGER).await;
+        self.ahead = None;
+        sleep(HALF_CLOSED_WAIT).await;
         Ok(())
-    };
-    (Box::new(join(behind, writer)), left)
+    }
+
+    /// Discards input until the client closes or falls silent. A closed socket would answer the
+    /// rest of a refused request with a TCP reset, and the client would lose the refusal.
+    ///
+    /// Source: RFC 9112, 9.6.
+    pub(super) async fn linger(mut self) {
+        let discard = async {
+            while let Ok(Ok(piece @ [_, ..])) = timeout(FAULT_LINGER, self.reader.fill_buf()).await
+            {
+                let bytes = piece.len();
+                self.reader.consume(bytes);
+            }
+        };
+        // The client may never stop.
+        let _ = timeout(LINGER, discard).await;
+    }
 }

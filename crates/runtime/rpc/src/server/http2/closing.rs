@@ -17,9 +17,9 @@ use tokio::{
 use crate::{admission::Charge, server::stopped};
 
 /// The time that a client has to read the rest and to close, after an orderly end.
-pub(super) const LINGER: Duration = Duration::from_secs(30);
+pub(in crate::server) const LINGER: Duration = Duration::from_secs(30);
 /// The same for a client that has broken the protocol or a limit.
-pub(super) const FAULT_LINGER: Duration = Duration::from_secs(2);
+pub(in crate::server) const FAULT_LINGER: Duration = Duration::from_secs(2);
 /// A stopping server waits no longer than this for a client that sends nothing.
 const STOP_SILENCE: Duration = Duration::from_secs(2);
 /// The size of one read of discarded input.

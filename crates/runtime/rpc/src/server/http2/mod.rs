@@ -60,14 +60,17 @@ use tokio::{
 pub(crate) use self::body::Http2Body;
 use self::{
     buffer::BUFFER_BYTES,
-    closing::{FAULT_LINGER, LINGER},
     frame::Reason,
     keepalive::KeepAlive,
     receive::Turn,
     send::OUTPUT_BYTES_MAX,
     session::{Session, Stage},
 };
-pub(super) use self::{closing::Closing, frame::ConnectionError, request::RequestHead};
+pub(super) use self::{
+    closing::{Closing, FAULT_LINGER, LINGER},
+    frame::ConnectionError,
+    request::RequestHead,
+};
 use super::{protocol_detect::PREFACE, router::Dispatcher, stopped};
 use crate::admission::{Charge, yield_to_io};
 

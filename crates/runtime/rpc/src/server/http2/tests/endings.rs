@@ -88,6 +88,29 @@ async fn drain_waits_until_a_slow_client_has_its_response() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refused_http1_request_is_read_on_for_a_limited_time() {
+    // The pieces that the client sends, one a second, and the seconds until the socket is dropped.
+    for (pieces, seconds) in [(5, 4 + 2), (100, 30)] {
+        let (served, mut pipe) = Served::start(TransportLimits::default(), 1000);
+        pipe.write_all(b"POST /early HTTP/1.1\r\ncontent-length: 9000000\r\n\r\n").await.unwrap();
+        let (began, mut answer) = (Instant::now(), Vec::new());
+        pipe.read_to_end(&mut answer).await.unwrap();
+        assert!(answer.ends_with(b"no"), "{}", answer.escape_ascii());
+        let client = async {
+            for _ in 0..pieces {
+                if pipe.write_all(&[0; 20_000]).await.is_err() {
+                    break;
+                }
+                pass(SECOND).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! { () = client => {}, ended = served.task => ended.unwrap() }
+        assert_eq!(began.elapsed().as_secs(), seconds);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn goaway_of_a_client_cuts_no_stream_until_the_server_stops() {
     let said = [open_stream(1), frame(GOAWAY, 0, 0, &[0; 8])].concat();
     let (served, mut pipe, mut heard) = after(&said).await;
