@@ -150,6 +150,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn server_in_the_clear_is_told_from_one_that_closes() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join("localhost:1");
+        let listener = UnixListener::bind(&path).unwrap();
+        let client = tls(home.path(), "client", "server");
+        let target = Target::parse(&format!("unixs:{}", path.display()), Some(&client)).unwrap();
+        for said in ["HTTP/1.0 400 Bad Request\r\n\r\n", ""] {
+            let serve = async {
+                let mut stream = listener.accept().await.unwrap().0;
+                stream.write_all(said.as_bytes()).await.unwrap();
+                stream.shutdown().await.unwrap();
+                stream
+            };
+            let (_stream, connected) = tokio::join!(serve, target.connect());
+            assert_eq!(crate::is_not_tls(&connected.unwrap_err()), !said.is_empty());
+        }
+    }
+
+    #[tokio::test]
     async fn connection_without_a_reply_counts_as_closed() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("socket");

@@ -108,3 +108,8 @@ impl Drop for Reporter {
 pub(crate) fn tls_error(error: &io::Error) -> Option<rustls::Error> {
     error.get_ref()?.downcast_ref().cloned()
 }
+
+/// Whether a handshake has failed because the server does not speak TLS at all.
+pub fn is_not_tls(error: &io::Error) -> bool {
+    matches!(tls_error(error), Some(rustls::Error::InvalidMessage(_)))
+}

@@ -23,7 +23,7 @@ use std::pin::Pin;
 
 pub use codec::Encoded;
 pub use connector::Connector;
-pub use greeting::{FirstReply, Greeting};
+pub use greeting::{FirstReply, Greeting, is_not_tls};
 pub use stream::Stream;
 pub use target::{EndpointError, Target};
 

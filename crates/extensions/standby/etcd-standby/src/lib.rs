@@ -17,6 +17,7 @@ mod config;
 mod duties;
 mod etcd;
 mod follower;
+mod listeners;
 mod quorate;
 mod rehearsal;
 mod service;

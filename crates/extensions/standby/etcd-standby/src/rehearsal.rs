@@ -8,7 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use quorate_dial::grpc::{CallError, decode, frame};
+use quorate_dial::{
+    grpc::{CallError, decode, frame},
+    is_not_tls,
+};
 use quorate_etcd_api::serve::ListenAddress;
 use quorate_etcd_client::Unary;
 use quorate_etcd_kv::standby::{ClientTerms, StandbyRecord};
@@ -17,7 +20,7 @@ use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tasks::Runtime;
 use tokio::net::TcpSocket;
 
-use crate::{GrpcDialer, SourceConfig, SourceDialer, StandbyConfig};
+use crate::{GrpcDialer, SourceConfig, SourceDialer, StandbyConfig, listeners};
 
 /// The time that the holder of an address gets to name its cluster.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,7 +69,13 @@ impl Rehearsal {
     /// has left them.
     pub(crate) fn obstacles(&self) -> Vec<String> {
         let (mut taken, mut obstacles) = (self.taken.clone(), Vec::new());
+        let mut sockets = Vec::new();
         for address in &self.takeover {
+            // One socket serves an address that is named twice, also with and without TLS.
+            if sockets.contains(&socket_address(address)) {
+                continue;
+            }
+            sockets.push(socket_address(address));
             if let Some(other) = taken.iter().find(|other| overlap(address, other)) {
                 obstacles.push(format!("{address}: it overlaps the member's own {other}"));
             } else if let Err(error) = try_address(address) {
@@ -89,27 +98,27 @@ impl Rehearsal {
             .collect();
         let mut obstacles = Vec::new();
         for address in &self.takeover {
-            let Ok(mut socket) = socket_address(address) else { continue };
+            let Ok(socket) = socket_address(address) else { continue };
             if !try_address(address).is_ok_and(|it| it == Use::Held) {
                 continue;
             }
             let is_secure = matches!(address, ListenAddress::Tls(_));
-            // The source's certificate may lack this IP, or it may listen at another IP of the host.
-            let may_hide =
-                (is_secure || socket.ip().is_unspecified()) && ports.contains(&socket.port());
-            if socket.ip().is_unspecified() {
-                socket.set_ip(Ipv4Addr::LOCALHOST.into());
-            }
-            let url = format!("{}://{socket}", if is_secure { "https" } else { "http" });
-            let answer = runtime.timeout(HOLDER_TIMEOUT, self.cluster_at(&url)).await;
-            match answer.context("timed out").flatten() {
-                Ok(Some(id)) if id != record.source_id => {
-                    obstacles.push(format!("{address}: another cluster has it"));
+            for holder in holders(socket) {
+                let url = format!("{}://{holder}", if is_secure { "https" } else { "http" });
+                let answer = runtime.timeout(HOLDER_TIMEOUT, self.cluster_at(&url)).await;
+                // The source's certificate may lack this IP, so a failed handshake proves nothing.
+                let may_be_source = is_secure
+                    && ports.contains(&socket.port())
+                    && answer.as_ref().is_ok_and(|it| !it.as_ref().is_err_and(lacks_tls));
+                match answer.context("timed out").flatten() {
+                    Ok(Some(id)) if id != record.source_id => {
+                        obstacles.push(format!("{address}: another cluster has it, at {holder}"));
+                    }
+                    Err(error) if !may_be_source => obstacles.push(format!(
+                        "{address}: it is in use, and the source does not answer there ({holder}: {error:#})"
+                    )),
+                    Ok(_) | Err(_) => {}
                 }
-                Err(error) if !may_hide => obstacles.push(format!(
-                    "{address}: it is in use, and the source does not answer there ({error:#})"
-                )),
-                Ok(_) | Err(_) => {}
             }
         }
         obstacles
@@ -124,6 +133,25 @@ impl Rehearsal {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+fn lacks_tls(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(is_not_tls)
+}
+
+/// The places at which to ask who holds `socket`. A wildcard is held by each listener at its port,
+/// and one that stays would keep the member from all of the source's addresses.
+fn holders(socket: SocketAddr) -> Vec<SocketAddr> {
+    if !socket.ip().is_unspecified() {
+        return vec![socket];
+    }
+    let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, socket.port()));
+    // Beside a listener with an IPv6 address, `0.0.0.0` opens for IPv4 alone.
+    let is_in_the_way = |it: &SocketAddr| socket.is_ipv6() || it.is_ipv4();
+    let all = listeners::at_port(socket.port()).into_iter();
+    let all = all.map(|it| if it.ip().is_unspecified() { loopback } else { it });
+    let all: Vec<_> = all.filter(is_in_the_way).collect();
+    if all.is_empty() { vec![loopback] } else { all }
 }
 
 /// The state of an address that this process may bind.
@@ -143,8 +171,9 @@ fn socket_address(address: &ListenAddress) -> Result<SocketAddr, &Path> {
 fn overlap(one: &ListenAddress, other: &ListenAddress) -> bool {
     match (socket_address(one), socket_address(other)) {
         (Ok(one), Ok(other)) => {
+            // Either wildcard takes IPv4 and IPv6.
             let is_any = one.ip().is_unspecified() || other.ip().is_unspecified();
-            let shares_ip = one.ip() == other.ip() || is_any && one.is_ipv4() == other.is_ipv4();
+            let shares_ip = is_any || one.ip().to_canonical() == other.ip().to_canonical();
             shares_ip && one.port() == other.port()
         }
         (one, other) => one == other,
@@ -189,6 +218,7 @@ mod tests {
         Cluster(u64),
         WantsLogin,
         NoServer,
+        Mute,
     }
 
     impl SourceDialer for Holder {
@@ -211,6 +241,7 @@ mod tests {
                 Self::WantsLogin => {
                     Err(CallError::Status { code: Code::InvalidArgument, message: String::new() })
                 }
+                Self::Mute => return Box::pin(std::future::pending()),
                 Self::NoServer => Err(CallError::Incomplete("a response")),
             }))
         }
@@ -220,7 +251,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn held_address_must_be_the_sources() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let held = listener.local_addr().unwrap().port();
@@ -230,9 +261,11 @@ mod tests {
             ("http://127.0.0.1", held, held, Holder::Cluster(SOURCE_ID + 1), other_cluster),
             ("http://127.0.0.1", held, held, Holder::WantsLogin, None),
             ("http://127.0.0.1", held, held, Holder::NoServer, silent),
-            // The source may be behind a certificate without this IP, or at another IP.
+            ("http://0.0.0.0", held, held, Holder::Cluster(SOURCE_ID), None),
+            ("http://0.0.0.0", held, held, Holder::NoServer, silent),
+            ("https://127.0.0.1", held, held, Holder::Mute, silent),
+            // The source's certificate may lack this IP.
             ("https://127.0.0.1", held, held, Holder::NoServer, None),
-            ("http://0.0.0.0", held, held, Holder::NoServer, None),
             ("https://127.0.0.1", held, 1, Holder::NoServer, silent),
             // Port 0 is always free, so nothing is asked.
             ("http://127.0.0.1", 0, held, Holder::NoServer, None),
@@ -247,11 +280,22 @@ mod tests {
             let comparison = Some(Comparison { members, ..<_>::default() });
             let record = StandbyRecord { source_id: SOURCE_ID, comparison, ..<_>::default() };
             let found = rehearsal.foreign_holders(&Runtime::system(), &record).await;
-            assert_eq!(found.len(), obstacle.iter().len(), "{host} {holder:?}: {found:?}");
+            assert_eq!(found.is_empty(), obstacle.is_none(), "{host} {holder:?}: {found:?}");
             assert!(
                 found.iter().zip(obstacle).all(|(text, part)| text.contains(part)),
                 "{found:?}"
             );
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn wildcard_is_held_by_a_listener_at_any_ip() {
+        let stranger = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
+        let held = stranger.local_addr().unwrap();
+        for wildcard in ["0.0.0.0", "[::]"] {
+            let wildcard = format!("{wildcard}:{}", held.port()).parse().unwrap();
+            assert!(holders(wildcard).contains(&held), "{wildcard}");
         }
     }
 
@@ -273,7 +317,9 @@ mod tests {
             ("http://10.0.0.1:1", "http://10.0.0.1:2", false),
             ("http://10.0.0.1:1", "http://10.0.0.2:1", false),
             ("http://0.0.0.0:1", "http://10.0.0.2:1", true),
-            ("http://0.0.0.0:1", "http://[fd00::1]:1", false),
+            ("http://0.0.0.0:1", "http://[fd00::1]:1", true),
+            ("http://[::]:1", "http://10.0.0.1:1", true),
+            ("http://[::]:1", "http://10.0.0.1:2", false),
             ("unix://a", "unix://a", true),
             ("unix://a", "unix://b", false),
         ] {
@@ -292,7 +338,7 @@ mod tests {
         let source = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = source.local_addr().unwrap().port();
         let held = format!("http://127.0.0.1:{port}");
-        assert_eq!(obstacles(&[&held, "unix://socket"]), [""; 0]);
+        assert_eq!(obstacles(&[&held, &held.replace("http", "https"), "unix://socket"]), [""; 0]);
         assert!(obstacles(&[&held, &format!("http://0.0.0.0:{port}")])[0].contains("overlaps"));
         assert!(obstacles(&["https://127.0.0.1:2379"])[0].contains("overlaps"));
         // An address for documentation, which no host has.
