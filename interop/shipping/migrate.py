@@ -119,6 +119,11 @@ class Site(setup.Site):
         self.machines[host].sh(f"systemctl reset-failed && cat >/etc/systemd/system/{name}.service && "
                                f"systemctl daemon-reload && systemctl restart --no-block {name}", input="\n".join(unit))
 
+    def refuses_to_drop_a_setting(self) -> None:
+        added = "cp /etc/quorate/quorate.yaml /root; echo 'max-txn-ops: 999' >>/etc/quorate/quorate.yaml"
+        refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --finish 2>&1; cp /root/quorate.yaml /etc/quorate")
+        assert "lacks these settings of /etc/quorate/quorate.yaml: max-txn-ops." in refusal, refusal
+
     def hands_over(self) -> None:
         """Each host's script waits for the pod that its kubelet starts."""
         configuration = "/registry/configmaps/kube-system/kubeadm-config"
@@ -136,6 +141,8 @@ class Site(setup.Site):
                 if not handing_over.done():
                     self.start_pod(host, "etcd.yaml")
             handing_over.result()
+        other = "cp -a /root/db1 /root/other && sed -i s/db1/db2/ /root/other/*.yaml /root/other/to-kubeadm"
+        assert "has another name" in self.machines["db1"].sh(f"{other} && ! /root/other/install.sh --to-kubeadm 2>&1")
         assert self.ctl("member", "list").count(":2380,") == len(HOSTS)
         assert not any("member" in machine.sh("ls -A /var/lib/quorate").split() for machine in self.machines.values())
         assert self.machines["db1"].sh("cat /var/lib/quorate/saved.db") == "kept"
@@ -221,6 +228,7 @@ class Site(setup.Site):
         self.follow(self.certify)
         self.moves("moved from pods")
         with self.load():
+            self.refuses_to_drop_a_setting()
             self.follow(self.finish)
             self.assert_whole("finished pods")
             until(lambda: "outside-kubeadm" in self.ctl("doctor", check=False), "the finding")

@@ -56,7 +56,8 @@ pub(super) struct Slot<'a> {
 }
 
 impl<'a> Slot<'a> {
-    /// `None` for a unit, and for a pod that is not laid out as kubeadm's.
+    /// `None` for a unit, for a pod that is not laid out as kubeadm's, and for one that does not
+    /// run as root: the standby has written its data and its backups as root.
     pub(super) fn of(member: &'a Member) -> Option<Self> {
         let Supervisor::Pod { container, namespace, mounts, manifest } = &member.supervisor else {
             return None;
@@ -67,8 +68,11 @@ impl<'a> Slot<'a> {
         let is_in_place = |path: &str| pod::on_host(mounts, path).is_some_and(|it| it.0 == path);
         let (data, key) = (flag("--data-dir=")?, flag("--peer-key-file=")?);
         let recipients = Path::new(key).with_file_name("backup.pub").to_str()?.to_owned();
+        let user = |scope: &str| manifest.pointer(&format!("{scope}/securityContext/runAsUser"));
+        let user = user(&format!("/spec/containers/{at}")).or_else(|| user("/spec"));
         let is_kubeadms = (&**container, &**namespace) == ("etcd", "kube-system")
             && flag("--listen-peer-urls=").is_some()
+            && user.is_none_or(|user| user == 0)
             && flag("--config-file").is_none()
             && [data, &recipients].into_iter().all(is_in_place)
             && member.towards_etcd.values().all(|path| is_in_place(path));

@@ -234,11 +234,15 @@ fn only_a_pod_with_kubeadms_layout_is_handed_over() {
         plan(&[("etcd.yaml", pod)], Some("r/quorate:1.2.3")).unwrap().contains_key("etcd.yaml")
     };
     assert!(is_handed_over(&kubeadms_pod()));
+    let as_root = "    securityContext: {runAsUser: 0}\n    command:";
+    assert!(is_handed_over(&kubeadms_pod().replace("    command:", as_root)));
     for (kubeadms, other) in [
         ("namespace: kube-system", "namespace: default"),
         ("  - name: etcd", "  - name: store"),
         ("{path: /var/lib/etcd}", "{path: /srv/etcd}"),
         ("{path: /pki}", "{path: /srv/pki}"),
+        ("  containers:", "  securityContext: {runAsUser: 999}\n  containers:"),
+        ("    command:", "    securityContext: {runAsUser: 999}\n    command:"),
         ("--listen-peer-urls=", "--listen-peer-urls\n    - "),
     ] {
         assert!(!is_handed_over(&kubeadms_pod().replace(kubeadms, other)), "{other}");

@@ -186,7 +186,10 @@ enable-console: false
                 EtcdImage::beside(self.image).name()
             )
         } else {
-            "The pods are not laid out as kubeadm's, so Quorate stays in pods of its own.\n"
+            "The pods are not laid out as kubeadm's, or do not run as root. So Quorate stays in pods \
+             of its own, and kubeadm will neither renew their certificates nor add and remove \
+             members. To avoid that, give etcd's manifests kubeadm's own command, mounts and user, \
+             and plan again.\n"
                 .to_owned()
         };
         format!(

@@ -21,8 +21,6 @@ fail() {
 
 # A setting that was added on the host is not in the plan's manifest.
 check_settings() {
-    grep -qx "name: \"$name\"" /etc/quorate/quorate.yaml ||
-        fail "/etc/quorate/quorate.yaml has another name: copy this host's own directory"
     ! grep -q '^standby-of-etcd:' /etc/quorate/quorate.yaml || fail "the member is still a standby: run install.sh --finish first"
     lost=$(grep -v -e '^ *#' -e '^ *$' -e '^initial-cluster' /etc/quorate/quorate.yaml | grep -vxF -f finished.yaml | cut -d : -f 1 | xargs)
     [ -z "$lost" ] || fail "the plan lacks these settings of /etc/quorate/quorate.yaml: $lost. \
@@ -82,6 +80,9 @@ move_data() {
     sync "$data" $source
 }
 
+# Also when the step is repeated: it ends by changing the peer URL of the member of this name.
+grep -qsx "name: \"$name\"" /etc/quorate/quorate.yaml $retired/quorate.yaml ||
+    fail "this host's member has another name than $name: copy this host's own directory"
 if [ -e $manifests/quorate.json ]; then
     check_settings
     check_host
