@@ -176,12 +176,13 @@ class Moved(New):
         self.follow(self.certify_block)
         wait_for(lambda: self.follow(self.rehearse_block), "the dry run, which passes once the standby has caught up")
 
-    def doctor(self) -> str:
-        return self.follow("quorate ctl doctor", check=False)
+    def findings(self) -> set[str]:
+        """The doctor's codes. A busy machine causes some, and a critical one sets the status."""
+        return {finding["code"] for finding in json.loads(self.admin(". prod/ctl.env; quorate ctl doctor --write-out json || [ $? = 1 ]"))}
 
     def finishes(self) -> None:
         self.follow(self.finish_block)
-        wait_for(lambda: "outside-kubeadm" in self.doctor(), "the doctor's finding")
+        wait_for(lambda: "outside-kubeadm" in self.findings(), "the doctor's finding")
 
     def hands_over(self) -> None:
         planned = self.admin("cat prod/kubeadm.yaml") + "\n"
@@ -189,5 +190,5 @@ class Moved(New):
         self.follow(self.hand_over_block)
         for node in NODES:
             self.assert_in_slot(node)
-        report = self.doctor()
-        assert "Checked: certificates" in report and "outside-kubeadm" not in report, report
+        findings = self.findings()
+        assert not {"outside-kubeadm", "not-examined"} & findings, findings
