@@ -103,11 +103,14 @@ impl Rehearsal {
                 continue;
             }
             let is_secure = matches!(address, ListenAddress::Tls(_));
-            for holder in holders(socket) {
+            let holders = holders(socket);
+            for holder in &holders {
                 let url = format!("{}://{holder}", if is_secure { "https" } else { "http" });
                 let answer = runtime.timeout(HOLDER_TIMEOUT, self.cluster_at(&url)).await;
                 // The source's certificate may lack this IP, so a failed handshake proves nothing.
+                // But of several holders, one that cannot be identified may be a stranger.
                 let may_be_source = is_secure
+                    && holders.len() == 1
                     && ports.contains(&socket.port())
                     && answer.as_ref().is_ok_and(|it| !it.as_ref().is_err_and(lacks_tls));
                 match answer.context("timed out").flatten() {
@@ -150,7 +153,8 @@ fn holders(socket: SocketAddr) -> Vec<SocketAddr> {
     let is_in_the_way = |it: &SocketAddr| socket.is_ipv6() || it.is_ipv4();
     let all = listeners::at_port(socket.port()).into_iter();
     let all = all.map(|it| if it.ip().is_unspecified() { loopback } else { it });
-    let all: Vec<_> = all.filter(is_in_the_way).collect();
+    let mut all: Vec<_> = all.filter(is_in_the_way).collect();
+    all.dedup();
     if all.is_empty() { vec![loopback] } else { all }
 }
 
@@ -251,6 +255,19 @@ mod tests {
         }
     }
 
+    async fn obstacles_at(url: &str, source_port: u16, holder: Holder) -> Vec<String> {
+        let listen_takeover = vec![url.parse().unwrap()];
+        let rehearsal = Rehearsal {
+            dialer: Box::new(holder),
+            ..Rehearsal::new(&ServerConfig { listen_takeover, ..<_>::default() })
+        };
+        let client_urls = vec![format!("https://db1:{source_port}")];
+        let members = vec![MemberHash { client_urls, ..<_>::default() }];
+        let comparison = Some(Comparison { members, ..<_>::default() });
+        let record = StandbyRecord { source_id: SOURCE_ID, comparison, ..<_>::default() };
+        rehearsal.foreign_holders(&Runtime::system(), &record).await
+    }
+
     #[tokio::test(start_paused = true)]
     async fn held_address_must_be_the_sources() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -270,16 +287,7 @@ mod tests {
             // Port 0 is always free, so nothing is asked.
             ("http://127.0.0.1", 0, held, Holder::NoServer, None),
         ] {
-            let listen_takeover = vec![format!("{host}:{port}").parse().unwrap()];
-            let rehearsal = Rehearsal {
-                dialer: Box::new(holder),
-                ..Rehearsal::new(&ServerConfig { listen_takeover, ..<_>::default() })
-            };
-            let client_urls = vec![format!("https://db1:{source_port}")];
-            let members = vec![MemberHash { client_urls, ..<_>::default() }];
-            let comparison = Some(Comparison { members, ..<_>::default() });
-            let record = StandbyRecord { source_id: SOURCE_ID, comparison, ..<_>::default() };
-            let found = rehearsal.foreign_holders(&Runtime::system(), &record).await;
+            let found = obstacles_at(&format!("{host}:{port}"), source_port, holder).await;
             assert_eq!(found.is_empty(), obstacle.is_none(), "{host} {holder:?}: {found:?}");
             assert!(
                 found.iter().zip(obstacle).all(|(text, part)| text.contains(part)),
@@ -289,14 +297,21 @@ mod tests {
     }
 
     #[cfg(target_os = "linux")]
-    #[test]
-    fn wildcard_is_held_by_a_listener_at_any_ip() {
-        let stranger = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
-        let held = stranger.local_addr().unwrap();
-        for wildcard in ["0.0.0.0", "[::]"] {
-            let wildcard = format!("{wildcard}:{}", held.port()).parse().unwrap();
-            assert!(holders(wildcard).contains(&held), "{wildcard}");
-        }
+    #[tokio::test]
+    async fn each_holder_of_a_wildcard_must_be_identified() {
+        // A port may be free at one IP and taken at the other.
+        let bind_both = |_| {
+            let source = std::net::TcpListener::bind("127.0.0.1:0").ok()?;
+            let port = source.local_addr().ok()?.port();
+            Some((port, source, std::net::TcpListener::bind(("127.0.0.2", port)).ok()?))
+        };
+        let (port, _source, _stranger) = (0..100).find_map(bind_both).unwrap();
+        let url = format!("https://0.0.0.0:{port}");
+        let found = obstacles_at(&url, port, Holder::NoServer).await;
+        assert!(found.iter().any(|it| it.contains("127.0.0.2")), "{found:?}");
+        assert_eq!(obstacles_at(&url, port, Holder::Cluster(SOURCE_ID)).await, [""; 0]);
+        let holders = holders(format!("[::]:{port}").parse().unwrap());
+        assert!(holders.contains(&([127, 0, 0, 2], port).into()));
     }
 
     #[test]
