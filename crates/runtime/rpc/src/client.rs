@@ -1,7 +1,11 @@
 //! A client's connection, as services see it.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+};
 
+use tokio::sync::watch;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::{
@@ -62,6 +66,16 @@ pub struct ClientConnection {
     pub transport: Arc<ClientTransport>,
     /// `None`: all its work stays on its thread.
     pub(crate) lending: Option<Lending>,
+    /// The signal that stops its port, if it has one.
+    pub(crate) stop: OnceLock<watch::Receiver<bool>>,
+}
+
+impl ClientConnection {
+    /// Whether its port is stopping. A call that is dropped then was not given up by its client,
+    /// which may repeat it at another member.
+    pub fn is_stopping(&self) -> bool {
+        self.stop.get().is_some_and(|stop| *stop.borrow())
+    }
 }
 
 /// The calls that other threads run end after the socket is closed, and may turn out slow. So a

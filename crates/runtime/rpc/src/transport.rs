@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -142,7 +142,8 @@ impl ClientTransport {
         let id = self.next_client.fetch_add(1, Relaxed);
         let (account, transport) = (self.memory.open(id), Arc::clone(self));
         let activity = Arc::new(ClientActivity::new(id, &info));
-        Arc::new(ClientConnection { id, info, account, activity, transport, lending })
+        let stop = OnceLock::new();
+        Arc::new(ClientConnection { id, info, account, activity, transport, lending, stop })
     }
 
     /// The bytes that all connections hold.

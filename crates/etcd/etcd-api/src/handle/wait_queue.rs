@@ -285,7 +285,7 @@ impl Drop for Joining<'_> {
 
 /// Deletes a waiter's key on drop unless it is kept: the client may have left, and the others
 /// should not wait for its lease to expire. A call that has taken the key over meanwhile has
-/// rewritten it, and keeps it.
+/// rewritten it, and keeps it. So does a call that a stop cuts: its client is still waiting.
 struct Leaving {
     front: Arc<Front>,
     key: Bytes,
@@ -307,7 +307,7 @@ impl Drop for Leaving {
     fn drop(&mut self) {
         // Without a runtime, the key stays until its lease expires.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        if self.written > 0 {
+        if self.written > 0 && !self.front.connection.is_stopping() {
             let (front, key) = (Arc::clone(&self.front), self.key.clone());
             let unchanged = Compare {
                 target: CompareTarget::Mod.into(),

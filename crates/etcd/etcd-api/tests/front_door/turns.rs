@@ -78,6 +78,25 @@ async fn a_lock_has_one_holder_at_a_time_each_with_a_greater_token() {
 }
 
 #[tokio::test]
+async fn waiter_keeps_its_place_when_its_member_stops() {
+    let home = Home::open();
+    let mut leases = LeaseClient::new(home.channel().await);
+    for id in 1..=2 {
+        leases.lease_grant(LeaseGrantRequest { ttl: 100, id }).await.unwrap();
+    }
+    let mut client = LockClient::new(home.channel().await);
+    client.lock(lock_with(1)).await.unwrap();
+    let waiter = tokio::spawn(async move { client.lock(lock_with(2)).await });
+    until(&mut KvClient::new(home.channel().await), 2).await;
+
+    let Home { server, running, .. } = home;
+    tokio::task::spawn_blocking(|| running.stop()).await.unwrap();
+    waiter.await.unwrap().unwrap_err();
+    let home = Home::over(server, <_>::default());
+    assert_eq!(places(&mut KvClient::new(home.channel().await)).await, 2);
+}
+
+#[tokio::test]
 async fn whoever_is_elected_is_seen_until_it_resigns() {
     let home = Home::open();
     let mut client = ElectionClient::new(home.channel().await);

@@ -81,7 +81,7 @@ impl Server {
         match timeout(header_wait, protocol_detect::read(&mut stream)).await {
             Ok(Ok((Protocol::Unknown, _))) => tracing::debug!("a connection does not speak HTTP"),
             Ok(Ok((Protocol::Http1, first))) => {
-                let connection = self.connect(info);
+                let connection = self.connect(info, &stop);
                 let dispatcher = self.router.connect(&connection);
                 let io = CountedIo::new(stream, first, metrics);
                 let (io, mut input) = hangup::watched(io);
@@ -118,8 +118,11 @@ impl Server {
         metrics.connections.add(-1);
     }
 
-    fn connect(&self, info: ClientInfo) -> Arc<ClientConnection> {
-        self.transport.connect_listed(info, self.lender.as_ref().map(Lender::for_connection))
+    fn connect(&self, info: ClientInfo, stop: &watch::Receiver<bool>) -> Arc<ClientConnection> {
+        let lending = self.lender.as_ref().map(Lender::for_connection);
+        let connection = self.transport.connect_listed(info, lending);
+        connection.stop.get_or_init(|| stop.clone());
+        connection
     }
 
     /// Returns the socket, if it remains to be closed.
@@ -129,7 +132,7 @@ impl Server {
         info: ClientInfo,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<Closing<T>> {
-        let connection = self.connect(info);
+        let connection = self.connect(info, stop);
         let dispatcher = self.router.connect(&connection);
         let (ended, closing) =
             http2::serve(io, &dispatcher, stop, self.drain, evicted(&connection)).await;
