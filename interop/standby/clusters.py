@@ -93,7 +93,8 @@ class Clusters:
         """The JSON gateway's answer to root; one with `code` is an error."""
         answer = self.post(member, path, body, self.tokens.get(member, ""))
         # With a TLS port too, etcd may take a call without a token for one of its own certificate's user.
-        if any(text in answer.get("message", "") for text in ("auth token", "user name is empty", "revision of auth store", "permission denied")):
+        refusals = ("auth token", "user name is empty", "user name not found", "revision of auth store", "permission denied")
+        if any(text in answer.get("message", "") for text in refusals):
             self.tokens[member] = self.post(member, "auth/authenticate", {"name": "root", "password": "secret"}, "").get("token", "")
             return self.post(member, path, body, self.tokens[member])
         return answer
