@@ -119,10 +119,10 @@ class Site(setup.Site):
         self.machines[host].sh(f"systemctl reset-failed && cat >/etc/systemd/system/{name}.service && "
                                f"systemctl daemon-reload && systemctl restart --no-block {name}", input="\n".join(unit))
 
-    def refuses_to_drop_a_setting(self) -> None:
-        added = "cp /etc/quorate/quorate.yaml /root; echo 'max-txn-ops: 999' >>/etc/quorate/quorate.yaml"
+    def refuses_to_guess_an_address(self) -> None:
+        added = """cp /etc/quorate/quorate.yaml /root; sed -i 's|^listen-takeover-urls: "|&https://127.0.0.2:2379,|' /etc/quorate/quorate.yaml"""
         refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --finish 2>&1; cp /root/quorate.yaml /etc/quorate")
-        assert "lacks these settings of /etc/quorate/quorate.yaml: max-txn-ops." in refusal, refusal
+        assert "in finished.yaml here: listen-takeover-urls" in refusal, refusal
 
     def hands_over(self) -> None:
         """Each host's script waits for the pod that its kubelet starts."""
@@ -132,7 +132,7 @@ class Site(setup.Site):
         self.ctl("put", configuration, f"kind: ClusterConfiguration\n{(self.home / 'prod/kubeadm.yaml').read_text()}")
         added = "cp /etc/quorate/quorate.yaml /root; echo 'metrics: extensive' >>/etc/quorate/quorate.yaml"
         refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --to-kubeadm 2>&1; cp /root/quorate.yaml /etc/quorate")
-        assert "lacks these settings of /etc/quorate/quorate.yaml: metrics" in refusal, refusal
+        assert "differ from the plan: metrics" in refusal, refusal
         self.machines["db1"].sh("echo kept >/var/lib/quorate/saved.db")
         with ThreadPoolExecutor() as pool:
             handing_over = pool.submit(self.follow, self.hand_over)
@@ -141,7 +141,7 @@ class Site(setup.Site):
                 if not handing_over.done():
                     self.start_pod(host, "etcd.yaml")
             handing_over.result()
-        other = "cp -a /root/db1 /root/other && sed -i s/db1/db2/ /root/other/*.yaml /root/other/to-kubeadm"
+        other = "cp -a /root/db1 /root/other && sed -i s/db1/db2/ /root/other/settings /root/other/to-kubeadm"
         assert "has another name" in self.machines["db1"].sh(f"{other} && ! /root/other/install.sh --to-kubeadm 2>&1")
         assert self.ctl("member", "list").count(":2380,") == len(HOSTS)
         assert not any("member" in machine.sh("ls -A /var/lib/quorate").split() for machine in self.machines.values())
@@ -228,7 +228,7 @@ class Site(setup.Site):
         self.follow(self.certify)
         self.moves("moved from pods")
         with self.load():
-            self.refuses_to_drop_a_setting()
+            self.refuses_to_guess_an_address()
             self.follow(self.finish)
             self.assert_whole("finished pods")
             until(lambda: "outside-kubeadm" in self.ctl("doctor", check=False), "the finding")

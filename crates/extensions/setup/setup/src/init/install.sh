@@ -36,14 +36,10 @@ value() {
     sed -n "s/^$1: *//p" "$2" | tr -d "\"'\r"
 }
 
-# Another host's directory would change that host's member, or give this one its addresses.
 check_host() {
-    installed=/etc/quorate/quorate.yaml
-    [ -e $installed ] || installed=/etc/quorate/before-kubeadm/quorate.yaml
-    [ -e $installed ] || fail "this host has no /etc/quorate/quorate.yaml: run install.sh without a flag first"
     for key in name initial-cluster-token; do
-        [ "$(value "$key" quorate.yaml)" = "$(value "$key" $installed)" ] ||
-            fail "$installed has another $key: copy this host's own directory"
+        [ "$(value "$key" quorate.yaml)" = "$(value "$key" /etc/quorate/quorate.yaml)" ] ||
+            fail "/etc/quorate/quorate.yaml has another $key: copy this host's own directory"
     done
 }
 
@@ -65,20 +61,21 @@ finish() {
     ./member restart
 }
 
-# The copy in /etc/quorate is the operator's to change, until it takes the configuration's place.
+# Keeps all that the operator has changed. Where that takes a decision, the operator writes the result.
 install_finished() {
     next=/etc/quorate/finished.yaml
     if [ ! -e $next ]; then
-        install -m 644 finished.yaml $next.new
-        sync $next.new
-        mv $next.new $next
+        cp -p /etc/quorate/quorate.yaml $next.draft
+        ./settings finish /etc/quorate/quorate.yaml >$next.draft
+        open="$(./settings changed-addresses /etc/quorate/quorate.yaml) $(./settings changed finished.yaml)"
+        [ "$open" = " " ] || fail "these settings were changed in /etc/quorate/quorate.yaml or in finished.yaml here: ${open# }
+Give them their final values in $next.draft, which must keep etcd's client URLs, rename it to $next, and repeat"
+        next=$next.draft
     fi
-    lost=$(grep -v -e '^ *#' -e '^ *$' -e '^initial-cluster' -e '^standby-' -e '^listen-takeover-urls:' /etc/quorate/quorate.yaml |
-        grep -vxF -f quorate.yaml -f $next | cut -d : -f 1 | tr '\n' ' ')
-    [ -z "$lost" ] || fail "the plan lacks these settings of /etc/quorate/quorate.yaml: ${lost% }. Copy their lines into $next, and repeat"
     check_configuration $next
+    sync $next
     mv -b $next /etc/quorate/quorate.yaml
-    sync /etc/quorate/quorate.yaml /etc/quorate
+    sync /etc/quorate
 }
 
 if [ -e /etc/quorate/before-kubeadm/quorate.json ] && [ "$*" != --to-kubeadm ]; then
@@ -99,7 +96,6 @@ case "$*" in
     ;;
 --to-kubeadm)
     [ -e to-kubeadm ] || fail "--to-kubeadm is for a move from kubeadm's static pods"
-    check_host
     exec ./to-kubeadm
     ;;
 *) echo "usage: install.sh [--join | --renew | --finish | --to-kubeadm]" >&2 && exit 2 ;;

@@ -70,7 +70,8 @@ impl<'a> Slot<'a> {
         let recipients = Path::new(key).with_file_name("backup.pub").to_str()?.to_owned();
         let user = |scope: &str| manifest.pointer(&format!("{scope}/securityContext/runAsUser"));
         let user = user(&format!("/spec/containers/{at}")).or_else(|| user("/spec"));
-        let is_kubeadms = (&**container, &**namespace) == ("etcd", "kube-system")
+        let is_kubeadms = !prepares_data(manifest, at, data)
+            && (&**container, &**namespace) == ("etcd", "kube-system")
             && flag("--listen-peer-urls=").is_some()
             && user.is_none_or(|user| user == 0)
             && flag("--config-file").is_none()
@@ -165,6 +166,15 @@ etcd:
             arguments = self.arguments(backups).map(argument).concat(),
         )
     }
+}
+
+/// Whether an init container mounts the volume of `data`. It would expect etcd's files there, and
+/// its failure would keep the member from starting.
+fn prepares_data(pod: &Value, etcd: usize, data: &str) -> bool {
+    let mounts = pod::list(pod, &format!("/spec/containers/{etcd}/volumeMounts"));
+    let volume = mounts.iter().find(|it| it["mountPath"] == data).map(|it| &it["name"]);
+    let containers = pod::list(pod, "/spec/initContainers").iter();
+    containers.flat_map(|it| pod::list(it, "/volumeMounts")).any(|it| Some(&it["name"]) == volume)
 }
 
 #[cfg(test)]

@@ -234,6 +234,8 @@ fn only_a_pod_with_kubeadms_layout_is_handed_over() {
         plan(&[("etcd.yaml", pod)], Some("r/quorate:1.2.3")).unwrap().contains_key("etcd.yaml")
     };
     assert!(is_handed_over(&kubeadms_pod()));
+    let beside = "  initContainers: [{volumeMounts: [{name: certs}]}]\n  containers:";
+    assert!(is_handed_over(&kubeadms_pod().replace("  containers:", beside)));
     let as_root = "    securityContext: {runAsUser: 0}\n    command:";
     assert!(is_handed_over(&kubeadms_pod().replace("    command:", as_root)));
     for (kubeadms, other) in [
@@ -241,6 +243,7 @@ fn only_a_pod_with_kubeadms_layout_is_handed_over() {
         ("  - name: etcd", "  - name: store"),
         ("{path: /var/lib/etcd}", "{path: /srv/etcd}"),
         ("{path: /pki}", "{path: /srv/pki}"),
+        ("  containers:", "  initContainers: [{volumeMounts: [{name: data}]}]\n  containers:"),
         ("  containers:", "  securityContext: {runAsUser: 999}\n  containers:"),
         ("    command:", "    securityContext: {runAsUser: 999}\n    command:"),
         ("--listen-peer-urls=", "--listen-peer-urls\n    - "),
@@ -273,6 +276,49 @@ fn file_of_rke2_needs_no_initial_url() {
     assert_has(&files["quorate.yaml"], &[r#"initial-cluster: "s1=http://10.0.0.1:2480""#]);
     for unclear in ["http://0.0.0.0:2381", "http://10.0.0.1:2380,http://10.1.0.1:2380"] {
         assert!(file(unclear).unwrap_err().contains("in the copy"), "{unclear}");
+    }
+}
+
+/// Runs the plan's script `settings` on a configuration.
+fn settings(files: &SortedMap<&str, String>, command: &str, configuration: &str) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, configuration).unwrap();
+    let mut shell = Command::new("sh");
+    let ended = shell.args(["-c", &files["settings"], "settings", command]).arg(file.path());
+    let ended = ended.output().unwrap();
+    assert!(ended.status.success(), "{ended:?}");
+    String::from_utf8(ended.stdout).unwrap().trim_end().to_owned()
+}
+
+#[test]
+fn finish_keeps_what_the_operator_has_changed() {
+    let files = of_debian(DEBIAN, VARIABLES).unwrap();
+    let planned = &files["quorate.yaml"];
+    let lists = "cors:\n  - a.example\nhost-whitelist:\n- a.example\n- b.example";
+    for (installed, changed) in [
+        (planned.clone(), ""),
+        (planned.replace('\n', "\r\n"), ""),
+        (format!("{planned}standby-other:\n  - item\n"), ""),
+        (format!("{planned}{lists}"), "cors host-whitelist"),
+        (planned.replace("\"256\"", "999"), "max-txn-ops"),
+        (planned.replace("\nenable-console", "\n#enable-console"), "enable-console"),
+    ] {
+        assert_eq!(settings(&files, "changed-addresses", &installed), "");
+        let finished = settings(&files, "finish", &installed);
+        assert_eq!(settings(&files, "changed", &finished), changed, "{finished}");
+        assert_has(&finished, &["initial-cluster-state: existing"]);
+        assert_eq!(finished.matches("initial-cluster-state").count(), 1);
+        assert_eq!(finished.contains(lists), installed.contains(lists));
+    }
+}
+
+#[test]
+fn changed_address_is_left_to_the_operator() {
+    let files = of_debian(DEBIAN, VARIABLES).unwrap();
+    for key in ["listen-client-urls", "listen-takeover-urls", "advertise-client-urls"] {
+        let line = format!("\n{key}: \"");
+        let installed = files["quorate.yaml"].replace(&line, &format!("{line}https://other:1,"));
+        assert_eq!(settings(&files, "changed-addresses", &installed), key);
     }
 }
 

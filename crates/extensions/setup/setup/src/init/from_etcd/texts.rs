@@ -27,9 +27,13 @@ impl Move<'_> {
         &self,
     ) -> impl Iterator<Item = (&str, Vec<(&'static str, String)>)> {
         self.members.iter().map(|(member, urls)| {
+            let standby = self.configuration(member, &self.as_standby(member, urls));
+            let finished = self.configuration(member, &as_finished(member, urls));
+            let planned = assignments(&[("as_standby", &standby), ("as_finished", &finished)]);
             let mut files = vec![
-                ("quorate.yaml", self.configuration(member, &self.as_standby(member, urls))),
-                ("finished.yaml", self.configuration(member, &as_finished(member, urls))),
+                ("quorate.yaml", standby),
+                ("finished.yaml", finished),
+                ("settings", script(include_str!("settings.sh"), &planned)),
                 ("install.sh", INSTALL.to_owned()),
                 ("member", member_script(member, urls)),
             ];
@@ -189,7 +193,7 @@ enable-console: false
             "The pods are not laid out as kubeadm's, or do not run as root. So Quorate stays in pods \
              of its own, and kubeadm will neither renew their certificates nor add and remove \
              members. To avoid that, give etcd's manifests kubeadm's own command, mounts and user, \
-             and plan again.\n"
+             keep init containers off the data, and plan again.\n"
                 .to_owned()
         };
         format!(

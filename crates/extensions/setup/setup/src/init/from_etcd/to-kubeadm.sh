@@ -19,12 +19,14 @@ fail() {
     exit 1
 }
 
-# A setting that was added on the host is not in the plan's manifest.
+# A setting that was changed after the planning is not in the plan's manifest.
 check_settings() {
     ! grep -q '^standby-of-etcd:' /etc/quorate/quorate.yaml || fail "the member is still a standby: run install.sh --finish first"
-    lost=$(grep -v -e '^ *#' -e '^ *$' -e '^initial-cluster' /etc/quorate/quorate.yaml | grep -vxF -f finished.yaml | cut -d : -f 1 | xargs)
-    [ -z "$lost" ] || fail "the plan lacks these settings of /etc/quorate/quorate.yaml: $lost. \
-Add them to etcd.yaml here and to kubeadm's extraArgs, copy that file over finished.yaml here, and repeat"
+    changed=$(./settings changed /etc/quorate/quorate.yaml)
+    [ -z "$changed" ] || cmp -s /etc/quorate/quorate.yaml /etc/quorate/carried-over.yaml ||
+        fail "these settings of /etc/quorate/quorate.yaml differ from the plan: $changed
+Change them likewise in etcd.yaml here and in kubeadm's extraArgs, confirm that by \
+cp /etc/quorate/quorate.yaml /etc/quorate/carried-over.yaml, and repeat"
     variables=$(grep -o '"[A-Z][A-Z0-9_]*_[A-Z0-9_]*"' $manifests/quorate.json | grep -vx '"ETCD_DATA_DIR"' || true)
     for variable in $variables; do
         grep -qF "$variable" etcd.yaml ||
@@ -81,8 +83,14 @@ move_data() {
 }
 
 # Also when the step is repeated: it ends by changing the peer URL of the member of this name.
-grep -qsx "name: \"$name\"" /etc/quorate/quorate.yaml $retired/quorate.yaml ||
-    fail "this host's member has another name than $name: copy this host's own directory"
+installed=/etc/quorate/quorate.yaml
+[ -e $installed ] || installed=$retired/quorate.yaml
+[ -e $installed ] || fail "this host has no member of a move from etcd"
+for key in $(./settings changed $installed); do
+    case $key in
+    name | initial-advertise-peer-urls) fail "$installed has another $key: copy this host's own directory" ;;
+    esac
+done
 if [ -e $manifests/quorate.json ]; then
     check_settings
     check_host
