@@ -98,12 +98,12 @@ async fn refused_http1_request_is_read_on_for_a_limited_time() {
         assert!(answer.ends_with(b"no"), "{}", answer.escape_ascii());
         let client = async {
             for _ in 0..pieces {
-                if pipe.write_all(&[0; 20_000]).await.is_err() {
+                if pipe.write_all(&[0; 10_000]).await.is_err() {
                     break;
                 }
                 pass(SECOND).await;
             }
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! { () = client => {}, ended = served.task => ended.unwrap() }
         assert_eq!(began.elapsed().as_secs(), seconds);
