@@ -122,7 +122,9 @@ class Site(setup.Site):
     def refuses_to_guess_an_address(self) -> None:
         added = """cp /etc/quorate/quorate.yaml /root; sed -i 's|^listen-takeover-urls: "|&https://127.0.0.2:2379,|' /etc/quorate/quorate.yaml"""
         refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --finish 2>&1; cp /root/quorate.yaml /etc/quorate")
-        assert "in finished.yaml here: listen-takeover-urls" in refusal, refusal
+        assert "which the finish replaces: listen-takeover-urls" in refusal, refusal
+        edited = "cp -a /root/db1 /root/edited && echo 'max-txn-ops: 999' >>/root/edited/finished.yaml"
+        assert "only a preview" in self.machines["db1"].sh(f"{edited} && ! /root/edited/install.sh --finish 2>&1")
 
     def hands_over(self) -> None:
         """Each host's script waits for the pod that its kubelet starts."""
@@ -132,7 +134,7 @@ class Site(setup.Site):
         self.ctl("put", configuration, f"kind: ClusterConfiguration\n{(self.home / 'prod/kubeadm.yaml').read_text()}")
         added = "cp /etc/quorate/quorate.yaml /root; echo 'metrics: extensive' >>/etc/quorate/quorate.yaml"
         refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --to-kubeadm 2>&1; cp /root/quorate.yaml /etc/quorate")
-        assert "differ from the plan: metrics" in refusal, refusal
+        assert 'set the flag "--metrics=extensive"' in refusal, refusal
         self.machines["db1"].sh("echo kept >/var/lib/quorate/saved.db")
         with ThreadPoolExecutor() as pool:
             handing_over = pool.submit(self.follow, self.hand_over)

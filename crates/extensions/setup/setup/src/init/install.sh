@@ -52,7 +52,7 @@ install_pod() {
 }
 
 finish() {
-    [ -e finished.yaml ] || fail "--finish is for a move from etcd"
+    [ -e settings ] || fail "--finish is for a move from etcd"
     check_host
     ./etcd is-stopped ||
         fail "the hook has not stopped this host's etcd: take over first, or run /etc/quorate/etcd stop"
@@ -61,23 +61,26 @@ finish() {
     ./member restart
 }
 
-# Keeps all that the operator has changed. Where that takes a decision, the operator writes the result.
+# Keeps all that the operator has changed, but for the addresses that the finish replaces.
 install_finished() {
-    next=/etc/quorate/finished.yaml
-    if [ ! -e $next ]; then
-        cp -p /etc/quorate/quorate.yaml $next.draft
-        ./settings finish /etc/quorate/quorate.yaml >$next.draft
-        open="$(./settings changed-addresses /etc/quorate/quorate.yaml) $(./settings changed finished.yaml)"
-        [ "$open" = " " ] || fail "these settings were changed in /etc/quorate/quorate.yaml or in finished.yaml here: ${open# }
-Give them their final values in $next.draft, which must keep etcd's client URLs, rename it to $next, and repeat"
-        next=$next.draft
-    fi
+    next=/etc/quorate/quorate.yaml.new
+    addresses=$(./settings changed-addresses /etc/quorate/quorate.yaml)
+    cp -p /etc/quorate/quorate.yaml $next
+    ./settings finish /etc/quorate/quorate.yaml >$next
     check_configuration $next
     sync $next
     mv -b $next /etc/quorate/quorate.yaml
     sync /etc/quorate
+    [ -z "$addresses" ] || fail "you had changed these addresses, which the finish replaces: $addresses
+/etc/quorate/quorate.yaml now has the planned ones, and quorate.yaml~ has yours. The member was not restarted.
+Make your change again in quorate.yaml, keep etcd's client URLs in it, and repeat"
 }
 
+if [ -e settings ] && [ -e finished.yaml ]; then
+    edited=$(./settings changed finished.yaml)
+    [ -z "$edited" ] || fail "finished.yaml is only a preview, so your changes to it would be ignored: $edited
+Make them in quorate.yaml here, and in /etc/quorate/quorate.yaml if this host has that. Then delete finished.yaml, and repeat"
+fi
 if [ -e /etc/quorate/before-kubeadm/quorate.json ] && [ "$*" != --to-kubeadm ]; then
     fail "kubeadm owns this host's member now: use its commands, or move /etc/quorate aside"
 fi
@@ -118,10 +121,15 @@ if [ -e etcd ] && { [ "$state" = new ] || ! ./etcd is-stopped; }; then
     install -m 755 etcd /etc/quorate/
 elif [ -e etcd ]; then
     echo "this host has no etcd, so the member joins as after the move, at etcd's addresses"
-    configuration=finished.yaml
+    addresses=$(./settings changed-addresses quorate.yaml)
+    [ -z "$addresses" ] ||
+        fail "the finish replaces $addresses: undo your change in quorate.yaml here, and make it in /etc/quorate/quorate.yaml afterwards"
+    configuration=/etc/quorate/quorate.yaml.new
+    ./settings finish quorate.yaml >$configuration
 fi
 install -b -m 644 backup.pub /etc/quorate/
 install -b -m 644 $configuration /etc/quorate/quorate.yaml
+rm -f /etc/quorate/quorate.yaml.new
 sed -i "s/^initial-cluster-state: .*/initial-cluster-state: $state/" /etc/quorate/quorate.yaml
 if [ -e quorate.json ]; then
     install -d -m 700 /var/lib/quorate

@@ -279,15 +279,43 @@ fn file_of_rke2_needs_no_initial_url() {
     }
 }
 
-/// Runs the plan's script `settings` on a configuration.
+/// Runs the plan's script `settings` on a configuration, and on the plan's manifest if it has one.
 fn settings(files: &SortedMap<&str, String>, command: &str, configuration: &str) -> String {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, configuration).unwrap();
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("file"), configuration).unwrap();
+    fs::write(home.path().join("pod"), files.get("etcd.yaml").map_or("", |it| it)).unwrap();
     let mut shell = Command::new("sh");
-    let ended = shell.args(["-c", &files["settings"], "settings", command]).arg(file.path());
-    let ended = ended.output().unwrap();
+    shell.args(["-c", &files["settings"], "settings", command, "file", "pod"]);
+    let ended = shell.current_dir(&home).output().unwrap();
     assert!(ended.status.success(), "{ended:?}");
     String::from_utf8(ended.stdout).unwrap().trim_end().to_owned()
+}
+
+#[test]
+fn hand_over_names_what_the_manifest_lacks() {
+    let mut files = plan(&[("etcd.yaml", &kubeadms_pod())], Some("r/quorate:1.2.3")).unwrap();
+    let planned = files["finished.yaml"].clone();
+    for (installed, lacking) in [
+        (planned.clone(), ""),
+        (format!("{planned}metrics: extensive # why\n"), r#"set the flag "--metrics=extensive""#),
+        (format!("{planned}cors:\n  - a\n  - 'b'\n"), r#"set the flag "--cors=a,b""#),
+        (format!("{planned}cors: [a, b]\n"), r#"set the flag "--cors=a,b""#),
+        (planned.replace("\narchive-to", "\n#archive-to"), "remove the flag --archive-to"),
+        (planned.replace('"', ""), ""),
+    ] {
+        assert_eq!(settings(&files, "lacking", &installed), lacking);
+    }
+    let manifest = files["etcd.yaml"].clone();
+    for (flag, path, lacking) in [
+        ("/pki/crl", "/pki/crl", ""),
+        ("/pki/crl2", "/pki/crl", r#"set the flag "--client-crl-file=/pki/crl""#),
+        ("/other/crl", "/other/crl", "mount /other/crl"),
+    ] {
+        let added = format!(r#""--client-crl-file={flag}", "--name="#);
+        files.insert("etcd.yaml", manifest.replace(r#""--name="#, &added));
+        let installed = format!("{planned}client-crl-file: {path}\n");
+        assert_eq!(settings(&files, "lacking", &installed), lacking);
+    }
 }
 
 #[test]
@@ -298,6 +326,7 @@ fn finish_keeps_what_the_operator_has_changed() {
     for (installed, changed) in [
         (planned.clone(), ""),
         (planned.replace('\n', "\r\n"), ""),
+        (format!("\u{feff}---\n{}...\n", planned.replace('"', "'")), ""),
         (format!("{planned}standby-other:\n  - item\n"), ""),
         (format!("{planned}{lists}"), "cors host-whitelist"),
         (planned.replace("\"256\"", "999"), "max-txn-ops"),
@@ -307,6 +336,7 @@ fn finish_keeps_what_the_operator_has_changed() {
         let finished = settings(&files, "finish", &installed);
         assert_eq!(settings(&files, "changed", &finished), changed, "{finished}");
         assert_has(&finished, &["initial-cluster-state: existing"]);
+        assert!(!finished.contains("\n..."), "it would end the document");
         assert_eq!(finished.matches("initial-cluster-state").count(), 1);
         assert_eq!(finished.contains(lists), installed.contains(lists));
     }

@@ -22,11 +22,15 @@ fail() {
 # A setting that was changed after the planning is not in the plan's manifest.
 check_settings() {
     ! grep -q '^standby-of-etcd:' /etc/quorate/quorate.yaml || fail "the member is still a standby: run install.sh --finish first"
-    changed=$(./settings changed /etc/quorate/quorate.yaml)
-    [ -z "$changed" ] || cmp -s /etc/quorate/quorate.yaml /etc/quorate/carried-over.yaml ||
-        fail "these settings of /etc/quorate/quorate.yaml differ from the plan: $changed
-Change them likewise in etcd.yaml here and in kubeadm's extraArgs, confirm that by \
-cp /etc/quorate/quorate.yaml /etc/quorate/carried-over.yaml, and repeat"
+    for key in $(./settings changed /etc/quorate/quorate.yaml); do
+        case $key in
+        data-dir | listen-peer-urls) fail "the hand-over needs the planned $key: undo your change in /etc/quorate/quorate.yaml" ;;
+        esac
+    done
+    lacking=$(./settings lacking /etc/quorate/quorate.yaml etcd.yaml)
+    [ -z "$lacking" ] || fail "/etc/quorate/quorate.yaml has changes that the new manifest lacks. In etcd.yaml here:
+$lacking
+Do likewise in kubeadm's extraArgs and patches, and repeat"
     variables=$(grep -o '"[A-Z][A-Z0-9_]*_[A-Z0-9_]*"' $manifests/quorate.json | grep -vx '"ETCD_DATA_DIR"' || true)
     for variable in $variables; do
         grep -qF "$variable" etcd.yaml ||
@@ -120,7 +124,7 @@ fi
 
 # The manifest listens at both peer ports, so the member is reached before and after the update.
 export MEMBER_CONTAINER=etcd
-./member await
+./member await || fail "its manifest is now $manifests/etcd.yaml: correct it there"
 id=$(./member ctl member list | awk -F ', ' -v name="$name" '$3 == name { print $1 }')
 ./member ctl member update "$id" --peer-urls "$peer_url"
 ./member await
