@@ -144,7 +144,7 @@ class Site(setup.Site):
                     self.start_pod(host, "etcd.yaml")
             handing_over.result()
         other = "cp -a /root/db1 /root/other && sed -i s/db1/db2/ /root/other/settings /root/other/to-kubeadm"
-        assert "has another name" in self.machines["db1"].sh(f"{other} && ! /root/other/install.sh --to-kubeadm 2>&1")
+        assert "copy this host's own directory" in self.machines["db1"].sh(f"{other} && ! /root/other/install.sh --to-kubeadm 2>&1")
         assert self.ctl("member", "list").count(":2380,") == len(HOSTS)
         assert not any("member" in machine.sh("ls -A /var/lib/quorate").split() for machine in self.machines.values())
         assert self.machines["db1"].sh("cat /var/lib/quorate/saved.db") == "kept"

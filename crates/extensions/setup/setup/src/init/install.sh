@@ -68,11 +68,12 @@ install_finished() {
     cp -p /etc/quorate/quorate.yaml $next
     ./settings finish /etc/quorate/quorate.yaml >$next
     check_configuration $next
+    # Said first, so that an interruption cannot hide it.
+    [ -z "$addresses" ] || echo "you had changed these addresses, which the finish replaces: $addresses" >&2
     sync $next
     mv -b $next /etc/quorate/quorate.yaml
     sync /etc/quorate
-    [ -z "$addresses" ] || fail "you had changed these addresses, which the finish replaces: $addresses
-/etc/quorate/quorate.yaml now has the planned ones, and quorate.yaml~ has yours. The member was not restarted.
+    [ -z "$addresses" ] || fail "/etc/quorate/quorate.yaml now has the planned ones, and quorate.yaml~ has yours. The member was not restarted.
 Make your change again in quorate.yaml, keep etcd's client URLs in it, and repeat"
 }
 
@@ -112,6 +113,12 @@ if [ -n "$(ls -A --ignore=lost+found /var/lib/quorate 2>/dev/null)" ]; then
 fi
 if [ -e /etc/quorate/has-served ] && [ "$state" = new ]; then
     fail "this host has been a member: give --join to replace that member, or move /etc/quorate aside"
+fi
+
+if [ "$state" = existing ] && [ -e settings ] && [ -e /etc/quorate/quorate.yaml ]; then
+    differing=$(./settings compare /etc/quorate/quorate.yaml quorate.yaml)
+    [ -z "$differing" ] || fail "/etc/quorate/quorate.yaml differs from quorate.yaml here, which would replace it: $differing
+Copy your changes into quorate.yaml here, or move that file aside, and repeat"
 fi
 
 install -d -m 755 /etc/quorate

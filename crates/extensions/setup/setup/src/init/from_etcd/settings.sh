@@ -14,7 +14,7 @@ by_setting() {
     LC_ALL=C awk -v addresses="^$addresses\$" -v of_stage="$of_stage" '
         NR == 1 { sub("^\357\273\277", "") }
         { sub(/\r$/, "") }
-        /^(---|\.\.\.)[ \t]*$/ { next }
+        /^(---|\.\.\.)[ \t]*(#.*)?$/ { next }
         { is_empty = /^[ \t]*(#|$)/; is_first = !is_empty && /^[^ \t-]/ }
         is_first { key = $0; sub(/[ \t]*:.*/, "", key); gsub(/["\047]/, "", key) }
         '"$1"
@@ -44,23 +44,37 @@ changed() {
     differences "$as_finished" "$1" 'key !~ /^initial-cluster/'
 }
 
-# Whether the manifest $2 has a mount at or above the path $1.
+# Whether the key $1 of the file $2 has one line, whose value `values` reads exactly.
+is_plain() {
+    form="^$1: +([A-Za-z0-9/][^\"'#\\\\ ]*|\"[^\"'#\\\\]*\"|'[^\"'#\\\\]*') *\$"
+    own=$(by_setting "!is_empty && key == \"$1\"" <"$2")
+    [ "$(printf '%s\n' "$own" | wc -l)" = 1 ] && printf '%s\n' "$own" | grep -qE "$form"
+}
+
+# Whether the manifest has a mount at or above the path $1.
 is_mounted() {
-    [ "$1" != / ] && { grep -F '"mountPath"' "$2" | grep -qF "\"$1\"" || is_mounted "$(dirname "$1")" "$2"; }
+    [ "$1" != / ] && { printf '%s\n' "$manifest" | grep -F '"mountPath"' | grep -qF "\"$1\"" || is_mounted "$(dirname "$1")"; }
 }
 
 # Prints what the manifest $2 needs, so that it has the changes of the configuration $1.
 lacking() {
+    manifest=$(sed -E 's/(^|[[:space:]])#.*//' "$2")
     for key in $(changed "$1"); do
         setting=$(values "key == \"$key\"" <"$1")
+        # The last mention counts, in any of etcd's spellings.
+        flag=$(printf '%s\n' "$manifest" | grep -oE "\"--?(experimental-)?$key(=[^\"]*)?\"" | tail -n 1)
+        variable=ETCD_$(echo "$key" | tr a-z- A-Z_)
+        ! printf '%s\n' "$manifest" | grep -qF "\"$variable\"" || echo "remove the variable $variable"
         if [ -z "$setting" ]; then
-            ! grep -qF "\"--$key=" "$2" || echo "remove the flag --$key"
-        elif [ "$(grep -oE "\"--$key=[^\"]*\"" "$2" | tail -n 1)" != "\"--$setting\"" ]; then
-            echo "set the flag \"--$setting\""
+            [ -z "$flag" ] || echo "remove the flag $flag"
+        elif ! is_plain "$key" "$1"; then
+            echo "first write $key in $1 as flags' names and values: each on one line, a list with commas, no comment"
+        else
+            [ "$flag" = "\"--$setting\"" ] || echo "set the flag \"--$setting\""
+            printf '%s\n' "${setting#*=}" | tr ',=' '[\n*]' | grep '^/' | while read -r path; do
+                is_mounted "$path" || echo "mount $path"
+            done
         fi
-        case ${setting#*=} in
-        /*) is_mounted "${setting#*=}" "$2" || echo "mount ${setting#*=}" ;;
-        esac
     done
 }
 
@@ -72,6 +86,7 @@ finish)
     ;;
 changed-addresses) differences "$as_standby" "$2" 'key ~ addresses' ;;
 changed) changed "$2" ;;
+compare) differences "$(cat "$3")" "$2" 'key !~ of_stage && key !~ /^initial-cluster/' ;;
 lacking) lacking "$2" "$3" ;;
-*) echo "usage: settings finish|changed-addresses|changed FILE, or lacking FILE MANIFEST" >&2 && exit 2 ;;
+*) echo "usage: settings finish|changed-addresses|changed FILE, compare FILE OTHER, or lacking FILE MANIFEST" >&2 && exit 2 ;;
 esac

@@ -297,19 +297,35 @@ fn hand_over_names_what_the_manifest_lacks() {
     let planned = files["finished.yaml"].clone();
     for (installed, lacking) in [
         (planned.clone(), ""),
-        (format!("{planned}metrics: extensive # why\n"), r#"set the flag "--metrics=extensive""#),
-        (format!("{planned}cors:\n  - a\n  - 'b'\n"), r#"set the flag "--cors=a,b""#),
-        (format!("{planned}cors: [a, b]\n"), r#"set the flag "--cors=a,b""#),
-        (planned.replace("\narchive-to", "\n#archive-to"), "remove the flag --archive-to"),
+        (format!("{planned}metrics: extensive\n"), r#"set the flag "--metrics=extensive""#),
+        (format!("{planned}cors: \"a b,c\"\r\n"), r#"set the flag "--cors=a b,c""#),
+        (
+            planned.replace("\narchive-to", "\n#archive-to"),
+            r#"remove the flag "--archive-to=/mnt/b""#,
+        ),
         (planned.replace('"', ""), ""),
     ] {
         assert_eq!(settings(&files, "lacking", &installed), lacking);
     }
+    for unclear in ["a # it's why", "[a, b]", "\n  - a", "\n  inner: a", ">-\n  a", r#""a\tb""#] {
+        let lacking = settings(&files, "lacking", &format!("{planned}cors: {unclear}\n"));
+        assert!(lacking.starts_with("first write cors"), "{unclear}: {lacking}");
+    }
     let manifest = files["etcd.yaml"].clone();
+    let without = planned.replace("\nenable-console", "\n#");
+    for (spelling, lacking) in [
+        (r#""--enable-console","#, r#"remove the flag "--enable-console""#),
+        (r#""ETCD_ENABLE_CONSOLE","#, "remove the variable ETCD_ENABLE_CONSOLE"),
+        (r#"# "--enable-console=false""#, ""),
+    ] {
+        files.insert("etcd.yaml", manifest.replace(r#""--enable-console=false""#, spelling));
+        assert_eq!(settings(&files, "lacking", &without), lacking);
+    }
     for (flag, path, lacking) in [
         ("/pki/crl", "/pki/crl", ""),
         ("/pki/crl2", "/pki/crl", r#"set the flag "--client-crl-file=/pki/crl""#),
         ("/other/crl", "/other/crl", "mount /other/crl"),
+        ("a,key=/other/crl", "a,key=/other/crl", "mount /other/crl"),
     ] {
         let added = format!(r#""--client-crl-file={flag}", "--name="#);
         files.insert("etcd.yaml", manifest.replace(r#""--name="#, &added));
@@ -326,7 +342,7 @@ fn finish_keeps_what_the_operator_has_changed() {
     for (installed, changed) in [
         (planned.clone(), ""),
         (planned.replace('\n', "\r\n"), ""),
-        (format!("\u{feff}---\n{}...\n", planned.replace('"', "'")), ""),
+        (format!("\u{feff}---\n{}... # end\n", planned.replace('"', "'")), ""),
         (format!("{planned}standby-other:\n  - item\n"), ""),
         (format!("{planned}{lists}"), "cors host-whitelist"),
         (planned.replace("\"256\"", "999"), "max-txn-ops"),
@@ -334,6 +350,8 @@ fn finish_keeps_what_the_operator_has_changed() {
     ] {
         assert_eq!(settings(&files, "changed-addresses", &installed), "");
         let finished = settings(&files, "finish", &installed);
+        let beside_plan = [("settings", files["settings"].clone()), ("etcd.yaml", planned.clone())];
+        assert_eq!(settings(&beside_plan.into(), "compare", &finished), changed);
         assert_eq!(settings(&files, "changed", &finished), changed, "{finished}");
         assert_has(&finished, &["initial-cluster-state: existing"]);
         assert!(!finished.contains("\n..."), "it would end the document");

@@ -19,6 +19,13 @@ fail() {
     exit 1
 }
 
+check_manifest() {
+    lacking=$(./settings lacking $installed etcd.yaml)
+    [ -z "$lacking" ] || fail "$installed has changes that the new manifest lacks. In etcd.yaml here:
+$lacking
+Do likewise in kubeadm's extraArgs and patches, and repeat"
+}
+
 # A setting that was changed after the planning is not in the plan's manifest.
 check_settings() {
     ! grep -q '^standby-of-etcd:' /etc/quorate/quorate.yaml || fail "the member is still a standby: run install.sh --finish first"
@@ -27,10 +34,7 @@ check_settings() {
         data-dir | listen-peer-urls) fail "the hand-over needs the planned $key: undo your change in /etc/quorate/quorate.yaml" ;;
         esac
     done
-    lacking=$(./settings lacking /etc/quorate/quorate.yaml etcd.yaml)
-    [ -z "$lacking" ] || fail "/etc/quorate/quorate.yaml has changes that the new manifest lacks. In etcd.yaml here:
-$lacking
-Do likewise in kubeadm's extraArgs and patches, and repeat"
+    check_manifest
     variables=$(grep -o '"[A-Z][A-Z0-9_]*_[A-Z0-9_]*"' $manifests/quorate.json | grep -vx '"ETCD_DATA_DIR"' || true)
     for variable in $variables; do
         grep -qF "$variable" etcd.yaml ||
@@ -113,6 +117,9 @@ done
 ./member stop
 [ -e "$data/member/quorate" ] || move_data
 if [ ! -e $manifests/etcd.yaml ]; then
+    # Again, since this directory may have been copied anew after an interruption.
+    installed=$retired/quorate.yaml
+    check_manifest
     install -m 644 /etc/quorate/backup.pub "$recipients"
     [ ! -e etcd-quorate+strategic.json ] || install -D -m 644 -t /etc/kubernetes/patches etcd-quorate+strategic.json
     # The kubelet skips names that begin with a dot.
