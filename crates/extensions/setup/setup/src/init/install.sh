@@ -28,6 +28,8 @@ check_configuration() {
         runuser -u quorate -- /usr/bin/quorate check-config "$1"
     elif [ -x /usr/bin/quorate ]; then
         /usr/bin/quorate check-config "$1"
+    elif [ "${2:-}" = in-pod ]; then
+        ./member check-config "$1"
     fi
 }
 
@@ -57,7 +59,11 @@ finish() {
     ./etcd is-stopped ||
         fail "the hook has not stopped this host's etcd: take over first, or run /etc/quorate/etcd stop"
     ./member may-stop
-    if grep -q -e '^standby-' -e '^listen-takeover-urls:' /etc/quorate/quorate.yaml; then install_finished; fi
+    if grep -q -e '^standby-' -e '^listen-takeover-urls:' /etc/quorate/quorate.yaml; then
+        install_finished
+    else
+        check_configuration /etc/quorate/quorate.yaml in-pod
+    fi
     ./member restart
 }
 
@@ -67,7 +73,7 @@ install_finished() {
     addresses=$(./settings changed-addresses /etc/quorate/quorate.yaml)
     cp -p /etc/quorate/quorate.yaml $next
     ./settings finish /etc/quorate/quorate.yaml >$next
-    check_configuration $next
+    check_configuration $next in-pod
     # Said first, so that an interruption cannot hide it.
     [ -z "$addresses" ] || echo "you had changed these addresses, which the finish replaces: $addresses" >&2
     sync $next
@@ -115,10 +121,13 @@ if [ -e /etc/quorate/has-served ] && [ "$state" = new ]; then
     fail "this host has been a member: give --join to replace that member, or move /etc/quorate aside"
 fi
 
-if [ "$state" = existing ] && [ -e settings ] && [ -e /etc/quorate/quorate.yaml ]; then
+# The package's example has no token, and may be replaced.
+if [ -e settings ] && grep -qs '^initial-cluster-token:' /etc/quorate/quorate.yaml; then
     differing=$(./settings compare /etc/quorate/quorate.yaml quorate.yaml)
     [ -z "$differing" ] || fail "/etc/quorate/quorate.yaml differs from quorate.yaml here, which would replace it: $differing
 Copy your changes into quorate.yaml here, or move that file aside, and repeat"
+    [ ! -e /etc/quorate/backup.pub ] || cmp -s backup.pub /etc/quorate/backup.pub ||
+        fail "/etc/quorate/backup.pub differs from backup.pub here: copy the key that the cluster uses over the other, and repeat"
 fi
 
 install -d -m 755 /etc/quorate

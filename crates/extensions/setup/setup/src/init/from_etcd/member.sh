@@ -98,6 +98,11 @@ restart)
     if [ -n "$container" ]; then stop; else systemctl restart quorate; fi
     await
     ;;
+# A host with pods need not have the program. A member that does not run has nothing to lose.
+check-config)
+    instance=$(running | head -n 1)
+    [ -z "$instance" ] || crictl exec "$instance" quorate check-config "$2"
+    ;;
 ctl) shift && ctl "$url" "$@" ;;
-*) echo "usage: member may-stop|running|stop|await|restart|ctl ARGUMENT..." >&2 && exit 2 ;;
+*) echo "usage: member may-stop|running|stop|await|restart|check-config FILE|ctl ARGUMENT..." >&2 && exit 2 ;;
 esac

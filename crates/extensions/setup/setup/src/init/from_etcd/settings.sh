@@ -48,7 +48,9 @@ changed() {
 is_plain() {
     form="^$1: +([A-Za-z0-9/][^\"'#\\\\ ]*|\"[^\"'#\\\\]*\"|'[^\"'#\\\\]*') *\$"
     own=$(by_setting "!is_empty && key == \"$1\"" <"$2")
-    [ "$(printf '%s\n' "$own" | wc -l)" = 1 ] && printf '%s\n' "$own" | grep -qE "$form"
+    [ "$(printf '%s\n' "$own" | wc -l)" = 1 ] && printf '%s\n' "$own" | grep -qE "$form" &&
+        # YAML reads these as switches, and a flag does not.
+        ! printf '%s\n' "$own" | grep -qiE ': +(yes|no|on|off|y|n) *$'
 }
 
 # Whether the manifest has a mount at or above the path $1.
@@ -66,9 +68,9 @@ lacking() {
         variable=ETCD_$(echo "$key" | tr a-z- A-Z_)
         ! printf '%s\n' "$manifest" | grep -qF "\"$variable\"" || echo "remove the variable $variable"
         if [ -z "$setting" ]; then
-            [ -z "$flag" ] || echo "remove the flag $flag"
+            [ -z "$flag" ] || echo "remove the flag $flag, with its value"
         elif ! is_plain "$key" "$1"; then
-            echo "first write $key in $1 as flags' names and values: each on one line, a list with commas, no comment"
+            echo "nothing yet: first write $key in $1 as NAME: \"VALUE\", with a flag's name, true or false for a switch, commas in a list, and no comment"
         else
             [ "$flag" = "\"--$setting\"" ] || echo "set the flag \"--$setting\""
             printf '%s\n' "${setting#*=}" | tr ',=' '[\n*]' | grep '^/' | while read -r path; do
@@ -86,7 +88,13 @@ finish)
     ;;
 changed-addresses) differences "$as_standby" "$2" 'key ~ addresses' ;;
 changed) changed "$2" ;;
-compare) differences "$(cat "$3")" "$2" 'key !~ of_stage && key !~ /^initial-cluster/' ;;
+compare)
+    other=$(cat "$3")
+    keys='key !~ of_stage && key !~ /^initial-cluster/'
+    # Addresses that the finish has written are no change of the operator's.
+    [ -z "$(differences "$as_finished" "$2" 'key ~ addresses')" ] || keys="(key ~ addresses || $keys)"
+    differences "$other" "$2" "$keys"
+    ;;
 lacking) lacking "$2" "$3" ;;
 *) echo "usage: settings finish|changed-addresses|changed FILE, compare FILE OTHER, or lacking FILE MANIFEST" >&2 && exit 2 ;;
 esac

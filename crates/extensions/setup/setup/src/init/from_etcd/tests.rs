@@ -301,20 +301,22 @@ fn hand_over_names_what_the_manifest_lacks() {
         (format!("{planned}cors: \"a b,c\"\r\n"), r#"set the flag "--cors=a b,c""#),
         (
             planned.replace("\narchive-to", "\n#archive-to"),
-            r#"remove the flag "--archive-to=/mnt/b""#,
+            r#"remove the flag "--archive-to=/mnt/b", with its value"#,
         ),
         (planned.replace('"', ""), ""),
     ] {
         assert_eq!(settings(&files, "lacking", &installed), lacking);
     }
-    for unclear in ["a # it's why", "[a, b]", "\n  - a", "\n  inner: a", ">-\n  a", r#""a\tb""#] {
+    for unclear in
+        ["no", "a # it's why", "[a, b]", "\n  - a", "\n  inner: a", ">-\n  a", r#""a\tb""#]
+    {
         let lacking = settings(&files, "lacking", &format!("{planned}cors: {unclear}\n"));
-        assert!(lacking.starts_with("first write cors"), "{unclear}: {lacking}");
+        assert!(lacking.contains("first write cors"), "{unclear}: {lacking}");
     }
     let manifest = files["etcd.yaml"].clone();
     let without = planned.replace("\nenable-console", "\n#");
     for (spelling, lacking) in [
-        (r#""--enable-console","#, r#"remove the flag "--enable-console""#),
+        (r#""--enable-console","#, r#"remove the flag "--enable-console", with its value"#),
         (r#""ETCD_ENABLE_CONSOLE","#, "remove the variable ETCD_ENABLE_CONSOLE"),
         (r#"# "--enable-console=false""#, ""),
     ] {
@@ -367,6 +369,9 @@ fn changed_address_is_left_to_the_operator() {
         let line = format!("\n{key}: \"");
         let installed = files["quorate.yaml"].replace(&line, &format!("{line}https://other:1,"));
         assert_eq!(settings(&files, "changed-addresses", &installed), key);
+        let planned = files["quorate.yaml"].clone();
+        let beside_plan = [("settings", files["settings"].clone()), ("etcd.yaml", planned)];
+        assert_eq!(settings(&beside_plan.into(), "compare", &installed), key);
     }
 }
 

@@ -34,6 +34,7 @@ check_settings() {
         data-dir | listen-peer-urls) fail "the hand-over needs the planned $key: undo your change in /etc/quorate/quorate.yaml" ;;
         esac
     done
+    ./member check-config $installed
     check_manifest
     variables=$(grep -o '"[A-Z][A-Z0-9_]*_[A-Z0-9_]*"' $manifests/quorate.json | grep -vx '"ETCD_DATA_DIR"' || true)
     for variable in $variables; do
@@ -119,7 +120,7 @@ done
 if [ ! -e $manifests/etcd.yaml ]; then
     # Again, since this directory may have been copied anew after an interruption.
     installed=$retired/quorate.yaml
-    check_manifest
+    (check_manifest) || fail "The member is down until then"
     install -m 644 /etc/quorate/backup.pub "$recipients"
     [ ! -e etcd-quorate+strategic.json ] || install -D -m 644 -t /etc/kubernetes/patches etcd-quorate+strategic.json
     # The kubelet skips names that begin with a dot.
