@@ -143,7 +143,7 @@ class Site(setup.Site):
                 if not handing_over.done():
                     self.start_pod(host, "etcd.yaml")
             handing_over.result()
-        other = "cp -a /root/db1 /root/other && sed -i s/db1/db2/ /root/other/settings /root/other/to-kubeadm"
+        other = "cp -a /root/db1 /root/other && sed -i s/db1/db2/ /root/other/*.yaml /root/other/settings /root/other/to-kubeadm"
         assert "copy this host's own directory" in self.machines["db1"].sh(f"{other} && ! /root/other/install.sh --to-kubeadm 2>&1")
         assert self.ctl("member", "list").count(":2380,") == len(HOSTS)
         assert not any("member" in machine.sh("ls -A /var/lib/quorate").split() for machine in self.machines.values())
