@@ -4,6 +4,7 @@
 
 mod archive;
 mod checklist;
+mod container;
 mod flags;
 mod scheduled;
 mod settings;
@@ -60,6 +61,10 @@ impl DaemonExtension for Backups {
         schedule.given_flags = settings.given.iter().copied().collect();
         schedule.check_keys()?;
         schedule.check_counts()
+    }
+
+    fn prepare_process(&self, settings: &Settings) -> anyhow::Result<()> {
+        container::check(&settings.server)
     }
 
     fn register_metrics(&self, metrics: &Metrics) {
