@@ -39,8 +39,8 @@ Jobs, all by default:
   kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event;
                  deleted ConfigMaps return by `ctl undo`, and an open watch sees it
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
-  setup          with --clean-root: three hosts on IPv6 are set up from the package, one is replaced, certificates are renewed, all are restored
-  migrate        with --clean-root: three hosts move from etcd's units under writes, and go on as in setup; then from kubeadm's static pods
+  life           with --clean-root: hosts with systemd and sshd are set up, and then grown, shrunk, replaced, rotated, upgraded and restored, as --seed draws
+  migrate        with --clean-root: three hosts move from etcd's units under writes, and go on as after a set-up; then from kubeadm's static pods
   kubeadm        nodes with a real kubelet, under a writer: a new cluster and a move from etcd meet renewal, upgrade, reset, join, a power cut and a restore; the chart
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
@@ -102,7 +102,7 @@ import version_before
 from harness import jobs, profiles
 from harness.builds import BUILD, build, locked
 from harness.processes import member_flags, spawn, until
-from shipping import chart, clean_root, migrate, monitoring, packages, setup, traces, undo
+from shipping import chart, clean_root, life, migrate, monitoring, packages, traces, undo
 from shipping.programs import passes
 
 HERE = Path(__file__).resolve().parent
@@ -399,9 +399,14 @@ def job_packages(options):
             yield "packages/image", passes(clean_root.check_image, options.binary, options.clean_root.resolve(), Path(home))
 
 
-def job_setup(options):
+def job_life(options):
+    def before():
+        wanted = [it for it in options.before or () if Path(it).is_file()] or [life.FIRST_RELEASE]
+        return next(version_before.binaries(wanted, 0, BUILD, TARGET))[1]
+
     if options.clean_root:
-        yield "setup", passes(setup.check, options.binary, options.clean_root.resolve())
+        seeds = range(options.seed, options.seed + options.life_seeds)
+        yield "life", passes(life.check, options.binary, options.clean_root.resolve(), before, seeds)
 
 
 def job_migrate(options):
@@ -507,7 +512,7 @@ def quake(line, seconds, tail=None):
     return done.returncode, done.stdout
 
 
-JOBS = {"clients": job_clients, "secured": job_secured, "post-quantum": job_post_quantum, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "setup": job_setup, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": tikv_clients.job_bench, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
+JOBS = {"clients": job_clients, "secured": job_secured, "post-quantum": job_post_quantum, "ctl": job_ctl, "differential": job_differential, "gateway": job_gateway, "console": job_console, "suite": job_suite, "members": job_members, "moving": job_moving, "packages": job_packages, "life": job_life, "chart": job_chart, "monitoring": job_monitoring, "damage": job_damage, "syscalls": job_syscalls, "crowds": job_crowds, "load": job_load, "tikv": tikv_clients.job_bench, "book": job_book, "upgrade": job_upgrade, "kill": job_kill, "quake": job_quake, "broken": job_broken}
 JOBS["bft"] = functools.partial(bft.job, etcdctl=etcdctl, breakable=build_quorate, clients=lambda: go_program("history", "go", "./history"), suites=suites)
 JOBS["sites"] = lambda options: sites.run(options.binary, etcdctl(), options.port + 160)
 JOBS |= {"tikv-rust": tikv_clients.job_rust, "tikv-go": tikv_clients.job_go, "tikv-python": tikv_clients.job_python, "tikv-java": tikv_clients.job_java,
@@ -538,7 +543,7 @@ TURNS = {
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "archive", "buckets"],
-    "shipping": ["packages", "setup", "chart", "monitoring", "console"],
+    "shipping": ["packages", "life", "chart", "monitoring", "console"],
     "fuzz": ["kubeadm"],
 }
 assert sorted(JOBS) == sorted(sum(TURNS.values(), EVERY_TURN)), "each job needs one turn"
@@ -559,6 +564,7 @@ def main():
     parser.add_argument("--sharded", type=Path, help="the library's example of that name; built when not given")
     parser.add_argument("--book-only", default="", metavar="REGEX", help="only the pages with such a path")
     parser.add_argument("--clean-root", type=Path, metavar="DIR", help="a minimal Debian for the packages job; mmdebstrap makes it if it is not there")
+    parser.add_argument("--life-seeds", type=int, default=1, help="how many lives the job life lives, from --seed on")
     parser.add_argument("--otelcol", type=Path, help="an OpenTelemetry Collector, through which the monitoring job sends its traces")
     parser.add_argument("--recovery", action="append", choices=recovery.PARTS, help="a part of the recovery job")
     parser.add_argument("--kill-seconds", type=int, default=120)

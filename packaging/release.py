@@ -117,11 +117,11 @@ def shared_libraries(program):
 
 def debian_package(root, version, maintainer, out):
     """`root` holds usr/ already."""
-    source, configuration = HERE / "debian", "etc/quorate/quorate.yaml"
+    source = HERE / "debian"
     write(root / "lib/systemd/system/quorate.service", (source / "quorate.service").read_bytes())
+    # No conffile: every member's differs from it, so each change of it would stop an upgrade with a question.
+    write(root / "usr/share/quorate/quorate.yaml", (source / "quorate.yaml").read_bytes())
     files = files_in(root)
-    write(root / configuration, (source / "quorate.yaml").read_bytes())
-    write(root / "DEBIAN/conffiles", f"/{configuration}\n")
     write(root / "DEBIAN/md5sums", checksums(files, root, "md5"))
     for script in ("postinst", "prerm", "postrm"):
         write(root / "DEBIAN" / script, (source / script).read_bytes(), 0o755)

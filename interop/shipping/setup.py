@@ -1,8 +1,7 @@
-"""docs/book/setup.md, as it stands, on three machines with systemd. Their network has only IPv6."""
+"""Machines with systemd on one network, and an operator who follows the book there."""
 import contextlib
 import itertools
 import os
-import re
 import subprocess
 import sys
 import tempfile
@@ -10,7 +9,6 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from book import blocks_of_job
 from harness.processes import until
 
 from .clean_root import Machine, bootstrap, descendant
@@ -18,6 +16,8 @@ from .packages import release
 from .programs import need, run, run_block, running
 
 HOSTS = ("db1", "db2", "db3")
+# The names that resolve.
+NAMES = tuple(f"db{number}" for number in range(1, 10))
 # Each host's first process is in the files of its name and its address, beside these.
 TOOLS = {
     "ssh": """host=${1#root@}; shift
@@ -36,6 +36,7 @@ class Site:
 
     # A host's number completes its address.
     network = "fd00::"
+    tools = TOOLS
     as_app: tuple[str, ...] = ("--cert", "prod/clients/app/tls.crt", "--key", "prod/clients/app/tls.key")
 
     def __init__(self, binary: Path, base: Path, home: Path) -> None:
@@ -52,10 +53,13 @@ class Site:
     def on_link(self, address: str) -> str:
         return f"{address}/64 nodad" if ":" in address else f"{address}/24"
 
+    def make_root(self, root: Path) -> None:
+        run("cp", "--archive", self.base, root)
+
     def boot(self, host: str) -> None:
         """A new machine, in place of any other of that name."""
         root = self.roots[host] = self.home / f"root{next(self.numbers)}"
-        run("cp", "--archive", self.base, root)
+        self.make_root(root)
         run("cp", self.home / "hosts", root / "etc/hosts")
         (root / "etc/hostname").write_text(f"{host}\n")
         self.power_on(host)
@@ -79,9 +83,12 @@ class Site:
         no_ipv4 = "address delete 127.0.0.1/8 dev lo\n" if ":" in self.network else ""
         run("nsenter", "--net", "--target", init, "ip", "-batch", "-",
             input=f"address add {self.on_link(self.address(host))} dev eth0\nlink set eth0 up\n{no_ipv4}")
-        until(lambda: machine.sh("systemctl is-active multi-user.target", check=False) == "active", "the boot's end")
+        self.await_boot(machine)
         for name in (host, self.address(host)):
             (self.home / "tools" / name).write_text(init)
+
+    def await_boot(self, machine: Machine) -> None:
+        until(lambda: machine.sh("systemctl is-active multi-user.target", check=False) == "active", "the boot's end")
 
     def follow(self, block: str) -> None:
         run_block(f"[ ! -e prod ] || . ./prod/ctl.env\n{block}", self.home)
@@ -125,17 +132,6 @@ class Site:
     def assert_closed(self) -> None:
         assert "permission denied" in self.ctl(*self.as_app, "get", "/other", check=False)
 
-    def assert_fit(self, block: str) -> None:
-        """The doctor may object only to the build that is tested."""
-        def is_fit() -> bool:
-            report = run("sh", "-c", f". ./prod/ctl.env\n{block}", cwd=self.home, check=False)
-            codes = set(re.findall(r"^(?:critical|warning): .*\[([a-z-]+)[],]", report, re.MULTILINE)) - {"debug-build"}
-            if codes:
-                print(f"the doctor reports {sorted(codes)}", flush=True)
-            return "Check by hand" in report and not codes
-
-        until(is_fit, "the doctor's consent")
-
     def served_certificates(self) -> set[str]:
         return {run("openssl", "x509", "-noout", "-serial", check=False,
                     input=run("openssl", "s_client", "-connect", f"{host}:2379", input="", check=False)) for host in HOSTS}
@@ -152,41 +148,19 @@ class Site:
         self.assert_whole("renewed")
 
     def walk(self) -> None:
-        write, start, wait, check, grant, replace, renew, restore, resume = blocks_of_job("setup.md", "setup")
-        for host in HOSTS:
-            self.boot(host)
-        for block in (write, start, wait, grant):
-            self.follow(block)
-        self.assert_fit(check)
-        with self.load():
-            self.await_writes()
-            self.assert_whole("set up")
-
-            self.power_off("db3")
-            self.await_writes()
-            self.boot("db3")
-            self.follow(replace)
-            self.assert_whole("replaced")
-
-            with self.renewal():
-                self.follow(renew)
-        self.assert_fit(check)
-        self.follow(restore)
-        self.follow(resume)
-        self.assert_whole("restored")
-        self.assert_fit(check)
+        raise NotImplementedError
 
 
 def story(site: Site) -> None:
     os.umask(0o022)
     home, address = site.home, site.on_link(f"{site.network}100")
     run("ip", "-batch", "-", input=f"link set lo up\nlink add site up type bridge\naddress add {address} dev site\n")
-    (home / "hosts").write_text("::1 localhost\n" + "".join(f"{site.address(host)} {host}\n" for host in HOSTS))
+    (home / "hosts").write_text("::1 localhost\n" + "".join(f"{site.address(host)} {host}\n" for host in NAMES))
     run("mount", "--bind", home / "hosts", "/etc/hosts")
     tools = home / "tools"
     for folder in (tools, home / "backups"):
         folder.mkdir()
-    for name, text in TOOLS.items():
+    for name, text in site.tools.items():
         (tools / name).write_text(f"#!/bin/sh\nset -eu\n{text}")
         (tools / name).chmod(0o755)
     (tools / "quorate").symlink_to(site.binary)
@@ -200,7 +174,7 @@ def story(site: Site) -> None:
             raise
 
 
-def check(binary: Path, base: Path, *more: Path, module: str = __name__) -> None:
+def check(binary: Path, base: Path, *more: Path, module: str) -> None:
     """Tells the story of `module` in a network of its own."""
     need("Debian's systemd-container and iproute2", "systemd-nspawn", "ip")
     bootstrap(base)
@@ -212,7 +186,3 @@ def check(binary: Path, base: Path, *more: Path, module: str = __name__) -> None
             package.rename(home / package.name)
         apart = ["unshare", "--net", "--mount", sys.executable, "-m", module]
         subprocess.run([*apart, binary, base, home, *more], cwd=Path(__file__).parents[1], check=True)
-
-
-if __name__ == "__main__":
-    story(Site(*map(Path, sys.argv[1:])))

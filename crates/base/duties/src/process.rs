@@ -57,7 +57,7 @@ impl ProcessHealth {
     pub fn of(registry: &SubsystemRegistry) -> Self {
         let mut process = Self {
             health: registry.examine(),
-            checklist: registry.checklist().cloned(),
+            checklist: registry.checklist(),
             backup_parts: registry.backup_parts(),
             settings: registry.settings(),
             ..Self::default()

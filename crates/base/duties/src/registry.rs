@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use crate::{
@@ -17,8 +17,10 @@ use crate::{
 #[derive(Default)]
 pub struct SubsystemRegistry {
     subsystems: Mutex<Vec<Arc<dyn Subsystem>>>,
-    checklist: OnceLock<HealthReport>,
+    checklist: Mutex<Vec<ChecklistPart>>,
 }
+
+type ChecklistPart = Arc<dyn Fn(&mut HealthReport) + Send + Sync>;
 
 impl SubsystemRegistry {
     /// Adds a subsystem, in place of an earlier one of the same name.
@@ -45,15 +47,20 @@ impl SubsystemRegistry {
         report
     }
 
-    /// Records what the process's configuration lacks for production. The first call counts.
-    pub fn set_checklist(&self, checklist: HealthReport) {
-        self.checklist.get_or_init(|| checklist);
+    /// Adds a part to the checklist for production. It runs at each examination, and must not block.
+    pub fn add_to_checklist(&self, part: impl Fn(&mut HealthReport) + Send + Sync + 'static) {
+        self.checklist.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::new(part));
     }
 
-    /// What the configuration lacks for production, if it was examined. It is no part of the
-    /// health, since a trial may lack all of it.
-    pub fn checklist(&self) -> Option<&HealthReport> {
-        self.checklist.get()
+    /// What the process lacks for production, if it has a checklist. It is no part of the health,
+    /// since a trial may lack all of it.
+    pub fn checklist(&self) -> Option<HealthReport> {
+        let parts = self.checklist.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut report = HealthReport::default();
+        for part in &parts {
+            part(&mut report);
+        }
+        (!parts.is_empty()).then_some(report)
     }
 
     /// Refuses the loss of `member` if any subsystem needs it.

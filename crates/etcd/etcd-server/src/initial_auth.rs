@@ -1,8 +1,9 @@
-//! `--initial-auth`: turns authentication on in a cluster that has never had it.
+//! `--initial-auth`: turns authentication on before a cluster serves its first client.
 //!
 //! A member adds the user `root`, without a password, and enables authentication, on the server's
-//! own authority. Any member may take the next step. A cluster whose users were changed otherwise,
-//! or in which authentication was disabled, is left alone.
+//! own authority. Any member may take the next step. A restored cluster is a new one, whatever users
+//! its backup had. One that has served is left alone once its users were changed otherwise, or
+//! authentication was disabled.
 
 use quorate_etcd_kv::auth::{AuthChange, AuthStore, ROOT};
 use quorate_etcd_proto::{
@@ -10,11 +11,16 @@ use quorate_etcd_proto::{
     etcdserverpb::AuthUserGrantRoleRequest,
 };
 
-use crate::shared::Shared;
+use crate::{members, shared::Shared};
 
 /// The change that must be applied before this member serves. It must have caught up.
 pub(crate) fn due(shared: &Shared) -> Option<AuthChange> {
-    is_asked(shared).then(|| next_change(shared.state.reader.load().auth())).flatten()
+    if !is_asked(shared) {
+        return None;
+    }
+    // A member publishes its client URLs only once no change is due.
+    let has_served = members::list(shared).iter().any(|member| !member.client_ur_ls.is_empty());
+    next_change(shared.state.reader.load().auth(), has_served)
 }
 
 /// Warns if a member that has no change due will serve without authentication.
@@ -33,20 +39,18 @@ fn is_asked(shared: &Shared) -> bool {
 }
 
 /// The revision counts every change of users and roles, and `auth disable`, from 1.
-fn next_change(auth: &AuthStore) -> Option<AuthChange> {
-    let roles = auth.user(ROOT).map(|root| root.roles.as_slice());
-    match (auth.revision(), roles) {
-        _ if auth.is_enabled() => None,
-        (1, None) => Some(AuthChange::UserAdd(User {
-            name: ROOT.into(),
-            options: Some(UserAddOptions { no_password: true }),
-            ..User::default()
-        })),
-        (2, Some([])) => Some(AuthChange::UserGrantRole(AuthUserGrantRoleRequest {
-            user: ROOT.into(),
-            role: ROOT.into(),
-        })),
-        (3, Some([role])) if role == ROOT => Some(AuthChange::Enable(true)),
-        _ => None,
-    }
+fn next_change(auth: &AuthStore, has_served: bool) -> Option<AuthChange> {
+    let (untouched_revision, change) = match auth.user(ROOT) {
+        None => {
+            let options = Some(UserAddOptions { no_password: true });
+            (1, AuthChange::UserAdd(User { name: ROOT.into(), options, ..User::default() }))
+        }
+        Some(root) if root.roles.iter().any(|role| role == ROOT) => (3, AuthChange::Enable(true)),
+        Some(_) => {
+            let grant = AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() };
+            (2, AuthChange::UserGrantRole(grant))
+        }
+    };
+    let is_due = !auth.is_enabled() && (!has_served || auth.revision() == untouched_revision);
+    is_due.then_some(change)
 }

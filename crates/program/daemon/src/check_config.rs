@@ -6,9 +6,9 @@ use anyhow::Context;
 use clap::Parser;
 use quorate_cli_common::{CliError, output};
 
-use crate::{flags, server, tls::TlsPlan};
+use crate::{extension::extensions, flags, server, tls::TlsPlan};
 
-/// Check a server's configuration file and the keys that it names, without starting
+/// Check a server's configuration file, its keys and its backups' target, without starting
 #[derive(Debug, Parser)]
 #[command(name = "quorate check-config")]
 struct Arguments {
@@ -21,7 +21,7 @@ pub fn grammar() -> clap::Command {
     <Arguments as clap::CommandFactory>::command()
 }
 
-/// Reads the file as a server would. It opens no socket and writes nothing, so the server may run.
+/// Reads the file as a server would. It binds no port and leaves no file, so the server may run.
 pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let program = OsString::from("quorate check-config");
     let Arguments { file } = match Arguments::try_parse_from([program].into_iter().chain(arguments))
@@ -46,5 +46,6 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     check(&settings.tls.peer).context("set up TLS between members")?;
     server::check_data_dir(&settings.server.data_dir)?;
     settings.log.check_files()?;
+    extensions().iter().try_for_each(|extension| extension.try_settings(&settings))?;
     Ok(output::line(format_args!("{} is valid", file.display()))?)
 }

@@ -63,6 +63,11 @@ pub trait DaemonExtension: Extension {
     /// alerts find the same ones on every member.
     fn register_metrics(&self, _: &Metrics) {}
 
+    /// Tries the files and services that its flags name, for `check-config`.
+    fn try_settings(&self, _: &Settings) -> Result<(), CliError> {
+        Ok(())
+    }
+
     /// Adds to the checklist for production.
     fn check_setup(&self, _: &ServerConfig, _is_member: bool, _: &mut HealthReport) {}
 

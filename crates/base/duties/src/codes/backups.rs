@@ -2,11 +2,14 @@
 
 codes! {
     BACKUP_FAILED = "backup-failed",
-        "The last scheduled backup failed.",
+        "The last scheduled backup failed, or an earlier copy cannot be read back.",
         "Remove the cause that the finding names; the next backup is tried automatically.";
     BACKUP_OVERDUE = "backup-overdue",
         "No scheduled backup has succeeded for more than twice `--backup-interval`.",
         "Take one now with `quorate backup save DIR`. Then check the disk of `--backup-dir`, and the member's log.";
+    BACKUP_KEY_CHANGED = "backup-key-changed",
+        "The file of `--backup-encrypt-to` has changed since the member read it. Backups are still encrypted to the former keys.",
+        "Restart the members one at a time, or put the former file back. Keep the former private key for the earlier backups.";
     ARCHIVE_FAILING = "archive-failing",
         "The leader cannot write to `--archive-to`, so the newest changes cannot be restored. They wait in `--feed-buffer-bytes`; once that is full, the archive gets a gap.",
         "Remove the cause that the finding names; archiving resumes automatically.";

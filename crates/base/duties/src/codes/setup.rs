@@ -51,6 +51,6 @@ codes! {
         "Schedule backups or a continuous backup, and try a restore.";
 
     BACKUPS_EXPOSED = "backups-exposed",
-        "Backups are not encrypted, or are on the disk of the data.",
+        "Backups are not encrypted, are on the disk of the data, or are kept for less than an hour.",
         "Encrypt them to a key of `quorate backup keygen`, and write them to another disk.";
 }

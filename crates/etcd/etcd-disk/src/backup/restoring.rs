@@ -14,7 +14,7 @@ use quorate_etcd_kv::{
     Applied, COMMAND_VERSION, FEATURE_LEVEL_FIRST, HashKv, Store, transfer::Loader,
 };
 use quorate_host::{Bootstrap, Identity};
-use quorate_raft::{EntryId, Index, Term};
+use quorate_raft::{EntryId, Index, TERM_JUMP_MAX, Term};
 use quorate_vfs::Vfs;
 
 use crate::backup::{
@@ -24,6 +24,12 @@ use crate::backup::{
     meter::fingerprint,
 };
 
+/// The term rises by one for so many skipped revisions, so that a later restore outruns an earlier one.
+const REVISIONS_PER_TERM: u64 = 100_000;
+/// The rise exceeds the elections that a restore may have undone. It stays small, since a member
+/// that joins later follows its leader's term only in steps of [`TERM_JUMP_MAX`].
+const TERM_RISE_MIN: u64 = 10_000;
+
 /// The member that a restored directory becomes.
 #[derive(Clone, Debug)]
 pub struct NewMember {
@@ -32,7 +38,8 @@ pub struct NewMember {
     /// The term that it continues from if it is alone, and so keeps the cluster's id: some clients
     /// distrust a term that decreases.
     pub term: u64,
-    /// The number of revisions to skip, with all history before them compacted; 0 keeps both.
+    /// The number of revisions to skip, with all history before them compacted; 0 keeps both. Otherwise
+    /// the term rises too.
     pub bump_revisions: u64,
     /// The feature level at which its cluster begins.
     pub feature_level: u8,
@@ -70,6 +77,10 @@ pub fn restore<E: Into<Cause>>(
     let NewMember { mut identity, term, bump_revisions, feature_level } = member;
     let (bootstrap, engine) = Bootstrap::begin(vfs, data_dir)?;
     let loaded = load(engine).map_err(|error| Error::Load(error.into()))?;
+    // Clients such as Patroni refuse a lower term. Only the member's own term rises, and not that of
+    // its first entry, so the hosts need not agree on it.
+    let rise = (bump_revisions / REVISIONS_PER_TERM).clamp(TERM_RISE_MIN, TERM_JUMP_MAX);
+    let raised_term = if bump_revisions == 0 { 0 } else { loaded.applied().term + rise };
     let mut loader = Loader::open(loaded.into_engine())?;
     if let Some(revisions) = NonZeroU64::new(bump_revisions) {
         loader.bump(revisions).during(|| format!("bump the revision by {revisions}"))?;
@@ -93,6 +104,7 @@ pub fn restore<E: Into<Cause>>(
     }
     let hash = hash_kv(&store, 0, meter)?;
     drop(store);
-    bootstrap.finish(&identity, EntryId { term: Term(first.term), index: Index(first.index) })?;
+    let last = EntryId { term: Term(first.term), index: Index(first.index) };
+    bootstrap.in_term(Term(raised_term)).finish(&identity, last)?;
     Ok(Restored { identity, hash })
 }

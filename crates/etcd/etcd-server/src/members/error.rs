@@ -33,19 +33,6 @@ pub enum JoinError {
     /// The member with these peer URLs is configured twice.
     #[error("--initial-cluster names the member at {} twice", .0.join(","))]
     NamedTwice(Vec<String>),
-    /// The configuration and the cluster differ in their number of members.
-    #[error(
-        "--initial-cluster names {named} members, and the cluster has {known}: {}",
-        urls.join(",")
-    )]
-    CountDiffers {
-        /// The number in the configuration.
-        named: usize,
-        /// The number in the cluster.
-        known: usize,
-        /// The peer URLs of the cluster's members.
-        urls: Vec<String>,
-    },
     /// The configuration lacks this member's name.
     #[error("--initial-cluster does not name {0:?}")]
     NotNamed(String),

@@ -87,10 +87,11 @@ pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
 }
 
 /// The identity of a new member: the one that was added with its peer URLs, according to the most
-/// recent of the lists in `told`.
+/// recent of the lists in `told`. The configuration's other members only say whom to ask, so a file
+/// from before a change of members still serves.
 ///
 /// # Errors
-/// It was not added, or the configuration does not match the members.
+/// It was not added, or has run before.
 pub fn join(config: &ServerConfig, told: &[Vec<u8>]) -> Result<Identity, JoinError> {
     join_by(config, told, |one, other| one == other)
 }
@@ -115,19 +116,23 @@ pub fn join_by(
         named.map(|(name, urls)| (name.as_str(), &urls[..])).chain(nameless).collect();
     let (mut taken, mut own) = (BTreeSet::new(), None);
     for (name, urls) in &told {
-        let member = find(members, urls, &same)?
-            .ok_or_else(|| JoinError::NotAdded { name: (*name).to_owned(), urls: urls.to_vec() })?;
+        let Some(member) = find(members, urls, &same)? else {
+            if *name == config.name {
+                return Err(JoinError::NotAdded { name: config.name.clone(), urls: urls.to_vec() });
+            }
+            continue;
+        };
         if !taken.insert(member.id) {
             return Err(JoinError::NamedTwice(member.peer_ur_ls.clone()));
         }
         own = own.or((*name == config.name).then_some(member));
     }
-    let (named, known) = (told.len(), members.len());
-    if named != known {
-        let urls = members.iter().flat_map(|one| &one.peer_ur_ls).cloned().collect();
-        return Err(JoinError::CountDiffers { named, known, urls });
-    }
     let own = own.ok_or_else(|| JoinError::NotNamed(config.name.clone()))?;
+    if taken.len() < told.len().max(members.len()) {
+        tracing::warn!(
+            "--initial-cluster is out of date; the cluster's own list of members counts"
+        );
+    }
     // An added member has no name before its first start; a founding member has one all along.
     if !own.name.is_empty() {
         check_never_started(own.id, &roster, &rosters)?;
@@ -244,12 +249,20 @@ mod tests {
     }
 
     #[test]
+    fn list_from_before_a_change_of_members_still_joins() {
+        for ids in [&[1, 2, 3, 4][..], &[1, 3]] {
+            assert_eq!(join(&config(ids), &[roster(1)]).unwrap().me, NodeId(3));
+        }
+    }
+
+    #[test]
     fn join_refuses_unadded_members_and_wrong_lists() {
         let refusal = |ids: &[u64], told: &[u8]| {
             join(&config(ids), &[told.to_vec()]).unwrap_err().to_string()
         };
-        assert!(refusal(&[1, 2, 3, 4], &roster(1)).contains("http://m4:2380"));
-        assert!(refusal(&[1, 3], &roster(1)).contains("names 2 members, and the cluster has 3"));
+        let unadded = ServerConfig { name: "m4".into(), ..config(&[1, 2, 3, 4]) };
+        assert!(join(&unadded, &[roster(1)]).unwrap_err().to_string().contains("http://m4:2380"));
+        assert!(refusal(&[1, 2], &roster(1)).contains("does not name \"m3\""));
         assert!(refusal(&[1, 2, 3], &roster(99)).contains("version 99"));
         let mut started = MemberListing::decode(&*roster(1)).unwrap();
         started.members[2].name = "m3".into();

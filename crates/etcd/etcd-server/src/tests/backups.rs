@@ -82,6 +82,49 @@ fn three_are_restored_and_a_fourth_gets_the_data() {
     cluster.run_until(|cluster| hash(cluster, new) == hash(cluster, leader));
 }
 
+fn restored_three(config: &ServerConfig, backup: &Database, bump_revisions: u64) -> Cluster {
+    let mut cluster = Cluster::new(3, config);
+    for number in 0..3 {
+        let disk = MemoryVfs::with_seed(number as u64);
+        restored(&disk, &cluster.handle(number).0.config, backup, bump_revisions).unwrap();
+        cluster.put_back(number, disk);
+    }
+    cluster
+}
+
+#[test]
+fn a_bump_raises_the_term_above_that_of_the_backup() {
+    let (backup, _) = backup(1);
+    for (bump, rise) in [(0, 0), (1000, 10_000), (2_000_000_000, 20_000), (1 << 60, 1 << 20)] {
+        let mut cluster = restored_three(&small(), &backup, bump);
+        put(&mut cluster, 2);
+        let leader = cluster.leader();
+        let term = cluster.handle(leader).reader().applied().term;
+        assert!((rise + 2..rise + 100).contains(&term), "{term}");
+    }
+}
+
+#[test]
+fn initial_auth_is_on_before_a_restored_cluster_serves_whatever_its_users() {
+    use quorate_etcd_kv::auth::{AuthChange, ROOT};
+    use quorate_etcd_proto::authpb::User;
+
+    let mut source = Cluster::new(1, &small());
+    let leader = source.leader();
+    for name in ["app", ROOT] {
+        let user = AuthChange::UserAdd(User { name: name.into(), ..User::default() });
+        source.propose(leader, &user.into()).unwrap();
+        let config = ServerConfig { has_initial_auth: true, ..small() };
+        for bump in [0, 1000] {
+            let mut cluster = restored_three(&config, &snapshot(&source).0, bump);
+            cluster.run_until(|cluster| {
+                let serving = (0..3).map(|it| cluster.handle(it)).filter(crate::Handle::serves);
+                serving.inspect(|it| assert!(it.reader().auth().is_enabled())).count() == 3
+            });
+        }
+    }
+}
+
 #[test]
 fn members_with_other_data_are_of_other_clusters() {
     let mut config = small();

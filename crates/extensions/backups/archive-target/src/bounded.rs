@@ -17,6 +17,7 @@ use crate::{Error, Page, Target};
 
 /// Runs one call at a time on another thread, and abandons it after a timeout. Until an abandoned
 /// call returns, all others fail at once, so a hung target holds one thread and one object.
+/// A target that [times out](Target::times_out) by itself is called directly.
 #[derive(Debug)]
 pub struct Bounded {
     target: Arc<dyn Target>,
@@ -34,6 +35,9 @@ impl Bounded {
         &self,
         call: impl FnOnce(&dyn Target) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
+        if self.target.times_out() {
+            return call(&*self.target);
+        }
         let mut abandoned = self.abandoned.lock();
         if abandoned.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return Err(Error::Hangs(self.timeout));

@@ -1,14 +1,19 @@
 //! A directory as a target: each object is a file, which only its owner can read.
+//!
+//! New files and folders belong to the directory's owner, also if root writes them. If the
+//! directory's group may write to it, they are that group's too.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Metadata, Permissions},
     io::{self, ErrorKind, Read, Write},
+    os::unix::fs::{MetadataExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering},
 };
 
 use bytes::Bytes;
 use quorate_sorted::SortedSet;
+use rustix::fs::{Mode, OFlags};
 use tempfile::NamedTempFile;
 
 use crate::{Error, OBJECT_BYTES_MAX, Page, Target};
@@ -84,8 +89,11 @@ impl Target for Directory {
         self.check_root()?;
         let write = || {
             let folder = parent(&path);
-            create_durably(folder)?;
+            create_durably(&self.root, None)?;
+            let root = &fs::metadata(&self.root)?;
+            create_durably(folder, Some(root))?;
             let mut draft = NamedTempFile::with_prefix_in(".part-", folder)?;
+            share(draft.as_file(), root, 0o640);
             draft.write_all(&content)?;
             draft.as_file().sync_data()?;
             draft.persist(&path)?;
@@ -142,14 +150,30 @@ fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Creates a directory and its missing parents, and syncs their names.
-fn create_durably(folder: &Path) -> io::Result<()> {
+/// Creates a directory and its missing parents, shares them like `root`, and syncs their names.
+fn create_durably(folder: &Path, root: Option<&Metadata>) -> io::Result<()> {
     if folder.try_exists()? || parent(folder) == folder {
         return Ok(());
     }
-    create_durably(parent(folder))?;
+    create_durably(parent(folder), root)?;
     fs::create_dir_all(folder)?;
+    if let Some(root) = root {
+        // The owner of the repository may have put a link there meanwhile.
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        share(&rustix::fs::open(folder, flags, Mode::empty())?.into(), root, 0o770);
+    }
     File::open(parent(folder))?.sync_all()
+}
+
+/// Gives a new file the owners of `root`, as far as this user and the file system can, and
+/// `shared_mode` if that group may write there.
+fn share(file: &File, root: &Metadata, shared_mode: u32) {
+    let has_group = fchown(file, Some(root.uid()), Some(root.gid()))
+        .or_else(|_| fchown(file, None, Some(root.gid())))
+        .is_ok();
+    if has_group && root.mode() & 0o020 != 0 {
+        let _ = file.set_permissions(Permissions::from_mode(shared_mode));
+    }
 }
 
 #[cfg(test)]
@@ -169,6 +193,9 @@ mod tests {
         fs::write(target.root.join("a/.part-left"), "").unwrap();
         assert!(target.list("a/", "").unwrap().is_truncated);
         assert_eq!(list_all(&target, "a/", "").unwrap(), ["a/1", "a/2/x", "a/3", "a/4"]);
+        let mut visited = Vec::new();
+        crate::visit_all(&target, "a/", &mut |name| visited.push(name.to_owned())).unwrap();
+        assert_eq!(visited, ["1", "2/x", "3", "4"]);
         assert_eq!(list_all(&target, "a", "a/3").unwrap(), ["a/4", "ab/1"]);
         assert_eq!(target.get("a/2/x").unwrap().unwrap(), "a/2/x");
         for _ in 0..2 {
@@ -214,5 +241,24 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         File::create(home.path().join("a")).unwrap().set_len(OBJECT_BYTES_MAX + 1).unwrap();
         assert!(matches!(Directory::new(home.path().into()).get("a"), Err(Error::TooLarge(_))));
+    }
+
+    #[test]
+    fn objects_belong_to_the_owners_of_the_directory() {
+        for (mode, modes) in [(0o755, 0o600), (0o775, 0o640)] {
+            let home = tempfile::tempdir().unwrap();
+            fs::set_permissions(home.path(), Permissions::from_mode(mode)).unwrap();
+            // Only root can give it away, and only root's objects would have another owner.
+            let _ = std::os::unix::fs::chown(home.path(), Some(4711), Some(4712));
+            Directory::new(home.path().into()).put("a/b", Bytes::new()).unwrap();
+            let [root, folder, file] =
+                ["", "a", "a/b"].map(|it| home.path().join(it).metadata().unwrap());
+            assert_eq!(
+                [(folder.uid(), folder.gid()), (file.uid(), file.gid())],
+                [(root.uid(), root.gid()); 2]
+            );
+            assert_eq!(file.mode() & 0o777, modes);
+            assert!(mode == 0o755 || folder.mode() & 0o777 == 0o770);
+        }
     }
 }

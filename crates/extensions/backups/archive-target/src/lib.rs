@@ -24,7 +24,8 @@ pub const OBJECT_BYTES_MAX: u64 = 256 << 20;
 /// Objects by name. A name is a path with `/`, whose parts are not empty and do not begin with a
 /// dot. Every call blocks, and sees the effect of all calls that returned before it.
 pub trait Target: Debug + Send + Sync {
-    /// Stores an object durably, in place of any other of that name. Readers see all of it or none.
+    /// Stores an object durably. Readers see all of it or none. A name stands for one content, so a
+    /// target that has the object already may keep its own.
     fn put(&self, name: &str, content: Bytes) -> Result<(), Error>;
 
     /// The object of that name, if there is one.
@@ -46,6 +47,12 @@ pub trait Target: Debug + Send + Sync {
     /// ascending `splits` in parallel. They need not be names of objects.
     fn list_split(&self, prefix: &str, _splits: &[String]) -> Result<Vec<String>, Error> {
         all_pages(|after| self.list(prefix, after), "")
+    }
+
+    /// Whether it ends a call by itself once the other side is silent, so that it needs no deadline
+    /// which would also end a slow transfer.
+    fn times_out(&self) -> bool {
+        false
     }
 }
 
@@ -116,6 +123,23 @@ pub enum Error {
 /// All names that begin with `prefix` and sort after `after`, ascending.
 pub fn list_all(target: &dyn Target, prefix: &str, after: &str) -> Result<Vec<String>, Error> {
     all_pages(|after| target.list(prefix, after), after)
+}
+
+/// Shows `visit` all names in `folder`, ascending and without the folder. It holds one page.
+pub fn visit_all(
+    target: &dyn Target,
+    folder: &str,
+    visit: &mut dyn FnMut(&str),
+) -> Result<(), Error> {
+    let mut after = String::new();
+    loop {
+        let Page { mut names, is_truncated } = target.list(folder, &after)?;
+        names.iter().filter_map(|name| name.strip_prefix(folder)).for_each(&mut *visit);
+        match names.pop().filter(|_| is_truncated) {
+            Some(last) => after = last,
+            None => return Ok(()),
+        }
+    }
 }
 
 fn all_pages(

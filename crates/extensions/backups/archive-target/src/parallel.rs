@@ -190,6 +190,10 @@ impl Target for Parallel {
         self.target.delete(name)
     }
 
+    fn times_out(&self) -> bool {
+        self.target.times_out()
+    }
+
     fn read_ahead(&self, names: Vec<String>) -> ReadAhead {
         if names.len() < 2 {
             return ReadAhead::default();

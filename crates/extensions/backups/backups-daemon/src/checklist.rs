@@ -1,23 +1,25 @@
 //! The backups' part of the checklist for production.
 
-use std::{os::unix::fs::MetadataExt, path::Path};
+use std::{path::Path, time::Duration};
 
-use quorate_daemon::health::checklist::nearest;
+use quorate_cli_common::go;
 use quorate_duties::{
     HealthFinding,
     Severity::{Note, Warning},
+    SubsystemRegistry,
     codes::setup::{BACKUPS_EXPOSED, BACKUPS_OFF},
 };
 use quorate_etcd_server::ServerConfig;
 
-use crate::schedule;
+use crate::{BackupSchedule, mounts::Mounts, schedule};
+
+/// A shorter retention was most likely meant in months.
+const RETENTION_MIN: Duration = Duration::from_hours(1);
 
 /// The doctor drops the finding about missing backups if another member takes them.
-pub(crate) fn weak_backups(config: &ServerConfig) -> Vec<HealthFinding> {
-    let backups = schedule(config);
+pub(crate) fn weak_backups(backups: &BackupSchedule) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
-    let has_archive = backups.archive.to.is_some();
-    if backups.dir.is_none() && !has_archive {
+    if backups.dir.is_none() && backups.archive.to.is_none() {
         let what = "Neither --backup-dir nor --archive-to is set.";
         return vec![BACKUPS_OFF.finding(Warning, what)];
     }
@@ -26,29 +28,77 @@ pub(crate) fn weak_backups(config: &ServerConfig) -> Vec<HealthFinding> {
         let plain = BACKUPS_EXPOSED.finding(Warning, "Backups are not encrypted.");
         findings.push(plain.with_remedy(remedy));
     }
-    let device = |dir: &Path| nearest(dir, |it| Some(it.metadata().ok()?.dev()));
-    let of_backups = backups.dir.as_deref().and_then(local_path).and_then(device);
-    if of_backups.is_some() && of_backups == device(&config.data_dir) {
-        let what = "--backup-dir is on the file system of the data.";
-        let shared = BACKUPS_EXPOSED.finding(if has_archive { Note } else { Warning }, what);
-        findings.push(shared.with_remedy("Mount another disk there, or set --archive-to."));
+    if backups.archive.retention < RETENTION_MIN {
+        let what =
+            format!("--archive-retention is only {}.", go::duration(backups.archive.retention));
+        let remedy = "The unit m means minutes: give days, such as 180d.";
+        findings.push(BACKUPS_EXPOSED.finding(Warning, what).with_remedy(remedy));
     }
     findings
 }
 
-/// The directory that `--backup-dir` names; `None` for a bucket.
-fn local_path(dir: &Path) -> Option<&Path> {
-    let path = dir.to_str()?.trim_start_matches("file://");
-    (!path.contains("://")).then_some(Path::new(path))
+/// Has each examination look at the mounts, since a share may come and go.
+pub(crate) fn watch_disks(config: &ServerConfig, registry: &SubsystemRegistry) {
+    let (backups, data_dir) = (schedule(config).clone(), config.data_dir.clone());
+    if backups.directories().next().is_some() {
+        registry.add_to_checklist(move |report| {
+            report.check("the backups' disk", beside_data(&backups, &data_dir, &Mounts::read()));
+        });
+    }
+}
+
+/// It is only a note if the other kind of backups is elsewhere.
+fn beside_data(backups: &BackupSchedule, data_dir: &Path, mounts: &Mounts) -> Vec<HealthFinding> {
+    let device = |dir: &Path| mounts.holding(dir).map(|it| &it.device);
+    let is_beside = |dir: &Path| device(dir).is_some() && device(dir) == device(data_dir);
+    let flags: Vec<_> =
+        backups.directories().filter(|it| is_beside(&it.1)).map(|it| it.0).collect();
+    let severity = if flags.len() < backups.targets().count() { Note } else { Warning };
+    let finding = |flag| {
+        let what = format!("--{flag} is on the file system of the data.");
+        BACKUPS_EXPOSED
+            .finding(severity, what)
+            .with_remedy("Mount a share there, or give a bucket.")
+    };
+    flags.into_iter().map(finding).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn backups(archive: Option<&str>, dir: Option<&str>) -> BackupSchedule {
+        let mut backups = BackupSchedule { dir: dir.map(Into::into), ..BackupSchedule::default() };
+        backups.archive.to = archive.map(str::to_owned);
+        backups
+    }
+
     #[test]
-    fn bucket_is_on_no_local_disk() {
-        let found = ["kept", "file:///kept", "s3://kept"].map(|it| local_path(Path::new(it)));
-        assert_eq!(found, [Some(Path::new("kept")), Some(Path::new("/kept")), None]);
+    fn backups_on_the_disk_of_the_data_are_a_warning_unless_others_are_elsewhere() {
+        let mounts = Mounts::parse("1 0 8:1 / / rw - ext4 a rw\n2 1 0:2 / /share rw - nfs h:/ rw");
+        for (archive, dir, severities) in [
+            (Some("/kept"), None, &[Warning][..]),
+            (None, Some("file:///kept"), &[Warning]),
+            (Some("/kept"), Some("/more"), &[Warning; 2]),
+            (Some("s3://kept"), Some("/kept"), &[Note]),
+            (Some("/share/kept"), Some("s3://kept"), &[]),
+        ] {
+            let found = beside_data(&backups(archive, dir), Path::new("/data"), &mounts);
+            assert_eq!(found.iter().map(|it| it.severity).collect::<Vec<_>>(), severities);
+        }
+        assert!(
+            beside_data(&backups(Some("/kept"), None), Path::new("/"), &Mounts::parse(""))
+                .is_empty()
+        );
+    }
+
+    #[test]
+    fn retention_of_minutes_is_a_warning() {
+        let mut backups =
+            BackupSchedule { encrypt_to: Some("k".into()), ..backups(Some("a"), None) };
+        backups.archive.retention = RETENTION_MIN;
+        assert!(weak_backups(&backups).is_empty());
+        backups.archive.retention = Duration::from_mins(6);
+        assert_eq!(weak_backups(&backups)[0].what, "--archive-retention is only 6m0s.");
     }
 }

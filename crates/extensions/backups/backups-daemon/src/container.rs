@@ -3,39 +3,22 @@
 //! kubeadm keeps a member's flags when it writes the pod anew, but drops the mount of the backups
 //! unless it is given `--patches`. That member would then begin a history which nothing keeps.
 
-use std::{fs, os::unix::fs::MetadataExt, path::Path};
+use std::path::Path;
 
 use anyhow::ensure;
-use quorate_archive_target::TargetUrl;
-use quorate_daemon::health::checklist::nearest;
 use quorate_etcd_server::ServerConfig;
 
-use crate::schedule;
+use crate::{mounts::Mounts, schedule};
 
 /// Fails if the data is on a volume, and a directory of the backups is not.
-pub(crate) fn check(config: &ServerConfig) -> anyhow::Result<()> {
-    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    check_with(config, &mounts, &|dir| nearest(dir, |it| Some(it.metadata().ok()?.dev())))
-}
-
-fn check_with(
-    config: &ServerConfig,
-    mounts: &str,
-    device: &dyn Fn(&Path) -> Option<u64>,
-) -> anyhow::Result<()> {
-    // The last mount at a path hides the earlier ones.
-    let root = mounts.lines().rfind(|line| line.split(' ').nth(1) == Some("/"));
-    let is_container = root.is_some_and(|line| line.split(' ').nth(2) == Some("overlay"));
+pub(crate) fn check(config: &ServerConfig, mounts: &Mounts) -> anyhow::Result<()> {
+    let device = |dir: &Path| mounts.holding(dir).map(|it| &it.device);
     let is_in_root = |dir: &Path| device(dir) == device(Path::new("/"));
     // Without a volume for the data, nothing is meant to last.
-    if !is_container || is_in_root(&config.data_dir) {
+    if !mounts.is_container() || is_in_root(&config.data_dir) {
         return Ok(());
     }
-    let backups = schedule(config);
-    let scheduled = backups.dir.as_deref().and_then(Path::to_str);
-    for (flag, target) in [("archive-to", backups.archive.to.as_deref()), ("backup-dir", scheduled)]
-    {
-        let Some(Ok(TargetUrl::Directory(dir))) = target.map(TargetUrl::parse) else { continue };
+    for (flag, dir) in schedule(config).directories() {
         ensure!(
             !is_in_root(&dir),
             "--{flag} {} is inside this container, and would be lost with it: mount a volume \
@@ -51,15 +34,15 @@ mod tests {
     use super::*;
     use crate::BackupSchedule;
 
-    const CONTAINER: &str =
-        "rootfs / rootfs rw 0 0\noverlay / overlay rw 0 0\n/dev/a /v ext4 rw 0 0";
-    const HOST: &str = "/dev/a / ext4 rw 0 0\noverlay /pod overlay rw 0 0";
+    const CONTAINER: &str = "1 0 0:1 / / rw - overlay overlay rw\n2 1 8:1 / /v rw - ext4 /dev/a rw";
+    const HOST: &str = "1 0 8:2 / / rw - ext4 /dev/b rw\n2 1 8:1 / /v rw - ext4 /dev/a rw";
 
     #[test]
     fn backups_of_a_container_need_a_volume_if_its_data_has_one() {
         for (mounts, data, target, is_refused) in [
             (CONTAINER, "/v/data", "/mnt/backups", true),
             (CONTAINER, "/v/data", "file:///mnt/backups", true),
+            (CONTAINER, "/v/data", "/v/no/../../backups", true),
             (CONTAINER, "/v/data", "/v/backups", false),
             (CONTAINER, "/v/data", "s3://backups", false),
             (CONTAINER, "/data", "/mnt/backups", false),
@@ -73,8 +56,7 @@ mod tests {
                 } else {
                     backups.dir = Some(target.into());
                 }
-                let outcome =
-                    check_with(&config, mounts, &|dir| Some(dir.starts_with("/v").into()));
+                let outcome = check(&config, &Mounts::parse(mounts));
                 assert_eq!(outcome.is_err(), is_refused, "{data} {target} {outcome:?}");
             }
         }

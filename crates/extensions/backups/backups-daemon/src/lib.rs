@@ -6,13 +6,17 @@ mod archive;
 mod checklist;
 mod container;
 mod flags;
+mod key_file;
+mod mounts;
 mod scheduled;
 mod settings;
+mod target_check;
 
 use std::sync::LazyLock;
 
 use anyhow::Context;
 use quorate_assembly::{Extension, Member, MemberPart, Process, Runtime, StopStage, Stopping};
+use quorate_cli_common::CliError;
 use quorate_daemon::{
     DaemonExtension, OtherMember,
     flags::{Settings, table::Topic},
@@ -22,10 +26,13 @@ use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::ServerConfig;
 
-use crate::archive::{ArchiveMetrics, ArchiveTask, OwnCluster, RegionArchiveMetrics};
 pub use crate::{
     archive::ArchiveDialer,
     settings::{ArchiveSettings, BackupSchedule},
+};
+use crate::{
+    archive::{ArchiveMetrics, ArchiveTask, OwnCluster, RegionArchiveMetrics},
+    mounts::Mounts,
 };
 
 /// The extension `backups`.
@@ -64,7 +71,11 @@ impl DaemonExtension for Backups {
     }
 
     fn prepare_process(&self, settings: &Settings) -> anyhow::Result<()> {
-        container::check(&settings.server)
+        container::check(&settings.server, &Mounts::read())
+    }
+
+    fn try_settings(&self, settings: &Settings) -> Result<(), CliError> {
+        target_check::run(schedule(&settings.server))
     }
 
     fn register_metrics(&self, metrics: &Metrics) {
@@ -75,20 +86,29 @@ impl DaemonExtension for Backups {
 
     fn check_setup(&self, config: &ServerConfig, is_member: bool, report: &mut HealthReport) {
         if is_member {
-            report.check("scheduled backups", checklist::weak_backups(config));
+            report.check("scheduled backups", checklist::weak_backups(schedule(config)));
         }
     }
 
     fn before_ports(&self, member: &mut Member, _: &Settings) -> anyhow::Result<()> {
         let Process { config, metrics, .. } = &member.process;
+        watch(config, metrics)?;
         scheduled::begin(config, &member.handle, metrics).context("use --backup-dir")
     }
 
     fn join_other_mode(&self, member: &mut OtherMember<'_>) -> anyhow::Result<()> {
         let Process { config, metrics, .. } = member.process;
         let handle = member.handle.downcast_ref().context("this mode takes no backups")?;
+        watch(config, metrics)?;
         scheduled::begin_bft(config, handle, metrics).context("use --backup-dir")
     }
+}
+
+/// Registers the checks of what may change on the host while the member runs.
+fn watch(config: &ServerConfig, metrics: &Metrics) -> anyhow::Result<()> {
+    checklist::watch_disks(config, &metrics.subsystems);
+    let keys = schedule(config).encrypt_to.as_deref();
+    keys.map_or(Ok(()), |path| key_file::watch(path, &metrics.subsystems))
 }
 
 /// A member's continuous backup, until it has stopped.

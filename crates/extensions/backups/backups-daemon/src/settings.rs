@@ -1,7 +1,12 @@
 //! The settings of scheduled backups and of the continuous backup.
 
-use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
+use std::{
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
+use quorate_archive_target::TargetUrl;
 use quorate_duties::{Feature, Features};
 use quorate_etcd_server::ExtensionConfig;
 
@@ -36,6 +41,23 @@ impl Default for BackupSchedule {
             archive: ArchiveSettings::default(),
             given_flags: Vec::new(),
         }
+    }
+}
+
+impl BackupSchedule {
+    /// The places of the backups, each with its flag.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (&'static str, TargetUrl)> {
+        let scheduled = self.dir.as_deref().and_then(Path::to_str);
+        let named = [("archive-to", self.archive.to.as_deref()), ("backup-dir", scheduled)];
+        named.into_iter().filter_map(|(flag, text)| Some((flag, TargetUrl::parse(text?).ok()?)))
+    }
+
+    /// Those that are no buckets.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = (&'static str, PathBuf)> {
+        self.targets().filter_map(|(flag, url)| match url {
+            TargetUrl::Directory(dir) => Some((flag, dir)),
+            TargetUrl::Bucket(_) => None,
+        })
     }
 }
 

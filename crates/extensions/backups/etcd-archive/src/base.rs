@@ -19,14 +19,12 @@ pub(crate) const PART_BYTES: usize = if cfg!(test) { 20 << 10 } else { 4 << 20 }
 
 /// Writes `reader`'s state to a history, and returns the base's name and size.
 ///
-/// `mark` is that of the state's position, and no change in it is later than `time_ms`. `go_on` is
-/// asked before each part, so that a slow target does not hold the state forever.
+/// `mark` is that of the state's position, and no change in it is later than `time_ms`.
 pub fn write_base(
     (target, history): (&dyn Target, &str),
     recipients: Option<&BackupRecipients>,
     (reader, provenance): (Reader, Provenance),
     (mark, time_ms): (u32, u64),
-    go_on: &dyn Fn() -> Result<(), String>,
 ) -> Result<(BaseName, u64), Error> {
     let last = FeedPosition { mark, ..FeedPosition::of(&reader) };
     let name = BaseName { index: last.index, time_ms, revision: last.revision };
@@ -35,7 +33,6 @@ pub fn write_base(
     let store = if compresses { object::put_compressed } else { object::put };
     let (mut parts, mut size_bytes) = (0, 0);
     let mut put = |part: &[u8]| {
-        go_on().map_err(Error::Origin)?;
         let head = Head { name: name.part(history, parts), ..Head::default() };
         parts += 1;
         size_bytes += store(target, recipients, head, part)?;

@@ -1,6 +1,6 @@
 //! The restorable ranges and the gaps of a history, from the names of its objects.
 
-use quorate_archive_target::{Target, list_all};
+use quorate_archive_target::{Target, list_all, visit_all};
 use quorate_sorted::SharedSort;
 
 use crate::{
@@ -69,7 +69,44 @@ impl Catalog {
         let folder = names::changes(history);
         let splits: Vec<_> = bases.iter().map(|it| format!("{folder}{:020}", it.index)).collect();
         let segments = parsed(&target.list_split(&folder, &splits)?, &folder, SegmentName::parse);
-        Self { history: history.to_owned(), bases, segments, fork: None }.cut_at_fork(target)
+        let fork = Writers::read(target, history, u64::MAX)?.fork;
+        Ok(Self { history: history.to_owned(), bases, segments, fork: None }.cut_at(fork))
+    }
+
+    /// Lists a history page by page. With `merges`, each run of segments without a hole counts as
+    /// one, so that its memory does not grow with the history's age; the [stretches](Self::stretches)
+    /// stay the same. Segments that touch one of `apart` stay single. Returns their number too.
+    pub(crate) fn survey(
+        target: &dyn Target,
+        history: &str,
+        merges: bool,
+        apart: &[SegmentName],
+    ) -> Result<(Self, usize), Error> {
+        let bases = listed(target, &names::bases(history), "", BaseName::parse)?;
+        let fork = Writers::read(target, history, u64::MAX)?.fork;
+        let may_merge = |it: &SegmentName| {
+            merges
+                && fork.is_none_or(|fork| it.last < fork.index)
+                && apart.iter().all(|other| it.last < other.after || other.last < it.after)
+        };
+        let (mut segments, mut count) = (Vec::<SegmentName>::new(), 0);
+        visit_all(target, &names::changes(history), &mut |name| {
+            let Some(mut next) = SegmentName::parse(name) else { return };
+            let is_empty = |it: &SegmentName| it.after == it.last;
+            // Empty segments at the end stay apart from the changes, since a base may lie between.
+            while let Some(before) = segments.pop_if(|before| {
+                (before.last == next.after && before.until_ms <= next.until_ms)
+                    && (is_empty(before) || !is_empty(&next))
+                    && (may_merge(before) && may_merge(&next))
+            }) {
+                next.after = before.after;
+            }
+            segments.push(next);
+            count += 1;
+        })?;
+        segments.shared_sort();
+        let catalog = Self { history: history.to_owned(), bases, segments, fork: None };
+        Ok((catalog.cut_at(fork), count))
     }
 
     /// Lists a history, without the segments before its newest base unless there are no others.
@@ -111,14 +148,14 @@ impl Catalog {
         self.fork.is_none_or(|fork| ForkPoint { index, time_ms } <= fork)
     }
 
-    fn cut_at_fork(mut self, target: &dyn Target) -> Result<Self, Error> {
-        self.fork = Writers::read(target, &self.history, u64::MAX)?.fork;
+    fn cut_at(mut self, fork: Option<ForkPoint>) -> Self {
+        self.fork = fork;
         if let Some(ForkPoint { index, time_ms }) = self.fork {
             self.bases.retain(|base| base.index <= index);
             self.segments
                 .retain(|it| it.last <= index && (it.after < index || it.until_ms <= time_ms));
         }
-        Ok(self)
+        self
     }
 
     /// The highest revision in the names of its objects; 0 if it has none.
@@ -207,4 +244,50 @@ fn parsed<T: Ord>(names: &[String], folder: &str, parse: impl Fn(&str) -> Option
     let mut known: Vec<T> = names.iter().filter_map(|it| parse(it.strip_prefix(folder)?)).collect();
     known.shared_sort();
     known
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn survey_of_a_long_history_holds_few_segments_and_finds_the_same_stretches() {
+        for seed in 1..=40_u64 {
+            let mut state = seed;
+            let mut draw = |below: u64| {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (state >> 33) % below
+            };
+            let (target, mut last, mut all) =
+                (crate::tests::MemoryTarget::default(), 1, Vec::new());
+            for time_ms in (1..=400).map(|it| it * 1000) {
+                let after = last + u64::from(draw(200) == 0);
+                last = after + draw(2);
+                let revision = last.cast_signed();
+                all.push(SegmentName { last, after, until_ms: time_ms, revision });
+                let base = (draw(30) == 0).then_some(BaseName { index: last, time_ms, revision });
+                for name in all
+                    .last()
+                    .map(|it| it.object("h"))
+                    .into_iter()
+                    .chain(base.map(|it| it.manifest("h")))
+                {
+                    target.put(&name, bytes::Bytes::new()).unwrap();
+                }
+            }
+            if seed.is_multiple_of(2) {
+                ForkPoint { index: all[300].last, time_ms: all[300].until_ms }
+                    .mark(&target, "h")
+                    .unwrap();
+            }
+            let (merged, count) = Catalog::survey(&target, "h", true, &all[100..=100]).unwrap();
+            let whole = Catalog::read(&target, "h").unwrap();
+            assert_eq!((merged.stretches(), count), (whole.stretches(), 400), "{seed}");
+            assert!(merged.segments.len() < 60 && merged.segments.contains(&all[100]), "{seed}");
+            assert_eq!(
+                Catalog::survey(&target, "h", false, &[]).unwrap().0.segments,
+                whole.segments
+            );
+        }
+    }
 }

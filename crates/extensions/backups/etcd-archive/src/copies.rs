@@ -11,7 +11,7 @@ use quorate_etcd_disk::backup::MemberHome;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    Error,
+    ClusterLabel, Error,
     catalog::{histories, listed},
     names::{HISTORIES, cluster_of, marker, new_history},
     object::{self, Head, Object},
@@ -70,6 +70,9 @@ pub struct FullCopy {
     /// They tell its cluster from others with the same id; none if they are unknown.
     #[prost(message, repeated, tag = "14")]
     pub homes: Vec<MemberHome>,
+    /// Its cluster, as far as its writer knew it.
+    #[prost(message, required, tag = "15")]
+    pub label: ClusterLabel,
 }
 
 /// One file of a [`FullCopy`].
@@ -134,7 +137,7 @@ pub fn is_encrypted(target: &dyn Target) -> Result<bool, Error> {
     let mut known = Vec::new();
     for newest in history.into_iter().chain(copy) {
         match newest {
-            Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => {}
+            Err(error) if error.is_of_one_object() => {}
             is_encrypted => known.push(is_encrypted?),
         }
     }

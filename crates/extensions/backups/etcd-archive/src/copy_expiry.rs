@@ -15,9 +15,11 @@ use crate::{
 
 /// An unfinished copy counts as abandoned this long after it was begun.
 pub(crate) const ABANDONED_AFTER_MS: u64 = 24 * 3_600_000;
-/// A [`Jump`] is longer than this many times any other pause, and than this time.
+/// One of the [`Jumps`] is longer than this many times any usual pause, and than this time.
 const JUMP_PAUSES: u64 = 10;
 const JUMP_MS_MIN: u64 = 24 * 3_600_000;
+/// More long pauses than this, or than a quarter of all if that is more, are the schedule itself.
+const JUMPS_MAX: usize = 3;
 
 /// Whether `newer` makes `older` of the same cluster needless. The revision guards against a later
 /// copy of older data, such as one of a stale directory. Regions have no revision, so those of
@@ -32,10 +34,10 @@ fn replaces(newer: &FullCopy, older: &FullCopy) -> bool {
         && (newer.gaps.is_empty() || !older.gaps.is_empty())
 }
 
-/// A manifest, or `None` if it is missing, damaged or of a later format.
+/// A manifest, or `None` if it is missing, unreadable, damaged or of a later format.
 pub(crate) fn read_usable(target: &dyn Target, name: &str) -> Result<Option<FullCopy>, Error> {
     match FullCopy::read(target, name) {
-        Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => Ok(None),
+        Err(error) if error.is_of_one_object() => Ok(None),
         copy => copy.map(Some),
     }
 }
@@ -47,12 +49,17 @@ pub fn usable_copies(target: &dyn Target) -> Result<Vec<FullCopy>, Error> {
 }
 
 /// Sorts copies into their clusters. Several may have one id, so copies belong together only if a
-/// chain of common [homes](FullCopy::homes) links them, or if neither has any.
+/// chain of common [homes](FullCopy::homes) links them. Without homes their peer URLs do, and
+/// those that have neither belong together.
 pub(crate) fn by_cluster(copies: Vec<FullCopy>) -> Vec<Vec<FullCopy>> {
     let mut clusters: Vec<(SortedSet<_>, Vec<FullCopy>)> = Vec::new();
     for copy in copies {
-        let homes =
-            copy.homes.iter().copied().map(Some).chain(copy.homes.is_empty().then_some(None));
+        let mut homes: Vec<_> = copy.homes.iter().map(|it| (it.directory, it.address)).collect();
+        if homes.is_empty() {
+            homes
+                .extend(copy.label.peer_urls.iter().map(|url| (0, crc32c::crc32c(url.as_bytes()))));
+        }
+        let homes = homes.iter().copied().map(Some).chain(homes.is_empty().then_some(None));
         let own: SortedSet<_> = homes.map(|home| (copy.cluster_id, home)).collect();
         let mut linked = clusters.extract_if(.., |(known, _)| !known.is_disjoint(&own));
         let (mut known, mut all) = linked.next().unwrap_or_default();
@@ -98,7 +105,7 @@ impl CopySeries {
 
     /// Its newest copy, if that can be read.
     pub fn newest(&self, target: &dyn Target) -> Result<Option<FullCopy>, Error> {
-        self.own(copies::names(target)?).last().map_or(Ok(None), |name| read_usable(target, name))
+        self.names(target)?.last().map_or(Ok(None), |name| read_usable(target, name))
     }
 
     /// A name above all earlier ones, so that names sort in the order of writing whatever the clock
@@ -109,6 +116,11 @@ impl CopySeries {
         Ok(self.name_at(next_ms.fold(now_ms, u64::max)))
     }
 
+    /// The names of its finished copies, ascending.
+    pub fn names(&self, target: &dyn Target) -> Result<Vec<String>, Error> {
+        Ok(self.own(copies::names(target)?))
+    }
+
     /// Removes the copies that `keep` newer ones replace, and the parts of abandoned ones. `newest`
     /// was just written and read back.
     ///
@@ -116,7 +128,7 @@ impl CopySeries {
     /// many copies it has.
     pub fn prune(&self, target: &dyn Target, newest: &FullCopy) -> Result<(), Error> {
         let mut newer = vec![newest.clone()];
-        for name in self.own(copies::names(target)?).iter().rev().filter(|it| **it < newest.name) {
+        for name in self.names(target)?.iter().rev().filter(|it| **it < newest.name) {
             let Some(copy) = read_usable(target, name)? else { continue };
             let replacements = newer.iter().filter(|it| replaces(it, &copy)).count();
             if copy.is_scheduled && replaces(newest, &copy) && replacements >= self.keep.get() {
@@ -133,31 +145,31 @@ impl CopySeries {
     }
 }
 
-/// A pause between two copies that is far longer than all others: an outage, or a writer whose
-/// clock was set ahead. Were it counted, the next copy would expire all but one of the earlier ones.
-#[derive(Default)]
-struct Jump {
-    from_ms: u64,
-    /// Its length beyond that of the next longest pause.
-    excess_ms: u64,
-}
+/// The pauses between copies that are far longer than the usual ones: outages, or a writer whose
+/// clock was set ahead. Were they counted, the next copy would expire all but one of the earlier
+/// ones. Each has its beginning, and its length beyond the longest usual pause.
+struct Jumps(Vec<(u64, u64)>);
 
-impl Jump {
-    /// The jump among ascending times. If there is none, it shifts nothing.
+impl Jumps {
+    /// The jumps among ascending times.
     fn among(times: &[u64]) -> Self {
         let pauses = times.iter().zip(times.iter().skip(1)).map(|(from, to)| (to - from, *from));
         let mut pauses: Vec<_> = pauses.collect();
         pauses.shared_sort();
-        let [.., (usual_ms, _), (longest_ms, from_ms)] = *pauses else { return Self::default() };
-        if longest_ms <= usual_ms.saturating_mul(JUMP_PAUSES).max(JUMP_MS_MIN) {
-            return Self::default();
-        }
-        Self { from_ms, excess_ms: longest_ms - usual_ms }
+        let usual_min = pauses.len().saturating_sub(JUMPS_MAX.max(pauses.len() / 4)).max(1);
+        let splits = (usual_min..pauses.len()).map(|count| pauses.split_at(count));
+        let mut splits = splits.filter_map(|(usual, long)| Some((usual.last()?.0, long)));
+        let split = splits.find(|(usual_ms, long)| {
+            long.iter().all(|it| it.0 > usual_ms.saturating_mul(JUMP_PAUSES).max(JUMP_MS_MIN))
+        });
+        let (usual_ms, long) = split.unwrap_or_default();
+        Self(long.iter().map(|(pause_ms, from_ms)| (*from_ms, pause_ms - usual_ms)).collect())
     }
 
-    /// The time as if the jump had been a usual pause.
+    /// The time as if each later jump had been a usual pause.
     fn shifted(&self, time_ms: u64) -> u64 {
-        if time_ms <= self.from_ms { time_ms.saturating_add(self.excess_ms) } else { time_ms }
+        let later = self.0.iter().filter(|(from_ms, _)| time_ms <= *from_ms);
+        later.map(|(_, excess_ms)| *excess_ms).fold(time_ms, u64::saturating_add)
     }
 }
 
@@ -165,8 +177,8 @@ impl Jump {
 /// `retention_ms`, and the newest intact one before them.
 ///
 /// The retention is counted back from the cluster's newest complete copy, or from `now_ms` if that
-/// is earlier. So a clock that is ahead removes nothing, and neither does the end of backups. One
-/// unusually long pause between two copies counts as a usual one.
+/// is earlier. So a clock that is ahead removes nothing, and neither does the end of backups. A few
+/// unusually long pauses between copies count as usual ones.
 pub fn expired_copies(
     target: &dyn Target,
     retention_ms: u64,
@@ -178,9 +190,9 @@ pub fn expired_copies(
         let complete = || copies.iter().rev().filter(|copy| copy.gaps.is_empty());
         let end_ms = complete().next().map_or(0, FullCopy::time_ms).min(now_ms);
         let times: Vec<_> = complete().rev().map(|copy| copy.time_ms().min(end_ms)).collect();
-        let jump = Jump::among(&times);
+        let jumps = Jumps::among(&times);
         let is_old =
-            |copy: &&FullCopy| jump.shifted(copy.time_ms()).saturating_add(retention_ms) <= end_ms;
+            |copy: &&FullCopy| jumps.shifted(copy.time_ms()).saturating_add(retention_ms) <= end_ms;
         for kept in complete().filter(is_old) {
             let older = copies.iter().filter(|it| it.time_ms() < kept.time_ms());
             let older: Vec<_> = older.filter(|it| replaces(kept, it)).collect();
@@ -232,5 +244,29 @@ mod tests {
             save(day);
         }
         assert_eq!(expired(403), names[..5]);
+    }
+
+    #[test]
+    fn a_few_long_pauses_are_jumps_and_many_are_the_schedule() {
+        let first = |days: &[u64]| {
+            let times: Vec<_> = days.iter().map(|day| day * DAY_MS).collect();
+            Jumps::among(&times).shifted(times[0]) / DAY_MS
+        };
+        assert_eq!(first(&[1, 2, 400, 800]), 797);
+        assert_eq!(first(&[1, 2, 3, 40, 41, 9000, 9001]), 8995);
+        assert_eq!(first(&[1, 2, 100, 200, 300]), 296);
+        assert_eq!(first(&[1, 2, 100, 200, 300, 400]), 1);
+        assert_eq!([first(&[1, 2, 12]), first(&[1, 2, 13]), first(&[1, 400])], [1, 11, 1]);
+    }
+
+    #[test]
+    fn copies_without_homes_are_told_apart_by_their_peers() {
+        let copy = |urls: &[&str]| {
+            let peer_urls = urls.iter().map(|&it| it.to_owned()).collect();
+            let label = crate::ClusterLabel { peer_urls, ..Default::default() };
+            FullCopy { cluster_id: 1, label, ..FullCopy::default() }
+        };
+        let copies = [&["a", "b"][..], &["c"], &["b", "d"], &[]].map(copy);
+        assert_eq!(by_cluster(copies.into()).iter().map(Vec::len).collect::<Vec<_>>(), [1, 2, 1]);
     }
 }

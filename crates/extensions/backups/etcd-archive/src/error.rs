@@ -117,6 +117,19 @@ impl Error {
         matches!(self, Self::Missing(_) | Self::Damaged { .. })
     }
 
+    /// Whether one object cannot be used, which says nothing of the others.
+    pub fn is_of_one_object(&self) -> bool {
+        use quorate_archive_target::Error::{Denied, Io, TooLarge};
+        self.is_damage()
+            || matches!(
+                self,
+                Self::Version { .. }
+                    | Self::Target(
+                        Denied { action: "read", .. } | Io { action: "read", .. } | TooLarge(_)
+                    )
+            )
+    }
+
     pub(crate) fn damaged(name: &str, what: &'static str) -> Self {
         Self::Damaged { name: name.to_owned(), what }
     }

@@ -9,6 +9,7 @@
 //! | `archiver` | finds a member's history, appends segments, and inspects them |
 //! | `writers` | the claims of leaders, which tell a cluster from its copies |
 //! | `lineage` | a history's members and parent, and a restored cluster's first revision |
+//! | `label` | the token and the members by which a backup names its cluster |
 //! | `base` | writes and reads a base, in parts |
 //! | `restore` | finds a moment, and replays up to it |
 //! | `retention` | removes what no promised moment needs |
@@ -33,6 +34,7 @@ pub mod copies;
 pub mod copy_expiry;
 mod dating;
 mod error;
+mod label;
 mod lineage;
 mod names;
 mod object;
@@ -51,6 +53,7 @@ pub use crate::{
     catalog::{Catalog, Point, Stretch, histories},
     dating::{Dating, DatingReading},
     error::Error,
+    label::ClusterLabel,
     lineage::{Census, Lineage, Parent, REVISION_STEP, Raise, RestoreNote},
     names::BaseName,
     restore::{Goal, Leg, Moment, Restore},

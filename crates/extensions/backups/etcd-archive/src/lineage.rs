@@ -7,7 +7,8 @@ use prost::Message;
 use quorate_archive_target::Target;
 
 use crate::{
-    Catalog, Error,
+    Catalog, ClusterLabel, Error,
+    catalog::listed,
     copy_expiry::usable_copies,
     histories,
     object::{self, Head, Object},
@@ -16,6 +17,8 @@ use crate::{
 /// A restore raises the revision by a multiple of this. It is more than a cluster makes in a day at
 /// 10,000 writes a second.
 pub const REVISION_STEP: u64 = 1_000_000_000;
+
+const UPDATES: &str = "lineages/";
 
 /// The description of a history, by which an operator tells it from the others.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -31,10 +34,13 @@ pub struct Lineage {
     pub parent: Option<Parent>,
     /// The ids of the members that have never started.
     #[prost(fixed64, repeated, tag = "4")]
-    pub(crate) awaited: Vec<u64>,
+    pub awaited: Vec<u64>,
     /// The restore that made its cluster.
     #[prost(message, optional, tag = "5")]
-    pub(crate) restored: Option<RestoreNote>,
+    pub restored: Option<RestoreNote>,
+    /// Its cluster. Release 0.3.0 recorded none.
+    #[prost(message, optional, tag = "6")]
+    pub label: Option<ClusterLabel>,
 }
 
 /// The point at which a history branches off another.
@@ -63,6 +69,8 @@ pub struct Census {
     pub keys: Option<u64>,
     /// The note in this member's data directory.
     pub restored: Option<RestoreNote>,
+    /// The cluster, as this member knows it.
+    pub label: ClusterLabel,
 }
 
 /// The restore that made a cluster. It is the same on all hosts.
@@ -94,29 +102,60 @@ pub struct Raise {
 }
 
 impl Lineage {
-    /// Reads a history's record. Release 0.2.0 wrote none, and a damaged one counts as none.
+    /// Reads a history's newest record. Release 0.2.0 wrote none, and a damaged one counts as none.
     pub fn read(target: &dyn Target, history: &str) -> Result<Option<Self>, Error> {
-        match Object::get(target, &name(history)).and_then(|it| it.plaintext(None)) {
-            Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => Ok(None),
-            body => Ok(Self::decode(body?).ok()),
+        let updates = updates(target, history)?.into_iter().rev().map(|(_, name)| name);
+        for name in updates.chain([name(history)]) {
+            match Object::get(target, &name).and_then(|it| it.plaintext(None)) {
+                Err(Error::Missing(_) | Error::Damaged { .. } | Error::Version { .. }) => {}
+                body => return Ok(Self::decode(body?).ok()),
+            }
         }
+        Ok(None)
     }
 
-    /// It is never encrypted, since members have no private key.
+    /// Writes a history's first record. It is never encrypted, since members have no private key.
     pub(crate) fn put(&self, target: &dyn Target, history: &str) -> Result<(), Error> {
         let head = Head { name: name(history), ..Head::default() };
         object::put(target, None, head, &self.encode_to_vec()).map(drop)
     }
 
+    /// Writes a later record under a new name, since a bucket may forbid overwriting.
+    pub(crate) fn put_update(&self, target: &dyn Target, history: &str) -> Result<(), Error> {
+        let (earlier, body) = (updates(target, history)?, self.encode_to_vec());
+        let serial = earlier.last().map_or(1, |(serial, _)| serial.saturating_add(1));
+        let name = format!("{history}/{UPDATES}{serial:010}-{:08x}", crc32c::crc32c(&body));
+        object::put(target, None, Head { name, ..Head::default() }, &body)?;
+        // The last but one stays for a reader that has just listed it. Deleting may be forbidden.
+        let _ = earlier.iter().rev().skip(1).try_for_each(|(_, name)| target.delete(name));
+        Ok(())
+    }
+
+    /// Its cluster, as far as it is recorded.
+    pub fn label(&self) -> ClusterLabel {
+        let of_names = || ClusterLabel { names: self.members.clone(), ..ClusterLabel::default() };
+        self.label.clone().unwrap_or_else(of_names)
+    }
+
     /// The record with the cluster's present facts.
     pub(crate) fn updated(&self, census: Census) -> Self {
-        let Census { members, awaited, keys, restored } = census;
+        let Census { members, awaited, keys, restored, mut label } = census;
+        if label.token.is_empty() {
+            label.token = self.label().token;
+        }
         let restored = self.restored.clone().or(restored);
         let parent = self.parent.clone().or_else(|| {
             let RestoreNote { history, revision, .. } = restored.clone()?;
             Some(Parent { history, revision, is_restore: true })
         });
-        Self { members, keys: keys.unwrap_or(self.keys), parent, awaited, restored }
+        Self {
+            members,
+            keys: keys.unwrap_or(self.keys),
+            parent,
+            awaited,
+            restored,
+            label: Some(label),
+        }
     }
 }
 
@@ -154,8 +193,11 @@ impl RestoreNote {
     pub fn raise(&self, target: &dyn Target, member: u64) -> Result<Raise, Error> {
         let (mut highest, mut repeats) = (self.revision, Vec::new());
         for history in histories(target)? {
-            highest = highest.max(Catalog::read_end(target, &history)?.highest_revision());
-            let lineage = Lineage::read(target, &history)?.unwrap_or_default();
+            let read =
+                || Ok((Catalog::read_end(target, &history)?, Lineage::read(target, &history)?));
+            let Some((catalog, lineage)) = unless_denied(read())? else { continue };
+            highest = highest.max(catalog.highest_revision());
+            let lineage = lineage.unwrap_or_default();
             let Some(note) = lineage.restored else { continue };
             highest = highest.max(note.revision.saturating_add_unsigned(note.bump));
             let bump = note.bump;
@@ -175,7 +217,8 @@ impl RestoreNote {
     /// Only the operator can take it. A copy does not tell which members its cluster awaits, so it
     /// may come from the other hosts of this same restore, whose number this host must take.
     pub fn raise_above_copies(&self, target: &dyn Target) -> Result<Option<Raise>, Error> {
-        let highest = usable_copies(target)?.iter().map(|copy| copy.revision).max();
+        let copies = unless_denied(usable_copies(target))?.unwrap_or_default();
+        let highest = copies.iter().map(|copy| copy.revision).max();
         let first = self.revision.saturating_add_unsigned(self.bump);
         Ok(highest.filter(|highest| *highest >= first).map(|highest| self.above(highest)))
     }
@@ -188,4 +231,23 @@ impl RestoreNote {
 
 fn name(history: &str) -> String {
     format!("{history}/lineage")
+}
+
+/// The serial numbers and the names of a history's later records, ascending.
+fn updates(target: &dyn Target, history: &str) -> Result<Vec<(u64, String)>, Error> {
+    let folder = format!("{history}/{UPDATES}");
+    listed(target, &folder, "", |it| {
+        Some((it.split_once('-')?.0.parse().ok()?, format!("{folder}{it}")))
+    })
+}
+
+/// Another user's backups must not keep this one from its own.
+fn unless_denied<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    match read {
+        Err(Error::Target(error @ quorate_archive_target::Error::Denied { .. })) => {
+            tracing::warn!(%error, "a backup cannot be read, so its revisions may be used again");
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
 }

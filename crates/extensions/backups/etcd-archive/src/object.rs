@@ -110,6 +110,7 @@ impl Object {
         let damaged = |what| Error::damaged(name, what);
         match whole.strip_prefix(MAGIC).and_then(<[u8]>::first) {
             Some(&(VERSION | VERSION_COMPRESSED)) => {}
+            Some(_) if had_known_version(&whole) => return Err(damaged("its version is wrong")),
             Some(&version) => return Err(Error::Version { name: name.to_owned(), version }),
             None => return Err(damaged("it is not an object of an archive")),
         }
@@ -147,6 +148,17 @@ impl Object {
         decrypt(self.body.clone(), identities)
             .map_err(|source| Error::Cipher { name: name(), source })
     }
+}
+
+/// Whether the checksum fits the object once a known version stands in place of its own.
+fn had_known_version(whole: &[u8]) -> bool {
+    let rest = whole.get(MAGIC.len() + 1..).and_then(<[u8]>::split_last_chunk);
+    rest.is_some_and(|(rest, checksum)| {
+        [VERSION, VERSION_COMPRESSED].into_iter().any(|version| {
+            let head = crc32c::crc32c_append(crc32c::crc32c(MAGIC), &[version]);
+            crc32c::crc32c_append(head, rest).to_le_bytes() == *checksum
+        })
+    })
 }
 
 fn encrypt(
@@ -194,6 +206,23 @@ mod tests {
         for expanded_bytes in [4999, 5001, OBJECT_BYTES_MAX + 1, u64::MAX] {
             store(&target, None, Head { expanded_bytes, ..head() }, &packed).unwrap();
             assert!(Object::get(&target, "a").unwrap().plaintext(None).unwrap_err().is_damage());
+        }
+    }
+
+    #[test]
+    fn damaged_version_is_told_from_a_later_format() {
+        let home = tempfile::tempdir().unwrap();
+        let target = Directory::new(home.path().into());
+        for body in [&[7; 5000][..], b"short"] {
+            put_compressed(&target, None, head(), body).unwrap();
+            let mut whole = target.get("a").unwrap().unwrap().to_vec();
+            whole[MAGIC.len()] = 3;
+            target.put("a", whole.clone().into()).unwrap();
+            assert!(Object::get(&target, "a").unwrap_err().is_damage());
+            whole.truncate(whole.len() - 4);
+            whole.put_u32_le(crc32c::crc32c(&whole));
+            target.put("a", whole.into()).unwrap();
+            assert!(matches!(Object::get(&target, "a"), Err(Error::Version { version: 3, .. })));
         }
     }
 }

@@ -26,6 +26,8 @@ pub struct DirectoryBirth {
     pub id: u64,
     /// A number from the file system that a restart or a rename keeps, and a copy of files does not.
     pub birth: u64,
+    /// A number for the machine and the member's address, which a clone of its disk does not keep.
+    pub host: u64,
 }
 
 /// The end of the part of a history that two clusters have in common.
@@ -50,7 +52,8 @@ pub(crate) struct Claim {
 #[derive(Debug, Default)]
 pub(crate) struct Writers {
     pub(crate) claims: Vec<Claim>,
-    directories: Vec<DirectoryBirth>,
+    /// The directories' ids, each with its birth, and then each with its host.
+    directories: [Vec<(u64, u64)>; 2],
     /// The earliest fork. Nothing continues a history that has one.
     pub(crate) fork: Option<ForkPoint>,
 }
@@ -69,9 +72,10 @@ impl Writers {
     /// Unknown names are ignored.
     fn add(&mut self, name: &str) -> Option<()> {
         match *name.split('-').collect::<Vec<_>>() {
-            ["at", id, birth] => {
-                let [id, birth] = [id, birth].map(|it| u64::from_str_radix(it, 16).ok());
-                self.directories.push(DirectoryBirth { id: id?, birth: birth? });
+            [kind @ ("at" | "on"), id, number] => {
+                let [id, number] = [id, number].map(|it| u64::from_str_radix(it, 16).ok());
+                let [births, hosts] = &mut self.directories;
+                if kind == "at" { births } else { hosts }.push((id?, number?));
             }
             ["fork", index, time_ms] => {
                 let point = ForkPoint::parse(index, time_ms)?;
@@ -89,8 +93,19 @@ impl Writers {
 
     /// Whether the history knows this directory only as another instance.
     pub(crate) fn is_copy(&self, directory: Option<DirectoryBirth>) -> bool {
-        directory.is_some_and(|own| {
-            !self.directories.contains(&own) && self.directories.iter().any(|it| it.id == own.id)
+        self.facts(directory).any(|(_, known, own)| {
+            !known.contains(&own) && known.iter().any(|(id, _)| *id == own.0)
+        })
+    }
+
+    /// For the birth and for the host: the word in their names, the records, and this directory's.
+    fn facts(
+        &self,
+        own: Option<DirectoryBirth>,
+    ) -> impl Iterator<Item = (&str, &Vec<(u64, u64)>, (u64, u64))> {
+        let [births, hosts] = &self.directories;
+        own.into_iter().flat_map(move |it| {
+            [("at", births, (it.id, it.birth)), ("on", hosts, (it.id, it.host))]
         })
     }
 
@@ -101,9 +116,11 @@ impl Writers {
         history: &str,
         directory: Option<DirectoryBirth>,
     ) -> Result<(), Error> {
-        let is_new = |own: &DirectoryBirth| self.directories.iter().all(|it| it.id != own.id);
-        let Some(DirectoryBirth { id, birth }) = directory.filter(is_new) else { return Ok(()) };
-        put(target, history, &format!("at-{id:016x}-{birth:016x}"))
+        let mut new =
+            self.facts(directory).filter(|(_, known, own)| known.iter().all(|it| it.0 != own.0));
+        new.try_for_each(|(kind, _, (id, number))| {
+            put(target, history, &format!("{kind}-{id:016x}-{number:016x}"))
+        })
     }
 }
 
@@ -131,4 +148,24 @@ fn folder(history: &str) -> String {
 
 fn put(target: &dyn Target, history: &str, name: &str) -> Result<(), Error> {
     Ok(target.put(&format!("{}{name}", folder(history)), Bytes::new())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directory_on_another_host_is_a_copy_once_its_own_is_recorded() {
+        let home = tempfile::tempdir().unwrap();
+        let target = quorate_archive_target::Directory::new(home.path().into());
+        let read = || Writers::read(&target, "h", 0).unwrap();
+        let own = DirectoryBirth { id: 1, birth: 2, host: 3 };
+        let clone = Some(DirectoryBirth { host: 4, ..own });
+        put(&target, "h", "at-1-2").unwrap();
+        assert!(!read().is_copy(clone), "release 0.3.0 recorded no host");
+        read().register(&target, "h", Some(own)).unwrap();
+        read().register(&target, "h", clone).unwrap();
+        assert!(read().is_copy(clone) && !read().is_copy(Some(own)));
+        assert!(!read().is_copy(Some(DirectoryBirth { id: 9, birth: 5, host: 4 })));
+    }
 }

@@ -276,6 +276,11 @@ impl MemberArgs {
         self.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", self.name).into())
     }
 
+    /// `--initial-cluster-token`, or its default.
+    pub fn token(&self) -> &str {
+        &self.initial_cluster_token
+    }
+
     pub(super) fn feature_level(&self) -> u8 {
         self.feature_level.unwrap_or(COMMAND_VERSION)
     }

@@ -38,7 +38,10 @@ pub fn register(registry: &SubsystemRegistry, config: &ServerConfig, is_member: 
     for extension in extensions() {
         extension.check_setup(config, is_member, &mut report);
     }
-    registry.set_checklist(report);
+    registry.add_to_checklist(move |all| {
+        all.checked.extend_from_slice(&report.checked);
+        all.findings.extend_from_slice(&report.findings);
+    });
 }
 
 fn check_machine(config: &ServerConfig, report: &mut HealthReport) {
@@ -101,7 +104,8 @@ fn check_key_space(config: &ServerConfig, report: &mut HealthReport) {
 }
 
 /// What `read` finds for `dir`, or for its nearest ancestor if it is still to be created.
-pub fn nearest<T>(dir: &Path, read: impl Fn(&Path) -> Option<T>) -> Option<T> {
+#[cfg(target_os = "linux")]
+fn nearest<T>(dir: &Path, read: impl Fn(&Path) -> Option<T>) -> Option<T> {
     std::path::absolute(dir).ok()?.ancestors().find_map(read)
 }
 

@@ -15,7 +15,7 @@ use std::{
 
 use quorate_engine::Engine;
 use quorate_node::{LogRecord, LogStore};
-use quorate_raft::{EntryId, GroupId, HardState, SnapshotMeta};
+use quorate_raft::{EntryId, GroupId, HardState, SnapshotMeta, Term};
 use quorate_storage::{EngineConfig, Wal, WalConfig};
 use quorate_vfs::{Open, Vfs, VfsLock};
 
@@ -35,6 +35,7 @@ const FIRST_SEGMENT_BYTES: u64 = 64 << 10;
 pub struct Bootstrap {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
+    least_term: Term,
     _held: Box<dyn VfsLock>,
 }
 
@@ -81,7 +82,13 @@ impl Bootstrap {
             removed => removed.map_err(DataDirError::io("remove", &identity))?,
         }
         replacement::clear(&**vfs, dir, || Ok(true))?;
-        Ok(Self { vfs: Arc::clone(vfs), dir: dir.to_owned(), _held: held })
+        Ok(Self { vfs: Arc::clone(vfs), dir: dir.to_owned(), least_term: Term(0), _held: held })
+    }
+
+    /// Has the member begin in this term, if its last entry has a lower one.
+    #[must_use]
+    pub fn in_term(self, least_term: Term) -> Self {
+        Self { least_term, ..self }
     }
 
     /// Gives the directory to `identity`. The engine must durably hold the state after the entry
@@ -113,7 +120,8 @@ impl Bootstrap {
             if group != SYSTEM_GROUP {
                 group_files::make(&**vfs, dir, group)?;
             }
-            let hard_state = HardState { term: last.term, vote: None, commit: last.index };
+            let term = last.term.max(self.least_term);
+            let hard_state = HardState { term, vote: None, commit: last.index };
             let snapshot = &SnapshotMeta { last, membership: identity.membership() };
             log.append(&[LogRecord::Install { group, hard_state, snapshot }])
                 .map_err(DataDirError::NewLog)?;

@@ -241,6 +241,14 @@ impl PkiDirectory {
         Ok(Renewal { certificate: self.write_tls(&next, &applicant)?, may_lack_id })
     }
 
+    /// Like [`Self::renew`], but takes neither the hosts nor the id from the last certificate.
+    /// Returns the new one's file.
+    pub fn reissue(&self, applicant: &Applicant) -> Result<PathBuf, PkiError> {
+        let home = self.home(applicant.role, &applicant.name)?;
+        let last = last_serial(&home, "tls")?.max(last_serial_of(&home, "tls", ".key")?);
+        self.write_tls(&home.join(stem("tls", last.saturating_add(1))), applicant)
+    }
+
     /// Writes a member's next signing key and its certificate, and returns the latter. The id and
     /// the suite are those of the last one unless `applicant` has others.
     pub fn rotate(&self, applicant: &Applicant) -> Result<PathBuf, PkiError> {
@@ -311,6 +319,16 @@ impl PkiDirectory {
         })?;
         write_pair(stem, &key.to_pem(), &certificate.to_pem())
     }
+}
+
+/// The hosts of a certificate that a [`PkiDirectory`] has issued, and the member id that it binds.
+pub fn certified_hosts(certificate: &Path) -> Result<(Vec<String>, Option<u64>), PkiError> {
+    read_key_file(certificate, x509::holder_of)
+}
+
+/// The last of the certificates `KIND.crt` and `KIND-N.crt` in `home`.
+pub fn last_certificate(home: &Path, kind: &str) -> Result<PathBuf, PkiError> {
+    Ok(home.join(stem(kind, last_serial(home, kind)?)).with_extension("crt"))
 }
 
 fn write_pair(stem: &Path, key: &str, certificate: &str) -> Result<PathBuf, PkiError> {

@@ -11,12 +11,16 @@ mod stores;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod upload;
 
 use std::{
     fmt,
     mem::take,
-    sync::{Arc, mpsc},
-    time::Duration,
+    sync::{
+        Arc,
+        mpsc::{self, RecvTimeoutError},
+    },
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -30,7 +34,7 @@ pub(crate) use self::location::Service;
 use self::{
     location::Environment,
     refusal::Answer,
-    stores::{BUCKET_CALL_TIME_MAX, Store},
+    stores::{BUCKET_SILENCE_MAX, Store},
     transport::{EXCHANGE, Exchange, Failure, SILENT},
 };
 use crate::{Error, Page, Target};
@@ -45,7 +49,7 @@ pub(crate) struct Bucket {
     prefix: String,
     /// The endpoint and the bucket, for errors.
     place: String,
-    call_time_max: Duration,
+    silence_max: Duration,
     /// Calls run on its thread, so that a caller may be inside another runtime. `None` only in the
     /// drop.
     runtime: Option<Runtime>,
@@ -78,7 +82,7 @@ impl Bucket {
             service: location.service,
             place: format!("bucket {} at {}", location.bucket, store.endpoint),
             prefix: location.prefix.clone(),
-            call_time_max: BUCKET_CALL_TIME_MAX,
+            silence_max: BUCKET_SILENCE_MAX,
             runtime: Some(runtime.map_err(Error::Thread)?),
             store,
         })
@@ -102,11 +106,21 @@ impl Bucket {
         let work = Box::pin(async move { drop(sender.send(work.await)) });
         let work = EXCHANGE.scope(Arc::clone(&record), work);
         let task = self.runtime.as_ref().map(|runtime| runtime.spawn(work));
-        let result = result.recv_timeout(self.call_time_max).ok();
+        let begun = Instant::now();
+        let patience = || {
+            let end = record.lock().moved.unwrap_or(begun) + self.silence_max;
+            end.saturating_duration_since(Instant::now())
+        };
+        let result = loop {
+            match result.recv_timeout(patience()) {
+                Err(RecvTimeoutError::Timeout) if !patience().is_zero() => {}
+                result => break result.ok(),
+            }
+        };
         if let Some(task) = task.filter(|_| result.is_none()) {
             task.abort();
         }
-        let Exchange { identity_host, attempts, outcome } = take(&mut *record.lock());
+        let Exchange { identity_host, attempts, outcome, .. } = take(&mut *record.lock());
         let repeated = |why: &str| format!("{why} (attempts: {attempts})");
         let why = match (result, outcome.map(|it| it.map(Answer::unbatched))) {
             (Some(Ok(value)), Some(Ok(answer))) => return Ok(Some((value, answer))),
@@ -177,7 +191,13 @@ impl Target for Bucket {
         let (key, failed) = (self.key(name)?, |why| self.error("write", name, why));
         let store = self.store.writer(&content).map_err(failed)?;
         let work = async move { store.put(&key, content.into()).await };
-        let stored = self.call(("write", name), work)?;
+        let stored = match self.call(("write", name), work) {
+            // A write-once bucket has it from an attempt whose answer was lost, or from a peer.
+            Err(Error::Denied { .. }) if self.get(name).is_ok_and(|it| it.is_some()) => {
+                return Ok(());
+            }
+            stored => stored?,
+        };
         stored.map(drop).ok_or_else(|| failed("the server answers NoSuchKey".into()))
     }
 
@@ -202,11 +222,18 @@ impl Target for Bucket {
                 return Ok(Page { names, is_truncated: token.is_some() });
             }
         }
-        failed("the server gives only empty pages")
+        failed(
+            "the server gives only empty pages; if the bucket has versions, let a rule expire old \
+                versions and delete markers",
+        )
     }
 
     fn delete(&self, name: &str) -> Result<(), Error> {
         let (key, store) = (self.key(name)?, Arc::clone(&self.store.objects));
         self.call(("remove", name), async move { store.delete(&key).await }).map(drop)
+    }
+
+    fn times_out(&self) -> bool {
+        true
     }
 }

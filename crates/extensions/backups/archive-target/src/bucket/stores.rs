@@ -29,8 +29,8 @@ use super::{
 
 /// The attempts of one request.
 pub(super) const BUCKET_ATTEMPTS_MAX: usize = 5;
-/// The time for all attempts of one call.
-pub(super) const BUCKET_CALL_TIME_MAX: Duration = Duration::from_secs(50);
+/// A call ends once no byte of it has moved for this long, over all its attempts.
+pub(super) const BUCKET_SILENCE_MAX: Duration = Duration::from_secs(50);
 const DEFAULT_REGION: &str = "us-east-1";
 const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
 
@@ -84,7 +84,8 @@ fn retries() -> RetryConfig {
     RetryConfig {
         backoff: BackoffConfig::default(),
         max_retries: BUCKET_ATTEMPTS_MAX - 1,
-        retry_timeout: BUCKET_CALL_TIME_MAX,
+        // A long transfer that breaks is repeated too.
+        retry_timeout: Duration::from_hours(24),
     }
 }
 

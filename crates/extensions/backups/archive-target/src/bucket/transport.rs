@@ -4,7 +4,13 @@
 //! It records each call's last exchange. The library's own errors quote whole answers, which may
 //! repeat a signed request, and do not tell a missing object from a missing bucket.
 
-use std::{error::Error, fmt, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    fmt,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use http::{
@@ -21,22 +27,21 @@ use object_store::{
 };
 use parking_lot::Mutex;
 use quorate_tls::{Tls, TlsConfig};
-use reqwest::{Client, NoProxy, Proxy, redirect::Policy};
+use reqwest::{Body, Client, NoProxy, Proxy, redirect::Policy};
 use rustls::ClientConfig;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 
 use super::{
     location::{BucketLocation, Environment},
     refusal::Answer,
+    upload::Upload,
 };
 use crate::OBJECT_BYTES_MAX;
 
 /// The time for a connection and its handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for an answer to a small request, so that a dead connection leaves time for another
-/// attempt. A larger one may need all of the call's time on a slow link.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
-const SMALL_BODY_BYTES: usize = 1 << 20;
+/// The silence that ends one attempt, so that a dead connection leaves time for another.
+const ATTEMPT_SILENCE_MAX: Duration = Duration::from_secs(20);
 pub(super) const SILENT: &str = "the server does not answer in time";
 
 tokio::task_local! {
@@ -53,6 +58,8 @@ pub(super) struct Exchange {
     pub(super) attempts: usize,
     /// `None` before the first request, and during each.
     pub(super) outcome: Option<Result<Answer, Failure>>,
+    /// When a body last moved, in any request of the call.
+    pub(super) moved: Option<Instant>,
 }
 
 pub(super) enum Failure {
@@ -132,9 +139,11 @@ impl Transport {
         }
         let aimed = self.aim(request.uri_mut());
         let host = request.uri().host().filter(|_| self.is_for_identity).map(str::to_owned);
-        *record.lock() = Exchange { identity_host: host, attempts: attempts + 1, outcome: None };
+        let moved = record.lock().moved;
+        *record.lock() =
+            Exchange { identity_host: host, attempts: attempts + 1, outcome: None, moved };
         let outcome = match aimed {
-            Ok(()) => self.send(request).await,
+            Ok(()) => self.send(request, &record).await,
             Err(failure) => Err(failure),
         };
         let failed = |kind, why: &str| Err(HttpError::new_boxed(kind, why.into()));
@@ -159,23 +168,34 @@ impl Transport {
         Ok(())
     }
 
-    async fn send(&self, request: HttpRequest) -> Result<Answer, Failure> {
+    async fn send(
+        &self,
+        request: HttpRequest,
+        record: &Arc<Mutex<Exchange>>,
+    ) -> Result<Answer, Failure> {
         // A metadata service answers for the machine that connects, so no proxy may stand between.
         let is_direct = self.is_for_identity && request.uri().scheme() == Some(&Scheme::HTTP);
         let client = self.shared.client(is_direct).map_err(|it| Failure::Broken(causes(&it)))?;
-        let is_small = request.body().content_length() <= SMALL_BODY_BYTES;
-        let head_timeout = if is_small { HEAD_TIMEOUT } else { Duration::MAX };
-        let response = timeout(head_timeout, HttpService::call(&client, request)).await;
-        let response = response.map_err(|_| Failure::Broken(SILENT.into()))?;
-        let (head, mut body) = response.map_err(|error| broken(&error))?.into_parts();
+        let (head, body) = request.into_parts();
+        let content = body.collect().await.map_err(|error| broken(&error))?.to_bytes();
+        let mut request = client.request(head.method, head.uri.to_string()).headers(head.headers);
+        if !content.is_empty() {
+            request = request.body(Body::wrap(Upload::new(content, Arc::clone(record))));
+        }
+        // The URL may hold a signature.
+        let failed = |error: reqwest::Error| Failure::Broken(causes(&error.without_url()));
+        let response = unless_silent(record, request.send()).await?.map_err(failed)?;
+        let (head, mut body) = http::Response::from(response).into_parts();
         let length = head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok());
         let length: u64 = length.and_then(|it| it.parse().ok()).unwrap_or_default();
         if length > OBJECT_BYTES_MAX {
             return Err(Failure::TooLarge);
         }
         let mut content = Vec::with_capacity(usize::try_from(length).unwrap_or_default());
-        while let Some(frame) = body.frame().await {
-            let data = frame.map_err(|error| broken(&error))?.into_data().unwrap_or_default();
+        record.lock().moved = Some(Instant::now());
+        while let Some(frame) = unless_silent(record, body.frame()).await? {
+            let data = frame.map_err(failed)?.into_data().unwrap_or_default();
+            record.lock().moved = Some(Instant::now());
             if (content.len() + data.len()) as u64 > OBJECT_BYTES_MAX {
                 return Err(Failure::TooLarge);
             }
@@ -183,6 +203,21 @@ impl Transport {
         }
         Ok(Answer { status: head.status, headers: head.headers, body: Bytes::from(content) })
     }
+}
+
+/// Waits for `work` as long as the exchange keeps moving.
+async fn unless_silent<T>(
+    record: &Mutex<Exchange>,
+    work: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    let (begun, mut work) = (Instant::now(), pin!(work));
+    let end = || record.lock().moved.map_or(begun, |it| it.max(begun)) + ATTEMPT_SILENCE_MAX;
+    while end() > Instant::now() {
+        if let Ok(done) = timeout_at(end().into(), &mut work).await {
+            return Ok(done);
+        }
+    }
+    Err(Failure::Broken(SILENT.into()))
 }
 
 impl Shared {

@@ -26,7 +26,7 @@ use quorate_ctl::{
     verbs::remedies::{self, Needs},
 };
 use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
-use quorate_etcd_archive::copies::FullCopy;
+use quorate_etcd_archive::{ClusterLabel, copies::FullCopy};
 use quorate_etcd_disk::backup::Database;
 use quorate_etcd_kv::transfer::Bucket;
 use quorate_etcd_proto::etcdserverpb::MemberListRequest;
@@ -100,7 +100,7 @@ async fn save_copy(
     session.show(&stop.cancels(async { Ok(stored.await.context("store the copy")??) }).await?)
 }
 
-/// Adds the revision and the homes of a file of etcd's keys. A snapshot's stream states neither.
+/// Adds the revision and the members of a file of etcd's keys. A snapshot's stream states neither.
 fn with_facts_of(
     path: &Path,
     key: Option<&ReadBackKey>,
@@ -119,7 +119,8 @@ fn with_facts_of(
         revision = revision.max(i64::from_be_bytes(*main));
         Ok(())
     })?;
-    Ok(FullCopy { revision, homes: database.homes().to_vec(), ..facts })
+    let label = ClusterLabel::new("", &database.provenance().members);
+    Ok(FullCopy { revision, homes: database.homes().to_vec(), label, ..facts })
 }
 
 /// A whole backup that was just written.

@@ -6,18 +6,26 @@ use std::time::Duration;
 use quorate_duties::{HealthFinding, Severity, codes::backups::ARCHIVE_FAILING};
 use quorate_tasks::Moment;
 
-/// Compares the archive's ends once in each period, until they have moved.
+/// The looks in the first period, so that a shared archive is confirmed soon.
+const FIRST_LOOKS: u32 = 8;
+
+/// Compares the archive's ends, until they have moved.
 pub(super) struct Audit {
     /// `None` once the archive has grown.
     due: Option<Moment>,
     period: Duration,
-    ends: Option<Vec<String>>,
+    /// The first ends, and the time by which they must have moved.
+    ends: Option<(Vec<String>, Moment)>,
 }
 
 impl Audit {
     /// A healthy leader writes a segment in each `period`.
     pub(super) fn new(first: Moment, period: Duration) -> Self {
         Self { due: Some(first), period, ends: None }
+    }
+
+    pub(super) fn has_seen_growth(&self) -> bool {
+        self.due.is_none()
     }
 
     pub(super) fn is_due(&self, now: Moment) -> bool {
@@ -33,8 +41,10 @@ impl Audit {
         self.due = Some(now + self.period);
         let what = match ends {
             Ok(ends) => {
-                if self.ends.replace(ends.clone())? != ends {
-                    self.due = None;
+                let (first, deadline) =
+                    self.ends.get_or_insert_with(|| (ends.clone(), now + self.period));
+                if *first != ends || now < *deadline {
+                    self.due = (*first == ends).then_some(now + self.period / FIRST_LOOKS);
                     return None;
                 }
                 "The leader does not write to this member's --archive-to, or omits its encryption."
@@ -58,8 +68,10 @@ mod tests {
         let (mut audit, ends) = (Audit::new(now, period), |end: &str| Ok(vec![end.to_owned()]));
         assert!(audit.is_due(now) && audit.note(ends("1"), now).is_none());
         assert!(!audit.is_due(now) && audit.is_due(now + period));
-        assert!(audit.note(ends("1"), now).is_some());
+        assert!(audit.note(ends("1"), now + period / 2).is_none() && !audit.has_seen_growth());
+        assert!(audit.note(ends("1"), now + period).is_some());
         assert!(audit.note(Err(anyhow::anyhow!("no route")), now).is_some());
         assert!(audit.note(ends("2"), now).is_none() && !audit.is_due(now + 9 * period));
+        assert!(audit.has_seen_growth());
     }
 }

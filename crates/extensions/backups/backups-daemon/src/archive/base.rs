@@ -11,8 +11,8 @@ use quorate_tasks::{Job, Moment};
 
 use super::{Archiving, Member, milliseconds};
 
-/// A base is given up after this time, since it keeps the state's replaced files on the disk.
-const BASE_TIME_MAX: Duration = Duration::from_hours(1);
+/// The longest pause that a slow base causes before the next one.
+const PAUSE_MAX: Duration = Duration::from_hours(1);
 /// The delay after a failed base, and between two retentions on a failing target.
 const RETRY: Duration = Duration::from_secs(30);
 
@@ -56,7 +56,7 @@ impl Bases {
     /// least as long as that base took, so that repeated gaps do not occupy the leader.
     pub(super) fn tend(&mut self, archiver: &mut Archiver, member: &Member) -> anyhow::Result<()> {
         if let Some((begun, job)) = self.running.take_if(|(_, job)| job.is_finished()) {
-            let mut pause = self.shared.runtime.elapsed(begun).min(BASE_TIME_MAX);
+            let mut pause = self.shared.runtime.elapsed(begun).min(PAUSE_MAX);
             match job.into_output().flatten() {
                 Some((history, base)) => {
                     archiver.note_base(&history, base);
@@ -121,13 +121,8 @@ fn write(
     ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised");
     let own = handle.feed().and_then(|it| it.buffer().read(FeedPosition::of(&reader), 0).ok());
     let mark = own.map_or(0, |own| own.after.mark);
-    let go_on = || {
-        let is_late = shared.runtime.elapsed(begun) > BASE_TIME_MAX;
-        if is_late { Err(format!("it takes more than {BASE_TIME_MAX:?}")) } else { Ok(()) }
-    };
     let (state, recipients) = ((reader, handle.provenance()), shared.recipients.as_deref());
-    let (base, size_bytes) =
-        write_base((target, history), recipients, state, (mark, time_ms), &go_on)?;
+    let (base, size_bytes) = write_base((target, history), recipients, state, (mark, time_ms))?;
     shared.metrics.bases.increment();
     shared.metrics.bytes.add(size_bytes);
     let (revision, took) = (base.revision, shared.runtime.elapsed(begun));

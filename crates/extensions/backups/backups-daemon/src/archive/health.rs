@@ -1,12 +1,18 @@
 //! The findings and metrics of the continuous backup.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
     Subsystem, UnsafeStep,
-    codes::backups::{ARCHIVE_FAILING, ARCHIVE_GAP},
+    codes::{
+        backups::{ARCHIVE_FAILING, ARCHIVE_GAP},
+        process::NOT_EXAMINED,
+    },
 };
 use quorate_etcd_api::metrics::{Counter, Gauge, families};
 use quorate_etcd_archive::Progress;
@@ -63,6 +69,8 @@ pub(super) struct ArchiveHealth {
     leader: Mutex<Option<Leader>>,
     /// The finding of a member that does not write.
     passive: Mutex<Option<HealthFinding>>,
+    /// This process has written a restorable moment, or has seen its leader write.
+    is_proven: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -86,6 +94,7 @@ impl ArchiveHealth {
             lag_max,
             leader: Mutex::default(),
             passive: Mutex::default(),
+            is_proven: AtomicBool::new(false),
         }
     }
 
@@ -113,6 +122,18 @@ impl ArchiveHealth {
 
     pub(super) fn lag_max(&self) -> Duration {
         self.lag_max
+    }
+
+    pub(super) fn note_proof(&self, is_proven: bool) {
+        self.is_proven.fetch_or(is_proven, Relaxed);
+    }
+
+    /// The checklist approves no archive before it has been seen to work from this member.
+    pub(super) fn unproven(&self) -> Option<HealthFinding> {
+        let what = "This member has not yet seen its cluster write to --archive-to.";
+        let remedy = "Ask again in half a minute. All members must reach the same storage.";
+        let finding = || NOT_EXAMINED.finding(Severity::Warning, what).with_remedy(remedy);
+        (!self.is_proven.load(Relaxed)).then(finding)
     }
 
     pub(super) fn note_passive(&self, finding: Option<HealthFinding>) {

@@ -4,17 +4,22 @@ use std::{os::unix::fs::MetadataExt, path::Path, time::UNIX_EPOCH};
 
 use quorate_cli_common::datadir::RESTORED_FROM;
 use quorate_etcd_api::backend::{Backend, Status};
-use quorate_etcd_archive::{Census, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise};
-use quorate_etcd_server::Handle;
+use quorate_etcd_archive::{
+    Census, ClusterLabel, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise,
+};
+use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_sorted::SharedSort;
 
 use quorate_assembly::Process;
+
+use crate::mounts::Mounts;
 
 /// The facts that the data directory gives at the start.
 #[derive(Default)]
 pub(super) struct DirectoryFacts {
     birth: Option<DirectoryBirth>,
     restored: Option<RestoreNote>,
+    token: String,
 }
 
 impl DirectoryFacts {
@@ -26,7 +31,12 @@ impl DirectoryFacts {
         let dir = &process.config.data_dir;
         let note = std::fs::read(dir.join(RESTORED_FROM)).ok();
         Self {
-            birth: birth(dir).map(|birth| DirectoryBirth { id, birth }),
+            birth: birth(dir).map(|birth| DirectoryBirth {
+                id,
+                birth,
+                host: host(&process.config),
+            }),
+            token: process.config.initial_cluster_token.clone(),
             restored: note.and_then(|content| RestoreNote::from_file(&content)),
         }
     }
@@ -45,13 +55,14 @@ impl DirectoryFacts {
         let me = handle.identity().member_id;
         let has_started = |id: u64| id == me || recorded.iter().any(|it| it.member == id);
         let awaited = members.iter().map(|it| it.id).filter(|id| !has_started(*id)).collect();
+        let label = ClusterLabel::new(&self.token, &members);
         let mut members: Vec<String> = members
             .into_iter()
             .map(|it| if it.name.is_empty() { format!("{:x}", it.id) } else { it.name })
             .collect();
         members.shared_sort();
         let keys = handle.key_count().map(i64::unsigned_abs);
-        Ok(Census { members, awaited, keys, restored: self.restored.clone() })
+        Ok(Census { members, awaited, keys, restored: self.restored.clone(), label })
     }
 }
 
@@ -62,6 +73,15 @@ fn birth(dir: &Path) -> Option<u64> {
     let created = metadata.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
     let created = created.and_then(|it| u64::try_from(it.as_nanos()).ok());
     Some(created.filter(|it| *it > 0).unwrap_or_else(|| metadata.ino()))
+}
+
+/// A clone that is to run beside its original gets another machine id, name or address. A
+/// container's image may bring an id that says nothing of the machine.
+fn host(config: &ServerConfig) -> u64 {
+    let machine = std::fs::read("/etc/machine-id").ok().filter(|_| !Mounts::read().is_container());
+    let urls = config.initial_cluster.get(&config.name).map(|urls| urls.join(","));
+    let member = format!("{} {}", config.name, urls.unwrap_or_default());
+    crc32c::crc32c_append(crc32c::crc32c(&machine.unwrap_or_default()), member.as_bytes()).into()
 }
 
 #[cfg(test)]

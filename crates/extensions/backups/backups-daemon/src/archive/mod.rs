@@ -133,6 +133,8 @@ pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option
     let recipients = crate::schedule(config).encrypt_to.as_deref().map(BackupRecipients::read);
     let health = Arc::new(ArchiveHealth::new(&ports.runtime, settings.interval));
     metrics.subsystems.register(Arc::clone(&health) as _);
+    let listed = Arc::clone(&health);
+    metrics.subsystems.add_to_checklist(move |it| it.check("the archive's use", listed.unproven()));
     // Regions are restored to a time that the keys' archive covers, so it must not lag when idle.
     let idle = settings.interval.saturating_mul(
         if config.features().has(quorate_duties::Feature::Regions) { 1 } else { IDLE_INTERVALS },
@@ -225,6 +227,7 @@ impl Segments {
                 drop(self.archiver.register(&self.member).await);
                 let ends = self.archiver.ends(&self.member).map_err(anyhow::Error::new);
                 self.shared.health.note_passive(audit.note(ends, runtime.now()));
+                self.shared.health.note_proof(audit.has_seen_growth());
             }
         }
         self.fill().await;
@@ -296,6 +299,7 @@ impl Segments {
             _ => {}
         }
         leading.is_failing = failure.is_some();
+        self.shared.health.note_proof(!leading.is_failing && self.archiver.base().is_some());
         if leading.is_failing {
             self.bases.make_room();
         }

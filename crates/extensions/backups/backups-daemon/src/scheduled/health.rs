@@ -52,6 +52,8 @@ pub(super) struct BackupHealth {
     has_copies: bool,
     /// Why old copies were not removed after the last one.
     expiry: Mutex<Option<String>>,
+    /// The earlier copies that cannot be read back.
+    pub(super) damage: Mutex<Option<String>>,
     keys: Mutex<Option<Series>>,
     regions: Mutex<Option<Series>>,
     /// While regions wait to be restored.
@@ -111,6 +113,12 @@ impl BackupHealth {
                 "the removal of old backups",
                 [BACKUP_FAILED.finding(Severity::Warning, what)],
             );
+        }
+        if let Some(what) = &*self.damage.lock() {
+            let remedy = "Check the storage of --backup-dir. The finding ends once the copy has \
+                          aged out, or `quorate backup expire --remove` has removed it.";
+            let finding = BACKUP_FAILED.finding(Severity::Warning, what.clone());
+            report.check("earlier copies", [finding.with_remedy(remedy)]);
         }
         if let Some(finding) = self.restore.lock().clone() {
             report.check("the restore of regions", [finding]);

@@ -8,6 +8,7 @@
 
 mod cipher;
 mod health;
+mod read_back;
 mod regions;
 mod repository;
 mod restore;

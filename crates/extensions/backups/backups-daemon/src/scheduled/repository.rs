@@ -4,7 +4,7 @@
 //! room on the member's disk, and is read back before it counts.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     io::Write,
     path::Path,
     sync::Arc,
@@ -19,7 +19,7 @@ use quorate_archive_target::{Bounded, TargetUrl};
 use quorate_cli_common::datadir::PENDING_REGIONS;
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{
-    Error,
+    ClusterLabel, Error,
     copies::{CopyFileKind, CopyWriter, FullCopy},
     copy_expiry::CopySeries,
 };
@@ -28,7 +28,7 @@ use quorate_etcd_server::ServerConfig;
 use quorate_tikv_backup::RegionArchive;
 use tokio::runtime::Runtime;
 
-use super::{Freshness, SavedMember, recipients};
+use super::{Freshness, SavedMember, read_back::ReadBack, recipients};
 
 /// The longest call of the target. A copy that waits for one holds the state that it is read from.
 const COPY_CALL_TIME_MAX: Duration = Duration::from_mins(1);
@@ -67,6 +67,7 @@ pub(super) fn begin(
         config: config.clone(),
         freshness,
         last_written: Cell::default(),
+        read_back: RefCell::default(),
     };
     let work = move || schedule.run();
     thread::Builder::new().name("backups".into()).spawn(work).context("start a thread")?;
@@ -89,6 +90,7 @@ struct CopySchedule<M> {
     freshness: Arc<Freshness<M>>,
     /// When this process last wrote a copy, even an incomplete one.
     last_written: Cell<Option<Instant>>,
+    read_back: RefCell<ReadBack>,
 }
 
 impl<M: SavedMember> CopySchedule<M> {
@@ -175,8 +177,10 @@ impl<M: SavedMember> CopySchedule<M> {
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         handle.check_complete(&reader)?;
         let (revision, cluster_id) = (reader.revision(), self.series.cluster_id);
-        let facts = FullCopy { homes: MemberHome::all(&reader), ..facts };
-        let export = Export::new(reader, handle.provenance()?);
+        let provenance = handle.provenance()?;
+        let label = ClusterLabel::new(&self.config.initial_cluster_token, &provenance.members);
+        let facts = FullCopy { homes: MemberHome::all(&reader), label, ..facts };
+        let export = Export::new(reader, provenance);
         self.write_file(&mut out, CopyFileKind::Keys, |out| Ok(export.write_to(out)?))?;
         let facts =
             FullCopy { cluster_id, revision, keys_ms, ended_ms, is_scheduled: true, ..facts };
@@ -186,7 +190,20 @@ impl<M: SavedMember> CopySchedule<M> {
         metrics.backup_bytes.set(size_bytes.cast_signed());
         tracing::info!(repository = %self.url, copy = copy.name, revision, size_bytes, is_complete, "saved a copy and read it back");
         health.note_expiry(expiry_failure(self.series.prune(&self.target, &copy)));
+        if let Err(error) = self.read_earlier_copies() {
+            tracing::warn!(error = format!("{error:#}"), "earlier copies were not read back");
+        }
         Ok(())
+    }
+
+    fn read_earlier_copies(&self) -> Result<()> {
+        let (mut names, mut read_back) =
+            (self.series.names(&self.target)?, self.read_back.borrow_mut());
+        // The newest was just read.
+        names.pop();
+        let read = read_back.step(&self.target, &names);
+        *self.freshness.health.damage.lock() = read_back.damage();
+        Ok(read?)
     }
 
     fn write_file(

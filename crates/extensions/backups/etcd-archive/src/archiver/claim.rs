@@ -121,7 +121,7 @@ impl Archiver {
             lineage.keys = known.keys;
         }
         if lineage != known {
-            lineage.put(&*self.target, &cursor.history)?;
+            lineage.put_update(&*self.target, &cursor.history)?;
         }
         cursor.lineage = Some(lineage);
         Ok(())

@@ -50,7 +50,9 @@ impl Scan {
         (retention_ms, step_ms_max): (u64, u64),
         plans_expiry: bool,
     ) -> Result<(Self, Option<Expiry>), Error> {
-        let (mut scan, mut catalog) = (Self::default(), Catalog::read(target, present)?);
+        let mut scan = Self::default();
+        // A retention counts the time between single segments.
+        let mut catalog = scan.list(target, present, retention_ms == u64::MAX, damaged)?;
         let is_intact = |base: BaseName| !damaged.contains(&base.manifest(present));
         let kept = retention::oldest_needed(&catalog, retention_ms, step_ms_max, is_intact);
         let expiry = plans_expiry.then(|| Expiry::before(target, &catalog, kept)).transpose()?;
@@ -62,16 +64,31 @@ impl Scan {
         let listed = if former.is_empty() { Vec::new() } else { histories(target)? };
         for history in former.iter().filter(|it| listed.contains(&it.name)) {
             let known = scan.offered.len();
-            scan.add(&mut Catalog::read(target, &history.name)?, damaged);
+            let mut catalog = scan.list(target, &history.name, true, damaged)?;
+            scan.add(&mut catalog, damaged);
             let added = scan.offered.split_off(known);
             scan.offered.extend(added.iter().filter_map(|it| it.until(history.keys_end)));
         }
         Ok((scan, expiry))
     }
 
+    fn list(
+        &mut self,
+        target: &dyn Target,
+        history: &str,
+        merges: bool,
+        damaged: &[String],
+    ) -> Result<Catalog, Error> {
+        let folder = names::changes(history);
+        let apart = damaged.iter().filter_map(|it| SegmentName::parse(it.strip_prefix(&folder)?));
+        let (catalog, segments) =
+            Catalog::survey(target, history, merges, &apart.collect::<Vec<_>>())?;
+        self.objects += catalog.bases.len() + segments;
+        Ok(catalog)
+    }
+
     /// Takes the damaged objects out of `catalog`, and adds what is left. Returns the last of them.
     fn add(&mut self, catalog: &mut Catalog, damaged: &[String]) -> Option<Mark> {
-        self.objects += catalog.bases.len() + catalog.segments.len();
         let history = catalog.history().to_owned();
         let within = |folder: String| damaged.iter().filter_map(move |it| it.strip_prefix(&folder));
         let mut found = Vec::new();

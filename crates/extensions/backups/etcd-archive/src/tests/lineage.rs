@@ -37,7 +37,7 @@ fn original() -> World {
 
 fn set_birth(world: &mut World, birth: u64) {
     for (id, (member, _)) in (0..).zip(&mut world.members) {
-        member.writer.directory = Some(DirectoryBirth { id, birth });
+        member.writer.directory = Some(DirectoryBirth { id, birth, host: 0 });
     }
 }
 

@@ -10,6 +10,8 @@ mod seeded;
 mod verify;
 mod world;
 
+pub(crate) use self::world::MemoryTarget;
+
 use std::{path::Path, sync::Arc};
 
 use quorate_age::{BackupIdentities, BackupKeyPair, BackupKeySuite, BackupRecipients};
@@ -147,7 +149,7 @@ fn object_under_another_name_or_of_a_later_format_is_refused() {
     let names = world.target.names("/changes/");
     world.target.put(&names[2], world.target.get(&names[1]).unwrap().unwrap()).unwrap();
     assert!(matches!(world.restore(Goal::Latest), Err(Error::Unreadable { revision: 2, .. })));
-    damage(&world, &names[2], |whole| Some([&whole[..8], &[3], &whole[9..]].concat()));
+    damage(&world, &names[2], |whole| Some([&whole[..8], &[3], b"any"].concat()));
     assert!(matches!(world.restore(Goal::Latest), Err(Error::Version { version: 3, .. })));
 }
 
@@ -168,14 +170,32 @@ fn damaged_base_is_replaced_by_the_one_before_and_stops_the_retention() {
 }
 
 #[test]
-fn base_that_is_given_up_leaves_no_parts() {
+fn base_that_fails_leaves_no_parts() {
     let world = World::begun();
     let (before, state) = (world.target.names(""), world.log.borrow()[1].state.clone());
-    let go_on = || if world.target.names("") == before { Ok(()) } else { Err("late".to_owned()) };
+    world.target.objects().refused = Some("-000001");
     let written =
-        write_base((&*world.target, "other"), None, (state, Provenance::default()), (0, 0), &go_on);
-    assert!(matches!(written, Err(Error::Origin(_))));
+        write_base((&*world.target, "other"), None, (state, Provenance::default()), (0, 0));
+    assert!(matches!(written, Err(Error::Target(_))));
     assert_eq!(world.target.names(""), before);
+}
+
+#[test]
+fn no_object_is_overwritten_when_the_description_changes() {
+    let mut world = World::begun();
+    world.base().unwrap();
+    world.target.objects().is_write_once = true;
+    for keys in [10, 100, 1000, 10_000] {
+        for (member, _) in &mut world.members {
+            member.census.keys = Some(keys);
+            member.census.label.token = if keys == 10 { "prod".into() } else { String::new() };
+        }
+        world.archive_puts(1);
+        let lineage = crate::Lineage::read(&*world.target, world.catalog().history());
+        let lineage = lineage.unwrap().unwrap();
+        assert_eq!((lineage.keys, &*lineage.label().token), (keys, "prod"));
+    }
+    assert_eq!(world.target.names("/lineages/").len(), 2);
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(super) const START_MS: u64 = 1_800_000_000_000;
 pub(super) const IDLE_MS: u64 = 5000;
 
 #[derive(Debug, Default)]
-pub(super) struct MemoryTarget(Mutex<Objects>);
+pub(crate) struct MemoryTarget(Mutex<Objects>);
 
 #[derive(Debug, Default)]
 pub(super) struct Objects {
@@ -39,6 +39,9 @@ pub(super) struct Objects {
     pub(super) changes_left: Option<i64>,
     /// The names in one page of a listing, if not 20.
     pub(super) page_names: Option<usize>,
+    /// The end of the names that cannot be written.
+    pub(super) refused: Option<&'static str>,
+    pub(super) is_write_once: bool,
 }
 
 impl MemoryTarget {
@@ -65,6 +68,10 @@ impl MemoryTarget {
 
 impl Target for MemoryTarget {
     fn put(&self, name: &str, content: Bytes) -> Result<(), target::Error> {
+        assert!(!self.objects().is_write_once || self.get(name)?.is_none(), "{name}");
+        if self.objects().refused.is_some_and(|end| name.ends_with(end)) {
+            return Err(target::Error::Name(name.to_owned()));
+        }
         self.change(name, Some(content))
     }
 
@@ -349,7 +356,7 @@ impl World {
         let (state, recipients) =
             ((self.store.reader(), Provenance::default()), self.recipients.as_deref());
         let when = (member.head().mark, self.now_ms);
-        let (base, _) = write_base((&*self.target, &history), recipients, state, when, &|| Ok(()))?;
+        let (base, _) = write_base((&*self.target, &history), recipients, state, when)?;
         archiver.note_base(&history, base);
         Ok(())
     }

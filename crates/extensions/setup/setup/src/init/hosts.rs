@@ -1,4 +1,4 @@
-//! The hosts of a new cluster, as `--hosts` names them.
+//! A cluster's hosts, as `--hosts` and the description name them.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -52,6 +52,14 @@ impl Host {
         Ok(Self { name, address, port })
     }
 
+    /// The shortest text that [`Self::parse`] reads as this host.
+    pub(super) fn text(&self) -> String {
+        let Self { name, address, port } = self;
+        let name = if name == address { String::new() } else { format!("{name}=") };
+        let place = self.client_url().replace("https://", "");
+        format!("{name}{}", if *port == CLIENT_PORT { address } else { &place })
+    }
+
     pub(super) fn client_url(&self) -> String {
         url(&self.address, self.port)
     }
@@ -80,10 +88,10 @@ pub(super) fn is_plain(text: &str) -> bool {
 }
 
 /// Refuses members that would collide with each other, or with a user.
-pub(super) fn check(hosts: &[Host], users: &[String]) -> Result<(), String> {
+pub(super) fn check(hosts: &[Host], users: &[&str]) -> Result<(), String> {
     for (count, host) in hosts.iter().enumerate() {
         let name = &host.name;
-        if name == ROOT || users.contains(name) {
+        if name == ROOT || users.contains(&&**name) {
             return Err(format!(
                 "the member {name} could act as the user of that name: give it another, as \
                  NAME=HOST"
@@ -139,6 +147,7 @@ mod tests {
         ] {
             let host = Host::parse(text).unwrap();
             assert_eq!((&*host.name, &*host.peer_url()), (name, peer_url));
+            assert_eq!(Host::parse(&host.text()), Ok(host));
         }
     }
 
@@ -169,7 +178,7 @@ mod tests {
             ("a=h:443", "from 1024"),
         ] {
             let hosts: Vec<_> = texts.split(',').map(|text| Host::parse(text).unwrap()).collect();
-            let checked = check(&hosts, &["app".to_owned()]).and_then(|()| check_installed(&hosts));
+            let checked = check(&hosts, &["app"]).and_then(|()| check_installed(&hosts));
             assert!(checked.unwrap_err().contains(words), "{texts}");
         }
     }

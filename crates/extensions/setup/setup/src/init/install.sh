@@ -1,9 +1,16 @@
 #!/bin/sh
-# Installs this host's keys, configuration and unit. Run it as root, with quorate in /usr/bin.
-# With --join, the host takes the place of a member that `quorate ctl member replace` has replaced.
-# With --renew, only the certificates are installed, and the running member takes them.
-# With --finish, a standby that has taken over from etcd restarts as an ordinary member.
-# With --to-kubeadm, a finished member's pod becomes kubeadm's own pod etcd.
+# Installs this host's keys, configuration and unit, and quorate.deb if that lies here and is newer.
+# Run it as root. Without arguments, the host becomes a founder.
+#   --join [MEMBERS]            it is to join a cluster, which has or will get these members
+#   --start [--no-block]        starts the member, now and at each boot
+#   --stop                      stops it
+#   --update [--no-restart]     it is a member already, and restarts if the new files need that
+#   --renew                     installs only the certificates, which the running member takes
+#   --keep-trust                installs only its own certificate
+#   --restore SOURCE [FLAGS]    it is stopped or new, and gets the data of a backup; needs backup.key here
+# After a move from etcd:
+#   --finish                    a standby that has taken over restarts as an ordinary member
+#   --to-kubeadm                a finished member's pod becomes kubeadm's own pod etcd
 set -eu
 cd "$(dirname "$0")"
 
@@ -12,10 +19,35 @@ fail() {
     exit 1
 }
 
+# The files as they were installed, by which later edits are known.
+installed=/etc/quorate/installed
+restart_due=/run/quorate-restart-due
+
+# usage: put MODE FILE. Replaces a file whole, and only if it differs.
+put() {
+    if ! cmp -s "$2" "/etc/quorate/$2"; then
+        install -m "$1" -g "$([ "$1" = 640 ] && echo quorate || echo root)" "$2" "/etc/quorate/$2.new"
+        sync "/etc/quorate/$2.new"
+        [ ! -e "/etc/quorate/$2" ] || cp -p "/etc/quorate/$2" "/etc/quorate/$2~"
+        mv "/etc/quorate/$2.new" "/etc/quorate/$2"
+    fi
+}
+
+remember() {
+    install -d -m 700 $installed
+    cp "/etc/quorate/$1" $installed/
+}
+
+install_own_certificate() {
+    put 640 tls.key
+    put 644 tls.crt
+}
+
 install_certificates() {
     if [ -e tls.key ]; then
-        install -b -m 640 -g quorate tls.key /etc/quorate/
-        install -b -m 644 tls.crt ca.crt /etc/quorate/
+        install_own_certificate
+        put 644 ca.crt
+        remember ca.crt
     elif [ -e copy-keys ]; then
         install -m 755 copy-keys /etc/quorate/
         /etc/quorate/copy-keys
@@ -23,14 +55,58 @@ install_certificates() {
     sync /etc/quorate/* /etc/quorate
 }
 
-check_configuration() {
-    if [ ! -e quorate.json ]; then
-        runuser -u quorate -- /usr/bin/quorate check-config "$1"
-    elif [ -x /usr/bin/quorate ]; then
-        /usr/bin/quorate check-config "$1"
-    elif [ "${2:-}" = in-pod ]; then
-        ./member check-config "$1"
+# systemd would skip another form, and print the line with its secret into the journal.
+check_bucket_file() {
+    [ -e "$1" ] || return 0
+    lines=$(grep -a -n -v -E "^(#.*|[A-Za-z_][A-Za-z0-9_]*=([^\"'\\[:space:]]*|'[^']*'|\"[^\"\\]*\"))?\$" "$1" | cut -d : -f 1 | xargs)
+    [ -z "$lines" ] || fail "$1: these lines are not NAME=VALUE, without export, spaces or a carriage return: $lines"
+}
+
+# Runs a command with the bucket's keys that the unit has, or is about to get.
+with_bucket() (
+    file=$([ -e bucket.env ] && echo bucket.env || echo /etc/quorate/bucket.env)
+    if [ -e "$file" ]; then
+        check_bucket_file "$file"
+        while IFS= read -r line || [ -n "$line" ]; do
+            case $line in "" | "#"*) continue ;; esac
+            secret=${line#*=}
+            case $secret in \'* | \"*) secret=${secret#?} && secret=${secret%?} ;; esac
+            export "${line%%=*}=$secret"
+        done <"$file"
     fi
+    cd /
+    exec "$@"
+)
+
+install_bucket_file() {
+    grep -q bucket.env backups.conf || return 0
+    if [ -e bucket.env ]; then
+        put 600 bucket.env
+        remember bucket.env
+    elif [ ! -e /etc/quorate/bucket.env ]; then
+        install -m 600 /dev/null /etc/quorate/bucket.env
+        remember bucket.env
+    fi
+    chown root /etc/quorate/bucket.env
+    chmod 600 /etc/quorate/bucket.env
+    check_bucket_file /etc/quorate/bucket.env
+}
+
+# Status 7 says that only the backups' target fails, which must not keep a member from serving.
+check_configuration() {
+    status=0
+    if [ ! -e quorate.json ]; then
+        with_bucket runuser -u quorate -- /usr/bin/quorate check-config "$1" || status=$?
+    elif [ -x /usr/bin/quorate ]; then
+        said=$(/usr/bin/quorate check-config "$1" 2>&1) || status=$?
+        echo "$said" >&2
+        # A bucket's keys may be in the pod alone.
+        case $said in *"open the target of"*) status=7 ;; esac
+    elif [ "${2:-}" = in-pod ]; then
+        ./member check-config "$1" || status=$?
+    fi
+    [ $status = 0 ] || [ $status = 7 ] || exit $status
+    [ $status = 0 ] || echo "warning: going on without backups; the doctor reports it until the target is repaired" >&2
 }
 
 # Prints the value of a key, however it is quoted.
@@ -43,6 +119,131 @@ check_host() {
         [ "$(value "$key" quorate.yaml)" = "$(value "$key" /etc/quorate/quorate.yaml)" ] ||
             fail "/etc/quorate/quorate.yaml has another $key: copy this host's own directory"
     done
+}
+
+# The list of members and the state count only at a first start.
+differs() {
+    [ "$(grep -s -v -E '^initial-cluster(-state)?:' "$1")" != "$(grep -s -v -E '^initial-cluster(-state)?:' "$2")" ]
+}
+
+check_unedited() {
+    for file; do
+        base=$([ -e "$installed/$file" ] && echo "$installed/$file" || echo "first/$file")
+        if [ -e "$file" ] && [ -e "/etc/quorate/$file" ] && differs "/etc/quorate/$file" "$file" && differs "/etc/quorate/$file" "$base"; then
+            [ "$file" != quorate.yaml ] || diff "$file" "/etc/quorate/$file" >&2 || true
+            fail "/etc/quorate/$file was edited on this host, and would be replaced. Make it equal to the $file of init's directory: change either, and run init again"
+        fi
+    done
+}
+
+is_member() {
+    grep -qs '^initial-cluster-token:' /etc/quorate/quorate.yaml
+}
+
+install_package() {
+    [ -e quorate.deb ] || return 0
+    have=$(dpkg-query --show --showformat '${db:Status-Status} ${Version}' quorate 2>/dev/null) || have=
+    if [ "${have%% *}" != installed ] || dpkg --compare-versions "${have#* }" lt "$(dpkg-deb --field quorate.deb Version)"; then
+        dpkg --install quorate.deb </dev/null
+    fi
+}
+
+install_unit() {
+    install -d -m 755 /etc/systemd/system/quorate.service.d
+    install -m 644 backups.conf /etc/systemd/system/quorate.service.d/
+    # The package's own unit gets the package's upgrades.
+    if [ ! -e /usr/lib/systemd/system/quorate.service ] && [ ! -e /lib/systemd/system/quorate.service ]; then
+        install -m 644 quorate.service /etc/systemd/system/
+    fi
+    if [ -d /run/systemd/system ]; then
+        systemctl daemon-reload
+    fi
+}
+
+# usage: prepare_share [new]. The share may hang, and a directory in its place would hide that it is not mounted.
+prepare_share() {
+    share=$(sed -n 's/^# Backups: //p' backups.conf)
+    [ -n "$share" ] || return 0
+    device=$(timeout -s KILL 5 stat -c %d "$(dirname "$share")" 2>/dev/null) || return 0
+    if owner=$(timeout -s KILL 5 stat -c %u "$share" 2>/dev/null); then
+        # All hosts must write as one user.
+        [ "${1:-}" != new ] || getent passwd "$owner" >/dev/null || usermod --uid "$owner" quorate
+    elif [ "$device" != "$(stat -c %d /)" ]; then
+        timeout -s KILL 5 runuser -u quorate -- mkdir -m 700 "$share" 2>/dev/null ||
+            timeout -s KILL 5 install -d -m 700 -o quorate -g quorate "$share" || true
+    fi
+}
+
+update() {
+    is_member || fail "this host has no member: run init again, with --replace if it is a new machine or --restore if all are"
+    check_host
+    check_unedited quorate.yaml ca.crt backup.pub bucket.env
+    was=$(systemctl is-active quorate) || true
+    if [ -z "$1" ]; then
+        install_package
+    fi
+    next=/etc/quorate/quorate.yaml.new
+    install -m 644 quorate.yaml $next
+    # A member that has not served yet keeps the settings of its first start.
+    if [ ! -e /etc/quorate/has-served ] && [ "$(value initial-cluster-state /etc/quorate/quorate.yaml)" = existing ]; then
+        sed -i "s/^initial-cluster-state: .*/initial-cluster-state: existing/" $next
+    fi
+    prepare_share
+    check_configuration $next
+    for file in quorate.yaml backup.pub bucket.env; do
+        [ ! -e $file ] || ! differs $file /etc/quorate/$file || touch $restart_due
+    done
+    cmp -s backups.conf /etc/systemd/system/quorate.service.d/backups.conf || touch $restart_due
+    # Open connections would outlast their authority.
+    [ "$(grep -c BEGIN ca.crt)" -ge "$(grep -c BEGIN /etc/quorate/ca.crt)" ] || touch $restart_due
+    sync $next
+    if cmp -s $next /etc/quorate/quorate.yaml; then rm $next; else mv -b $next /etc/quorate/quorate.yaml; fi
+    remember quorate.yaml
+    put 644 backup.pub
+    remember backup.pub
+    install_bucket_file
+    install_unit
+    install_certificates
+    if [ "$was" != active ]; then
+        echo "the member does not serve, and is left as it is: see systemctl status quorate" >&2
+    elif [ -z "$1" ]; then
+        # A start also waits for a restart that the package has begun.
+        timeout 300 systemctl "$([ -e $restart_due ] && echo restart || echo start)" quorate ||
+            fail "the member has not come back, so leave the others as they are: see journalctl --unit quorate"
+        rm -f $restart_due
+    elif [ -e $restart_due ]; then
+        echo "the member needs a restart, which the next --update makes" >&2
+    fi
+}
+
+# usage: contents DIRECTORY ACTION..., with the actions of find.
+contents() {
+    directory=$1
+    shift
+    find "$directory/" -mindepth 1 -maxdepth 1 ! -name lost+found ! -name '.before-restore-*' "$@"
+}
+
+restore() {
+    # From here on, an empty directory founds no cluster.
+    touch /etc/quorate/has-served
+    sync /etc/quorate/has-served /etc/quorate
+    install -d -m 700 -o quorate -g quorate "$data" /run/quorate-restore
+    trap 'rm -rf /run/quorate-restore' EXIT
+    install -m 600 -o quorate backup.key /run/quorate-restore/
+    # Root reads every user's copies, unless the share takes it for a stranger.
+    user=$(with_bucket /usr/bin/quorate backup list "$1" >/dev/null 2>&1 && echo root || echo quorate)
+    aside=$(mktemp -d "$data/.before-restore-XXXXXX")
+    contents "$data" -exec mv -t "$aside" {} +
+    if ! with_bucket runuser -u "$user" -- /usr/bin/quorate backup restore "$@" \
+        --config-file /etc/quorate/quorate.yaml --decrypt-with /run/quorate-restore/backup.key; then
+        contents "$data" -exec rm -rf {} +
+        contents "$aside" -exec mv -t "$data" {} +
+        rmdir "$aside"
+        fail "the restore has failed; this host has its former data, and is stopped"
+    fi
+    rmdir --ignore-fail-on-non-empty "$aside"
+    chown -R -h quorate:quorate "$data"
+    sync -f "$data"
 }
 
 # The kubelet skips names that begin with a dot.
@@ -91,9 +292,47 @@ fi
 if [ -e /etc/quorate/before-kubeadm/quorate.json ] && [ "$*" != --to-kubeadm ]; then
     fail "kubeadm owns this host's member now: use its commands, or move /etc/quorate aside"
 fi
+usage() {
+    echo "usage: install.sh [--join [MEMBERS] | --start [--no-block] | --stop | --update [--no-restart] | --renew | --keep-trust |
+    --restore SOURCE [FLAGS] | --finish | --to-kubeadm]" >&2
+    exit 2
+}
+
+check_bucket_file bucket.env
+data=$(value data-dir quorate.yaml)
+state=new members='' restores=''
 case "$*" in
-"") state=new ;;
+--update* | --keep-trust | --restore*) [ ! -e settings ] || fail "$1 is not for a move from etcd" ;;
+esac
+case "$*" in
+"") ;;
 --join) state=existing ;;
+"--join "*) state=existing members=$2 ;;
+"--restore "*)
+    restores=yes
+    shift
+    ;;
+--start | "--start --no-block")
+    shift
+    rm -f $restart_due
+    systemctl reset-failed quorate 2>/dev/null || true
+    exec systemctl enable --now "$@" quorate
+    ;;
+--stop)
+    [ "$(systemctl show --value --property LoadState quorate)" = not-found ] || systemctl stop quorate
+    exit
+    ;;
+--update | "--update --no-restart")
+    update "${2:-}"
+    exit
+    ;;
+--keep-trust)
+    check_host
+    install_own_certificate
+    sync /etc/quorate
+    # The member looks at its files once a second.
+    exec sleep 2
+    ;;
 --renew)
     check_host
     install_certificates
@@ -108,21 +347,34 @@ case "$*" in
     [ -e to-kubeadm ] || fail "--to-kubeadm is for a move from kubeadm's static pods"
     exec ./to-kubeadm
     ;;
-*) echo "usage: install.sh [--join | --renew | --finish | --to-kubeadm]" >&2 && exit 2 ;;
+*) usage ;;
 esac
+if [ -n "$restores" ]; then
+    [ -e backup.key ] || fail "--restore needs init's backup.key in this directory"
+    case $data in *[!A-Za-z0-9/._-]* | [!/]* | "" | /) fail "write data-dir in quorate.yaml as a plain absolute path, alone on its line" ;; esac
+    case $(systemctl is-active quorate) in active | activating | deactivating) fail "the member runs: stop all members first" ;; esac
+else
+    # A new disk that is mounted there has lost+found.
+    for directory in /var/lib/quorate "$data"; do
+        [ -z "$(ls -A --ignore=lost+found "$directory" 2>/dev/null)" ] ||
+            fail "$directory holds data, which may need the keys in /etc/quorate: move both aside first"
+    done
+    if [ -e /etc/quorate/has-served ] && [ "$state" = new ]; then
+        fail "this host has been a member: give --join to replace that member, or move /etc/quorate aside"
+    fi
+fi
+if [ ! -e settings ] && is_member; then
+    check_host
+    check_unedited quorate.yaml ca.crt backup.pub bucket.env
+fi
+is_new=$(is_member || echo new)
+install_package
 if [ ! -x /usr/bin/quorate ] && [ ! -e quorate.json ]; then
-    fail "/usr/bin/quorate is missing: install the package, or copy the program there"
-fi
-# A new disk that is mounted there has lost+found.
-if [ -n "$(ls -A --ignore=lost+found /var/lib/quorate 2>/dev/null)" ]; then
-    fail "/var/lib/quorate holds data, which may need the keys in /etc/quorate: move both aside first"
-fi
-if [ -e /etc/quorate/has-served ] && [ "$state" = new ]; then
-    fail "this host has been a member: give --join to replace that member, or move /etc/quorate aside"
+    fail "/usr/bin/quorate is missing: put the package into init's directory as quorate.deb, or install it here"
 fi
 
 # The package's example has no token, and may be replaced.
-if [ -e settings ] && grep -qs '^initial-cluster-token:' /etc/quorate/quorate.yaml; then
+if [ -e settings ] && is_member; then
     differing=$(./settings compare /etc/quorate/quorate.yaml quorate.yaml)
     [ -z "$differing" ] || fail "/etc/quorate/quorate.yaml differs from quorate.yaml here, which would replace it: $differing
 Copy your changes into quorate.yaml here, or move that file aside, and repeat"
@@ -147,6 +399,7 @@ install -b -m 644 backup.pub /etc/quorate/
 install -b -m 644 $configuration /etc/quorate/quorate.yaml
 rm -f /etc/quorate/quorate.yaml.new
 sed -i "s/^initial-cluster-state: .*/initial-cluster-state: $state/" /etc/quorate/quorate.yaml
+[ -z "$members" ] || sed -i "s|^initial-cluster: .*|initial-cluster: \"$members\"|" /etc/quorate/quorate.yaml
 if [ -e quorate.json ]; then
     install -d -m 700 /var/lib/quorate
     install_certificates
@@ -159,18 +412,20 @@ getent group quorate >/dev/null || groupadd --system quorate
 getent passwd quorate >/dev/null ||
     useradd --system --gid quorate --home-dir /var/lib/quorate --shell /usr/sbin/nologin quorate
 
-install -d -m 755 /etc/systemd/system/quorate.service.d
-install -m 644 backups.conf /etc/systemd/system/quorate.service.d/
-# The package's own unit gets the package's upgrades.
-if [ ! -e /usr/lib/systemd/system/quorate.service ] && [ ! -e /lib/systemd/system/quorate.service ]; then
-    install -m 644 quorate.service /etc/systemd/system/
+remember quorate.yaml
+remember backup.pub
+if [ -e signing.key ]; then
+    put 640 signing.key
+    put 644 signing.crt
+    put 644 root.pub
 fi
-if [ -d /run/systemd/system ]; then
-    systemctl daemon-reload
-fi
+install_bucket_file
+install_unit
+prepare_share "$is_new"
 install_certificates
 if [ -e copy-keys ]; then
     install -m 644 quorate-keys.path quorate-keys.service /etc/systemd/system/
     systemctl enable --now quorate-keys.path
 fi
 check_configuration /etc/quorate/quorate.yaml
+[ -z "$restores" ] || restore "$@"

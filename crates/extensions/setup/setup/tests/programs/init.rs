@@ -50,7 +50,8 @@ fn init(scratch: &Path, names: &[&str]) -> PathBuf {
         text(&backups)
     );
     run(&home, &line).unwrap();
-    assert!(run(&home, &line).unwrap_err().contains("may hold the only keys"));
+    assert!(run(&home, &line).unwrap().contains("No file in ./prod has changed"));
+    assert!(run(&home, &format!("{line} --tikv")).unwrap_err().contains("may hold the only keys"));
     home
 }
 
@@ -75,7 +76,9 @@ fn cluster_starts_with_users_and_encrypted_backups() {
             .map(|it| fs::read(home.join(format!("prod/{it}/tls.crt"))).unwrap())
     };
     let before = certificates();
-    run(&home, "init prod --renew --days=3650").unwrap();
+    run(&home, "pki issue prod/pki --client late").unwrap();
+    let said = run(&home, "init prod --renew --days=3650").unwrap();
+    assert!(said.contains("pki/clients/late is not renewed"), "{said}");
     assert!(certificates().iter().zip(&before).all(|(new, old)| new != old));
 
     // The same files serve the next start, which respects the operator's choice.
@@ -89,11 +92,40 @@ fn cluster_starts_with_users_and_encrypted_backups() {
 }
 
 #[test]
+fn init_asks_the_members_and_refuses_those_of_another_authority() {
+    let scratch = tempfile::tempdir().unwrap();
+    let home = init(scratch.path(), &["a"]);
+    let _members = start(&home, &["a"]);
+    let edit = |from: &str, to: &str| {
+        let path = home.join("prod/cluster.yaml");
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace(from, to)).unwrap();
+    };
+    edit("users: [app]", "users: [app=/app/]");
+    let steps = wait_for(|| {
+        run(&home, "init prod")
+            .and_then(|it| if it.contains("role add") { Ok(it) } else { Err(it) })
+    });
+    for verb in steps.lines().filter_map(|line| line.strip_prefix("quorate ctl ")) {
+        ctl(&home, verb).unwrap();
+    }
+    ctl(&home, "--cert=prod/clients/app/tls.crt --key=prod/clients/app/tls.key put /app/a b")
+        .unwrap();
+    assert!(!run(&home, "init prod").unwrap().contains("quorate ctl"));
+
+    let description = fs::read_to_string(home.join("prod/cluster.yaml")).unwrap();
+    let hosts = description.lines().find_map(|it| it.strip_prefix("hosts: ")).unwrap();
+    let hosts = hosts.trim_matches(['[', '"', ']']);
+    run(&home, &format!("init other --in-place --hosts={hosts} --backup-to=/mnt/b")).unwrap();
+    assert!(run(&home, "init other --renew").unwrap_err().contains("that this directory lacks"));
+}
+
+#[test]
 fn check_names_what_would_stop_the_start_and_writes_nothing() {
     let scratch = tempfile::tempdir().unwrap();
     let home = init(scratch.path(), &["a"]);
     let host = home.join("prod/hosts/a");
     let written = fs::read_to_string(host.join("quorate.yaml")).unwrap();
+    fs::write(scratch.path().join("file"), "").unwrap();
     let check = |from: &str, to: &str| {
         fs::write(home.join("changed.yaml"), written.replacen(from, to, 1)).unwrap();
         run(&home, "check-config changed.yaml")
@@ -110,6 +142,8 @@ fn check_names_what_would_stop_the_start_and_writes_nothing() {
             "client-cert-auth: true\nlog-outputs: [absent/log]",
             "absent/log",
         ),
+        ("a/backup.pub", "a/ca.crt", "--backup-encrypt-to"),
+        ("/backups\"", "/file/backups\"", "would serve, but cannot use --archive-to"),
         ("client-cert-auth: true", "client-cert-auth: false", "--initial-auth needs"),
     ] {
         let refusal = check(from, to).unwrap_err();
@@ -129,10 +163,11 @@ fn hosts_get_no_key_but_their_own() {
     let secret = |name: &str| read(name).contains("PRIVATE") || read(name).contains("SECRET");
     assert_eq!(names.filter(|it| secret(it.to_str().unwrap())).collect::<Vec<_>>(), ["tls.key"]);
     assert_eq!(fs::metadata(host.join("tls.key")).unwrap().permissions().mode() & 0o077, 0);
-    assert!(read("backups.conf").contains("ReadWritePaths=-/mnt/backups\n"));
+    assert!(read("backups.conf").contains("ProtectSystem=full\n"));
 
     let moved = read("quorate.yaml").replace("/etc/quorate", text(&host));
-    fs::write(host.join("moved.yaml"), moved.replace("/var/lib", text(&host))).unwrap();
+    let moved = moved.replace("/var/lib", text(&host)).replace("/mnt", text(&host));
+    fs::write(host.join("moved.yaml"), moved).unwrap();
     assert_eq!(run(&host, "check-config moved.yaml").unwrap(), "moved.yaml is valid\n");
 
     for (target, words) in [
@@ -152,16 +187,6 @@ fn hosts_get_no_key_but_their_own() {
     fs::create_dir(home.path().join("empty")).unwrap();
     let refusal = run(&home.path().join("empty"), "init . --hosts=h --backup-to=/mnt/b");
     assert!(refusal.unwrap_err().contains("the working directory"));
-
-    // Renewal names the holders that it passes over, and is not stopped by other directories.
-    run(home.path(), "pki issue prod/pki --client late").unwrap();
-    fs::create_dir(home.path().join("prod/hosts/a.orig")).unwrap();
-    let said = run(home.path(), "init prod --renew").unwrap();
-    assert!(
-        said.contains("pki/clients/late is not renewed")
-            && said.contains("hosts/a.orig is not renewed"),
-        "{said}"
-    );
 }
 
 #[test]

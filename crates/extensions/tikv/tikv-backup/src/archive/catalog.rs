@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use quorate_archive_target::list_all;
+use quorate_archive_target::{list_all, visit_all};
 use quorate_tikv_client::physical_ms;
 
 use super::RegionArchive;
@@ -81,6 +81,25 @@ impl RegionArchive {
         let names = self.target.list_split(&prefix, &splits)?;
         let increments = names.iter().filter_map(|name| Entry::parse(name.strip_prefix(&prefix)?));
         Ok(RegionCatalog { bases, increments: increments.collect(), is_expected })
+    }
+
+    /// Like [`Self::catalog`], but each run of increments without a hole counts as one, so that its
+    /// memory does not grow with the history's age. The `damaged` ones stay single. Returns the
+    /// number of increments too.
+    pub(super) fn survey(&self, damaged: &[String]) -> Result<(RegionCatalog, usize)> {
+        let (bases, prefix) = (self.entries(BASES, 0)?, self.name(CHANGES));
+        let named = damaged.iter().filter_map(|it| Entry::parse(it.strip_prefix(&prefix)?));
+        let apart: Vec<_> = named.collect();
+        let (mut increments, mut count) = (Vec::<Entry>::new(), 0);
+        visit_all(&*self.target, &prefix, &mut |name| {
+            let Some(next) = Entry::parse(name) else { return };
+            let before = increments.pop_if(|before| {
+                before.timestamp == next.other && !apart.contains(before) && !apart.contains(&next)
+            });
+            increments.push(Entry { other: before.unwrap_or(next).other, ..next });
+            count += 1;
+        })?;
+        Ok((RegionCatalog { bases, increments, is_expected: true }, count))
     }
 
     /// The base of the timestamp `base`, if the target lists it and all increments from there up to

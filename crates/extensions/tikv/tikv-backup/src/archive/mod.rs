@@ -70,7 +70,10 @@ impl RegionArchive {
     /// # Errors
     /// The target's.
     pub fn expect_regions(&self) -> Result<()> {
-        Ok(self.target.put(&self.name(EXPECTED), Bytes::from_static(b"1\n"))?)
+        if self.target.get(&self.name(EXPECTED))?.is_none() {
+            self.target.put(&self.name(EXPECTED), Bytes::from_static(b"1\n"))?;
+        }
+        Ok(())
     }
 
     /// The timestamp of the newest base.

@@ -19,7 +19,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::RAFT,
         Protects::Access,
         |draft, value| values::boolean(value).map(|is_on| draft.has_initial_auth = is_on),
-        "In a cluster that has never had users, add root without a password and enable \
+        "In a new or restored cluster, add root without a password and enable \
          authentication. Needs --client-cert-auth, since root is known by its certificate.",
     )
     .own(),

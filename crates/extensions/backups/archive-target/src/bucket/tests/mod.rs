@@ -106,11 +106,45 @@ fn pause_that_a_server_asks_for_is_bounded() {
 }
 
 #[test]
+fn transfer_that_moves_outlasts_the_deadline_and_needs_no_other() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("s3://bucket?endpoint=http://{}", listener.local_addr().unwrap());
+    let mut target = open(&url, &KEYS).unwrap();
+    target.silence_max = Duration::from_secs(3);
+    let lasts = target.silence_max + Duration::from_secs(1);
+    let trickle = thread::spawn(move || {
+        let (mut socket, mut head) = (BufReader::new(listener.accept().unwrap().0), String::new());
+        while socket.read_line(&mut head).unwrap() > 2 {}
+        let (mut socket, begun) = (socket.into_inner(), Instant::now());
+        socket.write_all(b"HTTP/1.1 200 X\r\ntransfer-encoding: chunked\r\n\r\n").unwrap();
+        while begun.elapsed() < lasts {
+            socket.write_all(b"1\r\nx\r\n").unwrap();
+            // The pace of the link.
+            thread::park_timeout(Duration::from_millis(20));
+        }
+        socket.write_all(b"0\r\n\r\n").unwrap();
+        socket
+    });
+    let parallel = crate::parallel::Parallel::new(Arc::new(target));
+    let bounded = crate::Bounded::new(Arc::new(parallel), Duration::from_millis(1));
+    assert!(bounded.get("a").unwrap().unwrap().starts_with(b"x"));
+    trickle.join().unwrap();
+}
+
+#[test]
+fn write_once_bucket_keeps_the_object_that_it_has() {
+    let denied = || refusal(403, "AccessDenied");
+    let (target, _) = scripted(vec![denied(), ok("first"), denied(), refusal(404, "NoSuchKey")]);
+    target.put("a", "second".into()).unwrap();
+    assert!(matches!(target.put("b", "first".into()), Err(Error::Denied { .. })));
+}
+
+#[test]
 fn silent_server_ends_a_bucket_call_at_its_deadline() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("s3://bucket?endpoint=http://{}", listener.local_addr().unwrap());
     let mut target = open(&url, &KEYS).unwrap();
-    target.call_time_max = Duration::from_millis(50);
+    target.silence_max = Duration::from_millis(50);
     assert_has(&target.get("a").unwrap_err().to_string(), &["does not answer in time"]);
 }
 
@@ -146,7 +180,7 @@ fn refusal_is_final_and_names_its_cause_but_no_secret() {
 
 #[test]
 fn refusal_by_a_policy_is_a_denial() {
-    let (target, requests) = scripted(vec![refusal(403, "AccessDenied"); 3]);
+    let (target, requests) = scripted(vec![refusal(403, "AccessDenied"); 4]);
     let errors = [
         (target.delete("a").unwrap_err(), "may not delete"),
         (target.put("a", Bytes::new()).unwrap_err(), "add sse=AES256"),

@@ -16,7 +16,8 @@ use crate::offline::archive::shown_time;
 /// Members that save at about the same time finish in any order, and some lag behind.
 const SAME_ROUND_MS: u64 = 60_000;
 /// The end of each refusal of `--to-latest`.
-const WAY_OUT: &str = "choose one with --copy or --history; `quorate backup list` shows them";
+pub(super) const WAY_OUT: &str =
+    "choose one with --copy or --history; `quorate backup list` shows them";
 
 /// The flags that select a moment.
 #[derive(Clone, Copy)]
@@ -37,10 +38,16 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     if let Some(name) = wanted.copy {
         return named(source, name).map(Choice::Copy);
     }
+    if let Some((_, why)) = unreadable.iter().find(|(name, _)| Some(&**name) == wanted.history) {
+        bail!("{why}");
+    }
     ensure!(
         wanted.history.is_none() || !histories.is_empty(),
         "{shown} has no history: leave out --history"
     );
+    if let Some(name) = source.unreadable_histories.last().filter(|_| wanted.history.is_none()) {
+        bail!("the history {name} cannot be read, and may have that moment: {WAY_OUT}");
+    }
     let Some(goal) = wanted.goal else {
         return match (copies.as_slice(), histories.len() + unreadable.len()) {
             ([only], 0) => Ok(Choice::Copy(only)),

@@ -14,7 +14,7 @@ use quorate_ctl::{
     backup_scratch::check_room,
 };
 use quorate_duties::BackupPart;
-use quorate_etcd_archive::{Error, copies::FullCopy};
+use quorate_etcd_archive::{ClusterLabel, Error, copies::FullCopy};
 use quorate_text::FileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
@@ -37,6 +37,7 @@ pub(super) struct SavedCopy {
     pub(super) is_of_stopped: bool,
     pub(super) revision: Option<i64>,
     pub(super) cluster_id: Option<u64>,
+    pub(super) label: ClusterLabel,
     /// Empty for an encrypted file, which does not show its kind.
     pub(super) parts: Vec<BackupPart>,
     /// The cluster had regions, and no backup of them belongs to this one.
@@ -114,6 +115,7 @@ impl SavedCopy {
             is_of_stopped: copy.is_of_stopped,
             revision: Some(copy.revision).filter(|revision| *revision > 0),
             cluster_id: Some(copy.cluster_id),
+            label: copy.label.clone(),
             parts: parts(copy.keys_ms > 0, copy.has_regions()),
             lacks_regions: false,
             size_bytes: copy.size_bytes(),

@@ -49,15 +49,16 @@ pub(in crate::offline) struct ExpireArgs {
     /// The repository: a directory or a bucket's URL
     target: PathBuf,
     /// Remove what is not needed to restore this far back, such as 30d
-    #[arg(long, value_name = "DURATION", value_parser = retention_ms)]
-    retention: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = Retention::parse)]
+    retention: Option<Retention>,
     /// Apply the retention to this history alone
     #[arg(long)]
     history: Option<String>,
     /// Remove this ended history or this copy, by its own name or that of its --keep
     #[arg(long, value_name = "NAME", conflicts_with_all = ["retention", "history"])]
     remove: Option<String>,
-    /// With --remove, go on even if it may be its cluster's last backup, or still be written
+    /// With --remove, go on even if it may be its cluster's last backup, or still be written. With
+    /// --retention, take a bare m for minutes
     #[arg(long)]
     force: bool,
     /// Print what would be removed, and remove nothing
@@ -65,12 +66,25 @@ pub(in crate::offline) struct ExpireArgs {
     dry_run: bool,
 }
 
-fn retention_ms(text: &str) -> Result<u64, String> {
-    let retention = human::duration(text)?;
-    if retention < Duration::from_secs(1) {
-        return Err("less than 1s".to_owned());
+#[derive(Clone, Copy, Debug)]
+struct Retention {
+    ms: u64,
+    /// Such as `6m`, which other programs for backups take for months.
+    may_mean_months: bool,
+}
+
+impl Retention {
+    fn parse(text: &str) -> Result<Self, String> {
+        let retention = human::duration(text)?;
+        if retention < Duration::from_secs(1) {
+            return Err("less than 1s".to_owned());
+        }
+        let units: Vec<_> = text.split(|c: char| !c.is_alphabetic()).collect();
+        // After hours, or before seconds, it can only mean minutes.
+        let may_mean_months =
+            units.iter().find(|it| ["h", "m"].contains(it)) == Some(&"m") && !units.contains(&"s");
+        Ok(Self { ms: retention.as_millis().try_into().unwrap_or(u64::MAX), may_mean_months })
     }
-    Ok(retention.as_millis().try_into().unwrap_or(u64::MAX))
 }
 
 pub(super) fn run(args: &ExpireArgs, format: Format) -> Result<(), CliError> {
@@ -79,8 +93,13 @@ pub(super) fn run(args: &ExpireArgs, format: Format) -> Result<(), CliError> {
             "--history needs --retention; to remove a whole history, give it with --remove",
         ));
     }
-    if args.force && args.remove.is_none() {
-        return Err(bad_arguments("--force needs --remove"));
+    if args.force && args.remove.is_none() && args.retention.is_none() {
+        return Err(bad_arguments("--force needs --remove or --retention"));
+    }
+    if args.retention.is_some_and(|it| it.may_mean_months) && !args.force {
+        return Err(bad_arguments(
+            "the m of --retention means minutes, not months: give days, such as 180d, or add --force",
+        ));
     }
     // A format that cannot be printed must fail before anything is removed.
     if !matches!(format, Format::Simple | Format::Fields | Format::Json) {
@@ -108,7 +127,8 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
         note(remove_named(target, name, now_ms, args.force)?);
         return Ok(());
     }
-    if let Some(retention_ms) = args.retention {
+    let mut failure = None;
+    if let Some(Retention { ms: retention_ms, .. }) = args.retention {
         let mut histories = histories(target)?;
         if let Some(only) = &args.history {
             histories.retain(|history| history == only);
@@ -125,7 +145,9 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
         for history in histories {
             let expired = expire_history(Arc::clone(&deletes) as _, &history, retention_ms);
             note(format!("the oldest part of the history {history}"));
-            expired.with_context(|| format!("expire the history {history}"))?;
+            // One damaged history must not keep the others from expiring.
+            failure =
+                failure.or(expired.with_context(|| format!("expire the history {history}")).err());
         }
     }
     if args.history.is_none() {
@@ -136,7 +158,7 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
         }
         report.unfinished = unfinished;
     }
-    Ok(())
+    failure.map_or(Ok(()), Err)
 }
 
 fn expire_history(target: Arc<dyn Target>, history: &str, retention_ms: u64) -> Result<()> {
@@ -220,5 +242,17 @@ impl Answer for Report {
 
     fn json(&self) -> impl Serialize {
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_bare_m_may_mean_months() {
+        let may_mean_months = |text| Retention::parse(text).unwrap().may_mean_months;
+        assert_eq!(["6m", "12 m", "1m15d", "6m2h"].map(may_mean_months), [true; 4]);
+        assert_eq!(["1h30m", "6m0s", "30d", "1500ms"].map(may_mean_months), [false; 4]);
     }
 }

@@ -2,13 +2,13 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use quorate_archive_target::Target;
 use quorate_cli_common::{go, output::listed};
 use quorate_ctl::print::{Answer, Lines, Table};
 use quorate_duties::BackupPart;
-use quorate_etcd_archive::{Catalog, Lineage, Offer, Stretch};
+use quorate_etcd_archive::{Catalog, ClusterLabel, Lineage, Offer, Stretch};
 use serde::Serialize;
 
 use super::{copy::SavedCopy, source::Source};
@@ -36,6 +36,7 @@ pub(super) struct Listing {
 #[serde(rename_all = "camelCase")]
 struct History {
     name: String,
+    cluster: Option<Cluster>,
     /// `None` for a history of release 0.2.0.
     lineage: Option<LineageRow>,
     is_forked: bool,
@@ -86,11 +87,37 @@ struct CopyRow {
     is_of_stopped: bool,
     revision: Option<i64>,
     cluster_id: Option<String>,
+    cluster: Option<Cluster>,
     parts: Vec<BackupPart>,
     size_bytes: u64,
     is_encrypted: bool,
     gaps: Vec<String>,
     warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Cluster {
+    id: String,
+    token: String,
+    members: Vec<String>,
+    peer_urls: Vec<String>,
+    #[serde(skip)]
+    text: String,
+}
+
+impl Cluster {
+    fn of(id: Option<u64>, label: ClusterLabel) -> Option<Self> {
+        let id = format!("{:x}", id?);
+        let text = format!("cluster {id}{label}");
+        Some(Self {
+            id,
+            token: label.token,
+            members: label.names,
+            peer_urls: label.peer_urls,
+            text,
+        })
+    }
 }
 
 #[derive(Serialize)]
@@ -100,10 +127,17 @@ struct Unreadable {
 }
 
 pub(super) fn run(args: &ListArgs) -> Result<Listing> {
-    let Source { shown, target, histories, copies, unreadable } = Source::open(&args.source)?;
-    let histories = target.iter().flat_map(|at| histories.iter().map(|it| History::read(at, it)));
+    let Source { target, histories, copies, mut lineages, mut unreadable, .. } =
+        Source::open(&args.source)?;
+    let mut rows = Vec::new();
+    for (target, catalog) in target.iter().cycle().zip(&histories) {
+        match History::read(target, catalog, lineages.remove(catalog.history())) {
+            Ok(row) => rows.push(row),
+            Err(error) => unreadable.push((catalog.history().to_owned(), format!("{error:#}"))),
+        }
+    }
     Ok(Listing {
-        histories: histories.collect::<Result<_>>().with_context(|| format!("list {shown}"))?,
+        histories: rows,
         copies: copies.into_iter().map(CopyRow::of).collect(),
         unreadable: unreadable
             .into_iter()
@@ -113,13 +147,17 @@ pub(super) fn run(args: &ListArgs) -> Result<Listing> {
 }
 
 impl History {
-    fn read(target: &Arc<dyn Target>, catalog: &Catalog) -> Result<Self> {
+    fn read(target: &Arc<dyn Target>, catalog: &Catalog, lineage: Option<Lineage>) -> Result<Self> {
         let name = catalog.history();
         let (keys, gaps): (Vec<_>, _) =
             catalog.stretches().into_iter().partition(|it| it.is_restorable);
         Ok(Self {
             name: name.to_owned(),
-            lineage: Lineage::read(&**target, name)?.map(LineageRow::of),
+            cluster: Cluster::of(
+                catalog.cluster_id(),
+                lineage.as_ref().map(Lineage::label).unwrap_or_default(),
+            ),
+            lineage: lineage.map(LineageRow::of),
             is_forked: catalog.is_forked(),
             has_regions: regions::stretches(target, name)?.is_some(),
             moments: regions::offers(target, catalog)?.iter().map(Range::of_offer).collect(),
@@ -141,6 +179,9 @@ impl History {
         out.line(format_args!("history {}: {parts}", self.name));
         if let Some(lineage) = &self.lineage {
             out.line(format_args!("  {}", lineage.text));
+        }
+        if let Some(cluster) = &self.cluster {
+            out.line(format_args!("  {}", cluster.text));
         }
         if self.keys.is_empty() {
             out.line("  nothing is restorable: its first full copy is not complete");
@@ -208,6 +249,7 @@ impl CopyRow {
             is_of_stopped: copy.is_of_stopped,
             revision: copy.revision,
             cluster_id: copy.cluster_id.map(|id| format!("{id:x}")),
+            cluster: Cluster::of(copy.cluster_id, copy.label),
             parts: copy.parts,
             size_bytes: copy.size_bytes,
             is_encrypted: copy.is_encrypted,
@@ -234,6 +276,9 @@ impl CopyRow {
             let revision = self.revision.map(|it| format!("  revision {it}")).unwrap_or_default();
             out.line(format_args!("  restorable  {time}{revision}"));
         }
+        if let Some(cluster) = &self.cluster {
+            out.line(format_args!("  {}", cluster.text));
+        }
         for gap in &self.gaps {
             out.line(format_args!("  gap: {gap}"));
         }
@@ -246,37 +291,52 @@ impl CopyRow {
 impl Listing {
     /// The cells of [`COLUMNS`].
     fn rows(&self) -> impl Iterator<Item = Vec<String>> {
-        let ranges = self.histories.iter().flat_map(|history| {
-            history.rows().map(|(kind, range)| {
+        let id = |cluster: &Option<Cluster>| listed(cluster.iter().map(|it| &it.id));
+        let ranges = self.histories.iter().flat_map(move |history| {
+            history.rows().map(move |(kind, range)| {
                 let (from, to) = (range.from_time.clone(), range.to_time.clone());
                 let revisions = range.revisions().unwrap_or_default();
-                vec![history.name.clone(), kind.to_owned(), from, to, revisions]
+                vec![
+                    history.name.clone(),
+                    kind.to_owned(),
+                    from,
+                    to,
+                    revisions,
+                    id(&history.cluster),
+                ]
             })
         });
-        let copies = self.copies.iter().map(|copy| {
+        let copies = self.copies.iter().map(move |copy| {
             let kind = match &copy.keep {
                 _ if !copy.gaps.is_empty() => "incomplete copy".to_owned(),
                 Some(name) => format!("copy, kept as {name}"),
                 None => "copy".to_owned(),
             };
             let time = copy.time.clone().unwrap_or_default();
-            vec![copy.name.clone(), kind, time.clone(), time, listed(copy.revision)]
+            vec![
+                copy.name.clone(),
+                kind,
+                time.clone(),
+                time,
+                listed(copy.revision),
+                id(&copy.cluster),
+            ]
         });
-        let unreadable = self
-            .unreadable
-            .iter()
-            .map(|it| [it.name.as_str(), "unreadable copy", "", "", ""].map(str::to_owned).into());
+        let unreadable = self.unreadable.iter().map(|it| {
+            [it.name.as_str(), "unreadable copy", "", "", "", ""].map(str::to_owned).into()
+        });
         ranges.chain(copies).chain(unreadable)
     }
 }
 
 /// The table's headings, and the names of the same fields.
-const COLUMNS: [(&str, &str); 5] = [
+const COLUMNS: [(&str, &str); 6] = [
     ("NAME", "Name"),
     ("KIND", "Kind"),
     ("FROM", "From"),
     ("TO", "To"),
     ("REVISIONS", "Revisions"),
+    ("CLUSTER", "Cluster"),
 ];
 
 impl Answer for Listing {

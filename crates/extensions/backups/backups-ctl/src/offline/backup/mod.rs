@@ -2,9 +2,11 @@
 //!
 //! `source` recognizes a location and reduces it to histories and full copies (`copy`, and
 //! `scheduled` for a `--backup-dir`). `choice` finds the one that a goal means, for `restore`,
-//! `verify` and `keys`.
+//! `verify` and `keys`. Before a restore, `clusters` leaves out other clusters' backups.
 
+mod age;
 mod choice;
+mod clusters;
 mod copy;
 mod expire;
 pub(super) mod keys;

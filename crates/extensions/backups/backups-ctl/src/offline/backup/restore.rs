@@ -13,11 +13,13 @@ use quorate_cli_common::{
     output,
 };
 use quorate_ctl::args::bad_arguments;
-use quorate_etcd_archive::Moment;
+use quorate_etcd_archive::{ClusterLabel, Moment};
 use quorate_etcd_disk::backup::NewMember;
+use quorate_etcd_proto::etcdserverpb::Member;
 
 use super::{
     choice::{Choice, Wanted, choose},
+    clusters::{self, Owner},
     copy::{Place, SavedCopy},
     source::Source,
 };
@@ -63,7 +65,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         ));
     };
     let location = location.clone();
-    let mut has_store = true;
+    let (mut has_store, is_configured) = (true, args.config_file.is_some());
     if let Some(path) = &args.config_file {
         let member = read_config(path).map_err(|why| anyhow!(why))?;
         check_peers(path, &member, args.archive.restore.member.initial_cluster.is_some())?;
@@ -72,8 +74,16 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     }
     let (copy, mut args) = (args.copy.as_deref(), args.archive);
     let mut member = args.restore.new_member()?;
-    let source = Source::open(&location)?;
+    let mut source = Source::open(&location)?;
     let wanted = Wanted { goal: args.goal.goal(), history: args.goal.history.as_deref(), copy };
+    if wanted.history.is_none() && wanted.copy.is_none() {
+        let label = label(&member, args.restore.member.token());
+        let (founding_id, member) = (member.identity.cluster_id, member.identity.me.0);
+        // Flags without a token describe no cluster that has run.
+        let is_described = is_configured || !label.token.is_empty();
+        let owner = is_described.then_some(Owner { founding_id, label, member });
+        clusters::narrow(&mut source, owner.as_ref(), wanted.goal)?;
+    }
     let copy = match choose(&source, wanted)? {
         Choice::Copy(copy) => copy,
         Choice::History(target, goal) => {
@@ -120,6 +130,16 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     let descent = descent.as_ref().filter(|_| !args.restore.is_for_bft());
     whole_backup::restore::restore(&args.restore, member, Path::new(&copy.name), &files, descent)?;
     Ok(print_times(copy, files.regions.is_some())?)
+}
+
+fn label(member: &NewMember, token: &str) -> ClusterLabel {
+    let members = member.identity.members.values();
+    let members = members.map(|it| Member {
+        name: it.name.clone(),
+        peer_ur_ls: it.peer_urls.clone(),
+        ..Member::default()
+    });
+    ClusterLabel::new(token, &members.collect::<Vec<_>>())
 }
 
 /// Raises the revision of a repository's copy above those of the repository's histories.

@@ -14,12 +14,12 @@ use quorate_archive_target::{Target, TargetUrl};
 use quorate_cli_common::datadir::{JOINED_STORE_DIR, etcd_dir::EtcdDir, holds_member};
 use quorate_ctl::{backup_file::MANIFEST, backup_keys::kind_of};
 use quorate_etcd_archive::{
-    Catalog, Error,
+    Catalog, Error, Lineage,
     copies::{self, FullCopy},
     histories,
 };
 use quorate_etcd_bft_server::StoppedBftMember;
-use quorate_sorted::SharedSort;
+use quorate_sorted::{SharedSort, SortedMap};
 use quorate_text::FileKind;
 
 use super::{copy::SavedCopy, scheduled};
@@ -27,6 +27,8 @@ use crate::manifest::WholeBackup;
 
 /// The entries of a directory without backups that are inspected for a hint.
 const HINT_ENTRIES_MAX: usize = 64;
+/// The calls that may fail for no fault of their object, before a listing is given up.
+const FAILED_CALLS_MAX: usize = 8;
 
 /// The contents of a file, a directory or a bucket.
 #[derive(Default)]
@@ -39,8 +41,12 @@ pub(super) struct Source {
     pub(super) histories: Vec<Catalog>,
     /// Oldest first.
     pub(super) copies: Vec<SavedCopy>,
-    /// The copies whose manifests are unusable, each with the reason.
+    /// The histories' records, by name. Some have none.
+    pub(super) lineages: SortedMap<String, Lineage>,
+    /// The histories and the copies that cannot be read, each with the reason.
     pub(super) unreadable: Vec<(String, String)>,
+    /// Which of those are histories. Their ends are unknown.
+    pub(super) unreadable_histories: Vec<String>,
 }
 
 impl Source {
@@ -78,21 +84,49 @@ impl Source {
     }
 
     fn read_repository(&mut self, target: Arc<dyn Target>) -> Result<(), Error> {
+        let mut failures = 0;
         for history in histories(&*target)? {
-            self.histories.push(Catalog::read(&*target, &history)?);
+            match Catalog::read(&*target, &history) {
+                Ok(catalog) => self.histories.push(catalog),
+                Err(error) => {
+                    self.note_unreadable(&history, error, &mut failures)?;
+                    self.unreadable_histories.push(history.clone());
+                }
+            }
+            // Without its record, a history restores all the same.
+            if let Ok(Some(lineage)) = Lineage::read(&*target, &history) {
+                self.lineages.insert(history, lineage);
+            }
         }
-        for name in copies::names(&*target)? {
+        let names = copies::names(&*target);
+        let unlisted =
+            |error| self.note_unreadable("copies/", error, &mut failures).map(|()| Vec::new());
+        for name in names.or_else(unlisted)? {
             match FullCopy::read(&*target, &name) {
                 Ok(copy) => self.copies.push(SavedCopy::of_repository(&target, copy)),
                 // It has expired since the listing.
                 Err(Error::Missing(_)) => {}
-                Err(error @ (Error::Damaged { .. } | Error::Version { .. })) => {
-                    self.unreadable.push((name, error.to_string()));
-                }
-                Err(error) => return Err(error),
+                Err(error) => self.note_unreadable(&name, error, &mut failures)?,
             }
         }
         self.target = Some(target);
+        Ok(())
+    }
+
+    /// Fails once the target itself seems to, since each further call would take long.
+    fn note_unreadable(
+        &mut self,
+        name: &str,
+        error: Error,
+        failures: &mut usize,
+    ) -> Result<(), Error> {
+        let is_denied =
+            matches!(error, Error::Target(quorate_archive_target::Error::Denied { .. }));
+        *failures += usize::from(!is_denied && !error.is_of_one_object());
+        if *failures > FAILED_CALLS_MAX {
+            return Err(error);
+        }
+        self.unreadable.push((name.to_owned(), format!("{:#}", anyhow::Error::new(error))));
         Ok(())
     }
 }
@@ -146,4 +180,31 @@ fn instead_of_backups(dir: &Path) -> String {
 fn is_repository(dir: &Path) -> bool {
     let target = TargetUrl::Directory(dir.to_owned()).open();
     dir.is_dir() && target.is_ok_and(|it| copies::is_repository(&*it).unwrap_or(false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_copy_or_history_hides_no_other() {
+        let home = tempfile::tempdir().unwrap();
+        let target = quorate_archive_target::Directory::new(home.path().into());
+        let name = |second: u64| copies::new_name(second * 1000, 1, 0);
+        copies::CopyWriter::begin(&target, name(1), false).finish(FullCopy::default()).unwrap();
+        // No mode of a file stops root, but a link to itself does.
+        let block = |path: String| {
+            std::os::unix::fs::symlink(home.path().join(&path), home.path().join(&path))
+        };
+        (2..20).for_each(|second| block(format!("copies/{}", name(second))).unwrap());
+        let add_history = |second| {
+            target.put(&format!("histories/{}", name(second)), "".into()).unwrap();
+            block(name(second)).unwrap();
+        };
+        (100..108).for_each(add_history);
+        let source = Source::open(home.path()).unwrap();
+        assert_eq!((source.copies.len(), source.unreadable.len()), (1, 26));
+        add_history(108);
+        assert!(Source::open(home.path()).is_err(), "the target itself fails");
+    }
 }

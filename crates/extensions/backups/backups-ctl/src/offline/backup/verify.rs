@@ -3,6 +3,7 @@
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -12,6 +13,7 @@ use quorate_archive_target::Target;
 use quorate_cli_common::{
     CliError,
     datadir::PENDING_REGIONS,
+    flags::human,
     progress::{ProgressReporter, ProgressUnit, stages},
 };
 use quorate_ctl::{
@@ -27,7 +29,9 @@ use quorate_tikv_backup::{CheckedBackup, RegionArchive};
 use tempfile::TempDir;
 
 use super::{
+    age,
     choice::{Choice, Wanted, choose},
+    clusters,
     copy::SavedCopy,
     report::{Outcome, Report},
     source::Source,
@@ -44,6 +48,7 @@ use crate::{
     },
     region_settings::RegionSettings,
     regions as region_files,
+    upload::now_ms,
 };
 
 const EXAMPLES: &str = "Without a goal, it checks everything that `quorate backup list` offers.
@@ -52,7 +57,7 @@ Exit status: 0 if all restores, 1 if something does not, 7 if a check could not 
 Examples:
   quorate backup verify snapshot.db
   quorate backup verify s3://saved/prod --decrypt-with backup.key --scratch-dir /var/tmp
-  quorate backup verify /srv/backups --to-latest";
+  quorate backup verify /srv/backups --to-latest --max-age 15m";
 
 /// The room for a restored state, in sizes of its backup.
 pub(super) const STATE_SIZE_FACTOR: u64 = 2;
@@ -69,6 +74,9 @@ pub(in crate::offline) struct VerifyArgs {
     /// This full copy, by its id or the name that it is kept under
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
     copy: Option<String>,
+    /// Also fail if a cluster's newest backup is older than this, such as 15m or 2d
+    #[arg(long, value_name = "DURATION", value_parser = human::duration)]
+    max_age: Option<Duration>,
     /// Where to restore; it holds unencrypted data until the command ends [default: $TMPDIR]
     #[arg(long, value_name = "DIR")]
     scratch_dir: Option<PathBuf>,
@@ -89,7 +97,15 @@ pub(super) fn run(args: VerifyArgs, format: Format) -> Result<(), CliError> {
     let parent = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
     with_scratch(&parent, move |scratch| {
         let verifier = Verifier { args: &args, identities: args.decryption.identities()?, scratch };
-        let report = verifier.source(&Source::open(&args.source)?)?;
+        let (mut source, listed_ms) = (Source::open(&args.source)?, now_ms());
+        if args.goal.goal() == Some(Goal::Latest) && args.goal.history.is_none() {
+            clusters::keep_last_lives(&mut source);
+        }
+        let mut report = verifier.source(&source)?;
+        if let Some(max_age) = args.max_age {
+            let named = args.goal.history.as_deref().or(args.copy.as_deref());
+            age::check(&source, named, max_age, listed_ms, &mut report);
+        }
         print::show(format, false, &report)?;
         report.exit()
     })

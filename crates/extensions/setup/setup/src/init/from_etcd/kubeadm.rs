@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{member::Member, pod, source::Supervisor};
-use crate::init::texts::{Backups, yaml};
+use crate::init::{target::Backups, texts::yaml};
 
 /// The image that stands in for etcd's. kubeadm names it `REPOSITORY/etcd:TAG`.
 #[derive(Debug, PartialEq, Eq)]

@@ -23,7 +23,7 @@ use self::{
     member::{CLIENT_LISTENERS, Member, shifted},
     source::{Source, Supervisor},
 };
-use super::texts::Backups;
+use super::target::Backups;
 use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text, yaml_documents};
 
 /// The flags of a move.

@@ -1,0 +1,85 @@
+//! `backup verify --max-age`: finds clusters whose backups have stopped.
+
+use std::time::Duration;
+
+use quorate_cli_common::go;
+
+use super::{
+    clusters::{Backup, backups},
+    report::{Outcome, Report},
+    source::Source,
+};
+use crate::offline::archive::shown_time;
+
+/// Checks the newest backup of each cluster, so that one which goes on does not cover for another;
+/// or only the one that is `named`.
+pub(super) fn check(
+    source: &Source,
+    named: Option<&str>,
+    max_age: Duration,
+    now_ms: u64,
+    report: &mut Report,
+) {
+    let mut all = backups(source);
+    let is_kept_as = |it: &Backup, name| {
+        source.copies.iter().any(|copy| copy.name == it.name && copy.keep.as_deref() == Some(name))
+    };
+    all.retain(|it| named.is_none_or(|name| it.name == name || is_kept_as(it, name)));
+    let end_ms = |it: &Backup| it.span.map(|[_, last]| last.time_ms);
+    let is_newest = |own: &&Backup| {
+        let is_later = |it: &&Backup| (end_ms(it), &it.name) > (end_ms(own), &own.name);
+        !all.iter().filter(is_later).any(|it| it.continues(own))
+    };
+    for newest in all.iter().filter(is_newest) {
+        let Some(end_ms) = end_ms(newest) else {
+            report.add(&newest.name, Outcome::Unchecked, "its age is not known".to_owned());
+            continue;
+        };
+        // A time far ahead would hide the end of the backups for as long.
+        let is_recent = Duration::from_millis(now_ms.abs_diff(end_ms)) <= max_age;
+        let (outcome, word) =
+            if is_recent { (Outcome::Ok, "within") } else { (Outcome::Failed, "not within") };
+        let (time, max_age) = (shown_time(end_ms), go::duration(max_age));
+        report.add(
+            &newest.name,
+            outcome,
+            format!("its cluster's newest moment is {time}, {word} {max_age} of now"),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::offline::backup::clusters::tests::source;
+
+    #[test]
+    fn each_cluster_needs_a_recent_backup_of_its_own() {
+        let outcomes = |other, named| {
+            let (source, mut report) =
+                (source(&[('h', 1, "- a A", 10, 5), other]), Report::default());
+            let name = source.histories[0].history().to_owned();
+            check(
+                &source,
+                Some(&*name).filter(|_| named),
+                Duration::from_secs(10),
+                100_000,
+                &mut report,
+            );
+            let report = serde_json::to_value(report).unwrap();
+            report["checks"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|it| it["outcome"].as_str().unwrap())
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        assert_eq!(outcomes(('c', 1, "- - -", 90, 6), false), "ok");
+        assert_eq!(outcomes(('c', 1, "- - -", 90, 6), true), "failed");
+        assert_eq!(outcomes(('c', 1, "- - -", 89, 6), false), "failed");
+        assert_eq!(outcomes(('c', 1, "- - -", 111, 6), false), "failed");
+        assert_eq!(outcomes(('h', 2, "- a A", 90, 6), false), "ok");
+        assert_eq!(outcomes(('h', 2, "- a B", 90, 6), false), "failed ok");
+    }
+}

@@ -1,0 +1,331 @@
+//! Tells the clusters of a repository apart, so that a restore takes only its own cluster's backups.
+//!
+//! A backup is a cluster's own if the cluster's configuration gives its id, or if they have a peer
+//! URL in common and no token differs. Equal tokens alone prove nothing, since people copy them.
+//! Backups with one id share their labels, because a copy may lack what a history has.
+
+use anyhow::{Result, bail};
+use quorate_etcd_archive::{ClusterLabel, Goal, Lineage, Point};
+
+use super::{choice::WAY_OUT, source::Source};
+
+/// The cluster that a restore's configuration describes.
+pub(super) struct Owner {
+    /// The id that its members and its token give.
+    pub(super) founding_id: u64,
+    pub(super) label: ClusterLabel,
+    /// The id of the member that is restored.
+    pub(super) member: u64,
+}
+
+/// A history or a copy.
+pub(super) struct Backup {
+    pub(super) name: String,
+    pub(super) cluster_id: Option<u64>,
+    pub(super) label: ClusterLabel,
+    /// Its first and last moment, if it has any.
+    pub(super) span: Option<[Point; 2]>,
+    /// `None` for a copy.
+    lineage: Option<Lineage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kinship {
+    Own,
+    /// It has no label that tells.
+    Unknown,
+    /// It has the token, but other peers: this cluster on other hosts, or another one.
+    Moved,
+    Foreign,
+}
+
+pub(super) fn backups(source: &Source) -> Vec<Backup> {
+    let histories = source.histories.iter().map(|catalog| {
+        let lineage = source.lineages.get(catalog.history()).cloned().unwrap_or_default();
+        let stretches = catalog.stretches();
+        Backup {
+            name: catalog.history().to_owned(),
+            cluster_id: catalog.cluster_id(),
+            label: lineage.label(),
+            span: stretches
+                .first()
+                .zip(stretches.last())
+                .map(|(first, last)| [first.from, last.to]),
+            lineage: Some(lineage),
+        }
+    });
+    let copies = source.copies.iter().map(|copy| {
+        let revision = copy.revision.unwrap_or(0);
+        Backup {
+            name: copy.name.clone(),
+            cluster_id: copy.cluster_id.filter(|id| *id != 0),
+            label: copy.label.clone(),
+            span: copy.time_ms.map(|time_ms| [Point { index: 0, revision, time_ms }; 2]),
+            lineage: None,
+        }
+    });
+    histories.chain(copies).collect()
+}
+
+impl Owner {
+    fn kinship(&self, cluster_id: Option<u64>, all: &[Backup]) -> Kinship {
+        let Some(id) = cluster_id else { return Kinship::Unknown };
+        let alike = || all.iter().filter(|it| it.cluster_id == cluster_id);
+        let mut founded = alike().filter_map(|it| it.lineage.as_ref()?.restored.as_ref());
+        let shares = |test: fn(&ClusterLabel, &ClusterLabel) -> Option<bool>| {
+            alike().filter_map(|it| test(&it.label, &self.label)).max()
+        };
+        if id == self.founding_id || founded.any(|it| it.founding_id == self.founding_id) {
+            return Kinship::Own;
+        }
+        match (shares(ClusterLabel::shares_token), shares(ClusterLabel::shares_peer)) {
+            (Some(false), _) | (None, Some(false)) => Kinship::Foreign,
+            (_, Some(true)) => Kinship::Own,
+            (Some(true), Some(false)) => Kinship::Moved,
+            (_, None) if shares(ClusterLabel::shares_name) == Some(false) => Kinship::Foreign,
+            (_, None) => Kinship::Unknown,
+        }
+    }
+}
+
+impl Backup {
+    /// Whether it goes on where a restore has ended `older`. A history that still awaits `member`
+    /// comes from the other hosts of this very restore.
+    fn succeeds(&self, older: &Self, member: u64) -> bool {
+        let is_apart = self.cluster_id != older.cluster_id
+            || (self.lineage.is_some() && older.lineage.is_some());
+        let is_later = self.span.zip(older.span).is_some_and(|([first, _], [_, last])| {
+            first.revision > last.revision && first.time_ms >= last.time_ms
+        });
+        is_apart
+            && is_later
+            && !self.lineage.as_ref().is_some_and(|it| it.awaited.contains(&member))
+    }
+
+    /// Whether their labels show one cluster, which a restore may have given another id.
+    pub(super) fn continues(&self, older: &Self) -> bool {
+        let is_child = older.cluster_id.is_some() && self.parent_id() == older.cluster_id;
+        let (token, peer) =
+            (self.label.shares_token(&older.label), self.label.shares_peer(&older.label));
+        self.cluster_id == older.cluster_id
+            || (token != Some(false) && peer == Some(true))
+            || (is_child && token.unwrap_or(peer.is_none()))
+    }
+
+    /// Whether `goal` lies outside of this history. Its gaps are the restore's to refuse.
+    fn lacks(&self, goal: Goal) -> bool {
+        self.span.is_some_and(|[first, last]| match goal {
+            Goal::Revision(at) => !(first.revision..=last.revision).contains(&at),
+            Goal::Time(at) => !(first.time_ms..=last.time_ms).contains(&at),
+            Goal::Latest => false,
+        })
+    }
+
+    /// The cluster of the backup from which its own was restored.
+    fn parent_id(&self) -> Option<u64> {
+        cluster_in(&self.lineage.as_ref()?.parent.as_ref()?.history)
+    }
+
+    fn described(&self) -> String {
+        let flag = if self.lineage.is_some() { "--history" } else { "--copy" };
+        format!("{flag} {} (cluster {:x}{})", self.name, self.cluster_id.unwrap_or(0), self.label)
+    }
+}
+
+/// The id in the name of a history or a copy.
+fn cluster_in(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.split('-').nth(1)?, 16).ok()
+}
+
+/// Takes the backups out of `source` whose cluster has been restored since.
+pub(super) fn keep_last_lives(source: &mut Source) {
+    let all = backups(source);
+    let is_ended = |old: &&Backup| all.iter().any(|it| it.continues(old) && it.succeeds(old, 0));
+    let ended: Vec<_> = all.iter().filter(is_ended).map(|it| it.name.as_str()).collect();
+    source.histories.retain(|it| !ended.contains(&it.history()));
+    source.copies.retain(|it| !ended.contains(&it.name.as_str()));
+}
+
+/// Takes the backups out of `source` that `goal` cannot mean: those of other clusters than `owner`,
+/// and those of its other lives between restores. Fails if more than one cluster may be meant.
+pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Goal>) -> Result<()> {
+    let all = backups(source);
+    let kinship = |id| owner.map_or(Kinship::Unknown, |owner| owner.kinship(id, &all));
+    let is_kept = |name: &str| kinship(cluster_in(name)) != Kinship::Foreign;
+    source.unreadable.retain(|(name, _)| is_kept(name));
+    source.unreadable_histories.retain(|name| is_kept(name));
+    let judged = all.iter().map(|it| (it, kinship(it.cluster_id)));
+    let mut left: Vec<_> = judged.filter(|(_, kinship)| *kinship != Kinship::Foreign).collect();
+    let own: Vec<_> = left.iter().filter(|it| it.1 == Kinship::Own).map(|it| it.0).collect();
+    match goal.zip(owner) {
+        Some((Goal::Latest, owner)) => {
+            left.retain(|(it, _)| !own.iter().any(|own| own.succeeds(it, owner.member)))
+        }
+        Some((goal, _)) if own.iter().any(|it| it.lineage.is_some() && !it.lacks(goal)) => {
+            left.retain(|(it, _)| !it.lacks(goal));
+        }
+        _ => {}
+    }
+    let shown = &source.shown;
+    let moved = left.iter().rfind(|it| it.1 == Kinship::Moved).map(|it| it.0);
+    if let Some(other) = moved.or(all.last().filter(|_| left.is_empty())) {
+        let what =
+            if own.is_empty() { "no backup of" } else { "backups that may be newer than those of" };
+        bail!(
+            "{shown} has {what} the cluster with this token and these peers. To restore another, \
+             name it, such as with {}; `quorate backup list` shows them",
+            other.described()
+        );
+    }
+    for (history, own) in left.iter().filter(|(it, _)| it.lineage.is_some()) {
+        let is_kin = |copy: &Backup, kinship| {
+            [None, history.cluster_id, history.parent_id()].contains(&copy.cluster_id)
+                || [*own, kinship] == [Kinship::Own; 2]
+        };
+        if let Some((copy, _)) =
+            left.iter().find(|(it, kinship)| it.lineage.is_none() && !is_kin(it, *kinship))
+        {
+            bail!(
+                "the copy {} is of another cluster than the history {}: {WAY_OUT}",
+                copy.name,
+                history.name
+            );
+        }
+    }
+    let is_left = |name: &str| left.iter().any(|(it, _)| it.name == name);
+    source.histories.retain(|it| is_left(it.history()));
+    source.copies.retain(|it| is_left(&it.name));
+    Ok(())
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use quorate_archive_target::{Directory, Target};
+    use quorate_etcd_archive::{Catalog, copies::new_name};
+
+    use super::*;
+    use crate::offline::backup::copy::SavedCopy;
+
+    /// A token, and one member's name and URL; `-` for what is unknown.
+    pub(in crate::offline::backup) fn label(text: &str) -> ClusterLabel {
+        let mut words =
+            text.split(' ').map(|it| Vec::from_iter((it != "-").then(|| it.to_owned())));
+        let [token, names, peer_urls] = [(); 3].map(|()| words.next().unwrap());
+        ClusterLabel { token: token.concat(), names, peer_urls }
+    }
+
+    /// Each row is a history or a copy, with its cluster, label, second and revision.
+    pub(in crate::offline::backup) fn source(rows: &[(char, u64, &str, u64, i64)]) -> Source {
+        let (home, mut source) = (tempfile::tempdir().unwrap(), Source::default());
+        let target = Directory::new(home.path().to_owned());
+        for &(kind, id, text, second, revision) in rows {
+            let (name, time_ms, label) =
+                (new_name(second * 1000, id, 0), second * 1000, label(text));
+            if kind == 'c' {
+                let (time_ms, revision, cluster_id) = (Some(time_ms), Some(revision), Some(id));
+                source.copies.push(SavedCopy {
+                    name,
+                    time_ms,
+                    revision,
+                    cluster_id,
+                    label,
+                    ..SavedCopy::default()
+                });
+                continue;
+            }
+            target
+                .put(&format!("{name}/bases/{:020}-{time_ms:013}-{revision}", 1), "".into())
+                .unwrap();
+            source.histories.push(Catalog::read(&target, &name).unwrap());
+            let awaited = Vec::from_iter((kind == 'w').then_some(7));
+            source
+                .lineages
+                .insert(name, Lineage { label: Some(label), awaited, ..Lineage::default() });
+        }
+        source
+    }
+
+    /// The revisions of the backups that are left for the cluster 1, `prod a A`.
+    fn left(rows: &[(char, u64, &str, u64, i64)], goal: Goal) -> Result<Vec<i64>, String> {
+        let (mut source, owner) =
+            (source(rows), Owner { founding_id: 1, label: label("prod a A"), member: 7 });
+        narrow(&mut source, Some(&owner), Some(goal)).map_err(|error| error.to_string())?;
+        Ok(backups(&source).iter().map(|it| it.span.unwrap()[0].revision).collect())
+    }
+
+    #[test]
+    fn backup_is_taken_only_if_nothing_shows_another_cluster() {
+        for (id, text, is_taken) in [
+            (1, "other b B", true),
+            (2, "prod b A", true),
+            (2, "- b A", true),
+            (2, "- a -", true),
+            (2, "- - -", true),
+            (2, "other a A", false),
+            (2, "prod a B", false),
+            (2, "- a B", false),
+            (2, "- b -", false),
+        ] {
+            for kind in ['h', 'c'] {
+                let left = left(&[(kind, id, text, 1, 5)], Goal::Latest);
+                assert_eq!(left.is_ok(), is_taken, "{text}");
+                assert!(is_taken || left.unwrap_err().contains("has no backup of the cluster"));
+            }
+        }
+    }
+
+    #[test]
+    fn other_clusters_are_left_out_and_doubtful_ones_need_a_choice() {
+        let beside = |row| left(&[('c', 1, "- - -", 1, 5), row], Goal::Latest);
+        assert_eq!(beside(('h', 2, "other a B", 2, 9)).unwrap(), [5]);
+        assert!(beside(('h', 2, "- - -", 2, 9)).unwrap_err().contains("of another cluster"));
+        assert!(beside(('h', 2, "prod a B", 2, 9)).unwrap_err().contains("may be newer"));
+        let shared = [('h', 2, "other a A", 1, 5), ('c', 2, "- a A", 2, 9)];
+        assert!(left(&shared, Goal::Latest).is_err(), "the history has the token for both");
+        let mut unowned = source(&[('c', 1, "- - -", 1, 5), ('h', 2, "- - -", 2, 9)]);
+        assert!(narrow(&mut unowned, None, Some(Goal::Latest)).is_err());
+    }
+
+    #[test]
+    fn restored_cluster_succeeds_its_earlier_life() {
+        let after = |kind, second, revision, goal| {
+            left(
+                &[
+                    ('h', 1, "- - -", 5, 5),
+                    ('c', 1, "- - -", 4, 4),
+                    (kind, 2, "prod a A", second, revision),
+                ],
+                goal,
+            )
+            .unwrap()
+        };
+        assert_eq!([after('h', 5, 6, Goal::Latest), after('c', 6, 6, Goal::Latest)], [[6], [6]]);
+        assert_eq!(after('h', 4, 6, Goal::Latest), [5, 6], "they ran side by side");
+        assert_eq!(after('h', 6, 5, Goal::Latest), [5, 5], "it was not restored from there");
+        assert_eq!(after('w', 6, 6, Goal::Latest), [5, 6, 4], "it awaits this member");
+        assert_eq!(
+            [after('h', 6, 6, Goal::Revision(5)), after('h', 6, 6, Goal::Time(6000))],
+            [[5], [6]]
+        );
+        assert_eq!(after('h', 6, 6, Goal::Revision(4)), [5, 6, 4]);
+    }
+
+    #[test]
+    fn without_a_configuration_only_labels_show_an_earlier_life() {
+        for (old, new, is_child, is_ended) in [
+            ("- a A", "prod a A", false, true),
+            ("other a A", "prod a A", true, false),
+            ("prod a A", "prod a B", false, false),
+            ("prod a A", "prod a B", true, true),
+            ("- a A", "prod a B", true, false),
+            ("- a -", "prod a B", true, true),
+        ] {
+            let mut source = source(&[('h', 1, old, 1, 5), ('h', 2, new, 2, 9)]);
+            let [history, child] = [0, 1].map(|at| source.histories[at].history().to_owned());
+            let parent = quorate_etcd_archive::Parent { history, revision: 5, is_restore: true };
+            source.lineages.get_mut(&child).unwrap().parent = is_child.then_some(parent);
+            keep_last_lives(&mut source);
+            assert_eq!(source.histories.len(), 2 - usize::from(is_ended), "{old}, {new}");
+        }
+    }
+}

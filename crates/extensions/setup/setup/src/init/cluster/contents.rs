@@ -1,0 +1,122 @@
+//! Brings a directory's files up to a description.
+
+use anyhow::{Context, Result, anyhow};
+use quorate_cli_common::output::listed;
+
+use super::{
+    Act, FOUNDED, Mode,
+    configuration::{Configuration, initial_cluster},
+    description::Written,
+    keys,
+};
+use crate::init::{
+    files::Editor,
+    hosts::Host,
+    target::Backups,
+    texts::{self, CLIENT_FILES},
+};
+
+const ON: &str = include_str!("on.sh");
+const BUCKET_ENV: &str = "# The bucket's keys, unless the hosts have an identity: NAME=VALUE on each line, without `export`.
+# AWS_ACCESS_KEY_ID=
+# AWS_SECRET_ACCESS_KEY=
+";
+
+/// `home` is the directory's absolute path, and `before` is `None` for a new one.
+pub(super) fn write(
+    editor: &mut Editor<'_>,
+    home: &str,
+    before: Option<&Written>,
+    next: &Written,
+    act: &Act,
+) -> Result<()> {
+    let (wanted, backups) = (&next.wanted, Backups::new(&next.wanted.backup_to, next.is_in_place));
+    let backups = backups.map_err(|why| anyhow!(why))?;
+    // All are made before one is written, since any may be refused.
+    let configurations = wanted.hosts.iter().map(|host| match before {
+        Some(before) => changed(editor, (before, next), act, &backups, host),
+        None => Configuration::first(home, next, &backups, host),
+    });
+    let configurations = configurations.collect::<Result<Vec<_>>>()?;
+    keys::write(editor, before, next, act)?;
+    write_profile(editor, home, &wanted.hosts)?;
+    let mut secrets = None;
+    if !next.is_in_place {
+        editor.write("on", ON)?;
+        if backups.directory.is_none() {
+            let text = editor.read("bucket.env")?.unwrap_or_else(|| BUCKET_ENV.to_owned());
+            editor.write("bucket.env", &text)?;
+            secrets = Some(text)
+                .filter(|text| text.lines().any(|it| !it.is_empty() && !it.starts_with('#')));
+        }
+    }
+    for (host, configuration) in wanted.hosts.iter().zip(configurations) {
+        let mut files = vec![("quorate.yaml", configuration.content)];
+        if !next.is_in_place {
+            files.push(("address", format!("{}\n", host.address)));
+            files.push(("quorate.service", texts::UNIT.to_owned()));
+            files.push(("backups.conf", backups.drop_in()));
+            files.push(("install.sh", texts::INSTALL.to_owned()));
+            files.extend(secrets.clone().map(|text| ("bucket.env", text)));
+        }
+        for (name, text) in files {
+            editor.write(&format!("hosts/{}/{name}", host.name), &text)?;
+        }
+    }
+    Ok(())
+}
+
+/// A host's configuration, with the keys that follow from the description.
+fn changed(
+    editor: &Editor<'_>,
+    (before, next): (&Written, &Written),
+    act: &Act,
+    backups: &Backups<'_>,
+    host: &Host,
+) -> Result<Configuration> {
+    let (was, wanted) = (&before.wanted, &next.wanted);
+    let read = |host: &Host| {
+        Configuration::read(&editor.root.join(format!("hosts/{}/quorate.yaml", host.name)))
+    };
+    let is_known = was.hosts.contains(host);
+    let mut configuration = if is_known {
+        read(host)?
+    } else {
+        let own = was.hosts.iter().find(|it| it.name == host.name);
+        let model =
+            own.or(was.hosts.iter().find(|it| wanted.hosts.contains(it))).or(was.hosts.first());
+        let model = model.context("the directory has no host")?;
+        let model_file = read(model)?;
+        // An interrupted run may have moved it already.
+        let is_moved = model_file.text("initial-advertise-peer-urls") == Some(&host.peer_url())
+            && own.is_some();
+        if is_moved { model_file } else { model_file.moved(model, host)? }
+    };
+    configuration.set("initial-cluster", initial_cluster(&wanted.hosts))?;
+    if wanted.backup_to != was.backup_to {
+        let (key, target) = if wanted.mode.signs() {
+            ("backup-dir", backups.url())
+        } else {
+            ("archive-to", backups.target.to_owned())
+        };
+        configuration.set(key, target)?;
+    }
+    if wanted.mode == Mode::Tikv {
+        configuration.set("tikv", true)?;
+    }
+    // On a host, `install.sh` sets the state.
+    let joins = !is_known || *act == Act::Replace(host.name.clone());
+    if next.is_in_place && joins && editor.root.join(FOUNDED).exists() {
+        configuration.set("initial-cluster-state", "existing")?;
+    }
+    Ok(configuration)
+}
+
+/// The operator's own lines stay.
+fn write_profile(editor: &mut Editor<'_>, home: &str, hosts: &[Host]) -> Result<()> {
+    let own = texts::profile(home, &listed(hosts.iter().map(Host::client_url)), &CLIENT_FILES);
+    let is_own = |line: &str| own.lines().any(|it| it.split('=').next() == line.split('=').next());
+    let old = editor.read("ctl.env")?.unwrap_or_default();
+    let added: String = old.split_inclusive('\n').filter(|line| !is_own(line)).collect();
+    editor.write("ctl.env", &format!("{own}{added}"))
+}

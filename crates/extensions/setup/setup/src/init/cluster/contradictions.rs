@@ -1,0 +1,218 @@
+//! Refuses a description that contradicts the directory's past or the running cluster.
+
+use quorate_etcd_proto::authpb::{Permission, permission::Type};
+
+use super::{
+    Act, Mode, User,
+    probe::{Answer, Cluster},
+    steps::Situation,
+};
+use crate::init::{hosts::Host, texts::shell};
+
+/// The error names the contradiction and a way out.
+pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
+    check_past(situation)?;
+    check_answers(situation)?;
+    match (situation.act, &situation.seen.cluster) {
+        (Act::Renew { .. }, _) | (Act::Restore { .. }, None) => Ok(()),
+        (Act::Restore { .. }, Some(cluster)) => check_known(situation, cluster),
+        (_, Some(cluster)) => {
+            check_known(situation, cluster)?;
+            check_hosts(situation, cluster)?;
+            check_authorities(situation, cluster)?;
+            situation.next.wanted.users.iter().try_for_each(|user| check_role(user, cluster))
+        }
+        (_, None) => check_unseen(situation),
+    }
+}
+
+fn check_past(
+    Situation { before, next, act, is_founded, .. }: &Situation<'_>,
+) -> Result<(), String> {
+    let (was, wanted) = (&before.wanted, &next.wanted);
+    let (old, new) = (&was.authorities, &wanted.authorities);
+    let (first, last) = (*old.start(), *old.end());
+    let is_restore = matches!(act, Act::Restore { .. });
+    let returning = wanted.hosts.iter().filter(|it| !was.hosts.contains(it));
+    let mut returning = returning.filter(|host| {
+        next.retired_hosts.iter().chain(&before.retired_hosts).any(|it| it.name == host.name)
+    });
+    if wanted.mode != was.mode && (was.mode, wanted.mode) != (Mode::Raft, Mode::Tikv) {
+        Err(format!(
+            "mode is {}, and only raft can become tikv: put it back, or write another directory and \
+             restore a backup into it",
+            was.mode.name()
+        ))
+    } else if wanted.certificates < was.certificates || wanted.backup_key < was.backup_key {
+        Err(format!(
+            "certificates is at {} and backup-key at {}: neither goes back",
+            was.certificates, was.backup_key
+        ))
+    } else if *new.start() < first || *new.end() < last || *new.end() > last + 1 {
+        Err(format!("the newest authority is {last}: give authorities: [{last}], or add the next"))
+    } else if *new.start() > last && *is_founded && !is_restore {
+        Err(format!(
+            "the members would refuse each other: first give authorities: [{last}, {}], and take its steps",
+            last + 1
+        ))
+    } else if let Some(host) =
+        returning.next().filter(|_| wanted.mode == Mode::Bft && *is_founded && !is_restore)
+    {
+        Err(format!(
+            "under bft no name returns with a new machine: give {} another name",
+            host.name
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn check_answers(Situation { next, seen, .. }: &Situation<'_>) -> Result<(), String> {
+    for host in &next.wanted.hosts {
+        let (name, url) = (&host.name, host.client_url());
+        match (seen.answer(host), &seen.cluster) {
+            (Some(Answer::Stranger), _) => {
+                return Err(format!(
+                    "{name} shows a certificate of an authority that this directory lacks, at {url}: \
+                     correct its address, stop the other server, or use that cluster's directory"
+                ));
+            }
+            (Some(Answer::Member { cluster_id, .. }), Some(cluster))
+                if *cluster_id != cluster.id =>
+            {
+                return Err(format!(
+                    "{name} serves the cluster {cluster_id:x}, and others {:x}: stop the members of \
+                     the one that is not meant",
+                    cluster.id
+                ));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Without a majority's word, a missing host cannot be told from a member.
+fn check_unseen(
+    Situation { before, next, act, is_founded, .. }: &Situation<'_>,
+) -> Result<(), String> {
+    let (was, wanted) = (&before.wanted, &next.wanted);
+    let has_same_hosts = was.hosts.len() == wanted.hosts.len()
+        && was.hosts.iter().all(|it| wanted.hosts.contains(it));
+    if **act == Act::Update
+        && (!is_founded || (has_same_hosts && was.authorities == wanted.authorities))
+    {
+        return Ok(());
+    }
+    Err("no majority of the members answers, so hosts and authorities cannot change: start the \
+         members, or let this machine reach their client ports. If the cluster is lost, give \
+         --restore; if it has never run, delete the file `founded`"
+        .to_owned())
+}
+
+/// Only hosts that the description once had are ever removed.
+fn check_known(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), String> {
+    let Some(member) = cluster.members.iter().find(|it| situation.host_of(it).is_none()) else {
+        return Ok(());
+    };
+    Err(format!(
+        "the cluster has the member {:?} at {:?}, and the description has no such name and address: \
+         add it to hosts, or run `quorate ctl member remove {:016x}`",
+        member.name,
+        member.peer_ur_ls.join(","),
+        member.id
+    ))
+}
+
+fn check_hosts(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), String> {
+    let Situation { next, act, seen, .. } = situation;
+    let is_bft = next.wanted.mode == Mode::Bft;
+    for (old, _) in situation.leavers(cluster) {
+        let clashes = |new: &&Host| new.name == old.name || new.peer_url() == old.peer_url();
+        if let Some(new) =
+            next.wanted.hosts.iter().find(clashes).filter(|_| is_bft || seen.serves(old))
+        {
+            return Err(format!(
+                "{} is a member, so {} cannot have its name or address yet: add a host with another \
+                 name and address, and retire this one",
+                old.text(),
+                new.text()
+            ));
+        }
+    }
+    let Act::Replace(name) = act else { return Ok(()) };
+    let host = next.wanted.hosts.iter().find(|it| it.name == *name);
+    let host =
+        host.ok_or_else(|| format!("the description has no host {name:?}: give one of its names"))?;
+    if is_bft || seen.serves(host) {
+        let why = if is_bft {
+            "under bft no name returns with a new machine".to_owned()
+        } else {
+            format!("{name} serves")
+        };
+        return Err(format!(
+            "{why}: add a host with another name, retire this one, and leave out --replace"
+        ));
+    }
+    Ok(())
+}
+
+/// A host that missed a step would be cut off by the next.
+fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), String> {
+    let Situation { before, next, seen, .. } = situation;
+    let (old, new) = (&before.wanted.authorities, &next.wanted.authorities);
+    if old == new {
+        return Ok(());
+    }
+    let is_ready = |host: &&Host| match seen.answer(host) {
+        Some(Answer::Member { shows, accepts, .. }) => {
+            // Only two authorities are ever trusted at once.
+            accepts == old.end() && *shows + 1 >= *new.end()
+        }
+        _ => false,
+    };
+    let lagging = next.wanted.hosts.iter().find(|it| !is_ready(it));
+    match lagging.or(situation.leavers(cluster).next().map(|(host, _)| host)) {
+        Some(host) => Err(format!(
+            "{} does not answer, or has not taken the last steps: put authorities back to {:?}, and \
+             finish those first",
+            host.name,
+            old.clone().collect::<Vec<_>>()
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Rights that were given by hand are neither taken away unasked, nor left beside a prefix that
+/// claims to be all.
+fn check_role(User { name, prefix }: &User, cluster: &Cluster) -> Result<(), String> {
+    let Some(prefix) = prefix else { return Ok(()) };
+    let (mut permissions, mut roles) = (
+        cluster.access.roles.get(name).into_iter().flatten(),
+        cluster.access.users.get(name).into_iter().flatten(),
+    );
+    let name_word = shell(name);
+    let other = if let Some(other) = permissions.find(|it| !covers(it, prefix)) {
+        let key = String::from_utf8_lossy(&other.key);
+        format!(
+            "a right at {key:?}: take it away with `quorate ctl role revoke-permission {name_word}`"
+        )
+    } else if let Some(role) = roles.find(|it| *it != name) {
+        format!("the role {role:?}: take it away with `quorate ctl user revoke-role {name_word}`")
+    } else {
+        return Ok(());
+    };
+    Err(format!("besides {prefix:?}, {name} has {other}, or list the user without a prefix"))
+}
+
+/// Whether it is for exactly this prefix.
+fn covers(permission: &Permission, prefix: &str) -> bool {
+    let mut end = prefix.as_bytes().to_vec();
+    // No byte of UTF-8 is the highest.
+    end.last_mut().into_iter().for_each(|last| *last += 1);
+    permission.key == prefix.as_bytes() && permission.range_end == end
+}
+
+pub(super) fn grants(permission: &Permission, prefix: &str) -> bool {
+    covers(permission, prefix) && permission.perm_type() == Type::Readwrite
+}

@@ -1,0 +1,470 @@
+//! The steps that take the hosts and the cluster to the description, as a shell script.
+//!
+//! Members are named by their ids, and `install.sh` refuses a host that is not as a step expects.
+//! So a script that is run late, or twice, stops before it does harm.
+
+use quorate_cli_common::output::listed;
+use quorate_etcd_kv::auth::ROOT;
+use quorate_etcd_proto::etcdserverpb::Member;
+use quorate_sorted::SharedSort;
+
+use super::{
+    Act, DESCRIPTION, FOUNDED, Mode, User,
+    configuration::initial_cluster,
+    contradictions::grants,
+    description::Written,
+    probe::{Access, Answer, Cluster, Observation},
+};
+use crate::init::{hosts::Host, texts::shell};
+
+/// A cluster refuses changes for a few seconds after each.
+const RETRY: &str =
+    r#"retry() { for _ in $(seq 60); do "$@" 2>/dev/null && return; sleep 1; done; "$@"; }"#;
+/// The stores that a drain needs beside its own, with the default number of replicas.
+const DRAIN_HOSTS_MIN: usize = 3;
+
+/// All that one run knows.
+pub(super) struct Situation<'a> {
+    pub(super) before: &'a Written,
+    pub(super) next: &'a Written,
+    pub(super) act: &'a Act,
+    pub(super) seen: &'a Observation,
+    /// The cluster may have run.
+    pub(super) is_founded: bool,
+}
+
+impl<'a> Situation<'a> {
+    /// The described or retired host of a member. One that has never started has no name yet.
+    pub(super) fn host_of(&self, member: &Member) -> Option<&'a Host> {
+        let is_own = |host: &&Host| {
+            member.peer_ur_ls.contains(&host.peer_url())
+                && (member.name.is_empty() || member.name == host.name)
+        };
+        self.next.wanted.hosts.iter().chain(&self.next.retired_hosts).find(is_own)
+    }
+
+    fn member_of<'c>(&self, host: &Host, cluster: &'c Cluster) -> Option<&'c Member> {
+        cluster.members.iter().find(|it| self.host_of(it) == Some(host))
+    }
+
+    /// The retired hosts that are still members.
+    pub(super) fn leavers<'c>(
+        &self,
+        cluster: &'c Cluster,
+    ) -> impl Iterator<Item = (&'a Host, &'c Member)> {
+        self.next
+            .retired_hosts
+            .iter()
+            .filter_map(|host| Some((host, self.member_of(host, cluster)?)))
+    }
+
+    /// Whether the cluster keeps its quorum while one more member is down, or never could.
+    fn can_spare_one(&self, cluster: &Cluster) -> bool {
+        let voters = || cluster.members.iter().filter(|it| !it.is_learner);
+        let down =
+            voters().filter(|it| self.host_of(it).is_none_or(|host| !self.seen.serves(host)));
+        let share = if self.next.wanted.mode == Mode::Bft { 3 } else { 2 };
+        down.count() < (voters().count().saturating_sub(1) / share).max(1)
+    }
+}
+
+pub(super) struct Script {
+    pub(super) text: String,
+    /// The comments that the operator must not miss.
+    pub(super) warnings: Vec<String>,
+}
+
+struct Writer<'a> {
+    /// The directory, as a word of the shell that is never searched on its path.
+    at: String,
+    situation: &'a Situation<'a>,
+    lines: Vec<String>,
+    warnings: Vec<String>,
+    /// The members that `ctl` is to ask, and those that it was last given.
+    serving: Vec<&'a Host>,
+    endpoints: String,
+}
+
+/// `directory` is as it was typed, and `changed` has the files that this run has written.
+pub(super) fn script(directory: &str, situation: &Situation<'_>, changed: &[String]) -> Script {
+    let hosts = &situation.next.wanted.hosts;
+    let here = if directory.starts_with(['/', '.']) { "" } else { "./" };
+    let mut writer = Writer {
+        at: shell(&format!("{here}{directory}")),
+        situation,
+        lines: Vec::new(),
+        warnings: Vec::new(),
+        serving: hosts.iter().collect(),
+        endpoints: listed(hosts.iter().map(Host::client_url)),
+    };
+    writer.begin(changed);
+    match (situation.act, &situation.seen.cluster) {
+        (Act::Restore { source, goal }, _) => writer.restore(source, goal),
+        (Act::Renew { .. }, _) => writer.install_certificates(),
+        (_, Some(cluster)) => writer.converge(cluster),
+        (_, None) if situation.is_founded => writer.update_unseen(),
+        (_, None) => writer.found(),
+    }
+    writer.end(changed);
+    Script { text: writer.lines.join("\n"), warnings: writer.warnings }
+}
+
+impl<'a> Writer<'a> {
+    /// Text from the cluster must not end the comment.
+    fn comment(&mut self, text: &str) {
+        self.lines.push(format!("# {}", text.replace(char::is_control, " ")));
+    }
+
+    fn heading(&mut self, text: &str) {
+        self.lines.push(String::new());
+        self.comment(text);
+    }
+
+    fn warn(&mut self, text: &str) {
+        self.heading(text);
+        self.warnings.push(text.replace(char::is_control, " "));
+    }
+
+    fn hosts(&self) -> &'a [Host] {
+        &self.situation.next.wanted.hosts
+    }
+
+    fn mode(&self) -> Mode {
+        self.situation.next.wanted.mode
+    }
+
+    /// Runs `install.sh` on a host. Members in place read the directory's own files.
+    fn on(&mut self, host: &Host, arguments: &str) {
+        if !self.situation.next.is_in_place {
+            self.lines
+                .push(format!("{}/on {} {arguments}", self.at, host.name).trim_end().to_owned());
+        }
+    }
+
+    fn on_all(&mut self, arguments: &str) {
+        self.hosts().iter().for_each(|host| self.on(host, arguments));
+    }
+
+    fn start(&mut self, host: &Host, waits: bool) {
+        self.on(host, if waits { "--start" } else { "--start --no-block" });
+        if self.situation.next.is_in_place {
+            let home = format!("{}/hosts/{}", self.at, host.name);
+            self.lines.push(format!(
+                "quorate server --config-file {home}/quorate.yaml >>{home}/log 2>&1 &"
+            ));
+        }
+    }
+
+    fn ctl(&mut self, prefix: &str, arguments: &str) {
+        let endpoints = listed(self.serving.iter().map(|it| it.client_url()));
+        if endpoints != self.endpoints {
+            self.lines.push(format!("export ETCDCTL_ENDPOINTS={}", shell(&endpoints)));
+            self.endpoints = endpoints;
+        }
+        self.lines.push(format!("{prefix}quorate ctl {arguments}"));
+    }
+
+    fn begin(&mut self, changed: &[String]) {
+        let mut places: Vec<_> =
+            changed.iter().map(|it| it.rsplit_once('/').map_or(&**it, |it| it.0)).collect();
+        places.retain(|it| !it.starts_with('.') && *it != FOUNDED && !it.ends_with("/first"));
+        places.shared_sort();
+        places.dedup();
+        let at = self.at.clone();
+        if places.is_empty() {
+            self.comment(&format!("No file in {at} has changed."));
+        } else {
+            self.comment(&format!("Wrote in {at}: {}.", places.join(", ")));
+        }
+        self.comment(&format!("These steps make the cluster what {at}/{DESCRIPTION} describes. Save them, and run them with sh."));
+        self.lines.extend(["set -e".to_owned(), format!(". {at}/ctl.env"), RETRY.to_owned()]);
+    }
+
+    fn end(&mut self, changed: &[String]) {
+        let (at, has) =
+            (self.at.clone(), |start: &str| changed.iter().any(|it| it.starts_with(start)));
+        let Situation { before, next, is_founded, .. } = self.situation;
+        if next.is_in_place && *is_founded && has("hosts") {
+            self.heading(
+                "Restart the members whose quorate.yaml or backup.pub has changed, one at a time.",
+            );
+        }
+        if has("clients") {
+            self.warn(&format!("After the steps, give each user its {at}/clients/NAME."));
+        }
+        if let Some(last) = next.wanted.authorities.clone().nth(1) {
+            self.warn(&format!("Once all users have their new files, give authorities: [{last}], and run init again."));
+        }
+        if has("backup.key") {
+            self.warn(&format!("Keep {at} off the members, and keep a copy: no backup can be restored without its present backup.key."));
+        }
+        if next.wanted.backup_to != before.wanted.backup_to && *is_founded {
+            self.warn(
+                "Before the steps, copy the backups to the new target, or they count as lost.",
+            );
+        }
+    }
+
+    fn found(&mut self) {
+        if !self.situation.next.is_in_place {
+            let at = self.at.clone();
+            self.heading(&format!("Install the files, and {at}/quorate.deb if that exists. The hosts need ssh and the backups' target."));
+            self.on_all("");
+        }
+        self.heading("Start the members.");
+        self.lines.push(format!("touch {}/{FOUNDED}", self.at));
+        self.start_all();
+        self.give_rights(&Access { is_enabled: !self.mode().signs(), ..Access::default() });
+        self.heading("Then check the cluster: quorate ctl doctor --production");
+    }
+
+    fn start_all(&mut self) {
+        self.hosts().iter().for_each(|host| self.start(host, false));
+        self.ctl("retry ", "endpoint health");
+    }
+
+    fn install_certificates(&mut self) {
+        self.heading("Install the certificates. The members need no restart.");
+        self.on_all("--renew");
+    }
+
+    fn update_unseen(&mut self) {
+        let at = self.at.clone();
+        self.warn(&format!(
+            "No majority of the members answers, so these steps restart none. Start those that are \
+             stopped; if the cluster is lost, run: quorate init {at} --restore"
+        ));
+        self.hosts().iter().for_each(|host| self.note_silence(host, ""));
+        self.on_all("--update --no-restart");
+    }
+
+    fn note_silence(&mut self, host: &Host, advice: &str) {
+        if let Some(Answer::Silent(why)) = self.situation.seen.answer(host) {
+            self.warn(&format!("{} does not answer: {why}.{advice}", host.name));
+        }
+    }
+
+    fn restore(&mut self, source: &str, goal: &[String]) {
+        let Situation { next, seen, .. } = self.situation;
+        let source = if source.is_empty() { &next.wanted.backup_to } else { source };
+        let names_moment =
+            goal.iter().any(|it| it.starts_with("--to-") || it.starts_with("--copy"));
+        let latest = (!names_moment && source == next.wanted.backup_to).then_some("--to-latest");
+        let words = [source].into_iter().chain(latest).chain(goal.iter().map(String::as_str));
+        let words = words.map(shell).collect::<Vec<_>>().join(" ");
+        if seen.cluster.is_some() {
+            self.warn("The cluster serves. These steps stop it, and it loses all writes after the restored moment.");
+        }
+        self.heading("Stop all members, and with them the archive.");
+        for host in next
+            .retired_hosts
+            .iter()
+            .filter(|it| seen.serves(it) && next.wanted.hosts.iter().all(|own| own.name != it.name))
+        {
+            self.on(host, "--stop");
+        }
+        self.on_all("--stop");
+        self.heading(
+            "Restore each. Former data moves into .before-restore-*, in its data directory.",
+        );
+        self.on_all(&format!("--restore {words}"));
+        if next.is_in_place {
+            self.comment("Here, stop the members and move each hosts/NAME/data aside by hand.");
+            let (at, members) = (self.at.clone(), shell(&initial_cluster(self.hosts())));
+            self.lines.extend(self.hosts().iter().map(|Host { name, .. }| {
+                format!(
+                    "quorate backup restore {words} --config-file {at}/hosts/{name}/quorate.yaml \
+                     --initial-cluster {members} --decrypt-with {at}/backup.key"
+                )
+            }));
+        }
+        self.heading("Start them, only now that all are restored.");
+        self.lines.push(format!("touch {}/{FOUNDED}", self.at));
+        self.start_all();
+        if self.mode().signs() {
+            self.enable_authentication();
+        }
+        for user in &next.retired_users {
+            self.heading(&format!("The backup may have the retired user {user}."));
+            let user = shell(user);
+            self.lines.push("users=$(quorate ctl user list)".to_owned());
+            self.lines.push(format!(
+                r#"! echo "$users" | grep -qxF {user} || quorate ctl user delete {user}"#
+            ));
+        }
+        self.heading("Then run init again without --restore, for users that the backup lacks.");
+    }
+
+    /// Updates the hosts, and then makes one change of members at a time.
+    fn converge(&mut self, cluster: &'a Cluster) {
+        let situation = self.situation;
+        let (seen, is_bft) = (situation.seen, self.mode() == Mode::Bft);
+        let leavers: Vec<_> = situation.leavers(cluster).collect();
+        let mut members: Vec<_> =
+            cluster.members.iter().filter_map(|it| situation.host_of(it)).collect();
+        let is_serving = |host: &&Host| seen.serves(host) && members.contains(host);
+        let staying: Vec<_> = self.hosts().iter().filter(is_serving).collect();
+        self.serving = staying
+            .iter()
+            .copied()
+            .chain(leavers.iter().map(|it| it.0).filter(is_serving))
+            .collect();
+        let may_restart = situation.can_spare_one(cluster);
+        self.update(&staying, may_restart);
+        // A dead voter would keep the cluster from taking a new one. Under bft it counts towards four.
+        let (first, last): (Vec<_>, Vec<_>) =
+            leavers.into_iter().partition(|it| !seen.serves(it.0) && !is_bft);
+        for (host, member) in first {
+            self.retire(host, member);
+            members.retain(|it| *it != host);
+        }
+        let mut others: Vec<_> = self.hosts().iter().filter(|it| !staying.contains(it)).collect();
+        // Likewise, a lost member is replaced before another is added.
+        others.shared_sort_by_key(|it| !members.contains(it));
+        let mut is_whole = true;
+        for host in others {
+            let member = situation.member_of(host, cluster);
+            let is_lost = *situation.act == Act::Replace(host.name.clone());
+            if member.is_some_and(|it| !it.name.is_empty()) && !is_lost {
+                self.advise_on_silence(host);
+                is_whole = false;
+                continue;
+            }
+            members.extend(member.is_none().then_some(host));
+            self.join(host, member, &members);
+        }
+        for (host, member) in last {
+            self.retire(host, member);
+        }
+        if is_whole && !may_restart {
+            self.update(&staying, true);
+        }
+        self.give_rights(&cluster.access);
+    }
+
+    fn advise_on_silence(&mut self, host: &Host) {
+        let (at, name) = (&self.at, &host.name);
+        let if_lost = if self.mode() == Mode::Bft {
+            "add another host, and retire it".to_owned()
+        } else {
+            format!("run: quorate init {at} --replace {name}")
+        };
+        self.note_silence(
+            host,
+            &format!(
+                " It is left out. Start it and run init again; if its machine is lost, {if_lost}"
+            ),
+        );
+    }
+
+    fn update(&mut self, hosts: &[&Host], may_restart: bool) {
+        let Situation { next, seen, .. } = self.situation;
+        if next.is_in_place {
+            return;
+        }
+        let is_old = |host: &&Host| matches!(seen.answer(host), Some(Answer::Member { shows, .. }) if shows < next.wanted.authorities.start());
+        if hosts.iter().any(is_old) {
+            self.heading(
+                "All members show the new authority's certificates, before one distrusts the old.",
+            );
+            hosts.iter().for_each(|host| self.on(host, "--keep-trust"));
+        }
+        self.heading(if may_restart {
+            "Update the hosts. A member restarts if it must, and the next waits for it."
+        } else {
+            "Update the hosts. None restarts yet, since the cluster cannot spare another member."
+        });
+        hosts.iter().for_each(|host| {
+            self.on(host, if may_restart { "--update" } else { "--update --no-restart" })
+        });
+    }
+
+    /// `member` is the lost one, or one that was added and has never started.
+    fn join(&mut self, host: &'a Host, member: Option<&Member>, members: &[&Host]) {
+        let (name, is_bft) = (&host.name, self.mode() == Mode::Bft);
+        let lost = member.filter(|it| !it.name.is_empty());
+        self.heading(&format!(
+            "{} {name}. Its machine must hold no data.",
+            if lost.is_some() { "Replace" } else { "Add" }
+        ));
+        self.on(host, &format!("--join {}", shell(&initial_cluster(members.iter().copied()))));
+        // Under bft, the others fetch its key before they add it.
+        if is_bft {
+            self.start(host, false);
+        }
+        if let Some(lost) = lost {
+            self.ctl("retry ", &format!("member replace {:016x} >/dev/null", lost.id));
+        } else if member.is_none() {
+            self.ctl(
+                "retry ",
+                &format!("member add {name} --peer-urls {} >/dev/null", shell(&host.peer_url())),
+            );
+        }
+        if is_bft {
+            self.lines.push(format!(
+                "retry env ETCDCTL_ENDPOINTS={} quorate ctl endpoint health",
+                shell(&host.client_url())
+            ));
+        } else {
+            self.start(host, true);
+            self.ctl("retry ", &format!("member wait {name}"));
+        }
+        self.on(host, "--update --no-restart");
+        self.serving.insert(0, host);
+    }
+
+    fn retire(&mut self, host: &Host, member: &Member) {
+        let seen = self.situation.seen;
+        self.heading(&format!(
+            "Retire {}. Its member stops for good, but its disk keeps the data and a valid key.",
+            host.text()
+        ));
+        if self.mode() == Mode::Tikv && seen.serves(host) && self.hosts().len() >= DRAIN_HOSTS_MIN {
+            self.ctl("retry ", &format!("store drain {}", host.name));
+        }
+        self.ctl("retry ", &format!("member remove {:016x}", member.id));
+        self.serving.retain(|it| *it != host);
+    }
+
+    fn enable_authentication(&mut self) {
+        self.heading("Turn authentication on, with root known by its certificate.");
+        self.ctl("", "user get root >/dev/null 2>&1 || quorate ctl user add root --no-password");
+        self.ctl("", "user grant-role root root");
+        self.ctl("", "auth enable");
+    }
+
+    fn give_rights(&mut self, access: &Access) {
+        let next = self.situation.next;
+        if !access.is_enabled {
+            self.enable_authentication();
+        }
+        for user in next.retired_users.iter().filter(|it| access.users.contains_key(*it)) {
+            self.heading(&format!("Retire the user {user}."));
+            self.ctl("", &format!("user delete {}", shell(user)));
+        }
+        for user in next.wanted.users.iter().filter(|it| it.name != ROOT) {
+            let commands = missing_rights(user, access);
+            if !commands.is_empty() {
+                self.heading(&format!("Add the user {}.", user.name));
+            }
+            commands.iter().for_each(|command| self.ctl("", command));
+        }
+    }
+}
+
+/// The verbs of `ctl` that make a user as it is described.
+fn missing_rights(user: &User, access: &Access) -> Vec<String> {
+    let (name, roles) = (shell(&user.name), access.users.get(&user.name));
+    let mut commands =
+        Vec::from_iter(roles.is_none().then(|| format!("user add {name} --no-password")));
+    let Some(prefix) = &user.prefix else { return commands };
+    let permissions = access.roles.get(&user.name);
+    commands.extend(permissions.is_none().then(|| format!("role add {name}")));
+    if !permissions.into_iter().flatten().any(|it| grants(it, prefix)) {
+        commands.push(format!("role grant-permission {name} --prefix readwrite {}", shell(prefix)));
+    }
+    if !roles.is_some_and(|roles| roles.contains(&user.name)) {
+        commands.push(format!("user grant-role {name} {name}"));
+    }
+    commands
+}

@@ -1,0 +1,558 @@
+//! The files and the steps of each act. The members' answers are given, so no test dials a host.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use quorate_age::{BackupIdentities, BackupRecipients};
+use quorate_etcd_proto::{authpb::Permission, etcdserverpb::Member};
+use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory, certified_hosts};
+
+use super::{
+    configuration::Configuration,
+    probe::{Access, Answer, Cluster},
+    *,
+};
+use crate::init::hosts::Host;
+
+/// `a` is at 10.0.0.1, and so on.
+fn host(text: &str) -> Host {
+    let usual = format!("{text}=10.0.0.{}", text.as_bytes()[0] - b'a' + 1);
+    Host::parse(if text.contains('=') { text } else { &usual }).unwrap()
+}
+
+fn hosts(text: &str) -> Vec<Host> {
+    text.split_whitespace().map(host).collect()
+}
+
+/// A cluster of these members, with the ids 1 and up. `-` marks one that is silent, and `?` one that
+/// has never started.
+fn running(text: &str) -> Observation {
+    let (mut seen, mut members) = (Observation::default(), Vec::new());
+    for (id, word) in (1..).zip(text.split(' ')) {
+        let host = host(word.trim_end_matches(['-', '?']));
+        let name = if word.ends_with('?') { String::new() } else { host.name.clone() };
+        members.push(Member { id, name, peer_ur_ls: vec![host.peer_url()], ..Member::default() });
+        let serves = Answer::Member { cluster_id: 9, shows: 1, accepts: 1 };
+        seen.answers.push((
+            host,
+            if word.ends_with(['-', '?']) { Answer::Silent("refused\nrm".into()) } else { serves },
+        ));
+    }
+    let access = Access { is_enabled: true, ..Access::default() };
+    Observation { cluster: Some(Cluster { id: 9, members, access }), ..seen }
+}
+
+fn with_authorities(mut seen: Observation, shows: u64, accepts: u64) -> Observation {
+    seen.answers[0].1 = Answer::Member { cluster_id: 9, shows, accepts };
+    for (_, answer) in &mut seen.answers[1..] {
+        *answer = Answer::Member { cluster_id: 9, shows: accepts, accepts };
+    }
+    seen
+}
+
+struct Directory {
+    path: PathBuf,
+    _home: tempfile::TempDir,
+}
+
+impl Directory {
+    fn new(names: &str, mode: Mode) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let (path, wanted) =
+            (home.path().join("prod"), Description::new(hosts(names), "/mnt/b".into()));
+        create(&path, Description { mode, ..wanted }, false).unwrap();
+        fs::write(path.join(FOUNDED), "").unwrap();
+        Self { path, _home: home }
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path.join(name)).unwrap()
+    }
+
+    fn replace(&self, name: &str, from: &str, to: &str) {
+        assert!(self.read(name).contains(from), "{from}");
+        fs::write(self.path.join(name), self.read(name).replace(from, to)).unwrap();
+    }
+
+    fn edit(&self, change: impl FnOnce(&mut Description)) -> &Self {
+        let mut wanted = Written::read(&self.path.join(WRITTEN)).unwrap().wanted;
+        change(&mut wanted);
+        fs::write(self.path.join(DESCRIPTION), wanted.to_yaml()).unwrap();
+        self
+    }
+
+    fn with_hosts(&self, names: &str) -> &Self {
+        self.edit(|it| it.hosts = hosts(names))
+    }
+
+    fn script(&self, act: &Act, seen: Observation) -> Result<String, String> {
+        let mut seen = Some(seen);
+        let script = update_by(&self.path, act, &mut |_, _, _| Ok(seen.take().unwrap()));
+        script.map_err(|error| format!("{error:?}"))
+    }
+
+    /// The commands in short, or the refusal.
+    fn run(&self, act: &Act, seen: Observation) -> String {
+        let script = match self.script(act, seen) {
+            Ok(script) => script.replace(&format!("{}/", self.path.display()), ""),
+            Err(refusal) => return refusal,
+        };
+        let lines = script.lines().filter(|it| !it.is_empty() && !it.starts_with('#')).skip(3);
+        let short = |line: &str| {
+            let noise = [
+                "retry ",
+                "quorate ctl ",
+                " >/dev/null",
+                "000000000000000",
+                "https://10.0.0.",
+                "export ETCDCTL_",
+                ":2379",
+                ":2380",
+                "'",
+            ];
+            noise.iter().fold(line.to_owned(), |line, it| line.replace(it, ""))
+        };
+        lines.map(short).collect::<Vec<_>>().join("; ")
+    }
+
+    fn steps(&self, seen: &str) -> String {
+        self.run(&Act::Update, running(seen))
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, words: &str) {
+    assert!(text.contains(words), "{words:?} in {text}");
+}
+
+#[test]
+fn new_host_joins_with_the_operators_settings_and_a_repeat_goes_on_where_the_cluster_is() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    prod.replace(
+        "hosts/a/quorate.yaml",
+        "8GiB",
+        "9GiB # ours\nlisten-metrics-urls: http://10.0.0.1:2381",
+    );
+    prod.replace("hosts/a/ca.crt", "-----BEGIN", "ours\n-----BEGIN");
+    let joins = "on d --start; member wait d; on d --update --no-restart";
+    assert_eq!(
+        prod.with_hosts("a b c d=10.0.0.4:3000").steps("a b c"),
+        format!(
+            "on a --update; on b --update; on c --update; on d --join a=1,b=2,c=3,d=4:3001; \
+             ENDPOINTS=1,2,3; member add d --peer-urls 4:3001; {joins}"
+        )
+    );
+    let own = prod.read("hosts/d/quorate.yaml");
+    for words in [
+        "9GiB # ours",
+        "//10.0.0.4:2381",
+        "0.0.0.0:3000",
+        "0.0.0.0:3001",
+        "name: \"d\"",
+        "state: new",
+    ] {
+        assert_has(&own, words);
+    }
+    assert_has(&prod.read("hosts/b/quorate.yaml"), "d=https://10.0.0.4:3001");
+    assert_has(&prod.read("hosts/d/ca.crt"), "ours");
+    let resumed = prod.steps("a b c d=10.0.0.4:3000?");
+    assert!(resumed.contains("on d --join") && !resumed.contains("member add"), "{resumed}");
+    let done = prod.script(&Act::Update, running("a b c d=10.0.0.4:3000")).unwrap();
+    assert!(done.contains("No file in") && !done.contains("quorate ctl"), "{done}");
+}
+
+#[test]
+fn dead_host_leaves_before_another_joins_and_a_live_one_after() {
+    let prod = Directory::new("a b c", Mode::Tikv);
+    let steps = prod.with_hosts("a b d").steps("a b c-");
+    assert_has(
+        &steps,
+        "on b --update --no-restart; ENDPOINTS=1,2; member remove 3; on d --join a=1,b=2,d=4;",
+    );
+    assert!(steps.ends_with("on a --update; on b --update"), "{steps}");
+    let steps = prod.steps("a b c");
+    assert_has(&steps, "on d --join a=1,b=2,c=3,d=4;");
+    assert!(steps.ends_with("ENDPOINTS=4,1,2,3; store drain c; member remove 3"), "{steps}");
+    assert!(
+        !prod.with_hosts("a b").steps("a b d").contains("drain"),
+        "no store could take its replicas"
+    );
+}
+
+#[test]
+fn silent_host_is_replaced_only_by_name_and_no_other_restarts_meanwhile() {
+    let (prod, replace) = (Directory::new("a b c", Mode::Raft), Act::Replace("c".into()));
+    assert_eq!(prod.steps("a b c-"), "on a --update --no-restart; on b --update --no-restart");
+    assert_has(
+        &prod.run(&replace, running("a b c-")),
+        "on c --join a=1,b=2,c=3; ENDPOINTS=1,2; member replace 3; on c --start",
+    );
+    assert_has(&prod.run(&replace, running("a b c")), "c serves");
+    assert_has(&prod.run(&Act::Replace("x".into()), running("a b c")), "has no host");
+    assert_has(&prod.run(&replace, Observation::default()), "no majority");
+    let five = Directory::new("a b c d e", Mode::Raft);
+    assert!(
+        !five.steps("a b c d e-").contains("--no-restart")
+            && five.steps("a b c d- e-").contains("--no-restart")
+    );
+}
+
+#[test]
+fn byzantine_member_starts_before_it_is_added_and_no_name_returns() {
+    let prod = Directory::new("a b c d", Mode::Bft);
+    assert_has(&prod.run(&Act::Replace("d".into()), running("a b c d-")), "no name returns");
+    assert_has(&prod.with_hosts("a b c d=10.0.0.9").steps("a b c d-"), "no name returns");
+    assert_has(
+        &prod.with_hosts("a b c e=10.0.0.4").steps("a b c d-"),
+        "cannot have its name or address",
+    );
+    assert_has(&prod.with_hosts("a b c").steps("a b c d"), "4 or more hosts");
+    let steps = prod.with_hosts("a b c e").steps("a b c d-");
+    assert_has(
+        &steps,
+        "on c --update --no-restart; on e --join a=1,b=2,c=3,d=4,e=5; on e --start --no-block; ENDPOINTS=1,2,3; member add e",
+    );
+    assert_has(&steps, "ENDPOINTS=5,1,2,3; member remove 4");
+    assert_ne!(prod.read("hosts/e/signing.key"), prod.read("hosts/a/signing.key"));
+    assert_has(&prod.with_hosts("a b c d e").steps("a b c e"), "no name returns");
+    assert!(
+        Directory::new("a b c d e f", Mode::Bft).steps("a b c d e f-").contains("--no-restart")
+    );
+}
+
+#[test]
+fn contradiction_is_refused_before_a_file_changes() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    let before = prod.read(WRITTEN);
+    let answering = |answer| {
+        let mut seen = running("a b c");
+        seen.answers[2].1 = answer;
+        prod.with_hosts("a b c").run(&Act::Update, seen)
+    };
+    assert_has(&answering(Answer::Stranger), "authority that this directory lacks");
+    assert_has(
+        &answering(Answer::Member { cluster_id: 8, shows: 1, accepts: 1 }),
+        "serves the cluster 8",
+    );
+    assert_has(&prod.steps("a b c d"), "member remove 0000000000000004");
+    assert_has(&prod.steps("a b x=10.0.0.3"), "no such name and address");
+    assert_has(
+        &prod.with_hosts("a b c=10.0.0.9").steps("a b c"),
+        "cannot have its name or address",
+    );
+    assert_has(
+        &prod.with_hosts("a b d=10.0.0.3").steps("a b c"),
+        "cannot have its name or address",
+    );
+    for names in ["a b", "a b d", "a b c d"] {
+        assert_has(
+            &prod.with_hosts(names).run(&Act::Update, Observation::default()),
+            "no majority",
+        );
+    }
+    assert_has(
+        &prod.edit(|it| it.authorities = 1..=2).run(&Act::Update, Observation::default()),
+        "no majority",
+    );
+    assert_has(
+        &prod.edit(|it| it.mode = Mode::Accountable).steps("a b c"),
+        "only raft can become tikv",
+    );
+    assert_has(&prod.edit(|it| it.authorities = 2..=2).steps("a b c"), "would refuse each other");
+    assert_has(&prod.edit(|it| it.authorities = 2..=3).steps("a b c"), "newest authority is 1");
+    assert_eq!(prod.read(WRITTEN), before);
+    assert!(!prod.path.join("hosts/d").exists() && !prod.path.join("pki-2").exists());
+    assert_has(
+        &prod.with_hosts("a b c=10.0.0.9").steps("a b c-"),
+        "member remove 3; on c --join a=1,b=2,c=9",
+    );
+}
+
+#[test]
+fn cluster_that_has_run_is_never_founded_again() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    let unseen = || prod.run(&Act::Update, Observation::default());
+    assert_eq!(
+        unseen(),
+        "on a --update --no-restart; on b --update --no-restart; on c --update --no-restart"
+    );
+    fs::remove_file(prod.path.join(FOUNDED)).unwrap();
+    assert!(unseen().starts_with("on a; on b; on c; touch founded; on a --start --no-block"));
+    prod.steps("a b c");
+    assert!(unseen().starts_with("on a --update"));
+}
+
+#[test]
+fn mistakes_in_the_description_are_named() {
+    let prod = Directory::new("a", Mode::Raft);
+    for (from, to, words) in [
+        ("users: []\n", "", "users is missing"),
+        ("users: []", "users:", "give a list"),
+        ("users: []", "users: [007]", "in quotes"),
+        ("users: []", "users: [x, x=/x/]", "given twice"),
+        ("users: []", "users: [../x]", "no slash"),
+        ("users: []", "users: [x=]", "NAME=PREFIX"),
+        ("users: []", "users: []\nusers: [x]", "users is given twice"),
+        ("users: []", "users: []\nquota: 1", "not known here"),
+        ("shared-hosts: []", "shared-hosts: [\"h:1\"]", "not a host name"),
+        ("days: 365", "days: 3651", "from 1 to 3650"),
+        ("authorities: [1]", "authorities: [1, 3]", "it and the next"),
+        ("/mnt/b", "/tmp/b", "would not last"),
+    ] {
+        prod.edit(|_| {}).replace(DESCRIPTION, from, to);
+        assert_has(&prod.steps("a"), words);
+    }
+    prod.edit(|_| {}).replace(WRITTEN, "format: 1", "format: 2");
+    assert_has(&prod.steps("a"), "later format");
+}
+
+#[test]
+fn users_get_what_they_lack_and_retired_ones_are_deleted() {
+    let prod = Directory::new("a", Mode::Raft);
+    let with = |roles: &[&str], rights: &[(&'static str, &'static str, i32)]| {
+        let mut seen = running("a");
+        let access = &mut seen.cluster.as_mut().unwrap().access;
+        let right = |&(key, end, perm_type): &(&'static str, &'static str, i32)| Permission {
+            perm_type,
+            key: key.into(),
+            range_end: end.into(),
+        };
+        access.users.extend([
+            ("app".into(), roles.iter().map(|&it| it.into()).collect()),
+            ("other".into(), Vec::new()),
+        ]);
+        access.roles.insert("app".into(), rights.iter().map(right).collect());
+        prod.run(&Act::Update, seen).replace("on a --update", "")
+    };
+    prod.edit(|it| it.users = vec![User::parse("app=/app/").unwrap()]);
+    assert_has(
+        &prod.steps("a"),
+        "user add app --no-password; role add app; role grant-permission app --prefix readwrite /app/; user grant-role app app",
+    );
+    assert_eq!(with(&["app"], &[("/app/", "/app0", 2)]), "");
+    assert_eq!(
+        with(&["app"], &[("/app/", "/app0", 0)]),
+        "; role grant-permission app --prefix readwrite /app/"
+    );
+    assert_has(&with(&["app"], &[("/app/", "/b", 2)]), "revoke-permission");
+    assert_has(&with(&["app"], &[("/", "/app0", 2)]), "revoke-permission");
+    assert_has(&with(&["app", "root"], &[]), "revoke-role");
+    prod.edit(|it| it.users.clear());
+    assert_eq!([with(&[], &[]), with(&[], &[])], ["; user delete app"; 2]);
+    let mut open = running("a");
+    open.cluster.as_mut().unwrap().access.is_enabled = false;
+    assert!(prod.run(&Act::Update, open).ends_with("user grant-role root root; auth enable"));
+}
+
+#[test]
+fn authority_is_trusted_by_all_before_it_is_shown_and_shown_by_all_before_the_old_one_goes() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    let files = || {
+        ["hosts/a/tls.crt", "clients/root/tls.crt", "hosts/a/ca.crt", "clients/root/ca.crt"]
+            .map(|it| prod.read(it))
+    };
+    let seen = |shows, accepts| with_authorities(running("a b c"), shows, accepts);
+    let first = files();
+    assert_has(&prod.edit(|it| it.authorities = 1..=2).steps("a b c-"), "c does not answer");
+    assert!(!prod.steps("a b c").contains("--keep-trust"));
+    let (both, second) = (files(), prod.read("pki-2/ca.crt"));
+    assert!(both[0] == first[0] && both[1] != first[1]);
+    assert_eq!([&both[2], &both[3]], [&format!("{}{second}", first[2]); 2]);
+    assert_has(&prod.edit(|it| it.authorities = 1..=1).steps("a b c"), "newest authority is 2");
+    assert_has(
+        &prod.edit(|it| it.authorities = 2..=2).steps("a b c"),
+        "has not taken the last steps",
+    );
+    for _ in 0..2 {
+        assert!(
+            prod.run(&Act::Update, seen(1, 2)).starts_with(
+                "on a --keep-trust; on b --keep-trust; on c --keep-trust; on a --update"
+            )
+        );
+    }
+    let last = files();
+    assert!(last[0] != both[0] && last[1] == both[1] && last[2] == second && last[3] == second);
+    assert!(!prod.run(&Act::Update, seen(2, 2)).contains("--keep-trust"));
+    assert_has(
+        &prod.edit(|it| it.authorities = 2..=3).run(&Act::Update, seen(1, 2)),
+        "a does not answer, or has not",
+    );
+    prod.edit(|it| (it.authorities, it.hosts) = (2..=3, hosts("a b")));
+    assert_has(&prod.run(&Act::Update, seen(2, 2)), "c does not answer, or has not");
+    assert_has(
+        &prod.edit(|it| it.authorities = 1..=2).run(&Act::Update, seen(2, 2)),
+        "newest authority is 2",
+    );
+}
+
+#[test]
+fn raised_numbers_replace_keys_once_and_keep_what_earlier_backups_need() {
+    let prod = Directory::new("a", Mode::Raft);
+    let files = || {
+        ["hosts/a/tls.crt", "clients/root/tls.crt", "backup.key", "hosts/a/backup.pub"]
+            .map(|it| prod.read(it))
+    };
+    let changes = |change: fn(&mut Description)| {
+        let before = files();
+        prod.edit(change).steps("a");
+        let after = files();
+        prod.steps("a");
+        assert_eq!(files(), after);
+        [0, 1, 2, 3].map(|at| before[at] != after[at])
+    };
+    assert_eq!(changes(|it| it.certificates = 2), [true, true, false, false]);
+    assert_eq!(
+        changes(|it| it.shared_hosts.push("kv.example".into())),
+        [true, false, false, false]
+    );
+    let (private, public, escrow) = (
+        prod.read("backup.key"),
+        prod.read("backup.pub"),
+        Directory::new("a", Mode::Raft).read("backup.pub"),
+    );
+    fs::write(prod.path.join("backup.pub"), format!("# ours\n{public}{escrow}")).unwrap();
+    assert_eq!(changes(|it| it.backup_key = 2), [false, false, true, true]);
+    let [.., privates, publics] = files();
+    assert!(
+        privates.ends_with(&private) && publics.ends_with(&escrow) && !publics.contains(&public)
+    );
+    assert!(
+        BackupIdentities::parse(&privates).is_ok() && BackupRecipients::parse(&publics).is_ok()
+    );
+    assert_has(&prod.edit(|it| it.backup_key = 1).steps("a"), "neither goes back");
+    assert_has(&prod.edit(|it| it.certificates = 1).steps("a"), "neither goes back");
+    fs::write(prod.path.join("backup.key"), private.repeat(16)).unwrap();
+    assert_has(&prod.edit(|it| it.backup_key = 3).steps("a"), "the oldest keys");
+    assert_eq!(prod.read("backup.pub"), publics);
+}
+
+#[test]
+fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored() {
+    let prod = Directory::new("a b c", Mode::Accountable);
+    let restore = |source: &str, goal: &[&str]| Act::Restore {
+        source: source.into(),
+        goal: goal.iter().map(|&it| it.into()).collect(),
+    };
+    prod.edit(|it| it.users = vec![User::parse("old").unwrap()]).steps("a b c");
+    let steps = prod
+        .edit(|it| (it.hosts, it.users) = (hosts("a b"), Vec::new()))
+        .run(&restore("", &[]), running("a b c"));
+    let restores = "--restore /mnt/b --to-latest";
+    assert!(steps.starts_with(&format!("on c --stop; on a --stop; on b --stop; on a {restores}; on b {restores}; touch founded; on a --start")), "{steps}");
+    assert!(steps.contains("auth enable") && steps.ends_with("user delete old"), "{steps}");
+    assert_has(
+        &prod.run(&restore("", &["--copy", "x"]), Observation::default()),
+        "on a --restore /mnt/b --copy x;",
+    );
+    assert_has(
+        &prod.run(&restore("", &["--history", "h"]), Observation::default()),
+        "--to-latest --history h;",
+    );
+    assert_has(
+        &prod.run(&restore("/srv/x.db", &[]), Observation::default()),
+        "on a --restore /srv/x.db;",
+    );
+    assert_has(&prod.run(&restore("", &[]), running("a b x")), "no such name");
+}
+
+#[test]
+fn certificate_binds_its_id_until_the_member_gets_another() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    let (name, validity) = ("c".to_owned(), std::time::Duration::from_hours(1));
+    let bound = Applicant {
+        role: HolderRole::Member,
+        name,
+        member_id: Some(3),
+        hosts: vec!["ours".into()],
+        validity,
+        suite: None,
+    };
+    for act in [Act::Replace("c".into()), Act::Restore { source: String::new(), goal: Vec::new() }]
+    {
+        let issued = PkiDirectory::open(&prod.path.join("pki")).unwrap().reissue(&bound).unwrap();
+        fs::copy(issued, prod.path.join("hosts/c/tls.crt")).unwrap();
+        for (act, id) in [(Act::Renew { days: None }, Some(3)), (act, None)] {
+            prod.script(&act, running("a b c-")).unwrap();
+            assert_eq!(
+                certified_hosts(&prod.path.join("hosts/c/tls.crt")).unwrap(),
+                (bound.hosts.clone(), id)
+            );
+        }
+    }
+}
+
+#[test]
+fn described_keys_reach_the_hosts_and_the_operators_lines_stay() {
+    let prod = Directory::new("a", Mode::Raft);
+    prod.replace("ctl.env", "export ETCDCTL_KEY", "export OURS=1\nexport ETCDCTL_KEY");
+    prod.edit(|it| (it.mode, it.backup_to) = (Mode::Tikv, "s3://b?region=r".into())).steps("a");
+    let own = Configuration::read(&prod.path.join("hosts/a/quorate.yaml")).unwrap();
+    assert!(own.is_on("tikv") && own.text("archive-to") == Some("s3://b?region=r"));
+    assert!(
+        prod.read("ctl.env").ends_with("export OURS=1\n")
+            && !prod.path.join("hosts/a/bucket.env").exists()
+    );
+    prod.replace("bucket.env", "# AWS_", "AWS_");
+    prod.steps("a");
+    for name in ["bucket.env", "hosts/a/bucket.env", "backup.key", "hosts/a/tls.key"] {
+        assert_eq!(
+            std::os::unix::fs::MetadataExt::mode(&prod.path.join(name).metadata().unwrap()) & 0o077,
+            0
+        );
+    }
+    prod.replace("hosts/a/quorate.yaml", "initial-cluster: ", "initial-cluster:\n  ");
+    assert_has(&prod.with_hosts("a b").steps("a"), "one line of its own");
+}
+
+#[test]
+fn directory_of_release_0_3_0_is_described_and_keeps_its_keys() {
+    let home = tempfile::tempdir().unwrap();
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/init-0.3.0.tar.gz");
+    assert!(
+        Command::new("tar").args(["-xzf", fixture]).current_dir(&home).status().unwrap().success()
+    );
+    let prod = Directory { path: home.path().join("prod"), _home: home };
+    fs::create_dir(prod.path.join("hosts/a.orig")).unwrap();
+    fs::copy(prod.path.join("hosts/a/quorate.yaml"), prod.path.join("hosts/a.orig/quorate.yaml"))
+        .unwrap();
+    let files = || {
+        [
+            "hosts/a/tls.key",
+            "hosts/a/quorate.yaml",
+            "hosts/a/ca.crt",
+            "clients/app/tls.crt",
+            "backup.key",
+        ]
+        .map(|it| prod.read(it))
+    };
+    let before = files();
+    assert!(prod.run(&Act::Update, Observation::default()).starts_with("on a --update"));
+    assert_eq!(
+        (files(), prod.read("hosts/a/first/quorate.yaml")),
+        (before.clone(), before[1].clone())
+    );
+    let token = Written::read(&prod.path.join(WRITTEN)).unwrap().token;
+    assert_eq!(
+        prod.read(WRITTEN).replace(&token, "T"),
+        include_str!("../../../testdata/written-1.yaml")
+    );
+    assert_has(&prod.with_hosts("a b c d").steps("a b c"), "member add d");
+    assert_has(
+        &certified_hosts(&prod.path.join("hosts/d/tls.crt")).unwrap().0.join(" "),
+        "10.0.0.4 kv.example",
+    );
+}
+
+#[test]
+fn bucket_file_of_another_form_is_refused_without_its_secret() {
+    let prod = Directory::new("a", Mode::Raft);
+    let install = |text: &str| {
+        fs::write(prod.path.join("hosts/a/bucket.env"), text).unwrap();
+        // The usage follows the check, and nothing is installed.
+        let said =
+            Command::new("sh").arg(prod.path.join("hosts/a/install.sh")).arg("--help").output();
+        String::from_utf8(said.unwrap().stderr).unwrap()
+    };
+    assert_has(&install("# keys\n\nA=secret+/=\nB='a secret'\nC=\"a secret\""), "usage");
+    let refusal = install("A=1\nexport B=secret\nC = secret\nD=secret\r\nE=\"secret\n");
+    assert!(refusal.ends_with(": 2 3 4 5\n") && !refusal.contains("secret"), "{refusal}");
+}

@@ -1,0 +1,377 @@
+"""A cluster's life on machines with systemd and sshd: docs/book/setup.md, and then the acts of changes.md in an order that a seed draws.
+
+An odd seed begins with release 0.3.0. The network has only IPv6, and the share is a FUSE mount on each machine.
+"""
+import contextlib
+import json
+import random
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from pathlib import Path
+
+from book import blocks_of_job
+from harness.processes import until
+
+from . import setup
+from .clean_root import Machine, bootstrap
+from .packages import release
+from .programs import ROOT, need, run, run_block
+from .setup import HOSTS, NAMES
+
+FIRST_RELEASE = "0bc0d64cc6937fe34d9075ee7359794f79fc3d69"
+TARGET = "/mnt/backups/prod"
+# Nothing orders it with the member, so that either may come first at a boot.
+SHARE_UNIT = """[Service]
+ExecStartPre=-/bin/umount --lazy /mnt/backups
+ExecStart=/usr/bin/bindfs -f /srv/share /mnt/backups
+"""
+# That release's own page.
+FIRST_DAY_BEFORE = f"""./before/quorate init prod --hosts db1,db2,db3 --clients app --backup-to {TARGET}
+for host in db1 db2 db3; do
+  scp -r before/quorate.deb prod/hosts/$host root@$host:
+  ssh root@$host "dpkg --install quorate.deb && $host/install.sh && install -d -o quorate {TARGET} && systemctl enable --now --no-block quorate"
+done
+. ./prod/ctl.env
+until quorate ctl endpoint health; do sleep 1; done
+quorate ctl role add app
+quorate ctl role grant-permission app --prefix readwrite /app/
+quorate ctl user add app --no-password
+quorate ctl user grant-role app app
+cp before/quorate.deb prod/
+"""
+WRITE_PAUSE_SECONDS = 0.4
+
+
+class Life(setup.Site):
+    tools = {}
+    # The application has its own copy of its files.
+    as_app = ("--cacert", "app/ca.crt", "--cert", "app/tls.crt", "--key", "app/tls.key")
+
+    def __init__(self, binary: Path, base: Path, home: Path, seed: int) -> None:
+        super().__init__(binary, base, home)
+        self.seed, self.random = seed, random.Random(seed)
+        self.binds = [f"--bind={home}/backups:/srv/share", "--bind=/dev/fuse"]
+        self.hosts, self.unused = list(HOSTS), list(NAMES[len(HOSTS):])
+        # When each key was acknowledged.
+        self.written: dict[str, float] = {}
+        self.handing_out = threading.Lock()
+        self.first_day, self.doctor = blocks_of_job("setup.md", "life")
+        self.apply_block, self.replace_block, self.upgrade_block, self.save_block, self.verify_block, self.restore_block = blocks_of_job("changes.md", "life")
+
+    def prepare_operator(self) -> None:
+        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.home / "ssh.key")
+        (self.home / "known_hosts").write_text("* " + (self.base / "etc/ssh/ssh_host_ed25519_key.pub").read_text())
+        (self.home / "ssh_config").write_text(f"IdentityFile {self.home}/ssh.key\nIdentitiesOnly yes\nUserKnownHostsFile {self.home}/known_hosts\nBatchMode yes\n"
+                                              "KexAlgorithms curve25519-sha256\nCiphers aes128-gcm@openssh.com\n")
+        run("mount", "--bind", self.home / "ssh_config", "/etc/ssh/ssh_config")
+        run("mount", "--types", "tmpfs", "tmpfs", "/mnt")
+        run("mount", "--mkdir", "--bind", self.home / "backups", "/mnt/backups")
+
+    def make_root(self, root: Path) -> None:
+        """A life has many machines, so they share /usr, and keep their changes of it in memory."""
+        changes = Path("/mnt") / root.name
+        for folder in (root / "usr", changes / "upper", changes / "work"):
+            folder.mkdir(parents=True)
+        run("cp", "--archive", *(it for it in self.base.iterdir() if it.name != "usr"), root)
+        run("mount", "--types", "overlay", "--options", f"lowerdir={self.base}/usr,upperdir={changes}/upper,workdir={changes}/work", "usr", root / "usr")
+
+    def power_on(self, host: str) -> None:
+        root = self.roots[host]
+        if not (root / "mnt/backups").exists():
+            for folder in ("mnt/backups", "root/.ssh"):
+                (root / folder).mkdir(exist_ok=True)
+            shutil.copy(self.home / "ssh.key.pub", root / "root/.ssh/authorized_keys")
+            (root / "etc/systemd/system/share.service").write_text(SHARE_UNIT)
+            (root / "etc/systemd/system/multi-user.target.wants/share.service").symlink_to("../share.service")
+        super().power_on(host)
+
+    def await_boot(self, machine: Machine) -> None:
+        """Its end needs the member, and so the other machines."""
+        until(lambda: machine.sh("systemctl is-active --quiet ssh && mountpoint -q /mnt/backups && echo up", check=False) == "up", "sshd and the share")
+
+    def lose(self, host: str) -> None:
+        self.power_off(host)
+        root = self.roots.pop(host)
+        run("umount", "--lazy", root / "usr")
+        shutil.rmtree(Path("/mnt") / root.name)
+
+    def edit(self, key: str, value: object) -> None:
+        path, text = self.home / "prod/cluster.yaml", json.dumps(value)
+        changed, count = re.subn(f"(?m)^{key}: .*", f"{key}: {text}", path.read_text())
+        assert count == 1, key
+        path.write_text(changed)
+
+    def apply(self, block: str = "") -> str:
+        """Takes the steps, and hands the application its files. A repeat then has nothing to change."""
+        printed = run("bash", "-ec", block or self.apply_block, cwd=self.home, timeout=600)
+        with self.handing_out:
+            shutil.copytree(self.home / "prod/clients/app", self.home / "app", dirs_exist_ok=True)
+        again = run("quorate", "init", "prod", cwd=self.home)
+        assert "No file in" in again and "quorate ctl" not in again, again
+        return str(printed)
+
+    def write(self) -> None:
+        key = f"/app/{next(self.numbers)}"
+        with self.handing_out:
+            line = '. ./prod/ctl.env && exec quorate ctl "$@"'
+            if run("sh", "-c", line, "sh", *self.as_app, "put", key, "value", cwd=self.home, check=False) == "OK":
+                self.written[key] = time.time()
+
+    @contextlib.contextmanager
+    def load(self) -> Iterator[None]:
+        ended = threading.Event()
+
+        def write() -> None:
+            while not ended.wait(WRITE_PAUSE_SECONDS):
+                self.write()
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            writer.join()
+
+    def await_writes(self) -> None:
+        count = len(self.written)
+        until(lambda: len(self.written) > count + 1, "writes")
+
+    def keys_at(self, host: str) -> set[str]:
+        until(lambda: "is healthy" in self.ctl("--endpoints", f"https://{host}:2379", "endpoint", "health", check=False), f"{host}'s health")
+        return set(self.ctl("--endpoints", f"https://{host}:2379", "get", "/app/", "--prefix", "--keys-only").split())
+
+    def assert_whole(self, step: str) -> None:
+        expected = set(self.written)
+        for host in self.hosts:
+            assert not (missing := expected - self.keys_at(host)), f"{step}: {host} lacks {sorted(missing)}"
+            refusal = self.ctl("--endpoints", f"https://{host}:2379", *self.as_app, "put", "/other", "value", check=False)
+            assert "permission denied" in refusal, f"{step}: a certificate without that right is let in at {host}: {refusal}"
+        voters = re.findall(r"started, (\w+), .*, false", self.ctl("member", "list"))
+        assert sorted(voters) == sorted(self.hosts), (voters, self.hosts)
+
+    def findings(self, block: str = "quorate ctl doctor") -> set[str]:
+        report = run("sh", "-c", f". ./prod/ctl.env\n{block}", cwd=self.home, check=False)
+        return set(re.findall(r"^(?:critical|warning): .*\[([a-z-]+)[],]", report, re.MULTILINE)) - {"debug-build", "frequent-elections"}
+
+    def assert_fit(self) -> None:
+        """The doctor may object only to the build that is tested, and to the elections that the acts cause."""
+        def is_fit() -> bool:
+            assert not (codes := self.findings(self.doctor)), f"the doctor reports {sorted(codes)}"
+            return True
+
+        until(is_fit, "the doctor's consent", ignoring=(AssertionError,))
+
+    def assert_backed_up(self) -> None:
+        """The newest backup restores, and has what is acknowledged by now."""
+        revision = json.loads(self.ctl("get", "/app/", "-w", "json"))["header"]["revision"]
+
+        def restores() -> bool:
+            found = re.findall(r"revision (\d+), HashKV", run("bash", "-ec", self.verify_block, cwd=self.home))
+            return int(found[0]) >= revision
+
+        until(restores, "a backup that restores", ignoring=(AssertionError,))
+
+    def survives_power_cut(self, step: str) -> None:
+        for host in self.hosts:
+            self.power_off(host)
+        for host in self.hosts:
+            self.power_on(host)
+        self.await_writes()
+        self.assert_whole(f"{step}, and a reboot")
+
+    def grow(self) -> None:
+        self.hosts.append(self.unused.pop(0))
+        self.boot(self.hosts[-1])
+        self.edit("hosts", self.hosts)
+        self.apply()
+
+    def shrink(self) -> None:
+        """Of three hosts, one is lost for good and gets a successor of another name."""
+        host = self.hosts.pop(self.random.randrange(len(self.hosts)))
+        if len(self.hosts) < len(HOSTS):
+            self.lose(host)
+            self.await_writes()
+            self.grow()
+            return
+        self.edit("hosts", self.hosts)
+        self.apply()
+        until(lambda: self.machines[host].unit("ActiveState") == "inactive", "the end of the retired member")
+        self.lose(host)
+
+    def replace(self) -> None:
+        host = self.random.choice(self.hosts)
+        self.lose(host)
+        self.await_writes()
+        self.boot(host)
+        self.apply(self.replace_block.replace("db3", host))
+
+    def add_and_retire_user(self) -> None:
+        as_guest = ("--cert", "prod/clients/guest/tls.crt", "--key", "prod/clients/guest/tls.key", "put", "/guest/key", "value")
+        self.edit("users", ["app=/app/", "guest=/guest/"])
+        self.apply()
+        assert self.ctl(*as_guest) == "OK"
+        self.edit("users", ["app=/app/"])
+        self.apply()
+        assert self.ctl(*as_guest, check=False) != "OK", "the retired user is let in"
+
+    def serial_numbers(self) -> set[str]:
+        shown = (run("openssl", "s_client", "-connect", f"{host}:2379", input="", check=False) for host in self.hosts)
+        return {run("openssl", "x509", "-noout", "-serial", input=it) for it in shown}
+
+    def rotate_certificates(self) -> None:
+        processes, before = [self.machines[host].unit("MainPID") for host in self.hosts], self.serial_numbers()
+        self.edit("certificates", 2)
+        self.apply()
+        until(lambda: not self.serial_numbers() & before, "the new certificates")
+        assert processes == [self.machines[host].unit("MainPID") for host in self.hosts], "a member has restarted"
+
+    def rotate_authority(self) -> None:
+        shutil.copytree(self.home / "prod/clients/root", self.home / "leaked")
+        for authorities in ([1, 2], [2]):
+            self.edit("authorities", authorities)
+            self.apply()
+            self.await_writes()
+        for host in self.hosts:
+            line = ("--endpoints", f"https://{host}:2379", "--cacert", "app/ca.crt", "--cert", "leaked/tls.crt", "--key", "leaked/tls.key")
+            assert "value" not in run("quorate", "ctl", *line, "get", "/app/", "--prefix", cwd=self.home, check=False), "the old authority is trusted"
+
+    def rotate_backup_key(self) -> None:
+        self.edit("backup-key", 2)
+        self.apply()
+        (self.home / "newest.key").write_text((self.home / "prod/backup.key").read_text().splitlines()[0])
+        block = self.verify_block.replace("prod/backup.key", "newest.key")
+        until(lambda: run("bash", "-ec", block, cwd=self.home), "a backup for the new key alone", ignoring=(AssertionError,))
+
+    def save_as_root(self) -> None:
+        self.follow(self.save_block)
+        listed = self.machines[self.hosts[0]].sh(f"cd /; runuser -u quorate -- quorate backup list {TARGET}")
+        assert "kept as" in listed and "not restorable" not in listed, listed
+
+    def reboot(self) -> None:
+        """One host, with a clean stop."""
+        host = self.random.choice(self.hosts)
+        self.machines[host].sh("systemctl stop quorate")
+        self.power_off(host)
+        self.await_writes()
+        self.power_on(host)
+
+    def break_target(self) -> None:
+        """It is dead or hangs on every host, and a member must still start."""
+        signal, host = self.random.choice(["KILL", "STOP"]), self.random.choice(self.hosts)
+        for machine in self.machines.values():
+            machine.sh(f"systemctl kill --signal {signal} share")
+        self.machines[host].sh("timeout 120 systemctl restart quorate")
+        self.await_writes()
+        self.assert_whole(f"a share after SIG{signal}")
+        until(lambda: "archive-failing" in self.findings(), "the doctor's word on the share")
+        for machine in self.machines.values():
+            machine.sh("systemctl kill --signal CONT share" if signal == "STOP" else "systemctl restart share")
+
+    def upgrade(self) -> None:
+        self.apply(self.upgrade_block)
+        wanted = run("dpkg-deb", "--field", self.home / "prod/quorate.deb", "Version")
+        for host in self.hosts:
+            running = "dpkg-query --show --showformat '${Version} ' quorate; readlink /proc/$(systemctl show --value --property MainPID quorate)/exe"
+            assert self.machines[host].sh(running) == f"{wanted} /usr/bin/quorate", host
+
+    def lose_all_and_restore(self) -> None:
+        """At times the newest backup has authentication off."""
+        if self.random.random() < 0.5:
+            self.ctl("auth", "disable")
+            self.await_writes()
+        safe_until = time.time()
+        self.assert_backed_up()
+        for host in self.hosts:
+            self.lose(host)
+        for host in self.hosts:
+            self.boot(host)
+        shutil.copy(next(self.home.glob("quorate_*.deb")), self.home / "prod/quorate.deb")
+        lost_at, printed = time.time(), self.apply(self.restore_block)
+        moments = set(re.findall(r"etcd's keys are those of revision \d+, at (?:an unknown time between )?(\S+Z)", printed))
+        assert len(moments) == 1, printed
+        moment = max(datetime.fromisoformat(moments.pop()).timestamp(), safe_until)
+        with self.handing_out:
+            self.written = {key: at for key, at in self.written.items() if not moment < at < lost_at}
+
+    def begin(self) -> list[Callable[[], None]]:
+        """Returns the acts that depend on how it began."""
+        for host in self.hosts:
+            self.boot(host)
+        if self.seed % 2 == 0:
+            self.apply(self.first_day)
+            self.assert_fit()
+            return []
+        run_block(FIRST_DAY_BEFORE, self.home)
+        self.apply()
+        return [self.upgrade]
+
+    def walk(self) -> None:
+        self.prepare_operator()
+        acts = [*self.begin(), self.grow, self.shrink, self.replace, self.add_and_retire_user, self.rotate_certificates, self.rotate_authority,
+                self.rotate_backup_key, self.save_as_root, self.reboot, self.break_target, self.lose_all_and_restore, self.lose_all_and_restore]
+        self.random.shuffle(acts)
+        with self.load():
+            for act in acts:
+                began = time.monotonic()
+                act()
+                self.await_writes()
+                self.assert_whole(act.__name__)
+                self.survives_power_cut(act.__name__)
+                self.assert_backed_up()
+                print(f"seed {self.seed}: {act.__name__}: {len(self.written)} keys on {', '.join(self.hosts)} ({time.monotonic() - began:.0f} s)", flush=True)
+        self.assert_fit()
+
+
+def package_before(package: Path, binary: Path, home: Path) -> None:
+    """The first release's package: its program and scripts, and its configuration as a conffile."""
+    root = home / "root"
+    home.mkdir()
+    (home / "quorate").symlink_to(binary)
+    run("dpkg-deb", "--raw-extract", package, root)
+    run("strip", "-o", root / "usr/bin/quorate", binary)
+    shutil.rmtree(root / "usr/share/quorate")
+    (root / "etc/quorate").mkdir(parents=True)
+    for name, folder in {"postinst": "DEBIAN", "postrm": "DEBIAN", "prerm": "DEBIAN", "quorate.service": "lib/systemd/system", "quorate.yaml": "etc/quorate"}.items():
+        # The comment stands for any later change of the example.
+        (root / folder / name).write_text(run("git", "show", f"{FIRST_RELEASE}:packaging/debian/{name}", cwd=ROOT) + "\n# 0.3.0\n")
+    (root / "DEBIAN/conffiles").write_text("/etc/quorate/quorate.yaml\n")
+    (root / "DEBIAN/md5sums").unlink()
+    control = root / "DEBIAN/control"
+    control.write_text(re.sub("(?m)^Version: .*", "Version: 0.3.0-0", control.read_text()))
+    run("dpkg-deb", "--root-owner-group", "-Zgzip", "-z1", "--build", root, home / "quorate.deb")
+
+
+def check(binary: Path, base: Path, before: Callable[[], Path], seeds: range) -> None:
+    """`before` gives the first release's program."""
+    need("Debian's systemd-container, iproute2 and openssh-client", "systemd-nspawn", "ip", "ssh")
+    base = base.with_name(f"{base.name}-life")
+    bootstrap(base, "systemd,passwd,ca-certificates,openssh-server,bindfs,fuse3")
+    with tempfile.TemporaryDirectory(prefix="quorate-life-", dir="/var/tmp") as name:
+        packages = Path(name) / "packages"
+        release(binary, packages)
+        (package,) = packages.glob("*.deb")
+        if any(seed % 2 for seed in seeds):
+            package_before(package, before(), packages / "before")
+        for seed in seeds:
+            live(binary, base, packages, seed)
+
+
+def live(binary: Path, base: Path, packages: Path, seed: int) -> None:
+    """In a network of its own, and on a disk, or the doctor objects."""
+    with tempfile.TemporaryDirectory(prefix="quorate-life-", dir="/var/tmp") as name:
+        for path in [*packages.glob("*.deb"), packages / "before"]:
+            (Path(name) / path.name).symlink_to(path)
+        apart = ["unshare", "--net", "--mount", sys.executable, "-m", __name__]
+        subprocess.run([*apart, binary, base, name, str(seed)], cwd=Path(__file__).parents[1], check=True)
+
+
+if __name__ == "__main__":
+    setup.story(Life(Path(sys.argv[1]), Path(sys.argv[2]), Path(sys.argv[3]), int(sys.argv[4])))
