@@ -244,8 +244,10 @@ class Life(setup.Site):
             assert "value" not in run("quorate", "ctl", *line, "get", "/app/", "--prefix", cwd=self.home, check=False), "the old authority is trusted"
 
     def rotate_backup_key(self) -> None:
+        shutil.copytree(self.home / "prod", self.home / "older")
         self.edit("backup-key", 2)
         self.apply()
+        self.older_copy_is_refused()
         (self.home / "newest.key").write_text((self.home / "prod/backup.key").read_text().splitlines()[0])
         block = self.verify_block.replace("prod/backup.key", "newest.key")
         until(lambda: run("bash", "-ec", block, cwd=self.home), "a backup for the new key alone", ignoring=(AssertionError,))
@@ -293,13 +295,31 @@ class Life(setup.Site):
             self.lose(host)
         for host in self.hosts:
             self.boot(host)
+        self.restore(safe_until)
+
+    def restore(self, safe_until: float) -> None:
+        """The writes up to the printed moment must stay, and in any case those up to `safe_until`."""
         shutil.copy(next(self.home.glob("quorate_*.deb")), self.home / "prod/quorate.deb")
-        lost_at, printed = time.time(), self.apply(self.restore_block)
+        printed = self.apply(self.restore_block)
         moments = set(re.findall(r"etcd's keys are those of revision \d+, at (?:an unknown time between )?(\S+Z)", printed))
         assert len(moments) == 1, printed
         moment = max(datetime.fromisoformat(moments.pop()).timestamp(), safe_until)
         with self.handing_out:
-            self.written = {key: at for key, at in self.written.items() if not moment < at < lost_at}
+            self.written = {key: at for key, at in self.written.items() if at <= moment}
+
+    def restore_in_place(self) -> None:
+        """Over the data of a cluster that serves. A mistake stops nothing, and the steps work once."""
+        self.upgrade()
+        processes = [self.machines[host].unit("MainPID") for host in self.hosts]
+        mistaken = self.restore_block.replace("--restore", "--restore -- --to-time yesterdy")
+        assert "no member was stopped" in run("bash", "-ec", mistaken, cwd=self.home, check=False)
+        assert processes == [self.machines[host].unit("MainPID") for host in self.hosts]
+        self.restore(time.time())
+        assert "these steps were taken" in run("sh", "steps", cwd=self.home, check=False)
+
+    def older_copy_is_refused(self) -> None:
+        said = run("bash", "-ec", self.apply_block.replace("prod", "older"), cwd=self.home, check=False)
+        assert "another copy of init's directory" in said, said
 
     def begin(self) -> list[Callable[[], None]]:
         """Returns the acts that depend on how it began."""
@@ -316,7 +336,7 @@ class Life(setup.Site):
     def walk(self) -> None:
         self.prepare_operator()
         acts = [*self.begin(), self.grow, self.shrink, self.replace, self.add_and_retire_user, self.rotate_certificates, self.rotate_authority,
-                self.rotate_backup_key, self.save_as_root, self.reboot, self.break_target, self.lose_all_and_restore, self.lose_all_and_restore]
+                self.rotate_backup_key, self.save_as_root, self.reboot, self.break_target, self.lose_all_and_restore, self.restore_in_place]
         self.random.shuffle(acts)
         with self.load():
             for act in acts:

@@ -5,11 +5,7 @@
 //! its backup had. One that has served is left alone once its users were changed otherwise, or
 //! authentication was disabled.
 
-use quorate_etcd_kv::auth::{AuthChange, AuthStore, ROOT};
-use quorate_etcd_proto::{
-    authpb::{User, UserAddOptions},
-    etcdserverpb::AuthUserGrantRoleRequest,
-};
+use quorate_etcd_kv::auth::{AuthChange, AuthStore};
 
 use crate::{members, shared::Shared};
 
@@ -40,17 +36,11 @@ fn is_asked(shared: &Shared) -> bool {
 
 /// The revision counts every change of users and roles, and `auth disable`, from 1.
 fn next_change(auth: &AuthStore, has_served: bool) -> Option<AuthChange> {
-    let (untouched_revision, change) = match auth.user(ROOT) {
-        None => {
-            let options = Some(UserAddOptions { no_password: true });
-            (1, AuthChange::UserAdd(User { name: ROOT.into(), options, ..User::default() }))
-        }
-        Some(root) if root.roles.iter().any(|role| role == ROOT) => (3, AuthChange::Enable(true)),
-        Some(_) => {
-            let grant = AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() };
-            (2, AuthChange::UserGrantRole(grant))
-        }
+    let change = auth.next_to_enable()?;
+    let untouched_revision = match change {
+        AuthChange::UserAdd(_) => 1,
+        AuthChange::UserGrantRole(_) => 2,
+        _ => 3,
     };
-    let is_due = !auth.is_enabled() && (!has_served || auth.revision() == untouched_revision);
-    is_due.then_some(change)
+    (!has_served || auth.revision() == untouched_revision).then_some(change)
 }

@@ -38,9 +38,10 @@ pub struct NewMember {
     /// The term that it continues from if it is alone, and so keeps the cluster's id: some clients
     /// distrust a term that decreases.
     pub term: u64,
-    /// The number of revisions to skip, with all history before them compacted; 0 keeps both. Otherwise
-    /// the term rises too.
+    /// The number of revisions to skip, with all history before them compacted; 0 keeps both.
     pub bump_revisions: u64,
+    /// Whether its term begins well above the backup's, which its cluster may have passed.
+    pub raises_term: bool,
     /// The feature level at which its cluster begins.
     pub feature_level: u8,
 }
@@ -48,7 +49,13 @@ pub struct NewMember {
 impl NewMember {
     /// A member at the newest feature level that keeps the revisions and their history.
     pub fn new(identity: Identity) -> Self {
-        Self { identity, term: 1, bump_revisions: 0, feature_level: COMMAND_VERSION }
+        Self {
+            identity,
+            term: 1,
+            bump_revisions: 0,
+            raises_term: false,
+            feature_level: COMMAND_VERSION,
+        }
     }
 }
 
@@ -74,13 +81,13 @@ pub fn restore<E: Into<Cause>>(
     load: impl FnOnce(Box<dyn Engine>) -> Result<Store, E>,
     meter: Meter<'_>,
 ) -> Result<Restored> {
-    let NewMember { mut identity, term, bump_revisions, feature_level } = member;
+    let NewMember { mut identity, term, bump_revisions, raises_term, feature_level } = member;
     let (bootstrap, engine) = Bootstrap::begin(vfs, data_dir)?;
     let loaded = load(engine).map_err(|error| Error::Load(error.into()))?;
     // Clients such as Patroni refuse a lower term. Only the member's own term rises, and not that of
     // its first entry, so the hosts need not agree on it.
     let rise = (bump_revisions / REVISIONS_PER_TERM).clamp(TERM_RISE_MIN, TERM_JUMP_MAX);
-    let raised_term = if bump_revisions == 0 { 0 } else { loaded.applied().term + rise };
+    let raised_term = if raises_term { loaded.applied().term + rise } else { 0 };
     let mut loader = Loader::open(loaded.into_engine())?;
     if let Some(revisions) = NonZeroU64::new(bump_revisions) {
         loader.bump(revisions).during(|| format!("bump the revision by {revisions}"))?;

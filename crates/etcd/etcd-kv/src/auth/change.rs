@@ -107,6 +107,23 @@ impl fmt::Debug for AuthChange {
 type Counts = Result<bool, AuthError>;
 
 impl AuthStore {
+    /// The next change that leads to authentication with a user `root`; `None` once it is on.
+    pub fn next_to_enable(&self) -> Option<AuthChange> {
+        let change = match self.users.get(ROOT.as_bytes()) {
+            None => AuthChange::UserAdd(authpb::User {
+                name: ROOT.into(),
+                options: Some(authpb::UserAddOptions { no_password: true }),
+                ..authpb::User::default()
+            }),
+            Some(root) if root.has_role(ROOT) => AuthChange::Enable(true),
+            Some(_) => AuthChange::UserGrantRole(pb::AuthUserGrantRoleRequest {
+                user: ROOT.into(),
+                role: ROOT.into(),
+            }),
+        };
+        (!self.is_enabled).then_some(change)
+    }
+
     /// Applies a change to this store and to `staged`.
     pub(crate) fn apply(
         &mut self,

@@ -352,6 +352,18 @@ impl Loader {
         Ok(())
     }
 
+    /// Turns authentication on, if it is off. A missing user `root` is added without a password.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`]; [`Error::Auth`] if there is no room for that user.
+    pub fn enable_auth(&mut self) -> Result<(), Error> {
+        let mut auth = AuthStore::load(&self.staged)?;
+        while let Some(change) = auth.next_to_enable() {
+            auth.apply(&mut self.staged, change)?;
+        }
+        Ok(())
+    }
+
     /// Clears the NOSPACE alarms, and returns how many there were.
     ///
     /// # Errors

@@ -53,7 +53,8 @@ fn restored(
     backup: &Database,
     bump_revisions: u64,
 ) -> anyhow::Result<Restored> {
-    let member = NewMember { bump_revisions, ..NewMember::new(identity(config)?) };
+    let member =
+        NewMember { bump_revisions, raises_term: true, ..NewMember::new(identity(config)?) };
     let load = |engine| backup.load(engine);
     Ok(restore(&(Arc::new(disk.clone()) as _), &config.data_dir, member, load, &mut |_| {})?)
 }
@@ -93,9 +94,9 @@ fn restored_three(config: &ServerConfig, backup: &Database, bump_revisions: u64)
 }
 
 #[test]
-fn a_bump_raises_the_term_above_that_of_the_backup() {
+fn a_restore_raises_the_term_above_that_of_the_backup() {
     let (backup, _) = backup(1);
-    for (bump, rise) in [(0, 0), (1000, 10_000), (2_000_000_000, 20_000), (1 << 60, 1 << 20)] {
+    for (bump, rise) in [(0, 10_000), (2_000_000_000, 20_000), (1 << 60, 1 << 20)] {
         let mut cluster = restored_three(&small(), &backup, bump);
         put(&mut cluster, 2);
         let leader = cluster.leader();

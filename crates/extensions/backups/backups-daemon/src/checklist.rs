@@ -1,6 +1,9 @@
 //! The backups' part of the checklist for production.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use quorate_cli_common::go;
 use quorate_duties::{
@@ -50,17 +53,19 @@ pub(crate) fn watch_disks(config: &ServerConfig, registry: &SubsystemRegistry) {
 /// It is only a note if the other kind of backups is elsewhere.
 fn beside_data(backups: &BackupSchedule, data_dir: &Path, mounts: &Mounts) -> Vec<HealthFinding> {
     let device = |dir: &Path| mounts.holding(dir).map(|it| &it.device);
-    let is_beside = |dir: &Path| device(dir).is_some() && device(dir) == device(data_dir);
-    let flags: Vec<_> =
-        backups.directories().filter(|it| is_beside(&it.1)).map(|it| it.0).collect();
-    let severity = if flags.len() < backups.targets().count() { Note } else { Warning };
-    let finding = |flag| {
-        let what = format!("--{flag} is on the file system of the data.");
-        BACKUPS_EXPOSED
-            .finding(severity, what)
-            .with_remedy("Mount a share there, or give a bucket.")
+    let flaw = |(flag, dir): (&str, PathBuf)| match mounts.holding(&dir)? {
+        own if Some(&own.device) == device(data_dir) => {
+            Some(format!("--{flag} is on the file system of the data."))
+        }
+        own => (own.kind == "tmpfs").then(|| format!("--{flag} is in memory.")),
     };
-    flags.into_iter().map(finding).collect()
+    let flaws: Vec<_> = backups.directories().filter_map(flaw).collect();
+    let severity = if flaws.len() < backups.targets().count() { Note } else { Warning };
+    let remedy = "Mount a share there, or give a bucket.";
+    flaws
+        .into_iter()
+        .map(|what| BACKUPS_EXPOSED.finding(severity, what).with_remedy(remedy))
+        .collect()
 }
 
 #[cfg(test)]
@@ -75,9 +80,12 @@ mod tests {
 
     #[test]
     fn backups_on_the_disk_of_the_data_are_a_warning_unless_others_are_elsewhere() {
-        let mounts = Mounts::parse("1 0 8:1 / / rw - ext4 a rw\n2 1 0:2 / /share rw - nfs h:/ rw");
+        let mounts = Mounts::parse(
+            "1 0 8:1 / / rw - ext4 a rw\n2 1 0:2 / /share rw - nfs h:/ rw\n3 1 0:3 / /run rw - tmpfs t rw",
+        );
         for (archive, dir, severities) in [
             (Some("/kept"), None, &[Warning][..]),
+            (Some("/run/kept"), None, &[Warning]),
             (None, Some("file:///kept"), &[Warning]),
             (Some("/kept"), Some("/more"), &[Warning; 2]),
             (Some("s3://kept"), Some("/kept"), &[Note]),

@@ -16,7 +16,7 @@ pub(crate) struct Mount {
     point: PathBuf,
     /// The same for all mounts of one file system.
     pub(crate) device: String,
-    kind: String,
+    pub(crate) kind: String,
 }
 
 /// This process's mounts; none on a system without `/proc`.

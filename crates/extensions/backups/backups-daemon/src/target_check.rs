@@ -14,10 +14,12 @@ use crate::BackupSchedule;
 
 /// The exit code for a member that would start and serve, but could not write its backups.
 const TARGET_FAILS: u8 = 7;
+/// An empty file fits on a full disk.
+const PROBE_BYTES: usize = 8 << 10;
 /// The time for one call of a directory, whose share may hang.
 const CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Lists each target, writes an empty object there, and removes it.
+/// Lists each target, writes a small object there, and removes it.
 pub(crate) fn run(backups: &BackupSchedule) -> Result<(), CliError> {
     if let Some(path) = &backups.encrypt_to {
         BackupRecipients::read(path).context("use --backup-encrypt-to")?;
@@ -40,7 +42,7 @@ fn attempt(url: &TargetUrl, target: &dyn Target) -> anyhow::Result<()> {
         return may_create(dir).with_context(|| format!("create {url}; is its share mounted?"));
     }
     let name = format!("checked-{:016x}", RealVfs.random()?);
-    target.put(&name, Bytes::new())?;
+    target.put(&name, Bytes::from_static(&[0; PROBE_BYTES]))?;
     match target.delete(&name) {
         // Members need not be allowed to delete.
         Err(Error::Denied { .. }) => Ok(()),

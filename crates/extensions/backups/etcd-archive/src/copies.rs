@@ -73,6 +73,9 @@ pub struct FullCopy {
     /// Its cluster, as far as its writer knew it.
     #[prost(message, required, tag = "15")]
     pub label: ClusterLabel,
+    /// The fingerprint of the keys that a scheduled copy is encrypted to.
+    #[prost(string, tag = "16")]
+    pub recipients: String,
 }
 
 /// One file of a [`FullCopy`].

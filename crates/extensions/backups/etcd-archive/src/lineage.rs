@@ -192,7 +192,7 @@ impl RestoreNote {
     /// cluster's own history still awaits takes the number from there.
     pub fn raise(&self, target: &dyn Target, member: u64) -> Result<Raise, Error> {
         let (mut highest, mut repeats) = (self.revision, Vec::new());
-        for history in histories(target)? {
+        for history in unless_denied(histories(target))?.unwrap_or_default() {
             let read =
                 || Ok((Catalog::read_end(target, &history)?, Lineage::read(target, &history)?));
             let Some((catalog, lineage)) = unless_denied(read())? else { continue };

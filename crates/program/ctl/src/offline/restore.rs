@@ -2,6 +2,7 @@
 
 use std::{
     ops::RangeInclusive,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -65,6 +66,10 @@ pub struct RestoreArgs {
     /// Forget the backup's revoked keys, and that it required signatures or certified commits
     #[arg(long)]
     drop_protections: bool,
+    /// Turn authentication on if the backup has it off, with root known by its certificate. For the
+    /// signing modes, whose members have no --initial-auth
+    #[arg(long)]
+    enable_auth: bool,
     /// Implied whenever --bump-revision is above 0
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
@@ -134,7 +139,7 @@ impl RestoreArgs {
         if !self.wal_dir.is_empty() {
             tracing::warn!("--wal-dir has no effect: the log is in --data-dir");
         }
-        Ok(self.member.new_member(self.bump_revision)?)
+        Ok(NewMember { raises_term: true, ..self.member.new_member(self.bump_revision)? })
     }
 
     /// Takes the place of the flags that a server reads from its configuration file. An
@@ -183,6 +188,16 @@ impl RestoreArgs {
         self.consensus == "bft"
     }
 
+    fn with_chosen_auth(&self, loaded: Store) -> anyhow::Result<Store> {
+        if !self.enable_auth {
+            return Ok(loaded);
+        }
+        let applied = loaded.applied();
+        let mut loader = Loader::open(loaded.into_engine())?;
+        loader.enable_auth()?;
+        Ok(loader.finish(applied)?)
+    }
+
     fn with_chosen_protections(&self, loaded: Store) -> anyhow::Result<Store> {
         if loaded.reader().protections()?.is_empty() {
             return Ok(loaded);
@@ -223,7 +238,7 @@ impl RestoreArgs {
         load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
     ) -> anyhow::Result<()> {
         let (data_dir, bump_revisions) = (self.member.data_dir(), member.bump_revisions);
-        let load = |engine| self.with_chosen_protections(load(engine)?);
+        let load = |engine| self.with_chosen_auth(self.with_chosen_protections(load(engine)?)?);
         if self.is_for_bft() {
             let revision =
                 (super::bft::directories()?.restore)(&data_dir, bump_revisions, Box::new(load))?;
@@ -242,8 +257,23 @@ impl RestoreArgs {
             tracing::info!(revision, "marking revision compacted");
         }
         log_members(&restored);
+        warn_of_other_owner(&data_dir);
         tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
         Ok(())
+    }
+}
+
+/// Root can restore into a service's directory, and leaves files that the service cannot open.
+fn warn_of_other_owner(data_dir: &Path) {
+    let owner = |path: &Path| path.metadata().ok().map(|it| it.uid());
+    if let Some((own, other)) = owner(data_dir).zip(owner(&data_dir.join("member")))
+        && own != other
+        && own != 0
+    {
+        let shown = data_dir.display();
+        output::complain(format_args!(
+            "warning: {shown} belongs to the user {own}, which cannot open the restored files: run chown -R {own} on it"
+        ));
     }
 }
 

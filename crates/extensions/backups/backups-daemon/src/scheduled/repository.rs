@@ -97,6 +97,8 @@ impl<M: SavedMember> CopySchedule<M> {
     fn run(&self) {
         let interval = crate::schedule(&self.config).interval;
         let newest = self.series.newest(&self.target).ok().flatten();
+        // New keys need a copy at once, since the former ones may be lost.
+        let newest = newest.filter(|copy| copy.recipients == self.fingerprint());
         let newest = newest.filter(|copy| copy.gaps.is_empty()).map(|copy| copy.keys_ms / 1000);
         if newest.is_none() && self.config.features().has(quorate_duties::Feature::Regions) {
             thread::sleep(interval.min(FIRST_COPY_DELAY));
@@ -142,6 +144,10 @@ impl<M: SavedMember> CopySchedule<M> {
         Err(anyhow!("only etcd's keys are saved, and not the regions: {why}"))
     }
 
+    fn fingerprint(&self) -> String {
+        self.recipients.as_ref().map(|keys| keys.fingerprint()).unwrap_or_default()
+    }
+
     fn begin_copy(&self) -> Result<CopyWriter<'_>> {
         let name = self.series.next_name(&self.target, now_ms())?;
         Ok(CopyWriter::begin(&self.target, name, self.recipients.is_some()))
@@ -179,7 +185,12 @@ impl<M: SavedMember> CopySchedule<M> {
         let (revision, cluster_id) = (reader.revision(), self.series.cluster_id);
         let provenance = handle.provenance()?;
         let label = ClusterLabel::new(&self.config.initial_cluster_token, &provenance.members);
-        let facts = FullCopy { homes: MemberHome::all(&reader), label, ..facts };
+        let facts = FullCopy {
+            homes: MemberHome::all(&reader),
+            label,
+            recipients: self.fingerprint(),
+            ..facts
+        };
         let export = Export::new(reader, provenance);
         self.write_file(&mut out, CopyFileKind::Keys, |out| Ok(export.write_to(out)?))?;
         let facts =

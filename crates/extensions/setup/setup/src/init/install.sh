@@ -3,7 +3,8 @@
 # Run it as root. Without arguments, the host becomes a founder.
 #   --join [MEMBERS]            it is to join a cluster, which has or will get these members
 #   --start [--no-block]        starts the member, now and at each boot
-#   --stop                      stops it
+#   --stop                      stops it, also for later boots
+#   --check [SOURCE [FLAGS]]    finds what would fail a restore; with a source, restores into scratch space
 #   --update [--no-restart]     it is a member already, and restarts if the new files need that
 #   --renew                     installs only the certificates, which the running member takes
 #   --keep-trust                installs only its own certificate
@@ -22,6 +23,7 @@ fail() {
 # The files as they were installed, by which later edits are known.
 installed=/etc/quorate/installed
 restart_due=/run/quorate-restart-due
+no_program="/usr/bin/quorate is missing: put the package into init's directory as quorate.deb, or install it here"
 
 # usage: put MODE FILE. Replaces a file whole, and only if it differs.
 put() {
@@ -48,6 +50,7 @@ install_certificates() {
         install_own_certificate
         put 644 ca.crt
         remember ca.crt
+        remember_changes
     elif [ -e copy-keys ]; then
         install -m 755 copy-keys /etc/quorate/
         /etc/quorate/copy-keys
@@ -114,8 +117,9 @@ value() {
     sed -n "s/^$1: *//p" "$2" | tr -d "\"'\r"
 }
 
+# usage: check_host [KEY]. With a key, only that is compared.
 check_host() {
-    for key in name initial-cluster-token; do
+    for key in ${1:-name} initial-cluster-token; do
         [ "$(value "$key" quorate.yaml)" = "$(value "$key" /etc/quorate/quorate.yaml)" ] ||
             fail "/etc/quorate/quorate.yaml has another $key: copy this host's own directory"
     done
@@ -126,8 +130,19 @@ differs() {
     [ "$(grep -s -v -E '^initial-cluster(-state)?:' "$1")" != "$(grep -s -v -E '^initial-cluster(-state)?:' "$2")" ]
 }
 
+# An older copy of the directory would bring back replaced keys and retired users.
+check_current() {
+    [ ! -e changes ] || [ ! -s $installed/changes ] || grep -qxF "$(tail -n 1 $installed/changes)" changes ||
+        fail "another copy of init's directory has changed this host since: use that one. If it is lost, remove $installed/changes here"
+}
+
+remember_changes() {
+    [ ! -e changes ] || cp changes $installed/
+}
+
 check_unedited() {
-    for file; do
+    check_current
+    for file in quorate.yaml ca.crt backup.pub bucket.env; do
         base=$([ -e "$installed/$file" ] && echo "$installed/$file" || echo "first/$file")
         if [ -e "$file" ] && [ -e "/etc/quorate/$file" ] && differs "/etc/quorate/$file" "$file" && differs "/etc/quorate/$file" "$base"; then
             [ "$file" != quorate.yaml ] || diff "$file" "/etc/quorate/$file" >&2 || true
@@ -138,6 +153,12 @@ check_unedited() {
 
 is_member() {
     grep -qs '^initial-cluster-token:' /etc/quorate/quorate.yaml
+}
+
+# Under bft, a new member starts before it is added.
+is_joining() {
+    [ "$(value consensus quorate.yaml)" = bft ] && is_member && [ "$(value initial-cluster-state /etc/quorate/quorate.yaml)" = existing ] &&
+        [ "$(systemctl show --value --property MainPID quorate)" != 0 ]
 }
 
 install_package() {
@@ -177,7 +198,7 @@ prepare_share() {
 update() {
     is_member || fail "this host has no member: run init again, with --replace if it is a new machine or --restore if all are"
     check_host
-    check_unedited quorate.yaml ca.crt backup.pub bucket.env
+    check_unedited
     was=$(systemctl is-active quorate) || true
     if [ -z "$1" ]; then
         install_package
@@ -223,26 +244,66 @@ contents() {
     find "$directory/" -mindepth 1 -maxdepth 1 ! -name lost+found ! -name '.before-restore-*' "$@"
 }
 
+# The host may get another name, since its data is replaced.
+check_restore() {
+    [ -e backup.key ] || fail "a restore needs init's backup.key in this directory"
+    case $data in *[!A-Za-z0-9/._-]* | [!/]* | "" | /) fail "write data-dir in quorate.yaml as a plain absolute path, alone on its line" ;; esac
+    [ -x /usr/bin/quorate ] || [ -e quorate.deb ] || fail "$no_program"
+    if is_member; then
+        check_host initial-cluster-token
+        check_unedited
+    fi
+}
+
+# usage: restore_into DIRECTORY SOURCE [FLAGS]
+restore_into() (
+    into=$1
+    private=$(mktemp -d /run/quorate-restore-XXXXXX)
+    trap 'rm -rf "$private"' EXIT
+    trap 'exit 1' HUP INT PIPE TERM
+    cp backup.key "$private/"
+    sed "s|^data-dir: .*|data-dir: $into|" quorate.yaml >"$private/quorate.yaml"
+    chown -R quorate "$private" || exit
+    shift
+    # Root reads every user's copies, unless the share takes it for a stranger.
+    user=$(with_bucket /usr/bin/quorate backup list "$1" >/dev/null 2>&1 && echo root || echo quorate)
+    # Otherwise the restore warns that the service cannot open its files.
+    chown "$user" "$into"
+    status=0
+    with_bucket runuser -u "$user" -- /usr/bin/quorate backup restore "$@" \
+        --config-file "$private/quorate.yaml" --decrypt-with "$private/backup.key" || status=$?
+    chown -R -h quorate:quorate "$into"
+    exit $status
+)
+
+new_aside() {
+    install -d -m 700 -o quorate -g quorate "$data"
+    mktemp -d "$data/.before-restore-XXXXXX"
+}
+
+rehearse() {
+    install_package
+    scratch=$(new_aside)
+    trap 'rm -rf "$scratch"' EXIT
+    trap 'exit 1' HUP INT PIPE TERM
+    said=$(restore_into "$scratch" "$@" 2>&1) || fail "$(echo "$said" | grep -v '^{')
+the rehearsal has failed, and no member was stopped"
+}
+
 restore() {
     # From here on, an empty directory founds no cluster.
     touch /etc/quorate/has-served
     sync /etc/quorate/has-served /etc/quorate
-    install -d -m 700 -o quorate -g quorate "$data" /run/quorate-restore
-    trap 'rm -rf /run/quorate-restore' EXIT
-    install -m 600 -o quorate backup.key /run/quorate-restore/
-    # Root reads every user's copies, unless the share takes it for a stranger.
-    user=$(with_bucket /usr/bin/quorate backup list "$1" >/dev/null 2>&1 && echo root || echo quorate)
-    aside=$(mktemp -d "$data/.before-restore-XXXXXX")
+    aside=$(new_aside)
     contents "$data" -exec mv -t "$aside" {} +
-    if ! with_bucket runuser -u "$user" -- /usr/bin/quorate backup restore "$@" \
-        --config-file /etc/quorate/quorate.yaml --decrypt-with /run/quorate-restore/backup.key; then
+    if ! restore_into "$data" "$@"; then
         contents "$data" -exec rm -rf {} +
         contents "$aside" -exec mv -t "$data" {} +
         rmdir "$aside"
-        fail "the restore has failed; this host has its former data, and is stopped"
+        fail "the restore has failed, and this host has its former data. Repair the cause, and repeat the steps.
+To give up instead, move the files of .before-restore-* back on each host that was restored, and run init without --restore"
     fi
     rmdir --ignore-fail-on-non-empty "$aside"
-    chown -R -h quorate:quorate "$data"
     sync -f "$data"
 }
 
@@ -294,7 +355,7 @@ if [ -e /etc/quorate/before-kubeadm/quorate.json ] && [ "$*" != --to-kubeadm ]; 
 fi
 usage() {
     echo "usage: install.sh [--join [MEMBERS] | --start [--no-block] | --stop | --update [--no-restart] | --renew | --keep-trust |
-    --restore SOURCE [FLAGS] | --finish | --to-kubeadm]" >&2
+    --check [SOURCE [FLAGS]] | --restore SOURCE [FLAGS] | --finish | --to-kubeadm]" >&2
     exit 2
 }
 
@@ -302,7 +363,7 @@ check_bucket_file bucket.env
 data=$(value data-dir quorate.yaml)
 state=new members='' restores=''
 case "$*" in
---update* | --keep-trust | --restore*) [ ! -e settings ] || fail "$1 is not for a move from etcd" ;;
+--update* | --keep-trust | --check* | --restore*) [ ! -e settings ] || fail "$1 is not for a move from etcd" ;;
 esac
 case "$*" in
 "") ;;
@@ -314,12 +375,23 @@ case "$*" in
     ;;
 --start | "--start --no-block")
     shift
-    rm -f $restart_due
+    is_member || fail "this host has no member: run init again"
+    check_host
+    systemctl is-active --quiet quorate || rm -f $restart_due
     systemctl reset-failed quorate 2>/dev/null || true
     exec systemctl enable --now "$@" quorate
     ;;
 --stop)
-    [ "$(systemctl show --value --property LoadState quorate)" = not-found ] || systemctl stop quorate
+    ! is_member || check_host initial-cluster-token
+    [ "$(systemctl show --value --property LoadState quorate)" = not-found ] || systemctl disable --now quorate
+    exit
+    ;;
+--check | "--check "*)
+    shift
+    check_restore
+    if [ $# != 0 ]; then
+        rehearse "$@"
+    fi
     exit
     ;;
 --update | "--update --no-restart")
@@ -328,6 +400,7 @@ case "$*" in
     ;;
 --keep-trust)
     check_host
+    check_current
     install_own_certificate
     sync /etc/quorate
     # The member looks at its files once a second.
@@ -335,6 +408,7 @@ case "$*" in
     ;;
 --renew)
     check_host
+    check_current
     install_certificates
     check_configuration /etc/quorate/quorate.yaml
     exit
@@ -350,9 +424,12 @@ case "$*" in
 *) usage ;;
 esac
 if [ -n "$restores" ]; then
-    [ -e backup.key ] || fail "--restore needs init's backup.key in this directory"
-    case $data in *[!A-Za-z0-9/._-]* | [!/]* | "" | /) fail "write data-dir in quorate.yaml as a plain absolute path, alone on its line" ;; esac
+    check_restore
     case $(systemctl is-active quorate) in active | activating | deactivating) fail "the member runs: stop all members first" ;; esac
+elif [ -n "$members" ] && is_joining; then
+    check_host
+    echo "the member runs already, and waits to be added" >&2
+    exit
 else
     # A new disk that is mounted there has lost+found.
     for directory in /var/lib/quorate "$data"; do
@@ -363,14 +440,14 @@ else
         fail "this host has been a member: give --join to replace that member, or move /etc/quorate aside"
     fi
 fi
-if [ ! -e settings ] && is_member; then
+if [ ! -e settings ] && [ -z "$restores" ] && is_member; then
     check_host
-    check_unedited quorate.yaml ca.crt backup.pub bucket.env
+    check_unedited
 fi
 is_new=$(is_member || echo new)
 install_package
 if [ ! -x /usr/bin/quorate ] && [ ! -e quorate.json ]; then
-    fail "/usr/bin/quorate is missing: put the package into init's directory as quorate.deb, or install it here"
+    fail "$no_program"
 fi
 
 # The package's example has no token, and may be replaced.

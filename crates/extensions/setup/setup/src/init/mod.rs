@@ -125,7 +125,7 @@ impl Arguments {
                 ));
             }
             (Some(name), _) => Act::Replace(name),
-            (_, Some(source)) => Act::Restore { source, goal: self.goal },
+            (_, Some(source)) => Act::Restore { source, goal: self.goal, mark: new_token()? },
             (None, None) => Act::Update,
         })
     }

@@ -120,6 +120,31 @@ fn init_asks_the_members_and_refuses_those_of_another_authority() {
 }
 
 #[test]
+fn signing_modes_are_restored_with_authentication() {
+    for (mode, count) in [("accountable", 1), ("bft", 4)] {
+        let scratch = tempfile::tempdir().unwrap();
+        let (home, names) = (scratch.path(), &["a", "b", "c", "d"][..count]);
+        let hosts: Vec<_> =
+            names.iter().map(|it| format!("{it}=127.0.0.1:{}", free_ports())).collect();
+        let (hosts, backups) = (hosts.join(","), format!("{}/backups", text(home)));
+        let flags = format!("--consensus={mode} --hosts={hosts} --backup-to={backups}");
+        run(home, &format!("init prod --in-place {flags}")).unwrap();
+        let members = start(home, names);
+        wait_for(|| ctl(home, "put greeting hello"));
+        ctl(home, "snapshot save open.db").unwrap();
+        drop(members);
+        for name in names {
+            fs::remove_dir_all(home.join(format!("prod/hosts/{name}/data"))).unwrap();
+            let file = format!("--config-file=prod/hosts/{name}/quorate.yaml");
+            run(home, &format!("backup restore open.db --enable-auth {file}")).unwrap();
+        }
+        let _members = start(home, names);
+        assert!(wait_for(|| ctl(home, "auth status")).contains("Status: true"), "{mode}");
+        assert_eq!(wait_for(|| ctl(home, "get greeting")), "greeting\nhello\n");
+    }
+}
+
+#[test]
 fn check_names_what_would_stop_the_start_and_writes_nothing() {
     let scratch = tempfile::tempdir().unwrap();
     let home = init(scratch.path(), &["a"]);

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use quorate_cli_common::datadir::holds_member;
+use quorate_cli_common::datadir::{BFT_DIR, holds_member};
 use quorate_etcd_server::ServerConfig;
 
 /// The variable that names the marker file. A flag would be ignored beside a configuration file,
@@ -17,7 +17,7 @@ const VARIABLE: &str = "QUORATE_HAS_SERVED";
 /// This start would bootstrap a cluster, and the marker exists. The message lists the remedies.
 pub(crate) fn check(config: &ServerConfig) -> Result<(), String> {
     let Some(file) = std::env::var_os(VARIABLE).map(PathBuf::from) else { return Ok(()) };
-    if config.joins || holds_member(&config.data_dir) || !file.exists() {
+    if !would_found(config) || !file.exists() {
         return Ok(());
     }
     let (data_dir, file) = (config.data_dir.display(), file.display());
@@ -28,4 +28,22 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), String> {
          If the whole cluster is lost: restore a backup into the directory, as the server's user.\n\
          If an empty cluster is what you want: rm {file}"
     ))
+}
+
+fn would_found(config: &ServerConfig) -> bool {
+    !config.joins && !holds_member(&config.data_dir) && !config.data_dir.join(BFT_DIR).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byzantine_safe_member_is_no_empty_directory() {
+        let home = tempfile::tempdir().unwrap();
+        let config = ServerConfig { data_dir: home.path().into(), ..ServerConfig::default() };
+        assert!(would_found(&config));
+        std::fs::create_dir(home.path().join(BFT_DIR)).unwrap();
+        assert!(!would_found(&config));
+    }
 }

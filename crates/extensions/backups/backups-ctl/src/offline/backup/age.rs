@@ -25,25 +25,28 @@ pub(super) fn check(
         source.copies.iter().any(|copy| copy.name == it.name && copy.keep.as_deref() == Some(name))
     };
     all.retain(|it| named.is_none_or(|name| it.name == name || is_kept_as(it, name)));
-    let end_ms = |it: &Backup| it.span.map(|[_, last]| last.time_ms);
     let is_newest = |own: &&Backup| {
-        let is_later = |it: &&Backup| (end_ms(it), &it.name) > (end_ms(own), &own.name);
+        let is_later = |it: &&Backup| (it.end_ms(), &it.name) > (own.end_ms(), &own.name);
         !all.iter().filter(is_later).any(|it| it.continues(own))
     };
     for newest in all.iter().filter(is_newest) {
-        let Some(end_ms) = end_ms(newest) else {
+        let Some(end_ms) = newest.end_ms() else {
             report.add(&newest.name, Outcome::Unchecked, "its age is not known".to_owned());
             continue;
         };
         // A time far ahead would hide the end of the backups for as long.
         let is_recent = Duration::from_millis(now_ms.abs_diff(end_ms)) <= max_age;
-        let (outcome, word) =
-            if is_recent { (Outcome::Ok, "within") } else { (Outcome::Failed, "not within") };
         let (time, max_age) = (shown_time(end_ms), go::duration(max_age));
+        let (outcome, verdict) = if is_recent {
+            (Outcome::Ok, format!("within {max_age} of now"))
+        } else {
+            let way_out = "if that cluster has ended, remove its backups, or name a --history";
+            (Outcome::Failed, format!("not within {max_age} of now; {way_out}"))
+        };
         report.add(
             &newest.name,
             outcome,
-            format!("its cluster's newest moment is {time}, {word} {max_age} of now"),
+            format!("its cluster's newest moment is {time}, {verdict}"),
         );
     }
 }
@@ -81,5 +84,7 @@ mod tests {
         assert_eq!(outcomes(('c', 1, "- - -", 111, 6), false), "failed");
         assert_eq!(outcomes(('h', 2, "- a A", 90, 6), false), "ok");
         assert_eq!(outcomes(('h', 2, "- a B", 90, 6), false), "failed ok");
+        assert_eq!(outcomes(('h', 1, "- b A", 90, 6), false), "failed ok");
+        assert_eq!(outcomes(('c', 1, "- b B", 5, 4), false), "failed");
     }
 }

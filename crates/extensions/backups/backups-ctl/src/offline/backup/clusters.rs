@@ -1,8 +1,8 @@
 //! Tells the clusters of a repository apart, so that a restore takes only its own cluster's backups.
 //!
-//! A backup is a cluster's own if the cluster's configuration gives its id, or if they have a peer
-//! URL in common and no token differs. Equal tokens alone prove nothing, since people copy them.
-//! Backups with one id share their labels, because a copy may lack what a history has.
+//! A backup is a cluster's own if the cluster's configuration gives its id, or if they have the token
+//! and a peer URL in common. Either alone proves nothing: people copy tokens, and reuse addresses.
+//! Backups with one id share their tokens, because a copy may lack what a history has.
 
 use anyhow::{Result, bail};
 use quorate_etcd_archive::{ClusterLabel, Goal, Lineage, Point};
@@ -34,7 +34,7 @@ enum Kinship {
     Own,
     /// It has no label that tells.
     Unknown,
-    /// It has the token, but other peers: this cluster on other hosts, or another one.
+    /// It has the id or the token, but other members: this cluster on other hosts, or another one.
     Moved,
     Foreign,
 }
@@ -68,48 +68,57 @@ pub(super) fn backups(source: &Source) -> Vec<Backup> {
 }
 
 impl Owner {
-    fn kinship(&self, cluster_id: Option<u64>, all: &[Backup]) -> Kinship {
+    /// `label` is that of one backup, since clusters may have equal ids.
+    fn kinship(&self, cluster_id: Option<u64>, label: &ClusterLabel, all: &[Backup]) -> Kinship {
         let Some(id) = cluster_id else { return Kinship::Unknown };
         let alike = || all.iter().filter(|it| it.cluster_id == cluster_id);
         let mut founded = alike().filter_map(|it| it.lineage.as_ref()?.restored.as_ref());
+        let has_id = id == self.founding_id || founded.any(|it| it.founding_id == self.founding_id);
         let shares = |test: fn(&ClusterLabel, &ClusterLabel) -> Option<bool>| {
-            alike().filter_map(|it| test(&it.label, &self.label)).max()
+            test(label, &self.label)
+                .or_else(|| alike().filter_map(|it| test(&it.label, &self.label)).max())
         };
-        if id == self.founding_id || founded.any(|it| it.founding_id == self.founding_id) {
-            return Kinship::Own;
-        }
-        match (shares(ClusterLabel::shares_token), shares(ClusterLabel::shares_peer)) {
-            (Some(false), _) | (None, Some(false)) => Kinship::Foreign,
-            (_, Some(true)) => Kinship::Own,
-            (Some(true), Some(false)) => Kinship::Moved,
-            (_, None) if shares(ClusterLabel::shares_name) == Some(false) => Kinship::Foreign,
-            (_, None) => Kinship::Unknown,
+        let (token, peer) = (shares(ClusterLabel::shares_token), shares(ClusterLabel::shares_peer));
+        let has_others = peer == Some(false) || shares(ClusterLabel::shares_name) == Some(false);
+        match (has_id, token) {
+            (false, Some(false)) => Kinship::Foreign,
+            (false, None) if has_others => Kinship::Foreign,
+            (false, None) => Kinship::Unknown,
+            _ if has_others => Kinship::Moved,
+            _ => Kinship::Own,
         }
     }
 }
 
 impl Backup {
     /// Whether it goes on where a restore has ended `older`. A history that still awaits `member`
-    /// comes from the other hosts of this very restore.
+    /// comes from the other hosts of this very restore, and a fork may be a clone's.
     fn succeeds(&self, older: &Self, member: u64) -> bool {
         let is_apart = self.cluster_id != older.cluster_id
             || (self.lineage.is_some() && older.lineage.is_some());
         let is_later = self.span.zip(older.span).is_some_and(|([first, _], [_, last])| {
             first.revision > last.revision && first.time_ms >= last.time_ms
         });
-        is_apart
-            && is_later
-            && !self.lineage.as_ref().is_some_and(|it| it.awaited.contains(&member))
+        let is_in_doubt = |it: &Lineage| {
+            it.awaited.contains(&member) || it.parent.as_ref().is_some_and(|it| !it.is_restore)
+        };
+        is_apart && is_later && !self.lineage.as_ref().is_some_and(is_in_doubt)
     }
 
-    /// Whether their labels show one cluster, which a restore may have given another id.
+    /// Whether their labels show one cluster, which a restore may have given another id. A restore
+    /// onto other hosts may be a rehearsal, and so does not count.
     pub(super) fn continues(&self, older: &Self) -> bool {
+        let [own, other] = [&self.label, &older.label];
         let is_child = older.cluster_id.is_some() && self.parent_id() == older.cluster_id;
-        let (token, peer) =
-            (self.label.shares_token(&older.label), self.label.shares_peer(&older.label));
-        self.cluster_id == older.cluster_id
-            || (token != Some(false) && peer == Some(true))
-            || (is_child && token.unwrap_or(peer.is_none()))
+        let is_alike = self.cluster_id == older.cluster_id;
+        let is_linked = is_alike || own.shares_peer(other).unwrap_or(is_child);
+        let differs = [own.shares_token(other), own.shares_name(other)].contains(&Some(false));
+        // A kept copy may have outlived all of its members.
+        (is_linked && !differs) || (is_alike && self.lineage.is_some() && older.lineage.is_none())
+    }
+
+    pub(super) fn end_ms(&self) -> Option<u64> {
+        self.span.map(|[_, last]| last.time_ms)
     }
 
     /// Whether `goal` lies outside of this history. Its gaps are the restore's to refuse.
@@ -150,32 +159,51 @@ pub(super) fn keep_last_lives(source: &mut Source) {
 /// and those of its other lives between restores. Fails if more than one cluster may be meant.
 pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Goal>) -> Result<()> {
     let all = backups(source);
-    let kinship = |id| owner.map_or(Kinship::Unknown, |owner| owner.kinship(id, &all));
-    let is_kept = |name: &str| kinship(cluster_in(name)) != Kinship::Foreign;
+    let kinship = |id, label: &_| owner.map_or(Kinship::Unknown, |it| it.kinship(id, label, &all));
+    let is_kept =
+        |name: &str| kinship(cluster_in(name), &ClusterLabel::default()) != Kinship::Foreign;
     source.unreadable.retain(|(name, _)| is_kept(name));
     source.unreadable_histories.retain(|name| is_kept(name));
-    let judged = all.iter().map(|it| (it, kinship(it.cluster_id)));
-    let mut left: Vec<_> = judged.filter(|(_, kinship)| *kinship != Kinship::Foreign).collect();
-    let own: Vec<_> = left.iter().filter(|it| it.1 == Kinship::Own).map(|it| it.0).collect();
+    let mut left: Vec<_> = all.iter().map(|it| (it, kinship(it.cluster_id, &it.label))).collect();
+    let with =
+        |kinship| left.iter().filter(|it| it.1 == kinship).map(|it| it.0).collect::<Vec<_>>();
+    let (own, moved) = (with(Kinship::Own), with(Kinship::Moved));
+    left.retain(|(_, kinship)| matches!(kinship, Kinship::Own | Kinship::Unknown));
+    let (shown, ours) = (&source.shown, own.iter().max_by_key(|it| it.end_ms()));
+    if let Some(other) = all
+        .iter()
+        .max_by_key(|it| it.end_ms())
+        .filter(|_| left.is_empty() || (own.is_empty() && !moved.is_empty()))
+    {
+        bail!(
+            "{shown} has no backup of the cluster with this token and these members. If another is \
+             meant, name it; the newest is {}",
+            other.described()
+        );
+    }
+    // One that ran beside this cluster is another.
+    let is_successor = |other: &&&Backup| {
+        let alike = moved.iter().filter(|it| it.cluster_id == other.cluster_id);
+        let begun_ms = alike.filter_map(|it| it.span).map(|[first, _]| first.time_ms).min();
+        goal == Some(Goal::Latest)
+            && begun_ms.is_none_or(|it| Some(it) >= ours.and_then(|it| it.end_ms()))
+    };
+    if let Some((other, ours)) = moved.iter().rfind(is_successor).zip(ours) {
+        bail!(
+            "this cluster may have moved to other hosts. Its newest backup on these is {}, and a \
+             later one is {}: give the one that is meant",
+            ours.described(),
+            other.described()
+        );
+    }
     match goal.zip(owner) {
         Some((Goal::Latest, owner)) => {
-            left.retain(|(it, _)| !own.iter().any(|own| own.succeeds(it, owner.member)))
+            left.retain(|(it, _)| !own.iter().any(|own| own.succeeds(it, owner.member)));
         }
         Some((goal, _)) if own.iter().any(|it| it.lineage.is_some() && !it.lacks(goal)) => {
             left.retain(|(it, _)| !it.lacks(goal));
         }
         _ => {}
-    }
-    let shown = &source.shown;
-    let moved = left.iter().rfind(|it| it.1 == Kinship::Moved).map(|it| it.0);
-    if let Some(other) = moved.or(all.last().filter(|_| left.is_empty())) {
-        let what =
-            if own.is_empty() { "no backup of" } else { "backups that may be newer than those of" };
-        bail!(
-            "{shown} has {what} the cluster with this token and these peers. To restore another, \
-             name it, such as with {}; `quorate backup list` shows them",
-            other.described()
-        );
     }
     for (history, own) in left.iter().filter(|(it, _)| it.lineage.is_some()) {
         let is_kin = |copy: &Backup, kinship| {
@@ -256,14 +284,17 @@ pub(super) mod tests {
     #[test]
     fn backup_is_taken_only_if_nothing_shows_another_cluster() {
         for (id, text, is_taken) in [
-            (1, "other b B", true),
-            (2, "prod b A", true),
-            (2, "- b A", true),
+            (1, "other a A", true),
+            (2, "prod a A", true),
+            (2, "- a A", true),
             (2, "- a -", true),
             (2, "- - -", true),
+            (1, "- b A", false),
             (2, "other a A", false),
             (2, "prod a B", false),
+            (2, "prod b A", false),
             (2, "- a B", false),
+            (2, "- b A", false),
             (2, "- b -", false),
         ] {
             for kind in ['h', 'c'] {
@@ -276,10 +307,19 @@ pub(super) mod tests {
 
     #[test]
     fn other_clusters_are_left_out_and_doubtful_ones_need_a_choice() {
-        let beside = |row| left(&[('c', 1, "- - -", 1, 5), row], Goal::Latest);
+        let beside = |row| left(&[('c', 1, "- a A", 1, 5), row], Goal::Latest);
         assert_eq!(beside(('h', 2, "other a B", 2, 9)).unwrap(), [5]);
         assert!(beside(('h', 2, "- - -", 2, 9)).unwrap_err().contains("of another cluster"));
-        assert!(beside(('h', 2, "prod a B", 2, 9)).unwrap_err().contains("may be newer"));
+        assert!(beside(('h', 2, "- a A", 2, 9)).unwrap_err().contains("of another cluster"));
+        for later in [('h', 2, "prod a B", 2, 9), ('c', 1, "- b A", 2, 9)] {
+            assert!(beside(later).unwrap_err().contains("may have moved"));
+            assert_eq!(left(&[('c', 1, "- a A", 1, 5), later], Goal::Revision(9)).unwrap(), [5]);
+        }
+        let side_by_side =
+            [('c', 2, "prod a B", 0, 1), ('c', 1, "- - -", 1, 5), ('c', 2, "prod a B", 2, 9)];
+        assert_eq!(left(&side_by_side, Goal::Latest).unwrap(), [5]);
+        let foreign = [('c', 2, "other a A", 1, 5), ('h', 2, "other a A", 2, 9)];
+        assert!(left(&foreign, Goal::Latest).unwrap_err().contains("newest is --history"));
         let shared = [('h', 2, "other a A", 1, 5), ('c', 2, "- a A", 2, 9)];
         assert!(left(&shared, Goal::Latest).is_err(), "the history has the token for both");
         let mut unowned = source(&[('c', 1, "- - -", 1, 5), ('h', 2, "- - -", 2, 9)]);
@@ -316,7 +356,8 @@ pub(super) mod tests {
             ("- a A", "prod a A", false, true),
             ("other a A", "prod a A", true, false),
             ("prod a A", "prod a B", false, false),
-            ("prod a A", "prod a B", true, true),
+            ("prod a A", "prod a B", true, false),
+            ("- a A", "- b A", false, false),
             ("- a A", "prod a B", true, false),
             ("- a -", "prod a B", true, true),
         ] {
@@ -327,5 +368,15 @@ pub(super) mod tests {
             keep_last_lives(&mut source);
             assert_eq!(source.histories.len(), 2 - usize::from(is_ended), "{old}, {new}");
         }
+    }
+
+    #[test]
+    fn fork_does_not_end_its_parent() {
+        let mut source = source(&[('h', 1, "prod a A", 1, 5), ('h', 1, "prod a A", 2, 9)]);
+        let [history, child] = [0, 1].map(|at| source.histories[at].history().to_owned());
+        let parent = quorate_etcd_archive::Parent { history, revision: 5, is_restore: false };
+        source.lineages.get_mut(&child).unwrap().parent = Some(parent);
+        keep_last_lives(&mut source);
+        assert_eq!(source.histories.len(), 2);
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_archive_target::{Target, TargetUrl};
+use quorate_archive_target::{Error::Denied, Target, TargetUrl};
 use quorate_cli_common::datadir::{JOINED_STORE_DIR, etcd_dir::EtcdDir, holds_member};
 use quorate_ctl::{backup_file::MANIFEST, backup_keys::kind_of};
 use quorate_etcd_archive::{
@@ -85,7 +85,15 @@ impl Source {
 
     fn read_repository(&mut self, target: Arc<dyn Target>) -> Result<(), Error> {
         let mut failures = 0;
-        for history in histories(&*target)? {
+        let listed = histories(&*target).or_else(|error| {
+            // Any other failure of the first call is the target's.
+            if !matches!(error, Error::Target(Denied { .. })) || copies::names(&*target).is_err() {
+                return Err(error);
+            }
+            self.unreadable_histories.push("histories/".to_owned());
+            self.note_unreadable("histories/", error, &mut failures).map(|()| Vec::new())
+        });
+        for history in listed? {
             match Catalog::read(&*target, &history) {
                 Ok(catalog) => self.histories.push(catalog),
                 Err(error) => {
@@ -120,8 +128,7 @@ impl Source {
         error: Error,
         failures: &mut usize,
     ) -> Result<(), Error> {
-        let is_denied =
-            matches!(error, Error::Target(quorate_archive_target::Error::Denied { .. }));
+        let is_denied = matches!(error, Error::Target(Denied { .. }));
         *failures += usize::from(!is_denied && !error.is_of_one_object());
         if *failures > FAILED_CALLS_MAX {
             return Err(error);

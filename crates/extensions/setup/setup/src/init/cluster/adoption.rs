@@ -10,6 +10,7 @@ use quorate_sorted::SortedSet;
 
 use super::{
     Description, Mode, User, configuration::Configuration, description::Written, keys::LOOPBACK,
+    probe::Cluster,
 };
 use crate::init::{files::Editor, hosts::Host};
 
@@ -58,6 +59,22 @@ pub(super) fn describe(directory: &Path) -> Result<Written> {
     let wanted = Description { users, mode, shared_hosts, ..Description::new(hosts, backup_to) };
     let is_in_place = !path.with_file_name("install.sh").exists();
     Ok(Written::new(wanted, required("initial-cluster-token")?.to_owned(), is_in_place))
+}
+
+/// A folder stays when its member is removed by hand, and must not bring it back.
+pub(super) fn without_former_members(written: &Written, cluster: &Cluster) -> Written {
+    let mut wanted = written.wanted.clone();
+    wanted.hosts.retain(|host| {
+        let is_member = cluster.members.iter().any(|it| it.peer_ur_ls.contains(&host.peer_url()));
+        if !is_member {
+            output::complain(format_args!(
+                "warning: {} is left out, since it is no member",
+                host.text()
+            ));
+        }
+        is_member
+    });
+    written.next(wanted)
 }
 
 /// Keeps the files that the hosts were given, by which `install.sh` knows that they are unedited.

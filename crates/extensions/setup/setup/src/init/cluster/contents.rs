@@ -12,36 +12,45 @@ use super::{
 use crate::init::{
     files::Editor,
     hosts::Host,
+    new_token,
     target::Backups,
     texts::{self, CLIENT_FILES},
 };
 
+/// A random word for each change. A host refuses a copy of the directory that lacks its last one.
+const CHANGES: &str = ".changes";
 const ON: &str = include_str!("on.sh");
 const BUCKET_ENV: &str = "# The bucket's keys, unless the hosts have an identity: NAME=VALUE on each line, without `export`.
 # AWS_ACCESS_KEY_ID=
 # AWS_SECRET_ACCESS_KEY=
 ";
 
-/// `home` is the directory's absolute path, and `before` is `None` for a new one.
+/// `home` is the directory's absolute path, and `before` is `None` for a new one. `leavers` are
+/// the retired hosts that are still members.
 pub(super) fn write(
     editor: &mut Editor<'_>,
     home: &str,
     before: Option<&Written>,
     next: &Written,
     act: &Act,
+    leavers: &[&Host],
 ) -> Result<()> {
     let (wanted, backups) = (&next.wanted, Backups::new(&next.wanted.backup_to, next.is_in_place));
     let backups = backups.map_err(|why| anyhow!(why))?;
     // All are made before one is written, since any may be refused.
     let configurations = wanted.hosts.iter().map(|host| match before {
-        Some(before) => changed(editor, (before, next), act, &backups, host),
+        Some(before) => changed(editor, (before, next), (act, leavers), &backups, host),
         None => Configuration::first(home, next, &backups, host),
     });
     let configurations = configurations.collect::<Result<Vec<_>>>()?;
     keys::write(editor, before, next, act)?;
     write_profile(editor, home, &wanted.hosts)?;
-    let mut secrets = None;
+    let (mut secrets, mut changes) = (None, editor.read(CHANGES)?.unwrap_or_default());
     if !next.is_in_place {
+        if changes.is_empty() || before != Some(next) || matches!(act, Act::Renew { .. }) {
+            changes = format!("{changes}{}\n", new_token()?);
+            editor.write(CHANGES, &changes)?;
+        }
         editor.write("on", ON)?;
         if backups.directory.is_none() {
             let text = editor.read("bucket.env")?.unwrap_or_else(|| BUCKET_ENV.to_owned());
@@ -54,6 +63,7 @@ pub(super) fn write(
         let mut files = vec![("quorate.yaml", configuration.content)];
         if !next.is_in_place {
             files.push(("address", format!("{}\n", host.address)));
+            files.push(("changes", changes.clone()));
             files.push(("quorate.service", texts::UNIT.to_owned()));
             files.push(("backups.conf", backups.drop_in()));
             files.push(("install.sh", texts::INSTALL.to_owned()));
@@ -70,7 +80,7 @@ pub(super) fn write(
 fn changed(
     editor: &Editor<'_>,
     (before, next): (&Written, &Written),
-    act: &Act,
+    (act, leavers): (&Act, &[&Host]),
     backups: &Backups<'_>,
     host: &Host,
 ) -> Result<Configuration> {
@@ -92,7 +102,11 @@ fn changed(
             && own.is_some();
         if is_moved { model_file } else { model_file.moved(model, host)? }
     };
-    configuration.set("initial-cluster", initial_cluster(&wanted.hosts))?;
+    // A Byzantine-safe member joins by the whole list, which on a host `install.sh` is given.
+    let is_restore = matches!(act, Act::Restore { .. });
+    let lists_all = next.is_in_place && wanted.mode == Mode::Bft && !is_restore;
+    let listed = wanted.hosts.iter().chain(leavers.iter().copied().filter(|_| lists_all));
+    configuration.set("initial-cluster", initial_cluster(listed))?;
     if wanted.backup_to != was.backup_to {
         let (key, target) = if wanted.mode.signs() {
             ("backup-dir", backups.url())
@@ -106,7 +120,9 @@ fn changed(
     }
     // On a host, `install.sh` sets the state.
     let joins = !is_known || *act == Act::Replace(host.name.clone());
-    if next.is_in_place && joins && editor.root.join(FOUNDED).exists() {
+    if next.is_in_place && is_restore {
+        configuration.set("initial-cluster-state", "new")?;
+    } else if next.is_in_place && joins && editor.root.join(FOUNDED).exists() {
         configuration.set("initial-cluster-state", "existing")?;
     }
     Ok(configuration)

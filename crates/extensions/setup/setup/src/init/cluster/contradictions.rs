@@ -37,7 +37,13 @@ fn check_past(
     let mut returning = returning.filter(|host| {
         next.retired_hosts.iter().chain(&before.retired_hosts).any(|it| it.name == host.name)
     });
-    if wanted.mode != was.mode && (was.mode, wanted.mode) != (Mode::Raft, Mode::Tikv) {
+    let of_host =
+        wanted.user_names().find(|user| next.retired_hosts.iter().any(|it| it.name == *user));
+    if let Some(name) = of_host {
+        Err(format!(
+            "the key of the retired host {name} could act as that user: give it another name"
+        ))
+    } else if wanted.mode != was.mode && (was.mode, wanted.mode) != (Mode::Raft, Mode::Tikv) {
         Err(format!(
             "mode is {}, and only raft can become tikv: put it back, or write another directory and \
              restore a backup into it",
@@ -139,6 +145,12 @@ fn check_hosts(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), Strin
                 new.text()
             ));
         }
+    }
+    let mut new = next.wanted.hosts.iter().filter(|it| !situation.before.wanted.hosts.contains(it));
+    if let Some(Host { name, .. }) = new.find(|it| cluster.access.users.contains_key(&it.name)) {
+        return Err(format!(
+            "the host {name} could act as the cluster's user of that name: give it another"
+        ));
     }
     let Act::Replace(name) = act else { return Ok(()) };
     let host = next.wanted.hosts.iter().find(|it| it.name == *name);

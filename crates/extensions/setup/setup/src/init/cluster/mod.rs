@@ -44,6 +44,8 @@ pub(super) enum Act {
     Restore {
         source: String,
         goal: Vec<String>,
+        /// A random word, by which the steps know that they have been taken.
+        mark: String,
     },
 }
 
@@ -70,7 +72,7 @@ pub(super) fn create(
     let (home, next) = (home_of(directory)?, Written::new(wanted, new_token()?, is_in_place));
     files::create(Path::new(&home), |draft| {
         let mut editor = Editor { root: draft, changed: Vec::new() };
-        contents::write(&mut editor, &home, None, &next, &Act::Update)?;
+        contents::write(&mut editor, &home, None, &next, &Act::Update, &[])?;
         editor.write(DESCRIPTION, &next.wanted.to_yaml())?;
         editor.write(WRITTEN, &next.to_yaml())
     })?;
@@ -107,7 +109,7 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
         return Err(anyhow!("another `quorate init` uses {shown}: wait for its end").into());
     }
     let is_adopted = !directory.join(WRITTEN).exists();
-    let before = if is_adopted {
+    let mut before = if is_adopted {
         adoption::describe(directory)?
     } else {
         Written::read(&directory.join(WRITTEN))?
@@ -119,14 +121,28 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
     wanted
         .check(before.is_in_place)
         .map_err(|why| refused(format!("{}: {why}", described.display())))?;
-    let next = before.next(wanted);
+    let mut next = before.next(wanted);
     let seen = &observe(directory, &before, &next)?;
+    if let Some(cluster) = seen.cluster.as_ref().filter(|_| is_adopted && !is_edited) {
+        before = adoption::without_former_members(&before, cluster);
+        next = before.clone();
+    }
+    let has_backup_key = directory.join("backup.key").exists();
+    if !has_backup_key && matches!(act, Act::Restore { .. }) {
+        return Err(refused(format!("{shown}/backup.key is missing: put it back")).into());
+    }
+    if !has_backup_key {
+        output::complain(format_args!(
+            "warning: {shown}/backup.key is missing, and the backups so far need it. If it is lost, \
+             raise backup-key"
+        ));
+    }
     let is_founded = is_adopted || seen.has_answer() || directory.join(FOUNDED).exists();
     let situation = Situation { before: &before, next: &next, act, seen, is_founded };
     contradictions::check(&situation).map_err(refused)?;
 
     let mut editor = Editor { root: directory, changed: Vec::new() };
-    if is_founded {
+    if is_founded && !directory.join(FOUNDED).exists() {
         editor.write(FOUNDED, "")?;
     }
     if is_adopted {
@@ -136,7 +152,8 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
     if !described.exists() {
         editor.write(DESCRIPTION, &next.wanted.to_yaml())?;
     }
-    contents::write(&mut editor, &home, Some(&before), &next, act)?;
+    let leavers = seen.cluster.iter().flat_map(|it| situation.leavers(it)).map(|it| it.0);
+    contents::write(&mut editor, &home, Some(&before), &next, act, &leavers.collect::<Vec<_>>())?;
     // Last, so that an interrupted run is made again.
     editor.write(WRITTEN, &next.to_yaml())?;
     Ok(report(directory, &situation, &editor.changed))

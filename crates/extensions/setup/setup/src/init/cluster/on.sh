@@ -1,5 +1,5 @@
 #!/bin/sh
-# usage: on NAME [ARGUMENTS OF install.sh]
+# usage: on NAME[@ADDRESS] [ARGUMENTS OF install.sh]
 # Runs install.sh on that host, with its files and with quorate.deb if that lies beside this script.
 # The files stay in the host's memory, and only until the end. QUORATE_SSH replaces `ssh -l root`;
 # another user needs sudo without a password.
@@ -8,7 +8,10 @@ cd "$(dirname "$0")"
 
 name=${1:?usage: on NAME [ARGUMENTS OF install.sh]}
 shift
-address=$(cat "hosts/$name/address")
+case $name in
+*@*) address=${name#*@} name=${name%%@*} ;;
+*) address=$(cat "hosts/$name/address") ;;
+esac
 arguments=
 for argument; do
     arguments="$arguments '$(printf '%s\n' "$argument" | sed "s/'/'\\\\''/g")'"
@@ -16,7 +19,7 @@ done
 
 case "${1:-}" in
 --start | --stop | --renew | --keep-trust) set -- ;;
---restore) set -- backup.key quorate.deb ;;
+--check | --restore) set -- backup.key quorate.deb ;;
 *) set -- quorate.deb ;;
 esac
 for file; do

@@ -99,7 +99,7 @@ pub(super) fn script(directory: &str, situation: &Situation<'_>, changed: &[Stri
     };
     writer.begin(changed);
     match (situation.act, &situation.seen.cluster) {
-        (Act::Restore { source, goal }, _) => writer.restore(source, goal),
+        (Act::Restore { source, goal, mark }, _) => writer.restore(source, goal, mark),
         (Act::Renew { .. }, _) => writer.install_certificates(),
         (_, Some(cluster)) => writer.converge(cluster),
         (_, None) if situation.is_founded => writer.update_unseen(),
@@ -219,7 +219,11 @@ impl<'a> Writer<'a> {
     }
 
     fn start_all(&mut self) {
-        self.hosts().iter().for_each(|host| self.start(host, false));
+        let situation = self.situation;
+        let is_stopped = |host: &&Host| {
+            matches!(situation.act, Act::Restore { .. }) || !situation.seen.serves(host)
+        };
+        self.hosts().iter().filter(is_stopped).for_each(|host| self.start(host, false));
         self.ctl("retry ", "endpoint health");
     }
 
@@ -228,14 +232,22 @@ impl<'a> Writer<'a> {
         self.on_all("--renew");
     }
 
+    /// No member founds a cluster at such a start, unless the first day's steps were interrupted.
     fn update_unseen(&mut self) {
         let at = self.at.clone();
         self.warn(&format!(
-            "No majority of the members answers, so these steps restart none. Start those that are \
-             stopped; if the cluster is lost, run: quorate init {at} --restore"
+            "No majority of the members answers, so these steps only start those that are stopped. \
+             If the cluster is lost, or a restore has stopped half-way, run: quorate init {at} --restore"
         ));
         self.hosts().iter().for_each(|host| self.note_silence(host, ""));
         self.on_all("--update --no-restart");
+        self.start_all();
+        if self.mode().signs() {
+            self.enable_authentication();
+        }
+        self.warn(
+            "After the steps, run init again: it could not compare the members and the users.",
+        );
     }
 
     fn note_silence(&mut self, host: &Host, advice: &str) {
@@ -244,45 +256,76 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn restore(&mut self, source: &str, goal: &[String]) {
-        let Situation { next, seen, .. } = self.situation;
-        let source = if source.is_empty() { &next.wanted.backup_to } else { source };
+    /// The source and the flags of `backup restore`.
+    fn restore_arguments(&self, source: &str, goal: &[String]) -> String {
+        let own = &self.situation.next.wanted.backup_to;
+        let source = if source.is_empty() { own } else { source };
         let names_moment =
             goal.iter().any(|it| it.starts_with("--to-") || it.starts_with("--copy"));
-        let latest = (!names_moment && source == next.wanted.backup_to).then_some("--to-latest");
-        let words = [source].into_iter().chain(latest).chain(goal.iter().map(String::as_str));
-        let words = words.map(shell).collect::<Vec<_>>().join(" ");
-        if seen.cluster.is_some() {
-            self.warn("The cluster serves. These steps stop it, and it loses all writes after the restored moment.");
+        let latest = (!names_moment && source == own).then_some("--to-latest");
+        let added = latest.into_iter().chain(self.mode().signs().then_some("--enable-auth"));
+        let words = [source].into_iter().chain(added).chain(goal.iter().map(String::as_str));
+        words.map(shell).collect::<Vec<_>>().join(" ")
+    }
+
+    fn stop_for_restore(&mut self, words: &str) {
+        let Situation { next, seen, .. } = self.situation;
+        if seen.has_answer() {
+            self.warn("Members serve. These steps stop them, and all writes after the restored moment are lost.");
+        }
+        self.heading("Check each host, and rehearse on one while members serve.");
+        self.on_all("--check");
+        if let Some(host) = self.hosts().first().filter(|_| seen.has_answer()) {
+            self.on(host, &format!("--check {words}"));
         }
         self.heading("Stop all members, and with them the archive.");
         for host in next
             .retired_hosts
             .iter()
-            .filter(|it| seen.serves(it) && next.wanted.hosts.iter().all(|own| own.name != it.name))
+            .filter(|old| self.hosts().iter().all(|it| it.address != old.address))
         {
-            self.on(host, "--stop");
+            if seen.serves(host) {
+                // Its name may stand for another address by now.
+                self.on(
+                    &Host { name: format!("{}@{}", host.name, host.address), ..host.clone() },
+                    "--stop",
+                );
+            } else if seen
+                .cluster
+                .as_ref()
+                .is_none_or(|it| self.situation.member_of(host, it).is_some())
+            {
+                self.warn(&format!("The retired host {} does not answer. Make sure that its member never starts again.", host.text()));
+            }
         }
         self.on_all("--stop");
+    }
+
+    fn restore(&mut self, source: &str, goal: &[String], mark: &str) {
+        let (next, at, words) =
+            (self.situation.next, self.at.clone(), self.restore_arguments(source, goal));
+        self.heading("A second restore would lose the writes since the first.");
+        self.lines.push(format!("! grep -qs {mark} {at}/{FOUNDED} || {{ echo 'these steps were taken: run init again' >&2; exit 1; }}"));
+        self.stop_for_restore(&words);
         self.heading(
             "Restore each. Former data moves into .before-restore-*, in its data directory.",
         );
         self.on_all(&format!("--restore {words}"));
         if next.is_in_place {
             self.comment("Here, stop the members and move each hosts/NAME/data aside by hand.");
-            let (at, members) = (self.at.clone(), shell(&initial_cluster(self.hosts())));
             self.lines.extend(self.hosts().iter().map(|Host { name, .. }| {
                 format!(
                     "quorate backup restore {words} --config-file {at}/hosts/{name}/quorate.yaml \
-                     --initial-cluster {members} --decrypt-with {at}/backup.key"
+                     --decrypt-with {at}/backup.key"
                 )
             }));
         }
         self.heading("Start them, only now that all are restored.");
-        self.lines.push(format!("touch {}/{FOUNDED}", self.at));
+        self.lines.push(format!("echo {mark} >>{at}/{FOUNDED}"));
         self.start_all();
-        if self.mode().signs() {
-            self.enable_authentication();
+        if self.mode() == Mode::Tikv {
+            self.heading("Keep TiKV's clients away until the regions are loaded.");
+            self.ctl("while ", "doctor 2>&1 | grep restore-unfinished; do sleep 2; done");
         }
         for user in &next.retired_users {
             self.heading(&format!("The backup may have the retired user {user}."));
@@ -309,6 +352,12 @@ impl<'a> Writer<'a> {
             .copied()
             .chain(leavers.iter().map(|it| it.0).filter(is_serving))
             .collect();
+        for (host, answer) in &seen.answers {
+            if matches!(answer, Answer::Member { cluster_id, .. } if *cluster_id != cluster.id) {
+                let (at, Host { name, address, .. }) = (&self.at, host);
+                self.warn(&format!("The retired host {name} serves another cluster. Stop it: {at}/on {name}@{address} --stop"));
+            }
+        }
         let may_restart = situation.can_spare_one(cluster);
         self.update(&staying, may_restart);
         // A dead voter would keep the cluster from taking a new one. Under bft it counts towards four.
@@ -352,7 +401,7 @@ impl<'a> Writer<'a> {
         self.note_silence(
             host,
             &format!(
-                " It is left out. Start it and run init again; if its machine is lost, {if_lost}"
+                " It is left out. Run {at}/on {name} --start, and init again; if its machine is lost, {if_lost}"
             ),
         );
     }
@@ -435,14 +484,25 @@ impl<'a> Writer<'a> {
 
     fn give_rights(&mut self, access: &Access) {
         let next = self.situation.next;
+        if !access.is_enabled && self.situation.is_founded {
+            self.warn("Authentication is off, so any certificate may have added users: read `quorate ctl user list`.");
+        }
         if !access.is_enabled {
             self.enable_authentication();
         }
         for user in next.retired_users.iter().filter(|it| access.users.contains_key(*it)) {
             self.heading(&format!("Retire the user {user}."));
             self.ctl("", &format!("user delete {}", shell(user)));
+            if self.mode() == Mode::Tikv {
+                self.warn(&format!(
+                    "{user}'s certificate still opens TiKV's API, until the authority is replaced."
+                ));
+            }
         }
         for user in next.wanted.users.iter().filter(|it| it.name != ROOT) {
+            if self.situation.before.retired_users.contains(&user.name) {
+                self.warn(&format!("{} was retired. Its former certificates count again, unless the authority was replaced since.", user.name));
+            }
             let commands = missing_rights(user, access);
             if !commands.is_empty() {
                 self.heading(&format!("Add the user {}.", user.name));

@@ -271,10 +271,8 @@ fn contradiction_is_refused_before_a_file_changes() {
 fn cluster_that_has_run_is_never_founded_again() {
     let prod = Directory::new("a b c", Mode::Raft);
     let unseen = || prod.run(&Act::Update, Observation::default());
-    assert_eq!(
-        unseen(),
-        "on a --update --no-restart; on b --update --no-restart; on c --update --no-restart"
-    );
+    assert!(unseen().starts_with("on a --update --no-restart"));
+    assert_has(&unseen(), "on c --update --no-restart; on a --start --no-block");
     fs::remove_file(prod.path.join(FOUNDED)).unwrap();
     assert!(unseen().starts_with("on a; on b; on c; touch founded; on a --start --no-block"));
     prod.steps("a b c");
@@ -431,27 +429,63 @@ fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored(
     let restore = |source: &str, goal: &[&str]| Act::Restore {
         source: source.into(),
         goal: goal.iter().map(|&it| it.into()).collect(),
+        mark: "M".into(),
     };
     prod.edit(|it| it.users = vec![User::parse("old").unwrap()]).steps("a b c");
     let steps = prod
         .edit(|it| (it.hosts, it.users) = (hosts("a b"), Vec::new()))
         .run(&restore("", &[]), running("a b c"));
-    let restores = "--restore /mnt/b --to-latest";
-    assert!(steps.starts_with(&format!("on c --stop; on a --stop; on b --stop; on a {restores}; on b {restores}; touch founded; on a --start")), "{steps}");
-    assert!(steps.contains("auth enable") && steps.ends_with("user delete old"), "{steps}");
-    assert_has(
-        &prod.run(&restore("", &["--copy", "x"]), Observation::default()),
-        "on a --restore /mnt/b --copy x;",
+    let words = "/mnt/b --to-latest --enable-auth";
+    assert!(
+        steps.starts_with("! grep -qs M founded ||") && steps.ends_with("user delete old"),
+        "{steps}"
     );
     assert_has(
-        &prod.run(&restore("", &["--history", "h"]), Observation::default()),
-        "--to-latest --history h;",
+        &steps,
+        &format!(
+            "on a --check; on b --check; on a --check {words}; on c@10.0.0.3 --stop; on a --stop; on b --stop; \
+         on a --restore {words}; on b --restore {words}; echo M >>founded; on a --start"
+        ),
     );
+    let unseen = |source, goal| prod.run(&restore(source, goal), Observation::default());
     assert_has(
-        &prod.run(&restore("/srv/x.db", &[]), Observation::default()),
-        "on a --restore /srv/x.db;",
+        &unseen("", &["--copy", "x"]),
+        "on b --check; on a --stop; on b --stop; on a --restore /mnt/b --enable-auth --copy x;",
     );
+    assert_has(&unseen("", &["--history", "h"]), "--to-latest --enable-auth --history h;");
+    assert_has(&unseen("/srv/x.db", &[]), "on a --restore /srv/x.db --enable-auth;");
     assert_has(&prod.run(&restore("", &[]), running("a b x")), "no such name");
+    let moved = prod.with_hosts("a b=10.0.0.9").run(&restore("", &[]), running("a b"));
+    assert_has(&moved, "on b@10.0.0.2 --stop; on a --stop; on b --stop");
+    fs::remove_file(prod.path.join("backup.key")).unwrap();
+    assert_has(&unseen("", &[]), "backup.key is missing");
+}
+
+#[test]
+fn each_change_leaves_a_mark_that_an_older_copy_lacks() {
+    let prod = Directory::new("a", Mode::Raft);
+    let first = prod.read("hosts/a/changes");
+    prod.steps("a");
+    assert_eq!(prod.read("hosts/a/changes"), first);
+    prod.edit(|it| it.days = 30).steps("a");
+    prod.run(&Act::Renew { days: None }, running("a"));
+    let later = prod.read("hosts/a/changes");
+    assert!(later.starts_with(&first) && later.lines().count() == 3, "{later}");
+}
+
+#[test]
+fn no_member_can_act_as_a_user() {
+    let prod = Directory::new("a b", Mode::Raft);
+    let steps = prod
+        .edit(|it| (it.hosts, it.users) = (hosts("a"), vec![User::parse("b").unwrap()]))
+        .steps("a b");
+    assert_has(&steps, "could act as that user");
+    let mut seen = running("a b");
+    seen.cluster.as_mut().unwrap().access.users.insert("c".into(), Vec::new());
+    assert_has(
+        &prod.with_hosts("a b c").run(&Act::Update, seen),
+        "could act as the cluster's user",
+    );
 }
 
 #[test]
@@ -466,8 +500,10 @@ fn certificate_binds_its_id_until_the_member_gets_another() {
         validity,
         suite: None,
     };
-    for act in [Act::Replace("c".into()), Act::Restore { source: String::new(), goal: Vec::new() }]
-    {
+    for act in [
+        Act::Replace("c".into()),
+        Act::Restore { source: String::new(), goal: Vec::new(), mark: "M".into() },
+    ] {
         let issued = PkiDirectory::open(&prod.path.join("pki")).unwrap().reissue(&bound).unwrap();
         fs::copy(issued, prod.path.join("hosts/c/tls.crt")).unwrap();
         for (act, id) in [(Act::Renew { days: None }, Some(3)), (act, None)] {
@@ -503,14 +539,23 @@ fn described_keys_reach_the_hosts_and_the_operators_lines_stay() {
     assert_has(&prod.with_hosts("a b").steps("a"), "one line of its own");
 }
 
-#[test]
-fn directory_of_release_0_3_0_is_described_and_keeps_its_keys() {
+fn of_release_0_3_0() -> Directory {
     let home = tempfile::tempdir().unwrap();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/init-0.3.0.tar.gz");
     assert!(
         Command::new("tar").args(["-xzf", fixture]).current_dir(&home).status().unwrap().success()
     );
-    let prod = Directory { path: home.path().join("prod"), _home: home };
+    Directory { path: home.path().join("prod"), _home: home }
+}
+
+#[test]
+fn folder_of_a_removed_member_does_not_bring_it_back() {
+    assert!(!of_release_0_3_0().steps("a b").contains("member add"));
+}
+
+#[test]
+fn directory_of_release_0_3_0_is_described_and_keeps_its_keys() {
+    let prod = of_release_0_3_0();
     fs::create_dir(prod.path.join("hosts/a.orig")).unwrap();
     fs::copy(prod.path.join("hosts/a/quorate.yaml"), prod.path.join("hosts/a.orig/quorate.yaml"))
         .unwrap();
