@@ -4,14 +4,14 @@
 //! (the logarithmic method of Bentley and Saxe). A run that is shared never changes, so a copy of a
 //! batch costs a pointer for each run and needs no lock.
 
-use std::sync::{Arc, atomic::AtomicUsize};
+use std::{
+    slice,
+    sync::{Arc, atomic::AtomicUsize},
+};
 
 use crate::{
-    ALL_KEYS, Direction, KeyBounds, Table,
-    sorted_run::{
-        FIRST_BYTES, MergedWrites, PackedRun, Parts, SORTED_RUN_BYTES_MAX, SortedRun, Write,
-        write_bytes,
-    },
+    Direction, KeyBounds, Table,
+    sorted_run::{MergedWrites, NewWrite, PackedRun, SORTED_RUN_BYTES_MAX, SortedRun, Write},
 };
 
 /// A run is merged with the newer ones unless it is more than this many times their size. A larger
@@ -50,8 +50,9 @@ impl Batch {
 
     /// Sets `key` to the concatenation of `parts`. About `more_bytes` will follow in this table; the
     /// room for them is made at once, so that the value is not moved again.
+    #[inline]
     pub fn put_parts(&mut self, table: Table, key: &[u8], parts: &[&[u8]], more_bytes: usize) {
-        self.insert_parts(table, key, Some(parts), more_bytes);
+        self.insert_parts(table, NewWrite::new(key, Some(parts)), more_bytes);
     }
 
     /// Removes `key`; nothing happens when it is not there.
@@ -79,8 +80,10 @@ impl Batch {
             }
             runs.truncate(1);
             if runs.first_mut().and_then(Arc::get_mut).is_some_and(SortedRun::try_clear) {
-                self.spare.retain(|(other, _)| *other != table);
-                self.spare.push((table, runs));
+                match self.spare.iter_mut().find(|(other, _)| other.is(table)) {
+                    Some((_, earlier)) => *earlier = runs,
+                    None => self.spare.push((table, runs)),
+                }
             }
         }
     }
@@ -96,19 +99,37 @@ impl Batch {
     }
 
     /// The last write to each key of `table`, in key order.
+    #[inline]
     pub fn writes(&self, table: Table) -> impl Iterator<Item = Write<'_>> {
-        self.writes_in(table, ALL_KEYS, Direction::Forward)
+        MergedWrites::all(self.runs_of(table))
+    }
+
+    /// The bytes of the keys and values that it leaves in `table`, and whether it removes a key.
+    pub fn net_bytes(&self, table: Table) -> (usize, bool) {
+        if let [only] = self.runs_of(table) {
+            return only.net_bytes();
+        }
+        self.writes(table).fold((0, false), |(bytes, removes), (key, value)| {
+            (bytes + value.map_or(0, |value| key.len() + value.len()), removes || value.is_none())
+        })
+    }
+
+    /// An upper bound on the number of its writes; overwritten ones may be counted too.
+    #[inline]
+    pub fn write_count(&self) -> usize {
+        self.sum(SortedRun::write_count)
     }
 
     /// The memory that its writes occupy, in bytes.
+    #[inline]
     pub fn held_bytes(&self) -> usize {
-        self.runs().map(|run| run.held_bytes()).sum()
+        self.sum(SortedRun::held_bytes)
     }
 
     /// An upper bound on the bytes of the keys and values that it puts; overwritten ones may be
     /// counted too.
     pub fn put_bytes(&self) -> usize {
-        self.runs().map(|run| run.put_bytes).sum()
+        self.sum(|run| run.put_bytes)
     }
 
     /// Counts its current [held bytes](Self::held_bytes) in `ledger` until no copy holds them. Runs
@@ -134,8 +155,20 @@ impl Batch {
         self.tables.iter().flat_map(|(_, runs)| runs)
     }
 
+    #[inline]
+    fn sum(&self, of_run: impl Fn(&SortedRun) -> usize) -> usize {
+        let mut sum = 0;
+        for (_, runs) in &self.tables {
+            for run in runs {
+                sum += of_run(run);
+            }
+        }
+        sum
+    }
+
+    #[inline]
     fn runs_of(&self, table: Table) -> &[Arc<SortedRun>] {
-        self.tables.iter().find(|(other, _)| *other == table).map_or(&[], |(_, runs)| runs)
+        self.tables.iter().find(|(other, _)| other.is(table)).map_or(&[], |(_, runs)| runs)
     }
 
     /// The runs of `table`. If there are none, `first` makes them, and may take a spare one.
@@ -144,8 +177,10 @@ impl Batch {
         table: Table,
         first: impl FnOnce(&mut Vec<TableRuns>) -> Vec<Arc<SortedRun>>,
     ) -> &mut Vec<Arc<SortedRun>> {
-        let at = self.tables.iter().position(|(other, _)| *other == table).unwrap_or_else(|| {
-            let at = self.tables.partition_point(|(other, _)| *other < table);
+        let at = self.tables.iter().position(|(other, _)| other.is(table)).unwrap_or_else(|| {
+            // Names are short, and differ early.
+            let is_before = |(other, _): &&TableRuns| other.0.bytes().lt(table.0.bytes());
+            let at = self.tables.iter().take_while(is_before).count();
             self.tables.insert(at, (table, first(&mut self.spare)));
             at
         });
@@ -153,25 +188,32 @@ impl Batch {
     }
 
     fn insert(&mut self, table: Table, write: Write<'_>) {
-        self.insert_parts(table, write.0, write.1.as_ref().map(std::slice::from_ref), 0);
+        let (key, value) = write;
+        let bytes = key.len() + value.map_or(0, <[u8]>::len);
+        self.insert_parts(
+            table,
+            NewWrite { key, value: value.as_ref().map(slice::from_ref), bytes },
+            0,
+        );
     }
 
-    fn insert_parts(&mut self, table: Table, key: &[u8], value: Parts<'_>, more_bytes: usize) {
+    fn insert_parts(&mut self, table: Table, write: NewWrite<'_>, more_bytes: usize) {
         let runs = self.runs_mut(table, |spare| {
-            let at = spare.iter().position(|(other, _)| *other == table);
-            let mut runs = at.map(|at| spare.swap_remove(at).1).unwrap_or_default();
-            if let Some(run) = runs.first_mut().and_then(Arc::get_mut) {
-                run.reserve(write_bytes(key, value), more_bytes, FIRST_BYTES);
-            }
-            runs
+            let at = spare.iter().position(|(other, _)| other.is(table));
+            at.map(|at| spare.swap_remove(at).1).unwrap_or_default()
         });
-        while !runs.last_mut().and_then(Arc::get_mut).is_some_and(|run| run.try_insert(key, value))
-        {
-            merge_newest(runs);
-            let (before, bytes) = (runs.last().map(Arc::as_ref), write_bytes(key, value));
-            runs.push(Arc::new(SortedRun::after(before, bytes, more_bytes)));
+        let try_insert = |run: &mut SortedRun| run.try_insert(&write, more_bytes);
+        while !runs.last_mut().and_then(Arc::get_mut).is_some_and(try_insert) {
+            begin_run(runs, write.bytes, more_bytes);
         }
     }
+}
+
+/// Adds an empty run for a write of `bytes`, and about `more_bytes` after it.
+#[cold]
+fn begin_run(runs: &mut Vec<Arc<SortedRun>>, bytes: usize, more_bytes: usize) {
+    merge_newest(runs);
+    runs.push(Arc::new(SortedRun::after(runs.last().map(Arc::as_ref), bytes, more_bytes)));
 }
 
 impl PartialEq for Batch {
@@ -274,6 +316,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn tables_are_told_apart_and_ordered_by_name_wherever_it_is_stored() {
+        let mut batch = Batch::new();
+        for name in ["rev", "red", "re", "idx", "", &"revs"[..3], String::from("red").leak()] {
+            batch.put(Table(name), "key", name);
+        }
+        assert!(batch.tables().eq(["", "idx", "re", "red", "rev"].map(Table)));
+    }
+
     fn key() -> impl Strategy<Value = Vec<u8>> {
         vec(0..6_u8, 0..6)
     }
@@ -304,6 +355,9 @@ mod tests {
             let range = (low.map(|()| &from[..]), high.map(|()| &to[..]));
             for (copy, model) in copies {
                 prop_assert_eq!(copy.get(T, &from).is_some(), model.contains_key(&from[..]));
+                let net_bytes = model.iter().filter_map(|(key, value)| Some(key.len() + (*value)?.len())).sum();
+                prop_assert_eq!(copy.net_bytes(T), (net_bytes, model.values().any(Option::is_none)));
+                prop_assert!(copy.writes(T).eq(model.clone()));
                 prop_assert!(model.iter().all(|(key, value)| copy.get(T, key) == Some((key, *value))));
                 let within: Vec<_> = model.into_iter().filter(|(key, _)| RangeBounds::<[u8]>::contains(&range, *key)).collect();
                 prop_assert!(copy.writes_in(T, range, Direction::Forward).eq(within.iter().copied()));

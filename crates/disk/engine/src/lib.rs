@@ -41,6 +41,23 @@ pub use staged::Staged;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Table(pub &'static str);
 
+impl Table {
+    /// The same as `==`, which calls `memcmp`. Equal names usually have one address, and others
+    /// differ in their length or first byte.
+    #[inline]
+    pub fn is(self, other: Self) -> bool {
+        let (one, other) = (self.0.as_bytes(), other.0.as_bytes());
+        one.len() == other.len()
+            && (one.as_ptr() == other.as_ptr() || (one.first() == other.first() && one == other))
+    }
+
+    /// Whether it is one of `tables`.
+    #[inline]
+    pub fn is_among(self, tables: &[Self]) -> bool {
+        tables.iter().any(|other| self.is(*other))
+    }
+}
+
 /// The durability that a commit has when it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {

@@ -20,6 +20,23 @@ pub type Write<'a> = (&'a [u8], Option<&'a [u8]>);
 /// A value in pieces; `None` for a removal.
 pub(crate) type Parts<'a> = Option<&'a [&'a [u8]]>;
 
+/// A write that is not stored yet.
+#[derive(Clone, Copy)]
+pub(crate) struct NewWrite<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) value: Parts<'a>,
+    /// The size of both.
+    pub(crate) bytes: usize,
+}
+
+impl<'a> NewWrite<'a> {
+    #[inline]
+    pub(crate) fn new(key: &'a [u8], value: Parts<'a>) -> Self {
+        Self { key, value, bytes: write_bytes(key, value) }
+    }
+}
+
+#[inline]
 pub(crate) fn write_bytes(key: &[u8], value: Parts<'_>) -> usize {
     key.len() + value.unwrap_or_default().iter().map(|part| part.len()).sum::<usize>()
 }
@@ -27,7 +44,7 @@ pub(crate) fn write_bytes(key: &[u8], value: Parts<'_>) -> usize {
 /// The maximum size of a run, by writes or by merging. It bounds the longest copy.
 pub(crate) const SORTED_RUN_BYTES_MAX: usize = 256 << 10;
 /// A run's initial capacity, unless it follows a full run.
-pub(crate) const FIRST_BYTES: usize = 512;
+const FIRST_BYTES: usize = 512;
 /// The largest buffer that a drained run keeps for its next writes.
 const SPARE_BYTES_MAX: usize = 64 << 10;
 /// A run with more writes accepts new ones only at its end, since an insertion in the middle shifts
@@ -71,12 +88,13 @@ impl SortedRun {
     }
 
     /// Makes room in an empty run for a write of `first_bytes` and about `more_bytes` after it.
-    pub(crate) fn reserve(&mut self, first_bytes: usize, more_bytes: usize, least: usize) {
+    fn reserve(&mut self, first_bytes: usize, more_bytes: usize, least: usize) {
         let expected = first_bytes.saturating_add(more_bytes).clamp(least, SORTED_RUN_BYTES_MAX);
         self.buffer.reserve_exact(expected.max(first_bytes));
     }
 
     /// Empties it for reuse, if it is worth keeping. Returns whether it did.
+    #[inline]
     pub(crate) fn try_clear(&mut self) -> bool {
         let is_kept = self.ledger.get().is_none() && self.buffer.capacity() <= SPARE_BYTES_MAX;
         if is_kept {
@@ -93,38 +111,56 @@ impl SortedRun {
         merged.buffer.reserve_exact(runs.iter().map(|run| run.buffer.len()).sum());
         merged.slots.reserve_exact(runs.iter().map(|run| run.slots.len()).sum());
         for write in MergedWrites::new(runs, crate::ALL_KEYS, Direction::Forward) {
-            let slot = merged.pack(write.0, write.1.as_ref().map(slice::from_ref));
+            let slot = merged.pack(&NewWrite::new(write.0, write.1.as_ref().map(slice::from_ref)));
             merged.slots.push(slot);
         }
         merged
     }
 
+    #[inline]
     pub(crate) fn held_bytes(&self) -> usize {
         self.buffer.len() + self.slots.len() * size_of::<Slot>()
     }
 
-    /// Inserts the write if that is cheap, as it always is for an empty run. Returns whether it
-    /// did.
-    pub(crate) fn try_insert(&mut self, key: &[u8], value: Parts<'_>) -> bool {
+    #[inline]
+    pub(crate) fn write_count(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// As [`Batch::net_bytes`](crate::Batch::net_bytes).
+    pub(crate) fn net_bytes(&self) -> (usize, bool) {
+        self.slots.iter().fold((0, false), |(bytes, removes), slot| match slot.value_bytes {
+            Slot::REMOVAL => (bytes, true),
+            value_bytes => (bytes + slot.key_bytes as usize + value_bytes as usize, removes),
+        })
+    }
+
+    /// Inserts the write if that is cheap, as it always is for an empty run, which also makes room
+    /// for about `more_bytes`. Returns whether it did.
+    #[inline]
+    pub(crate) fn try_insert(&mut self, write: &NewWrite<'_>, more_bytes: usize) -> bool {
         if self.held_bytes() >= SORTED_RUN_BYTES_MAX || self.ledger.get().is_some() {
             return false;
         }
-        // Growing a buffer of the full size would move all of it.
-        let overflows = self.buffer.len() + write_bytes(key, value) > self.buffer.capacity();
-        if overflows && self.buffer.capacity() >= SORTED_RUN_BYTES_MAX && !self.slots.is_empty() {
-            return false;
+        let mut place = Err(self.slots.len());
+        if let Some(last) = self.slots.last() {
+            // Growing a buffer of the full size would move all of it.
+            let overflows = self.buffer.len() + write.bytes > self.buffer.capacity();
+            if overflows && self.buffer.capacity() >= SORTED_RUN_BYTES_MAX {
+                return false;
+            }
+            if self.key(last) >= write.key {
+                if self.slots.len() >= UNORDERED_WRITES_MAX {
+                    return false;
+                }
+                place = self.find(write.key);
+            }
+        } else {
+            self.reserve(write.bytes, more_bytes, FIRST_BYTES);
         }
-        if self.slots.last().is_none_or(|last| self.key(last) < key) {
-            let slot = self.pack(key, value);
-            self.slots.push(slot);
-            return true;
-        }
-        if self.slots.len() >= UNORDERED_WRITES_MAX {
-            return false;
-        }
-        let slot = self.pack(key, value);
-        match self.find(key) {
-            Ok(at) => drop(self.slots.splice(at..=at, [slot])),
+        let slot = self.pack(write);
+        match place {
+            Ok(at) => *self.slots.get_mut(at).expect("the key was found there") = slot,
             Err(at) => self.slots.insert(at, slot),
         }
         true
@@ -147,8 +183,9 @@ impl SortedRun {
         self.slots.binary_search_by(|slot| self.key(slot).cmp(key))
     }
 
-    fn pack(&mut self, key: &[u8], value: Parts<'_>) -> Slot {
-        let bytes = write_bytes(key, value);
+    #[inline]
+    fn pack(&mut self, write: &NewWrite<'_>) -> Slot {
+        let NewWrite { key, value, bytes } = *write;
         let narrow = |bytes| {
             let bytes = i32::try_from(bytes).expect("no key or value has 2 GiB");
             bytes.cast_unsigned()
@@ -167,15 +204,18 @@ impl SortedRun {
         slot
     }
 
+    #[inline]
     fn bytes(&self, start: u32, bytes: u32) -> &[u8] {
         let start = start as usize;
         self.buffer.get(start..start + bytes as usize).expect("a slot lies in its buffer")
     }
 
+    #[inline]
     fn key(&self, slot: &Slot) -> &[u8] {
         self.bytes(slot.start, slot.key_bytes)
     }
 
+    #[inline]
     fn write(&self, slot: &Slot) -> Write<'_> {
         let value = || self.bytes(slot.start + slot.key_bytes, slot.value_bytes);
         (self.key(slot), (slot.value_bytes != Slot::REMOVAL).then(value))
@@ -229,11 +269,13 @@ pub struct PackedRun<'a>(pub(crate) &'a mut Arc<SortedRun>);
 impl PackedRun<'_> {
     /// Its writes in key order, each with the offset of its key in the buffer. The value follows
     /// the key.
+    #[inline]
     pub fn writes(&self) -> impl DoubleEndedIterator<Item = (u32, Write<'_>)> + ExactSizeIterator {
         self.0.slots.iter().map(|slot| (slot.start, self.0.write(slot)))
     }
 
     /// The keys and values, with those that were overwritten.
+    #[inline]
     pub fn buffer(&self) -> &[u8] {
         &self.0.buffer
     }
@@ -270,6 +312,7 @@ struct RunCursor<'a> {
 
 impl RunCursor<'_> {
     /// Moves to the next write. Returns whether there was one.
+    #[inline]
     fn advance(&mut self, direction: Direction) -> bool {
         direction.next(&mut self.rest).map(|slot| self.head = self.run.write(slot)).is_some()
     }
@@ -281,6 +324,17 @@ impl RunCursor<'_> {
 }
 
 impl<'a> MergedWrites<'a> {
+    /// All writes of `runs`, which are given oldest first, in key order.
+    #[inline]
+    pub(crate) fn all(runs: &'a [Arc<SortedRun>]) -> Self {
+        let direction = Direction::Forward;
+        let [run] = runs else { return Self::new(runs, crate::ALL_KEYS, direction) };
+        let mut rest = run.slots.iter();
+        let only =
+            rest.next().map(|first| RunCursor { run, rank: 0, head: run.write(first), rest });
+        Self { only, cursors: Vec::new(), direction }
+    }
+
     /// Over `runs`, oldest first.
     pub(crate) fn new(
         runs: &'a [Arc<SortedRun>],
@@ -297,6 +351,13 @@ impl<'a> MergedWrites<'a> {
         let mut cursors: Vec<_> = cursors.collect();
         cursors.sort_unstable_by(|one, other| one.urgency(other, direction));
         Self { only: None, cursors, direction }
+    }
+
+    /// The next write of several cursors.
+    fn next_merged(&mut self) -> Option<Write<'a>> {
+        let write = self.cursors.last()?.head;
+        while !self.step() && self.cursors.last().is_some_and(|older| older.head.0 == write.0) {}
+        Some(write)
     }
 
     /// Advances the last cursor and re-sorts it. Returns whether it is still the last.
@@ -319,6 +380,7 @@ impl<'a> MergedWrites<'a> {
 impl<'a> Iterator for MergedWrites<'a> {
     type Item = Write<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Write<'a>> {
         if let Some(only) = &mut self.only {
             let write = only.head;
@@ -327,8 +389,6 @@ impl<'a> Iterator for MergedWrites<'a> {
             }
             return Some(write);
         }
-        let write = self.cursors.last()?.head;
-        while !self.step() && self.cursors.last().is_some_and(|older| older.head.0 == write.0) {}
-        Some(write)
+        if self.cursors.is_empty() { None } else { self.next_merged() }
     }
 }

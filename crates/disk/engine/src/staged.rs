@@ -33,6 +33,7 @@ impl Staged {
     }
 
     /// As [`Batch::put_parts`].
+    #[inline]
     pub fn put_parts(&mut self, table: Table, key: &[u8], parts: &[&[u8]], more_bytes: usize) {
         self.bytes += crate::sorted_run::write_bytes(key, Some(parts));
         self.batch.put_parts(table, key, parts, more_bytes);

@@ -243,7 +243,7 @@ impl Lsm {
         self.check_batch(&batch)?;
         files.release();
         let memtable = self.content.memtable.take_writes();
-        self.push(Layer { memtable, clear, ingested });
+        self.push(Layer::new(memtable, clear, ingested));
         self.apply(&mut batch);
         self.changes += 1;
         Ok(())
@@ -309,8 +309,11 @@ impl Lsm {
     }
 
     fn memory_pressure(&self) -> u16 {
-        let limit = self.memtable_bytes;
-        share(self.content.memtable.held_bytes().saturating_sub(limit), limit)
+        let (held_bytes, limit) = (self.content.memtable.held_bytes(), self.memtable_bytes);
+        if held_bytes <= limit && self.replacements() <= REPLACEMENTS {
+            return 0;
+        }
+        share(held_bytes.saturating_sub(limit), limit)
             .max(share(self.replacements().saturating_sub(REPLACEMENTS), 3 * REPLACEMENTS))
     }
 
@@ -360,7 +363,7 @@ impl Lsm {
             debug_assert_eq!(self.frozen, 0, "two flushes are under way");
             let empty = Memtable::new(self.memtable_bytes);
             let memtable = std::mem::replace(&mut self.content.memtable, empty);
-            self.push(Layer { memtable, clear: Ranges::new(), ingested: BTreeMap::new() });
+            self.push(Layer::new(memtable, Ranges::new(), BTreeMap::new()));
             self.frozen = self.content.layers.len();
             self.parts.last_frozen = self.parts.last;
             self.store.freeze(Arc::clone(&self.content.layers), self.parts.last);

@@ -50,6 +50,9 @@ fn segments<'a>(
 
 pub(crate) fn size(content: &Content, range: &TableRange) -> Result<RangeSize, Error> {
     let mut tally: Tally = memory_runs(content, range).map(|(run, span)| run.tally(span)).sum();
+    for (key, value) in content.memtable.recent(range.table, range.span(), None) {
+        tally.count(key, value);
+    }
     for (segment, span) in segments(content, range) {
         tally = tally.plus(segment.measure(span)?.1);
     }
@@ -61,6 +64,9 @@ pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<
     let stride = (total / SAMPLES).max(1);
     // Stored keys, each with the bytes from it up to the next sample of the same run.
     let mut samples: Vec<(Vec<u8>, u64)> = Vec::new();
+    for (key, value) in content.memtable.recent(range.table, span, None) {
+        samples.push((key.to_vec(), (key.len() + value.map_or(0, <[u8]>::len)) as u64));
+    }
     for (run, span) in memory_runs(content, range) {
         let (mut cursor, first) = (run.cursor(span, Direction::Forward), samples.len());
         while cursor.advance() {

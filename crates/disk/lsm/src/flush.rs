@@ -36,6 +36,16 @@ pub(crate) struct Layer {
 pub(crate) type Layers = Arc<[Arc<Layer>]>;
 
 impl Layer {
+    /// A layer whose writes are all in runs, as a flush needs them.
+    pub(crate) fn new(
+        mut memtable: Memtable,
+        clear: Ranges,
+        ingested: BTreeMap<Table, Run>,
+    ) -> Self {
+        memtable.sort_recent();
+        Self { memtable, clear, ingested }
+    }
+
     pub(crate) fn cleared(&self, table: Table) -> &[SpanBuf] {
         self.clear.get(&table).map_or(&[], Vec::as_slice)
     }
@@ -61,6 +71,7 @@ pub(crate) fn write_table(
     // Each list of cleared ranges, with the first of the runs that it applies to.
     let (mut runs, mut clears) = (Vec::new(), Vec::new());
     for layer in layers {
+        assert!(!layer.memtable.has_recent(), "a flush would miss the recent commits");
         clears.extend(layer.clear.get(&table).map(|spans| (runs.len(), spans)));
         runs.extend(layer.memtable.runs(table));
     }

@@ -138,12 +138,15 @@ impl Segment {
             return;
         }
         for (nth, sample) in self.visible_samples() {
-            match sample.get().filter(|it| memtable.may_have(it.hash)).map(|it| &it.key) {
-                Some(Some(key)) if memtable.find(table, key).is_some() => {
+            let Some(sample) = sample.get().filter(|it| memtable.may_have(it.hash)) else {
+                continue;
+            };
+            match &sample.key {
+                Some(key) if memtable.find(table, key, sample.hash).is_some() => {
                     self.file.hide_sample(nth);
                 }
-                Some(None) => self.is_surveyed.store(false, Relaxed),
-                Some(Some(_)) | None => {}
+                Some(_) => {}
+                None => self.is_surveyed.store(false, Relaxed),
             }
         }
     }

@@ -6,7 +6,8 @@
 //! - There is no log. All tables are flushed together, so a crash keeps a prefix of the commits,
 //!   and the caller's log replays the rest. While a change arrives in parts, flushes write their
 //!   files and no manifest.
-//! - There are no sequence numbers. A view is a set of memtable runs and files that never change.
+//! - There are no sequence numbers. A view is a set of commits, memtable runs and files that never
+//!   change.
 //! - There are no range tombstones. The manifest lists *segments*, key ranges of files, and a range
 //!   is cleared by cutting it out of them.
 //! - There is no thread, clock or randomness. Flushes and compactions are jobs that the caller

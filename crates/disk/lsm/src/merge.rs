@@ -1,21 +1,32 @@
 //! Merges sorted runs into the newest entry for each key.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, vec};
 
-use quorate_engine::{Direction, Error};
+use quorate_engine::{Direction, Error, Write};
 
 use crate::{keys::compare, memtable::MemoryCursor, table::cursor::RunCursor};
 
 #[expect(clippy::large_enum_variant, reason = "a box would cost every seek an allocation per run")]
 pub(crate) enum Source<'a> {
+    /// The current one of a memtable's recent writes, and those that follow it in the scan.
+    Recent(Write<'a>, vec::IntoIter<Write<'a>>),
     Memory(MemoryCursor<'a>),
     Files(RunCursor<'a>),
 }
 
-impl Source<'_> {
+impl<'a> Source<'a> {
+    /// Before the first of `writes`, whose keys ascend.
+    pub(crate) fn recent(mut writes: Vec<Write<'a>>, direction: Direction) -> Self {
+        if direction == Direction::Reverse {
+            writes.reverse();
+        }
+        Self::Recent((&[], None), writes.into_iter())
+    }
+
     #[inline]
     fn advance(&mut self) -> Result<bool, Error> {
         match self {
+            Self::Recent(write, rest) => Ok(rest.next().map(|next| *write = next).is_some()),
             Self::Memory(cursor) => Ok(cursor.advance()),
             Self::Files(cursor) => cursor.advance(),
         }
@@ -24,6 +35,7 @@ impl Source<'_> {
     #[inline]
     fn key(&self) -> &[u8] {
         match self {
+            Self::Recent(write, _) => write.0,
             Self::Memory(cursor) => cursor.write.0,
             Self::Files(cursor) => cursor.key(),
         }
@@ -32,6 +44,7 @@ impl Source<'_> {
     #[inline]
     fn value(&self) -> Option<&[u8]> {
         match self {
+            Self::Recent(write, _) => write.1,
             Self::Memory(cursor) => cursor.write.1,
             Self::Files(cursor) => cursor.value(),
         }

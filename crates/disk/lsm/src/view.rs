@@ -108,7 +108,7 @@ impl Content {
     }
 
     fn is_versioned(&self, table: Table) -> bool {
-        self.files.directory.config.versioned.contains(&table)
+        table.is_among(self.files.directory.config.versioned)
     }
 
     pub(crate) fn tree(&self, table: Table) -> Option<&Tree> {
@@ -174,6 +174,10 @@ impl Content {
         let in_filter = stem.filter(|_| self.is_versioned(table));
         for memtable in self.memtables_of(piece) {
             if in_filter.is_none_or(|stem| memtable.may_have(stem.hash)) {
+                if memtable.has_recent() {
+                    let recent = memtable.recent(table, piece.keys, in_filter.map(|it| it.hash));
+                    sources.extend((!recent.is_empty()).then(|| Source::recent(recent, direction)));
+                }
                 let cursors = memtable.runs(table).map(|run| run.cursor(piece.keys, direction));
                 sources.extend(cursors.filter(|cursor| !cursor.is_at_end()).map(Source::Memory));
             }
@@ -214,7 +218,7 @@ impl View for LsmView {
         let in_filter = if content.is_versioned(table) { hash(stem(key)) } else { key_hash };
         let depth = content.depth_of(table, key);
         let mut memtables = content.memtables().take(depth + 1).filter(|it| it.may_have(in_filter));
-        if let Some(write) = memtables.find_map(|memtable| memtable.find(table, key)) {
+        if let Some(write) = memtables.find_map(|memtable| memtable.find(table, key, in_filter)) {
             return Ok(write.value());
         }
         let found = if let Some(layer) = content.layers.get(depth) {
@@ -238,7 +242,7 @@ impl View for LsmView {
             let mut memtables = content.memtables().filter(|it| it.may_have(in_filter));
             if content.depth_of(table, key) < content.layers.len() {
                 *value = self.get(table, key)?;
-            } else if let Some(write) = memtables.find_map(|it| it.find(table, key)) {
+            } else if let Some(write) = memtables.find_map(|it| it.find(table, key, in_filter)) {
                 in_memory.push((write, value));
             } else {
                 in_files.push((key, value));

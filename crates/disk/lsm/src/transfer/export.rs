@@ -95,8 +95,7 @@ impl TableExport {
     /// The view's files, with its memtables written to new ones.
     fn flushed_trees(&self) -> Result<Trees, Error> {
         let Content { memtable, layers, files } = &self.content;
-        let newest =
-            Layer { memtable: memtable.clone(), clear: Ranges::new(), ingested: <_>::default() };
+        let newest = Layer::new(memtable.clone(), Ranges::new(), <_>::default());
         let layers: Vec<_> = [Arc::new(newest)].into_iter().chain(layers.iter().cloned()).collect();
         let (mut trees, directory) = (self.stored_trees(), &files.directory);
         for table in &self.tables {

@@ -130,13 +130,14 @@ impl LsmState {
         replaced: &[(Table, u64)],
     ) -> Result<u64, Error> {
         let (mut view, mut added, mut removed) = (None, 0, 0);
-        for table in batch.tables().filter(|table| *table != OWN_TABLE) {
-            let may_replace = !insert_only.contains(&table);
-            let known = replaced.iter().find(|(other, _)| *other == table);
-            removed += known.map_or(0, |(_, bytes)| *bytes);
-            for (key, value) in batch.writes(table) {
-                added += value.map_or(0, |value| key.len() + value.len());
-                if known.is_none() && (may_replace || value.is_none()) {
+        for table in batch.tables().filter(|table| !table.is(OWN_TABLE)) {
+            let (bytes, removes) = batch.net_bytes(table);
+            added += bytes;
+            let may_replace = !table.is_among(insert_only);
+            if let Some((_, bytes)) = replaced.iter().find(|(other, _)| other.is(table)) {
+                removed += bytes;
+            } else if may_replace || removes {
+                for (key, _) in batch.writes(table).filter(|it| may_replace || it.1.is_none()) {
                     let view = match &mut view {
                         Some(view) => view,
                         none @ None => none.insert(self.lsm.view()?),

@@ -3,9 +3,12 @@
 //! Each table is a stack of immutable sorted runs, and runs of like size are merged as they come
 //! (the logarithmic method of Bentley and Saxe). A copy costs one pointer for each table and needs
 //! no lock. Merges of larger runs move only slots, which carry enough of the key to be ordered
-//! without a look at the data.
+//! without a look at the data. The [newest small commits](recent) lie above the runs.
+
+mod recent;
 
 use std::{
+    borrow::Cow,
     cmp::Ordering,
     iter,
     ops::Deref,
@@ -19,6 +22,7 @@ use std::{
 use bytes::Bytes;
 use quorate_engine::{Batch, Direction, PackedRun, Table, Write};
 
+use self::recent::RecentCommits;
 use crate::{
     codec::narrow,
     keys::{Span, compare, count_leading, hash, shared_prefix, stem},
@@ -37,10 +41,15 @@ const BYTES_PER_FILTER_WORD: usize = 512;
 
 #[derive(Clone)]
 pub(crate) struct Memtable {
+    /// Newer than all runs.
+    recent: RecentCommits,
     /// The newest run of each table, ordered by table.
-    tables: Vec<(Table, Arc<MemoryRun>)>,
+    tables: Arc<Vec<(Table, Arc<MemoryRun>)>>,
     shared: Arc<Shared>,
+    /// The memory of the runs, with those that were [taken](Self::take_writes).
     held_bytes: usize,
+    /// The bytes of the runs' chunks.
+    chunk_bytes: usize,
 }
 
 /// The state shared by all copies of a memtable.
@@ -91,43 +100,40 @@ impl AsRef<[u8]> for Chunk {
 
 /// The newest write to a key.
 pub(crate) struct Found<'a> {
-    run: &'a MemoryRun,
-    slot: &'a Slot,
+    /// `None` for a deletion.
+    value: Option<&'a [u8]>,
+    /// The chunk that holds it; `None` in a recent commit.
+    chunk: Option<&'a Chunk>,
 }
 
 impl Found<'_> {
     /// `None` for a deletion.
     pub(crate) fn value(&self) -> Option<Bytes> {
-        let (value, chunk) = (self.bytes()?, self.chunk());
-        Some(if value.len() >= SHARED_VALUE_BYTES_MIN && may_share(value.len(), chunk.len()) {
-            Bytes::from_owner(chunk.clone()).slice_ref(value)
-        } else {
-            Bytes::copy_from_slice(value)
+        let value = self.value?;
+        let is_shared = |chunk: &&Chunk| {
+            value.len() >= SHARED_VALUE_BYTES_MIN && may_share(value.len(), chunk.len())
+        };
+        Some(match self.chunk.filter(is_shared) {
+            Some(chunk) => Bytes::from_owner(chunk.clone()).slice_ref(value),
+            None => Bytes::copy_from_slice(value),
         })
     }
 
     /// Stores each value beside its write. Neighbours that fill much of a chunk share it.
     pub(crate) fn store_values(found: &mut [(Self, &mut Option<Bytes>)]) {
-        for together in found.chunk_by_mut(|one, next| ptr::eq(one.0.chunk(), next.0.chunk())) {
-            let bytes = together.iter().filter_map(|(it, _)| it.bytes()).map(<[u8]>::len).sum();
-            let chunk = together.first().map(|(first, _)| first.chunk());
+        let address = |found: &Self| found.chunk.map(ptr::from_ref);
+        for together in found.chunk_by_mut(|one, next| address(&one.0) == address(&next.0)) {
+            let bytes = together.iter().filter_map(|(it, _)| it.value).map(<[u8]>::len).sum();
+            let chunk = together.first().and_then(|(first, _)| first.chunk);
             let chunk = chunk.filter(|it| together.len() > 1 && may_share(bytes, it.len()));
             let chunk = chunk.cloned().map(Bytes::from_owner);
             for (write, value) in together {
                 **value = match &chunk {
-                    Some(chunk) => write.bytes().map(|it| chunk.slice_ref(it)),
+                    Some(chunk) => write.value.map(|it| chunk.slice_ref(it)),
                     None => write.value(),
                 };
             }
         }
-    }
-
-    fn bytes(&self) -> Option<&[u8]> {
-        self.run.write(self.slot).1
-    }
-
-    fn chunk(&self) -> &Chunk {
-        self.run.chunk(self.slot)
     }
 }
 
@@ -146,6 +152,19 @@ struct Slot {
 const DELETION: u32 = u32::MAX;
 
 impl Slot {
+    /// The slot of a write at `offset` in a run's first chunk.
+    #[inline]
+    fn new(write: Write<'_>, offset: u32, prefix_bytes: usize) -> Self {
+        let (key, value) = write;
+        Self {
+            head: head(key.split_at(prefix_bytes).1),
+            chunk: 0,
+            offset,
+            key_bytes: narrow(key.len()),
+            value_bytes: value.map_or(DELETION, |value| narrow(value.len())),
+        }
+    }
+
     /// The bytes of its key and value.
     fn bytes(&self) -> usize {
         let value_bytes = if self.value_bytes == DELETION { 0 } else { self.value_bytes };
@@ -174,6 +193,15 @@ impl Shared {
         let word = self.filter.get(place(hash, self.filter.len())).expect("a filter has a word");
         (word, 1 << (hash & 63) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63))
     }
+
+    /// Adds `key` to the filter, and returns its hash.
+    #[inline]
+    fn note(&self, key: &[u8], is_versioned: bool) -> u64 {
+        let hash = filter_hash(key, is_versioned);
+        let (word, bits) = self.probe(hash);
+        word.store(word.load(Relaxed) | bits, Relaxed);
+        hash
+    }
 }
 
 impl Memtable {
@@ -182,21 +210,25 @@ impl Memtable {
         let words = (bytes / BYTES_PER_FILTER_WORD).clamp(1, 1 << 20);
         let filter = iter::repeat_with(AtomicU64::default).take(words).collect();
         let shared = Arc::new(Shared { filter, held_bytes: AtomicUsize::new(0) });
-        Self { tables: Vec::new(), shared, held_bytes: 0 }
+        let (recent, tables) = Default::default();
+        Self { recent, tables, shared, held_bytes: 0, chunk_bytes: 0 }
     }
 
-    /// Moves the writes out. The filter and the count of memory continue until the next flush.
+    /// Moves the writes out, all in runs. The filter and the count of memory continue until the
+    /// next flush.
     pub(crate) fn take_writes(&mut self) -> Self {
-        let (tables, shared) = (std::mem::take(&mut self.tables), Arc::clone(&self.shared));
-        Self { tables, shared, held_bytes: self.held_bytes }
+        self.sort_recent();
+        let taken = self.clone();
+        (self.tables, self.chunk_bytes) = (Arc::default(), 0);
+        taken
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.tables.is_empty()
+        self.tables.is_empty() && self.recent.is_empty()
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.held_bytes
+        self.held_bytes + self.recent.held_bytes()
     }
 
     /// Lives for as long as any copy does.
@@ -204,41 +236,74 @@ impl Memtable {
         Arc::downgrade(&self.shared)
     }
 
+    /// The tables that it writes to; some may come twice.
     pub(crate) fn tables(&self) -> impl Iterator<Item = Table> {
-        self.tables.iter().map(|(table, _)| *table)
+        self.tables.iter().map(|(table, _)| *table).chain(self.recent.tables())
+    }
+
+    /// Whether some writes are in no run.
+    pub(crate) fn has_recent(&self) -> bool {
+        !self.recent.is_empty()
+    }
+
+    /// The writes to `table` in `span` that are newer than all runs, in key order. `hash` is the
+    /// [`filter_hash`] of all keys in `span`, if they have one.
+    pub(crate) fn recent(&self, table: Table, span: Span<'_>, hash: Option<u64>) -> Vec<Write<'_>> {
+        self.recent.sorted(table, span, hash)
     }
 
     /// The runs of `table`, newest first.
     pub(crate) fn runs(&self, table: Table) -> impl Iterator<Item = &MemoryRun> {
-        let newest = self.tables.iter().find(|(other, _)| *other == table);
+        let newest = self.tables.iter().find(|(other, _)| other.is(table));
         iter::successors(newest.map(|(_, run)| &**run), |run| run.older.as_deref())
     }
 
     /// Bytes of keys and values, with some that were written over.
     pub(crate) fn data_bytes(&self) -> usize {
-        self.tables().flat_map(|table| self.runs(table)).map(|run| run.chunk_bytes).sum()
+        self.chunk_bytes + self.recent.data_bytes
     }
 
     /// Takes all writes of `batch`.
     pub(crate) fn apply(&mut self, batch: &mut Batch, versioned: &[Table]) {
-        batch.drain(|table, packed| {
-            let is_versioned = versioned.contains(&table);
-            for (_, (key, _)) in packed.writes() {
-                let (word, bits) = self.shared.probe(filter_hash(key, is_versioned));
-                word.store(word.load(Relaxed) | bits, Relaxed);
+        if batch.is_empty() {
+            return;
+        }
+        let note = |table: Table, key: &[u8]| self.shared.note(key, table.is_among(versioned));
+        if self.recent.try_push(batch, note) {
+            if self.recent.is_full() {
+                self.sort_recent();
             }
-            self.push(table, MemoryRun::of(packed));
-        });
-        self.shared.held_bytes.store(self.held_bytes, Relaxed);
+        } else {
+            self.sort_recent();
+            batch.drain(|table, packed| {
+                let is_versioned = table.is_among(versioned);
+                let run = MemoryRun::of(packed, |key| _ = self.shared.note(key, is_versioned));
+                self.push(table, run);
+            });
+        }
+        self.shared.held_bytes.store(self.held_bytes(), Relaxed);
+    }
+
+    /// Moves the recent commits into runs. Other copies are unchanged.
+    pub(crate) fn sort_recent(&mut self) {
+        if self.recent.is_empty() {
+            return;
+        }
+        let recent = std::mem::take(&mut self.recent);
+        for (table, writes) in recent.by_table() {
+            self.push(table, MemoryRun::copy_of(&writes));
+        }
     }
 
     fn push(&mut self, table: Table, mut run: MemoryRun) {
-        let position = self.tables.binary_search_by_key(&table, |(table, _)| *table);
-        let (Ok(at) | Err(at)) = position;
-        let mut older = position.is_ok().then(|| self.tables.remove(at).1);
+        let tables = Arc::make_mut(&mut self.tables);
+        let position = tables.iter().position(|(other, _)| other.is(table));
+        let at = position.unwrap_or_else(|| tables.partition_point(|(other, _)| *other < table));
+        let mut older = position.map(|at| tables.remove(at).1);
         // Sizes fall by at least a third from run to run, which bounds their number.
         while let Some(next) = older.take_if(|next| 2 * next.slots.len() <= 3 * run.slots.len()) {
             self.held_bytes -= next.held_bytes();
+            self.chunk_bytes -= next.chunk_bytes;
             if !run.replaces(&next) {
                 if run.chunk_bytes + next.chunk_bytes > REPACK_BYTES {
                     run.repack_if_small();
@@ -249,8 +314,9 @@ impl Memtable {
         }
         run.repack_if_small();
         self.held_bytes += run.held_bytes();
+        self.chunk_bytes += run.chunk_bytes;
         run.older = older;
-        self.tables.insert(at, (table, Arc::new(run)));
+        tables.insert(at, (table, Arc::new(run)));
     }
 
     /// False only if no key has this [`filter_hash`].
@@ -260,26 +326,30 @@ impl Memtable {
         word.load(Relaxed) & bits == bits
     }
 
-    /// The newest write to `key`.
-    pub(crate) fn find(&self, table: Table, key: &[u8]) -> Option<Found<'_>> {
+    /// The newest write to `key`, whose [`filter_hash`] is `hash`.
+    pub(crate) fn find(&self, table: Table, key: &[u8], hash: u64) -> Option<Found<'_>> {
+        if let Some((_, value)) = self.recent.find(table, key, hash) {
+            return Some(Found { value, chunk: None });
+        }
         self.runs(table).find_map(|run| {
             let slot = run.slots.get(run.count_below(key))?;
-            (run.key(slot) == key).then_some(Found { run, slot })
+            let (stored, value) = run.write(slot);
+            (stored == key).then(|| Found { value, chunk: Some(run.chunk(slot)) })
         })
     }
 }
 
 impl MemoryRun {
-    /// A run with the writes of `packed`. A large buffer is moved, and any other is copied.
-    fn of(mut packed: PackedRun<'_>) -> Self {
+    /// A run with the writes of `packed`, whose keys are passed to `note`. A large buffer is moved,
+    /// and any other is copied.
+    fn of(mut packed: PackedRun<'_>, note: impl Fn(&[u8])) -> Self {
         let ends = packed.writes().next().zip(packed.writes().next_back());
         let prefix_bytes = ends.map_or(0, |((_, first), (_, last))| shared_prefix(first.0, last.0));
-        let slot = |(offset, (key, value)): (u32, Write<'_>)| Slot {
-            head: head(key.split_at(prefix_bytes).1),
-            chunk: 0,
-            offset,
-            key_bytes: narrow(key.len()),
-            value_bytes: value.map_or(DELETION, |value| narrow(value.len())),
+        let mut live_bytes = 0;
+        let slot = |(offset, write): (u32, Write<'_>)| {
+            note(write.0);
+            live_bytes += write.0.len() + write.1.map_or(0, <[u8]>::len);
+            Slot::new(write, offset, prefix_bytes)
         };
         let slots = packed.writes().map(slot).collect();
         let chunk_bytes = packed.buffer().len();
@@ -290,11 +360,28 @@ impl MemoryRun {
             None => Chunk::Copied(packed.buffer().into()),
         };
         let mut run = Self { slots, chunks: vec![chunk], chunk_bytes, prefix_bytes, older: None };
-        let live_bytes = run.live_bytes();
         if live_bytes < chunk_bytes / 2 {
             run.repack(live_bytes);
         }
         run
+    }
+
+    /// A run with `writes`, whose keys ascend strictly.
+    fn copy_of(writes: &[Write<'_>]) -> Self {
+        let ends = writes.first().zip(writes.last());
+        let prefix_bytes = ends.map_or(0, |(first, last)| shared_prefix(first.0, last.0));
+        let bytes = |(key, value): &Write<'_>| key.len() + value.map_or(0, <[u8]>::len);
+        let chunk_bytes = writes.iter().map(bytes).sum();
+        let mut chunk = Vec::with_capacity(chunk_bytes);
+        let copy = |write: &Write<'_>| {
+            let slot = Slot::new(*write, narrow(chunk.len()), prefix_bytes);
+            chunk.extend_from_slice(write.0);
+            chunk.extend_from_slice(write.1.unwrap_or_default());
+            slot
+        };
+        let slots = writes.iter().map(copy).collect();
+        let chunks = vec![Chunk::Moved(Arc::new(chunk))];
+        Self { slots, chunks, chunk_bytes, prefix_bytes, older: None }
     }
 
     /// Whether both write the same single key, as each commit does with its applied index.
@@ -334,31 +421,52 @@ impl MemoryRun {
 
     /// Adds the writes of the next older run.
     fn merge(&mut self, older: &Self) {
+        // The older chunks come first, so that their slots usually stay as they are.
         let prefix = shared_prefix(self.prefix(), older.prefix());
-        let (rebase_new, rebase_old) =
-            (self.rebase(prefix, 0), older.rebase(prefix, self.chunks.len()));
-        let mut slots = Vec::with_capacity(self.slots.len() + older.slots.len());
-        let (mut at_new, mut at_old) = (0, 0);
-        while let (Some(new), Some(old)) = (self.slots.get(at_new), older.slots.get(at_old)) {
-            let (moved_new, moved_old) = (rebase_new(new), rebase_old(old));
-            let mut takes_new = moved_new.head < moved_old.head;
-            if moved_new.head == moved_old.head {
-                let order = compare(self.key(new), older.key(old));
-                takes_new = order.is_le();
-                at_old += usize::from(order.is_eq());
-            }
-            slots.push(std::hint::select_unpredictable(takes_new, moved_new, moved_old));
-            at_new += usize::from(takes_new);
-            at_old += usize::from(!takes_new);
+        let rebase = self.rebase(prefix, older.chunks.len());
+        let mut new = std::mem::take(&mut self.slots);
+        for slot in &mut new {
+            *slot = rebase(slot);
         }
-        slots.extend(self.slots.split_at(at_new).1.iter().map(rebase_new));
-        slots.extend(older.slots.split_at(at_old).1.iter().map(rebase_old));
-        (self.slots, self.prefix_bytes) = (slots, prefix);
-        self.chunks.extend_from_slice(&older.chunks);
+        let old: Cow<'_, [Slot]> = if prefix == older.prefix_bytes {
+            Cow::Borrowed(&older.slots)
+        } else {
+            older.slots.iter().map(older.rebase(prefix, 0)).collect()
+        };
+        let mut chunks = Vec::with_capacity(older.chunks.len() + self.chunks.len());
+        chunks.extend_from_slice(&older.chunks);
+        chunks.append(&mut self.chunks);
+        (self.chunks, self.prefix_bytes) = (chunks, prefix);
+        self.slots = self.interleave(&old, &new);
         self.chunk_bytes += older.chunk_bytes;
         if self.chunks.len() > 2 * self.slots.len() {
             self.drop_unused_chunks();
         }
+    }
+
+    /// Orders two ascending lists of slots for this run. Of equal keys, the new one stays.
+    fn interleave(&self, old: &[Slot], new: &[Slot]) -> Vec<Slot> {
+        let order = |new: &Slot, old: &Slot| compare(self.key(new), self.key(old));
+        // As in a history, where all new keys follow the old ones.
+        if new.first().zip(old.last()).is_some_and(|(new, old)| order(new, old).is_gt()) {
+            return [old, new].concat();
+        }
+        let mut slots = Vec::with_capacity(old.len() + new.len());
+        let (mut at_new, mut at_old) = (0, 0);
+        while let (Some(new), Some(old)) = (new.get(at_new), old.get(at_old)) {
+            let mut takes_new = new.head < old.head;
+            if new.head == old.head {
+                let order = order(new, old);
+                takes_new = order.is_le();
+                at_old += usize::from(order.is_eq());
+            }
+            slots.push(*std::hint::select_unpredictable(takes_new, new, old));
+            at_new += usize::from(takes_new);
+            at_old += usize::from(!takes_new);
+        }
+        slots.extend_from_slice(new.split_at(at_new).1);
+        slots.extend_from_slice(old.split_at(at_old).1);
+        slots
     }
 
     #[inline]
@@ -479,6 +587,38 @@ mod tests {
 
     const T: Table = Table("t");
 
+    fn value_in(memtable: &Memtable, key: &[u8]) -> Option<Bytes> {
+        memtable.find(T, key, filter_hash(key, false))?.value()
+    }
+
+    #[test]
+    fn every_copy_keeps_its_values_among_small_and_large_commits() {
+        let mut memtable = Memtable::new(1 << 20);
+        let (mut model, mut copies) = ([None; 23], Vec::new());
+        for commit in 0..200_u8 {
+            let mut batch = Batch::new();
+            for write in 0..if commit % 37 == 36 { 20 } else { 1 + commit % 3 } {
+                let key = (commit % 23 * 7 + write) % 23;
+                let value = (commit % 5 > 0).then_some(commit);
+                match value {
+                    Some(value) => batch.put(T, [key], [value]),
+                    None => batch.delete(T, [key]),
+                }
+                model[usize::from(key)] = value;
+            }
+            memtable.apply(&mut batch, &[]);
+            copies.push((memtable.clone(), model));
+        }
+        for (mut copy, model) in copies {
+            for _ in 0..2 {
+                let values = (0..23).map(|key| Some(value_in(&copy, &[key])?[0]));
+                assert_eq!(values.collect::<Vec<_>>(), model);
+                copy.sort_recent();
+            }
+            assert_eq!(copy.data_bytes(), copy.runs(T).map(|run| run.chunk_bytes).sum());
+        }
+    }
+
     #[test]
     fn a_hot_key_beside_a_large_value_takes_no_more_memory() {
         let mut memtable = Memtable::new(1 << 20);
@@ -493,7 +633,7 @@ mod tests {
             put("warm", &number.to_be_bytes());
         }
         assert!(memtable.held_bytes() < 51_000, "{}", memtable.held_bytes());
-        let found = |key: &[u8]| memtable.find(T, key).unwrap().value().unwrap().to_vec();
+        let found = |key: &[u8]| value_in(&memtable, key).unwrap().to_vec();
         assert_eq!(found(b"large"), vec![1; 50_000]);
         assert_eq!(found(b"hot"), 4_999_u32.to_be_bytes()[..]);
     }
@@ -504,6 +644,6 @@ mod tests {
         batch.put(T, "large", vec![1; 100_000]);
         let address = batch.writes(T).next().unwrap().1.unwrap().as_ptr();
         memtable.apply(&mut batch, &[]);
-        assert_eq!(memtable.find(T, b"large").unwrap().value().unwrap().as_ptr(), address);
+        assert_eq!(value_in(&memtable, b"large").unwrap().as_ptr(), address);
     }
 }
