@@ -3,7 +3,6 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorate_etcd_api::{feed::Feed, metrics::Metrics, watches::Watches};
 use quorate_etcd_kv::{
@@ -29,8 +28,8 @@ use crate::leader_tasks::LeaderTasks;
 use crate::metrics::MetricsObserver;
 use crate::readiness;
 use crate::shared::{
-    AuthIndex, Calls, CompactionHashes, Connections, Defragments, HealthChecks, Published,
-    Readiness, Shared, SharedKeyCount, Sizes,
+    AuthIndex, Calls, CompactionHashes, Connections, Defragments, HealthChecks, NewestReader,
+    Published, Readiness, Shared, SharedKeyCount, Sizes,
 };
 
 /// A server whose sides wait to be driven.
@@ -313,7 +312,7 @@ fn published(config: &ServerConfig, store: &Store) -> Result<Published, ServerSt
     let level = store.feature_level().into();
     let reader = store.reader();
     let quota_bytes = config.quota_in_force(reader.storage_settings()).into();
-    Ok(Published { reader: ArcSwap::from_pointee(reader), sizes, level, quota_bytes })
+    Ok(Published { reader: NewestReader::new(reader), sizes, level, quota_bytes })
 }
 
 fn share(
@@ -324,7 +323,7 @@ fn share(
     state: Arc<Published>,
     account: Option<Arc<dyn Account>>,
 ) -> Result<Shared, ServerStartError> {
-    let reader = state.reader.load_full();
+    let reader = state.reader.load();
     let leases = reader.leases().map_err(ServerStartError::ReadLeases)?;
     crate::metrics::count_leases(&metrics, leases.len());
     let checkpoint_seconds = config.lease_checkpoint_interval.as_secs();

@@ -117,7 +117,7 @@ impl Internals<'_> {
 
     /// The newest applied state, whether or not clients see it.
     pub fn applied(&self) -> Arc<Reader> {
-        self.0.0.state.reader.load_full()
+        self.0.0.state.reader.load()
     }
 
     /// Whether the member leads.

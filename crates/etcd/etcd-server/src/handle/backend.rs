@@ -62,9 +62,10 @@ impl Backend for Handle {
     fn reader(&self) -> Reader {
         self.0.host.turns.interleave();
         // In this order, since certificates are required before an uncertified state is stored.
-        let (applied, certified) = (self.0.state.reader.load(), self.0.certified.reader.load());
-        let reader = Reader::clone(certified.as_ref().unwrap_or(&applied));
-        drop((applied, certified));
+        let mut reader = self.0.state.reader.copy();
+        if let Some(certified) = &*self.0.certified.reader.load() {
+            reader = Reader::clone(certified);
+        }
         self.0.host.turns.interleave();
         reader
     }

@@ -106,7 +106,7 @@ pub(crate) fn hash(
     revision: i64,
     done: impl FnOnce(Answer) + Send + 'static,
 ) {
-    let reader = shared.state.reader.load_full();
+    let reader = shared.state.reader.load();
     if revision <= reader.compact_revision() {
         shared.hashes.request();
     }

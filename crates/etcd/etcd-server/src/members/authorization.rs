@@ -37,7 +37,7 @@ impl ForwardedChange {
     /// Checks the requester and makes the change. Leadership has just been confirmed, so the state
     /// holds every change of permissions that was acknowledged before the call.
     pub(crate) fn perform(self, shared: &Arc<Shared>, done: impl FnOnce(Answer) + Send + 'static) {
-        let reader = shared.state.reader.load_full();
+        let reader = shared.state.reader.load();
         match &self.requester {
             Requester::Client(_) if shared.makes(Bug::ForwardedCallerTrusted) => {
                 self.make(shared, done);

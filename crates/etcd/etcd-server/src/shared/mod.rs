@@ -17,6 +17,7 @@ pub(crate) mod hashes;
 mod health_checks;
 pub(crate) mod key_count;
 mod maintenance;
+mod newest_reader;
 mod proposal_trace;
 mod readiness_gate;
 pub(crate) mod standby_seen;
@@ -30,6 +31,7 @@ pub(crate) use hashes::CompactionHashes;
 pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requirement};
 pub(crate) use key_count::SharedKeyCount;
 pub(crate) use maintenance::{Defragments, SpaceAlarm};
+pub(crate) use newest_reader::NewestReader;
 pub(crate) use readiness_gate::Readiness;
 
 use std::{
@@ -41,7 +43,6 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use quorate_engine::{FileImport, Table};
@@ -245,7 +246,7 @@ impl Shared {
     pub(crate) fn publish_chain(&self, chain: &mut dyn HashChain) {
         // Results are held back before the accountant hears of the entry that asks for that.
         if chain.certifies() {
-            self.certified.require(self.state.reader.load_full());
+            self.certified.require(self.state.reader.load());
         }
         chain.publish();
     }
@@ -269,7 +270,7 @@ fn refuse(waiter: Waiter<Answered>) {
 /// The newest state that is visible to reads.
 #[derive(Debug)]
 pub(crate) struct Published {
-    pub(crate) reader: ArcSwap<Reader>,
+    pub(crate) reader: NewestReader,
     pub(crate) sizes: Sizes,
     /// The feature level, without a read.
     pub(crate) level: AtomicU8,
@@ -302,7 +303,7 @@ impl Sizes {
 
 impl AppliedState for Published {
     fn reader(&self) -> Arc<Reader> {
-        self.reader.load_full()
+        self.reader.load()
     }
 
     fn live_bytes(&self) -> u64 {
@@ -317,7 +318,7 @@ impl AppliedState for Published {
 impl StateSource for Published {
     fn newest(&self) -> NewestState {
         let held_bytes = self.sizes.live.load(Relaxed);
-        let reader = self.reader.load_full();
+        let reader = self.reader.load();
         // Either reading of the size may belong to the previous run.
         let held_bytes = held_bytes.max(self.sizes.live.load(Relaxed));
         let applied = reader.applied();
