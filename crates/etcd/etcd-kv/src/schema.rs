@@ -457,7 +457,7 @@ pub(crate) fn index_prefix(key: &[u8]) -> Vec<u8> {
 
 /// Appends [`index_prefix`] to `out`.
 pub(crate) fn push_index_prefix(key: &[u8], out: &mut Vec<u8>) {
-    if key.contains(&0) {
+    if has_zero(key) {
         for piece in key.split_inclusive(|byte| *byte == 0) {
             out.extend_from_slice(piece);
             if piece.ends_with(&[0]) {
@@ -468,6 +468,15 @@ pub(crate) fn push_index_prefix(key: &[u8], out: &mut Vec<u8>) {
         out.extend_from_slice(key);
     }
     out.extend_from_slice(&[0, 0]);
+}
+
+/// As `contains`, by whole vectors: for the usual key, that search costs more to set up than to run.
+#[inline]
+fn has_zero(key: &[u8]) -> bool {
+    let Some(last) = key.last_chunk::<16>() else { return key.contains(&0) };
+    let is_in =
+        |chunk: &[u8; 16]| chunk.iter().fold(0, |found, byte| found | u8::from(*byte == 0)) != 0;
+    is_in(last) || key.as_chunks::<16>().0.iter().any(is_in)
 }
 
 /// The `idx` key of the version of `prefix` written at `main`; also the seek position for the
@@ -556,6 +565,18 @@ mod tests {
             assert!(behind(prefix.to_vec()) > *entry);
         }
         assert!(behind(index_prefix(b"a")) < index_prefix(b"a\0"));
+    }
+
+    #[test]
+    fn zero_is_escaped_at_any_place_of_any_key() {
+        for length in 0..50 {
+            assert!(!has_zero(&vec![1; length]));
+            for place in 0..length {
+                let mut key = vec![1; length];
+                key[place] = 0;
+                assert_eq!(index_prefix(&key).len(), length + 3);
+            }
+        }
     }
 
     #[test]

@@ -16,16 +16,17 @@ pub(crate) fn varint(input: &mut &[u8]) -> Option<u64> {
     let (number, rest) = match **input {
         [low @ ..0x80, ref rest @ ..] => (low.into(), rest),
         [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
-        _ => return long_varint(input),
+        _ => long_varint(input)?,
     };
     *input = rest;
     Some(number)
 }
 
-/// Apart, so that the short cases are inlined.
+/// Apart, so that the short cases are inlined. It returns the rest, so that the caller's input can
+/// stay in registers.
 #[inline(never)]
-fn long_varint(input: &mut &[u8]) -> Option<u64> {
-    decode_varint(input).ok()
+fn long_varint(mut input: &[u8]) -> Option<(u64, &[u8])> {
+    Some((decode_varint(&mut input).ok()?, input))
 }
 
 /// Takes a length, and that many bytes.
@@ -48,8 +49,42 @@ pub(crate) fn only_field(mut input: &[u8], key: u8) -> Option<&[u8]> {
     field(&mut input, key).filter(|_| input.is_empty())
 }
 
+/// The byte of a varint with the bits from `shift` on, if more bytes follow.
 #[inline]
-pub(crate) fn push_varint(mut number: u64, out: &mut Vec<u8>) {
+fn continued(number: u64, shift: u32) -> u8 {
+    last(number, shift) | 0x80
+}
+
+#[inline]
+fn last(number: u64, shift: u32) -> u8 {
+    (number >> shift).to_le_bytes()[0]
+}
+
+#[inline]
+pub(crate) fn push_varint(number: u64, out: &mut Vec<u8>) {
+    match number {
+        ..0x80 => out.push(last(number, 0)),
+        0x80..0x4000 => out.extend_from_slice(&[continued(number, 0), last(number, 7)]),
+        0x4000.. => push_long_varint(None, number, out),
+    }
+}
+
+/// Appends a byte and a varint. A short one takes one check of the capacity.
+#[inline]
+fn push_keyed(key: u8, number: u64, out: &mut Vec<u8>) {
+    match number {
+        ..0x80 => out.extend_from_slice(&[key, last(number, 0)]),
+        0x80..0x4000 => out.extend_from_slice(&[key, continued(number, 0), last(number, 7)]),
+        0x4000.. => push_long_varint(Some(key), number, out),
+    }
+}
+
+/// Apart, so that the short cases are inlined.
+#[inline(never)]
+fn push_long_varint(key: Option<u8>, mut number: u64, out: &mut Vec<u8>) {
+    if let Some(key) = key {
+        out.push(key);
+    }
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
         number >>= 7;
@@ -60,16 +95,14 @@ pub(crate) fn push_varint(mut number: u64, out: &mut Vec<u8>) {
 /// Begins a field of `length` bytes, whose number is below 16.
 #[inline]
 pub(crate) fn push_length(number: u8, length: usize, out: &mut Vec<u8>) {
-    out.push(key(number, WireType::LengthDelimited));
-    push_varint(length as u64, out);
+    push_keyed(key(number, WireType::LengthDelimited), length as u64, out);
 }
 
 /// Appends an integer field whose number is below 16, unless it is 0.
 #[inline]
 pub(crate) fn push_integer(number: u8, value: i64, out: &mut Vec<u8>) {
     if value != 0 {
-        out.push(key(number, WireType::Varint));
-        push_varint(value.cast_unsigned(), out);
+        push_keyed(key(number, WireType::Varint), value.cast_unsigned(), out);
     }
 }
 
@@ -85,6 +118,9 @@ mod tests {
             prost::encoding::encode_varint(number, &mut theirs);
             assert_eq!(ours, theirs);
             assert_eq!(varint(&mut &ours[..]), Some(number));
+            let mut keyed = Vec::new();
+            push_keyed(9, number, &mut keyed);
+            assert_eq!(keyed, [&[9], &theirs[..]].concat());
         }
         for bytes in (0..=u16::MAX).map(u16::to_le_bytes) {
             let (mut ours, mut theirs) = (&bytes[..], &bytes[..]);

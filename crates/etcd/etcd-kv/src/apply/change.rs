@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use prost::Message;
 use quorate_engine::Staged;
 use quorate_etcd_proto::{
     etcdserverpb as pb,
@@ -369,14 +368,8 @@ impl<'r> Change<'r> {
         let (create_revision, version) =
             old.map_or((rev.main, 1), |old| (old.create_revision, old.version + 1));
         let kv = KeyValue { key, create_revision, mod_revision: rev.main, version, value, lease };
-        let meta = KeyMeta {
-            rev,
-            create_revision,
-            version,
-            lease,
-            tombstone: false,
-            pair_bytes: kv.encoded_len(),
-        };
+        let meta =
+            KeyMeta { rev, create_revision, version, lease, tombstone: false, pair_bytes: 0 };
         let replaced_value = self.write(&kv, meta, old);
         if rev.sub == 0 {
             self.made.replaced_value =
@@ -403,10 +396,13 @@ impl<'r> Change<'r> {
     }
 
     /// Writes a change that replaces the live version `old`. Returns the value of that, if it was
-    /// cached.
-    fn write(&mut self, pair: &KeyValue, meta: KeyMeta, old: Option<KeyMeta>) -> Option<Bytes> {
+    /// cached. A put's size is filled in here.
+    fn write(&mut self, pair: &KeyValue, mut meta: KeyMeta, old: Option<KeyMeta>) -> Option<Bytes> {
         let Known { scratch, coming_bytes, caches, author, .. } = self.known;
         let parts = schema::pair_parts(pair, scratch);
+        if !meta.tombstone {
+            meta.pair_bytes = parts.iter().map(|part| part.len()).sum();
+        }
         *coming_bytes = coming_bytes.saturating_sub(meta.pair_bytes);
         self.staged.put_parts(REV, &meta.rev_key(), &parts, *coming_bytes);
         scratch.clear();

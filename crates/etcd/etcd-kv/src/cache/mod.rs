@@ -185,11 +185,17 @@ fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
 /// The hash is not randomized: keys that collide only evict each other.
 fn hash(key: &[u8]) -> u64 {
     #[expect(clippy::cast_possible_truncation, reason = "both halves are used")]
-    fn mix(word: u64) -> u64 {
-        let product = u128::from(word ^ 0x2d35_8dcc_aa6c_78a5) * 0x9e37_79b9_7f4a_7c15;
+    fn mix(state: u64, words: u128) -> u64 {
+        let low = state ^ words as u64 ^ 0x2d35_8dcc_aa6c_78a5;
+        let product = u128::from(low) * u128::from((words >> 64) as u64 ^ 0x9e37_79b9_7f4a_7c15);
         (product >> 64) as u64 ^ product as u64
     }
-    let (words, rest) = key.as_chunks::<8>();
-    let tail = rest.iter().fold(key.len() as u64, |tail, &byte| tail << 8 | u64::from(byte));
-    mix(words.iter().fold(mix(tail), |state, word| mix(state ^ u64::from_le_bytes(*word))))
+    // The last 16 bytes may overlap those before them.
+    let (front, last) = match key.last_chunk::<16>() {
+        Some(last) => (key.split_at(key.len() - 1).0, u128::from_le_bytes(*last)),
+        None => (&[][..], key.iter().fold(0, |words, &byte| words << 8 | u128::from(byte))),
+    };
+    let chunks = front.as_chunks::<16>().0.iter();
+    let state = chunks.fold(0, |state, chunk| mix(state, u128::from_le_bytes(*chunk)));
+    mix(mix(state, last), key.len() as u128)
 }

@@ -42,7 +42,8 @@ pub(super) struct Responses<'a, H: ?Sized> {
     /// pair. So the watchers of a stream share them even if the table of encodings can't.
     built: (i64, Vec<[Option<Built>; 2]>),
     limits: WatchLimits,
-    open: BTreeMap<i64, Batch>,
+    /// Boxed, so that a node of the map is a small allocation.
+    open: BTreeMap<i64, Box<Batch>>,
     done: Vec<WatchMessage>,
     /// Approximate size of all events added.
     pub(super) bytes: usize,
@@ -92,7 +93,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         let (built_revision, built) = &mut self.built;
         if std::mem::replace(built_revision, revision.revision) != revision.revision {
             built.clear();
-            built.resize(revision.events.len(), [None, None]);
+            built.resize_with(revision.events.len(), Default::default);
         }
         let mut build_once = |at, event| -> Result<Built, ReadError> {
             let form = EventId::new(self.history, revision, at, watcher.prev_kv);
@@ -143,7 +144,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
     pub(super) fn close_all(&mut self, watchers: &BTreeMap<i64, Watcher>) {
         while let Some((id, batch)) = self.open.pop_first() {
             let fragment = watchers.get(&id).is_some_and(|watcher| watcher.fragment);
-            self.finish(id, batch, fragment);
+            self.finish(id, *batch, fragment);
         }
     }
 
@@ -155,7 +156,7 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
 
     fn close(&mut self, id: i64, fragment: bool) {
         if let Some(batch) = self.open.remove(&id) {
-            self.finish(id, batch, fragment);
+            self.finish(id, *batch, fragment);
         }
     }
 
