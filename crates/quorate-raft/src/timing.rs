@@ -12,6 +12,15 @@ use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::{Mono, Mutant, Notice, Verdict};
 
+/// The earlier of two deadlines. It compiles to a comparison, which `flatten().min()` does not.
+#[inline]
+fn earlier(one: Option<Mono>, other: Option<Mono>) -> Option<Mono> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        (one, other) => one.or(other),
+    }
+}
+
 impl Core {
     /// The time at which [`Event::Wake`](crate::Event::Wake) is due; `None` while only other events
     /// can change anything.
@@ -27,17 +36,15 @@ impl Core {
                 let peers =
                     (!lead.peers.is_empty()).then_some(lead.heartbeat_due.min(lead.quorum_due));
                 let transfer = lead.transfer.map(|transfer| transfer.due);
-                [peers, transfer, self.stall_due(), self.held_due(), self.extra_beat_due()]
-                    .into_iter()
-                    .flatten()
-                    .min()
+                let others = earlier(self.stall_due(), self.held_due());
+                earlier(earlier(peers, transfer), earlier(others, self.extra_beat_due()))
             }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
                 let waits = self.leader.is_some() || self.must_look_for_leader();
                 (self.may_campaign() || waits).then_some(self.election_due())
             }
         };
-        [role, reads].into_iter().flatten().min()
+        earlier(role, reads)
     }
 
     pub(crate) fn on_wake(&mut self, ctx: &mut StepContext<'_>) -> Verdict {

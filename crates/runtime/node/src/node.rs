@@ -60,6 +60,7 @@ struct Call<'a> {
 
 impl NodeShared {
     /// Runs `act` on a group, within its share of the limits.
+    #[inline]
     fn visit(
         &mut self,
         group: &mut Group,
@@ -233,6 +234,7 @@ impl Node {
         self.route(event, &mut call);
     }
 
+    #[inline]
     fn route(&mut self, event: NodeEvent, call: &mut Call<'_>) {
         if let Some(group) = event.group() {
             self.step_group(group, event, call);
@@ -290,14 +292,14 @@ impl Node {
             }
             self.scheduler.visited(id, &mut group.schedule, deadline, waits_for_log);
             // The recording of a broken core must outlast the round.
-            if call.out.broken.is_none() {
+            if call.out.broken.is_none() && (group.is_quiet || group.core.view().is_quiet) {
                 self.update_hibernation(id, now);
             }
         }
         self.scheduler.recycle(ready);
     }
 
-    /// Tracks whether the group is quiet, and hibernates it if it is also idle.
+    /// Tracks whether a group that is or was quiet still is, and hibernates it if it is idle.
     fn update_hibernation(&mut self, id: GroupId, now: Mono) {
         let Some(slot) = self.groups.get_mut(id) else { return };
         let GroupSlot::Active(group) = slot else { return };
@@ -321,6 +323,7 @@ impl Node {
     }
 
     /// Tracks the liveness of nodes, on which quiet groups rely instead of heartbeats.
+    #[inline]
     fn watch_nodes(&mut self, event: &NodeEvent, call: &mut Call<'_>) {
         let NodeConfig { raft, node_of, wakes_per_heartbeat, .. } = &self.shared.config;
         if let NodeEvent::Peer { from, .. } = event {
@@ -372,12 +375,21 @@ impl Node {
 
     /// When [`NodeEvent::Wake`] is due at the latest, as of the end of the last round; a moment in
     /// the past means at once.
+    #[inline]
     pub fn next_deadline(&self) -> Option<Mono> {
         let nodes = self.liveness.next_deadline(&self.shared.config.raft);
         earliest([self.scheduler.next_deadline(), nodes, self.pacer.next_deadline()])
     }
 
     fn step_group(&mut self, id: GroupId, event: NodeEvent, call: &mut Call<'_>) {
+        // The usual case, in which `visit` would find nothing to prepare.
+        if let Some(GroupSlot::Active(group)) = self.groups.get_mut(id)
+            && (group.recorder.is_some() || self.shared.config.shared_flight_bytes_max == 0)
+            && !self.pacer.has_news(id)
+        {
+            self.shared.visit(group, call, |group, round| group.step(event, round));
+            return self.scheduler.mark_ready(id, &mut group.schedule);
+        }
         if self.groups.get(id).is_none() {
             if let NodeEvent::IoDone { token: REMOVED, .. } = event {
                 self.leaving.remove(&id);
@@ -460,6 +472,7 @@ impl Node {
     }
 
     /// The commit and apply positions of `group`, and its pending requests.
+    #[inline]
     pub fn progress(&self, group: GroupId) -> Option<Progress> {
         self.groups.get(group)?.progress()
     }

@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::Context;
 use quorate_engine::Engine;
-use quorate_node::{Apply, Entry, NodeEvent};
+use quorate_node::{Apply, Entry, NodeEvent, earliest};
 use quorate_raft::{EntryKind, Index, Membership, Mono, SnapshotMeta};
 
 pub use self::state_machine::{Install, Run, StateMachine};
@@ -110,11 +110,11 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     /// When the next round is due at the latest.
     pub fn next_deadline(&self) -> Option<Mono> {
-        let checkpoint = self.last_checkpoint.after(self.checkpoint_interval_ns());
-        let checkpoint = self.may_checkpoint().then_some(checkpoint);
+        let checkpoint = || self.last_checkpoint.after(self.checkpoint_interval_ns());
+        let checkpoint = self.may_checkpoint().then(checkpoint);
         let look = self.replaced_looked_at.after(nanoseconds(REPLACED_LOOK));
         let look = (!self.replaced.is_empty()).then_some(look);
-        checkpoint.into_iter().chain(look).min()
+        earliest([checkpoint, look])
     }
 
     /// Blocks until a round has work to do.
@@ -332,7 +332,7 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     fn checkpoint_interval_ns(&self) -> u64 {
-        nanoseconds(self.replica.host.tuning().checkpoint_interval.unwrap_or(CHECKPOINT_INTERVAL))
+        nanoseconds(self.replica.host.tuned_checkpoint_interval().unwrap_or(CHECKPOINT_INTERVAL))
     }
 
     fn is_checkpoint_due(&self) -> bool {

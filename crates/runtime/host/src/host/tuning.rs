@@ -50,6 +50,11 @@ impl Host {
         self.snapshot_env.kept_free_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }
 
+    /// The newest tuning's [`HostTuning::checkpoint_interval`].
+    pub(crate) fn tuned_checkpoint_interval(&self) -> Option<Duration> {
+        self.tuning.lock().checkpoint_interval
+    }
+
     /// The newest tuning. The node and its cores clamp their part further.
     pub fn tuning(&self) -> HostTuning {
         *self.tuning.lock()

@@ -186,9 +186,10 @@ impl LogQueue {
         self.waiting.lock().is_some()
     }
 
-    pub(crate) fn take(&self, now: u64) -> Option<LogJob> {
+    /// Takes the queued job. `now` is asked only if there is one.
+    pub(crate) fn take(&self, now: impl FnOnce() -> u64) -> Option<LogJob> {
         let job = self.waiting.lock().take()?;
-        self.since.store(now, SeqCst);
+        self.since.store(now(), SeqCst);
         Some(job)
     }
 

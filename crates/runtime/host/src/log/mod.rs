@@ -15,6 +15,8 @@ mod writer;
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use quorate_raft::Mono;
+
 pub use self::port::{EXTERNAL_LOG_MARKER, HostLog, OpenLog};
 pub(crate) use self::{
     job::{CompletedJob, LogJob, LogQueue},
@@ -55,21 +57,20 @@ impl LogLoop {
     /// Runs the queued job, if any, and reports its outcome to the Raft loop. Blocks on the disk.
     pub fn round(&self) {
         if let Some(job) = self.take() {
-            (self.complete)(self.run(job));
+            (self.complete)(self.run(job, self.clock.now()));
         }
     }
 
     /// Takes the queued job, which the caller must [run](Self::run).
     pub(crate) fn take(&self) -> Option<LogJob> {
-        self.queue.take(self.clock.now().0)
+        self.queue.take(|| self.clock.now().0)
     }
 
-    /// Runs a job. The caller must give the outcome to the Raft loop.
-    pub(crate) fn run(&self, mut job: LogJob) -> CompletedJob {
+    /// Runs a job, which has just `begun`. The caller must give the outcome to the Raft loop.
+    pub(crate) fn run(&self, mut job: LogJob, begun: Mono) -> CompletedJob {
         let Self { queue, clock, observer, stopwatches, .. } = self;
         let timed = stopwatches.among(job.work.entries());
         timed.reach(Milestone::Writing);
-        let begun = clock.now();
         let appended = || {
             observer.observe(Observed::LogAppended(clock.elapsed(begun)));
             timed.reach(Milestone::Syncing);

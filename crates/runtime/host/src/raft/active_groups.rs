@@ -4,7 +4,7 @@
 //! A group enters the set with any event and leaves it when idle. So the cost of a round is
 //! proportional to the active groups, not to all groups.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_node::{Node, Progress};
 use quorate_raft::{GroupId, Index, Mono};
@@ -17,10 +17,15 @@ const LAG_WATCHED: u64 = 64;
 
 /// The groups that are not idle.
 #[derive(Debug)]
-pub(crate) struct ActiveGroups(BTreeMap<GroupId, ActiveGroup>);
+pub(crate) struct ActiveGroups {
+    /// A list, since a round goes through it several times. Between rounds it is ordered by group.
+    groups: Vec<ActiveGroup>,
+    ids: BTreeSet<GroupId>,
+}
 
 #[derive(Debug)]
 struct ActiveGroup {
+    group: GroupId,
     replica: Arc<Replica>,
     /// The applied index that the node was last told.
     told_applied: u64,
@@ -29,42 +34,51 @@ struct ActiveGroup {
 impl ActiveGroups {
     /// All groups are active at the start.
     pub(crate) fn new<'a>(replicas: impl Iterator<Item = &'a Arc<Replica>>, node: &Node) -> Self {
-        let mut active = Self(BTreeMap::new());
+        let mut active = Self { groups: Vec::new(), ids: BTreeSet::new() };
         replicas.for_each(|replica| active.note(replica, node));
+        active.sort();
         active
+    }
+
+    pub(crate) fn contains(&self, group: GroupId) -> bool {
+        self.ids.contains(&group)
     }
 
     /// Marks a group as active.
     pub(crate) fn note(&mut self, replica: &Arc<Replica>, node: &Node) {
-        self.0.entry(replica.group).or_insert_with(|| {
-            let told_applied = node.progress(replica.group).unwrap_or_default().applied.0;
-            ActiveGroup { replica: Arc::clone(replica), told_applied }
-        });
+        let group = replica.group;
+        if !self.contains(group) {
+            let told_applied = node.progress(group).unwrap_or_default().applied.0;
+            self.ids.insert(group);
+            self.groups.push(ActiveGroup { group, replica: Arc::clone(replica), told_applied });
+        }
     }
 
     /// Drops a removed group.
     pub(crate) fn forget(&mut self, group: GroupId) {
-        self.0.remove(&group);
+        if self.ids.remove(&group) {
+            self.groups.retain(|watched| watched.group != group);
+        }
     }
 
     /// The applied indexes that have advanced since the last call. The caller must pass them to the
     /// node.
     pub(crate) fn newly_applied(&mut self) -> impl Iterator<Item = (GroupId, Index)> {
-        let newly = |(group, watched): (&GroupId, &mut ActiveGroup)| {
+        let newly = |watched: &mut ActiveGroup| {
             let applied = watched.replica.status.applied();
             let is_new = applied > watched.told_applied;
             watched.told_applied = applied;
-            is_new.then_some((*group, Index(applied)))
+            is_new.then_some((watched.group, Index(applied)))
         };
-        self.0.iter_mut().filter_map(newly)
+        self.groups.iter_mut().filter_map(newly)
     }
 
     /// Whether the node waits for applied entries and more are applied than it knows. If it waits
     /// and none are, the apply loop will wake it.
     pub(crate) fn must_hear_of_applied(&self, node: &Node) -> bool {
         let mut must_hear = false;
-        for (group, watched) in &self.0 {
-            let progress = node.progress(*group).unwrap_or_default();
+        for watched in &self.groups {
+            let progress = node.progress(watched.group).unwrap_or_default();
             let lag = progress.committed.0 - progress.applied.0;
             let stands = progress.handed < progress.committed;
             let waits = lag > 0 && (stands || progress.reads > 0 || lag > LAG_WATCHED);
@@ -75,13 +89,13 @@ impl ActiveGroups {
 
     /// When the oldest unanswered proposal was made.
     pub(crate) fn oldest_proposal(&self) -> Option<Mono> {
-        self.0.values().filter_map(|watched| watched.replica.unanswered.oldest()).min()
+        self.groups.iter().filter_map(|watched| watched.replica.unanswered.oldest()).min()
     }
 
     /// Times out proposals made at or before `limit`, in case their state machine is stalled.
     pub(crate) fn end_waits(&self, limit: Option<Mono>) {
         let Some(limit) = limit else { return };
-        for watched in self.0.values() {
+        for watched in &self.groups {
             let unanswered = &watched.replica.unanswered;
             if unanswered.oldest().is_some_and(|at| at <= limit) {
                 unanswered.expire(limit, &mut WakeBatch::default());
@@ -91,20 +105,31 @@ impl ActiveGroups {
 
     /// Publishes the groups' commit indexes.
     pub(crate) fn show_commits(&self, node: &Node) {
-        for (group, watched) in &self.0 {
-            if let Some(progress) = node.progress(*group) {
+        for watched in &self.groups {
+            if let Some(progress) = node.progress(watched.group) {
                 watched.replica.status.set_commit(progress.committed.0);
             }
         }
     }
 
-    /// Drops the idle groups.
+    /// Ends a round, and drops the idle groups.
     pub(crate) fn rest(&mut self, node: &Node) {
-        self.0.retain(|group, watched| {
-            let Some(progress) = node.progress(*group) else { return false };
-            let Progress { committed, applied, proposals, reads, .. } = progress;
-            let is_at_rest = committed == applied && proposals == 0 && reads == 0;
-            !is_at_rest || watched.replica.unanswered.oldest().is_some()
+        self.groups.retain(|watched| {
+            let is_active = node.progress(watched.group).is_some_and(|progress| {
+                let Progress { committed, applied, proposals, reads, .. } = progress;
+                let is_at_rest = committed == applied && proposals == 0 && reads == 0;
+                !is_at_rest || watched.replica.unanswered.oldest().is_some()
+            });
+            if !is_active {
+                self.ids.remove(&watched.group);
+            }
+            is_active
         });
+        self.sort();
+    }
+
+    /// The stable sort, because it takes linear time for a list that has only a new end.
+    fn sort(&mut self) {
+        self.groups.sort_by_key(|watched| watched.group);
     }
 }

@@ -87,6 +87,8 @@ pub struct RaftLoop {
     next_write_at: Mono,
     /// The deadline for stopping, once a stop was requested.
     end_at: Option<Mono>,
+    /// When the last round began.
+    pub(crate) round_begun: Mono,
     /// The buffer for the applied indexes of one round.
     newly_applied: Vec<(GroupId, Index)>,
     /// Set by a driver that saves needless heartbeat replies.
@@ -145,6 +147,7 @@ impl RaftLoop {
             sync_interval_ns: 0,
             next_write_at: Mono(0),
             end_at: None,
+            round_begun: Mono(0),
             newly_applied: Vec::new(),
             echoes: None,
             driver_applies: None,
@@ -247,6 +250,7 @@ impl RaftLoop {
         self.host.raft.take(&mut inputs);
         self.inputs = inputs;
         let now = self.host.clock.now();
+        self.round_begun = now;
         self.count_lateness(now);
         let limit = now.0.checked_sub(self.proposal_timeout_ns()).map(Mono);
         self.active.end_waits(limit);
@@ -319,7 +323,12 @@ impl RaftLoop {
             RaftInput::Event(NodeEvent::Peer { from, message }) if self.host.screen().is_some() => {
                 self.take_screened(now, from, message);
             }
-            RaftInput::Event(event) => self.take_event(now, event),
+            RaftInput::Event(NodeEvent::SnapshotReceived { group, from, term, snapshot }) => {
+                let received = snapshot.clone();
+                self.step(now, NodeEvent::SnapshotReceived { group, from, term, snapshot });
+                self.discard_unwanted(group, received);
+            }
+            RaftInput::Event(event) => self.step(now, event),
             RaftInput::Read(group, waiter) => {
                 self.new_reads.entry(group).or_default().push(waiter);
             }
@@ -365,23 +374,18 @@ impl RaftLoop {
         Ok(())
     }
 
-    fn take_event(&mut self, now: Mono, event: NodeEvent) {
-        let received = if let NodeEvent::SnapshotReceived { group, snapshot, .. } = &event {
-            Some((*group, snapshot.clone()))
-        } else {
-            None
-        };
-        self.step(now, event);
-        if let Some((group, received)) = received {
-            self.discard_unwanted(group, received);
-        }
+    /// Inlined, since an event is large and each call would move it.
+    #[inline]
+    fn step(&mut self, now: Mono, event: NodeEvent) {
+        self.note_active(event.group());
+        self.node.step(now, event, &mut self.log, &mut self.effects);
     }
 
-    fn step(&mut self, now: Mono, event: NodeEvent) {
-        if let Some(replica) = event.group().and_then(|group| self.replicas.get(&group)) {
+    fn note_active(&mut self, group: Option<GroupId>) {
+        let group = group.filter(|group| !self.active.contains(*group));
+        if let Some(replica) = group.and_then(|group| self.replicas.get(&group)) {
             self.active.note(replica, &self.node);
         }
-        self.node.step(now, event, &mut self.log, &mut self.effects);
     }
 
     /// Discards a received snapshot that the node does not install, to make room for another.

@@ -79,7 +79,7 @@ impl RaftLoop {
         let now = self.host.clock.now();
         self.replicas.values().for_each(|replica| replica.status.end(now));
         // Dropping a queued job closes the log.
-        drop(self.host.log.take(now.0));
+        drop(self.host.log.take(|| now.0));
         self.inspections.end(&mut batch);
         let removing = std::mem::take(&mut self.removing).into_values().flatten();
         let reads = std::mem::take(&mut self.reads).into_values().flatten();

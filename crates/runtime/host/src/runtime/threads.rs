@@ -147,7 +147,7 @@ impl RaftThreads {
         if !queue.is_empty() {
             driver.round()?;
         }
-        self.pass_on_deadline(driver);
+        self.pass_on_deadline(driver, self.host.clock.now());
         queue.wake();
         self.write(job);
         Ok(())
@@ -158,7 +158,7 @@ impl RaftThreads {
     fn write(&self, job: LogJob) {
         let begun = self.host.clock.now();
         let is_small = job.work.entries().nth(INLINE_ENTRIES_MAX).is_none();
-        let done = self.log.run(job);
+        let done = self.log.run(job, begun);
         let is_quick = self.host.clock.elapsed(begun) <= QUICK_WRITE_MAX;
         self.was_write_quick.store(is_small && is_quick, Relaxed);
         self.host.raft.resume(RaftInput::LogDone(Box::new(done)));
@@ -195,9 +195,10 @@ impl RaftThreads {
     }
 
     /// Ends a thread's turn at the Raft loop, and makes sure that the next round comes in time.
-    fn pass_on_deadline(&self, mut driver: MutexGuard<'_, Driver>) {
+    /// `now` may be the start of the round that has just ended.
+    fn pass_on_deadline(&self, mut driver: MutexGuard<'_, Driver>, now: Mono) {
         let Some(due) = driver.raft.as_ref().and_then(|raft| raft.sleep_deadline()) else { return };
-        if due <= self.host.clock.now() {
+        if due <= now {
             drop(driver);
             self.host.raft.put(RaftInput::Applied);
         } else if driver.alarm.is_none_or(|alarm| due < alarm) {
@@ -223,10 +224,10 @@ impl RaftThreads {
                 break;
             }
         }
-        if let Some(raft) = &mut driver.raft {
-            raft.driver_applies = None;
-        }
-        self.pass_on_deadline(driver);
+        let Some(raft) = &mut driver.raft else { return };
+        raft.driver_applies = None;
+        let now = raft.round_begun;
+        self.pass_on_deadline(driver, now);
     }
 
     fn pass_on_job(&self) {

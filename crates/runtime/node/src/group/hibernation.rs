@@ -158,6 +158,7 @@ impl GroupSlot {
     }
 
     /// The group's positions and pending requests.
+    #[inline]
     pub(crate) fn progress(&self) -> Option<Progress> {
         Some(match self {
             Self::Active(group) => Progress {

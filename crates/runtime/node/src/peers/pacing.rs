@@ -61,6 +61,7 @@ impl Pacer {
         waiting.push((member, news));
     }
 
+    #[inline]
     pub(crate) fn has_news(&self, group: GroupId) -> bool {
         self.waiting.contains_key(&group)
     }

@@ -48,6 +48,8 @@ pub(crate) struct Budget {
     /// One group's equal share of the limits.
     part: Amounts,
     held: Amounts,
+    /// Whether several groups share the limits. If not, `part` equals them.
+    is_shared: bool,
 }
 
 impl Budget {
@@ -64,11 +66,12 @@ impl Budget {
             unwritten_bytes: config.unwritten_bytes_max,
             behind_install_bytes: u64::MAX,
         };
-        Self { limits, part: limits, held: Amounts::default() }
+        Self { limits, part: limits, held: Amounts::default(), is_shared: false }
     }
 
     /// Sets the number of groups that share the limits.
     pub(crate) fn share_among(&mut self, groups: usize) {
+        self.is_shared = groups > 1;
         let groups = groups.max(1) as u64;
         self.part = self.limits.zip(self.limits, |limit, _| limit.div_ceil(groups));
     }
@@ -79,7 +82,11 @@ impl Budget {
     }
 
     /// How much a group that now holds `own` may hold.
+    #[inline]
     pub(crate) fn allowance(&self, own: &Amounts) -> Amounts {
+        if !self.is_shared {
+            return self.limits;
+        }
         let others = self.held.zip(*own, u64::saturating_sub);
         self.limits.zip(others, u64::saturating_sub).zip(self.part, u64::max)
     }
@@ -99,7 +106,12 @@ impl Budget {
     }
 
     /// Replaces a group's counted amounts `before` with `now`.
+    #[inline]
     pub(crate) fn count(&mut self, before: &Amounts, now: &Amounts) {
+        if self.held == *before {
+            self.held = *now;
+            return;
+        }
         self.held = self.held.zip(*before, u64::saturating_sub).zip(*now, u64::saturating_add);
     }
 }

@@ -52,10 +52,12 @@ impl Scheduler {
     /// Takes the groups to visit, in order. The caller must call [`Scheduler::visited`] for each.
     pub(crate) fn take_ready(&mut self) -> Vec<GroupId> {
         let mut ready = std::mem::replace(&mut self.ready, std::mem::take(&mut self.spare));
-        ready.sort_unstable();
         let first = self.first.take();
-        let before = ready.partition_point(|group| Some(*group) < first);
-        ready.rotate_left(before);
+        if ready.len() > 1 {
+            ready.sort_unstable();
+            let before = ready.partition_point(|group| Some(*group) < first);
+            ready.rotate_left(before);
+        }
         ready
     }
 
@@ -104,6 +106,7 @@ impl Scheduler {
     }
 
     /// When the first group is to be woken.
+    #[inline]
     pub(crate) fn next_deadline(&self) -> Option<Mono> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
