@@ -237,8 +237,26 @@ impl Receiver {
 /// The checksum of a length. It is non-zero for length 0, so a stream of zeroes is not a valid
 /// stream of frames.
 fn length_checksum(length: u32) -> u32 {
-    crc32c::crc32c(&length.to_le_bytes())
+    let step = |sum: u32| CRC32C_OF_BYTES.get(sum as usize & 0xff).unwrap_or(&0) ^ (sum >> 8);
+    !step(step(step(step(!length))))
 }
+
+/// The table of the bytewise algorithm. For four bytes it takes
+/// a fifth of the instructions that the library needs to set up.
+#[expect(clippy::indexing_slicing, reason = "it is evaluated by the compiler")]
+static CRC32C_OF_BYTES: [u32; 256] = {
+    let (mut table, mut byte) = ([0; 256], 0_u32);
+    while byte < 256 {
+        let (mut sum, mut bit) = (byte, 0);
+        while bit < 8 {
+            sum = (sum >> 1) ^ (0x82f6_3b78 * (sum & 1));
+            bit += 1;
+        }
+        table[byte as usize] = sum;
+        byte += 1;
+    }
+    table
+};
 
 /// Four bytes of a header as a number.
 fn field(received: &[u8], at: usize) -> Option<u32> {
@@ -251,6 +269,13 @@ mod tests {
     use super::*;
 
     const MAX: usize = 1 << 20;
+
+    #[test]
+    fn checksum_of_a_length_is_its_crc32c() {
+        for length in (0..1_000).chain((0..1_000).map(|nth: u32| nth.wrapping_mul(0x9e37_79b1))) {
+            assert_eq!(length_checksum(length), crc32c::crc32c(&length.to_le_bytes()));
+        }
+    }
 
     fn frame(body: &[u8]) -> Vec<u8> {
         let mut bytes = header([body].into_iter(), MAX).unwrap().to_vec();

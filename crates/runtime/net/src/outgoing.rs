@@ -259,6 +259,9 @@ impl Outgoing {
 
     /// All bytes but the first `skip`.
     fn behind(&self, mut skip: usize) -> Bytes {
+        if skip >= self.slices().map(<[u8]>::len).sum() {
+            return Bytes::new();
+        }
         let mut rest = Vec::new();
         for slice in self.slices() {
             rest.extend_from_slice(slice.get(skip..).unwrap_or_default());
