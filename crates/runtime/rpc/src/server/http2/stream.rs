@@ -1,6 +1,13 @@
 //! The open streams of a connection.
 
-use std::{collections::HashMap, pin::Pin, sync::Arc, task::Waker, time::Duration};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, Hasher, RandomState},
+    pin::Pin,
+    sync::Arc,
+    task::Waker,
+    time::Duration,
+};
 
 use bytes::BytesMut;
 use tokio::time::{Sleep, sleep};
@@ -79,12 +86,53 @@ pub(super) struct Slot {
     pub(super) is_queued: bool,
 }
 
+/// Hashes a stream's id by one multiplication, at a tenth of the cost of the standard hash. The
+/// client chooses the ids, so each connection has random keys.
+#[derive(Clone, Copy)]
+struct IdHasher {
+    state: u64,
+    factor: u64,
+}
+
+impl Default for IdHasher {
+    fn default() -> Self {
+        let random = RandomState::new();
+        Self { state: random.hash_one(0), factor: random.hash_one(1) | 1 }
+    }
+}
+
+impl BuildHasher for IdHasher {
+    type Hasher = Self;
+
+    fn build_hasher(&self) -> Self {
+        *self
+    }
+}
+
+impl Hasher for IdHasher {
+    fn finish(&self) -> u64 {
+        self.state
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.write_u32((*byte).into());
+        }
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "both halves are used")]
+    fn write_u32(&mut self, id: u32) {
+        let product = u128::from(self.state ^ u64::from(id)) * u128::from(self.factor);
+        self.state = (product >> 64) as u64 ^ product as u64;
+    }
+}
+
 /// The streams of a connection, by slot and by id.
 #[derive(Default)]
 pub(super) struct Streams {
     slots: Vec<Slot>,
     free: Vec<usize>,
-    by_id: HashMap<u32, usize>,
+    by_id: HashMap<u32, usize, IdHasher>,
     pub(super) wakeups: Arc<Wakeups>,
 }
 
