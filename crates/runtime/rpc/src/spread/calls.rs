@@ -24,6 +24,34 @@ const BATCH_CALLS_MIN: usize = 4;
 /// More calls in a turn go to several helpers.
 const BATCH_CALLS_MAX: usize = 32;
 
+/// A response of this size has taken longer to make than a wake-up does.
+const LARGE_RESPONSE_BYTES: usize = 64 << 10;
+/// The calls after such a response that are lent one by one.
+const SINGLE_CALLS: usize = 16;
+
+/// Tells whether a connection's next calls are likely to be lists, each worth a thread of its own.
+#[derive(Debug, Default)]
+pub(crate) struct CallWeight {
+    /// The calls that are still expected to be heavy.
+    heavy_calls: usize,
+}
+
+impl CallWeight {
+    /// Notes that so much of a single response is sent.
+    pub(crate) fn note_sent(&mut self, bytes: usize) {
+        if bytes >= LARGE_RESPONSE_BYTES {
+            self.heavy_calls = SINGLE_CALLS;
+        }
+    }
+
+    /// Counts the `arrived` calls off, and returns whether they are expected to be heavy.
+    fn take(&mut self, arrived: usize) -> bool {
+        let is_heavy = self.heavy_calls > 0;
+        self.heavy_calls = self.heavy_calls.saturating_sub(arrived);
+        is_heavy
+    }
+}
+
 /// An answer, with the charge for it on its way to the connection.
 type Answered = (Answer, Option<Charge>);
 
@@ -51,10 +79,15 @@ pub(crate) struct CallBatch<'a> {
 
 impl<'a> CallBatch<'a> {
     /// For a turn in which `arrived` requests have arrived.
-    pub(crate) fn new(connection: &'a ClientConnection, arrived: usize) -> Self {
-        let lending = connection.lending.as_ref().filter(|_| arrived >= BATCH_CALLS_MIN);
+    pub(crate) fn new(
+        connection: &'a ClientConnection,
+        arrived: usize,
+        weight: &mut CallWeight,
+    ) -> Self {
+        let (least, most) = batch_sizes(arrived, weight);
+        let lending = connection.lending.as_ref().filter(|_| arrived >= least);
         let lender = lending.map(|it| &*it.lender);
-        Self { lender, helper: None, calls: Vec::new(), calls_max: arrived.min(BATCH_CALLS_MAX) }
+        Self { lender, helper: None, calls: Vec::new(), calls_max: arrived.min(most) }
     }
 
     /// Whether a helper takes the next call, which may then be [lent](Self::lend).
@@ -82,6 +115,13 @@ impl<'a> CallBatch<'a> {
             lender.lend(helper, calls.map(move |(call, sender)| run(call, lent_at, sender)));
         }
     }
+}
+
+/// The fewest and the most of the `arrived` calls that are lent together. A longer burst than a
+/// large response speaks for is not split: it is more likely one of small calls.
+fn batch_sizes(arrived: usize, weight: &mut CallWeight) -> (usize, usize) {
+    let is_heavy = weight.take(arrived) && arrived <= SINGLE_CALLS;
+    if is_heavy { (1, 1) } else { (BATCH_CALLS_MIN, BATCH_CALLS_MAX) }
 }
 
 impl Drop for CallBatch<'_> {
@@ -164,6 +204,19 @@ mod tests {
         fn call(self: Arc<Self>, _: GrpcCall) -> CallFuture {
             Box::pin(async { Err(Status::aborted("it ran")) })
         }
+    }
+
+    #[test]
+    fn only_a_few_calls_after_a_large_response_are_lent_singly() {
+        let mut weight = CallWeight::default();
+        let mut singles = |sent_bytes, arrived| {
+            weight.note_sent(sent_bytes);
+            (0..100).filter(|_| batch_sizes(arrived, &mut weight) == (1, 1)).count() * arrived
+        };
+        assert_eq!(singles(LARGE_RESPONSE_BYTES - 1, 1), 0);
+        assert_eq!(singles(LARGE_RESPONSE_BYTES, 1), SINGLE_CALLS);
+        assert_eq!(singles(LARGE_RESPONSE_BYTES, 8), SINGLE_CALLS);
+        assert_eq!(singles(LARGE_RESPONSE_BYTES, SINGLE_CALLS + 1), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -21,7 +21,7 @@ use tokio::{runtime::Handle, sync::watch};
 
 use self::plan::Plan;
 pub(crate) use self::{
-    calls::{CallBatch, LendableCall, LentCall},
+    calls::{CallBatch, CallWeight, LendableCall, LentCall},
     stream::movable,
 };
 

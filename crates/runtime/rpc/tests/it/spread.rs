@@ -227,6 +227,17 @@ async fn calls_of_a_busy_connection_run_on_other_threads_with_the_same_answers()
 }
 
 #[tokio::test]
+async fn single_calls_with_large_responses_run_on_other_threads() {
+    let (mut fixture, _running) = Fixture::start().await;
+    let (mut threads, large) = (BTreeSet::new(), "0".repeat(100_000));
+    while threads.iter().filter(|thread| *thread != HOME).count() < 2 {
+        fixture.check_patience("the calls were not spread");
+        threads.extend(threads_of(vec![call(&mut fixture.client, "Echo", &large).await]).await);
+    }
+    fixture.service.burns.send_replace(false);
+}
+
+#[tokio::test]
 async fn stream_keeps_its_order_when_it_leaves_its_thread_and_comes_back() {
     let (mut fixture, _running) = Fixture::start().await;
     let mut replies = Replies::of(call(&mut fixture.client, "Count", "").await).await;

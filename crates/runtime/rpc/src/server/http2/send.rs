@@ -25,6 +25,7 @@ use crate::{
         Answer, Segments,
         deadline::{Deadline, Timer},
     },
+    spread::CallWeight,
 };
 
 /// The output takes no more data when it holds this much.
@@ -44,6 +45,7 @@ pub(super) struct Sender {
     /// The client's initial window for each stream.
     pub(super) stream_window: i64,
     pub(super) frame_bytes_max: usize,
+    pub(super) weight: CallWeight,
 }
 
 /// A response whose head is sent.
@@ -55,6 +57,7 @@ pub(super) struct Sending {
     pub(super) piece_charge: Option<Charge>,
     /// A body is not polled while its piece waits, so it can't see its deadline.
     timer: Timer,
+    sent_bytes: usize,
 }
 
 /// The outcome of a call's poll.
@@ -71,7 +74,13 @@ pub(super) enum Progress {
 
 impl Sending {
     fn new(body: ReplyBody, deadline: Deadline) -> Self {
-        Self { body, piece: Bytes::new(), piece_charge: None, timer: deadline.timer() }
+        Self {
+            body,
+            piece: Bytes::new(),
+            piece_charge: None,
+            timer: deadline.timer(),
+            sent_bytes: 0,
+        }
     }
 
     pub(super) fn has_data(&self) -> bool {
@@ -93,6 +102,7 @@ impl Default for Sender {
             window: DEFAULT_WINDOW_BYTES.into(),
             stream_window: DEFAULT_WINDOW_BYTES.into(),
             frame_bytes_max: FRAME_BYTES_MAX,
+            weight: CallWeight::default(),
         }
     }
 }
@@ -167,7 +177,7 @@ impl Sender {
     }
 
     fn poll_body(&mut self, cx: &mut Context<'_>, stream: &mut Stream, has_turn: bool) -> Progress {
-        let Stream { id, phase, charge, credit, .. } = stream;
+        let Stream { id, phase, charge, credit, is_awaited, .. } = stream;
         let sending = match phase {
             Phase::Sending(sending) => sending,
             Phase::Discarding(deadline) => {
@@ -189,6 +199,11 @@ impl Sender {
                 let len = self.output.data(*id, &mut sending.piece, len_max, self.frame_bytes_max);
                 self.window -= signed(len);
                 *credit -= signed(len);
+                // The messages of a stream do not add up to one response.
+                if *is_awaited {
+                    sending.sent_bytes = sending.sent_bytes.saturating_add(len);
+                    self.weight.note_sent(sending.sent_bytes);
+                }
                 share = share.saturating_sub(len.max(PIECE_BYTES_MIN));
             }
             // An empty piece would still keep its buffer alive.

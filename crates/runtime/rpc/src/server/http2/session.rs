@@ -124,7 +124,7 @@ impl<'a> Session<'a> {
         }
         self.streams.wakeups.take_woken(&mut self.ready);
         let mut arrived = mem::take(&mut self.arrived);
-        let mut batch = CallBatch::new(self.connection, arrived.len());
+        let mut batch = CallBatch::new(self.connection, arrived.len(), &mut self.sender.weight);
         // Every call gets its handler before any is polled: a woken slot may hold a new call.
         for &at in &arrived {
             self.dispatch(at, &mut batch);
