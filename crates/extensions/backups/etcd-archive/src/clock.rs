@@ -70,3 +70,21 @@ pub(crate) fn archived_since(
     }
     None
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usual_step_is_ten_times_the_median_within_its_limits() {
+        let step_ms_max = |seconds: &[u64]| {
+            let segment =
+                |it: &u64| SegmentName { last: 1, after: 1, until_ms: it * 1000, revision: 1 };
+            usual_step_ms_max(&seconds.iter().map(segment).collect::<Vec<_>>())
+        };
+        assert_eq!(step_ms_max(&[0, 50, 60, 100, 120, 150]), 300_000);
+        assert_eq!(step_ms_max(&[0, 20, 9000]), 200_000, "of two steps, one may be an outage");
+        assert_eq!([step_ms_max(&[]), step_ms_max(&[0, 1])], [80_000; 2]);
+        assert_eq!(step_ms_max(&[0, 9000]), 3_600_000);
+    }
+}

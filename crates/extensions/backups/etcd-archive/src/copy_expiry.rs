@@ -269,4 +269,19 @@ mod tests {
         let copies = [&["a", "b"][..], &["c"], &["b", "d"], &[]].map(copy);
         assert_eq!(by_cluster(copies.into()).iter().map(Vec::len).collect::<Vec<_>>(), [1, 2, 1]);
     }
+
+    #[test]
+    fn pause_of_up_to_a_day_is_no_jump() {
+        let first = |pause_ms: u64| Jumps::among(&[0, 1000, 1000 + pause_ms]).shifted(0);
+        assert_eq!([DAY_MS, DAY_MS + 1].map(first), [0, DAY_MS + 1 - 1000]);
+    }
+
+    #[test]
+    fn a_quarter_of_many_pauses_may_be_jumps() {
+        let jumps = |long: u64| {
+            let times: Vec<_> = (0..=20_u64).map(|it| (it + 100 * it.min(long)) * DAY_MS).collect();
+            Jumps::among(&times).0.len()
+        };
+        assert_eq!([5, 6].map(jumps), [5, 0]);
+    }
 }

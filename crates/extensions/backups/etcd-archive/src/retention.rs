@@ -121,4 +121,21 @@ mod tests {
         let expiry = Expiry::plan_at_usual_pace(&target, "h", 10 * 60_000).unwrap();
         assert_eq!(expiry.kept.map(|(_, base)| base.index), Some(2));
     }
+
+    #[test]
+    fn only_what_precedes_the_kept_base_expires() {
+        let target = crate::tests::MemoryTarget::default();
+        let base = |index| BaseName { index, time_ms: index * 1000, revision: 1 };
+        let segment =
+            |last| SegmentName { last, after: last - 1, until_ms: last * 1000, revision: 1 };
+        let objects = |at| [base(at).manifest("h"), base(at).part("h", 0), segment(at).object("h")];
+        for name in (1..=4).flat_map(objects) {
+            target.put(&name, Bytes::new()).unwrap();
+        }
+        let plan = |retention_ms| Expiry::plan(&target, "h", retention_ms, 1000).unwrap();
+        assert_eq!(plan(2000).objects, objects(1));
+        assert_eq!(plan(2000).kept_manifest(), Some(base(2).manifest("h")));
+        assert!(plan(3001).objects.is_empty());
+        assert_eq!(plan(3001).kept_manifest(), None);
+    }
 }

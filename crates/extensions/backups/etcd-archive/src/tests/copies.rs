@@ -242,3 +242,47 @@ fn history_is_removed_once_it_has_ended_and_its_cluster_has_another_backup() {
     assert!(target.objects().by_name.keys().all(|name| name.starts_with("cop")));
     assert_eq!(copies::names(target).unwrap().len(), 2);
 }
+
+#[test]
+fn unfinished_copy_is_in_use_for_a_whole_day() {
+    let (target, name) = (&MemoryTarget::default(), copies::new_name(START_MS, 1, 9));
+    abandon(target, &name);
+    write(target, on(2));
+    let last_ms = START_MS + DAY_MS + 999;
+    assert!(abandoned_copies(target, last_ms).unwrap().0.is_empty());
+    assert!(matches!(remove_named(target, &name, last_ms, false), Err(RemovalError::InUse(_))));
+    assert_eq!(abandoned_copies(target, last_ms + 1).unwrap().0, [name.as_str()]);
+    assert_eq!(remove_named(target, &name, last_ms + 1, false).unwrap(), name);
+}
+
+#[test]
+fn expiry_passes_over_a_damaged_manifest_and_stops_at_an_outage() {
+    let target = &MemoryTarget::default();
+    let names = [1, 2, 3, 4].map(|day| write(target, on(day)));
+    target.put(&format!("copies/{}", names[0]), "damaged".into()).unwrap();
+    assert_eq!(expired_copies(target, DAY_MS, u64::MAX).unwrap(), names[1..2]);
+    for folder in ["copies/", "copy-parts/"] {
+        target.objects().unreachable = Some(folder);
+        assert!(matches!(expired_copies(target, DAY_MS, u64::MAX), Err(Error::Target(_))));
+    }
+}
+
+#[test]
+fn schedule_keeps_the_parts_of_its_newest_copy_even_if_the_manifest_is_not_listed() {
+    let target = &MemoryTarget::default();
+    let series = CopySeries { cluster_id: 1, writer: 5, keep: 1.try_into().unwrap() };
+    let newest = write_as(target, series.next_name(target, START_MS).unwrap(), on(0));
+    target.delete(&format!("copies/{}", newest.name)).unwrap();
+    series.prune(target, &newest).unwrap();
+    newest.check(target).unwrap();
+}
+
+#[test]
+fn copy_without_regions_stands_in_only_for_one_without() {
+    let target = &MemoryTarget::default();
+    let regions = write(target, FullCopy { regions_ms: 1, ..on(0) });
+    let keys = [1, 2].map(|day| write(target, on(day)));
+    let remove = |name| remove_named(target, name, u64::MAX, false);
+    assert!(matches!(remove(&regions), Err(RemovalError::Last(_))));
+    assert!(keys.iter().all(|name| remove(name).is_ok()));
+}

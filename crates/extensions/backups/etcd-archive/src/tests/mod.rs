@@ -5,6 +5,7 @@ mod copies;
 mod inspect;
 mod lineage;
 mod moments;
+mod removal;
 mod replay;
 mod seeded;
 mod verify;

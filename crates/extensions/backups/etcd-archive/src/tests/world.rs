@@ -41,6 +41,8 @@ pub(super) struct Objects {
     pub(super) page_names: Option<usize>,
     /// The end of the names that cannot be written.
     pub(super) refused: Option<&'static str>,
+    /// The beginning of the names that meet an outage when they are read.
+    pub(super) unreachable: Option<&'static str>,
     pub(super) is_write_once: bool,
 }
 
@@ -76,6 +78,9 @@ impl Target for MemoryTarget {
     }
 
     fn get(&self, name: &str) -> Result<Option<Bytes>, target::Error> {
+        if self.objects().unreachable.is_some_and(|start| name.starts_with(start)) {
+            return Err(target::Error::Settings("an outage".to_owned()));
+        }
         Ok(self.objects().by_name.get(name).cloned())
     }
 

@@ -2,7 +2,7 @@
 
 use std::{fs, io::Write};
 
-use quorate_archive_target::{Directory, list_all};
+use quorate_archive_target::{self as target, Directory, Page, list_all};
 use quorate_sorted::SortedMap;
 use quorate_tikv_proto::changes::{ChangeSection, KeyChange, ReplacedRange};
 use quorate_tikv_txn::memcomparable;
@@ -181,6 +181,70 @@ fn damaged_newer_base_does_not_stop_the_regions_retention() {
     fixture.archive.target.put(&fixture.names(BASES)[2], "damaged".into()).unwrap();
     fixture.archive.expire(10, 10).unwrap();
     assert_eq!(fixture.names(BASES).len(), 2);
+}
+
+/// A target that loses each object once it has been read.
+#[derive(Debug)]
+struct ReadOnce(Arc<dyn Target>);
+
+impl Target for ReadOnce {
+    fn put(&self, name: &str, content: Bytes) -> Result<(), target::Error> {
+        self.0.put(name, content)
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Bytes>, target::Error> {
+        let content = self.0.get(name)?;
+        self.0.delete(name).map(|()| content)
+    }
+
+    fn list(&self, prefix: &str, after: &str) -> Result<Page, target::Error> {
+        self.0.list(prefix, after)
+    }
+
+    fn delete(&self, name: &str) -> Result<(), target::Error> {
+        self.0.delete(name)
+    }
+}
+
+#[test]
+fn retention_removes_nothing_if_the_kept_base_is_lost_after_its_check() {
+    let fixture = Fixture::new();
+    fixture.base(10, &Model::new());
+    fixture.base(20, &Model::new());
+    let bases = fixture.names(BASES);
+    let target = Arc::new(ReadOnce(Arc::clone(&fixture.archive.target)));
+    assert!(RegionArchive::new(target, "h", None).expire(0, 10).is_err());
+    assert_eq!(fixture.names(BASES), bases[..1]);
+}
+
+#[test]
+fn survey_joins_increments_except_across_a_hole_or_a_damaged_one() {
+    let fixture = Fixture::new();
+    for to in [20, 30, 50, 60, 70, 80, 90] {
+        fixture.increment(to, &[]);
+    }
+    let (catalog, count) = fixture.archive.survey(&fixture.names(CHANGES)[4..5]).unwrap();
+    let spans: Vec<_> = catalog.increments.iter().map(|it| (it.other, it.timestamp)).collect();
+    assert_eq!((spans, count), (vec![(10, 30), (40, 60), (60, 70), (70, 90)], 7));
+}
+
+#[test]
+fn object_that_expires_during_a_check_is_no_fault() {
+    let fixture = Fixture::new();
+    for timestamp in [10, 20, 30, 40] {
+        fixture.base(timestamp, &Model::new());
+    }
+    let (archive, bases) = (&fixture.archive, fixture.names(BASES));
+    let expire_and_damage = |done, _| {
+        if done == 1 {
+            archive.expire(10, 10).unwrap();
+            for name in &bases[2..] {
+                archive.target.put(name, "damaged".into()).unwrap();
+            }
+        }
+    };
+    let faults = archive.check_all(None, usize::MAX, &expire_and_damage).unwrap();
+    assert_eq!(faults.into_iter().map(|(name, _)| name).collect::<Vec<_>>(), bases[2..]);
 }
 
 #[test]

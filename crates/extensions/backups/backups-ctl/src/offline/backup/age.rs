@@ -87,4 +87,15 @@ mod tests {
         assert_eq!(outcomes(('h', 1, "- b A", 90, 6), false), "failed ok");
         assert_eq!(outcomes(('c', 1, "- b B", 5, 4), false), "failed");
     }
+
+    #[test]
+    fn name_of_a_kept_copy_selects_that_copy_alone() {
+        let mut source = source(&[('c', 1, "- - -", 10, 5), ('c', 1, "- - -", 100, 6)]);
+        source.copies[0].keep = Some("kept".to_owned());
+        let mut report = Report::default();
+        check(&source, Some("kept"), Duration::from_secs(10), 100_000, &mut report);
+        let report = serde_json::to_value(report).unwrap();
+        let [only] = &report["checks"].as_array().unwrap()[..] else { panic!("{report}") };
+        assert_eq!([&only["name"], &only["outcome"]], [source.copies[0].name.as_str(), "failed"]);
+    }
 }

@@ -322,4 +322,48 @@ mod tests {
         source.copies[0].keep = Some("kept".to_owned());
         assert_eq!(chosen(&source, None, Some("kept")), "c0");
     }
+
+    #[test]
+    fn only_a_copy_that_is_alone_needs_no_goal() {
+        let mut source = source(&[5]);
+        assert_eq!(chosen(&source, None, None), "c0");
+        source.unreadable.push(("c1".to_owned(), "it is damaged".to_owned()));
+        assert!(chosen(&source, None, None).contains("offers several moments"));
+        source.unreadable.clear();
+        let home = tempfile::tempdir().unwrap();
+        add_history(&mut source, home.path());
+        assert!(chosen(&source, None, None).contains("offers several moments"));
+    }
+
+    #[test]
+    fn refusal_tells_what_the_source_has_instead() {
+        let mut source = source(&[5]);
+        let of = |source: &Source| chosen(source, Some(Goal::Revision(6)), None);
+        assert!(of(&source).contains("is of 1970-01-01T00:00:00.000Z, at revision 5:"));
+        source.copies[0].time_ms = None;
+        source.copies[0].revision = None;
+        assert!(of(&source).contains("holds one moment"));
+        source.unreadable.push(("c1".to_owned(), "it is damaged".to_owned()));
+        assert_eq!(chosen(&source, None, Some("c1")), "it is damaged");
+        assert!(chosen(&source, None, Some("c2")).contains("has no copy"));
+    }
+
+    #[test]
+    fn incomplete_copy_is_the_latest_only_if_it_is_alone() {
+        let latest = |source: &Source| chosen(source, Some(Goal::Latest), None);
+        let mut source = source(&[9]);
+        source.copies[0].time_ms = Some(200_000);
+        source.copies[0].gaps.push("no regions".to_owned());
+        assert_eq!(latest(&source), "c0");
+        let home = tempfile::tempdir().unwrap();
+        add_history(&mut source, home.path());
+        assert!(latest(&source).contains("is incomplete"));
+    }
+
+    #[test]
+    fn copy_of_stopped_members_is_not_later_than_a_copy_of_the_same_revision() {
+        let mut source = source(&[7, 7]);
+        source.copies[1].is_of_stopped = true;
+        assert!(chosen(&source, Some(Goal::Latest), None).contains("read from stopped members"));
+    }
 }

@@ -379,4 +379,45 @@ pub(super) mod tests {
         keep_last_lives(&mut source);
         assert_eq!(source.histories.len(), 2);
     }
+
+    #[test]
+    fn restored_cluster_is_known_by_the_id_that_its_configuration_gives() {
+        let owner = Owner { founding_id: 1, label: label("prod a A"), member: 7 };
+        for (founding_id, is_taken) in [(1, true), (3, false)] {
+            let mut source = source(&[('h', 2, "other b B", 1, 5)]);
+            let note = quorate_etcd_archive::RestoreNote { founding_id, ..Default::default() };
+            let name = source.histories[0].history().to_owned();
+            source.lineages.get_mut(&name).unwrap().restored = Some(note);
+            assert_eq!(narrow(&mut source, Some(&owner), Some(Goal::Latest)).is_ok(), is_taken);
+        }
+    }
+
+    #[test]
+    fn unreadable_backups_of_another_cluster_are_left_out() {
+        let mut source = source(&[('c', 1, "- - -", 1, 5), ('c', 2, "other b B", 2, 9)]);
+        let [own, foreign, unknown] = [1, 2, 3].map(|id| new_name(9000, id, 0));
+        source.unreadable_histories = vec![own.clone(), foreign, unknown.clone()];
+        source.unreadable =
+            source.unreadable_histories.iter().map(|it| (it.clone(), String::new())).collect();
+        let owner = Owner { founding_id: 1, label: label("prod a A"), member: 7 };
+        narrow(&mut source, Some(&owner), Some(Goal::Latest)).unwrap();
+        assert_eq!(source.unreadable_histories, [own, unknown]);
+        assert!(source.unreadable.iter().map(|it| &it.0).eq(&source.unreadable_histories));
+    }
+
+    #[test]
+    fn refusal_names_the_flag_that_takes_the_other_clusters_backup() {
+        for (kind, flag) in [('h', "--history"), ('c', "--copy")] {
+            let refusal = left(&[(kind, 2, "other b B", 1, 5)], Goal::Latest).unwrap_err();
+            let way = format!("{flag} {} (cluster 2, token other", new_name(1000, 2, 0));
+            assert!(refusal.contains(&way), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn copies_of_an_earlier_life_are_left_out() {
+        let mut source = source(&[('c', 1, "prod a A", 1, 5), ('c', 2, "prod a A", 2, 9)]);
+        keep_last_lives(&mut source);
+        assert_eq!(source.copies.iter().map(|it| it.revision).collect::<Vec<_>>(), [Some(9)]);
+    }
 }

@@ -247,12 +247,165 @@ impl Answer for Report {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use clap::FromArgMatches;
+    use quorate_archive_target::Directory;
+    use quorate_etcd_archive::copies::{CopyWriter, FullCopy};
+
     use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    fn arguments(target: &Path, flags: &str) -> ExpireArgs {
+        let words =
+            ["expire", target.to_str().unwrap()].into_iter().chain(flags.split_whitespace());
+        let command = ExpireArgs::augment_args(clap::Command::new("expire"));
+        ExpireArgs::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
+    }
+
+    /// What a run with these flags reports as removed.
+    fn removed(target: &Path, flags: &str) -> Result<Vec<(String, u64)>> {
+        let mut report = Report::default();
+        remove(&arguments(target, flags), &mut report)?;
+        Ok(report.removed.into_iter().map(|it| (it.what, it.objects)).collect())
+    }
+
+    fn regions_base(history: &str, day: u64) -> String {
+        format!("{history}/regions/bases/{0:020}-{0:020}", (day * DAY_MS) << LOGICAL_BITS)
+    }
+
+    fn save(target: &dyn Target, day: u64) -> String {
+        let facts = FullCopy { cluster_id: 1, ended_ms: day * DAY_MS, ..FullCopy::default() };
+        let name = copies::new_name(facts.ended_ms, 1, 0);
+        CopyWriter::begin(target, name, false).finish(facts).unwrap().name
+    }
 
     #[test]
     fn only_a_bare_m_may_mean_months() {
         let may_mean_months = |text| Retention::parse(text).unwrap().may_mean_months;
         assert_eq!(["6m", "12 m", "1m15d", "6m2h"].map(may_mean_months), [true; 4]);
         assert_eq!(["1h30m", "6m0s", "30d", "1500ms"].map(may_mean_months), [false; 4]);
+    }
+
+    #[test]
+    fn retention_is_at_least_a_second() {
+        assert!(Retention::parse("999ms").is_err());
+        assert_eq!(Retention::parse("1s").unwrap().ms, 1000);
+    }
+
+    #[test]
+    fn doubtful_flags_are_refused_before_the_target_is_read() {
+        let home = tempfile::tempdir().unwrap();
+        for (flags, format, words) in [
+            ("--history h", Format::Simple, "--history needs --retention"),
+            ("--force", Format::Simple, "--force needs"),
+            ("--retention 6m", Format::Simple, "not months"),
+            ("", Format::Table, "prints simple, fields or json"),
+            ("", Format::Simple, "holds no repository"),
+            ("--history h --retention 1d", Format::Fields, "holds no repository"),
+            ("--remove c --force", Format::Json, "holds no repository"),
+            ("--retention 6m --force", Format::Simple, "holds no repository"),
+        ] {
+            let error = format!("{:?}", run(&arguments(home.path(), flags), format).unwrap_err());
+            assert!(error.contains(words), "{flags}: {error}");
+        }
+    }
+
+    #[test]
+    fn dry_run_reports_what_a_real_one_removes_and_changes_nothing() {
+        let home = tempfile::tempdir().unwrap();
+        let target = &Directory::new(home.path().into());
+        let names = [3, 4, 5].map(|day| save(target, day));
+        let abandoned = copies::new_name(DAY_MS, 1, 0);
+        for number in 0..2 {
+            target.put(&format!("copy-parts/{abandoned}-{number:06}"), "part".into()).unwrap();
+        }
+        let expired =
+            [(format!("the copy {}", names[0]), 1), (format!("the abandoned copy {abandoned}"), 2)];
+        assert_eq!(removed(home.path(), "--retention 1d --dry-run").unwrap(), expired);
+        assert_eq!(copies::names(target).unwrap(), names);
+        assert_eq!(removed(home.path(), "--retention 1d").unwrap(), expired);
+        assert_eq!(copies::names(target).unwrap(), names[1..]);
+        assert!(copies::unfinished(target).unwrap().is_empty());
+    }
+
+    #[test]
+    fn dry_run_writes_nothing() {
+        for is_dry in [true, false] {
+            let home = tempfile::tempdir().unwrap();
+            let target = Arc::new(Directory::new(home.path().into()));
+            let deletes = Deletes { target, is_dry, count: 0.into() };
+            deletes.put("name", "content".into()).unwrap();
+            assert_eq!(deletes.get("name").unwrap().is_none(), is_dry);
+        }
+    }
+
+    #[test]
+    fn regions_of_the_named_history_age_by_six_hours_a_base_at_most() {
+        let home = tempfile::tempdir().unwrap();
+        let target = &Directory::new(home.path().into());
+        let [damaged, empty] = [1, 2].map(|number| copies::new_name(0, 1, number));
+        let base = |day| regions_base(&damaged, day);
+        let markers = [&damaged, &empty].map(|name| format!("histories/{name}"));
+        for name in (1..=5).map(base).chain(markers) {
+            target.put(&name, "damaged".into()).unwrap();
+        }
+        let expire = |name| removed(home.path(), &format!("--retention 12h --history {name}"));
+        assert!(expire(&empty).unwrap().is_empty());
+        // The oldest base that stays is read back, so the failure names it.
+        let error = format!("{:#}", expire(&damaged).unwrap_err());
+        assert!(error.contains(&base(3)), "{error}");
+    }
+
+    #[test]
+    fn report_lists_each_removal_with_its_objects() {
+        let removed =
+            [("a", 1), ("b", 2)].map(|(it, objects)| Removed { what: it.into(), objects });
+        let report = Report { is_dry_run: true, removed: removed.into(), unfinished: Vec::new() };
+        let check = |write: fn(&Report, &mut Lines), text: &str| {
+            let [mut written, mut expected] = [false; 2].map(Lines::new);
+            write(&report, &mut written);
+            expected.line(text);
+            assert_eq!(format!("{written:?}"), format!("{expected:?}"), "{text}");
+        };
+        check(Report::simple, "Would remove a: 1 object\nWould remove b: 2 objects");
+        check(
+            Report::fields,
+            "\"DryRun\" : true\n\"Removed\" : \"a\"\n\"Objects\" : 1\n\"Removed\" : \"b\"\n\"Objects\" : 2",
+        );
+    }
+
+    /// The report goes straight to standard output, so this test reads it from a run of itself.
+    #[test]
+    fn report_is_printed_unless_a_failure_has_removed_nothing() {
+        const TARGET: &str = "QUORATE_TEST_EXPIRE_TARGET";
+        if let Some(target) = std::env::var_os(TARGET) {
+            let args = arguments(Path::new(&target), "--retention 1h --dry-run");
+            println!("failed: {}", run(&args, Format::Simple).is_err());
+            return;
+        }
+        let home = tempfile::tempdir().unwrap();
+        let printed = || {
+            let output = std::process::Command::new(std::env::current_exe().unwrap())
+                .args(["report_is_printed_unless_a_failure_has_removed_nothing", "--nocapture"])
+                .env(TARGET, home.path())
+                .output();
+            String::from_utf8(output.unwrap().stdout).unwrap()
+        };
+        let target = &Directory::new(home.path().into());
+        let oldest = save(target, 1);
+        assert!(printed().contains("Nothing has expired\nfailed: false"));
+        let history = copies::new_name(0, 1, 0);
+        let bases = (1..=3).map(|day| regions_base(&history, day));
+        for name in bases.chain([format!("histories/{history}")]) {
+            target.put(&name, "damaged".into()).unwrap();
+        }
+        let text = printed();
+        assert!(text.contains("failed: true") && !text.contains("Nothing has expired"), "{text}");
+        save(target, 2);
+        save(target, 3);
+        let report = format!("Would remove the copy {oldest}: 1 object\nfailed: true");
+        assert!(printed().contains(&report));
     }
 }
