@@ -355,13 +355,15 @@ impl Loader {
     /// Turns authentication on, if it is off. A missing user `root` is added without a password.
     ///
     /// # Errors
-    /// [`Error::Engine`], [`Error::Malformed`]; [`Error::Auth`] if there is no room for that user.
-    pub fn enable_auth(&mut self) -> Result<(), Error> {
+    /// [`Error::Engine`], [`Error::Malformed`]. The inner error is the refusal of that user.
+    pub fn enable_auth(&mut self) -> Result<Result<(), crate::auth::AuthError>, Error> {
         let mut auth = AuthStore::load(&self.staged)?;
         while let Some(change) = auth.next_to_enable() {
-            auth.apply(&mut self.staged, change)?;
+            if let Err(refusal) = auth.apply(&mut self.staged, change) {
+                return Ok(Err(refusal));
+            }
         }
-        Ok(())
+        Ok(Ok(()))
     }
 
     /// Clears the NOSPACE alarms, and returns how many there were.

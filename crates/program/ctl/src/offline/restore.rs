@@ -194,7 +194,9 @@ impl RestoreArgs {
         }
         let applied = loaded.applied();
         let mut loader = Loader::open(loaded.into_engine())?;
-        loader.enable_auth()?;
+        loader
+            .enable_auth()?
+            .context("the user root cannot be added: restore without --enable-auth")?;
         Ok(loader.finish(applied)?)
     }
 
