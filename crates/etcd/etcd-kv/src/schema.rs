@@ -470,7 +470,7 @@ pub(crate) fn push_index_prefix(key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0]);
 }
 
-/// As `contains`, by whole vectors: for the usual key, that search costs more to set up than to run.
+/// As `contains`, which for the usual key costs more to set up than to run.
 #[inline]
 fn has_zero(key: &[u8]) -> bool {
     let Some(last) = key.last_chunk::<16>() else { return key.contains(&0) };
