@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from pathlib import Path
+from typing import ClassVar
 
 from book import blocks_of_job
 from harness.processes import until
@@ -50,7 +51,7 @@ WRITE_PAUSE_SECONDS = 0.4
 
 
 class Life(setup.Site):
-    tools = {}
+    tools: ClassVar[dict[str, str]] = {}
     # The application has its own copy of its files.
     as_app = ("--cacert", "app/ca.crt", "--cert", "app/tls.crt", "--key", "app/tls.key")
 
