@@ -37,10 +37,12 @@ fn is_asked(shared: &Shared) -> bool {
 /// The revision counts every change of users and roles, and `auth disable`, from 1.
 fn next_change(auth: &AuthStore, has_served: bool) -> Option<AuthChange> {
     let change = auth.next_to_enable()?;
-    let untouched_revision = match change {
-        AuthChange::UserAdd(_) => 1,
-        AuthChange::UserGrantRole(_) => 2,
-        _ => 3,
+    let untouched_revision = if let AuthChange::UserAdd(_) = change {
+        1
+    } else if let AuthChange::UserGrantRole(_) = change {
+        2
+    } else {
+        3
     };
     (!has_served || auth.revision() == untouched_revision).then_some(change)
 }

@@ -117,11 +117,10 @@ fn transfer_that_moves_outlasts_the_deadline_and_needs_no_other() {
         while socket.read_line(&mut head).unwrap() > 2 {}
         let (mut socket, begun) = (socket.into_inner(), Instant::now());
         socket.write_all(b"HTTP/1.1 200 X\r\ntransfer-encoding: chunked\r\n\r\n").unwrap();
-        while begun.elapsed() < lasts {
+        quorate_test_support::wait_until("the transfer has outlasted the limit of silence", || {
             socket.write_all(b"1\r\nx\r\n").unwrap();
-            // The pace of the link.
-            thread::park_timeout(Duration::from_millis(20));
-        }
+            begun.elapsed() >= lasts
+        });
         socket.write_all(b"0\r\n\r\n").unwrap();
         socket
     });

@@ -279,11 +279,8 @@ impl<'a> Writer<'a> {
             self.on(host, &format!("--check {words}"));
         }
         self.heading("Stop all members, and with them the archive.");
-        for host in next
-            .retired_hosts
-            .iter()
-            .filter(|old| self.hosts().iter().all(|it| it.address != old.address))
-        {
+        let is_left = |old: &&Host| next.wanted.hosts.iter().all(|it| it.address != old.address);
+        for host in next.retired_hosts.iter().filter(is_left) {
             if seen.serves(host) {
                 // Its name may stand for another address by now.
                 self.on(
@@ -295,7 +292,11 @@ impl<'a> Writer<'a> {
                 .as_ref()
                 .is_none_or(|it| self.situation.member_of(host, it).is_some())
             {
-                self.warn(&format!("The retired host {} does not answer. Make sure that its member never starts again.", host.text()));
+                self.warn(&format!(
+                    "The retired host {} does not answer. Make sure that its member never starts \
+                     again.",
+                    host.text()
+                ));
             }
         }
         self.on_all("--stop");
