@@ -44,9 +44,10 @@ pub(super) fn write(
             PkiDirectory::init(&path, &next.token, false, &[])?;
         }
     }
-    let (days, is_renewal) = match act {
-        Act::Renew { days } => (days.unwrap_or(wanted.days), true),
-        _ => (wanted.days, was.is_none_or(|was| was.certificates != wanted.certificates)),
+    let (days, is_renewal) = if let Act::Renew { days } = act {
+        (days.unwrap_or(wanted.days), true)
+    } else {
+        (wanted.days, was.is_none_or(|was| was.certificates != wanted.certificates))
     };
     let mut issuer = Issuer { editor, next, validity: Duration::from_hours(24 * days) };
     let (of_members, of_users) = (*wanted.authorities.start(), *wanted.authorities.end());

@@ -417,16 +417,18 @@ impl<'a> Writer<'a> {
             self.heading(
                 "All members show the new authority's certificates, before one distrusts the old.",
             );
-            hosts.iter().for_each(|host| self.on(host, "--keep-trust"));
+            for host in hosts {
+                self.on(host, "--keep-trust");
+            }
         }
         self.heading(if may_restart {
             "Update the hosts. A member restarts if it must, and the next waits for it."
         } else {
             "Update the hosts. None restarts yet, since the cluster cannot spare another member."
         });
-        hosts.iter().for_each(|host| {
-            self.on(host, if may_restart { "--update" } else { "--update --no-restart" })
-        });
+        for host in hosts {
+            self.on(host, if may_restart { "--update" } else { "--update --no-restart" });
+        }
     }
 
     /// `member` is the lost one, or one that was added and has never started.
@@ -508,7 +510,9 @@ impl<'a> Writer<'a> {
             if !commands.is_empty() {
                 self.heading(&format!("Add the user {}.", user.name));
             }
-            commands.iter().for_each(|command| self.ctl("", command));
+            for command in &commands {
+                self.ctl("", command);
+            }
         }
     }
 }
