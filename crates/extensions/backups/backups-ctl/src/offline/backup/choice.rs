@@ -165,8 +165,22 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
     }
     let newest = newest.ok_or_else(|| anyhow!("{} has no full copy", source.shown))?;
     refuse_several_clusters(source)?;
+    let apart = unlinked(source, newest);
+    let has_directory = |number| newest.homes.iter().any(|it| it.directory == number);
+    if let Some(other) =
+        apart.iter().rfind(|it| it.homes.iter().any(|it| has_directory(it.directory)))
+    {
+        bail!(
+            "the copies {} and {} are of one data directory at different addresses, so one may be \
+             a clone's: {WAY_OUT}",
+            other.name,
+            newest.name
+        );
+    }
     let since = newest.time_ms.map(|it| it.saturating_sub(SAME_ROUND_MS));
-    let round = source.copies.iter().filter(has_keys).filter(|it| it.time_ms >= since);
+    let is_of_round =
+        |it: &&SavedCopy| it.time_ms >= since && apart.iter().all(|other| other.name != it.name);
+    let round = source.copies.iter().filter(has_keys).filter(is_of_round);
     let newest = round.max_by_key(|it| it.revision).unwrap_or(newest);
     if let Some(gap) =
         newest.gaps.first().filter(|_| source.copies.len() + source.histories.len() > 1)
@@ -205,6 +219,18 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
         );
     }
     Ok(newest)
+}
+
+/// The copies that no chain of common homes links to `copy`, of those that have homes.
+fn unlinked<'s>(source: &'s Source, copy: &SavedCopy) -> Vec<&'s SavedCopy> {
+    let mut homes = copy.homes.clone();
+    let mut apart: Vec<_> =
+        source.copies.iter().filter(|it| !it.homes.is_empty() && !homes.is_empty()).collect();
+    while let Some(at) = apart.iter().position(|it| it.homes.iter().any(|it| homes.contains(it))) {
+        let linked = apart.remove(at).homes.iter().filter(|it| !homes.contains(it));
+        homes.extend(linked.copied().collect::<Vec<_>>());
+    }
+    apart
 }
 
 fn refuse_several_clusters(source: &Source) -> Result<()> {
@@ -300,6 +326,28 @@ mod tests {
         assert!(of(Goal::Time(200_001)).ends_with("with --copy c2"));
         assert!(of(Goal::Revision(2)).contains("no backup that old"));
         assert!(chosen(&source, None, None).contains("offers several moments"));
+    }
+
+    #[test]
+    fn copy_of_a_clone_or_of_an_ended_life_is_never_taken_for_the_latest() {
+        let latest = |revisions: &[i64], homes: &[&[(u64, u32)]]| {
+            let mut source = source(revisions);
+            for (copy, homes) in source.copies.iter_mut().zip(homes) {
+                let home = |&(directory, address): &(u64, u32)| {
+                    quorate_etcd_disk::backup::MemberHome { directory, address }
+                };
+                (copy.homes, copy.time_ms) = (homes.iter().map(home).collect(), Some(1));
+            }
+            chosen(&source, Some(Goal::Latest), None)
+        };
+        assert!(latest(&[5, 9], &[&[(1, 1)], &[(1, 2)]]).contains("c0 and c1 are of one data"));
+        assert!(latest(&[9, 5], &[&[(1, 1)], &[(2, 1)]]).contains("older backup has revision 9"));
+        assert_eq!(latest(&[5, 9], &[&[(1, 1)], &[(2, 1)]]), "c1", "it was restored");
+        let moved: [&[_]; 3] = [&[(1, 1), (2, 2)], &[(1, 3), (2, 2)], &[(1, 3), (2, 4)]];
+        assert_eq!(latest(&[5, 7, 9], &moved), "c2", "its members moved one by one");
+        for homes in [[&[][..], &[(1, 1)]], [&[(1, 1)], &[]], [&[(1, 1)], &[(1, 1)]]] {
+            assert_eq!(latest(&[9, 5], &homes), "c0", "the other may be of a member that lags");
+        }
     }
 
     #[test]
