@@ -131,12 +131,17 @@ differs() {
 }
 
 # An older copy of the directory would bring back replaced keys and retired users.
+is_current() {
+    [ ! -e changes ] || [ ! -s $installed/changes ] || grep -qxF "$(tail -n 1 $installed/changes)" changes
+}
+
 check_current() {
-    [ ! -e changes ] || [ ! -s $installed/changes ] || grep -qxF "$(tail -n 1 $installed/changes)" changes ||
+    is_current ||
         fail "another copy of init's directory has changed this host since: use that one. If it is lost, remove $installed/changes here"
 }
 
 remember_changes() {
+    install -d -m 700 $installed
     [ ! -e changes ] || cp changes $installed/
 }
 
@@ -269,9 +274,12 @@ restore_into() (
     user=$(with_bucket /usr/bin/quorate backup list "$1" >/dev/null 2>&1 && echo root || echo quorate)
     # Otherwise the restore warns that the service cannot open its files.
     chown "$user" "$into"
+    # A file that is not encrypted, such as etcd's snapshot, takes no key.
+    if [ ! -f "$1" ] || head -c 64 "$1" | grep -a -q -e '^age-encryption.org/' -e 'BEGIN AGE'; then
+        set -- "$@" --decrypt-with "$private/backup.key"
+    fi
     status=0
-    with_bucket runuser -u "$user" -- /usr/bin/quorate backup restore "$@" \
-        --config-file "$private/quorate.yaml" --decrypt-with "$private/backup.key" || status=$?
+    with_bucket runuser -u "$user" -- /usr/bin/quorate backup restore "$@" --config-file "$private/quorate.yaml" || status=$?
     chown -R -h quorate:quorate "$into"
     exit $status
 )
@@ -377,12 +385,17 @@ case "$*" in
     shift
     is_member || fail "this host has no member: run init again"
     check_host
+    check_current
     systemctl is-active --quiet quorate || rm -f $restart_due
     systemctl reset-failed quorate 2>/dev/null || true
     exec systemctl enable --now "$@" quorate
     ;;
 --stop)
-    ! is_member || check_host initial-cluster-token
+    if is_member; then
+        check_host initial-cluster-token
+        # An older copy must not start it again beside its successor.
+        ! is_current || remember_changes
+    fi
     [ "$(systemctl show --value --property LoadState quorate)" = not-found ] || systemctl disable --now quorate
     exit
     ;;

@@ -117,6 +117,13 @@ impl Backup {
         (is_linked && !differs) || (is_alike && self.lineage.is_some() && older.lineage.is_none())
     }
 
+    /// Whether it was restored from the cluster of `parent`, onto the same members.
+    fn has_members_of(&self, parent: &Self) -> bool {
+        let shared = [ClusterLabel::shares_peer, ClusterLabel::shares_name]
+            .map(|it| it(&self.label, &parent.label));
+        self.parent_id() == parent.cluster_id && shared == [Some(true); 2]
+    }
+
     pub(super) fn end_ms(&self) -> Option<u64> {
         self.span.map(|[_, last]| last.time_ms)
     }
@@ -155,6 +162,29 @@ pub(super) fn keep_last_lives(source: &mut Source) {
     source.copies.retain(|it| !ended.contains(&it.name.as_str()));
 }
 
+/// Fails if one of `others` may go on where `ours` ends. One that ran beside it is another
+/// cluster's, unless it is the history of which `ours` is a copy.
+fn refuse_successor(ours: &Backup, others: &[&Backup]) -> Result<()> {
+    let is_successor = |other: &&&Backup| {
+        let alike = others.iter().filter(|it| it.cluster_id == other.cluster_id);
+        let begun_ms = alike.filter_map(|it| it.span).map(|[first, _]| first.time_ms).min();
+        let is_its_history = other.cluster_id == ours.cluster_id
+            && other.lineage.is_some()
+            && ours.lineage.is_none();
+        begun_ms.is_none_or(|it| Some(it) >= ours.end_ms())
+            || (is_its_history && other.end_ms() > ours.end_ms())
+    };
+    if let Some(other) = others.iter().rfind(is_successor) {
+        bail!(
+            "this cluster may have moved to other hosts or another token. Its newest backup with \
+             these is {}, and a later one is {}: give the one that is meant",
+            ours.described(),
+            other.described()
+        );
+    }
+    Ok(())
+}
+
 /// Takes the backups out of `source` that `goal` cannot mean: those of other clusters than `owner`,
 /// and those of its other lives between restores. Fails if more than one cluster may be meant.
 pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Goal>) -> Result<()> {
@@ -181,20 +211,10 @@ pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Go
             other.described()
         );
     }
-    // One that ran beside this cluster is another.
-    let is_successor = |other: &&&Backup| {
-        let alike = moved.iter().filter(|it| it.cluster_id == other.cluster_id);
-        let begun_ms = alike.filter_map(|it| it.span).map(|[first, _]| first.time_ms).min();
-        goal == Some(Goal::Latest)
-            && begun_ms.is_none_or(|it| Some(it) >= ours.and_then(|it| it.end_ms()))
-    };
-    if let Some((other, ours)) = moved.iter().rfind(is_successor).zip(ours) {
-        bail!(
-            "this cluster may have moved to other hosts. Its newest backup on these is {}, and a \
-             later one is {}: give the one that is meant",
-            ours.described(),
-            other.described()
-        );
+    if let Some(ours) = ours.filter(|_| goal == Some(Goal::Latest)) {
+        let is_foreign = |it: &&Backup| kinship(it.cluster_id, &it.label) == Kinship::Foreign;
+        let renamed = all.iter().filter(is_foreign).filter(|it| it.has_members_of(ours));
+        refuse_successor(ours, &moved.into_iter().chain(renamed).collect::<Vec<_>>())?;
     }
     match goal.zip(owner) {
         Some((Goal::Latest, owner)) => {
@@ -371,6 +391,33 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn latest_is_refused_if_the_cluster_went_on_with_other_members_or_another_token() {
+        let owner = Owner { founding_id: 1, label: label("prod a A"), member: 7 };
+        let is_taken = |mut source| narrow(&mut source, Some(&owner), Some(Goal::Latest)).is_ok();
+        for (id, end_second, is_own) in [(1, 3, true), (1, 2, false), (2, 3, false)] {
+            let mut source = source(&[('h', id, "prod b B", 1, 4), ('c', 1, "prod a A", 2, 5)]);
+            let home = tempfile::tempdir().unwrap();
+            let (target, name) = (Directory::new(home.path().into()), new_name(1000, id, 0));
+            for second in [1, end_second] {
+                let base =
+                    format!("{name}/bases/{second:020}-{:013}-{}", second * 1000, second + 3);
+                target.put(&base, "base".into()).unwrap();
+            }
+            source.histories = vec![Catalog::read(&target, &name).unwrap()];
+            assert_eq!(is_taken(source), !is_own, "{id} {end_second}");
+        }
+        for (later, is_own) in [("new a A", true), ("new b A", false), ("new a B", false)] {
+            let rows = [('h', 1, "prod a A", 1, 5), ('h', 2, later, 2, 9)];
+            assert!(is_taken(source(&rows)), "it was founded");
+            let mut source = source(&rows);
+            let [history, child] = [0, 1].map(|at| source.histories[at].history().to_owned());
+            let parent = quorate_etcd_archive::Parent { history, revision: 5, is_restore: true };
+            source.lineages.get_mut(&child).unwrap().parent = Some(parent);
+            assert_eq!(is_taken(source), !is_own, "{later}");
+        }
+    }
+
+    #[test]
     fn fork_does_not_end_its_parent() {
         let mut source = source(&[('h', 1, "prod a A", 1, 5), ('h', 1, "prod a A", 2, 9)]);
         let [history, child] = [0, 1].map(|at| source.histories[at].history().to_owned());
@@ -384,7 +431,7 @@ pub(super) mod tests {
     fn restored_cluster_is_known_by_the_id_that_its_configuration_gives() {
         let owner = Owner { founding_id: 1, label: label("prod a A"), member: 7 };
         for (founding_id, is_taken) in [(1, true), (3, false)] {
-            let mut source = source(&[('h', 2, "other b B", 1, 5)]);
+            let mut source = source(&[('h', 2, "other a A", 1, 5)]);
             let note = quorate_etcd_archive::RestoreNote { founding_id, ..Default::default() };
             let name = source.histories[0].history().to_owned();
             source.lineages.get_mut(&name).unwrap().restored = Some(note);

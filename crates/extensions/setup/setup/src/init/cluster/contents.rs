@@ -73,6 +73,13 @@ pub(super) fn write(
             editor.write(&format!("hosts/{}/{name}", host.name), &text)?;
         }
     }
+    // A retired host is stopped with these files, and learns of the change from them.
+    for Host { name, .. } in &next.retired_hosts {
+        if !next.is_in_place && editor.read(&format!("hosts/{name}/install.sh"))?.is_some() {
+            editor.write(&format!("hosts/{name}/changes"), &changes)?;
+            editor.write(&format!("hosts/{name}/install.sh"), texts::INSTALL)?;
+        }
+    }
     Ok(())
 }
 

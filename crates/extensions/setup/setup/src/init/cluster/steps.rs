@@ -273,11 +273,10 @@ impl<'a> Writer<'a> {
         if seen.has_answer() {
             self.warn("Members serve. These steps stop them, and all writes after the restored moment are lost.");
         }
-        self.heading("Check each host, and rehearse on one while members serve.");
-        self.on_all("--check");
-        if let Some(host) = self.hosts().first().filter(|_| seen.has_answer()) {
-            self.on(host, &format!("--check {words}"));
-        }
+        self.heading("Check each host; while members serve, by a rehearsal.");
+        let check =
+            if seen.has_answer() { format!("--check {words}") } else { "--check".to_owned() };
+        self.on_all(&check);
         self.heading("Stop all members, and with them the archive.");
         let is_left = |old: &&Host| next.wanted.hosts.iter().all(|it| it.address != old.address);
         for host in next.retired_hosts.iter().filter(is_left) {

@@ -445,10 +445,11 @@ fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored(
     assert_has(
         &steps,
         &format!(
-            "on a --check; on b --check; on a --check {words}; on c@10.0.0.3 --stop; on a --stop; on b --stop; \
+            "on a --check {words}; on b --check {words}; on c@10.0.0.3 --stop; on a --stop; on b --stop; \
          on a --restore {words}; on b --restore {words}; echo M >>founded; on a --start"
         ),
     );
+    assert_eq!(prod.read("hosts/c/changes"), prod.read("hosts/a/changes"));
     let unseen = |source, goal| prod.run(&restore(source, goal), Observation::default());
     assert_has(
         &unseen("", &["--copy", "x"]),
