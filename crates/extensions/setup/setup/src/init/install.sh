@@ -286,7 +286,7 @@ restore_into() (
 
 new_aside() {
     install -d -m 700 -o quorate -g quorate "$data"
-    mktemp -d "$data/.before-restore-XXXXXX"
+    mktemp -d "$data/.before-restore-$(date -u +%Y%m%dT%H%M%SZ)-XXXXXX"
 }
 
 rehearse() {
@@ -309,7 +309,8 @@ restore() {
         contents "$aside" -exec mv -t "$data" {} +
         rmdir "$aside"
         fail "the restore has failed, and this host has its former data. Repair the cause, and repeat the steps.
-To give up instead, move the files of .before-restore-* back on each host that was restored, and run init without --restore"
+To give up instead, on each host that was restored: move the restored files out of $data, and move those of the
+first .before-restore-* of this restore into it. Then run init without --restore"
     fi
     rmdir --ignore-fail-on-non-empty "$aside"
     sync -f "$data"

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, anyhow};
 use quorate_cli_common::output::listed;
 
 use super::{
-    Act, FOUNDED, Mode,
+    Act, FOUNDED, Mode, RESTORE,
     configuration::{Configuration, initial_cluster},
     description::Written,
     keys,
@@ -45,6 +45,11 @@ pub(super) fn write(
     let configurations = configurations.collect::<Result<Vec<_>>>()?;
     keys::write(editor, before, next, act)?;
     write_profile(editor, home, &wanted.hosts)?;
+    if let Act::Restore { mark, .. } = act {
+        editor.write(RESTORE, mark)?;
+    } else if editor.read(RESTORE)?.is_some() {
+        editor.write(RESTORE, "")?;
+    }
     let (mut secrets, mut changes) = (None, editor.read(CHANGES)?.unwrap_or_default());
     if !next.is_in_place {
         if changes.is_empty() || before != Some(next) || matches!(act, Act::Renew { .. }) {

@@ -30,6 +30,8 @@ const DESCRIPTION: &str = "cluster.yaml";
 const WRITTEN: &str = ".written.yaml";
 /// The first day's steps create this file. While it exists, no steps found an empty cluster.
 const FOUNDED: &str = "founded";
+/// The mark of the restore whose steps may run. Any other run of `init` withdraws them.
+const RESTORE: &str = ".restore";
 
 /// What the operator asks for, besides the description.
 #[derive(Clone, Debug, PartialEq, Eq)]

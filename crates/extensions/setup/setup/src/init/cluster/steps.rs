@@ -9,7 +9,7 @@ use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_sorted::SharedSort;
 
 use super::{
-    Act, DESCRIPTION, FOUNDED, Mode, User,
+    Act, DESCRIPTION, FOUNDED, Mode, RESTORE, User,
     configuration::initial_cluster,
     contradictions::grants,
     description::Written,
@@ -305,7 +305,10 @@ impl<'a> Writer<'a> {
         let (next, at, words) =
             (self.situation.next, self.at.clone(), self.restore_arguments(source, goal));
         self.heading("A second restore would lose the writes since the first.");
-        self.lines.push(format!("! grep -qs {mark} {at}/{FOUNDED} || {{ echo 'these steps were taken: run init again' >&2; exit 1; }}"));
+        self.lines.push(format!(
+            "grep -qs {mark} {at}/{RESTORE} || \
+             {{ echo 'these steps were taken, or init has run since: run it again' >&2; exit 1; }}"
+        ));
         self.stop_for_restore(&words);
         self.heading(
             "Restore each. Former data moves into .before-restore-*, in its data directory.",
@@ -321,7 +324,7 @@ impl<'a> Writer<'a> {
             }));
         }
         self.heading("Start them, only now that all are restored.");
-        self.lines.push(format!("echo {mark} >>{at}/{FOUNDED}"));
+        self.lines.push(format!("touch {at}/{FOUNDED}; : >{at}/{RESTORE}"));
         self.start_all();
         if self.mode() == Mode::Tikv {
             self.heading("Keep TiKV's clients away until the regions are loaded.");

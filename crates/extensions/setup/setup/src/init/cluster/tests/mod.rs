@@ -439,17 +439,20 @@ fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored(
         .run(&restore("", &[]), running("a b c"));
     let words = "/mnt/b --to-latest --enable-auth";
     assert!(
-        steps.starts_with("! grep -qs M founded ||") && steps.ends_with("user delete old"),
+        steps.starts_with("grep -qs M .restore ||") && steps.ends_with("user delete old"),
         "{steps}"
     );
     assert_has(
         &steps,
         &format!(
             "on a --check {words}; on b --check {words}; on c@10.0.0.3 --stop; on a --stop; on b --stop; \
-         on a --restore {words}; on b --restore {words}; echo M >>founded; on a --start"
+         on a --restore {words}; on b --restore {words}; touch founded; : >.restore; on a --start"
         ),
     );
     assert_eq!(prod.read("hosts/c/changes"), prod.read("hosts/a/changes"));
+    assert_eq!(prod.read(RESTORE), "M");
+    prod.steps("a b c");
+    assert_eq!(prod.read(RESTORE), "", "its steps may start the members");
     let unseen = |source, goal| prod.run(&restore(source, goal), Observation::default());
     assert_has(
         &unseen("", &["--copy", "x"]),
