@@ -177,7 +177,9 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
             newest.name
         );
     }
-    let since = newest.time_ms.map(|it| it.saturating_sub(SAME_ROUND_MS));
+    // A lone member lags behind nobody, so only its saves that overlap are one round.
+    let lone_since = newest.keys_ms.filter(|_| newest.homes.len() == 1);
+    let since = lone_since.or(newest.time_ms.map(|it| it.saturating_sub(SAME_ROUND_MS)));
     let is_of_round =
         |it: &&SavedCopy| it.time_ms >= since && apart.iter().all(|other| other.name != it.name);
     let round = source.copies.iter().filter(has_keys).filter(is_of_round);
@@ -347,6 +349,22 @@ mod tests {
         assert_eq!(latest(&[5, 7, 9], &moved), "c2", "its members moved one by one");
         for homes in [[&[][..], &[(1, 1)]], [&[(1, 1)], &[]], [&[(1, 1)], &[(1, 1)]]] {
             assert_eq!(latest(&[9, 5], &homes), "c0", "the other may be of a member that lags");
+        }
+    }
+
+    #[test]
+    fn lone_member_that_went_back_is_not_taken_to_lag() {
+        for (members, keys_ms, lags) in [(1, 1, false), (1, 0, true), (2, 1, true)] {
+            let mut source = source(&[9, 5]);
+            let home = |directory| quorate_etcd_disk::backup::MemberHome { directory, address: 1 };
+            let newest = &mut source.copies[1];
+            (newest.keys_ms, newest.time_ms) = (Some(keys_ms), Some(2));
+            newest.homes = (0..members).map(home).collect();
+            assert_eq!(
+                chosen(&source, Some(Goal::Latest), None) == "c0",
+                lags,
+                "{members} {keys_ms}"
+            );
         }
     }
 

@@ -280,22 +280,22 @@ impl<'a> Writer<'a> {
         self.heading("Stop all members, and with them the archive.");
         let is_left = |old: &&Host| next.wanted.hosts.iter().all(|it| it.address != old.address);
         for host in next.retired_hosts.iter().filter(is_left) {
+            // Its name may stand for another address by now.
+            let old = Host { name: format!("{}@{}", host.name, host.address), ..host.clone() };
             if seen.serves(host) {
-                // Its name may stand for another address by now.
-                self.on(
-                    &Host { name: format!("{}@{}", host.name, host.address), ..host.clone() },
-                    "--stop",
-                );
+                self.on(&old, "--stop");
             } else if seen
                 .cluster
                 .as_ref()
                 .is_none_or(|it| self.situation.member_of(host, it).is_some())
             {
                 self.warn(&format!(
-                    "The retired host {} does not answer. Make sure that its member never starts \
-                     again.",
+                    "The retired host {} does not answer. If it cannot be stopped here, make sure \
+                     that its member never starts again.",
                     host.text()
                 ));
+                // Its machine may be up, and start the member at the next boot.
+                self.on(&old, "--stop || true");
             }
         }
         self.on_all("--stop");

@@ -456,7 +456,7 @@ fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored(
     let unseen = |source, goal| prod.run(&restore(source, goal), Observation::default());
     assert_has(
         &unseen("", &["--copy", "x"]),
-        "on b --check; on a --stop; on b --stop; on a --restore /mnt/b --enable-auth --copy x;",
+        "on b --check; on c@10.0.0.3 --stop || true; on a --stop; on b --stop; on a --restore /mnt/b --enable-auth --copy x;",
     );
     assert_has(&unseen("", &["--history", "h"]), "--to-latest --enable-auth --history h;");
     assert_has(&unseen("/srv/x.db", &[]), "on a --restore /srv/x.db --enable-auth;");
