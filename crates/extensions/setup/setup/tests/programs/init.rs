@@ -126,12 +126,15 @@ fn signing_modes_are_restored_with_authentication() {
         let (home, names) = (scratch.path(), &["a", "b", "c", "d"][..count]);
         let hosts: Vec<_> =
             names.iter().map(|it| format!("{it}=127.0.0.1:{}", free_ports())).collect();
+        let first = hosts[0].replace("a=", "https://");
         let (hosts, backups) = (hosts.join(","), format!("{}/backups", text(home)));
         let flags = format!("--consensus={mode} --hosts={hosts} --backup-to={backups}");
         run(home, &format!("init prod --in-place {flags}")).unwrap();
         let members = start(home, names);
         wait_for(|| ctl(home, "put greeting hello"));
-        ctl(home, "snapshot save open.db").unwrap();
+        // That member may not have applied the put yet.
+        wait_for(|| ctl(home, &format!("--endpoints={first} get greeting")));
+        ctl(home, &format!("--endpoints={first} snapshot save open.db")).unwrap();
         drop(members);
         for name in names {
             fs::remove_dir_all(home.join(format!("prod/hosts/{name}/data"))).unwrap();
