@@ -4,9 +4,41 @@ use std::{fmt::Write as _, time::Duration};
 
 /// Bytes as Go's `%q` writes them.
 pub fn quoted(bytes: &[u8]) -> String {
+    quoted_if(bytes, |c| !is_print(c))
+}
+
+/// Like [`quoted`], but escapes every [invisible](is_invisible) character.
+pub fn quoted_visibly(bytes: &[u8]) -> String {
+    quoted_if(bytes, is_invisible)
+}
+
+/// Whether a character controls a terminal, or shows as nothing or as a false blank.
+pub fn is_invisible(c: char) -> bool {
+    !is_print(c) || is_blank_glyph(c)
+}
+
+/// The letters and marks among Unicode's default ignorable code points, and the empty Braille cell.
+fn is_blank_glyph(c: char) -> bool {
+    matches!(
+        u32::from(c),
+        0x34f | 0x115f | 0x1160 | 0x17b4 | 0x17b5 | 0x180b..=0x180d | 0x180f | 0x2800 | 0x3164
+            | 0xfe00..=0xfe0f | 0xffa0 | 0xe_0100..=0xe_01ef
+    )
+}
+
+/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space.
+fn is_print(c: char) -> bool {
+    if c.is_ascii() {
+        return !c.is_ascii_control();
+    }
+    // `escape_debug` keeps the same categories, but a mark only after another character.
+    is_blank_glyph(c) || String::from_iter(['a', c]).escape_debug().nth(1) == Some(c)
+}
+
+fn quoted_if(bytes: &[u8], is_escaped: fn(char) -> bool) -> String {
     let mut text = String::from("\"");
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|c| push_quoted(&mut text, c));
+        chunk.valid().chars().for_each(|c| push_quoted(&mut text, c, is_escaped(c)));
         for byte in chunk.invalid() {
             // Writing to a string does not fail.
             let _ = write!(text, "\\x{byte:02x}");
@@ -16,7 +48,7 @@ pub fn quoted(bytes: &[u8]) -> String {
     text
 }
 
-fn push_quoted(text: &mut String, c: char) {
+fn push_quoted(text: &mut String, c: char, is_escaped: bool) {
     let short = match c {
         '\x07' => "\\a",
         '\x08' => "\\b",
@@ -33,7 +65,8 @@ fn push_quoted(text: &mut String, c: char) {
     let written = match c {
         _ if !short.is_empty() => text.write_str(short),
         _ if number < 0x20 || number == 0x7f => write!(text, "\\x{number:02x}"),
-        c if c.is_control() => write!(text, "\\u{number:04x}"),
+        _ if is_escaped && number > 0xffff => write!(text, "\\U{number:08x}"),
+        _ if is_escaped => write!(text, "\\u{number:04x}"),
         c => text.write_char(c),
     };
     // Writing to a string does not fail.
@@ -110,6 +143,16 @@ mod tests {
         ] {
             assert_eq!(quoted(bytes), text);
         }
+    }
+
+    #[test]
+    fn invisible_characters_are_escaped() {
+        let hidden = "\u{a0}\u{ad}\u{200b}\u{2028}\u{202e}\u{e000}\u{feff}\u{e0041}".as_bytes();
+        assert_eq!(quoted(hidden), r#""\u00a0\u00ad\u200b\u2028\u202e\ue000\ufeff\U000e0041""#);
+        assert_eq!(quoted_visibly(hidden), quoted(hidden));
+        let printed = "e\u{301} 東\u{3164}\u{fe0f}";
+        assert_eq!(quoted(printed.as_bytes()), format!("\"{printed}\""));
+        assert_eq!(quoted_visibly(printed.as_bytes()), "\"e\u{301} 東\\u3164\\ufe0f\"");
     }
 
     #[test]

@@ -1,34 +1,129 @@
-//! Scratch space for downloads and trial restores.
+//! Scratch space for downloads and trial restores. It may share a disk with a member, so it leaves
+//! a reserve.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fmt, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use anyhow::Context;
 use quorate_cli_common::{CliError, go};
-use quorate_vfs::{RealVfs, Vfs};
+use quorate_duties::DiskUser;
+use quorate_engine::Engine;
+use quorate_storage::{EngineConfig, RedbEngine};
+use quorate_vfs::{Open, RealVfs, Vfs, VfsFile};
 use tempfile::TempDir;
 
 use crate::signals::StopSignals;
 
 /// After a signal, the work may add a file while its directory is being removed.
 const REMOVAL_TRIES: usize = 10;
+/// Scratch files may take one in so many of the free bytes even on a disk that is below the
+/// reserve, so that small work is still done there.
+const SCRATCH_SHARE_LEAST: u64 = 32;
 
 /// A directory has too little free space.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{} has {} free, and about {} are needed: make room, or choose another disk",
-    dir.display(), go::size(*free_bytes), go::size(*needed_bytes)
-)]
 pub struct NoRoom {
     dir: PathBuf,
     free_bytes: u64,
     needed_bytes: u64,
+    reserve_bytes: u64,
 }
 
-/// Fails if `dir` is known to have fewer than `needed_bytes` free.
+impl fmt::Display for NoRoom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [free, needed, reserve] =
+            [self.free_bytes, self.needed_bytes, self.reserve_bytes].map(go::size);
+        write!(f, "{} has {free} free, and about {needed} are needed", self.dir.display())?;
+        if self.reserve_bytes == 0 {
+            return f.write_str(": make room, or choose another disk");
+        }
+        write!(f, " beside a reserve of {reserve}: make room, or give another --scratch-dir")
+    }
+}
+
+/// Like [`check_room`] without a reserve, for the disk of a member that is not running.
+pub fn check_free(dir: &Path, needed_bytes: u64) -> Result<(), NoRoom> {
+    Reserve { dir: dir.to_owned(), bytes: 0 }.check(needed_bytes)
+}
+
+/// Fails if `dir` is known to have fewer than `needed_bytes` free above its reserve.
 pub fn check_room(dir: &Path, needed_bytes: u64) -> Result<(), NoRoom> {
-    match RealVfs.free_bytes(dir).filter(|free_bytes| *free_bytes < needed_bytes) {
-        Some(free_bytes) => Err(NoRoom { dir: dir.to_owned(), free_bytes, needed_bytes }),
-        None => Ok(()),
+    Reserve::of(dir).check(needed_bytes)
+}
+
+/// Creates an engine in `dir` whose writes fail before they reach the reserve.
+pub fn scratch_engine(dir: &Path) -> anyhow::Result<Box<dyn Engine>> {
+    let disk = Arc::new(Reserved(RealVfs, Reserve::of(dir)));
+    Ok(Box::new(RedbEngine::open(disk, dir, EngineConfig::default())?))
+}
+
+/// The bytes that scratch files leave free on a directory's disk.
+#[derive(Clone, Debug)]
+struct Reserve {
+    dir: PathBuf,
+    bytes: u64,
+}
+
+impl Reserve {
+    fn of(dir: &Path) -> Self {
+        let bytes = rustix::fs::statvfs(dir).map_or(0, |disk| {
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+            reserve_bytes(bytes(disk.f_blocks), bytes(disk.f_bavail))
+        });
+        Self { dir: dir.to_owned(), bytes }
+    }
+
+    fn check(&self, needed_bytes: u64) -> Result<(), NoRoom> {
+        let reserve_bytes = self.bytes;
+        match RealVfs.free_bytes(&self.dir) {
+            Some(free_bytes) if free_bytes.saturating_sub(reserve_bytes) < needed_bytes => {
+                Err(NoRoom { dir: self.dir.clone(), free_bytes, needed_bytes, reserve_bytes })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn admit(&self, bytes: u64) -> io::Result<()> {
+        self.check(bytes).map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))
+    }
+}
+
+/// More than any member's default reserve, at which the member would refuse writes.
+fn reserve_bytes(disk_bytes: u64, free_bytes: u64) -> u64 {
+    let usual = DiskUser::Regions.reserve_bytes(disk_bytes, None) / 2 * 3;
+    usual.min(free_bytes - free_bytes / SCRATCH_SHARE_LEAST)
+}
+
+/// A disk or a file that keeps a reserve.
+#[derive(Debug)]
+struct Reserved<T>(T, Reserve);
+
+impl Vfs for Reserved<RealVfs> {
+    quorate_vfs::forward_vfs!(
+        self => self.0;
+        create_dir_all, list, rename, remove, sync_dir, random, free_bytes, lock
+    );
+
+    fn open(&self, path: &Path, open: Open) -> io::Result<Box<dyn VfsFile>> {
+        Ok(Box::new(Reserved(self.0.open(path, open)?, self.1.clone())))
+    }
+}
+
+impl VfsFile for Reserved<Box<dyn VfsFile>> {
+    // `set_len` leaves a hole, which takes no space.
+    quorate_vfs::forward_vfs!(self => self.0; read_at, size_bytes, set_len, sync_data);
+
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.1.admit(bytes.len() as u64)?;
+        self.0.write_all_at(bytes, offset)
+    }
+
+    fn allocate(&self, size_bytes: u64) -> io::Result<()> {
+        self.1.admit(size_bytes.saturating_sub(self.0.size_bytes()?))?;
+        self.0.allocate(size_bytes)
     }
 }
 
@@ -82,10 +177,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn scratch_files_stop_before_the_reserve() {
+        let home = tempfile::tempdir().unwrap();
+        for (bytes, size) in [(u64::MAX, 0), (0, 9)] {
+            let disk = Reserved(RealVfs, Reserve { dir: home.path().to_owned(), bytes });
+            let file = disk.open(&home.path().join("state"), Open::Create).unwrap();
+            let outcomes = [file.write_all_at(b"x", 0).is_ok(), file.allocate(9).is_ok()];
+            assert_eq!((outcomes, file.size_bytes().unwrap()), ([size > 0; 2], size));
+        }
+        assert!(Reserve::of(home.path()).bytes > 0);
+    }
+
+    #[test]
+    fn reserve_exceeds_a_members_but_leaves_room_for_small_work() {
+        for disk in [200 << 20, 1 << 40] {
+            for user in [DiskUser::Keys, DiskUser::BftKeys, DiskUser::Regions] {
+                assert!(reserve_bytes(disk, disk) > user.reserve_bytes(disk, None));
+            }
+        }
+        assert_eq!(reserve_bytes(1 << 40, 1 << 39), 768 << 20);
+        assert_eq!(reserve_bytes(1 << 40, 320 << 20), 310 << 20);
+    }
+
+    #[test]
     fn lack_of_room_is_told_with_both_sizes() {
         let home = tempfile::tempdir().unwrap();
         check_room(home.path(), 1).unwrap();
         let refusal = check_room(home.path(), u64::MAX).unwrap_err().to_string();
-        assert!(refusal.contains("free, and about 18 EB are needed"), "{refusal}");
+        assert!(refusal.contains("free, and about 18 EB are needed beside a reserve"), "{refusal}");
+        let refusal = check_free(home.path(), u64::MAX).unwrap_err().to_string();
+        assert!(refusal.contains("are needed: make room"), "{refusal}");
     }
 }

@@ -4,16 +4,39 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_cli_common::CliError;
-use quorate_etcd_kv::Store;
+use quorate_etcd_kv::{Reader, Store};
 
 use crate::{
-    args::bad_arguments, backup_keys::DecryptionArgs, backup_scratch::Scratch, slot::Slot,
+    args::bad_arguments,
+    backup_keys::DecryptionArgs,
+    backup_scratch::Scratch,
+    client::{channel::Channel, session::Pending},
+    slot::Slot,
 };
 
 pub(crate) static RESTORE_KEYS: Slot<RestoreKeys> = Slot::new();
+pub(crate) static FIND_ARCHIVE: Slot<FindArchive> = Slot::new();
 
 /// Restores a backup's keys below a directory.
-pub type RestoreKeys = fn(&SourceArgs, Reach, &std::path::Path) -> anyhow::Result<RestoredKeys>;
+pub type RestoreKeys =
+    fn(&SourceArgs, Reach, &std::path::Path, BeforeCompaction<'_>) -> anyhow::Result<RestoredKeys>;
+
+/// Reads the state before each compaction that a restore replays.
+pub type BeforeCompaction<'a> = &'a mut dyn FnMut(&Reader) -> anyhow::Result<()>;
+
+/// Asks a cluster for its archive. `None`: it has none, or does not tell this user.
+pub type FindArchive = fn(&Channel) -> Pending<'_, Option<ClusterArchive>>;
+
+/// The archive that a cluster writes.
+#[derive(Debug)]
+pub struct ClusterArchive {
+    /// The members' `--archive-to`, without a bucket's settings.
+    pub target: String,
+    /// The cluster's history in it.
+    pub history: Option<String>,
+    /// Whether reading it needs a private key.
+    pub is_encrypted: bool,
+}
 
 /// `--from`, and the flags that select and open its backup.
 #[derive(Clone, Debug, Args)]
@@ -33,7 +56,7 @@ pub struct SourceArgs {
     pub decryption: DecryptionArgs,
     /// Where to keep temporary files, which hold unencrypted values [default: $TMPDIR]
     #[arg(long, value_name = "DIR")]
-    scratch_dir: Option<PathBuf>,
+    pub(crate) scratch_dir: Option<PathBuf>,
 }
 
 /// The value of a flag that takes `REVISION|TIME`.
@@ -92,15 +115,41 @@ impl SourceArgs {
     /// Restores the backup, if one is given. The caller must catch `SIGINT` and `SIGTERM`, since
     /// the scratch space holds plaintext.
     pub(crate) async fn open(&self, reach: Reach) -> Result<Option<OpenBackup>, CliError> {
+        Ok(self.restore(reach, (), |(), _| Ok(())).await?.1)
+    }
+
+    /// Like [`Self::open`], and calls `visit` with states that together have every change after
+    /// `since`, the oldest state first.
+    pub(crate) async fn replay<T: Send + 'static>(
+        &self,
+        since: Option<Moment>,
+        collected: T,
+        visit: fn(&mut T, &Reader) -> anyhow::Result<()>,
+    ) -> Result<(T, Option<OpenBackup>), CliError> {
+        self.restore(Reach::Changes(since), collected, visit).await
+    }
+
+    async fn restore<T: Send + 'static>(
+        &self,
+        reach: Reach,
+        mut collected: T,
+        visit: fn(&mut T, &Reader) -> anyhow::Result<()>,
+    ) -> Result<(T, Option<OpenBackup>), CliError> {
         if self.from.is_none() {
             if self.decryption.is_given() {
                 return Err(bad_arguments("--decrypt-with needs --from BACKUP"));
             }
-            return Ok(None);
+            return Ok((collected, None));
         }
         let restore = *RESTORE_KEYS.require("--from")?;
-        let (scratch, args) = (Scratch::new(&self.scratch_dir())?, self.clone());
-        let keys = scratch.run(move |dir| Ok(restore(&args, reach, dir)?)).await?;
-        Ok(Some(OpenBackup { keys, _scratch: scratch }))
+        let scratch = Scratch::new(&self.scratch_dir())?;
+        let args = self.clone();
+        let work = scratch.run(move |dir| {
+            let keys = restore(&args, reach, dir, &mut |state| visit(&mut collected, state))?;
+            visit(&mut collected, &keys.store.reader())?;
+            Ok((collected, keys))
+        });
+        let (collected, keys) = work.await?;
+        Ok((collected, Some(OpenBackup { keys, _scratch: scratch })))
     }
 }

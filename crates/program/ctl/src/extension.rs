@@ -13,7 +13,7 @@ use crate::{args, backup_keys, backup_source, client, log, offline, slot, verbs}
 pub use crate::{
     args::consistency::Consistency,
     backup_keys::Encryption,
-    backup_source::RestoreKeys,
+    backup_source::{FindArchive, RestoreKeys},
     client::signer::OpenSigner,
     log::protojson::DescribeCommand,
     offline::{
@@ -62,6 +62,8 @@ pub enum Hook {
     Encryption(Encryption),
     /// `--from BACKUP` of `history` and `undo`.
     RestoreKeys(RestoreKeys),
+    /// The archive that they name when the history is compacted.
+    FindArchive(FindArchive),
     /// A further kind of source for `import`.
     Import(Importer),
     /// `--consistency-level` and `--session-file`.
@@ -100,6 +102,7 @@ pub fn install(
             match *hook {
                 Hook::Encryption(it) => backup_keys::ENCRYPTION.fill(it),
                 Hook::RestoreKeys(it) => backup_source::RESTORE_KEYS.fill(it),
+                Hook::FindArchive(it) => backup_source::FIND_ARCHIVE.fill(it),
                 Hook::Import(it) => importers.push(it),
                 Hook::Consistency(it) => args::consistency::CONSISTENCY.fill(it),
                 Hook::SiteRules(it) => offline::SITE_RULES.fill(it),

@@ -3,7 +3,10 @@
 use quorate_test_support::wait_until;
 use rustix::process::Signal;
 
-use crate::process::{cluster, ctl, ctl_at_last};
+use crate::{
+    command_line::called,
+    process::{cluster, ctl, ctl_at_last, quorate},
+};
 
 /// The words of each change of `key`, newest first.
 fn changes(endpoint: &str, flags: &[&str], key: &str) -> Vec<Vec<String>> {
@@ -52,6 +55,35 @@ fn history_says_who_and_when_and_obeys_permissions() {
     assert!(refusal.contains("that time is compacted"), "{refusal}");
     let left = run(&format!("--user=ann:pw history /app/mode --since {}", changes[2][1])).unwrap();
     assert!(left.contains(" delete "), "{left}");
+}
+
+#[test]
+fn printed_commands_lead_from_a_compacted_deletion_to_its_undo() {
+    let home = tempfile::tempdir().unwrap();
+    let flags = |_: &str| "--archive-to=archive --archive-interval=200ms".to_owned();
+    let (_members, endpoint) = cluster(home.path(), &["a"], flags);
+    let call = |line: &str| {
+        let words = line.split_whitespace().skip(1);
+        called(quorate().current_dir(&home).env("TMPDIR", home.path()).args(words))
+    };
+    let run = |line: &str| call(&format!("quorate ctl --endpoints {endpoint} {line}"));
+    let follow = |text: &str| call(text.lines().last().unwrap());
+    let revisions = |text: &str| text.lines().skip(1).map(|it| &it[..1]).collect::<String>();
+    wait_until("the archive begins", || run("archive status").1.contains("\npromised"));
+    let all = |lines: &str| lines.split("; ").for_each(|it| assert_eq!(run(it).0, Some(0), "{it}"));
+    all("put /p/a/1 1; put /p/b/1 2; put /p/a/1 3; put /p/b/1 longer");
+    assert_eq!(revisions(&run("history /p/ --prefix --limit 3").1), "543");
+    assert!(run("du /p/").1.lines().nth(1).unwrap().ends_with("/p/b/"));
+    all("compaction 5; del /p/a/1; del /p/b/1; put /q 1; compaction 8; put /q 2");
+    wait_until("the archive has all", || call("quorate backup list archive").1.contains("to 9\n"));
+
+    assert_eq!(run("history /p/ --prefix --since 8").2, "");
+    let (_, changes, notes) = run("history /p/ --prefix");
+    assert!(changes.is_empty() && notes.contains("back to revision 8, at 20"), "{notes}");
+    let (_, changes, notes) = follow(&notes);
+    assert_eq!(revisions(&changes), "765432", "{notes}");
+    follow(&follow(&notes).1);
+    assert_eq!(run("get /p/ --prefix").1, "/p/b/1\nlonger\n", "{notes}");
 }
 
 #[test]

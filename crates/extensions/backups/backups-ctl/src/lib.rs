@@ -40,6 +40,7 @@ pub static EXTENSION: Extension = Extension {
     hooks: &[
         Hook::Encryption(encryption::HOOK),
         Hook::RestoreKeys(offline::restore_keys),
+        Hook::FindArchive(verbs::archive::find),
         Hook::Import(Importer { flags: TikvImportArgs::augment_args, run: import::run }),
     ],
     ..Extension::EMPTY

@@ -14,7 +14,7 @@ use quorate_age::BackupIdentities;
 use quorate_archive_target::Target;
 use quorate_engine::Durability;
 use quorate_etcd_kv::{
-    Applied, Command, Committed, Store,
+    Applied, Command, Committed, Reader, Store,
     feed::{FeedBatch, FeedEntry, FeedPosition},
 };
 
@@ -64,7 +64,6 @@ pub struct Restore<'a> {
     manifest: Head,
     moment: Moment,
     undated: Option<RangeInclusive<u64>>,
-    skips_compactions: bool,
 }
 
 /// The reader of a history's segments.
@@ -120,24 +119,20 @@ impl<'a> Restore<'a> {
         let mut bases = catalog.bases.clone();
         bases.retain(|base| (range.from.index..=index).contains(&base.index));
         let moment = Moment { history: catalog.history.clone(), index, revision, time_ms };
-        Ok(Self {
-            archive,
-            bases,
-            manifest: Head::default(),
-            moment,
-            undated,
-            skips_compactions: false,
-        })
+        Ok(Self { archive, bases, manifest: Head::default(), moment, undated })
     }
 
-    /// Makes the restored state keep every change after `since`, or of the moment's whole range,
-    /// with its author. It begins at an earlier base, and leaves the compactions out, so the result
-    /// is only for reading.
-    pub fn keep_changes(&mut self, since: Option<Goal>) {
+    /// Begins at an earlier base, so that every change after `since` is replayed, or every change
+    /// of the moment's whole range.
+    pub fn begin_before(&mut self, since: Option<Goal>) {
         let is_early =
             |base: &&BaseName| since.is_some_and(|it| !it.is_before(base.revision, base.time_ms));
         self.bases.truncate(self.bases.iter().take_while(is_early).count().max(1));
-        self.skips_compactions = true;
+    }
+
+    /// The base that [`Self::download`] tries first.
+    pub fn base(&self) -> Option<BaseName> {
+        self.bases.last().copied()
     }
 
     /// The moment that it leads to.
@@ -180,10 +175,23 @@ impl<'a> Restore<'a> {
     /// Brings `store`, which was loaded from the downloaded base, to the moment. Every command must
     /// succeed and lead to its recorded revision. `tell` receives the revisions that are reached.
     pub fn replay(&self, store: &mut Store, tell: &mut dyn FnMut(i64)) -> Result<(), Error> {
+        self.replay_observed(store, tell, &mut |_| Ok(()))
+    }
+
+    /// Like [`Self::replay`], and shows the state before each compaction. Those states and the last
+    /// one together have every replayed change.
+    pub fn replay_observed<E: From<Error>>(
+        &self,
+        store: &mut Store,
+        tell: &mut dyn FnMut(i64),
+        before_compaction: &mut dyn FnMut(&Reader) -> Result<(), E>,
+    ) -> Result<(), E> {
         let Head { name, last, hash, .. } = &self.manifest;
         let reader = store.reader();
-        if !FeedPosition::of(&reader).agrees_with(last) || reader.hash_kv(0)?.hash != *hash {
-            return Err(Error::damaged(name, "it does not restore to its recorded hash"));
+        if !FeedPosition::of(&reader).agrees_with(last)
+            || reader.hash_kv(0).map_err(Error::from)?.hash != *hash
+        {
+            return Err(Error::damaged(name, "it does not restore to its recorded hash").into());
         }
         drop(reader);
         let (mut position, mut unsynced_bytes) = (*last, 0);
@@ -200,24 +208,30 @@ impl<'a> Restore<'a> {
             let mismatch = |revision, what| Error::Mismatch { name: name.clone(), revision, what };
             let (own, mut entries) = split(&batch, position);
             if !own.agrees_with(&position) {
-                return Err(mismatch(position.revision, "another cluster wrote it".to_owned()));
+                return Err(
+                    mismatch(position.revision, "another cluster wrote it".to_owned()).into()
+                );
             }
             entries.retain(|entry| entry.index <= self.moment.index);
-            if self.skips_compactions {
-                entries.retain(|entry| !is_compaction(entry));
-            }
-            unsynced_bytes += entries.iter().map(|entry| entry.command.len()).sum::<usize>();
-            apply(store, entries, &mismatch)?;
-            while store.purge(PURGED_CHANGES)? {}
-            if unsynced_bytes >= CHECKPOINT_BYTES {
-                store.checkpoint()?;
-                unsynced_bytes = 0;
+            for run in entries.chunk_by(|_, next| !is_compaction(next)) {
+                if run.first().is_some_and(|it| is_compaction(it)) {
+                    before_compaction(&store.reader())?;
+                }
+                unsynced_bytes += run.iter().map(|entry| entry.command.len()).sum::<usize>();
+                apply(store, run.to_vec(), &mismatch)?;
+                while store.purge(PURGED_CHANGES).map_err(Error::from)? {}
+                if unsynced_bytes >= CHECKPOINT_BYTES {
+                    store.checkpoint().map_err(Error::from)?;
+                    unsynced_bytes = 0;
+                }
             }
             position = batch.last;
             tell(store.revision());
         }
         if store.revision() != self.moment.revision {
-            return Err(Error::damaged(name, "its changes do not lead to the recorded revision"));
+            return Err(
+                Error::damaged(name, "its changes do not lead to the recorded revision").into()
+            );
         }
         Ok(())
     }

@@ -125,7 +125,10 @@ impl KeyState {
     fn text(&self) -> String {
         match self {
             Self::Locked { primary, ttl_ms } => {
-                format!("locked for {ttl_ms} ms from its start, primary {}", go::quoted(primary))
+                format!(
+                    "locked for {ttl_ms} ms from its start, primary {}",
+                    go::quoted_visibly(primary)
+                )
             }
             Self::RolledBack => self.name().to_owned(),
             Self::Committed(commit_ts) => format!("committed at {commit_ts}"),
@@ -163,7 +166,7 @@ impl Answer for Report {
         let fate = self.fate().map_or_else(|| self.state().to_owned(), KeyState::text);
         out.line(format_args!("transaction {}: {fate}", self.start_ts));
         for (key, state) in &self.keys {
-            out.line(format_args!("{}: {}", go::quoted(key), state.text()));
+            out.line(format_args!("{}: {}", go::quoted_visibly(key), state.text()));
         }
     }
 

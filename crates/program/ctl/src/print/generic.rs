@@ -1,13 +1,14 @@
 //! Responses that need no type of their own.
 
+use quorate_cli_common::go;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::{Answer, Lines, Table};
 
-/// Replaces control characters. Member names are user input, and must not control the terminal.
+/// Replaces invisible characters. Member names are user input, and must not control the terminal.
 pub fn plain(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
+    text.replace(go::is_invisible, "\u{fffd}")
 }
 
 /// Text for the `simple` and `fields` formats, and a value for `json`.

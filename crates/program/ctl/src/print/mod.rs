@@ -89,7 +89,7 @@ pub fn shown_time(time_ms: u64) -> String {
 
 /// A key or a name as one word of a line: as it is, or quoted if it could be misread.
 pub fn shown_text(bytes: &[u8]) -> String {
-    let quoted = go::quoted(bytes);
+    let quoted = go::quoted_visibly(bytes);
     let inner = quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default();
     let is_plain = inner.as_bytes() == bytes && !inner.contains(' ') && !inner.starts_with('(');
     if is_plain && !bytes.is_empty() { inner.to_owned() } else { quoted }

@@ -92,7 +92,10 @@ pub(crate) async fn run(session: &Session, args: SupportBundleArgs) -> Result<()
     let Gathered { file, missing, .. } = gathered?;
     save(&args.file, &file)?;
     for part in &missing {
-        output::complain(format_args!("the bundle lacks {}", part.replace(char::is_control, " ")));
+        output::complain(format_args!(
+            "the bundle lacks {}",
+            part.replace(quorate_cli_common::go::is_invisible, " ")
+        ));
     }
     session.show(&Saved { file: args.file.display().to_string(), missing })
 }

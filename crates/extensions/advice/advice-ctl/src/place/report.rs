@@ -23,7 +23,7 @@ pub(super) fn plan(topology: &Topology, findings: &[Finding<'_>]) -> PdListing {
         let requests: Vec<_> =
             busy.iter().map(|(name, rate)| format!("{name} {rate:.1}/s")).collect();
         rows.push(vec![
-            go::quoted(finding.data.prefix.as_bytes()),
+            go::quoted_visibly(finding.data.prefix.as_bytes()),
             now,
             planned,
             each(&latency).join(" -> "),
@@ -61,7 +61,7 @@ pub(super) fn candidates(topology: &Topology, findings: &[Finding<'_>]) -> PdLis
             let (prefix, shape) = (&finding.data.prefix, shape(topology, finding, candidate));
             json.push(json!({ "prefix": prefix, "candidate": shape, "verdict": verdict }));
             rows.push(vec![
-                go::quoted(prefix.as_bytes()),
+                go::quoted_visibly(prefix.as_bytes()),
                 name(topology, finding, candidate) + now,
                 latency(candidate),
                 format!("{waiting:.2} waiting + {traffic:.2} traffic + {storage:.2} storage"),

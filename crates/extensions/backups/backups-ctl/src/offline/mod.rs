@@ -9,7 +9,7 @@ use clap::Subcommand;
 use quorate_cli_common::CliError;
 use quorate_ctl::{
     extension::{FileInvocation, FileVerbs, Place},
-    offline::{disk, load, restore::BUMP_REVISIONS_DEFAULT, scratch},
+    offline::{load, restore::BUMP_REVISIONS_DEFAULT},
 };
 
 pub(crate) use self::backup::keys::restore_keys;

@@ -7,7 +7,11 @@ use clap::Subcommand;
 use prost::Message;
 use quorate_cli_common::{CliError, go};
 use quorate_ctl::{
-    client::session::Session,
+    backup_source::ClusterArchive,
+    client::{
+        channel::Channel,
+        session::{Pending, Session},
+    },
     print::{Answer, Done, Lines, shown_time},
 };
 use quorate_etcd_archive::promise::{PROMISE_SETTING, Promise, Range, Terms};
@@ -51,6 +55,17 @@ pub(crate) async fn run(session: &Session, verb: ArchiveVerb) -> Result<(), CliE
     }
     Err(anyhow!("the promise keeps changing: see `quorate ctl archive status`, and try again")
         .into())
+}
+
+/// See [`FindArchive`](quorate_ctl::backup_source::FindArchive).
+pub(crate) fn find(channel: &Channel) -> Pending<'_, Option<ClusterArchive>> {
+    Box::pin(async move {
+        let request = SettingRequest { name: PROMISE_SETTING.to_owned(), replace: None };
+        let promise = Promise::parse(&channel.unary(&request).await.ok()?.value);
+        let history = promise.history().map(str::to_owned);
+        let Terms { target, recipients, .. } = promise.terms.filter(Terms::has_target)?;
+        Some(ClusterArchive { target, history, is_encrypted: !recipients.is_empty() })
+    })
 }
 
 #[derive(Serialize)]

@@ -1,6 +1,6 @@
 //! `ctl backup` and `ctl archive`.
 
-mod archive;
+pub(crate) mod archive;
 pub(crate) mod whole_backup;
 
 use clap::Subcommand;

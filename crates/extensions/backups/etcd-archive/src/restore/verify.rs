@@ -58,7 +58,6 @@ impl Leg {
             manifest: Head::default(),
             moment: Moment { history: catalog.history.clone(), index, revision, time_ms },
             undated: None,
-            skips_compactions: false,
         }
     }
 

@@ -174,7 +174,7 @@ pub(super) fn own_status(reply: &AdminReply) -> Result<Listing, CliError> {
         if link.refusal.is_empty() { heard(heard_ms_ago) } else { text(link.refusal.as_bytes()) };
     let own = [("site", link.name.clone()), ("parent", parent), ("backlog", backlog)];
     let failed = (!error.is_empty() && *error != link.refusal)
-        .then(|| ("error", error.replace(char::is_control, " ")));
+        .then(|| ("error", error.replace(quorate_cli_common::go::is_invisible, " ")));
     let kept: Vec<_> = reply.kept.iter().map(KeptSpan::shown).collect();
     let unserved = kept.iter().map(|span| ("kept, since the parent may lack it", span.clone()));
     let own = own

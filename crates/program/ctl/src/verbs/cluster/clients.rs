@@ -109,7 +109,7 @@ fn or_dash(text: &str) -> String {
 
 /// A server's sentence, which is quoted only if it has more than printable characters.
 fn sentence(text: &str) -> String {
-    let quoted = go::quoted(text.as_bytes());
+    let quoted = go::quoted_visibly(text.as_bytes());
     if quoted.len() == text.len() + 2 { text.to_owned() } else { quoted }
 }
 

@@ -1,11 +1,12 @@
 //! `du`: what takes the space, by prefix and by key.
 
-use std::ffi::OsString;
+use std::{cmp::Reverse, ffi::OsString};
 
 use clap::Args;
 use prost::Message;
 use quorate_cli_common::CliError;
 use quorate_etcd_proto::inspect::{KeyUsage, Usage, UsageRequest, UsageResponse};
+use quorate_sorted::SharedSort;
 use serde::Serialize;
 
 use super::history::shown_author;
@@ -48,7 +49,11 @@ pub(crate) async fn run(session: &Session, args: DuArgs) -> Result<(), CliError>
         return Err(bad_arguments("--separator takes one ASCII character"));
     }
     // Like a defragmentation, it takes as long as the database is large.
-    let response = session.connect().await?.unary_within(NO_TIMEOUT, &request).await?;
+    let mut response = session.connect().await?.unary_within(NO_TIMEOUT, &request).await?;
+    // The sort is stable, so a prefix stays before those below it.
+    response.prefixes.shared_sort_by_key(|it| {
+        Reverse(it.usage.map(|it| it.live_bytes.saturating_add(it.old_bytes)))
+    });
     session.show(&response)
 }
 

@@ -1,6 +1,7 @@
 //! The verbs on keys: [`kv`] (`put`, `get`, `del`, `compaction`), `txn`, `watch`, `lease`,
 //! `concurrency` (`lock`, `elect`), `mirror`, `history`, `undo` and `du`.
 
+mod command;
 pub(super) mod concurrency;
 mod decoded;
 pub(super) mod du;

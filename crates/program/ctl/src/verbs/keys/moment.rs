@@ -1,17 +1,23 @@
-//! A point in the history of the keys, as a revision or a time.
+//! A point in the history of the keys, as a revision or a time, and how far back that history goes.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use bytes::Bytes;
 use quorate_cli_common::{CliError, flags::human};
+use quorate_etcd_common::errors::TIME_COMPACTED;
 use quorate_etcd_proto::inspect::{
     HistoryCursor, HistoryRequest, HistoryResponse, RevisionAtRequest,
 };
 
+use super::command::flag;
 pub(super) use crate::backup_source::Moment;
 use crate::{
     args::coded,
-    client::channel::Channel,
+    backup_source::{ClusterArchive, FIND_ARCHIVE},
+    client::{channel::Channel, session::Session},
     print::{shown_text, shown_time},
 };
 
@@ -29,6 +35,78 @@ impl Moment {
             Err(_) => time_ms(text).map(Self::Time),
         }
     }
+}
+
+/// As [`Moment::parse`] reads it.
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Revision(revision) => write!(f, "{revision}"),
+            Self::Time(time_ms) => f.write_str(&shown_time(time_ms)),
+        }
+    }
+}
+
+/// How far back a compacted cluster's history goes, and where the older changes are.
+#[derive(Debug, Default)]
+pub(super) struct HistoryReach {
+    revision: Option<i64>,
+    time_ms: Option<u64>,
+    archive: Option<ClusterArchive>,
+}
+
+impl HistoryReach {
+    /// Asks the cluster, whose compacted `revision` the caller may know. The result is only advice,
+    /// so it leaves out whatever the server does not tell this user.
+    pub(super) async fn ask(session: &Session, revision: Option<i64>) -> Self {
+        let mut reach = Self { revision, ..Self::default() };
+        // A signing cluster has no archive, and one member's word must not steer an undo.
+        if session.signer.is_none()
+            && let Ok(channel) = session.connect().await
+        {
+            reach.time_ms = oldest_time_ms(&channel).await;
+            if let Some(find) = FIND_ARCHIVE.get() {
+                reach.archive = find(&channel).await;
+            }
+        }
+        reach
+    }
+
+    /// The text for the user. `command` makes the line that reads on from the archive's flags.
+    pub(super) fn advice(&self, command: impl FnOnce(&str) -> String) -> String {
+        let oldest = match (self.revision, self.time_ms.map(shown_time)) {
+            (Some(revision), Some(time)) => format!("revision {revision}, at {time}"),
+            (Some(revision), None) => format!("revision {revision}"),
+            (None, Some(time)) => time,
+            (None, None) => "its last compaction".to_owned(),
+        };
+        let reach = format!("the history reaches back to {oldest}; older changes are compacted.");
+        let Some(ClusterArchive { target, history, is_encrypted }) = &self.archive else {
+            return format!("{reach} If an archive or a backup has them, give --from BACKUP");
+        };
+        let mut lines = vec![reach];
+        let mut flags = vec![flag("from", target)];
+        flags.extend(history.iter().map(|it| flag("history", it)));
+        if target.contains("://") {
+            lines.push("If the members' --archive-to has settings after a ?, add them.".to_owned());
+        } else if !target.starts_with('/') {
+            lines.push("The archive's path starts at a member's working directory.".to_owned());
+        }
+        if *is_encrypted {
+            flags.push(flag("decrypt-with", "KEY_FILE"));
+            lines.push("KEY_FILE stands for the archive's private key.".to_owned());
+        }
+        let command = command(&flags.join(" "));
+        format!("{}\nTo read on in the cluster's archive, run\n  {command}", lines.join("\n"))
+    }
+}
+
+/// The first whole second that is not compacted, which the refusal of time 0 names.
+async fn oldest_time_ms(channel: &Channel) -> Option<u64> {
+    let refusal =
+        channel.unary(&RevisionAtRequest { time_ms: 0, serializable: true }).await.err()?;
+    let seconds = refusal.text.split_once(TIME_COMPACTED)?.1.split_whitespace().next()?;
+    seconds.parse::<u64>().ok()?.checked_mul(1000)
 }
 
 /// The newest revision at a time, [checked](Dating::check) for a range.
@@ -74,10 +152,7 @@ impl Dating {
     }
 
     /// Returns where to continue.
-    pub(super) fn check_page(
-        &mut self,
-        page: HistoryResponse,
-    ) -> Result<Option<HistoryCursor>, CliError> {
+    fn check_page(&mut self, page: HistoryResponse) -> Result<Option<HistoryCursor>, CliError> {
         for change in page.changes {
             if change.key == self.settled {
                 continue;

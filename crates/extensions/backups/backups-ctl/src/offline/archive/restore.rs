@@ -10,7 +10,9 @@ use quorate_cli_common::{
     flags::human,
     progress::{ProgressReporter, ProgressUnit, files::Metered},
 };
-use quorate_ctl::{args::bad_arguments, offline::restore::RestoreArgs};
+use quorate_ctl::{
+    args::bad_arguments, backup_source::BeforeCompaction, offline::restore::RestoreArgs,
+};
 use quorate_engine::Engine;
 use quorate_etcd_archive::{Catalog, Error, Goal, Restore};
 use quorate_etcd_disk::backup::{Database, NewMember};
@@ -132,6 +134,16 @@ pub(in crate::offline) fn load(
     data_dir: &Path,
     engine: Box<dyn Engine>,
 ) -> anyhow::Result<Store> {
+    load_observed(restore, data_dir, engine, &mut |_| Ok(()))
+}
+
+/// Like [`load`], for a caller that reads the changes before they are compacted.
+pub(in crate::offline) fn load_observed(
+    restore: &mut Restore<'_>,
+    data_dir: &Path,
+    engine: Box<dyn Engine>,
+    observe: BeforeCompaction<'_>,
+) -> anyhow::Result<Store> {
     let copy = UnnamedFile::create_in(data_dir)
         .with_context(|| format!("make a temporary file in {}", data_dir.display()))?;
     let progress = ProgressReporter::begin("download full copy", ProgressUnit::Bytes, None);
@@ -148,7 +160,7 @@ pub(in crate::offline) fn load(
     let tell = &mut |revision: i64| {
         progress.add(revision.abs_diff(std::mem::replace(&mut reached, revision)));
     };
-    let replayed = restore.replay(&mut store, tell);
+    let replayed = restore.replay_observed(&mut store, tell, observe);
     progress.end(replayed)?;
     Ok(store)
 }

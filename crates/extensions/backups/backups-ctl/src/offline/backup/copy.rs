@@ -11,7 +11,7 @@ use quorate_cli_common::progress::files;
 use quorate_ctl::{
     backup_file::refuse_foreign,
     backup_keys::{DecryptionArgs, kind_of},
-    backup_scratch::check_room,
+    backup_scratch::NoRoom,
 };
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{ClusterLabel, Error, copies::FullCopy};
@@ -150,6 +150,7 @@ impl SavedCopy {
         &self,
         decryption: &DecryptionArgs,
         scratch: &Path,
+        check_room: fn(&Path, u64) -> Result<(), NoRoom>,
     ) -> Result<(BackupFiles, Option<TempDir>)> {
         match &self.place {
             Place::Files(files) => Ok((files.clone(), None)),

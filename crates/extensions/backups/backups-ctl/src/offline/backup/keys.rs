@@ -6,13 +6,11 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_archive_target::Target;
 use quorate_cli_common::logging::{self, LogConfig, LogFormat};
 use quorate_ctl::{
-    backup_scratch::check_room,
-    backup_source::{Moment, Origin, Reach, RestoredKeys, SourceArgs},
+    backup_scratch::{check_room, scratch_engine},
+    backup_source::{BeforeCompaction, Moment, Origin, Reach, RestoredKeys, SourceArgs},
     offline::restore::open_keys,
 };
-use quorate_engine::Engine;
 use quorate_etcd_archive::{Catalog, Goal, Restore, Stretch};
-use quorate_storage::{EngineConfig, RedbEngine};
 
 use super::{
     choice::{Choice, Wanted, choose},
@@ -26,7 +24,12 @@ use crate::{
 };
 
 /// See [`RestoreKeys`](quorate_ctl::backup_source::RestoreKeys).
-pub(crate) fn restore_keys(args: &SourceArgs, reach: Reach, dir: &Path) -> Result<RestoredKeys> {
+pub(crate) fn restore_keys(
+    args: &SourceArgs,
+    reach: Reach,
+    dir: &Path,
+    observe: BeforeCompaction<'_>,
+) -> Result<RestoredKeys> {
     logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     let goal_at = |moment| match moment {
         Moment::Revision(revision) => Goal::Revision(revision),
@@ -43,7 +46,7 @@ pub(crate) fn restore_keys(args: &SourceArgs, reach: Reach, dir: &Path) -> Resul
     let goal = match (reach, &source.target) {
         (Reach::Changes(_), Some(target)) if copy.is_none() && !source.histories.is_empty() => {
             let catalog = archive::choose(&source.histories, history)?;
-            return of_history(args, &**target, catalog, reach, dir);
+            return of_history(args, &**target, catalog, reach, dir, observe);
         }
         // A copy has older revisions too, which the caller may read.
         _ if is_single || copy.is_some() => None,
@@ -56,9 +59,14 @@ pub(crate) fn restore_keys(args: &SourceArgs, reach: Reach, dir: &Path) -> Resul
         (Reach::Changes(_), _) => Some(Goal::Latest),
     };
     match choose(&source, Wanted { goal, history, copy })? {
-        Choice::History(target, _) => {
-            of_history(args, &**target, archive::choose(&source.histories, history)?, reach, dir)
-        }
+        Choice::History(target, _) => of_history(
+            args,
+            &**target,
+            archive::choose(&source.histories, history)?,
+            reach,
+            dir,
+            observe,
+        ),
         Choice::Copy(copy) => {
             if let Reach::State(Some(Goal::Time(time_ms))) = reach {
                 ensure!(
@@ -73,10 +81,6 @@ pub(crate) fn restore_keys(args: &SourceArgs, reach: Reach, dir: &Path) -> Resul
     }
 }
 
-fn engine(dir: &Path) -> Result<Box<dyn Engine>> {
-    Ok(Box::new(RedbEngine::open(offline::disk(), dir, EngineConfig::default())?))
-}
-
 fn of_copy(args: &SourceArgs, copy: &SavedCopy, dir: &Path) -> Result<RestoredKeys> {
     let name = copy.name.clone();
     ensure!(
@@ -88,7 +92,7 @@ fn of_copy(args: &SourceArgs, copy: &SavedCopy, dir: &Path) -> Result<RestoredKe
         warnings.push(format!("{name} is not encrypted"));
     }
     let decryption = args.decryption.only_if(copy.is_encrypted);
-    let (files, _download) = copy.files(&decryption, dir)?;
+    let (files, _download) = copy.files(&decryption, dir, check_room)?;
     let file =
         files.keys.with_context(|| format!("{name} has only regions, and none of etcd's keys"))?;
     let database = open_keys(&file, &decryption, false)?;
@@ -96,7 +100,12 @@ fn of_copy(args: &SourceArgs, copy: &SavedCopy, dir: &Path) -> Result<RestoredKe
     let members =
         || Origin::Members(database.provenance().members.iter().map(|it| it.id).collect());
     let origin = copy.cluster_id.map_or_else(members, Origin::Cluster);
-    Ok(RestoredKeys { store: offline::load(&database, engine(dir)?)?, name, origin, warnings })
+    Ok(RestoredKeys {
+        store: offline::load(&database, scratch_engine(dir)?)?,
+        name,
+        origin,
+        warnings,
+    })
 }
 
 fn of_history(
@@ -105,6 +114,7 @@ fn of_history(
     catalog: &Catalog,
     reach: Reach<Goal>,
     dir: &Path,
+    observe: BeforeCompaction<'_>,
 ) -> Result<RestoredKeys> {
     let (identities, mut warnings) = (args.decryption.identities()?, Vec::new());
     let goal = match reach {
@@ -118,13 +128,13 @@ fn of_history(
             )
         })?;
     if let Reach::Changes(since) = reach {
-        restore.keep_changes(since);
+        restore.begin_before(since);
     }
-    let leg = catalog.legs().into_iter().rfind(|leg| leg.base.index <= restore.moment().index);
+    let leg = catalog.legs().into_iter().rfind(|leg| Some(leg.base) == restore.base());
     let base_bytes = leg.and_then(|leg| leg.base_bytes_max(target, catalog).ok()).unwrap_or(0);
     check_room(dir, base_bytes.saturating_mul(1 + STATE_SIZE_FACTOR))?;
     Ok(RestoredKeys {
-        store: archive::load(&mut restore, dir, engine(dir)?)?,
+        store: archive::load_observed(&mut restore, dir, scratch_engine(dir)?, observe)?,
         name: catalog.history().to_owned(),
         origin: catalog.cluster_id().map_or(Origin::Members(Vec::new()), Origin::Cluster),
         warnings,

@@ -12,7 +12,7 @@ use quorate_cli_common::{
     configured_member::{ConfigReader, ConfiguredMember},
     output,
 };
-use quorate_ctl::args::bad_arguments;
+use quorate_ctl::{args::bad_arguments, backup_scratch::check_free};
 use quorate_etcd_archive::{ClusterLabel, Moment};
 use quorate_etcd_disk::backup::NewMember;
 use quorate_etcd_proto::etcdserverpb::Member;
@@ -115,7 +115,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         let why = "is encrypted: give its private key with --decrypt-with FILE";
         return Err(anyhow!("{} {why}", copy.name).into());
     }
-    let (mut files, _download) = copy.files(decryption, &data_dir)?;
+    let (mut files, _download) = copy.files(decryption, &data_dir, check_free)?;
     if args.skip_regions {
         files.regions = None;
     }

@@ -18,7 +18,7 @@ use quorate_cli_common::{
 };
 use quorate_ctl::{
     backup_keys::DecryptionArgs,
-    backup_scratch::{check_room, with_scratch},
+    backup_scratch::{check_room, scratch_engine, with_scratch},
     offline::restore::open_keys,
     print::{self, Format},
 };
@@ -177,11 +177,13 @@ impl Verifier<'_> {
     fn restore_copy(&self, copy: &SavedCopy) -> Result<String> {
         // A directory may have backups from before encryption was switched on.
         let decryption = &self.args.decryption.only_if(copy.is_encrypted);
-        let ((found, _download), mut details) = (copy.files(decryption, self.scratch)?, Vec::new());
+        let (found, _download) = copy.files(decryption, self.scratch, check_room)?;
+        let mut details = Vec::new();
         if let Some(file) = &found.keys {
             let database = open_keys(file, decryption, self.args.skip_hash_check)?;
             check_room(self.scratch, database.size_bytes().saturating_mul(STATE_SIZE_FACTOR))?;
-            let (_home, engine) = offline::scratch(self.scratch)?;
+            let home = TempDir::new_in(self.scratch)?;
+            let engine = scratch_engine(home.path())?;
             let store = offline::load(&database, engine)?;
             let (revision, recorded) = (store.revision(), copy.revision);
             if let Some(recorded) = recorded {
@@ -228,7 +230,8 @@ impl Verifier<'_> {
     ) -> Result<String> {
         // The download, and the state.
         check_room(self.scratch, base_bytes.saturating_mul(1 + STATE_SIZE_FACTOR))?;
-        let (_home, engine) = offline::scratch(self.scratch)?;
+        let home = TempDir::new_in(self.scratch)?;
+        let engine = scratch_engine(home.path())?;
         let store = archive::load(restore, self.scratch, engine)?;
         compare(&store)?;
         described(&store)

@@ -1,0 +1,217 @@
+//! `history`: the changes of a key or a prefix, with who made each, when, and from where.
+//!
+//! A [`window`] collects the latest changes, and [`page`] prints them. Notes on standard error then
+//! give the next command: the one that reads on in the archive, and the undo of a [`deletion`].
+
+mod deletion;
+mod page;
+mod window;
+
+use std::ffi::OsString;
+
+use clap::Args;
+use quorate_cli_common::{CliError, output};
+use quorate_etcd_common::errors::{TIME_COMPACTED, TIME_UNKNOWN};
+use quorate_etcd_proto::inspect::HistoryRequest;
+
+pub(super) use self::page::shown_author;
+use self::{
+    deletion::{Deletion, NAMESPACES, REGISTRY},
+    window::{Query, Window},
+};
+use super::{
+    command::{self, flag, operand},
+    kv::is_serializable,
+    moment::{self, HistoryReach, Moment},
+};
+use crate::{
+    args::{bytes, prefix_range},
+    backup_source::SourceArgs,
+    client::session::Session,
+    print::shown_text,
+    signals::StopSignals,
+};
+
+/// `history`
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    /// The key
+    #[arg(value_name = "KEY")]
+    name: OsString,
+    /// Show all keys with this prefix
+    #[arg(long)]
+    prefix: bool,
+    /// Show only changes after this revision or time, such as "10m ago"
+    #[arg(long, value_name = "REVISION|TIME", value_parser = Moment::parse)]
+    since: Option<Moment>,
+    /// Maximum number of changes, the latest first; 0 is all
+    #[arg(long, default_value_t = 0)]
+    limit: u32,
+    /// Also print the values
+    #[arg(long)]
+    values: bool,
+    /// Consistency: l (linearizable) or s (serializable)
+    #[arg(long, default_value = "l")]
+    consistency: String,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+/// Prints the changes that the cluster has, or those in a backup.
+pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliError> {
+    // Only a backup leaves files to remove.
+    match args.source.from.is_some().then(StopSignals::listen).transpose()? {
+        Some(mut stop) => stop.cancels(list(session, &args)).await,
+        None => list(session, &args).await,
+    }
+}
+
+async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
+    let query = args.query(session).await?;
+    let namespaces = args.query_of_namespaces(&query).map(Window::new);
+    let (mut window, namespaces) =
+        args.read(session, Window::new(query.clone()), namespaces).await?;
+    page::show(session, &window, true, args.values)?;
+
+    let compacted = window.compact_revision;
+    let mut notes = Vec::new();
+    if compacted >= query.request.min_revision.max(2) {
+        notes.push(args.note_of_reach(session, compacted).await);
+    }
+    if window.changes().next().is_none() && !args.prefix {
+        let note = "no change of exactly this key; --prefix includes the keys below it";
+        notes.insert(0, note.to_owned());
+    }
+    let deletion = deletion::latest(window.changes(), namespaces.iter().flat_map(Window::changes));
+    let deletion = deletion.filter(|it| it.revision > compacted);
+    notes.extend(deletion.map(|it| args.note_of_undo(session, &it)));
+
+    while let Some(next) = window.next() {
+        drop(window);
+        window = args.read(session, next, None).await?.0;
+        page::show(session, &window, false, args.values)?;
+    }
+    for note in notes {
+        output::complain(format_args!("note: {note}"));
+    }
+    Ok(())
+}
+
+impl HistoryArgs {
+    async fn query(&self, session: &Session) -> Result<Query, CliError> {
+        let serializable = is_serializable(&self.consistency)?;
+        let key = bytes(self.name.clone());
+        let range = if self.prefix { prefix_range(&key) } else { (key, <_>::default()) };
+        // Without the time's revision, the changes are chosen by their own times.
+        let (since, after_ms) = match self.since {
+            None => (0, None),
+            Some(Moment::Revision(revision)) => (revision, None),
+            Some(Moment::Time(time_ms)) if self.source.from.is_some() => (0, Some(time_ms)),
+            Some(Moment::Time(time_ms)) => {
+                let channel = session.connect().await?;
+                match moment::revision_at(&channel, time_ms, range.clone(), serializable).await {
+                    Err(CliError::Coded(_, text))
+                        if text.contains(TIME_COMPACTED) || text.contains(TIME_UNKNOWN) =>
+                    {
+                        (0, Some(time_ms))
+                    }
+                    found => (found?, None),
+                }
+            }
+        };
+        let (key, range_end) = range;
+        let request = HistoryRequest {
+            key,
+            range_end,
+            from: None,
+            limit: self.limit,
+            with_values: self.values,
+            min_revision: since.saturating_add(1),
+            serializable,
+        };
+        Ok(Query { request, after_ms })
+    }
+
+    /// The query for all versions of Kubernetes' namespaces, if `asked` is about its keys.
+    fn query_of_namespaces(&self, asked: &Query) -> Option<Query> {
+        let (key, range_end) = prefix_range(NAMESPACES.as_bytes());
+        let serializable = asked.request.serializable;
+        let request =
+            HistoryRequest { key, range_end, with_values: true, serializable, ..<_>::default() };
+        let name = self.name.as_encoded_bytes();
+        let registry = REGISTRY.as_bytes();
+        (name.starts_with(registry) || (self.prefix && registry.starts_with(name)))
+            .then_some(Query { request, after_ms: None })
+    }
+
+    /// Fills the windows from the cluster, or by one replay of the backup.
+    async fn read(
+        &self,
+        session: &Session,
+        asked: Window,
+        namespaces: Option<Window>,
+    ) -> Result<(Window, Option<Window>), CliError> {
+        let replay = self.source.replay(self.since, (asked, namespaces), |windows, state| {
+            windows.0.read_backup(state)?;
+            windows.1.iter_mut().try_for_each(|it| it.read_backup(state))
+        });
+        let ((mut asked, mut namespaces), backup) = replay.await?;
+        if let Some(backup) = backup {
+            for warning in &backup.keys.warnings {
+                output::complain(format_args!("Warning: {warning}"));
+            }
+            return Ok((asked, namespaces));
+        }
+        let channel = session.connect().await?;
+        asked.read_cluster(&channel).await?;
+        // They serve only a note, and the user may lack the permission to read them.
+        if asked.changes().any(|it| it.is_deletion)
+            && let Some(window) = &mut namespaces
+            && window.read_cluster(&channel).await.is_err()
+        {
+            namespaces = None;
+        }
+        Ok((asked, namespaces))
+    }
+
+    async fn note_of_reach(&self, session: &Session, compacted: i64) -> String {
+        if self.source.from.is_some() {
+            return format!(
+                "changes before revision {compacted} are compacted in the full copy that was read, \
+                 but for the last of each key that still existed"
+            );
+        }
+        let mut words = vec!["history".to_owned()];
+        words.extend(self.prefix.then(|| "--prefix".to_owned()));
+        words.extend(self.since.map(|it| format!("--since {it}")));
+        words.extend((self.limit > 0).then(|| format!("--limit {}", self.limit)));
+        words.extend(self.values.then(|| "--values".to_owned()));
+        words.extend(command::source_flags(&self.source));
+        let program = command::program(session);
+        let key = operand(self.name.as_encoded_bytes());
+        let reach = HistoryReach::ask(session, Some(compacted)).await;
+        reach.advice(|from| format!("{program} {} {from} {key}", words.join(" ")))
+    }
+
+    fn note_of_undo(&self, session: &Session, deletion: &Deletion<'_>) -> String {
+        let Deletion { revision, namespace } = *deletion;
+        let name = self.name.as_encoded_bytes();
+        let mut words = vec![command::program(session), "undo".to_owned()];
+        words.extend(command::source_flags(&self.source));
+        words.push(format!("--to {} --only-deleted", revision - 1));
+        words.push(match namespace {
+            Some(namespace) => flag("kubernetes-namespace", namespace),
+            None if !self.prefix => operand(name),
+            None if name.is_empty() => "--all-keys".to_owned(),
+            None => flag("prefix", name),
+        });
+        let what = match namespace {
+            Some(namespace) => format!(
+                "the namespace {}, whose deletion began at revision {revision}",
+                shown_text(namespace.as_bytes())
+            ),
+            None => format!("what revision {revision} deleted"),
+        };
+        format!("to bring back {what}, preview the undo with\n  {}", words.join(" "))
+    }
+}
