@@ -41,6 +41,7 @@ async function checkCalls(demo, { root, reader }) {
     "invariants",
     "stores",
     { check_yaml: "" },
+    { values: { identify: [] } },
     ask("report"),
     ask({ history: { seconds: 9 } }),
   ];

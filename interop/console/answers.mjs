@@ -5,7 +5,7 @@ import { execFileSync } from "node:child_process";
 import { readFile } from "node:fs/promises";
 import { until, withServer } from "./demo.mjs";
 
-const FIXTURES = new URL("../../crates/program/ctl/testdata/kubernetes/", import.meta.url);
+const FIXTURES = new URL("../../crates/program/undo/testdata/kubernetes/", import.meta.url);
 const fixture = (name, encoding = "latin1") => readFile(new URL(name, FIXTURES), encoding);
 const folder = (prefix) => ({ key: btoa(prefix), range_end: btoa(`${prefix.slice(0, -1)}0`) });
 
@@ -84,13 +84,15 @@ export default {
     await tab.press("Show deleted keys");
     await tab.press(`Undo revision ${revision}`);
     await tab.press("Preview");
-    await tab.see("151 to bring back, 0 to change back, 0 to delete");
+    await tab.see("Bring back: 150. Leave out: 1, whose lease is gone. Skip leased: 1,");
+    await tab.see("skip leased: /undo/alive");
     await tab.press("Back");
+    await tab.role("checkbox", "Include keys whose lease is alive").check();
     await tab.role("checkbox", "Only bring back deleted keys").uncheck();
     await tab.press("Preview");
-    await tab.see("151 to bring back, 1 to change back, 1 to delete");
-    await tab.see("Attached again: 1 key");
-    await tab.see("Left out, since they would never expire: 1 key");
+    await tab.see("Bring back: 151. Change back: 1. DELETE: 1,");
+    await tab.see("With their lease: 1,");
+    await tab.see("keys with a live lease: 1. If one is a lock");
     await tab.front.locator("summary", { hasText: "safe" }).click();
     await tab.see("- fast");
     await tab.audit("undo");
@@ -108,7 +110,7 @@ export default {
     await tab.press("Undo…");
     await tab.role("checkbox", "Include keys whose lease is gone").check();
     await previewUndo(tab, before);
-    await tab.see("Written without a lease, never to expire: 1 key");
+    await tab.see("Without their lease: 1, which will never expire");
     await tab.submit("Undo");
     assert.equal(await demo.get("/undo/gone"), "held");
     await tab.press("Undo…");
@@ -187,36 +189,21 @@ export default {
     await tab.seeRow("Keys", /encrypted Encrypted by aescbc, with key1/);
   },
 
-  async "damaged, deep and wide values of Kubernetes are bounded"({ tab }) {
-    const values = await Promise.all(["pod", "custom", "secret"].map((name) => fixture(`${name}.bin`)));
-    const { unsafe, lines, problems } = await tab.page.evaluate(decodeOddValues, values);
-    assert.deepEqual([unsafe, lines], [[], 2 + 64]);
-    assert.match(problems.join(), /100000 fields,.*4 MiB,.*64 levels/);
+  async "a deleted object comes back as before its deletion began"({ tab, demo }) {
+    const claim = (more) =>
+      JSON.stringify({ apiVersion: "v1", kind: "PersistentVolumeClaim", metadata: { name: "data", ...more } });
+    const deletionTimestamp = "2026-01-01T00:00:00Z";
+    await tab.open("watch", { prefix: "/claims/" });
+    await tab.see("Watching");
+    for (const more of [{}, { deletionTimestamp, finalizers: ["a"] }, { deletionTimestamp }])
+      await demo.put("/claims/data", claim(more));
+    await tab.seeRow("Changes", /PersistentVolumeClaim data/);
+    const { revision } = (await demo.call("kv/deleterange", folder("/claims/"))).header;
+    await tab.open("keys", { prefix: "/claims/" });
+    await tab.press(`Undo revision ${revision}`);
+    await tab.press("Preview");
+    await tab.see("As before their deletion began: 1,");
+    await tab.submit("Undo");
+    assert.equal(await demo.get("/claims/data"), claim({}));
   },
 };
-
-/** Runs in the browser. */
-async function decodeOddValues(values) {
-  const { decode, described } = await import("/ui/keys/kubernetes.js");
-  const damaged = values.flatMap((whole) =>
-    [...whole].flatMap((byte, at) => [
-      whole.slice(0, at),
-      whole.slice(0, at) + String.fromCharCode(byte.charCodeAt(0) ^ 0x9b) + whole.slice(at + 1),
-    ]),
-  );
-  const texts = damaged.map(decode).flatMap((decoded) => (decoded ? (described(decoded, true) ?? decoded.problem) : []));
-  const varint = (number) =>
-    String.fromCharCode(number < 128 ? number : 128 | (number & 127)) + (number < 128 ? "" : varint(number >> 7));
-  const second = (content) => `\x12${varint(content.length)}${content}`;
-  const pod = (object) => decode(`k8s\0\n\t\n\x02v1\x12\x03Pod${second(object)}`);
-  const excessive = [
-    pod(second("\x08\x01".repeat(50_000)).repeat(2)),
-    pod(second("a".repeat(4 << 20))),
-    decode(`{"kind":"A","apiVersion":"v1","a":${"[".repeat(99)}${"]".repeat(99)}}`),
-  ];
-  return {
-    unsafe: texts.filter((text) => /(?![\n\t])\p{C}|undefined/u.test(text)),
-    lines: described(pod(Array(1000).fill().reduce(second, "")), true).split("\n").length,
-    problems: excessive.map(({ problem }) => problem),
-  };
-}

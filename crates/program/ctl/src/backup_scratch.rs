@@ -62,13 +62,13 @@ pub fn scratch_engine(dir: &Path) -> anyhow::Result<Box<dyn Engine>> {
 
 /// The bytes that scratch files leave free on a directory's disk.
 #[derive(Clone, Debug)]
-struct Reserve {
+pub(crate) struct Reserve {
     dir: PathBuf,
-    bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Reserve {
-    fn of(dir: &Path) -> Self {
+    pub(crate) fn of(dir: &Path) -> Self {
         let bytes = rustix::fs::statvfs(dir).map_or(0, |disk| {
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
             reserve_bytes(bytes(disk.f_blocks), bytes(disk.f_bavail))
@@ -76,7 +76,7 @@ impl Reserve {
         Self { dir: dir.to_owned(), bytes }
     }
 
-    fn check(&self, needed_bytes: u64) -> Result<(), NoRoom> {
+    pub(crate) fn check(&self, needed_bytes: u64) -> Result<(), NoRoom> {
         let reserve_bytes = self.bytes;
         match RealVfs.free_bytes(&self.dir) {
             Some(free_bytes) if free_bytes.saturating_sub(reserve_bytes) < needed_bytes => {

@@ -14,7 +14,6 @@
 //! | [`backup_keys`] | the flags that encrypt and decrypt backups, and opening one by them |
 //! | [`backup_scratch`], [`backup_source`] | scratch space for restores, and `--from BACKUP` |
 //! | [`client`] | connections, credentials and calls |
-//! | `kubernetes` | decoding the values that kube-apiserver stores |
 //! | [`mod@print`] | output formats |
 
 pub mod args;
@@ -24,7 +23,6 @@ pub mod backup_scratch;
 pub mod backup_source;
 pub mod client;
 pub mod extension;
-mod kubernetes;
 pub mod log;
 pub mod offline;
 pub mod print;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::{
     command_line::called,
-    process::{Program, cluster, ctl_at_last, lines_until, quorate},
+    process::{Program, cluster, ctl_at_last, free_ports, lines_until, quorate},
 };
 
 /// One member. Commands run in its `home`, and keep their temporary files in `home/tmp`.
@@ -146,7 +146,7 @@ fn undo_writes_what_was_shown_across_a_compaction_and_refuses_changed_keys() {
         ("undo --prefix= --to 15", "--all-keys"),
         ("undo --prefix /p/", "give --to"),
         ("undo --prefix /p/ --to 99", "only at revision 17"),
-        ("undo --prefix /p/ --to @1", "backup with --from BACKUP"),
+        ("undo --prefix /p/ --to @1", "--from BACKUP"),
     ] {
         assert_has(&member.refusal(line), &[way_out]);
     }
@@ -173,6 +173,91 @@ fn plan_is_written_only_over_the_connection_that_showed_it() {
 }
 
 #[test]
+fn proxys_namespace_meets_neither_a_backup_nor_a_members_plan() {
+    let member = Member::start("");
+    let endpoint = &member.endpoint;
+    let proxy = format!("127.0.0.1:{}", free_ports());
+    let _proxy = Program::start_line(&format!(
+        "grpc-proxy start --endpoints {endpoint} --listen-addr {proxy} --namespace team"
+    ));
+    ctl_at_last(&proxy, &["get", "any"]);
+    member.all("put /a 1; put /ab 1; put team/b 1; snapshot save a.db; del /a --prefix");
+    for (line, code) in [("undo --prefix /", 1), ("history /a", 0)] {
+        let (exit, _, errors) =
+            member.call(&format!("ctl --endpoints {proxy} {line} --from a.db"), "");
+        assert!(exit == Some(code) && errors.contains("a proxy with --namespace"), "{errors}");
+    }
+    let shown = member.ctl("undo /a --from a.db");
+    member.ctl(&command_of(&shown).replace(endpoint, &format!("{proxy},{endpoint}")));
+    assert_eq!([member.pairs("/"), member.pairs("team")], ["/a 1", "team/b 1"]);
+}
+
+#[test]
+fn undo_beyond_the_quota_writes_nothing_and_keeps_its_plan() {
+    let member = Member::start("--quota-backend-bytes=1000000");
+    for key in ["a", "b"] {
+        member.ctl_with(&format!("put /p/{key}"), &"v".repeat(300_000));
+    }
+    member.ctl("del /p/ --prefix");
+    let shown = member.ctl("undo --prefix /p/ --to 3");
+    assert_has(&shown, &["Warning: the undo needs about 600 kB"]);
+    assert_has(&member.refusal(command_of(&shown)), &["would stop all writes"]);
+    assert_eq!(member.revision(), 4);
+    member.all("put /q 1; compaction 5 --physical");
+    wait_until("the compaction makes room", || {
+        member.call(&format!("ctl {}", command_of(&shown)), "").1.contains("Written: 2.")
+    });
+}
+
+#[test]
+fn kubernetes_namespace_returns_as_before_its_deletion_began() {
+    let member = Member::start("--archive-to=archive --archive-interval=200ms");
+    let lists = |text| member.call("backup list archive", "").1.contains(text);
+    wait_until("the archive begins", || lists("revision 1 to"));
+    let put = |path: &str, kind: &str, more: &str| {
+        member.ctl(&format!(r#"put /registry/{path} {{"apiVersion":"v1","kind":"{kind}"{more}}}"#));
+    };
+    let mark = r#","metadata":{"deletionTimestamp":"2026-01-01T00:00:00Z"}"#;
+    put("namespaces/shop", "Namespace", "");
+    put("persistentvolumeclaims/shop/a", "PersistentVolumeClaim", "");
+    put("persistentvolumes/a", "PersistentVolume", r#","spec":{"claimRef":{"namespace":"shop"}}"#);
+    put("secrets/shop/a", "Secret", "");
+    let before = member.pairs("/registry/");
+    put("pods/mall/a", "Pod", "");
+    put("pods/shop/ended", "Pod", "");
+    put("pods/shop/ended", "Pod", mark);
+    member.ctl("del /registry/pods/mall/a");
+    put("pods/shop/ended", "Pod", mark);
+    let undo = "undo --kubernetes-namespace shop --only-deleted --to";
+    assert_has(
+        &member.ctl("undo --kubernetes-namespace shop --to 9"),
+        &["As before their deletion began: 1,"],
+    );
+    put("namespaces/shop", "Namespace", mark);
+    member.all("del /registry/secrets/shop/a; compaction 12");
+    put("namespaces/shop", "Namespace", mark);
+    wait_until("the archive has all", || lists("to 13\n"));
+    assert_has(&member.refusal(&format!("{undo} 10 --from archive")), &["still terminating"]);
+    member.ctl("del /registry/ --prefix");
+    assert_has(&member.refusal(&format!("{undo} 14")), &["did not exist at revision 14"]);
+    assert_has(&member.ctl("undo /registry/namespaces/shop --to 13"), &["Skip terminating: 1,"]);
+
+    let refusal = member.refusal(&format!("{undo} 13"));
+    assert_has(&refusal, &["reaches back to revision 12"]);
+    let shown = member.ctl(command_of(&refusal));
+    assert_has(
+        &shown,
+        &["to revision 10 ", "deletion began\n", "Bring back: 4\nSkip terminating: 1,"],
+    );
+    member.ctl(command_of(&shown));
+    assert_eq!(member.pairs("/registry/"), before);
+    let written = ["namespaces/shop", "secrets/shop/a", "persistentvolumes/a"].map(|path| {
+        member.json(&format!("get /registry/{path}"))["kvs"][0]["mod_revision"].clone()
+    });
+    assert_eq!(written, [15, 16, 17]);
+}
+
+#[test]
 fn undo_attaches_living_leases_and_obeys_permissions() {
     let member = Member::start("--bcrypt-cost=4");
     let [alive, gone, ending] = [(); 3].map(|()| member.lease());
@@ -180,7 +265,11 @@ fn undo_attaches_living_leases_and_obeys_permissions() {
         member.ctl(&format!("put /p/{key} 1 --lease {lease}"));
     }
     member.all(&format!("del /p/ --prefix; lease revoke {gone}"));
+    member.ctl(&format!("put /p/new 1 --lease {alive}"));
     let shown = member.ctl("undo --prefix /p/ --to 4");
+    assert_has(&shown, &["Skip leased: 3,"]);
+    assert_has(&member.ctl(command_of(&shown)), &["Written: 0. Already done: 0. Left out: 1."]);
+    let shown = member.ctl("undo --prefix /p/ --to 4 --only-deleted --live-leases");
     assert_has(&shown, &["Bring back: 2\nLeave out: 1,", &format!("{gone} (gone)")]);
     member.ctl(&format!("lease revoke {ending}"));
     let outcome = member.refusal(command_of(&shown));

@@ -34,6 +34,8 @@ enum Call {
     Ask { member: String, question: Question },
     /// Checks this text's YAML syntax, since browsers have no parser for it.
     CheckYaml(String),
+    /// Decodes the values, or plans the undo, that the browser sends.
+    Values(crate::values::ValuesCall),
     /// Transfers leadership to the member with this id.
     MoveLeader { to: String },
     /// A call about the consensus mode.
@@ -61,9 +63,12 @@ impl Call {
     /// Keys, client names and all changes need the `root` role.
     fn needs_root(&self) -> bool {
         match self {
-            Self::Cluster | Self::Events | Self::Invariants | Self::CheckYaml(_) | Self::Stores => {
-                false
-            }
+            Self::Cluster
+            | Self::Events
+            | Self::Invariants
+            | Self::CheckYaml(_)
+            | Self::Values(_)
+            | Self::Stores => false,
             Self::Ask { question, .. } => question.needs_root(),
             Self::Consensus(call) => call.needs_root(),
             Self::MoveLeader { .. }
@@ -175,6 +180,7 @@ impl Console {
                 };
                 self.turns.consensus_calls.turn(user, act).await?
             }
+            Call::Values(call) => call.answer(&self.handle, &self.turns, user).await,
             Call::CheckYaml(text) => {
                 let check = async move { spawn_blocking(move || yaml_problem(&text)).await };
                 let problem = self.turns.yaml_checks.turn(user, check).await?;

@@ -1,13 +1,14 @@
 //! A member's web console: its static files, and the API that gathers data from the cluster.
 //!
 //! The pages are the modules under `assets/`, served as they are written. Keys, leases and logging
-//! in go from the browser to the JSON gateway, so this crate never sees a stored value or a
+//! in go from the browser to the JSON gateway, so this crate reads no stored value and no
 //! password. Everything else is a call to `/ui/api`, which the serving member answers by putting
 //! questions to the members, itself included:
 //!
 //! - `files`: the static files and their content security policy;
 //! - `calls`: the browser's calls and their permissions; `cluster`: the overview of all members;
 //!   `consensus`: the mode and its evidence;
+//! - `values`: decoding the values that a browser sends, and planning its undo;
 //! - `turns`, `lines`, `jobs`: concurrency limits, and fairness between users;
 //! - `member`: one member's answers; `history`: its last hour; `flight`: its recording, step by step;
 //! - `workload`: its sampled requests; `census`: its store's regions; `leadership`: moving the leader;
@@ -37,6 +38,7 @@ mod support;
 mod timeline;
 mod turns;
 mod untrusting;
+mod values;
 mod views;
 mod workload;
 

@@ -13,7 +13,8 @@ use crate::lines::FairQueue;
 const PICTURE_AGE_MAX: Duration = Duration::from_millis(250);
 /// The most other questions from browsers in flight at once.
 const QUESTIONS_MAX: usize = 4;
-/// The most concurrent YAML checks, and likewise invariant checks, timelines and support bundles.
+/// The most concurrent YAML checks, and likewise decodings, invariant checks, timelines and support
+/// bundles.
 const CHECKS_MAX: usize = 2;
 
 #[derive(Debug)]
@@ -26,6 +27,7 @@ pub(crate) struct BrowserTurns {
     pub(crate) store_reads: FairQueue,
     pub(crate) actions: FairQueue,
     pub(crate) yaml_checks: FairQueue,
+    pub(crate) decodings: FairQueue,
     pub(crate) consensus_calls: FairQueue,
     pub(crate) invariant_checks: FairQueue,
     pub(crate) timelines: FairQueue,
@@ -40,6 +42,7 @@ impl BrowserTurns {
             store_reads: FairQueue::new(QUESTIONS_MAX),
             actions: FairQueue::new(QUESTIONS_MAX),
             yaml_checks: FairQueue::new(CHECKS_MAX),
+            decodings: FairQueue::new(CHECKS_MAX),
             consensus_calls: FairQueue::new(crate::consensus::CONSENSUS_CALLS_MAX),
             invariant_checks: FairQueue::new(CHECKS_MAX),
             timelines: FairQueue::new(CHECKS_MAX),

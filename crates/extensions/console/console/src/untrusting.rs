@@ -43,6 +43,7 @@ enum Call {
     SupportBundle,
     Ask { member: String, question: Question },
     CheckYaml(String),
+    Values(crate::values::ValuesCall),
     Consensus(ConsensusCall),
 }
 
@@ -173,6 +174,7 @@ impl<M: UntrustingMember> UntrustingConsole<M> {
                 let ask = console.ask(calls::member_id(&member)?, question);
                 self.turns.questions.turn(user, ask).await?.map_err(Status::unavailable)
             }
+            Call::Values(call) => call.answer(&self.handle, &self.turns, user).await,
             Call::CheckYaml(text) => {
                 let check =
                     async { tokio::task::spawn_blocking(move || calls::yaml_problem(&text)).await };

@@ -26,6 +26,7 @@ pub(super) const HISTORY: &str = "Examples:
 pub(super) const UNDO: &str = "It shows the difference, and writes nothing until you confirm it.
 
 Examples:
+  quorate ctl undo /app/mode --to 2
   quorate ctl undo --prefix /app/ --to 2
   quorate ctl undo --prefix /app/ --to 2 --only-deleted -w json";
 

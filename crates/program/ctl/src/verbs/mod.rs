@@ -139,7 +139,7 @@ enum Verb {
     /// Show who changed or deleted a key, and when
     #[command(after_help = examples::HISTORY)]
     History(history::HistoryArgs),
-    /// Bring a prefix back to an earlier revision or time, from the history or from a backup
+    /// Bring keys back to an earlier revision or time, from the history or from a backup
     #[command(after_help = examples::UNDO)]
     Undo(undo::UndoArgs),
     /// Show what takes the space: live data and history by prefix, and the largest keys

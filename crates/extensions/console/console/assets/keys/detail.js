@@ -74,7 +74,7 @@ export function detail(key, past, signal) {
 }
 
 async function check({ key, value }, isRevealed) {
-    const decoded = decode(value);
+    const decoded = await decode(value);
     const plain = { value, isRevealed, decoded, stored: beginning(value), isWhole: value.length <= SHOWN_BYTES_MAX };
     const wrong = decoded?.problem && `Not decoded as a value of Kubernetes: ${decoded.problem}.`;
     if (decoded) return { ...plain, wrong, fields: described(decoded, isRevealed), shown: plain.stored };
@@ -112,11 +112,11 @@ function actions(pair, past) {
 }
 
 function content({ format, wrong, stored, shown, isWhole, decoded, fields, isRevealed }, wantsRaw, toggle) {
-    const isHidden = decoded?.isSecret && !isRevealed;
+    const isHidden = decoded?.is_secret && !isRevealed;
     const isRaw = wantsRaw && !isHidden;
     const name = decoded?.title ?? (format === "Base64" && isWhole && !isRaw ? "Base64, decoded" : format);
     const switches = [
-        decoded?.isSecret && toggle("Show the Secret's data", "isRevealed"),
+        decoded?.is_secret && toggle("Show the Secret's data", "isRevealed"),
         !isHidden && (fields ?? shown) !== stored && toggle("As stored", "isRaw"),
     ];
     const showsFields = fields && !isRaw;

@@ -35,9 +35,10 @@ export function changes(before, after) {
 }
 
 /** As `changes`, but Kubernetes' values are compared by their fields. */
-export function decodedChanges(before, after, isRevealed) {
-    const [old, fresh] = [before, after].map((bytes) => {
-        const decoded = bytes && decode(bytes);
+export async function decodedChanges(before, after, isRevealed) {
+    const both = await Promise.all([before, after].map(decode));
+    const [old, fresh] = [before, after].map((bytes, index) => {
+        const decoded = both[index];
         const text = decoded && described(decoded, isRevealed);
         return text ? { text: fromText(text), hidden: isRevealed ? "" : hiddenLines(decoded) } : { text: bytes };
     });
@@ -47,7 +48,7 @@ export function decodedChanges(before, after, isRevealed) {
 }
 
 function hiddenLines(decoded) {
-    if (!decoded.isSecret) return "";
+    if (!decoded.is_secret) return "";
     const [shown, all] = [false, true].map((isRevealed) => described(decoded, isRevealed)?.split("\n") ?? []);
     const visible = new Set(shown);
     return all.filter((line) => !visible.has(line)).join("\n");

@@ -31,13 +31,14 @@ export class KeyHistory {
         if (!changes.length) return card("History", empty(compacted ? "No revision is kept." : "It never existed."));
         const values = await this.valuesOf(changes);
         const differences = new Map();
-        const rows = changes.slice(0, this.length).map((change, index) => {
+        const rows = [];
+        for (const [index, change] of changes.slice(0, this.length).entries()) {
             const [id, before] = [`${change.revision} ${isRevealed}`, changes[index + 1]];
             const [old, fresh] = [before, change].map((one) => values.get(one?.revision));
-            const lines = this.differences.get(id) ?? (fresh !== undefined && decodedChanges(old, fresh, isRevealed));
+            const lines = this.differences.get(id) ?? (fresh !== undefined && (await decodedChanges(old, fresh, isRevealed)));
             differences.set(id, lines);
-            return this.row(change, fresh, lines, index === 0, compacted);
-        });
+            rows.push(this.row(change, fresh, lines, index === 0, compacted));
+        }
         Object.assign(this, { values, differences });
         const more = () => {
             this.length += PAGE_REVISIONS;

@@ -5,7 +5,7 @@ import { plural, whole } from "../format.js";
 import { checkbox, dialog, download, field, toast, warning } from "../widgets.js";
 import { checkSize, checkWritable, gather, review } from "./bulk.js";
 import { readImport } from "./importfile.js";
-import { glimpse } from "./kubernetes.js";
+import { glimpses } from "./kubernetes.js";
 import { bytesOf, lookUp, put, unchanged } from "./store.js";
 
 /** Saves keys and folders as a file. */
@@ -43,6 +43,7 @@ async function read(file) {
 /** The key of a lock that came back without its lease would hold the lock for ever, so such keys are written only on demand. */
 async function preview({ pairs, isPartial }, withLeased, signal) {
     const changes = [];
+    const glimpse = await glimpses(pairs.map(({ value }) => value));
     let [same, replaced, unleased, emptied] = [0, 0, 0, 0];
     for await (const [{ key, value, wasLeased }, base] of lookUp(pairs)) {
         signal.throwIfAborted();
@@ -52,7 +53,7 @@ async function preview({ pairs, isPartial }, withLeased, signal) {
         if (isSame || (losesLease && !withLeased)) continue;
         if (base) replaced++;
         if (base && !value) emptied++;
-        changes.push(change(key, value, base));
+        changes.push(change(key, value, base, glimpse(value, 32)));
     }
     const fate = withLeased ? "Written without a lease, never to expire" : "Left out, since they would never expire";
     return review({ title: "Preview", verb: "Import", dismiss: "Back", done: "Imported", column: "New value" }, changes, [
@@ -63,9 +64,9 @@ async function preview({ pairs, isPartial }, withLeased, signal) {
     ]);
 }
 
-function change(key, value, base) {
+function change(key, value, base, detail) {
     checkWritable(key);
     const [label, tone] = base ? ["Overwrite", "warn"] : ["New", "good"];
     const transaction = { compare: [unchanged(key, base)], success: [put(key, value, base?.lease)] };
-    return { key, label, tone, detail: glimpse(value, 32), ...transaction };
+    return { key, label, tone, detail, ...transaction };
 }

@@ -1,25 +1,31 @@
 // Taking a key or a folder back to an earlier revision, by new revisions. It writes only what differs, so it can be repeated.
+//
+// This module reads and writes the keys. The member decides on each, by the rules of `quorate ctl undo`.
 
-import { etcd } from "../api.js";
+import { call, etcd } from "../api.js";
 import { hexOf, spell } from "../bytes.js";
 import { fill, h } from "../dom.js";
 import { plural, size, whole } from "../format.js";
-import { checkbox, dialog, go, warning } from "../widgets.js";
-import { checkWritable, lockWarning, review } from "./bulk.js";
+import { checkbox, dialog, go, problem, warning } from "../widgets.js";
+import { checkWritable, review } from "./bulk.js";
 import { decodedChanges, drawn } from "./diff.js";
-import { glimpse } from "./kubernetes.js";
+import { CALL_VALUES_MAX, glimpse, identify } from "./kubernetes.js";
 import { lastChanges, momentField, momentName, parseMoment, revisionAt, spansOf } from "./past.js";
 import { mayReadAll } from "./rights.js";
-import { bytesOf, each, lookUp, put, remove, unchanged } from "./store.js";
+import { batches, bytesOf, each, get, lookUp, put, remove, unchanged } from "./store.js";
 
 /**
  * @typedef {import("./past.js").Target} Target
- * @typedef {{key: string, value: string, mod_revision: string, lease?: string}} Pair
- * @typedef {{key: string, old?: Pair, now?: Pair}} Difference
+ * @typedef {{key: string, value: string, mod_revision: string, lease?: string, decoded?: import("./kubernetes.js").Decoded}} Pair
+ * @typedef {{key: string, old?: Pair, now?: Pair, isLeaseGone?: boolean, isBeforeDeletion?: boolean}} Difference
+ * @typedef {{only_deleted: boolean, without_lease: boolean, live_leases: boolean}} Choices
+ * @typedef {Difference & {label: string, is_write: boolean, rank: number}} Step
+ * @typedef {{steps: Step[], counts: {keys: number, text: string}[], warnings: string[], refusal?: string}} Plan
  */
 
 const UNDO_KEYS_MAX = 10_000;
 const UNDO_BYTES_MAX = 64 << 20;
+const SKIPPED_KEYS_NAMED = 10;
 
 /** More than the console takes on. */
 class TooMany extends Error {}
@@ -30,7 +36,7 @@ class TooMany extends Error {}
  */
 export async function undo(target, at = "", onlyDeleted = false) {
     const [asking, advice] = [momentField("Back to", at, { required: true }), h("div.stack")];
-    const submit = async ({ at: text, leased, deleted }, signal) => {
+    const submit = async ({ at: text, leased, live, deleted }, signal) => {
         fill(advice);
         const moment = parseMoment(text);
         try {
@@ -38,11 +44,15 @@ export async function undo(target, at = "", onlyDeleted = false) {
             // An age would mean a later revision at the next attempt.
             /** @type {Element} */ (asking).querySelector("input").value = revision;
             const found = await differences(target, revision, Boolean(deleted), signal);
-            return await preview(target, found, momentName(revision, moment), Boolean(leased));
+            await addObjects(found, signal);
+            await addLeases(found);
+            const choices = { only_deleted: Boolean(deleted), without_lease: Boolean(leased), live_leases: Boolean(live) };
+            return await preview(target, await plan(found, choices, signal), momentName(revision, moment));
         } catch (error) {
             const needsBackup = /compacted|is not known/.test(error.message);
-            const flags = [deleted && "--only-deleted", leased && "--without-lease", needsBackup && "--from BACKUP"];
-            if (needsBackup || error instanceof TooMany) fill(advice, command(target, moment, flags.filter(Boolean)));
+            const flags = [deleted && "--only-deleted", leased && "--without-lease", live && "--live-leases"];
+            if (needsBackup || error instanceof TooMany || /too large|quota/.test(error.message))
+                fill(advice, command(target, moment, [...flags, needsBackup && "--from BACKUP"].filter(Boolean)));
             throw error;
         }
     };
@@ -53,6 +63,7 @@ export async function undo(target, at = "", onlyDeleted = false) {
         asking,
         target.isFolder && checkbox("Only bring back deleted keys", { name: "deleted", checked: onlyDeleted }),
         checkbox("Include keys whose lease is gone", { name: "leased" }),
+        checkbox("Include keys whose lease is alive", { name: "live" }),
         advice,
     );
     if (isDone) go("keys", { [target.isFolder ? "prefix" : "key"]: spell(target.key) });
@@ -97,65 +108,103 @@ function checkLimits(keys, bytes) {
     throw new TooMany(`The console undoes at most ${plural(UNDO_KEYS_MAX, "key")} and ${size(UNDO_BYTES_MAX)} at once.`);
 }
 
-/** @type {(target: Target, found: Difference[], moment: string, withLeased: boolean) => Promise<boolean>} */
-async function preview(target, found, moment, withLeased) {
+/**
+ * Decodes the values, and replaces a terminating object by its version before that, as far as the history reaches.
+ * @type {(found: Difference[], signal: AbortSignal) => Promise<void>}
+ */
+async function addObjects(found, signal) {
+    let pairs = found.flatMap(({ old, now }) => [old, now]).filter(Boolean);
+    let pending = found;
+    while (pairs.length) {
+        const decoded = await identify(pairs.map(({ value }) => value));
+        pairs.forEach((pair) => (pair.decoded = decoded.get(pair.value)));
+        pending = pending.filter(({ old }) => old?.decoded?.object.is_terminating);
+        const earlier = await each(pending, ({ key, old }) => {
+            signal.throwIfAborted();
+            return get(key, String(BigInt(old.mod_revision) - 1n)).catch((error) => {
+                if (!/compacted/.test(error.message)) throw error;
+            });
+        });
+        pending = pending.filter((_, index) => earlier[index]);
+        pairs = earlier.filter(Boolean);
+        pending.forEach((one, index) => Object.assign(one, { old: pairs[index], isBeforeDeletion: true }));
+    }
+}
+
+/** @type {(found: Difference[]) => Promise<void>} */
+async function addLeases(found) {
     const ids = [...new Set(found.map(({ old }) => old?.lease).filter(Boolean))];
     const answers = await each(ids, (ID) => etcd("lease/timetolive", { ID }));
-    const alive = new Set(ids.filter((_, index) => answers[index].grantedTTL));
-    const isOrphan = (/** @type {Difference} */ { old }) => Boolean(old?.lease) && !alive.has(old.lease);
-    // Where only the lease differs and the old one is gone, there is nothing to go back to.
-    const differing = found.filter((one) => !isOrphan(one) || one.old.value !== one.now?.value);
-    const chosen = differing.filter((one) => withLeased || !isOrphan(one));
-    const orphans = differing.filter(isOrphan).length;
-    const fate = withLeased ? "Written without a lease, never to expire" : "Left out, since they would never expire";
-    const orphaned = orphans > 0 ? `${fate}: ${plural(orphans, "key")} whose lease is gone.` : "";
-    if (!chosen.length) throw new Error(orphaned || `Nothing differs from ${moment}.`);
-    const changes = chosen.map((one) => change(one, isOrphan(one), chosen.length === 1));
-    const count = (label) => whole(changes.filter((one) => one.label === label).length);
-    const attached = chosen.filter(({ old }) => alive.has(old?.lease)).length;
+    const gone = new Set(ids.filter((_, index) => !answers[index].grantedTTL));
+    found.forEach((one) => (one.isLeaseGone = gone.has(one.old?.lease)));
+}
+
+/** @type {(found: Difference[], choices: Choices, signal: AbortSignal) => Promise<Plan>} */
+async function plan(found, choices, signal) {
+    const version = (/** @type {Pair} */ pair) =>
+        pair && { value_bytes: pair.value.length, lease: pair.lease ?? "0", object: pair.decoded?.object };
+    const sent = (/** @type {Difference} */ { key, old, now, isLeaseGone, isBeforeDeletion }) => ({
+        key: btoa(key),
+        old: version(old),
+        now: version(now),
+        is_same_value: old?.value === now?.value,
+        is_lease_gone: isLeaseGone,
+        is_before_deletion: Boolean(isBeforeDeletion),
+    });
+    const steps = [];
+    let answer = { tally: {}, steps: [], counts: [], warnings: [] };
+    for (const batch of batches(found, CALL_VALUES_MAX, (one) => JSON.stringify(sent(one)).length)) {
+        signal.throwIfAborted();
+        answer = await call({ values: { plan_undo: { choices, tally: answer.tally, keys: batch.map(sent) } } });
+        steps.push(...answer.steps.flatMap((step, index) => (step ? { ...batch[index], ...step } : [])));
+    }
+    return { ...answer, steps };
+}
+
+/** @type {(target: Target, plan: Plan, moment: string) => Promise<boolean>} */
+function preview(target, { steps, counts, warnings, refusal }, moment) {
+    if (refusal) throw new Error(`Refused: ${refusal}.`);
+    const summary = counts.flatMap(({ keys, text }) => (keys ? `${text}.` : [])).join(" ");
+    const writes = steps.filter(({ is_write }) => is_write).sort((one, other) => one.rank - other.rank);
+    if (!writes.length) throw new Error(summary || `Nothing differs from ${moment}.`);
+    const skipped = steps.filter(({ is_write }) => !is_write).slice(0, SKIPPED_KEYS_NAMED);
+    const named = skipped.map(({ key, label }) => h("div", `${label}: `, h("code.bytes", spell(key))));
     return review(
         { title: "Preview", verb: "Undo", dismiss: "Back", done: "Undid the changes of", column: "Difference" },
-        changes,
+        writes.map((one) => change(one, writes.length === 1)),
         [
-            h(
-                "p",
-                `Back to ${moment}: ${count("Bring back")} to bring back, ${count("Change back")} to change back, ${count("Delete")} to delete.`,
-            ),
+            h("p", `Back to ${moment}. ${summary}`),
+            named.length > 0 && h("div.quiet", named),
             target.isFolder && !mayReadAll(target.key) && warning("This covers only the keys that you may read."),
-            attached > 0 && h("p", `Attached again: ${plural(attached, "key")} whose lease is alive.`),
-            orphans > 0 && warning(orphaned),
-            lockWarning(chosen.filter(({ old }) => !old).map(({ now }) => now)),
+            ...warnings.map((text) => warning(`Warning: ${text}.`)),
         ],
     );
 }
 
-/** @type {(difference: Difference, isOrphan: boolean, isOnly: boolean) => {label: string, [more: string]: unknown}} */
-function change({ key, old, now }, isOrphan, isOnly) {
+/** @type {(step: Step, isOnly: boolean) => object} */
+function change({ key, old, now, label, isLeaseGone }, isOnly) {
     checkWritable(key);
     // A review lists the tone `warn` first: those are the changes that replace something.
-    const [label, tone] = !old ? ["Delete", "warn"] : now ? ["Change back", "warn"] : ["Bring back", "good"];
+    const tone = now ? "warn" : "good";
+    const { value, decoded } = old ?? now;
     const detail = () => {
         const lines = h("div");
-        const details = h(
-            "details",
-            { open: isOnly },
-            h("summary", h("code", glimpse((old ?? now).value, 32) || "(empty)")),
-            lines,
-        );
-        details.ontoggle = () => fill(lines, drawn(decodedChanges(now?.value, old?.value, false)));
+        const details = h("details", { open: isOnly }, h("summary", h("code", glimpse(value, decoded, 32) || "(empty)")), lines);
+        details.ontoggle = async () => fill(lines, await decodedChanges(now?.value, old?.value, false).then(drawn, problem));
         return details;
     };
-    const operation = old ? put(key, old.value, isOrphan ? undefined : old.lease) : remove(key);
+    const operation = old ? put(key, old.value, isLeaseGone ? undefined : old.lease) : remove(key);
     return { key, label, tone, detail, compare: [unchanged(key, now)], success: [operation] };
 }
 
 /** @type {(target: Target, moment: import("./past.js").Moment, flags: string[]) => Node[]} */
 function command({ key, isFolder }, { revision, timeMs }, flags) {
     if (key.includes("\0")) return [h("p", "No command line can hold this name. Use quorate ctl undo on a folder above it.")];
-    const keys = key ? `--prefix${key.startsWith("-") ? "=" : " "}${shellWord(key)}` : "--all-keys";
-    const line = ["quorate ctl undo", keys, "--to", revision ?? new Date(timeMs).toJSON(), ...flags].join(" ");
-    const scope = !isFolder && h("p.quiet", "It also covers the keys that begin with this one's name.");
-    return [h("p", "Use this command instead:"), h("pre", line), scope];
+    const isFlagLike = key.startsWith("-");
+    const folder = key ? `--prefix${isFlagLike ? "=" : " "}${shellWord(key)}` : "--all-keys";
+    const options = ["--to", revision ?? new Date(timeMs).toJSON(), ...flags];
+    const words = isFolder ? [folder, ...options] : [...options, `${isFlagLike ? "-- " : ""}${shellWord(key)}`];
+    return [h("p", "Use this command instead:"), h("pre", `quorate ctl undo ${words.join(" ")}`)];
 }
 
 /**

@@ -6,7 +6,7 @@ import { plural, size, whole } from "../format.js";
 import { deletedKeys } from "../keys/deleted.js";
 import { crumbs, detail, keyLink } from "../keys/detail.js";
 import { create } from "../keys/edit.js";
-import { glimpse } from "../keys/kubernetes.js";
+import { glimpses } from "../keys/kubernetes.js";
 import { momentField, momentName, parseMoment, revisionAt } from "../keys/past.js";
 import { mayWriteSome } from "../keys/rights.js";
 import { Selection } from "../keys/selection.js";
@@ -103,7 +103,7 @@ function browsing({ prefix, from, revision }, selection, signal) {
             from && page("First page", ""),
             next && page("Next page", next),
         ];
-        const briefs = entries.map((entry) => brief(entry));
+        const briefs = await briefsOf(entries);
         return card(title, entries.length ? listing(briefs, { prefix, revision }, selection) : empty("No keys here."));
     });
     return [area, deleted];
@@ -123,11 +123,15 @@ function searching({ prefix, search, inValues, revision }, selection, signal) {
     };
     const run = async () => {
         for await (const pairs of scan(prefix, { keys_only: !inValues, revision })) {
+            const found = [];
+            let isFull = false;
             for (const pair of pairs) {
-                if (matches.length === MATCHES_MAX) return show(badge("warn", "Stopped: narrow the search"));
-                if (pair.key.includes(search) || pair.value?.includes(search)) matches.push(brief(pair, search));
+                if ((isFull = matches.length + found.length === MATCHES_MAX)) break;
+                if (pair.key.includes(search) || pair.value?.includes(search)) found.push(pair);
                 searched++;
             }
+            matches.push(...(await briefsOf(found, search)));
+            if (isFull) return show(badge("warn", "Stopped: narrow the search"));
             if (isStopped || signal.aborted) return show(badge("warn", "Stopped"));
             show(button("Stop", () => (isStopped = true)));
         }
@@ -135,7 +139,7 @@ function searching({ prefix, search, inValues, revision }, selection, signal) {
         if (selection) selection.all = matches;
         if (!inValues) {
             await addValues(matches, revision);
-            matches.forEach((match) => Object.assign(match, brief(match, search)));
+            (await briefsOf(matches, search)).forEach((brief, index) => Object.assign(matches[index], brief));
         }
         show(badge("good", "Complete"));
     };
@@ -143,11 +147,14 @@ function searching({ prefix, search, inValues, revision }, selection, signal) {
     return area;
 }
 
-/** An entry with as much of its value as its row shows: the beginning, or the place of the match. */
-function brief({ value, ...entry }, search = "") {
-    if (value === undefined) return entry;
-    const from = Math.max(0, value.indexOf(search) - LEAD_BYTES);
-    return { ...entry, value: undefined, bytes: value.length, text: glimpse(value, 80, from) };
+/** The entries with as much of each value as its row shows: the beginning, or the place of the match. */
+async function briefsOf(entries, search = "") {
+    const glimpse = await glimpses(entries.map(({ value }) => value));
+    return entries.map(({ value, ...entry }) => {
+        if (value === undefined) return entry;
+        const from = Math.max(0, value.indexOf(search) - LEAD_BYTES);
+        return { ...entry, value: undefined, bytes: value.length, text: glimpse(value, 80, from) };
+    });
 }
 
 function listing(entries, { prefix, revision }, selection) {

@@ -5,7 +5,7 @@ import { unspell } from "../bytes.js";
 import { h, patch } from "../dom.js";
 import { clock, plural, whole } from "../format.js";
 import { keyLink } from "../keys/detail.js";
-import { glimpse } from "../keys/kubernetes.js";
+import { glimpses } from "../keys/kubernetes.js";
 import { readable } from "../keys/rights.js";
 import { rangeOf } from "../keys/store.js";
 import { badge, button, card, empty, field, form, go, heading, problem, repeat, table, textInput } from "../widgets.js";
@@ -24,9 +24,15 @@ function changes(spans, leaving) {
     const [area, stopping] = [h("div.stack"), new AbortController()];
     const signal = AbortSignal.any([leaving, stopping.signal]);
     let [events, count, isCreated] = [[], 0, false];
-    const draw = (status, error) => {
-        const list = count
-            ? table("Changes", ["Seen at", ">Revision", "Change", "Key", "Value"], events.map(row).reverse())
+    let newest = 0;
+    const draw = async (status, error) => {
+        const turn = ++newest;
+        const shown = events;
+        const glimpse = await glimpses(shown.map(({ bytes }) => bytes));
+        if (turn !== newest) return;
+        shown.forEach((event) => Object.assign(event, { value: event.value ?? glimpse(event.bytes), bytes: undefined }));
+        const list = shown.length
+            ? table("Changes", ["Seen at", ">Revision", "Change", "Key", "Value"], shown.map(row).reverse())
             : empty("Nothing has changed yet.");
         patch(area, card([plural(count, "change"), status], list), error && problem(error));
     };
@@ -55,7 +61,7 @@ function summary({ type, kv }) {
         isDelete: type === "DELETE",
         key: atob(kv.key),
         revision: kv.mod_revision,
-        value: glimpse(atob(kv.value ?? "")),
+        bytes: atob(kv.value ?? ""),
     };
 }
 

@@ -1,12 +1,10 @@
 //! `get --decode`: the pairs of a range, with Kubernetes' values in readable form.
 
 use quorate_etcd_proto::{etcdserverpb::RangeResponse, mvccpb::KeyValue};
+use quorate_undo::kubernetes::Decoded;
 use serde::{Serialize, Serializer, ser::Error};
 
-use crate::{
-    kubernetes::Decoded,
-    print::{Answer, Lines, json, shown_text},
-};
+use crate::print::{Answer, Lines, json, shown_text};
 
 /// A range's response. One value at a time is held in decoded form.
 #[derive(Debug)]

@@ -30,7 +30,10 @@ pub(crate) fn restore_keys(
     dir: &Path,
     observe: BeforeCompaction<'_>,
 ) -> Result<RestoredKeys> {
-    logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
+    // One command may restore several times.
+    if !tracing::dispatcher::has_been_set() {
+        logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
+    }
     let goal_at = |moment| match moment {
         Moment::Revision(revision) => Goal::Revision(revision),
         Moment::Time(time_ms) => Goal::Time(time_ms),

@@ -5,8 +5,7 @@
 
 use quorate_etcd_proto::inspect::KeyChange;
 use quorate_sorted::{SortedMap, SortedSet};
-
-use crate::kubernetes::Decoded;
+use quorate_undo::kubernetes::is_terminating;
 
 /// The prefix of all of Kubernetes' keys.
 pub(super) const REGISTRY: &str = "/registry/";
@@ -48,11 +47,6 @@ pub(super) fn latest<'a>(
         plain = plain.or(Some(Deletion { revision: change.revision, namespace: None }));
     }
     plain
-}
-
-fn is_terminating(value: &[u8]) -> bool {
-    let decoded = serde_json::to_value(Decoded::new(value)).unwrap_or_default();
-    decoded.pointer("/content/metadata/deletionTimestamp").is_some_and(|it| !it.is_null())
 }
 
 /// The namespace that a key stands for, or that its object lies in.

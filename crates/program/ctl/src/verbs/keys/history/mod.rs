@@ -67,6 +67,13 @@ pub(crate) async fn run(session: &Session, args: HistoryArgs) -> Result<(), CliE
 }
 
 async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
+    // A backup is also read without a cluster.
+    if args.source.from.is_some()
+        && let Ok(channel) = session.connect().await
+        && let Ok(Some(mismatch)) = channel.mismatch_with_backups().await
+    {
+        output::complain(format_args!("Warning: {mismatch}"));
+    }
     let query = args.query(session).await?;
     let namespaces = args.query_of_namespaces(&query).map(Window::new);
     let (mut window, namespaces) =

@@ -1,16 +1,19 @@
-//! `undo`: gives the keys of a prefix the values that they had, by writing new revisions.
+//! `undo`: gives keys the values that they had, by writing new revisions.
 //!
-//! [`difference`] merges two [scans](scan), of the past and the present, into a [`plan`] on disk.
-//! Once that is confirmed, [`mod@write`] carries it out. The plan has the old values and each key's
-//! revision as it was shown, so writing needs neither history nor backup, and no compaction can
-//! strand an undo.
+//! [`compare`] merges two [scans](scan), of the [`past`] and the present, into a [`plan`] on disk,
+//! by the rules of [`quorate_undo`]. Once its [`difference`] is confirmed, [`mod@write`] carries it
+//! out. The plan has the old values and each key's revision as it was shown, so writing needs
+//! neither history nor backup, and no compaction can strand an undo.
 //!
 //! Left out: atomicity. Clients see the keys return batch by batch.
 
+mod compare;
 mod difference;
 mod past;
 mod plan;
+mod room;
 mod scan;
+mod scope;
 mod write;
 
 use std::{
@@ -22,11 +25,15 @@ use std::{
 use anyhow::Context;
 use clap::Args;
 use quorate_cli_common::{CliError, output};
+use quorate_etcd_proto::{etcdserverpb::RangeRequest, inspect::HistoryRequest};
 
-use self::plan::Plan;
-use super::moment::Moment;
+use self::{plan::Plan, scope::Scope};
+use super::{
+    command::{self, flag},
+    moment::{HistoryReach, Moment},
+};
 use crate::{
-    args::{bad_arguments, coded},
+    args::coded,
     backup_source::SourceArgs,
     client::{credentials::input_line, session::Session},
     exit,
@@ -35,15 +42,33 @@ use crate::{
 };
 
 /// The flags that a plan has settled.
-const PLANNED: [&str; 8] =
-    ["prefix", "all_keys", "to", "only_deleted", "limit", "from", "decrypt_with", "scratch_dir"];
+const PLANNED: [&str; 11] = [
+    "name",
+    "kubernetes_namespace",
+    "live_leases",
+    "prefix",
+    "all_keys",
+    "to",
+    "only_deleted",
+    "limit",
+    "from",
+    "decrypt_with",
+    "scratch_dir",
+];
 
 /// `undo`
 #[derive(Debug, Args)]
 pub(crate) struct UndoArgs {
+    /// Undo the changes of this one key
+    #[arg(value_name = "KEY", conflicts_with_all = ["prefix", "all_keys", "kubernetes_namespace"])]
+    name: Option<OsString>,
     /// Undo the changes of the keys with this prefix
     #[arg(long, conflicts_with = "all_keys")]
     prefix: Option<OsString>,
+    /// Undo the changes of this namespace, its objects and its volumes; --prefix is then
+    /// kube-apiserver's --etcd-prefix
+    #[arg(long, value_name = "NAME", conflicts_with = "all_keys")]
+    kubernetes_namespace: Option<String>,
     /// Undo the changes of all keys
     #[arg(long)]
     all_keys: bool,
@@ -56,6 +81,9 @@ pub(crate) struct UndoArgs {
     /// Write keys whose lease is gone without a lease, so that they never expire
     #[arg(long)]
     without_lease: bool,
+    /// Also write and delete keys whose lease is alive, which running clients may use as locks
+    #[arg(long)]
+    live_leases: bool,
     /// Maximum number of keys to list for each action; all are counted
     #[arg(long, default_value_t = 20)]
     #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(difference::UNDO_LISTED_KEYS_MAX)))]
@@ -101,15 +129,14 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
 
 /// Shows the difference. Returns its plan if the user has confirmed it on a terminal.
 async fn show(session: &Session, args: &UndoArgs) -> Result<Option<PathBuf>, CliError> {
-    let prefix = args.prefix.clone().unwrap_or_default();
-    if prefix.is_empty() && !args.all_keys {
-        return Err(bad_arguments("give a --prefix that is not empty, or --all-keys"));
-    }
-    let (mut difference, file) =
-        difference::find(session, crate::args::bytes(prefix), args).await?;
-    if difference.is_empty() {
-        return session.show(&difference).map(|()| None);
-    }
+    let scope = Scope::of(args)?;
+    let (mut difference, file) = match Box::pin(compare::find(session, &scope, args)).await {
+        Err(CliError::Coded(code, text)) if text.ends_with(scan::COMPACTED) => {
+            return Err(coded(code, format!("{text}: {}", reach(session, &scope, args).await)));
+        }
+        found => found?,
+    };
+    let Some(file) = file else { return session.show(&difference).map(|()| None) };
     let command = apply_command(session, file.path(), args.without_lease);
     let asks =
         session.format == Format::Simple && io::stdin().is_terminal() && io::stdout().is_terminal();
@@ -117,15 +144,22 @@ async fn show(session: &Session, args: &UndoArgs) -> Result<Option<PathBuf>, Cli
         difference.offer(file.path(), command.clone());
     }
     session.show(&difference)?;
-    if asks && !is_confirmed().await? {
-        output::line("Nothing was written.")?;
+    // The history may be compacted while the user thinks.
+    let path = file.into_temp_path().keep().context("keep the plan")?;
+    if !asks {
         return Ok(None);
     }
-    let path = file.into_temp_path().keep().context("keep the plan")?;
-    if asks {
-        output::line(format_args!("If this is interrupted, resume it with\n  {command}"))?;
+    output::line(format_args!(
+        "The plan is saved. To write it later, or to resume it, run\n  {command}"
+    ))?;
+    if is_confirmed().await? {
+        return Ok(Some(path));
     }
-    Ok(asks.then_some(path))
+    output::line(format_args!(
+        "Nothing was written. {} has the old values: remove it when you are done.",
+        path.display()
+    ))?;
+    Ok(None)
 }
 
 async fn is_confirmed() -> Result<bool, CliError> {
@@ -135,61 +169,25 @@ async fn is_confirmed() -> Result<bool, CliError> {
     Ok(answer.trim() == "yes")
 }
 
-/// The command that writes a plan over this session's connection, and no less safely. It has no
-/// password or token.
-fn apply_command(session: &Session, plan: &Path, without_lease: bool) -> String {
-    let global = &session.global;
-    let name = match global.user.split_once(':') {
-        Some((name, _)) if global.password.is_empty() => name,
-        Some(_) | None => &global.user,
-    };
-    let endpoints = global.endpoints.join(",");
-    let path = |it: &Option<PathBuf>| it.as_ref().map(|it| it.to_string_lossy().into_owned());
-    let [signing_key, signing_cert, trusted_root, session_file] = [
-        &global.signing_key_file,
-        &global.signing_cert_file,
-        &global.trusted_root_file,
-        &global.session_file,
-    ]
-    .map(path);
-    let request_bytes =
-        (global.max_request_bytes > 0).then(|| global.max_request_bytes.to_string());
-    let flags = [
-        ("endpoints", Some(endpoints.as_str())),
-        ("cacert", global.cacert.as_deref()),
-        ("cert", global.cert.as_deref()),
-        ("key", global.key.as_deref()),
-        ("discovery-srv", Some(global.discovery_srv.as_str())),
-        ("discovery-srv-name", Some(global.discovery_srv_name.as_str())),
-        ("signing-key-file", signing_key.as_deref()),
-        ("signing-cert-file", signing_cert.as_deref()),
-        ("trusted-root-file", trusted_root.as_deref()),
-        ("consistency-level", global.consistency_level.as_deref()),
-        ("session-file", session_file.as_deref()),
-        ("max-request-bytes", request_bytes.as_deref()),
-        // A flag would hide the password in the variable.
-        ("user", Some(name).filter(|_| std::env::var("ETCDCTL_USER").as_ref() != Ok(&global.user))),
-    ];
-    let mut words = vec![session.program.name().to_owned()];
-    for (flag, value) in flags {
-        words.extend(value.filter(|it| !it.is_empty()).map(|it| format!("--{flag} {}", word(it))));
-    }
+/// Says how far back the history goes, with the same undo from the cluster's archive.
+async fn reach(session: &Session, scope: &Scope, args: &UndoArgs) -> String {
+    let RangeRequest { key, range_end, .. } = scope.range();
+    let page = session.unary(&HistoryRequest { key, range_end, limit: 1, ..<_>::default() }).await;
+    let reach = HistoryReach::ask(session, page.ok().map(|it| it.compact_revision)).await;
     let switches = [
-        ("--insecure-skip-tls-verify", global.insecure_skip_tls_verify),
-        ("--insecure-transport=false", !global.insecure_transport),
-        ("--insecure-discovery=false", !global.insecure_discovery),
+        ("--only-deleted", args.only_deleted),
+        ("--without-lease", args.without_lease),
+        ("--live-leases", args.live_leases),
     ];
+    let mut words = command::source_flags(&args.source);
+    words.extend(args.to.map(|to| format!("--to {to}")));
     words.extend(switches.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
-    words.push(format!("undo --apply {}", word(&plan.to_string_lossy())));
-    words.extend(without_lease.then(|| "--without-lease".to_owned()));
-    words.join(" ")
+    words.push(scope.arguments());
+    reach.advice(|from| format!("{} undo {from} {}", command::program(session), words.join(" ")))
 }
 
-/// Text as one word of a shell.
-fn word(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:,".contains(c)) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+fn apply_command(session: &Session, plan: &Path, without_lease: bool) -> String {
+    let apply = flag("apply", plan.as_os_str().as_encoded_bytes());
+    let choice = if without_lease { " --without-lease" } else { "" };
+    format!("{} undo {apply}{choice}", command::program(session))
 }

@@ -1,77 +1,225 @@
 //! Finds the state that an undo goes back to, in the cluster's history or in a backup.
 
-use quorate_cli_common::CliError;
+use anyhow::Context;
+use bytes::Bytes;
+use quorate_cli_common::{CliError, output};
 use quorate_etcd_client::Cause;
+use quorate_etcd_common::errors::{EtcdError, TIME_COMPACTED};
 use quorate_etcd_proto::{
     etcdserverpb::{MemberListRequest, RangeRequest, ResponseHeader},
     inspect::RevisionAtRequest,
+    mvccpb::KeyValue,
 };
+use quorate_undo::kubernetes::is_terminating;
 
-use super::scan::Scan;
+use super::{
+    UndoArgs,
+    scan::{COMPACTED, Scan, compacted},
+    scope::Scope,
+};
 use crate::{
     args::{bad_arguments, coded},
-    backup_source::{OpenBackup, Origin},
-    client::channel::Channel,
+    backup_source::{OpenBackup, Origin, Reach},
+    client::{channel::Channel, session::Session},
+    print::shown_text,
     verbs::keys::moment::{Dating, Moment},
 };
 
-/// The keys of a range as they were.
+/// The keys as they were, and the cluster that they are compared with.
 pub(super) struct Past {
-    pub(super) scan: Scan,
+    pub(super) channel: Channel,
+    /// The header of a fresh response.
+    pub(super) header: ResponseHeader,
+    pub(super) backup: Option<OpenBackup>,
     pub(super) revision: i64,
+    /// The namespace was terminating at the given moment, so the revision is an earlier one.
+    pub(super) is_rewound: bool,
+    /// Whether terminating objects return. Those whose deletion began before their namespace's
+    /// were deleted on purpose.
+    pub(super) rewinds_objects: bool,
     pub(super) warnings: Vec<String>,
 }
 
+enum Lookup {
+    Found(KeyValue),
+    Absent,
+    Compacted,
+}
+
 impl Past {
-    /// The cluster's own keys at `to`. `now` is the header of a fresh response.
-    pub(super) async fn in_cluster(
-        channel: &Channel,
-        range: RangeRequest,
-        to: Option<Moment>,
-        now: &ResponseHeader,
+    /// The state at `--to`, or for a Kubernetes namespace the last one before its deletion began.
+    pub(super) async fn find(
+        session: &Session,
+        scope: &Scope,
+        args: &UndoArgs,
     ) -> Result<Self, CliError> {
-        let revision = match to {
-            None => return Err(bad_arguments("give --to REVISION|TIME, or --from BACKUP")),
-            Some(Moment::Revision(revision)) => revision,
-            Some(Moment::Time(time_ms)) => {
-                let revision = revision_at(channel, time_ms).await?;
-                let keys = (range.key.clone(), range.range_end.clone());
-                Dating::new(time_ms, revision).check(channel, keys, false).await?;
-                revision
+        let mut past = Self::open(session, scope, args, args.to).await?;
+        let Scope::Kubernetes(namespace) = scope else { return Ok(past) };
+        let key = Bytes::from(namespace.key());
+        let given = past.revision;
+        let then = loop {
+            let mut then = match past.get(&key, past.revision).await? {
+                Lookup::Found(then) => then,
+                Lookup::Compacted => return Err(compacted(past.revision)),
+                Lookup::Absent => {
+                    let text = format!(
+                        "{} did not exist at revision {}: `ctl history` of that key shows when it \
+                         did. If kube-apiserver has another --etcd-prefix, give it as --prefix",
+                        shown_text(&key),
+                        past.revision
+                    );
+                    return Err(coded(1, text));
+                }
+            };
+            past.revision = past.rewind(&mut then).await?.unwrap_or(past.revision);
+            if !is_terminating(&then.value) {
+                break then;
             }
+            // An archive also has the revisions that were compacted by then.
+            drop(past);
+            let earlier = Moment::Revision(then.mod_revision - 1);
+            past = Self::open(session, scope, args, Some(earlier)).await.inspect_err(|_| {
+                let revision = then.mod_revision;
+                output::complain(format_args!(
+                    "The namespace was already terminating at revision {revision}."
+                ));
+            })?;
         };
-        if revision > now.revision && to == Some(Moment::Revision(revision)) {
-            let text =
-                format!("the cluster is only at revision {}: give an earlier one", now.revision);
+        let now = past.channel.unary(&RangeRequest { key, ..<_>::default() }).await?.kvs.pop();
+        let is_ending = now.as_ref().is_some_and(|it| is_terminating(&it.value));
+        if is_ending && args.only_deleted {
+            let text = "the namespace is still terminating, so its objects would be deleted \
+                        again: leave out --only-deleted, which also ends its deletion";
             return Err(coded(1, text));
         }
-        let scan = Scan::of_past(channel.clone(), RangeRequest { revision, ..range });
-        Ok(Self { scan, revision, warnings: Vec::new() })
+        past.is_rewound = past.revision != given;
+        past.rewinds_objects =
+            !is_ending && now.is_some_and(|it| it.create_revision == then.create_revision);
+        Ok(past)
     }
 
-    /// A backup's keys at its own moment, or at an earlier revision that it still has.
-    pub(super) async fn in_backup(
-        channel: &Channel,
-        range: RangeRequest,
+    async fn open(
+        session: &Session,
+        scope: &Scope,
+        args: &UndoArgs,
         to: Option<Moment>,
-        now: &ResponseHeader,
-        backup: &OpenBackup,
     ) -> Result<Self, CliError> {
-        let reader = backup.keys.store.reader();
-        let (first, last) = (reader.compact_revision().max(1), reader.revision());
-        let revision = if let Some(Moment::Revision(revision)) = to { revision } else { last };
-        if !(first..=last).contains(&revision) {
-            let text = format!(
-                "{} has the revisions {first} to {last}: give one of them, or leave out --to",
-                backup.keys.name
-            );
-            return Err(coded(1, text));
+        let range = scope.range();
+        let has_backup = args.source.from.is_some();
+        if has_backup {
+            // A wrong endpoint or a missing permission must not wait for a long restore.
+            connect(session, &range, has_backup).await?;
         }
-        let mut warnings = backup.keys.warnings.clone();
-        warnings.extend(foreign(channel, now, &backup.keys.origin).await);
-        let scan = Scan::of_backup(&reader, &RangeRequest { revision, ..range })?;
-        Ok(Self { scan, revision, warnings })
+        let backup = args.source.open(Reach::State(to)).await?;
+        let (channel, header) = connect(session, &range, has_backup).await?;
+        let mut warnings = Vec::new();
+        let revision = if let Some(backup) = &backup {
+            warnings.clone_from(&backup.keys.warnings);
+            warnings.extend(foreign(&channel, &header, &backup.keys.origin).await);
+            revision_in_backup(backup, to)?
+        } else {
+            revision_in_cluster(&channel, range, to, header.revision).await?
+        };
+        Ok(Self {
+            channel,
+            header,
+            backup,
+            revision,
+            is_rewound: false,
+            rewinds_objects: true,
+            warnings,
+        })
     }
+
+    pub(super) fn scan(&self, range: RangeRequest) -> anyhow::Result<Scan> {
+        let range = RangeRequest { revision: self.revision, ..range };
+        match &self.backup {
+            Some(backup) => Scan::of_backup(&backup.keys.store.reader(), &range),
+            None => Ok(Scan::of_past(self.channel.clone(), range)),
+        }
+    }
+
+    /// Replaces a terminating object by its last version before that, or by its earliest that can
+    /// be read. If it did, returns the last revision at which that version was current.
+    pub(super) async fn rewind(&self, pair: &mut KeyValue) -> Result<Option<i64>, CliError> {
+        let mut reached = None;
+        while is_terminating(&pair.value) {
+            let revision = pair.mod_revision - 1;
+            let Lookup::Found(earlier) = self.get(&pair.key, revision).await? else { break };
+            *pair = earlier;
+            reached = Some(revision);
+        }
+        Ok(reached)
+    }
+
+    async fn get(&self, key: &Bytes, revision: i64) -> Result<Lookup, CliError> {
+        let request = RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
+        let response = match self.backup.as_ref().map(|it| it.keys.store.reader()) {
+            Some(reader) if revision < reader.compact_revision() => return Ok(Lookup::Compacted),
+            Some(reader) => reader.range(&request).context("read the backup")?,
+            None => match self.channel.unary(&request).await {
+                Err(error) if error.cause == Cause::Etcd(EtcdError::Compacted) => {
+                    return Ok(Lookup::Compacted);
+                }
+                response => response?,
+            },
+        };
+        // Revision 0 reads the present, and a walk back must end.
+        let found = response.kvs.into_iter().find(|it| it.mod_revision <= revision);
+        Ok(found.map_or(Lookup::Absent, Lookup::Found))
+    }
+}
+
+/// Connects, and checks that the range can be read, and means the same keys as in a backup.
+async fn connect(
+    session: &Session,
+    range: &RangeRequest,
+    has_backup: bool,
+) -> Result<(Channel, ResponseHeader), CliError> {
+    let channel = session.connect().await?;
+    let probe = RangeRequest { limit: 1, keys_only: true, ..range.clone() };
+    let header = channel.unary(&probe).await?.header.unwrap_or_default();
+    if has_backup && let Some(refusal) = channel.mismatch_with_backups().await? {
+        return Err(coded(1, refusal));
+    }
+    Ok((channel, header))
+}
+
+async fn revision_in_cluster(
+    channel: &Channel,
+    range: RangeRequest,
+    to: Option<Moment>,
+    newest: i64,
+) -> Result<i64, CliError> {
+    match to {
+        None => Err(bad_arguments("give --to REVISION|TIME, or --from BACKUP")),
+        Some(Moment::Revision(revision)) if revision > newest => {
+            Err(coded(1, format!("the cluster is only at revision {newest}: give an earlier one")))
+        }
+        Some(Moment::Revision(revision)) => Ok(revision),
+        Some(Moment::Time(time_ms)) => {
+            let revision = revision_at(channel, time_ms).await?;
+            let keys = (range.key, range.range_end);
+            Dating::new(time_ms, revision).check(channel, keys, false).await?;
+            Ok(revision)
+        }
+    }
+}
+
+/// A backup's own revision, or an earlier one that it still has.
+fn revision_in_backup(backup: &OpenBackup, to: Option<Moment>) -> Result<i64, CliError> {
+    let reader = backup.keys.store.reader();
+    let first = reader.compact_revision().max(1);
+    let last = reader.revision();
+    let revision = if let Some(Moment::Revision(revision)) = to { revision } else { last };
+    if !(first..=last).contains(&revision) {
+        let text = format!(
+            "{} has the revisions {first} to {last}: give one of them, or leave out --to",
+            backup.keys.name
+        );
+        return Err(coded(1, text));
+    }
+    Ok(revision)
 }
 
 async fn revision_at(channel: &Channel, time_ms: u64) -> Result<i64, CliError> {
@@ -79,6 +227,9 @@ async fn revision_at(channel: &Channel, time_ms: u64) -> Result<i64, CliError> {
         Ok(response) => Ok(response.revision),
         Err(error) if error.cause == Cause::Unimplemented => {
             Err(coded(1, "this server does not record times: give --to a revision"))
+        }
+        Err(error) if error.text.contains(TIME_COMPACTED) => {
+            Err(coded(1, format!("that time {COMPACTED}")))
         }
         Err(error) if error.cause == Cause::Other && !error.is_transient => {
             Err(coded(1, format!("{} with --from BACKUP", error.text)))

@@ -18,6 +18,8 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use tempfile::NamedTempFile;
 
+use crate::backup_scratch::Reserve;
+
 const MAGIC: &[u8] = b"quorate undo plan 1\n";
 const PENDING: u8 = b'p';
 const DONE: u8 = b'd';
@@ -53,6 +55,9 @@ pub(super) struct Step {
     /// The lease was gone when the difference was shown.
     #[prost(bool, tag = "6")]
     pub(super) is_lease_gone: bool,
+    /// Lower ranks are written first. Release 0.3.0 wrote none.
+    #[prost(uint32, tag = "7")]
+    pub(super) rank: u32,
 }
 
 /// A step as it is read.
@@ -67,6 +72,7 @@ pub(super) struct Entry {
 pub(super) struct PlanWriter {
     out: BufWriter<NamedTempFile>,
     hash: Sha256,
+    reserve: Reserve,
 }
 
 impl PlanWriter {
@@ -76,7 +82,8 @@ impl PlanWriter {
         let file = made.with_context(|| {
             format!("make a file in {} (choose another with --scratch-dir)", dir.display())
         })?;
-        let mut writer = Self { out: BufWriter::new(file), hash: Sha256::new() };
+        let mut writer =
+            Self { out: BufWriter::new(file), hash: Sha256::new(), reserve: Reserve::of(dir) };
         writer.out.write_all(MAGIC)?;
         writer.record(PENDING, &head.encode_to_vec())?;
         Ok(writer)
@@ -94,6 +101,7 @@ impl PlanWriter {
 
     fn record(&mut self, state: u8, body: &[u8]) -> Result<()> {
         let length = u32::try_from(body.len())?.to_be_bytes();
+        self.reserve.check(body.len() as u64).context("write the plan")?;
         self.hash.update(length);
         self.hash.update(body);
         [&[state][..], &length, body]
@@ -111,6 +119,7 @@ pub(super) struct Plan {
     pub(super) head: Head,
     pub(super) steps: u64,
     input: BufReader<File>,
+    first_step: u64,
     offset: u64,
 }
 
@@ -134,11 +143,18 @@ impl Plan {
         let (mut input, mut magic) = (BufReader::new(file), [0; MAGIC.len()]);
         input.read_exact(&mut magic)?;
         ensure!(magic == MAGIC, "it has another format");
-        let mut plan = Self { head: Head::default(), steps: 0, input, offset: MAGIC.len() as u64 };
+        let mut plan = Self {
+            head: Head::default(),
+            steps: 0,
+            input,
+            first_step: 0,
+            offset: MAGIC.len() as u64,
+        };
         let (state, mut body) = plan.record()?;
         ensure!(state == PENDING, "it is damaged");
         plan.head = Head::decode(body.clone())?;
-        let (first_step, mut hash) = (plan.offset, Sha256::new());
+        plan.first_step = plan.offset;
+        let mut hash = Sha256::new();
         loop {
             hash.update(u32::try_from(body.len())?.to_be_bytes());
             hash.update(&body);
@@ -150,15 +166,14 @@ impl Plan {
             plan.steps += 1;
         }
         ensure!(*hash.finalize() == *body, "its checksum is wrong");
-        plan.offset = plan.input.seek(SeekFrom::Start(first_step))?;
+        plan.rewind()?;
         Ok(plan)
     }
 
-    /// The key of the next step, which stays the next.
-    pub(super) fn first_key(&mut self) -> Result<Bytes> {
-        let Entry { step, offset, .. } = self.next()?;
-        self.offset = self.input.seek(SeekFrom::Start(offset))?;
-        Ok(step.key)
+    /// Makes the first step the next.
+    pub(super) fn rewind(&mut self) -> Result<()> {
+        self.offset = self.input.seek(SeekFrom::Start(self.first_step))?;
+        Ok(())
     }
 
     /// The next of its [`Self::steps`].
@@ -188,6 +203,15 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plan_stops_before_the_disks_reserve() {
+        let home = tempfile::tempdir().unwrap();
+        let mut writer = PlanWriter::create(home.path(), &Head::default()).unwrap();
+        writer.reserve.bytes = u64::MAX;
+        let refusal = writer.add(&Step { key: "a".into(), ..Step::default() }).unwrap_err();
+        assert!(format!("{refusal:#}").contains("--scratch-dir"));
+    }
 
     #[test]
     fn plan_keeps_its_marks_and_refuses_any_damage() {

@@ -27,6 +27,13 @@ const PAGE_BYTES: usize = 1 << 20;
 /// A larger response is not read, and fewer keys are asked for. A single key may have any size.
 const UNDO_PAGE_BYTES_MAX: usize = 8 << 20;
 
+/// The end of the refusal of a moment that the cluster no longer has.
+pub(super) const COMPACTED: &str = "is compacted, and nothing was written";
+
+pub(super) fn compacted(revision: i64) -> CliError {
+    coded(1, format!("revision {revision} {COMPACTED}"))
+}
+
 /// A range that is being read.
 pub(super) struct Scan {
     /// `None` after the last page.
@@ -108,12 +115,7 @@ impl ClusterPages {
             let is_large = error.cause == Cause::Other
                 && error.status.as_ref().is_some_and(|it| it.code() == Code::OutOfRange);
             if is_compacted && *is_past {
-                let text = format!(
-                    "revision {} is compacted, and nothing was written: read it from a backup with \
-                     --from BACKUP, or go back less far",
-                    request.revision
-                );
-                return Err(coded(1, text));
+                return Err(compacted(request.revision));
             } else if is_compacted && request.revision > 0 {
                 request.revision = 0;
             } else if is_large && request.limit > 1 {

@@ -21,12 +21,15 @@ use quorate_etcd_proto::{
     },
     mvccpb::KeyValue,
 };
+use quorate_sorted::SortedSet;
+use quorate_undo::quota;
 use serde::Serialize;
 use tonic::Code;
 
 use super::{
     difference::base64,
     plan::{Entry, Plan, Step},
+    room,
 };
 use crate::{
     args::coded,
@@ -78,9 +81,14 @@ impl<'s> Writer<'s> {
         mut plan: Plan,
         without_lease: bool,
     ) -> Result<Self, CliError> {
-        let channel = session.connect().await?;
+        // Another endpoint may be a proxy with another namespace.
+        let mut known = session.endpoints();
+        known.retain(|it| plan.head.endpoints.contains(it));
+        let is_known = !known.is_empty();
+        let narrowed = session.with_flags(|flags| flags.endpoints = known)?;
+        let channel = if is_known { &narrowed } else { session }.connect().await?;
         // The user may read this key, if any.
-        let key = plan.first_key()?;
+        let key = plan.next()?.step.key;
         let probe = RangeRequest { key, count_only: true, ..RangeRequest::default() };
         let header = channel.unary(&probe).await?.header.unwrap_or_default();
         if header.cluster_id != plan.head.cluster_id || header.revision < plan.head.revision {
@@ -91,7 +99,7 @@ impl<'s> Writer<'s> {
             );
             return Err(coded(1, text));
         }
-        if !session.endpoints().iter().any(|it| plan.head.endpoints.contains(it)) {
+        if !is_known {
             let text = format!(
                 "the plan was made through {}, and a proxy's namespace may give other endpoints \
                  other keys: add one of those to --endpoints, or run undo without --apply",
@@ -105,11 +113,45 @@ impl<'s> Writer<'s> {
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, CliError> {
+        let ranks = self.check_room().await?;
         let steps = self.plan.steps;
         let progress = ProgressReporter::begin("write", ProgressUnit::Items("keys"), Some(steps));
-        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
-        for _ in 0..steps {
+        for rank in ranks {
+            self.write_rank(rank, &progress).await?;
+        }
+        progress.finish();
+        Ok(self.outcome)
+    }
+
+    /// Refuses to begin unless the remaining steps fit into the quota. Returns the plan's ranks.
+    async fn check_room(&mut self) -> Result<SortedSet<u32>, CliError> {
+        let mut ranks = SortedSet::new();
+        let mut needed_bytes = 0;
+        let mut has_puts = false;
+        self.plan.rewind()?;
+        for _ in 0..self.plan.steps {
+            let Entry { step, is_done, .. } = self.plan.next()?;
+            ranks.insert(step.rank);
+            if !is_done && (self.without_lease || !step.is_lease_gone) {
+                needed_bytes += quota::write_bytes(&step.key, step.value.len() as u64);
+                has_puts |= !step.is_deletion;
+            }
+        }
+        if has_puts {
+            room::check(&self.channel, needed_bytes).await.map_err(|why| coded(1, why))?;
+        }
+        Ok(ranks)
+    }
+
+    async fn write_rank(&mut self, rank: u32, progress: &ProgressReporter) -> Result<(), CliError> {
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
+        self.plan.rewind()?;
+        for _ in 0..self.plan.steps {
             let mut entry = self.plan.next()?;
+            if entry.step.rank != rank {
+                continue;
+            }
             progress.add(1);
             if entry.is_done {
                 self.outcome.already_done += 1;
@@ -131,9 +173,7 @@ impl<'s> Writer<'s> {
             batch.push(entry);
             batch_bytes += bytes;
         }
-        self.write(batch).await?;
-        progress.finish();
-        Ok(self.outcome)
+        self.write(batch).await
     }
 
     /// Ends each step of `batch` as done or refused.

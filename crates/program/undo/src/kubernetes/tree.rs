@@ -27,7 +27,7 @@ pub(super) fn plain_text(bytes: &[u8]) -> Option<&str> {
 
 /// Whether the text can be printed unquoted, line by line.
 fn is_printable(text: &str) -> bool {
-    text.chars().all(|c| !c.is_control() || matches!(c, '\t' | '\n'))
+    text.chars().all(|c| !go::is_invisible(c) || matches!(c, '\t' | '\n'))
 }
 
 impl Node {
@@ -85,17 +85,21 @@ impl Node {
     }
 
     /// A scalar, or an empty collection. A text is quoted if it could be misread.
-    fn word(&self) -> String {
+    pub(super) fn word(&self) -> String {
         match self {
             Self::Text(text) => {
                 let is_literal = text.chars().all(|c| c.is_ascii_digit() || matches!(c, '.' | '-'))
                     || ["true", "false", "null", "[]", "{}"].contains(&text.as_str());
                 let is_odd = text.starts_with(['"', '|', ' '])
                     || text.ends_with(' ')
-                    || text.contains(char::is_control);
-                if is_literal || is_odd { go::quoted(text.as_bytes()) } else { text.clone() }
+                    || text.contains(go::is_invisible);
+                if is_literal || is_odd {
+                    go::quoted_visibly(text.as_bytes())
+                } else {
+                    text.clone()
+                }
             }
-            Self::Bytes(bytes) => go::quoted(bytes),
+            Self::Bytes(bytes) => go::quoted_visibly(bytes),
             Self::Literal(value) => value.to_string(),
             Self::List(_) => "[]".to_owned(),
             Self::Map(_) => "{}".to_owned(),
@@ -108,8 +112,8 @@ fn write_fields(fields: &[(String, Node)], first: &str, indent: usize, lines: &m
     let blanks = " ".repeat(indent);
     for (index, (name, node)) in fields.iter().enumerate() {
         let is_odd =
-            name.is_empty() || name.contains(|c: char| c.is_control() || " \"".contains(c));
-        let name = if is_odd { go::quoted(name.as_bytes()) } else { name.clone() };
+            name.is_empty() || name.contains(|c: char| go::is_invisible(c) || " \"".contains(c));
+        let name = if is_odd { go::quoted_visibly(name.as_bytes()) } else { name.clone() };
         node.write(format!("{}{name}:", if index == 0 { first } else { &blanks }), indent, lines);
     }
 }

@@ -3,6 +3,7 @@
 use prost::encoding::decode_varint;
 use quorate_sorted::SharedSort;
 use serde_json::Value;
+use time::UtcDateTime;
 
 use super::{
     Budget, DECODED_DEPTH_MAX, DECODED_FIELDS_MAX,
@@ -10,7 +11,6 @@ use super::{
     too_many_fields,
     tree::{Node, plain_text},
 };
-use crate::print::shown_time;
 
 /// The last second of the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
@@ -88,6 +88,11 @@ fn bytes_of<'a>(fields: &[Field<'a>], wanted: u64) -> &'a [u8] {
     }
 }
 
+/// The field at a path of numbers; empty if it is absent.
+pub(super) fn field_at<'a>(message: &'a [u8], path: &[u64]) -> Result<&'a [u8], String> {
+    path.iter().try_fold(message, |message, number| Ok(bytes_of(&fields(message)?, *number)))
+}
+
 fn message(
     fields: &[Field<'_>],
     schema: Schema,
@@ -153,7 +158,10 @@ fn node(
     Ok(match (inner.as_deref(), shape) {
         (None, _) => Node::of_bytes(bytes),
         (Some([(1, Wire::Number(seconds @ ..=SECONDS_MAX)), ..]), Some(Shape::Time)) => {
-            Node::Text(shown_time(seconds * 1000).replace(".000Z", "Z"))
+            let time = UtcDateTime::from_unix_timestamp(seconds.cast_signed());
+            let time = time.map_err(|error| error.to_string())?;
+            let (hour, minute, second) = time.as_hms();
+            Node::Text(format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date()))
         }
         (Some(inner), _) => {
             let schema = shape.map(Shape::inner).unwrap_or_default();

@@ -1,21 +1,28 @@
 //! Reads the values that kube-apiserver stores: a protobuf envelope, JSON, or an encrypted value.
 //!
 //! It has no schema of Kubernetes' types, only that of the metadata and of two kinds. Other
-//! fields of a protobuf value keep their numbers, and their types are guessed. The console has the
-//! same decoder in `keys/kubernetes.js`; both are held to the files in `testdata/kubernetes`.
+//! fields of a protobuf value keep their numbers, and their types are guessed.
 //!
 //! Source: `pkg/runtime/generated.proto` and `pkg/apis/meta/v1/generated.proto` of
 //! kubernetes/apimachinery.
 
+mod namespace;
+mod object;
 mod protobuf;
 mod schema;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod view;
 
 use serde::Serialize;
 use serde_json::Value;
 
+pub use self::{
+    namespace::Namespace,
+    object::{Kind, Object, is_terminating},
+    view::View,
+};
 use self::{
     schema::{Schema, Shape},
     tree::Node,
@@ -32,7 +39,7 @@ const ENCRYPTION_HEAD_BYTES: usize = 512;
 
 /// A value, as far as it could be read.
 #[derive(Debug, Serialize)]
-pub(crate) struct Decoded {
+pub struct Decoded {
     /// `protobuf`, `json` or `encrypted`; `text` or `bytes` for a value that was not decoded.
     encoding: &'static str,
     /// The reason why a value that looks like one of Kubernetes was not decoded.
@@ -43,7 +50,7 @@ pub(crate) struct Decoded {
 
 impl Decoded {
     /// Decodes `value`. Anything else is kept as text or bytes.
-    pub(crate) fn new(value: &[u8]) -> Self {
+    pub fn new(value: &[u8]) -> Self {
         let (encoding, content) = if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
             ("encrypted", encrypted(rest).map(Some))
         } else if let Some(rest) = value.strip_prefix(b"k8s\0") {
@@ -60,7 +67,7 @@ impl Decoded {
     }
 
     /// The value as lines that are safe for a terminal, each after `indent` blanks.
-    pub(crate) fn lines(&self, indent: usize) -> Vec<String> {
+    pub fn lines(&self, indent: usize) -> Vec<String> {
         let problem = self.problem.iter().map(|why| format!("{:indent$}(not decoded: {why})", ""));
         problem.chain(self.content.lines(indent)).collect()
     }
@@ -99,10 +106,13 @@ fn encrypted(rest: &[u8]) -> Result<Node, String> {
     Ok(Node::Map(fields.map(|(name, part)| (name.to_owned(), Node::of_bytes(part))).into()))
 }
 
+fn contains(value: &[u8], part: &[u8]) -> bool {
+    value.windows(part.len()).any(|window| window == part)
+}
+
 /// `None` unless the value is a JSON object with a kind and an API version.
-fn json(value: &[u8]) -> Result<Option<Node>, String> {
-    const MARK: &[u8] = b"\"apiVersion\"";
-    if !value.starts_with(b"{") || !value.windows(MARK.len()).any(|window| window == MARK) {
+fn json_object(value: &[u8]) -> Result<Option<Value>, String> {
+    if !value.starts_with(b"{") || !contains(value, b"\"apiVersion\"") {
         return Ok(None);
     }
     check_size(value)?;
@@ -111,6 +121,11 @@ fn json(value: &[u8]) -> Result<Option<Node>, String> {
     if !["kind", "apiVersion"].iter().all(|name| object.get(name).is_some_and(Value::is_string)) {
         return Ok(None);
     }
+    Ok(Some(object))
+}
+
+fn json(value: &[u8]) -> Result<Option<Node>, String> {
+    let Some(object) = json_object(value)? else { return Ok(None) };
     json_node(object, schema::JSON_OBJECT, 0, &mut Budget(DECODED_FIELDS_MAX)).map(Some)
 }
 

@@ -28,7 +28,11 @@ fn field(number: u64, content: &[u8]) -> Vec<u8> {
 }
 
 fn enveloped(object: &[u8]) -> Vec<u8> {
-    [b"k8s\0".to_vec(), field(1, &[field(1, b"v1"), field(2, b"Pod")].concat()), field(2, object)]
+    of_kind(b"Pod", object)
+}
+
+fn of_kind(kind: &[u8], object: &[u8]) -> Vec<u8> {
+    [b"k8s\0".to_vec(), field(1, &[field(1, b"v1"), field(2, kind)].concat()), field(2, object)]
         .concat()
 }
 
@@ -83,6 +87,7 @@ fn text_stays_text() {
         assert_eq!(text(plain.as_bytes()), plain);
     }
     assert_eq!(text(b"\x1b[2J"), "\"\\x1b[2J\"");
+    assert_eq!(text("a\u{202e}b".as_bytes()), "\"a\\u202eb\"");
     // These letters also read as field 13 with a number.
     assert!(text(&enveloped(&field(2, b"hi"))).ends_with("\n2: hi"));
     let posing = br#"{"kind":"A\u001b","apiVersion":"v1","a\nkind":"1"}"#;
@@ -103,4 +108,55 @@ fn decoding_is_bounded_in_depth_fields_and_size() {
     ] {
         assert!(Decoded::new(&value).problem.unwrap().contains(reason), "{reason}");
     }
+}
+
+#[test]
+fn view_hides_a_secrets_data_even_if_it_is_damaged() {
+    let whole = fixture("secret");
+    let view = View::of(&whole, true).unwrap();
+    assert_eq!((view.title.as_str(), view.fields), ("Secret shop/login", Some(text(&whole))));
+    assert!(view.masked.unwrap().contains("password: (hidden)"));
+    let applied = br#"{"kind":"Secret","apiVersion":"v1",
+        "metadata":{"name":"a","annotations":{"b":"pw"}},"c":"pw"}"#;
+    let masked = View::of(applied, true).unwrap().masked.unwrap();
+    assert!(masked.contains("name: a") && !masked.contains("pw"), "{masked}");
+    for cut in [&whole[..40], br#"{"apiVersion":"v1","data":{"a":"pw"},"kind":"Secret""#] {
+        assert!(View::of(cut, false).unwrap().is_secret);
+    }
+    assert!(!View::of(&fixture("pod"), false).unwrap().is_secret);
+}
+
+#[test]
+fn mark_and_owner_are_read_from_protobuf() {
+    let metadata = [field(9, &[8, 1]), field(13, &field(4, b"uid"))].concat();
+    let marked = enveloped(&field(1, &metadata));
+    assert!(is_terminating(&marked) && Object::of(&marked).unwrap().has_owner);
+    assert!(!FIXTURES.iter().any(|name| is_terminating(&fixture(name))));
+    assert_eq!(Object::of(&fixture("encrypted")).unwrap().kind, Kind::Unreadable);
+    assert_eq!(Object::of(b"{}"), None);
+}
+
+#[test]
+fn namespace_has_its_objects_and_bound_volumes_and_nothing_else() {
+    let shop = Namespace::new(None, "shop").unwrap();
+    let has =
+        |path: &str, value: &[u8]| shop.contains(format!("/registry/{path}").as_bytes(), value);
+    for path in ["namespaces/shop", "pods/shop/a", "services/specs/shop/a", "a.io/cats/shop/a"] {
+        assert!(has(path, b""), "{path}");
+    }
+    for path in
+        ["namespaces/shop2", "pods/shop2/shop", "minions/shop", "a.io/shop/a", "a.io/cats/shop"]
+    {
+        assert!(!has(path, b""), "{path}");
+    }
+    for (namespace, phase, is_bound) in
+        [("shop", "Bound", true), ("shop", "Released", false), ("mall", "Bound", false)]
+    {
+        let spec = field(2, &field(4, &field(2, namespace.as_bytes())));
+        let status = field(3, &field(1, phase.as_bytes()));
+        let volume = of_kind(b"PersistentVolume", &[spec, status].concat());
+        assert_eq!(has("persistentvolumes/a", &volume), is_bound, "{namespace} {phase}");
+    }
+    assert_eq!(Namespace::new(Some(b"/k/"), "a-1").unwrap().key(), b"/k/namespaces/a-1");
+    assert!(Namespace::new(None, "").is_err() && Namespace::new(None, "a/b").is_err());
 }

@@ -1,0 +1,156 @@
+//! Compares the past with the present, key by key, and saves the steps back as a plan.
+
+use std::cmp::Ordering;
+
+use quorate_cli_common::{
+    CliError,
+    progress::{ProgressReporter, ProgressUnit},
+};
+use quorate_etcd_proto::{
+    etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest},
+    mvccpb::KeyValue,
+};
+use quorate_sorted::SortedMap;
+use quorate_undo::{
+    kubernetes::Object,
+    rules::{Action, Choices, Compared, Version},
+};
+use tempfile::NamedTempFile;
+
+use super::{
+    UndoArgs,
+    difference::Difference,
+    past::Past,
+    plan::{Head, PlanWriter, Step},
+    room,
+    scan::Scan,
+    scope::Scope,
+};
+use crate::client::{channel::Channel, session::Session};
+
+/// The leases whose state is remembered. Beyond that, all are forgotten.
+const KNOWN_LEASES_MAX: usize = 4_096;
+
+/// Returns the difference, and its plan unless that is empty. It holds one page of each side, and
+/// the listed keys.
+pub(super) async fn find(
+    session: &Session,
+    scope: &Scope,
+    args: &UndoArgs,
+) -> Result<(Difference, Option<NamedTempFile>), CliError> {
+    let UndoArgs { only_deleted, without_lease, live_leases, .. } = *args;
+    let choices = Choices { only_deleted, without_lease, live_leases };
+    let past = Past::find(session, scope, args).await?;
+    let Past { channel, header, .. } = &past;
+    let mut old = past.scan(scope.range())?;
+    // A claim that returns may find its volume taken.
+    let keys_only = only_deleted && !matches!(scope, Scope::Kubernetes(_));
+    let range = RangeRequest { revision: header.revision, keys_only, ..scope.range() };
+    let mut present = Scan::of_present(channel.clone(), range);
+    let head = Head {
+        cluster_id: header.cluster_id,
+        revision: header.revision,
+        endpoints: session.endpoints(),
+    };
+    let mut plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
+    let mut has_steps = false;
+    let mut difference = Difference::new(scope, &past, args.limit);
+    let mut leases = Leases::default();
+    let progress = ProgressReporter::begin("compare", ProgressUnit::Items("keys"), None);
+    loop {
+        let order = match (old.peek().await?, present.peek().await?) {
+            (Some(then), Some(now)) => then.cmp(now),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) if !only_deleted => Ordering::Greater,
+            (None, _) => break,
+        };
+        let mut then = if order.is_le() { old.take() } else { None };
+        let now = if order.is_ge() { present.take() } else { None };
+        progress.add(1);
+        let key = then.as_ref().or(now.as_ref()).map(|it| it.key.clone()).unwrap_or_default();
+        if then == now || (keys_only && now.is_some()) || !scope.covers(&key, then.as_ref()) {
+            continue;
+        }
+        let is_before_deletion = match &mut then {
+            Some(then) if past.rewinds_objects => past.rewind(then).await?.is_some(),
+            Some(_) | None => false,
+        };
+        let KeyValue { value, lease, .. } = then.clone().unwrap_or_default();
+        let compared = Compared {
+            key: &key,
+            then: then.as_ref().map(version),
+            now: now.as_ref().map(version),
+            is_same_value: then.is_some() && now.as_ref().is_some_and(|it| it.value == value),
+            is_lease_gone: lease != 0 && leases.is_gone(channel, lease).await?,
+            is_before_deletion,
+        };
+        let Some(action) = compared.action(choices) else { continue };
+        difference.add(&compared, action, then.as_ref(), now.as_ref());
+        // `--apply` may still be given `--without-lease`.
+        if action.is_write() || action == Action::LeaveOut {
+            has_steps = true;
+            plan.add(&Step {
+                key: key.clone(),
+                mod_revision: now.map_or(0, |it| it.mod_revision),
+                is_deletion: action == Action::Delete,
+                value,
+                lease,
+                is_lease_gone: compared.is_lease_gone,
+                rank: compared.rank(),
+            })?;
+        }
+    }
+    progress.finish();
+    // The plan is kept even without room, since making room may compact the old values away.
+    let mut lack = None;
+    if difference.tally.has_puts() {
+        lack = room::check(channel, difference.tally.needed_bytes).await.unwrap_or_else(Some);
+    }
+    difference.finish(lack);
+    Ok((difference, has_steps.then(|| plan.finish()).transpose()?))
+}
+
+fn version(pair: &KeyValue) -> Version {
+    Version {
+        value_bytes: pair.value.len() as u64,
+        lease: pair.lease,
+        object: Object::of(&pair.value),
+    }
+}
+
+#[derive(Default)]
+struct Leases {
+    are_gone: SortedMap<i64, bool>,
+}
+
+impl Leases {
+    async fn is_gone(&mut self, channel: &Channel, id: i64) -> Result<bool, CliError> {
+        if let Some(is_gone) = self.are_gone.get(&id) {
+            return Ok(*is_gone);
+        }
+        let is_gone = channel.unary(&LeaseTimeToLiveRequest { id, keys: false }).await?.ttl < 0;
+        self.remember(id, is_gone);
+        Ok(is_gone)
+    }
+
+    fn remember(&mut self, id: i64, is_gone: bool) {
+        if self.are_gone.len() >= KNOWN_LEASES_MAX {
+            self.are_gone.clear();
+        }
+        self.are_gone.insert(id, is_gone);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_leases_are_limited() {
+        let mut leases = Leases::default();
+        for id in 0..10_000 {
+            leases.remember(id, true);
+            assert!(leases.are_gone.len() <= KNOWN_LEASES_MAX && leases.are_gone.contains_key(&id));
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The keys that an undo covers.
+
+use bytes::Bytes;
+use quorate_cli_common::CliError;
+use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
+use quorate_undo::kubernetes::Namespace;
+
+use super::UndoArgs;
+use crate::{
+    args::{bad_arguments, bytes, prefix_range},
+    print::shown_text,
+    verbs::keys::command::{flag, operand},
+};
+
+pub(super) enum Scope {
+    Key(Bytes),
+    Prefix(Bytes),
+    Kubernetes(Namespace),
+}
+
+impl Scope {
+    pub(super) fn of(args: &UndoArgs) -> Result<Self, CliError> {
+        let prefix = args.prefix.clone().map(bytes);
+        if let Some(name) = &args.kubernetes_namespace {
+            let namespace = Namespace::new(prefix.as_deref(), name);
+            let named = |why| bad_arguments(format!("--kubernetes-namespace: {why}"));
+            return namespace.map(Self::Kubernetes).map_err(named);
+        }
+        match (args.name.clone().map(bytes), prefix) {
+            (Some(key), _) if !key.is_empty() => Ok(Self::Key(key)),
+            (_, Some(prefix)) if !prefix.is_empty() => Ok(Self::Prefix(prefix)),
+            _ if args.all_keys => Ok(Self::Prefix(Bytes::new())),
+            _ => Err(bad_arguments(
+                "give a key or a --prefix that is not empty, --kubernetes-namespace, or --all-keys",
+            )),
+        }
+    }
+
+    /// The beginning of all its keys.
+    pub(super) fn prefix(&self) -> Bytes {
+        match self {
+            Self::Key(prefix) | Self::Prefix(prefix) => prefix.clone(),
+            Self::Kubernetes(namespace) => namespace.root.clone().into(),
+        }
+    }
+
+    /// The range that is read.
+    pub(super) fn range(&self) -> RangeRequest {
+        let (key, range_end) = match self {
+            Self::Key(key) => (key.clone(), Bytes::new()),
+            Self::Prefix(_) | Self::Kubernetes(_) => prefix_range(&self.prefix()),
+        };
+        RangeRequest { key, range_end, ..RangeRequest::default() }
+    }
+
+    /// Whether a key of the range is covered. A volume that did not exist then is not.
+    pub(super) fn covers(&self, key: &[u8], then: Option<&KeyValue>) -> bool {
+        let Self::Kubernetes(namespace) = self else { return true };
+        namespace.contains(key, then.map(|it| &*it.value).unwrap_or_default())
+    }
+
+    /// The last arguments of a command with this scope.
+    pub(super) fn arguments(&self) -> String {
+        match self {
+            Self::Key(key) => operand(key),
+            Self::Prefix(prefix) if prefix.is_empty() => "--all-keys".to_owned(),
+            Self::Prefix(prefix) => flag("prefix", prefix),
+            Self::Kubernetes(Namespace { root, name }) => {
+                format!("{} {}", flag("prefix", root), flag("kubernetes-namespace", name))
+            }
+        }
+    }
+
+    pub(super) fn title(&self) -> String {
+        match self {
+            Self::Key(key) => format!("the key {}", shown_text(key)),
+            Self::Prefix(prefix) if prefix.is_empty() => "all keys".to_owned(),
+            Self::Prefix(prefix) => shown_text(prefix),
+            Self::Kubernetes(namespace) => format!("the Kubernetes namespace {}", namespace.name),
+        }
+    }
+}

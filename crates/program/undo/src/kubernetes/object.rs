@@ -1,0 +1,107 @@
+//! The few fields of an object that an undo depends on.
+//!
+//! Source: `core/v1/generated.proto` of kubernetes/api.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{json_object, protobuf::field_at};
+
+/// The kinds that an undo tells apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub enum Kind {
+    /// `Namespace`
+    Namespace,
+    /// `Pod`
+    Pod,
+    /// `PersistentVolume`
+    Volume,
+    /// `PersistentVolumeClaim`
+    Claim,
+    /// `Lease`, by which controllers elect their leader.
+    Lease,
+    /// Any other kind.
+    Other,
+    /// The value is encrypted or damaged.
+    #[default]
+    Unreadable,
+}
+
+/// A stored object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Object {
+    pub(crate) kind: Kind,
+    pub(crate) uid: String,
+    /// It has a `deletionTimestamp`.
+    pub(crate) is_terminating: bool,
+    pub(crate) has_owner: bool,
+    /// The namespace and the UID of a volume's claim.
+    pub(crate) claim: Option<(String, String)>,
+    /// A volume's claim was deleted.
+    pub(crate) is_released: bool,
+}
+
+enum Encoded<'v> {
+    Envelope(&'v [u8]),
+    Json(Value),
+}
+
+impl Encoded<'_> {
+    /// A field by its path in each encoding; empty if it is absent.
+    fn text(&self, numbers: &[u64], pointer: &str) -> Result<String, String> {
+        Ok(match self {
+            Self::Envelope(bytes) => String::from_utf8_lossy(field_at(bytes, numbers)?).into(),
+            Self::Json(object) => {
+                object.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned()
+            }
+        })
+    }
+
+    fn object(&self) -> Result<Object, String> {
+        let api_version = self.text(&[1, 1], "/apiVersion")?;
+        let group = api_version.split_once('/').map_or("", |(group, _)| group);
+        let kind = match (group, self.text(&[1, 2], "/kind")?.as_str()) {
+            ("", "Namespace") => Kind::Namespace,
+            ("", "Pod") => Kind::Pod,
+            ("", "PersistentVolume") => Kind::Volume,
+            ("", "PersistentVolumeClaim") => Kind::Claim,
+            ("coordination.k8s.io", "Lease") => Kind::Lease,
+            _ => Kind::Other,
+        };
+        let mut object = Object {
+            kind,
+            uid: self.text(&[2, 1, 5], "/metadata/uid")?,
+            is_terminating: !self.text(&[2, 1, 9], "/metadata/deletionTimestamp")?.is_empty(),
+            has_owner: !self.text(&[2, 1, 13, 4], "/metadata/ownerReferences/0/uid")?.is_empty(),
+            claim: None,
+            is_released: false,
+        };
+        if kind == Kind::Volume {
+            let namespace = self.text(&[2, 2, 4, 2], "/spec/claimRef/namespace")?;
+            let uid = self.text(&[2, 2, 4, 4], "/spec/claimRef/uid")?;
+            let phase = self.text(&[2, 3, 1], "/status/phase")?;
+            object.claim = (!namespace.is_empty()).then_some((namespace, uid));
+            object.is_released = ["Released", "Failed"].contains(&phase.as_str());
+        }
+        Ok(object)
+    }
+}
+
+impl Object {
+    /// `None` unless the value is one of Kubernetes.
+    pub fn of(value: &[u8]) -> Option<Self> {
+        if value.starts_with(b"k8s:enc:") {
+            return Some(Self::default());
+        }
+        let encoded = match value.strip_prefix(b"k8s\0") {
+            Some(envelope) => Ok(Encoded::Envelope(envelope)),
+            None => json_object(value).transpose()?.map(Encoded::Json),
+        };
+        Some(encoded.and_then(|it| it.object()).unwrap_or_default())
+    }
+}
+
+/// Whether the value is an object whose deletion has begun.
+pub fn is_terminating(value: &[u8]) -> bool {
+    Object::of(value).is_some_and(|it| it.is_terminating)
+}

@@ -1,0 +1,14 @@
+//! The rules of an undo and the decoder of Kubernetes' values, which `quorate ctl` and the console
+//! share. Both read and write the keys themselves, with their user's permissions.
+//!
+//! - [`rules`] decides what becomes of one key;
+//! - [`tally`] counts those decisions, and words the warnings;
+//! - [`quota`] checks that the writes fit;
+//! - [`kubernetes`] reads the values and the keys that kube-apiserver stores.
+
+pub mod kubernetes;
+pub mod quota;
+pub mod rules;
+pub mod tally;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! Decides what an undo does with one key.
+
+use serde::{Deserialize, Serialize};
+
+use crate::kubernetes::{Kind, Object};
+
+/// The user's choices.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+pub struct Choices {
+    /// Keys that exist stay as they are.
+    pub only_deleted: bool,
+    /// Keys whose lease is gone are written without one.
+    pub without_lease: bool,
+    /// Keys with a live lease are written and deleted too.
+    pub live_leases: bool,
+}
+
+/// One version of a key.
+#[derive(Clone, Debug, Default)]
+pub struct Version {
+    /// The size of its value.
+    pub value_bytes: u64,
+    /// Its lease; 0 for none.
+    pub lease: i64,
+    /// Its value, if that is one of Kubernetes.
+    pub object: Option<Object>,
+}
+
+/// A key's past and present.
+#[derive(Clone, Debug, Default)]
+pub struct Compared<'k> {
+    /// The key.
+    pub key: &'k [u8],
+    /// The version to go back to; `None` if the key was absent.
+    pub then: Option<Version>,
+    /// The current version.
+    pub now: Option<Version>,
+    /// Both exist, and have the same value.
+    pub is_same_value: bool,
+    /// `then` had a lease, which has ended.
+    pub is_lease_gone: bool,
+    /// `then` stands in for a later version, which was terminating.
+    pub is_before_deletion: bool,
+}
+
+/// The fate of a key that differs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// It is absent, and is written.
+    BringBack,
+    /// It is overwritten.
+    ChangeBack,
+    /// It was absent, and is deleted.
+    Delete,
+    /// Its lease is gone, so it would never expire.
+    LeaveOut,
+    /// It belongs to a running client, which may use it as a lock.
+    SkipLeased,
+    /// It is a lock or an election. No choice writes it.
+    SkipLock,
+    /// Kubernetes would delete it again.
+    SkipTerminating,
+    /// It is a volume that another claim has taken since.
+    SkipRebound,
+}
+
+impl Action {
+    /// Whether the key is put or deleted.
+    pub fn is_write(self) -> bool {
+        matches!(self, Self::BringBack | Self::ChangeBack | Self::Delete)
+    }
+
+    /// Its name in a list of keys.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::BringBack => "bring back",
+            Self::ChangeBack => "change back",
+            Self::Delete => "DELETE",
+            Self::LeaveOut => "leave out",
+            Self::SkipLeased => "skip leased",
+            Self::SkipLock => "skip lock",
+            Self::SkipTerminating => "skip terminating",
+            Self::SkipRebound => "skip rebound",
+        }
+    }
+}
+
+impl Compared<'_> {
+    /// The key's fate; `None` if there is nothing to undo.
+    pub fn action(&self, choices: Choices) -> Option<Action> {
+        let [lease_then, lease_now] = self.leases();
+        // A key that differs only in a lease that it cannot get back keeps its new one.
+        if self.is_same_value && (lease_then == lease_now || self.is_lease_gone) {
+            return None;
+        }
+        let [then, now] = self.objects();
+        let claim_now = now.and_then(|it| it.claim.as_ref());
+        if claim_now.is_some() && then.is_some_and(|it| it.claim.as_ref() != claim_now) {
+            return Some(Action::SkipRebound);
+        }
+        let write = match (&self.then, &self.now) {
+            (None, None) => return None,
+            (_, Some(_)) if choices.only_deleted => return None,
+            (Some(_), None) => Action::BringBack,
+            (Some(_), Some(_)) => Action::ChangeBack,
+            (None, Some(_)) => Action::Delete,
+        };
+        Some(if self.is_lock() {
+            Action::SkipLock
+        } else if self.has_live_lease() && !choices.live_leases {
+            Action::SkipLeased
+        } else if then.is_some_and(|it| it.is_terminating) {
+            Action::SkipTerminating
+        } else if self.is_lease_gone && !choices.without_lease {
+            Action::LeaveOut
+        } else {
+            write
+        })
+    }
+
+    /// Keys are written by ascending rank. Kubernetes deletes an object whose owner is absent, and
+    /// releases a volume whose claim is.
+    pub fn rank(&self) -> u32 {
+        let [Some(object), _] = self.objects() else { return 0 };
+        match object.kind {
+            Kind::Namespace => 0,
+            Kind::Pod | Kind::Volume => 3,
+            Kind::Claim | Kind::Lease | Kind::Other | Kind::Unreadable => {
+                1 + u32::from(object.has_owner)
+            }
+        }
+    }
+
+    /// The leases then and now.
+    pub(crate) fn leases(&self) -> [i64; 2] {
+        [&self.then, &self.now].map(|it| it.as_ref().map_or(0, |it| it.lease))
+    }
+
+    /// The objects then and now.
+    pub(crate) fn objects(&self) -> [Option<&Object>; 2] {
+        [&self.then, &self.now].map(|it| it.as_ref()?.object.as_ref())
+    }
+
+    pub(crate) fn has_live_lease(&self) -> bool {
+        let [then, now] = self.leases();
+        now != 0 || (then != 0 && !self.is_lease_gone)
+    }
+
+    /// etcd's locks and elections name a key after its lease. Kubernetes' are `Lease` objects.
+    fn is_lock(&self) -> bool {
+        let names = |lease: i64| lease != 0 && self.key.ends_with(format!("/{lease:x}").as_bytes());
+        self.leases().into_iter().any(names)
+            || self.objects().into_iter().flatten().any(|it| it.kind == Kind::Lease)
+    }
+}

@@ -1,0 +1,185 @@
+//! Counts the decisions of an undo, and words what its user must know before confirming it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    kubernetes::Kind,
+    quota,
+    rules::{Action, Compared},
+};
+
+/// The numbers of keys, by their [`Action`] and by what is special about their writes.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Tally {
+    bring_back: u64,
+    change_back: u64,
+    delete: u64,
+    leave_out: u64,
+    skip_leased: u64,
+    skip_lock: u64,
+    skip_terminating: u64,
+    skip_rebound: u64,
+    with_lease: u64,
+    without_lease: u64,
+    before_deletion: u64,
+    live_leases: u64,
+    unreadable_objects: u64,
+    deleted_volumes: u64,
+    dropped_claims: u64,
+    /// The estimated growth of the data.
+    pub needed_bytes: u64,
+}
+
+/// One count of a [`Tally`].
+#[derive(Debug, Serialize)]
+pub struct Count {
+    /// Its name in the format `fields`.
+    pub name: &'static str,
+    /// The number of keys.
+    pub keys: u64,
+    /// The count as a line of a preview.
+    pub text: String,
+    /// The flag of `ctl undo` that changes these keys' fate, with its effect; empty for none.
+    pub hint: &'static str,
+}
+
+impl Tally {
+    /// Counts a key. Returns the number of keys with this action so far.
+    pub fn add(&mut self, key: &Compared<'_>, action: Action) -> u64 {
+        let [then, now] = key.objects();
+        let [lease_then, _] = key.leases();
+        let was = |kind| then.is_some_and(|it| it.kind == kind);
+        let drops_claim = now
+            .is_some_and(|now| now.kind == Kind::Claim && then.is_none_or(|it| it.uid != now.uid));
+        for (count, applies) in [
+            (&mut self.with_lease, lease_then != 0 && !key.is_lease_gone),
+            (&mut self.without_lease, key.is_lease_gone),
+            (&mut self.before_deletion, key.is_before_deletion),
+            (&mut self.live_leases, key.has_live_lease()),
+            (&mut self.unreadable_objects, was(Kind::Unreadable)),
+            (&mut self.deleted_volumes, was(Kind::Volume) && now.is_none()),
+            (&mut self.dropped_claims, drops_claim),
+        ] {
+            *count = count.saturating_add(u64::from(applies && action.is_write()));
+        }
+        if action.is_write() {
+            let value_bytes = key.then.as_ref().map_or(0, |it| it.value_bytes);
+            let bytes = quota::write_bytes(key.key, value_bytes);
+            self.needed_bytes = self.needed_bytes.saturating_add(bytes);
+        }
+        let count = match action {
+            Action::BringBack => &mut self.bring_back,
+            Action::ChangeBack => &mut self.change_back,
+            Action::Delete => &mut self.delete,
+            Action::LeaveOut => &mut self.leave_out,
+            Action::SkipLeased => &mut self.skip_leased,
+            Action::SkipLock => &mut self.skip_lock,
+            Action::SkipTerminating => &mut self.skip_terminating,
+            Action::SkipRebound => &mut self.skip_rebound,
+        };
+        *count = count.saturating_add(1);
+        *count
+    }
+
+    /// Whether a key is put. Deletions alone are never refused for the quota.
+    pub fn has_puts(&self) -> bool {
+        self.bring_back > 0 || self.change_back > 0
+    }
+
+    /// All counts, in the order of a preview.
+    pub fn counts(&self) -> Vec<Count> {
+        let count = |name, keys: u64, text: &str, hint| Count {
+            name,
+            keys,
+            text: text.replace('#', &keys.to_string()),
+            hint,
+        };
+        vec![
+            count("BringBack", self.bring_back, "Bring back: #", ""),
+            count("ChangeBack", self.change_back, "Change back: #", ""),
+            count(
+                "Delete",
+                self.delete,
+                "DELETE: #, which did not exist then",
+                "--only-deleted keeps them",
+            ),
+            count(
+                "LeaveOut",
+                self.leave_out,
+                "Leave out: #, whose lease is gone",
+                "--without-lease writes them",
+            ),
+            count(
+                "SkipLeased",
+                self.skip_leased,
+                "Skip leased: #, whose lease is alive, and which may be locks",
+                "--live-leases includes them",
+            ),
+            count(
+                "SkipLock",
+                self.skip_lock,
+                "Skip lock: #, since only its clients may take or release a lock",
+                "",
+            ),
+            count(
+                "SkipTerminating",
+                self.skip_terminating,
+                "Skip terminating: #, which had a deletionTimestamp, and would be deleted again",
+                "give --to a revision before the one in THEN",
+            ),
+            count(
+                "SkipRebound",
+                self.skip_rebound,
+                "Skip rebound: #, since another claim has the volume now",
+                "",
+            ),
+            count("WithLease", self.with_lease, "With their lease: #, which expire with it", ""),
+            count(
+                "WithoutLease",
+                self.without_lease,
+                "Without their lease: #, which will never expire",
+                "",
+            ),
+            count(
+                "BeforeDeletion",
+                self.before_deletion,
+                "As before their deletion began: #, which were terminating then",
+                "",
+            ),
+        ]
+    }
+
+    /// The harm that the writes may do.
+    pub fn warnings(&self) -> Vec<String> {
+        let all = [
+            (
+                self.live_leases,
+                "keys with a live lease",
+                "If one is a lock, it may get two holders, or return after its release",
+            ),
+            (
+                self.without_lease,
+                "keys that lose their lease",
+                "If one is a lock, it is held for ever",
+            ),
+            (
+                self.unreadable_objects,
+                "encrypted or damaged objects",
+                "Kubernetes deletes those again that were terminating then",
+            ),
+            (
+                self.deleted_volumes,
+                "deleted PersistentVolumes",
+                "Only the objects return: check that their storage still exists",
+            ),
+            (
+                self.dropped_claims,
+                "newer PersistentVolumeClaims that are deleted or replaced",
+                "Kubernetes may then erase their volumes",
+            ),
+        ];
+        let found = all.into_iter().filter(|(keys, ..)| *keys > 0);
+        found.map(|(keys, what, harm)| format!("{what}: {keys}. {harm}")).collect()
+    }
+}

@@ -1,0 +1,133 @@
+use serde_json::{Value, json};
+
+use crate::{
+    kubernetes::Object,
+    quota::Quota,
+    rules::{Action, Choices, Compared, Version},
+    tally::Tally,
+};
+
+const PLAIN: Choices = Choices { only_deleted: false, without_lease: false, live_leases: false };
+const FORCED: Choices = Choices { without_lease: true, live_leases: true, ..PLAIN };
+/// The id of a lease that has ended.
+const GONE: i64 = 0xdead;
+
+/// A key by its leases then and now.
+fn leased(key: &str, then: Option<i64>, now: Option<i64>) -> Compared<'_> {
+    let is_lease_gone = then == Some(GONE);
+    let version = |lease| Version { value_bytes: 1000, lease, object: None };
+    let [then, now] = [then, now].map(|it| it.map(version));
+    Compared { key: key.as_bytes(), then, now, is_lease_gone, ..Compared::default() }
+}
+
+/// An object by its fields then and now; null if it is absent.
+fn object(kind: &str, then: &Value, now: &Value) -> Compared<'static> {
+    let (api_version, kind) = kind.split_once(' ').unwrap_or(("v1", kind));
+    let [then, now] = [then, now].map(|fields| {
+        let mut value = Value::from(fields.as_object()?.clone());
+        value["apiVersion"] = api_version.into();
+        value["kind"] = kind.into();
+        Some(Version { object: Object::of(value.to_string().as_bytes()), ..Version::default() })
+    });
+    Compared { then, now, ..Compared::default() }
+}
+
+fn tally(key: &Compared<'_>, choices: Choices) -> Tally {
+    let mut tally = Tally::default();
+    assert_eq!(tally.add(key, key.action(choices).unwrap()), 1);
+    tally
+}
+
+#[test]
+fn leased_keys_are_written_only_on_request_and_locks_never() {
+    for (key, then, now, plain, forced) in [
+        ("a/0", Some(0), None, Action::BringBack, Action::BringBack),
+        ("a", Some(7), None, Action::SkipLeased, Action::BringBack),
+        ("a", None, Some(7), Action::SkipLeased, Action::Delete),
+        ("a", Some(GONE), Some(7), Action::SkipLeased, Action::ChangeBack),
+        ("a", Some(GONE), None, Action::LeaveOut, Action::BringBack),
+        ("a/1f", Some(31), None, Action::SkipLock, Action::SkipLock),
+        ("a/1f", None, Some(31), Action::SkipLock, Action::SkipLock),
+        ("a/dead", Some(GONE), None, Action::SkipLock, Action::SkipLock),
+    ] {
+        let key = leased(key, then, now);
+        assert_eq!([PLAIN, FORCED].map(|it| key.action(it).unwrap()), [plain, forced], "{key:?}");
+    }
+    let election = object("coordination.k8s.io/v1 Lease", &json!({}), &json!({}));
+    assert_eq!(election.action(FORCED), Some(Action::SkipLock));
+}
+
+#[test]
+fn same_value_differs_only_by_a_lease_that_can_return() {
+    let action = |then, now| {
+        Compared { is_same_value: true, ..leased("a", Some(then), Some(now)) }.action(FORCED)
+    };
+    assert_eq!(
+        [action(7, 7), action(GONE, 0), action(7, 0)],
+        [None, None, Some(Action::ChangeBack)]
+    );
+    assert_eq!(leased("a", None, Some(0)).action(Choices { only_deleted: true, ..PLAIN }), None);
+}
+
+#[test]
+fn terminating_object_and_rebound_volume_are_skipped() {
+    let marked = json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } });
+    assert_eq!(object("Pod", &marked, &Value::Null).action(FORCED), Some(Action::SkipTerminating));
+    let bound = |uid| json!({ "spec": { "claimRef": { "namespace": "shop", "uid": uid } } });
+    let actions = [bound("a"), json!({}), bound("b")]
+        .map(|now| object("PersistentVolume", &bound("a"), &now).action(FORCED).unwrap());
+    assert_eq!(actions, [Action::ChangeBack, Action::ChangeBack, Action::SkipRebound]);
+}
+
+#[test]
+fn owners_and_claims_are_written_first() {
+    let free = json!({});
+    let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "a" }] } });
+    let ranks = [
+        ("Namespace", &free),
+        ("apps/v1 Deployment", &free),
+        ("PersistentVolumeClaim", &owned),
+        ("Pod", &owned),
+        ("PersistentVolume", &free),
+    ];
+    assert_eq!(ranks.map(|(kind, then)| object(kind, then, &Value::Null).rank()), [0, 1, 2, 3, 3]);
+}
+
+#[test]
+fn each_harmful_write_has_its_warning() {
+    let [one, other] = ["a", "b"].map(|uid| json!({ "metadata": { "uid": uid } }));
+    let encrypted = Version { object: Object::of(b"k8s:enc:"), ..Version::default() };
+    for (key, warning) in [
+        (leased("a", None, Some(7)), Some("two holders")),
+        (leased("a", Some(GONE), None), Some("for ever")),
+        (leased("a/7", None, Some(7)), None),
+        (Compared { then: Some(encrypted), ..Compared::default() }, Some("encrypted")),
+        (object("PersistentVolume", &one, &Value::Null), Some("storage")),
+        (object("PersistentVolume", &one, &other), None),
+        (object("PersistentVolumeClaim", &one, &other), Some("erase")),
+        (object("PersistentVolumeClaim", &Value::Null, &one), Some("erase")),
+        (object("PersistentVolumeClaim", &one, &one), None),
+    ] {
+        let found = tally(&key, FORCED).warnings();
+        assert_eq!(found.len(), usize::from(warning.is_some()), "{key:?}");
+        assert!(found.concat().contains(warning.unwrap_or_default()), "{found:?}");
+    }
+}
+
+#[test]
+fn only_writes_need_room() {
+    let needs = |then, now| {
+        let tally = tally(&leased("key", then, now), PLAIN);
+        (tally.has_puts(), tally.needed_bytes)
+    };
+    assert_eq!([needs(Some(0), None), needs(Some(0), Some(0))], [(true, 1134); 2]);
+    assert_eq!([needs(None, Some(0)), needs(Some(7), None)], [(false, 134), (false, 0)]);
+}
+
+#[test]
+fn quota_warns_when_tight_and_refuses_beyond() {
+    let quota = Quota { used_bytes: 500, limit_bytes: 1000, has_alarm: false };
+    let warns = [299, 300, 500, 501].map(|bytes| quota.check(bytes).ok().map(|it| it.is_some()));
+    assert_eq!(warns, [Some(false), Some(true), Some(true), None]);
+    assert!(Quota { has_alarm: true, ..quota }.check(1).is_err());
+}
