@@ -26,7 +26,8 @@ def listens(address: str) -> bool:
 def serve(cluster: Cluster, stack: contextlib.ExitStack, command: str, address: str, endpoints: list[str]) -> subprocess.Popen[bytes]:
     """Starts a signing `grpc-proxy` or a `gateway`."""
     pki = cluster.home / "pki"
-    keys = [f"--trusted-root-file={pki}/root.pub", f"--signing-key-file={pki}/users/app/signing.key"] if command == "grpc-proxy" else []
+    signing = [f"--trusted-root-file={pki}/root.pub", f"--signing-key-file={pki}/users/app/signing.key", f"--data-dir={cluster.home}"]
+    keys = signing if command == "grpc-proxy" else []
     line = [str(cluster.binary), command, "start", f"--listen-addr={address}", f"--endpoints={','.join(endpoints)}", *keys]
     with (cluster.home / f"{command}.log").open("ab") as log:
         process = stack.enter_context(subprocess.Popen(line, stdout=log, stderr=log))

@@ -13,12 +13,12 @@ from .liar import refusals
 CLIENTS, INCREMENTS = 3, 4
 
 
-def call(*line: str | Path, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(line, input=stdin, capture_output=True, text=True, check=False, timeout=WAIT_SECONDS)
+def call(*line: str | Path, stdin: str = "", cwd: Path | None = None) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(line, input=stdin, cwd=cwd, capture_output=True, text=True, check=False, timeout=WAIT_SECONDS)
 
 
-def output(*line: str | Path, stdin: str = "") -> str:
-    done = call(*line, stdin=stdin)
+def output(*line: str | Path, stdin: str = "", cwd: Path | None = None) -> str:
+    done = call(*line, stdin=stdin, cwd=cwd)
     assert done.returncode == 0, f"{line}: {done.stderr}"
     return done.stdout
 
@@ -39,7 +39,7 @@ def endure(cluster: Cluster, breakable: Path, stack: contextlib.ExitStack) -> No
     trust = ["--endpoints", ",".join(cluster.client(member) for member in range(4)), "--trusted-root-file", str(pki / "root.pub")]
     for role, name in (("administrator", "alice"), ("user", "app")):
         output(cluster.binary, "pki", "issue", pki, f"--{role}", name)
-    ctl: list[str | Path] = [cluster.binary, "ctl", "--command-timeout=30s", *trust, "--signing-key-file", pki / "users/alice/signing.key"]
+    ctl: list[str | Path] = [cluster.binary.absolute(), "ctl", "--command-timeout=30s", *trust, "--signing-key-file", pki / "users/alice/signing.key"]
     output(*ctl, "auth", "require-signatures")
     assert "only signed changes" in call(cluster.etcdctl, "--endpoints", cluster.client(1), "put", "counter", "0").stderr
     liar = next(one["ID"] for one in json.loads(output(*ctl, "member", "list", "-w", "json"))["members"] if one["name"] == "n0")
@@ -54,7 +54,9 @@ def endure(cluster: Cluster, breakable: Path, stack: contextlib.ExitStack) -> No
     start([breakable, *cluster.line(0)[1:], "--break=lies"], cluster.home / "n0.log")
     until(lambda: cluster.metric(0, "quorate_catching_up") == 0, "the liar does not serve")
     address = cluster.client(4).removeprefix("http://")
-    start([cluster.binary, "grpc-proxy", "start", "--listen-addr", address, *trust, "--signing-key-file", pki / "users/app/signing.key"], log)
+    proofs = cluster.home / "proofs"
+    start([cluster.binary, "grpc-proxy", "start", "--listen-addr", address, "--data-dir", proofs, *trust,
+           "--signing-key-file", pki / "users/app/signing.key"], log)
     etcdctl: list[str | Path] = [cluster.etcdctl, "--endpoints", address, "--command-timeout=30s"]
     until(lambda: call(*etcdctl, "get", "counter").returncode == 0, "the proxy confirms nothing")
     start([*etcdctl, "watch", "", "--prefix", "--rev=1"], events)
@@ -68,7 +70,11 @@ def endure(cluster: Cluster, breakable: Path, stack: contextlib.ExitStack) -> No
     assert written == list(range(1, total + 1)), written
     until(lambda: f"\n{total}\n" in events.read_text(), "the watch misses events")
     assert events.read_text().split() == [word for value in range(total + 1) for word in ("PUT", "counter", str(value))]
-    until(lambda: output(*ctl, "get", "counter") and {"forged", "unsigned"} <= refusals(cluster, [1, 2, 3], liar), "the liar forges nothing")
+    until(lambda: output(*ctl, "get", "counter", cwd=cluster.home) and {"forged", "unsigned"} <= refusals(cluster, [1, 2, 3], liar),
+          "the liar forges nothing")
+    [proof] = proofs.glob("*.proof")
+    assert f"member {liar:x} " in output(cluster.binary, "audit", "verify", proof, "--trusted-root-file", pki / "root.pub")
+    assert f"member {liar:x} has signed a false reply" in log.read_text()
     # An honest member holds no write that no client has made.
     state = json.loads(output(cluster.etcdctl, "--endpoints", cluster.client(1), "get", "", "--prefix", "-w", "json"))
     assert (state["count"], state["header"]["revision"]) == (1, total + 2), state

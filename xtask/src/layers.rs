@@ -38,6 +38,7 @@ const EXCEPTIONS: &Pairs = &[
 
 /// The extensions that use another, by their folders: the user, the used one, and the reason.
 const BETWEEN_EXTENSIONS: &Pairs = &[
+    ("accountable", "bft", "`audit verify` also checks a signing client's proof of a false reply"),
     ("accountable", "console", "the console's API carries the calls of `ctl audit`"),
     ("advice", "console", "it shows the adviser's state and history"),
     ("advice", "sites", "`place` moves prefixes between sites"),

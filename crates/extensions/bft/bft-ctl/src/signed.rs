@@ -1,8 +1,8 @@
 //! Signed requests: a channel's calls, served by the client of `quorate-etcd-signed`.
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, sync::Arc, time::Duration};
 
-use quorate_cli_common::CliError;
+use quorate_cli_common::{CliError, output};
 use quorate_ctl::{
     args::bad_arguments,
     client::{
@@ -11,13 +11,16 @@ use quorate_ctl::{
     },
 };
 use quorate_dial::Encoded;
-use quorate_etcd_signed::{Client, read_keys};
+use quorate_etcd_signed::{Client, DissentReporting, read_keys};
 use tonic::{
     Streaming,
     body::Body,
     codec::{EncodeBody, SingleMessageCompressionOverride},
     codegen::http::{Request, Response},
 };
+
+/// The time that one command may spend waiting for slower members' replies, to compare them.
+const COMPARISON_WAIT: Duration = Duration::from_millis(200);
 
 /// The client that the flags ask for, if any.
 pub(crate) fn open(session: &Session) -> Result<Option<Arc<dyn Signer>>, CliError> {
@@ -38,7 +41,12 @@ pub(crate) fn open(session: &Session) -> Result<Option<Arc<dyn Signer>>, CliErro
     let endpoints = session.endpoints().into_iter().map(target).collect::<Result<Vec<_>, _>>()?;
     // The client's error tells what each member did, so it must come before the command's timeout.
     let timeout = global.command_timeout / 10 * 9;
-    let client = Client::new(keys, &endpoints, timeout).map_err(bad_arguments)?;
+    let reporting = DissentReporting {
+        proof_dir: ".".into(),
+        warn: |text| output::complain(format_args!("Warning: {text}")),
+        wait: COMPARISON_WAIT.min(timeout / 20),
+    };
+    let client = Client::new(keys, &endpoints, timeout, reporting).map_err(bad_arguments)?;
     Ok(Some(Arc::new(SignedClient(client))))
 }
 

@@ -27,7 +27,9 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
+    dissent::{DissentKind, DissentLog, DissentReporting},
     quorum::{Link, Quorum},
+    review::{Reviewer, Subject},
     signers::{Signers, ViewRequest},
     wire::{
         Action, Answers, Ask, Confirmation, DEADLINE_MS_MAX, ENVELOPE_OPERATIONS_MAX, Envelope,
@@ -97,7 +99,7 @@ pub fn read_keys(
 #[derive(Debug)]
 pub(crate) struct ConfirmedView {
     pub(crate) view: View,
-    pub(crate) signers: Signers,
+    pub(crate) signers: Arc<Signers>,
     /// Counts the changes of `signers`.
     pub(crate) generation: u64,
     /// The largest among the confirming members, so that a liar cannot lower it.
@@ -170,6 +172,7 @@ impl Queue {
 pub(crate) struct Shared {
     keys: UserKeys,
     quorum: Quorum,
+    pub(crate) reviewer: Reviewer,
     /// Connections of their own, so that unread events never hold up a reply.
     pub(crate) watch_links: Vec<Arc<Link>>,
     pub(crate) timeout: Duration,
@@ -195,6 +198,7 @@ impl Client {
         keys: UserKeys,
         endpoints: &[(String, Target)],
         timeout: Duration,
+        reporting: DissentReporting,
     ) -> Result<Self, String> {
         if endpoints.len() < 3 {
             return Err("replies to signed requests are confirmed by several members: name every \
@@ -204,7 +208,10 @@ impl Client {
         let links = || endpoints.iter().cloned().map(Link::new).collect();
         // Longer ones would overflow the clock.
         let timeout = timeout.min(Duration::from_hours(1));
+        let names = endpoints.iter().map(|it| it.0.clone()).collect();
+        let wait = reporting.wait;
         Ok(Self(Arc::new(Shared {
+            reviewer: Reviewer::new(DissentLog::new(names, keys.clone(), reporting), wait),
             keys,
             quorum: Quorum::new(links(), timeout),
             watch_links: links(),
@@ -214,6 +221,11 @@ impl Client {
             batched: Mutex::default(),
             single: Mutex::default(),
         })))
+    }
+
+    /// The number of rejected replies of each endpoint and kind.
+    pub fn dissent(&self) -> Vec<(&str, DissentKind, u64)> {
+        self.0.reviewer.log.counts()
     }
 
     /// Makes the cluster refuse unsigned changes from now on. Unless `is_forced`, every member must
@@ -305,7 +317,9 @@ impl Client {
         let envelope = self.seal(view, session, operations)?;
         let id = envelope.id();
         let check = |reply: &Confirmation| view.signers.check(reply, &id);
-        let agreeing = self.0.quorum.confirm(id, Ask::Order(envelope), check).await?;
+        let subject = Subject::Statement(envelope.statement.clone());
+        let (agreeing, replies) = self.0.quorum.confirm(id, Ask::Order(envelope), check).await?;
+        self.0.reviewer.review(id, subject, Arc::clone(&view.signers), replies).await;
         if agreeing.first().is_some_and(|it| it.body == REVOKED_BODY) {
             return Err(Status::permission_denied(REVOKED_TEXT));
         }
@@ -376,15 +390,18 @@ impl Client {
     async fn ask_for_view(&self, needs_all: bool) -> Result<Arc<ConfirmedView>, Status> {
         let (nonce, asked_at, last) = (random::<32>()?, Instant::now(), self.known_view());
         let (id, endpoints) = (view_id(&nonce), self.0.watch_links.len());
-        let known = last.as_ref().map(|it| &it.signers);
+        let known = last.as_ref().map(|it| &*it.signers);
         let request = ViewRequest { id, user: &self.0.keys, known, endpoints, needs_all };
-        let order = Ask::OrderView(Bytes::copy_from_slice(&nonce));
-        let agreeing = self.0.quorum.confirm(id, order, |reply| request.check(reply)).await?;
+        let nonce = Bytes::copy_from_slice(&nonce);
+        let order = Ask::OrderView(nonce.clone());
+        let (agreeing, replies) =
+            self.0.quorum.confirm(id, order, |reply| request.check(reply)).await?;
         let view: View = confirmed_body(&agreeing)?;
         let largest = |limit: fn(&Confirmation) -> u64| {
             usize::try_from(agreeing.iter().map(limit).max().unwrap_or(0)).unwrap_or(usize::MAX)
         };
-        let signers = Signers::of(&view, endpoints).map_err(internal)?;
+        let signers = Arc::new(Signers::of(&view, endpoints).map_err(internal)?);
+        self.0.reviewer.review(id, Subject::View(nonce), Arc::clone(&signers), replies).await;
         let changes = last.as_ref().map(|it| it.generation + u64::from(it.signers != signers));
         let view = Arc::new(ConfirmedView {
             signers,

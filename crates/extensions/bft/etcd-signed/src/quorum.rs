@@ -35,8 +35,10 @@ const PATIENCE_MAX: Duration = Duration::from_secs(8);
 const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + (1 << 20);
 /// The bytes of one connection's responses that are being read or verified.
 const LINK_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-/// How long slower members may still answer after a confirmation. Servers limit stream resets.
-const GRACE: Duration = Duration::from_secs(1);
+/// The largest body that is kept for a proof. Of a larger one, only the hash is compared.
+pub(crate) const PROVABLE_BYTES_MAX: usize = 4 << 20;
+/// The length at which a kept certificate or signature is cut. Valid ones are shorter.
+const CREDENTIAL_BYTES_MAX: usize = 128 << 10;
 /// A dial may take this long.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed dial.
@@ -66,6 +68,9 @@ pub(crate) fn described<'a>(links: &[Arc<Link>], why: impl Fn(usize) -> Option<&
         endpoints.iter().map(|(why, names)| format!("{}: {why}", names.join(", "))).collect();
     told.join("; ")
 }
+
+/// A reply with the room that it takes, or the cause of a failure.
+type Submitted = Result<(Confirmation, OwnedSemaphorePermit), String>;
 
 #[derive(Debug, Default)]
 enum Connection {
@@ -129,8 +134,7 @@ impl Link {
         text.filter(|it| !it.is_control()).take(ERROR_CHARS_MAX).collect()
     }
 
-    /// Returns the reply, and the room that it takes.
-    async fn submit(&self, ask: Ask) -> Result<(Confirmation, OwnedSemaphorePermit), String> {
+    async fn submit(&self, ask: Ask) -> Submitted {
         let channel = self.channel().await?;
         let reply = async {
             let mut call = channel.request(SUBMIT_PATH, &Submission { ask: Some(ask) }).await?;
@@ -174,6 +178,46 @@ impl Tally {
     }
 }
 
+/// A bounded copy of a reply, which takes no room in its link.
+#[derive(Clone, Debug)]
+pub(crate) struct Heard {
+    pub(crate) endpoint: usize,
+    pub(crate) reply: Confirmation,
+    /// Otherwise the body is replaced by its hash.
+    pub(crate) is_whole: bool,
+    pub(crate) is_verified: bool,
+}
+
+impl Heard {
+    pub(crate) fn of(endpoint: usize, reply: &Confirmation, is_verified: bool) -> Self {
+        let cut = |bytes: &[u8]| bytes.get(..CREDENTIAL_BYTES_MAX).unwrap_or(bytes).to_vec();
+        let is_whole = reply.body.len() <= PROVABLE_BYTES_MAX;
+        let body = if is_whole { reply.body.to_vec() } else { sha256(&[&reply.body]).to_vec() };
+        let reply = Confirmation {
+            body: body.into(),
+            certificate: cut(&reply.certificate).into(),
+            signature: cut(&reply.signature),
+            ..*reply
+        };
+        Self { endpoint, reply, is_whole, is_verified }
+    }
+
+    pub(crate) fn has_body_of(&self, other: &Self) -> bool {
+        self.is_whole == other.is_whole && self.reply.body == other.reply.body
+    }
+}
+
+/// All replies to a confirmed request.
+#[derive(Debug)]
+pub(crate) struct Replies {
+    /// The one that completed the quorum.
+    pub(crate) deciding: Heard,
+    /// The first and the last of each endpoint before it.
+    pub(crate) earlier: Vec<Heard>,
+    /// The open calls, each with its endpoint and whether it orders the request.
+    pub(crate) pending: JoinSet<(usize, bool, Submitted)>,
+}
+
 /// All endpoints.
 #[derive(Debug)]
 pub(crate) struct Quorum {
@@ -195,7 +239,7 @@ impl Quorum {
         id: RequestId,
         order: Ask,
         check: impl Fn(&Confirmation) -> Result<usize, String>,
-    ) -> Result<Vec<Confirmation>, Status> {
+    ) -> Result<(Vec<Confirmation>, Replies), Status> {
         let start = |calls: &mut JoinSet<_>, at: usize, orders: bool| {
             let ask = if orders { order.clone() } else { Ask::Await(Bytes::copy_from_slice(&id)) };
             if let Some(link) = self.links.get(at).cloned() {
@@ -209,23 +253,33 @@ impl Quorum {
         let (mut tally, mut problems) = (Tally::default(), SortedMap::new());
         let (deadline, mut turn_ends) = (Instant::now() + self.timeout, Instant::now() + PATIENCE);
         let (mut refusals, mut expired) = (0, 0);
+        let mut earlier = SortedMap::new();
         while refusals < self.links.len() && Instant::now() < deadline {
             tokio::select! {
                 biased;
                 Some(Ok((at, orders, reply))) = calls.join_next() => {
-                    match reply.and_then(|it| Ok((check(&it.0)?, it))) {
-                        Ok((needed, (confirmation, _room))) => {
+                    // The tally counts an endpoint's last reply, which must not hide its first.
+                    let place = (at, earlier.contains_key(&(at, false)));
+                    match reply.map(|it| (check(&it.0), it)) {
+                        Ok((Ok(needed), (confirmation, _room))) => {
+                            let heard = Heard::of(at, &confirmation, true);
                             problems.insert(at, "too few members gave its answer".to_owned());
                             // Only a member that gets the envelope can refuse its key.
                             let is_refusal = confirmation.body == REVOKED_BODY;
                             if let Some(agreeing) = tally.add(at, confirmation, needed) {
                                 self.preferred.store(orderer, Relaxed);
-                                let rest = async move { while calls.join_next().await.is_some() {} };
-                                tokio::spawn(timeout(GRACE, rest));
-                                return Ok(agreeing);
-                            } else if !is_refusal {
+                                let earlier = earlier.into_values().collect();
+                                let replies = Replies { deciding: heard, earlier, pending: calls };
+                                return Ok((agreeing, replies));
+                            }
+                            earlier.insert(place, heard);
+                            if !is_refusal {
                                 continue;
                             }
+                        }
+                        Ok((Err(why), (confirmation, _room))) => {
+                            earlier.entry(place).or_insert(Heard::of(at, &confirmation, false));
+                            problems.insert(at, why);
                         }
                         Err(why) => drop(problems.insert(at, why)),
                     }

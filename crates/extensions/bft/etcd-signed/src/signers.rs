@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The size of an encoded view, which is decoded before it is confirmed.
-const VIEW_BYTES_MAX: usize = 1 << 20;
+pub(crate) const VIEW_BYTES_MAX: usize = 1 << 20;
 
 fn check_signature(
     reply: &Confirmation,
@@ -47,9 +47,13 @@ impl Signers {
         Ok(Self { keys, needed: liars + usize::from(!has(ClientBug::OneConfirmationFewer)) })
     }
 
+    pub(crate) fn key(&self, member: u64) -> Option<&VerifyingKey> {
+        self.keys.get(&member)
+    }
+
     /// Verifies a reply to the request `id`. Returns how many members must sign its body.
     pub(crate) fn check(&self, reply: &Confirmation, id: &RequestId) -> Result<usize, String> {
-        check_signature(reply, self.keys.get(&reply.member), id, 0).map(|()| self.needed)
+        check_signature(reply, self.key(reply.member), id, 0).map(|()| self.needed)
     }
 }
 

@@ -56,6 +56,7 @@ pub(crate) async fn serve(
         "/proxy/metrics" => {
             let mut metrics = MetricsPage::default();
             watches.write_metrics(&mut metrics);
+            upstream.write_metrics(&mut metrics);
             transport.write(&mut metrics);
             transport.grpc.write(&mut metrics);
             page(StatusCode::OK, TEXT, metrics.into_text())

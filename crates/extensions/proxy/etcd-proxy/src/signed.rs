@@ -1,15 +1,16 @@
 //! The upstream for a Byzantine-safe cluster: every call is signed with one user's key, and its
 //! reply is confirmed by f+1 members.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quorate_etcd_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchRequest, WatchResponse,
 };
-use quorate_etcd_signed::{Client, Messages};
+use quorate_etcd_signed::{Client, DissentReporting, Messages};
 use quorate_keys::signing::UserKeys;
+use quorate_rpc::metrics::{Counter, Labelled, MetricsPage};
 use tonic::Status;
 
 use crate::{
@@ -33,10 +34,17 @@ impl SignedMembers {
     ///
     /// # Errors
     /// An endpoint is invalid, or there are too few.
-    pub fn start(keys: UserKeys, endpoints: &[String], dialer: Dialer) -> Result<Self, String> {
+    pub fn start(
+        keys: UserKeys,
+        endpoints: &[String],
+        dialer: Dialer,
+        proof_dir: PathBuf,
+    ) -> Result<Self, String> {
         let target = |endpoint: &String| Ok((endpoint.clone(), dialer.target(endpoint)?));
         let targets = endpoints.iter().map(target).collect::<Result<Vec<_>, String>>()?;
-        let client = Client::new(keys, &targets, TIMEOUT)?;
+        let warn = |warning: &str| tracing::warn!(warning, "a member's reply is not the others'");
+        let reporting = DissentReporting { proof_dir, warn, wait: Duration::ZERO };
+        let client = Client::new(keys, &targets, TIMEOUT, reporting)?;
         Ok(Self { client, unsigned: Members::start(endpoints, dialer, None)? })
     }
 
@@ -85,6 +93,15 @@ impl Upstream for SignedMembers {
     /// holds back the events of all watches that share it.
     fn multiplexes_watches(&self) -> bool {
         false
+    }
+
+    fn write_metrics(&self, page: &mut MetricsPage) {
+        let rejected = Labelled::new(["endpoint", "kind"], Counter::default);
+        for (endpoint, kind, count) in self.client.dissent() {
+            rejected.feed([endpoint, kind.name()], |it| it.add(count));
+        }
+        let help = "Replies that differ from the one that f+1 members have signed.";
+        page.metric("quorate_proxy_rejected_replies_total", help, &rejected);
     }
 
     fn keep_alive(

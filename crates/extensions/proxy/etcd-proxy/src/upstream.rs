@@ -18,6 +18,7 @@ use quorate_etcd_proto::{
     v3electionpb::CampaignRequest,
     v3lockpb::LockRequest,
 };
+use quorate_rpc::metrics::MetricsPage;
 use tokio_stream::Stream;
 use tonic::{Code, Status};
 
@@ -81,6 +82,9 @@ pub trait Upstream: fmt::Debug + Send + Sync + 'static {
         let refusal = Status::unimplemented(format!("this proxy does not forward {path}"));
         Box::pin(tokio_stream::once(Err(refusal)))
     }
+
+    /// Adds its own families to `/proxy/metrics`.
+    fn write_metrics(&self, _: &mut MetricsPage) {}
 
     /// Fetches a member's page `/metrics`.
     fn metrics(&self) -> Reply {

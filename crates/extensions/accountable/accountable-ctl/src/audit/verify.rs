@@ -16,12 +16,13 @@ use quorate_accountable_keys::RootVerifier;
 use quorate_cli_common::{CliError, go, output};
 use quorate_ctl::{Program, log, not_run};
 use quorate_etcd_kv::Command;
+use quorate_etcd_signed::{LIE_MAGIC, ProvedLie, verify_lie};
 use quorate_keys::signing::RootPublicKey;
 use quorate_node::Envelope;
 
 use super::{PROOF_BYTES_MAX, read_file, read_up_to};
 
-/// Verify accountable mode's proofs and receipts offline
+/// Verify the signing modes' proofs and receipts offline
 #[derive(Debug, Parser)]
 enum Task {
     /// Verify a proof or a receipt
@@ -31,7 +32,8 @@ enum Task {
         /// The root public key
         #[arg(long)]
         trusted_root_file: PathBuf,
-        /// Signatures that a receipt needs: a majority of the cluster's voters
+        /// Signatures that a receipt needs: a majority of the cluster's voters. For the proof of a
+        /// false reply: f+1
         #[arg(long, default_value_t = 2)]
         signers: usize,
     },
@@ -54,20 +56,26 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             Ok(task) => task,
             Err(error) => return not_run(Program::Quorate, &error),
         };
-    let root = root(&trusted_root_file)?;
+    let root = root_key(&trusted_root_file)?;
     let bytes = read_up_to(&file, PROOF_BYTES_MAX);
     let bytes = bytes.with_context(|| format!("read {}", file.display()))?;
-    Ok(verify(&bytes, &root, signers)
-        .with_context(|| format!("{} is not valid", file.display()))?)
+    Ok(verify(&bytes, root, signers).with_context(|| format!("{} is not valid", file.display()))?)
 }
 
 pub(super) fn root(path: &Path) -> anyhow::Result<Arc<dyn StatementVerifier>> {
-    let root = RootPublicKey::from_pem(&quorate_text::decode_lossy(&read_file(path)?));
-    let root = root.with_context(|| format!("--trusted-root-file {}", path.display()))?;
-    Ok(Arc::new(RootVerifier::Offline(root)))
+    Ok(Arc::new(RootVerifier::Offline(root_key(path)?)))
 }
 
-fn verify(bytes: &[u8], root: &Arc<dyn StatementVerifier>, signers: usize) -> anyhow::Result<()> {
+fn root_key(path: &Path) -> anyhow::Result<RootPublicKey> {
+    let root = RootPublicKey::from_pem(&quorate_text::decode_lossy(&read_file(path)?));
+    root.with_context(|| format!("--trusted-root-file {}", path.display()))
+}
+
+fn verify(bytes: &[u8], root: RootPublicKey, signers: usize) -> anyhow::Result<()> {
+    if bytes.starts_with(LIE_MAGIC) {
+        return verify_false_reply(bytes, &root, signers);
+    }
+    let root: &Arc<dyn StatementVerifier> = &(Arc::new(RootVerifier::Offline(root)) as _);
     if bytes.starts_with(PROOF_MAGIC) {
         let proofs = MisdeedProof::decode_file(bytes)?;
         let found = proofs.iter().map(|proof| proof.verify(root)).collect::<Result<Vec<_>, _>>()?;
@@ -95,6 +103,18 @@ fn verify(bytes: &[u8], root: &Arc<dyn StatementVerifier>, signers: usize) -> an
         )
     ))?;
     Ok(output::line(describe(&command))?)
+}
+
+fn verify_false_reply(bytes: &[u8], root: &RootPublicKey, signers: usize) -> anyhow::Result<()> {
+    let ProvedLie { cluster, member, contradicted, members, .. } =
+        verify_lie(bytes, root).map_err(anyhow::Error::msg)?;
+    let count = contradicted.len();
+    ensure!(count >= signers, "{count} members contradict the reply, and --signers is {signers}");
+    Ok(output::line(format_args!(
+        "valid proof: member {member:x} of cluster {cluster:?} signed a reply that {count} of its \
+         {members} members contradict ({})",
+        output::listed(contradicted.iter().map(|id| format!("{id:x}")))
+    ))?)
 }
 
 fn describe(command: &Command) -> String {

@@ -23,7 +23,7 @@ use quorate_etcd_proto::{
     v3electionpb as election, v3lockpb as lock,
 };
 use quorate_etcd_signed::{
-    Client,
+    Client, DissentKind, DissentReporting, verify_lie,
     wire::{DEADLINE_MS_MAX, REVOKED_TEXT},
 };
 use quorate_keys::signing::{RevokedKey, RootAlgorithm, RootKey, UserKeys};
@@ -62,7 +62,7 @@ struct Cluster {
     endpoints: Vec<(String, Target)>,
     network: Network,
     disks: [Arc<MemoryVfs>; 4],
-    _home: tempfile::TempDir,
+    home: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -84,7 +84,7 @@ impl Cluster {
         for (member, ..) in &members {
             member.ready().await.unwrap();
         }
-        Self { members, endpoints, network, disks, _home: home }
+        Self { members, endpoints, network, disks, home }
     }
 
     /// It requires signatures, and the member that clients ask first lies.
@@ -96,7 +96,13 @@ impl Cluster {
     }
 
     fn client(&self, user: &str) -> Client {
-        Client::new(keys(user), &self.endpoints, PATIENCE).unwrap()
+        self.client_with(user, PATIENCE)
+    }
+
+    fn client_with(&self, user: &str, timeout: Duration) -> Client {
+        let proof_dir = self.home.path().join("proofs");
+        let reporting = DissentReporting { proof_dir, warn: |_| (), wait: Duration::ZERO };
+        Client::new(keys(user), &self.endpoints, timeout, reporting).unwrap()
     }
 
     /// The member `at` approves that the first member moves.
@@ -155,7 +161,7 @@ async fn watch(client: &Client) -> ReceiverStream<Result<pb::WatchResponse, Stat
 async fn watch_that_cannot_reopen_its_streams_fails() {
     let cluster = Cluster::start().await;
     cluster.client("admin").require_signatures(false).await.unwrap();
-    let client = Client::new(keys("ann"), &cluster.endpoints, Duration::from_secs(3)).unwrap();
+    let client = cluster.client_with("ann", Duration::from_secs(3));
     let mut responses = watch(&client).await;
     cluster.stop();
     let error = timeout(PATIENCE, responses.next()).await.unwrap();
@@ -228,6 +234,18 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     call::<()>(&client, "KV/Compact", compaction).await.unwrap();
     ask(RequestUnion::CreateRequest(pb::WatchCreateRequest { start_revision: 2, ..every }));
     assert_eq!((next().await.created, next().await.compact_revision), (true, 30));
+
+    let wait = Wait::begin();
+    while !client.dissent().iter().any(|it| it.1 == DissentKind::Lie && it.2 > 0) {
+        write(client.clone(), "more".into()).await.unwrap();
+        wait.pause("a lie that arrives in time");
+    }
+    assert!(client.dissent().iter().all(|(endpoint, _, count)| *endpoint == "a" || *count == 0));
+    let proofs = std::fs::read_dir(cluster.home.path().join("proofs")).unwrap();
+    let files = proofs.map(|it| std::fs::read(it.unwrap().path()).unwrap());
+    let liars: Vec<_> =
+        files.map(|it| verify_lie(&it, &keys("ann").root).unwrap().member).collect();
+    assert_eq!(liars, [cluster.members[0].0.identity().member_id]);
     cluster.stop();
 }
 

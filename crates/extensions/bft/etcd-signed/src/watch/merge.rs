@@ -12,6 +12,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_sorted::{SharedSort, SortedMap};
 
+/// The delivered revisions with which a slower stream is still compared.
+const COMPARED_REVISIONS_MAX: usize = 16;
+
 /// The events of one response's revisions, each as a `WatchResponse`, by their hash.
 pub(crate) type Encoded = SortedMap<[u8; 32], Bytes>;
 
@@ -26,6 +29,12 @@ pub(crate) enum Item {
     Compacted(i64),
     /// The watch ends for this reason.
     Canceled(String),
+}
+
+impl Item {
+    fn departs_from(&self, revision: i64, digest: &[u8; 32]) -> bool {
+        matches!(self, Self::Events(at, own) if *at == revision && own != digest)
+    }
 }
 
 /// One endpoint's stream. `G` is a guard that an item holds until it is dropped.
@@ -73,11 +82,21 @@ pub(crate) struct Merge<G> {
     /// f+1.
     pub(crate) needed: usize,
     sources: SortedMap<usize, Source<G>>,
+    /// The last delivered revisions, with the hashes of their events.
+    delivered: VecDeque<(i64, [u8; 32])>,
+    /// The endpoints that had other events for one of those. The owner takes them.
+    pub(crate) outvoted: Vec<usize>,
 }
 
 impl<G> Merge<G> {
     pub(crate) fn new(position: i64, needed: usize) -> Self {
-        Self { position, needed, sources: SortedMap::new() }
+        Self {
+            position,
+            needed,
+            sources: SortedMap::new(),
+            delivered: VecDeque::new(),
+            outvoted: Vec::new(),
+        }
     }
 
     /// Forgets an endpoint's stream. Its next one must start directly after the position: a start
@@ -88,6 +107,9 @@ impl<G> Merge<G> {
 
     /// Appends to an endpoint's stream, all of which one `member` has signed.
     pub(crate) fn push(&mut self, endpoint: usize, member: u64, item: Item, guard: G) {
+        if self.delivered.iter().any(|(revision, digest)| item.departs_from(*revision, digest)) {
+            self.outvoted.push(endpoint);
+        }
         let source = Source { member, items: VecDeque::new(), progress: None, clear: None };
         self.sources.entry(endpoint).or_insert(source).items.push_back((item, guard));
     }
@@ -110,12 +132,23 @@ impl<G> Merge<G> {
                 return None;
             }
             self.position = revision;
+            self.note_delivery(revision, digest);
         }
         agreed.or_else(|| self.confirmed(compacted).map(Item::Compacted)).or_else(|| {
             self.confirmed(|source| source.progress).filter(|it| *it >= self.position)?;
             self.sources.values_mut().for_each(|source| source.progress = None);
             Some(Item::Progress(self.position))
         })
+    }
+
+    fn note_delivery(&mut self, revision: i64, digest: [u8; 32]) {
+        let departs =
+            |it: &Source<G>| it.head().is_some_and(|it| it.departs_from(revision, &digest));
+        self.outvoted.extend(self.sources.iter().filter(|it| departs(it.1)).map(|it| *it.0));
+        if self.delivered.len() == COMPARED_REVISIONS_MAX {
+            self.delivered.pop_front();
+        }
+        self.delivered.push_back((revision, digest));
     }
 
     /// The head on which f+1 members agree. After [`Self::next`], its events are not at hand.
@@ -188,6 +221,23 @@ mod tests {
             assert_eq!(merged(2, &streams), honest, "{lie:?}");
             assert_ne!(merged(1, &streams), honest, "a quorum of one must believe {lie:?}");
         }
+    }
+
+    #[test]
+    fn altered_events_are_noticed_before_and_shortly_after_their_delivery() {
+        let mut merge = Merge::new(4, 2);
+        let at_hand = [(sha256(&[b"a"]), Bytes::new())].into_iter().collect();
+        let mut push = |endpoint: usize, revision, value| {
+            merge.push(endpoint, endpoint as u64, events(revision, value), ());
+            while merge.next(i64::MAX, &at_hand).is_some() {}
+        };
+        push(0, 5, "early");
+        for revision in (5..).take(COMPARED_REVISIONS_MAX + 1) {
+            (1..4).for_each(|honest| push(honest, revision, "a"));
+        }
+        push(4, 5, "forgotten");
+        push(5, 6, "late");
+        assert_eq!(merge.outvoted, [0, 5]);
     }
 
     #[test]

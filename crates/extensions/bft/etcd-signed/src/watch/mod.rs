@@ -328,6 +328,7 @@ impl Watches {
         let Some(watch) = self.by_id.get_mut(&id).filter(is_current) else { return Ok(vec![]) };
         match report {
             Report::Ended => self.open(id, endpoint),
+            Report::Forged => self.client.0.reviewer.log.forged(endpoint),
             Report::Failed(why) => drop(watch.heard.insert(endpoint, Err(why))),
             Report::Response(member, handover, place) => {
                 watch.heard.insert(endpoint, Ok(member));
@@ -339,7 +340,11 @@ impl Watches {
                     Handover::Large(split, taker) => (split.upgrade(), Some(taker)),
                 };
                 if let Some(split) = split {
-                    return watch.take((endpoint, member), &split, place, self.progress_at);
+                    let confirmed = watch.take((endpoint, member), &split, place, self.progress_at);
+                    // A compaction takes previous values from honest members at different times.
+                    let outvoted = watch.merge.outvoted.drain(..).filter(|_| !watch.create.prev_kv);
+                    outvoted.for_each(|at| self.client.0.reviewer.log.unproved(at));
+                    return confirmed;
                 }
             }
         }

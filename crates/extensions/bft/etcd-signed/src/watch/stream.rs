@@ -35,6 +35,8 @@ const REOPEN_PAUSE: Duration = Duration::from_millis(500);
 pub(super) enum Report {
     /// A verified response of this member, with its place in the stream's buffer.
     Response(u64, Handover, OwnedSemaphorePermit),
+    /// A response lacks the signature of the member that it names.
+    Forged,
     Failed(String),
     /// The stream has ended, and all its items are dropped.
     Ended,
@@ -98,7 +100,12 @@ async fn read(
             // A stream that waited for room would fill the window of those that have it.
             let Some(_room) = link.try_room(bytes) else { return Ok(()) };
             let reply: Confirmation = call.next().await?;
-            chain.check(&view.signers, &reply).map_err(CallError::Invalid)?;
+            if let Err(why) = chain.check(&view.signers, &reply) {
+                if view.signers.key(reply.member).is_some() {
+                    tell(Report::Forged);
+                }
+                return Err(CallError::Invalid(why));
+            }
             let malformed = || CallError::Invalid("its events are malformed".to_owned());
             let split = Arc::new(Split::of(&reply.body).ok_or_else(malformed)?);
             if bytes <= SMALL_RESPONSE_BYTES_MAX {

@@ -90,7 +90,7 @@ fn upstream(flags: &Flags, endpoints: &[String]) -> anyhow::Result<Arc<dyn Upstr
     );
     if let Some(keys) = keys.map_err(anyhow::Error::msg)? {
         tracing::info!(user = keys.claims().user, "all clients of this proxy act as one user");
-        let signed = SignedMembers::start(keys, endpoints, dialer);
+        let signed = SignedMembers::start(keys, endpoints, dialer, flags.data_dir.clone());
         return Ok(Arc::new(signed.map_err(anyhow::Error::msg)?));
     }
     let members = Members::start(endpoints, dialer, positive(flags.endpoints_auto_sync_interval));

@@ -84,7 +84,7 @@ pub(super) struct Flags {
     /// Without --cert-file, use a self-signed certificate
     #[arg(long, help_heading = CLIENTS)]
     pub(super) auto_tls: bool,
-    /// Directory of the self-signed certificate
+    /// Directory of the self-signed certificate, and of proofs against lying members
     #[arg(long, default_value = "default.proxy", value_parser = path_or_empty(), value_name = "DIR", help_heading = CLIENTS)]
     pub(super) data_dir: PathBuf,
     /// Validity of the self-signed certificate

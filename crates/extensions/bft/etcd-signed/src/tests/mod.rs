@@ -1,6 +1,8 @@
 //! The client's checks beside a liar that holds one member's key, keys that must not count, and two
 //! endpoints through which it relays honest members' messages.
 
+mod evidence;
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_proto::{
