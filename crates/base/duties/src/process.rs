@@ -31,6 +31,8 @@ pub struct ProcessHealth {
     pub backup_parts: BTreeSet<BackupPart>,
     /// The replicated settings.
     pub settings: Vec<ClusterSetting>,
+    /// The flags that all processes should agree in, by name. Release 0.3.0 sends none.
+    pub uniform_flags: BTreeMap<String, String>,
     /// Each subsystem's share of the disk.
     pub space: BTreeMap<String, SpaceUse>,
     /// Each subsystem's paths, with the consequences of damage to them.
@@ -60,6 +62,7 @@ impl ProcessHealth {
             checklist: registry.checklist(),
             backup_parts: registry.backup_parts(),
             settings: registry.settings(),
+            uniform_flags: registry.uniform_flags.get().cloned().unwrap_or_default(),
             ..Self::default()
         };
         for subsystem in registry.all() {

@@ -3,7 +3,7 @@
 use crate::{
     HealthFinding,
     Severity::{Critical, Note, Warning},
-    codes::members::{EVEN_VOTERS, MEMBER_DOWN, NO_LEADER, NO_MAJORITY},
+    codes::members::{EVEN_VOTERS, MEMBER_DOWN, NO_LEADER, NO_MAJORITY, NO_REDUNDANCY},
 };
 
 /// A member, as another sees it.
@@ -71,6 +71,11 @@ impl QuorumView {
                 format!("{voters} voters survive no more failures than {} would.", voters - 1);
             findings.push(EVEN_VOTERS.finding(Note, what));
         }
+        if voters == 1 && self.members.len() > 1 {
+            let what = "Only one member votes, so its loss stops the cluster.";
+            let remedy = "Make three members vote, with `quorate ctl member promote`.";
+            findings.push(NO_REDUNDANCY.finding(Note, what).with_remedy(remedy));
+        }
         findings
     }
 }
@@ -103,6 +108,8 @@ mod tests {
             ("VVv", Some(2), None, "member-down"),
             ("Vvv", Some(2), None, "no-majority! member-down member-down"),
             ("VVVl", Some(1), None, "member-down"),
+            ("V", Some(1), None, ""),
+            ("VLL", Some(1), None, "no-redundancy"),
             ("VV", Some(1), None, "even-voters"),
             ("VVVV", Some(1), Some(3), ""),
             ("VVVVvvv", None, Some(5), "no-majority! member-down member-down member-down"),

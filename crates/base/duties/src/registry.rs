@@ -1,9 +1,9 @@
 //! The subsystems of one process.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use crate::{
@@ -18,6 +18,7 @@ use crate::{
 pub struct SubsystemRegistry {
     subsystems: Mutex<Vec<Arc<dyn Subsystem>>>,
     checklist: Mutex<Vec<ChecklistPart>>,
+    pub(crate) uniform_flags: OnceLock<BTreeMap<String, String>>,
 }
 
 type ChecklistPart = Arc<dyn Fn(&mut HealthReport) + Send + Sync>;
@@ -61,6 +62,11 @@ impl SubsystemRegistry {
             part(&mut report);
         }
         (!parts.is_empty()).then_some(report)
+    }
+
+    /// Records the flags that the doctor compares between processes. Later calls have no effect.
+    pub fn set_uniform_flags(&self, flags: BTreeMap<String, String>) {
+        self.uniform_flags.get_or_init(|| flags);
     }
 
     /// Refuses the loss of `member` if any subsystem needs it.

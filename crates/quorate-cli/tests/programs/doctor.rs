@@ -187,3 +187,24 @@ fn production_findings_end_with_their_causes() {
     assert!(has(&found, "backups-exposed") && exit == 1, "{found}");
     assert!(!found["findings"].to_string().contains("not encrypted"), "{found}");
 }
+
+#[test]
+fn promises_that_do_not_hold_are_found() {
+    let home = tempfile::tempdir().unwrap();
+    let flags = |name: &str| match name {
+        "a" => "--auto-compaction-retention=12h --host-whitelist=127.0.0.1".into(),
+        _ => "--auto-compaction-retention=6h".into(),
+    };
+    let (_members, endpoint) = cluster(home.path(), &["a", "b"], flags);
+    let (found, _) = diagnosis(&endpoint, &[], |it| whole_reports(it) == 2);
+    let text = found["findings"].to_string();
+    assert!(text.contains("auto-compaction-retention is 12h at a; 6h at b."), "{text}");
+    assert!(text.contains("--host-whitelist is not set at b; set at a."), "{text}");
+    assert!(text.matches("members-differ").count() == 2 && !has(&found, "retention-cut"), "{text}");
+    diagnosis(&endpoint, &[], |found| {
+        let put = ctl_at_last(&endpoint, &["put", "k", "v", "-w", "json"]);
+        let revision = &serde_json::from_str::<Value>(&put).unwrap()["header"]["revision"];
+        drop(ctl(&endpoint, &["compaction", &revision.to_string()]));
+        has(found, "retention-cut")
+    });
+}

@@ -17,6 +17,10 @@ codes! {
         "An even number of voters survives no more failures than one fewer would.",
         "Add a voter or a witness, or remove one.";
 
+    NO_REDUNDANCY = "no-redundancy",
+        "The loss of one member, store or zone would stop or lose some data, although the cluster has others.",
+        "Keep three replicas, each in a place of its own. The finding names what prevents that.";
+
     CATCHING_UP = "catching-up",
         "A member has not caught up since its start, and serves no clients.",
         "Wait for it. If it knows no leader, start or reconnect a majority of the members.";
@@ -60,6 +64,10 @@ codes! {
     COMPACTION_FAILING = "compaction-failing",
         "Automatic compaction has no effect, so the history grows.",
         "Remove the cause that the other findings name, or run `quorate ctl compaction REVISION` to see the error.";
+
+    RETENTION_CUT = "retention-cut",
+        "The history is shorter than auto-compaction-retention, so `history`, `undo` and watches do not reach as far back. Any client may compact it, as kube-apiserver does every five minutes.",
+        "Stop the client's compactions (kube-apiserver: --etcd-compaction-interval=0), or keep an archive with --archive-to, from which `history` and `undo` read with --from. If the short history is intended, set the retention to 0.";
 
     DISK_SLOW = "disk-slow",
         "A member's log takes long to sync.",

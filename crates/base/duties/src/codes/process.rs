@@ -5,6 +5,14 @@ codes! {
         "A flag differs from the cluster's replicated setting, so the flag has no effect; or that setting can't be read.",
         "Correct the flag, or change the setting with `quorate ctl settings set`.";
 
+    MEMBERS_DIFFER = "members-differ",
+        "The members have different values of a setting or of a protecting flag, so what holds depends on which one leads, or is asked.",
+        "Give all of them one value: with `quorate ctl settings set`, or by the flag and a restart of one at a time.";
+
+    PROTECTION_OFF = "protection-off",
+        "A protection that a flag or the restored backup asks for does not hold: authentication, certified commits, required signatures or revoked keys.",
+        "The finding names the protection, and the step that turns it on.";
+
     CLOCK_SKEW = "clock-skew",
         "The wall clocks of the processes disagree, or one has jumped.",
         "Synchronise the clocks, for example with NTP.";

@@ -17,6 +17,10 @@ codes! {
         "The cluster has fewer stores than tikv-replicas, so every region has fewer replicas than that.",
         "Add stores, or members with --tikv. If fewer replicas are intended, say so with `quorate ctl settings set tikv-replicas N`.";
 
+    ZONE_RULE_BROKEN = "zone-rule-broken",
+        "Some regions have a replica in a zone that their rule does not permit.",
+        "See whether `quorate ctl region plan` is moving them. If not, check `quorate ctl region scheduler`, and add stores in the permitted zones.";
+
     REPLICAS_DIFFER = "replicas-differ",
         "Two replicas of a region had different data at the same index of its log.",
         "Save a backup and check both disks. Then replace the wrong replica with `quorate ctl region move`.";

@@ -90,13 +90,17 @@ impl AccountHandle {
         &self.account.inherited.revocations
     }
 
+    /// Whether the backup that this cluster was restored from had certified commits, and they are
+    /// not on again yet.
+    pub fn awaits_certified_commits(&self) -> bool {
+        self.account.inherited.certifies_from.is_some() && !self.certifies_commits()
+    }
+
     /// Proposes certified commits if the backup that this cluster was restored from had them, once
     /// the mode is fixed.
     pub fn resume_certified_commits(&self) {
         // A restore refuses a feature level that lacks them.
-        let is_awaited =
-            self.account.inherited.certifies_from.is_some() && !self.certifies_commits();
-        if is_awaited && self.key_registry().is_some() {
+        if self.awaits_certified_commits() && self.key_registry().is_some() {
             self.change_key_registry(&RegistryChange::CertifyCommits);
         }
     }

@@ -25,6 +25,7 @@ const FLAGS: &[Flag] = &[switch(
     |draft, value| set_bool(&mut draft.extensions.edit::<RequiresSignatures>().0, value),
     "Found a bft cluster that takes only changes that a user has signed. All founders need it.",
 )
+.per_member()
 .own()];
 
 /// The value of `--require-signed-requests`.

@@ -24,6 +24,7 @@ const FLAGS: &[Flag] = &[switch(
     |draft, value| set_bool(&mut draft.extensions.edit::<Enabled>().0, value),
     "Serve the web console under /ui, wherever the JSON gateway is served.",
 )
+.per_member()
 .own()];
 
 /// The value of `--enable-console`.

@@ -99,7 +99,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "CAs that verify the source's members, also when they call this member.",
     )
     .needs(&["standby-of-etcd", "standby-of-quorate"])
-    .own(),
+    .per_member().own(),
     text(
         "standby-client-cert-file",
         "FILE",
@@ -124,7 +124,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "CAs that verify etcd at --standby-etcd-client-urls; by default --standby-trusted-ca-file.",
     )
     .needs(&["standby-etcd-client-urls"])
-    .own(),
+    .per_member().own(),
     text(
         "standby-compare-interval",
         "DURATION",

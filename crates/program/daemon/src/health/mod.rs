@@ -1,14 +1,16 @@
-//! The health checks of the machine: certificates, the clocks of its peers, and the
-//! checklist for production.
+//! The health checks of the process: certificates, the clocks of its peers, protections, the
+//! retention, and the checklist for production.
 
 mod certificates;
 pub mod checklist;
+mod protections;
+mod retention;
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context;
 use parking_lot::Mutex;
-use quorate_duties::{BackgroundTask, ClockOffset, clock_skew};
+use quorate_duties::{BackgroundTask, ClockOffset, Feature, HealthFinding, clock_skew};
 use quorate_etcd_api::{
     backend::Backend,
     examination::{CLOCK_QUESTION, listed_members, wall_clock_ms},
@@ -17,13 +19,17 @@ use quorate_etcd_api::{
 use quorate_etcd_server::ServerConfig;
 use quorate_tasks::{Runtime, Task};
 
-use crate::extension::extensions;
+use self::retention::RetentionMonitor;
+use crate::{extension::extensions, flags::Settings};
 
-/// The time between two comparisons with the peers' clocks.
-const COMPARE_EVERY: Duration = Duration::from_secs(5);
+/// The time between two checks of a member's state.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The checks between two comparisons with the peers' clocks.
+const CHECKS_PER_COMPARISON: usize = 5;
 
 /// Registers the checks that need no running member.
-pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig) {
+pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig, settings: &Settings) {
+    metrics.subsystems.set_uniform_flags(protections::uniform_flags(settings));
     metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
     let own = [("client", config.client_tls.clone()), ("peer", config.peer_tls.clone())];
     let own = own.into_iter().filter_map(|(port, tls)| Some((port, tls?)));
@@ -31,26 +37,40 @@ pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig) {
     certificates::watch(metrics, ports.collect());
 }
 
-/// Compares this member's wall clock with its peers'.
-pub fn compare_clocks(
+/// Starts the checks that wait for peers or the disk, in any mode of consensus.
+pub fn watch_member(
     runtime: &Runtime,
     backend: impl Backend,
     metrics: &Arc<Metrics>,
+    settings: &Settings,
 ) -> anyhow::Result<Task> {
-    let skew = Arc::new(Mutex::new(None));
-    let (found, metrics) = (Arc::clone(&skew), Arc::clone(metrics));
-    metrics.subsystems.register(BackgroundTask::new("peers' clocks", move |report| {
-        report.check("clocks", found.lock().clone());
+    let latest = Arc::new(Mutex::new(<[Option<HealthFinding>; 3]>::default()));
+    let found = Arc::clone(&latest);
+    let inherited = protections::of_other_modes(&backend.reader(), settings.consensus);
+    metrics.subsystems.register(BackgroundTask::new("member's checks", move |report| {
+        let [skew, cut, open] = found.lock().clone();
+        report.check("clocks", skew);
+        report.check("retention", cut);
+        report.check("promised protections", inherited.iter().cloned().chain(open));
     }));
+    let metrics = Arc::clone(metrics);
     let timer = runtime.clone();
-    let compare = async move {
+    let has_initial_auth = settings.server.has_initial_auth;
+    let mut retention = RetentionMonitor::new(settings.server.features().has(Feature::Archive));
+    let checks = async move {
+        let mut skew = None;
         loop {
-            timer.sleep(COMPARE_EVERY).await;
-            let clocks = read_clocks(&backend, &metrics).await;
-            *skew.lock() = clock_skew(&clocks);
+            for _ in 0..CHECKS_PER_COMPARISON {
+                let in_force = metrics.subsystems.settings();
+                let cut = retention.observe(&backend, &in_force, wall_clock_ms()).await;
+                let open = protections::of_initial_auth(&backend).filter(|_| has_initial_auth);
+                *latest.lock() = [skew.clone(), cut, open];
+                timer.sleep(CHECK_EVERY).await;
+            }
+            skew = clock_skew(&read_clocks(&backend, &metrics).await);
         }
     };
-    runtime.spawn("clocks", compare).context("start a thread")
+    runtime.spawn("checks", checks).context("start a thread")
 }
 
 async fn read_clocks(backend: &impl Backend, metrics: &Metrics) -> Vec<(String, ClockOffset)> {

@@ -10,7 +10,7 @@
 //! | `client-N` | connections of clients | requests, answers |
 //! | `peer-*` | connections of members; a quick write or a small apply that a message causes | messages |
 //! | `tasks` | the leader's timers | time |
-//! | `clocks` | the comparison of clocks | time, peers |
+//! | `checks` | the checks of clocks, retention and protections | time, peers, the disk |
 //! | `traces` | the connection to a collector | time, the collector |
 //! | `hash`, `count`, `snapshot`, `chunks`, `discard`, `beside` | one background job | the disk, locks |
 
@@ -179,7 +179,7 @@ struct Server {
     apply: JoinHandle<()>,
     tasks: JoinHandle<()>,
     tasks_stop: Arc<AtomicBool>,
-    clocks: Task,
+    checks: Task,
     traces: Option<Traces>,
 }
 
@@ -205,7 +205,8 @@ impl Server {
             Arc::new(NeverYield),
             |_| Ok(()),
         )?;
-        let clocks = health::compare_clocks(&process.ports.runtime, handle.clone(), &metrics)?;
+        let checks =
+            health::watch_member(&process.ports.runtime, handle.clone(), &metrics, settings)?;
         let mut opened = OpenedMember {
             settings,
             process: &process,
@@ -253,7 +254,7 @@ impl Server {
         let me = handle.membership().me.0;
         let cluster = handle.membership().cluster_id;
         handle.announce_when_ready(move || log_ready(me, cluster));
-        Ok(Self { handle, front, member, raft, apply, tasks, tasks_stop, clocks, traces })
+        Ok(Self { handle, front, member, raft, apply, tasks, tasks_stop, checks, traces })
     }
 
     /// Stops the clients first, so that their calls can finish; then leadership; then the disk.
@@ -261,7 +262,7 @@ impl Server {
     fn stop(mut self, step: &dyn Fn(&'static str)) {
         let mut stop_parts = |stage| block_on(self.member.stop(stage, step)).unwrap_or(false);
         let mut clean = stop_parts(StopStage::Serving);
-        drop(self.clocks);
+        drop(self.checks);
         step("answer the clients' open calls");
         clean &= stop_parts(StopStage::ClosingPort);
         self.front.stop();

@@ -36,7 +36,7 @@ pub fn start(
     settings: &ProcessSettings,
     exit: &mpsc::Sender<ProcessEvent>,
 ) -> anyhow::Result<(Process, Option<Traces>)> {
-    health::watch(&metrics, config);
+    health::watch(&metrics, config, settings);
     let exit = exit.clone();
     let ports = Ports {
         runtime: Runtime::system(),

@@ -23,8 +23,9 @@ use super::{AccountState, Accounting, cluster::Cluster};
 /// The time that a call waits for the cluster; below `ctl`'s default timeout.
 const CALL_WAIT: Duration = Duration::from_secs(4);
 
-const NOT_FIXED: &str = "the mode is not fixed in the replicated state yet: that needs a leader and \
-                         feature level 4 (quorate ctl upgrade status)";
+const NOT_FIXED: &str = "the mode is not fixed in the replicated state yet: that needs a leader, \
+                         every member to have connected, and feature level 4 (quorate ctl upgrade \
+                         status)";
 
 /// The alarm for a proved misdeed, with the proposed removal.
 pub(super) fn alarm(found: &Conviction) -> String {

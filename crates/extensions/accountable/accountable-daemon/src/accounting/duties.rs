@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
     Subsystem, UnsafeStep,
-    codes::{damage, members},
+    codes::{damage, members, process},
 };
 
 /// The accountant's status at its last tick: a copy, because the thread holds its own lock across
@@ -18,6 +18,8 @@ pub(super) struct AccountStatus {
     pub(super) is_key_revoked: bool,
     /// The cluster has had a leader for longer than a start takes, but has not fixed the mode.
     pub(super) is_mode_unfixed: bool,
+    /// The restored backup had certified commits, and they are not on again yet.
+    pub(super) awaits_certified_commits: bool,
     /// Under certified commits: the cluster has a leader, but no entry was certified for seconds.
     pub(super) lacks_certificate: bool,
     /// Under certified commits: the log differs from one that this member has signed.
@@ -59,6 +61,14 @@ impl Subsystem for AccountDuties {
             members::LOG_CONFLICT.finding(Severity::Critical, what)
         });
         report.check("certificates of commits", uncertified.into_iter().chain(diverged));
+        let awaited = last_status.awaits_certified_commits.then(|| {
+            let what = "The restored backup had certified commits, but commits are not certified.";
+            process::PROTECTION_OFF.finding(Severity::Critical, what).with_remedy(
+                "Start every member, or remove the absent ones: certified commits resume once all \
+                 have connected. Keep clients away until then.",
+            )
+        });
+        report.check("promised protections", awaited);
     }
 
     /// The peers keep a member's statements too, and no majority depends on a journal.
@@ -98,7 +108,7 @@ mod tests {
         let codes = || {
             let mut report = HealthReport::default();
             duties.examine(&mut report);
-            assert_eq!(report.checked.len(), 3);
+            assert_eq!(report.checked.len(), 4);
             report.findings.into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(codes(), "");
@@ -106,13 +116,15 @@ mod tests {
             misdeeds: vec!["m1 voted twice".into()],
             is_key_revoked: true,
             is_mode_unfixed: true,
+            awaits_certified_commits: true,
             lacks_certificate: true,
             has_diverged: true,
             journal_bytes: 0,
         };
         assert_eq!(
             codes(),
-            "misdeed-proved signing-key-revoked mode-not-fixed no-majority log-conflict"
+            "misdeed-proved signing-key-revoked mode-not-fixed no-majority log-conflict \
+             protection-off"
         );
     }
 }

@@ -349,6 +349,7 @@ impl Accounting {
             misdeeds: alarms.clone(),
             is_key_revoked,
             is_mode_unfixed: state.unfixed_ticks > UNFIXED_TICKS_MAX,
+            awaits_certified_commits: self.handle.awaits_certified_commits(),
             lacks_certificate: state.uncertified.1 > UNCERTIFIED_TICKS,
             has_diverged: state.accountant.has_diverged(),
             journal_bytes: state.journal.size_bytes(),

@@ -70,7 +70,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Encrypt scheduled backups and the archive to the public keys in this file.",
     )
     .needs(&["backup-dir", "archive-to"])
-    .own(),
+    .per_member().own(),
 ];
 
 /// Whether a value of `--backup-dir` is anything but a plain path.

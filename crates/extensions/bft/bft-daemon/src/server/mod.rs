@@ -100,7 +100,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         peers.begin(&handle);
     }
     let identity = handle.identity();
-    let _clocks = health::compare_clocks(&process.ports.runtime, handle.clone(), &metrics)?;
+    let _checks = health::watch_member(&process.ports.runtime, handle.clone(), &metrics, settings)?;
     sockets.open(config, &handle).context("listen for peers")?;
     let _removal = watch_for_removal(&handle, &exit)?;
     disk::watch(&mut process, &handle)?;

@@ -7,11 +7,12 @@ use std::{collections::BTreeSet, fmt::Display, ops::ControlFlow, time::Duration}
 use quorate_duties::{
     HealthFinding, HealthReport,
     Severity::{Critical, Note, Warning},
-    codes::{damage, process, regions as codes},
+    codes::{damage, members::NO_REDUNDANCY, process, regions as codes},
 };
 use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
-    GC_WORKER, LOGICAL_BITS, STEP_PROBATION, SettingName, StoreProfile, StoreStage, duration_text,
+    GC_WORKER, LOGICAL_BITS, STEP_PROBATION, SettingName, StoreProfile, StoreStage, ZoneRule,
+    duration_text,
 };
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 
@@ -31,6 +32,8 @@ const EVICTION_GRACE: Duration = Duration::from_mins(10);
 const HELD_LIFE_TIMES: u32 = 2;
 /// Timestamps that are further ahead of the clock are reported.
 const AHEAD_MS_MIN: u64 = 60_000;
+/// The fewest replicas, or zones, whose majority survives the loss of one.
+const REDUNDANT_MIN: usize = 3;
 /// The most regions or stores that one finding names.
 const NAMED_MAX: usize = 8;
 /// The most regions with differing checksums that are remembered.
@@ -147,6 +150,21 @@ fn seconds(time: Duration) -> String {
     duration_text(time.as_secs().saturating_mul(1_000))
 }
 
+/// The finding of a setting that keeps fewer replicas than the stores could, and than survive a
+/// loss.
+fn too_few_replicas(
+    replicas: usize,
+    stores: &SortedMap<StoreId, StoreProfile>,
+) -> Option<HealthFinding> {
+    (replicas < stores.len().min(REDUNDANT_MIN)).then(|| {
+        let harm = if replicas == 1 { "destroys" } else { "stops" };
+        let what =
+            format!("tikv-replicas is {replicas}, so the loss of one store {harm} its regions.");
+        let remedy = "Run `quorate ctl settings set tikv-replicas 3`.";
+        NO_REDUNDANCY.finding(Warning, what).with_remedy(remedy)
+    })
+}
+
 impl PdAgent {
     /// Adds the findings about regions, stores, placement and clocks. It needs no quorum.
     pub fn examine(&self, report: &mut HealthReport) {
@@ -180,7 +198,12 @@ impl PdAgent {
         let wanted = if is_settled { core.replicas_in(&state).min(stores.len()) } else { 0 };
         report
             .check("number of stores", core.too_few_stores(&state, &stores).filter(|_| is_settled));
+        report.check("redundancy of regions", too_few_replicas(core.replicas_in(&state), &stores));
+        let rules = state.catalog.rules.clone();
         drop(state);
+        if is_settled && stores.values().any(|it| !it.location.zone().is_empty()) {
+            report.check("zones of regions", self.misplaced_regions(&stores, &rules));
+        }
         let answering = stores.iter().filter(|(_, it)| !is_down(it)).map(|(store, _)| *store);
         let mut findings = self.weak_regions(&answering.collect(), wanted);
         if has_hole {
@@ -188,6 +211,43 @@ impl PdAgent {
             findings.push(codes::REGION_NO_MAJORITY.finding(Critical, what));
         }
         report.check("majorities of regions", findings);
+    }
+
+    /// The regions outside their rule's zones, and those without a rule that need one zone.
+    fn misplaced_regions(
+        &self,
+        stores: &SortedMap<StoreId, StoreProfile>,
+        rules: &[ZoneRule],
+    ) -> Vec<HealthFinding> {
+        let all: BTreeSet<_> = stores.values().map(|it| it.location.zone()).collect();
+        let [mut forbidden, mut bunched] = <[Examples; 2]>::default();
+        let mut judge = |region: &RegionDescriptor| {
+            let voters = region.voter_stores().into_iter().filter_map(|it| stores.get(&it));
+            let zones: Vec<_> = voters.map(|it| it.location.zone()).collect();
+            let is_needed = |zone| 2 * zones.iter().filter(|it| *it == zone).count() > zones.len();
+            let can_spread = zones.len().min(all.len()) >= REDUNDANT_MIN;
+            let rules = ZoneRule::covering(rules, region);
+            if rules.iter().any(|rule| zones.iter().any(|zone| !rule.permits(zone))) {
+                forbidden.add(region.id);
+            } else if rules.is_empty() && can_spread && zones.iter().any(is_needed) {
+                bunched.add(region.id);
+            }
+            ControlFlow::Continue(())
+        };
+        _ = self.region_overview(PLACEMENT_REGION).map(|found| judge(&found.region));
+        self.walk_regions(&[], |found| judge(&found.region));
+        let forbidden = forbidden.text().map(|regions| {
+            let what = format!("These regions have a replica in a forbidden zone: {regions}.");
+            codes::ZONE_RULE_BROKEN.finding(Warning, what)
+        });
+        let bunched = bunched.text().map(|regions| {
+            let what = format!("These regions have their majority in one zone: {regions}.");
+            NO_REDUNDANCY.finding(Warning, what).with_remedy(
+                "See whether `quorate ctl region plan` is spreading them. If not, check `quorate \
+                 ctl region scheduler`, and the free space in the other zones.",
+            )
+        });
+        forbidden.into_iter().chain(bunched).collect()
     }
 
     /// Walks the table in chunks. A region should have `wanted` voters.

@@ -295,3 +295,33 @@ fn client_that_takes_over_the_safe_point_is_reported() {
     let (codes, text) = examine(&cluster, 1);
     assert!(codes == ["setting-overridden"] && text.contains("tikv-gc-life-time"), "{text}");
 }
+
+#[test]
+fn replicas_that_survive_no_loss_are_reported() {
+    let mut cluster = Cluster::with(3, 1, |config| config.replicas = 2);
+    cluster.pass(2);
+    let (codes, text) = examine(&cluster, 2);
+    assert!(codes == ["no-redundancy"] && text.contains("tikv-replicas is 2"), "{text}");
+    assert_eq!(set(&mut cluster, "tikv-replicas", 3).0, 200);
+    cluster.until("the finding's end", |it| examine(it, 2).0.is_empty());
+}
+
+#[test]
+fn majority_in_one_zone_and_replica_in_a_forbidden_one_are_reported() {
+    let mut cluster = Cluster::with(3, 1, |config| {
+        let zone = ["eu", "eu", "us", "asia"][config.store.id.0 as usize - 1];
+        config.store.labels = vec![("zone".into(), zone.into())];
+        config.schedules = false;
+    });
+    cluster.pass(65);
+    assert_eq!(examine(&cluster, 1).1, "", "one of two zones must have the majority");
+    cluster.start(4);
+    let zones = vec!["eu".to_owned()];
+    let [start, end] = ["g", "k"].map(boundary);
+    let rule = ZoneRule { start, end, permitted: zones.clone(), zones, leader: "eu".into() };
+    cluster.run(cluster.core(1).rules(Some(vec![rule]))).unwrap();
+    cluster.pass(65);
+    let (codes, text) = examine(&cluster, 1);
+    assert_eq!(codes, ["zone-rule-broken", "no-redundancy"]);
+    assert!(text.contains("forbidden zone: 2.") && text.contains("one zone: 1, 3."), "{text}");
+}

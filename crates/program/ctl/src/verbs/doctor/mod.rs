@@ -1,6 +1,7 @@
 //! `doctor`: the findings of every process of the cluster, merged.
 
 mod checklist;
+mod comparison;
 mod survey;
 
 use std::{
@@ -100,6 +101,7 @@ impl Diagnosis {
             }
             this.processes.insert(name, process);
         }
+        this.add_report(comparison::examine(&this.processes), None);
         for (name, CallError { text: why, cause, .. }) in unanswered {
             let what = format!("{name} gave no report: {why}");
             let finding = if cause == Cause::CertificateExpired {

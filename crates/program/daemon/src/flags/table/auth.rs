@@ -22,6 +22,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "In a new or restored cluster, add root without a password and enable \
          authentication. Needs --client-cert-auth, since root is known by its certificate.",
     )
+    .per_member()
     .own(),
     text(
         "auth-token",

@@ -122,6 +122,8 @@ pub struct Flag {
     pub prerequisites: Option<&'static [&'static str]>,
     /// Whether another value may delete what this one would keep.
     pub is_retention: bool,
+    /// Whether members may differ in it, although it protects access.
+    is_per_member: bool,
 }
 
 impl Flag {
@@ -145,6 +147,7 @@ impl Flag {
             is_own: false,
             prerequisites: None,
             is_retention: false,
+            is_per_member: false,
         }
     }
 
@@ -164,6 +167,22 @@ impl Flag {
     #[must_use]
     pub const fn retention(self) -> Self {
         Self { is_retention: true, ..self }
+    }
+
+    /// Marks a protecting flag that one member may have without the others.
+    #[must_use]
+    pub const fn per_member(self) -> Self {
+        Self { is_per_member: true, ..self }
+    }
+
+    /// Whether a process that differs in it weakens the cluster. A joined store has no users and
+    /// no gateway, so only its TLS counts.
+    pub(crate) fn is_uniform(&self, is_member: bool) -> bool {
+        let mut of_tls =
+            [tls::CLIENT_FLAGS, tls::PEER_FLAGS, tls::SHARED_FLAGS].into_iter().flatten();
+        self.protects == Protects::Access
+            && !self.is_per_member
+            && (is_member || of_tls.any(|it| it.name == self.name))
     }
 
     /// Whether its value is a whole number. The retention may be a duration too.
