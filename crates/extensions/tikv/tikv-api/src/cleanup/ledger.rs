@@ -74,3 +74,19 @@ impl Drop for LedgerEntry {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn safe_point_is_held_until_the_last_write_that_passed_it_ends() {
+        let ledger = WriteLedger::default();
+        for write in [(); 3].map(|()| ledger.transaction(RegionId(2), || 5)) {
+            assert!(ledger.has_any_below(6) && !ledger.has_any_below(5));
+            drop(write);
+        }
+        assert!(!ledger.has_any_below(6));
+        assert!(ledger.take_written()[&RegionId(2)].has_transactions);
+    }
+}

@@ -419,4 +419,50 @@ mod tests {
         let texts: Vec<_> = steps.iter().map(text).collect();
         assert_eq!(texts, ["1 -", "2 -g", "71 g-m", "72 m-t", "3 t-"]);
     }
+
+    fn stores(ids: &[u32]) -> BTreeSet<StoreId> {
+        ids.iter().copied().map(StoreId).collect()
+    }
+
+    fn outlook(up: &[u32], down: &[u32], highest: u64) -> StoreOutlook {
+        StoreOutlook {
+            up: stores(up),
+            down: stores(down),
+            is_unsettled: false,
+            holders: stores(down),
+            epoch: RegionEpoch { version: highest, conf_version: highest },
+            term: Term(highest),
+            floors: PlacementFloors { last_region: highest, ..PlacementFloors::default() },
+        }
+    }
+
+    #[test]
+    fn any_survivors_doubt_stops_a_recovery() {
+        let agreed = || outlook(&[1, 2], &[3, 4], 1);
+        for (other, lost, expected) in [
+            (agreed(), &[][..], "Ok"),
+            (agreed(), &[3, 4], "Ok"),
+            (agreed(), &[3], "store 4 does not answer either"),
+            (agreed(), &[2, 3, 4], "store 2 still answers"),
+            (outlook(&[1, 2, 3], &[4], 1), &[], "store 3 answers some"),
+            (outlook(&[2], &[1, 3, 4], 1), &[], "store 1 answers some"),
+            (StoreOutlook { is_unsettled: true, ..agreed() }, &[], "only just"),
+        ] {
+            let mut all = agreed();
+            all.add(other);
+            all.add(agreed());
+            let verdict = format!("{:?}", all.check(&stores(&[1, 2]), &stores(lost)));
+            assert!(verdict.contains(expected), "{verdict}, not {expected}");
+        }
+    }
+
+    #[test]
+    fn outlooks_add_up_to_the_highest_numbers() {
+        let mut all = outlook(&[], &[3], 1);
+        all.add(outlook(&[], &[4], 9));
+        all.add(outlook(&[], &[], 2));
+        let RegionEpoch { version, conf_version } = all.epoch;
+        assert_eq!([version, conf_version, all.term.0, all.floors.last_region], [9; 4]);
+        assert_eq!(all.holders, stores(&[3, 4]));
+    }
 }

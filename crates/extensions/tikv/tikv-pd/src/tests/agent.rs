@@ -240,6 +240,43 @@ fn safe_point_is_collectable_only_when_every_region_is_resolved_and_then_rests()
 }
 
 #[test]
+fn regions_count_as_resolved_only_for_the_point_that_they_reported() {
+    let mut cluster = Cluster::new(1, 1);
+    cluster.pass(2);
+    let point = cluster.timestamp(1);
+    cluster.run(cluster.core(1).announce(point)).unwrap();
+    let mut report = |region: usize, point| {
+        let agent = &cluster.running[&1].agent;
+        agent.report_resolved(&agent.led_regions()[region].descriptor, point);
+        cluster.pass(2);
+        cluster.running[&1].agent.gc_safe_point()
+    };
+    let older = point - 1;
+    assert_eq!([report(0, older), report(1, older)], [0, older]);
+    assert_eq!([report(0, point), report(1, older), report(1, point)], [older, older, point]);
+}
+
+#[test]
+fn collector_announces_only_a_past_point_that_every_claim_allows() {
+    let mut cluster = Cluster::new(1, 1);
+    let point = cluster.timestamp(1);
+    let core = cluster.core(1);
+    let agent = Arc::clone(&cluster.running[&1].agent);
+    for (service, claim, ttl_s, asked, expected) in [
+        ("backup", point, 60, point, "of gc_worker first"),
+        ("gc_worker", point - 1, 60, point, "of gc_worker first"),
+        ("backup", point - 2, 60, point - 1, "of backup first"),
+        ("backup", 0, 0, point - 1, "Ok"),
+        ("gc_worker", u64::MAX, 60, u64::MAX, "above the current timestamp"),
+    ] {
+        cluster.run(core.hold_safe_point(service.into(), claim, ttl_s)).unwrap();
+        let outcome = format!("{:?}", cluster.run(agent.announce_for_collector(asked)));
+        assert!(outcome.contains(expected), "{outcome}, not {expected}");
+    }
+    assert_eq!(cluster.run(core.safe_points()).unwrap().announced, point - 1);
+}
+
+#[test]
 fn calls_are_bounded_and_end_with_the_agent() {
     let mut cluster = Cluster::new(3, 9);
     let follower = leader(&cluster, 1) % 3 + 1;

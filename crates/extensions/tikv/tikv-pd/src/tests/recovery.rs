@@ -153,6 +153,35 @@ fn safe_point_and_external_timestamp_do_not_go_back() {
 }
 
 #[test]
+fn no_step_is_taken_unasked_or_before_the_lost_stores_are_written_off() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.pass(10);
+    cluster.kill(1);
+    cluster.kill(3);
+    let agent = Arc::clone(&cluster.running[&ASKED].agent);
+    // Returns the number of stores that the call wants written off.
+    let ask = |cluster: &mut Cluster, method| {
+        for _ in 0..3 {
+            http(cluster, method, "v1/quorate/recovery", &Value::Null);
+            cluster.pass(1);
+        }
+        let mut replicas = cluster.running[&ASKED].store.replicas();
+        assert!(replicas.all(|it| it.status.descriptor.voter_stores().len() == 3));
+        agent.take_lost_stores().len()
+    };
+    cluster.pass(2);
+    assert_eq!(ask(&mut cluster, "POST"), 0, "they have only just fallen silent");
+    cluster.pass(10);
+    assert_eq!([ask(&mut cluster, "GET"), ask(&mut cluster, "POST")], [0, 2]);
+    cluster.remove(1);
+    cluster.remove(3);
+    assert_eq!(ask(&mut cluster, "POST"), 2, "a retired store may return");
+    agent.set_written_off([1, 3].map(StoreId).into());
+    assert_eq!(ask(&mut cluster, "GET"), 0);
+    recover(&mut cluster, "");
+}
+
+#[test]
 fn bad_names_for_lost_keyspaces_are_refused() {
     let mut cluster = Cluster::new(2, 1);
     for names in ["a", "0:a", "4097:a", "1:", "1:a,1:b", "1:a,2:a"] {

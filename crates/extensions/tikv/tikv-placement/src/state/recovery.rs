@@ -218,6 +218,7 @@ mod tests {
         assert_eq!(points(at(0, 0), searched()), (50, bound, bound));
         let keeping = DataFloors { keeps_safe_point: true, ..searched() };
         assert_eq!(points(at(0, 0), keeping), (50, 50, 50));
+        assert_eq!(points(at(0, 0), DataFloors::default()), (50, 50, 50), "driven by 0.2.0");
     }
 
     #[test]
@@ -270,5 +271,43 @@ mod tests {
         let state = recovered(&mut MemoryEngine::new(), floors);
         let expected = ReplicatedSettings { revision: 3 + ID_JUMP, ..settings };
         assert_eq!(get(&state, SETTINGS).unwrap(), Some(expected));
+    }
+
+    #[test]
+    fn each_floor_of_the_data_counts_alone() {
+        let jump = TIMESTAMP_JUMP_MS << LOGICAL_BITS;
+        for (found, expected) in [
+            (DataFloors { timestamp: 7, ..searched() }, [7 + jump, 0, ID_JUMP, 0]),
+            (DataFloors { external_timestamp: 7, ..searched() }, [7 + jump, 7, ID_JUMP, 0]),
+            (DataFloors { last_region: 7, ..searched() }, [jump, 0, 7 + ID_JUMP, 0]),
+            (DataFloors { last_keyspace: 7, ..searched() }, [jump, 0, ID_JUMP, 7]),
+        ] {
+            let mut data = DataFloors::default();
+            data.raise(&found);
+            data.raise(&DataFloors::default());
+            let state = recovered_from(&empty(), &PlacementCatalog::default(), &data);
+            let keys = [TIMESTAMP_BOUND, EXTERNAL_TIMESTAMP, NEXT_ID, LAST_KEYSPACE_ROW.prefix];
+            assert_eq!(keys.map(|key| number(&state, key).unwrap()), expected);
+            assert_eq!(get(&state, SETTINGS).unwrap(), None::<ReplicatedSettings>);
+        }
+    }
+
+    #[test]
+    fn replicas_own_rows_and_an_earlier_jump_in_the_data_count() {
+        let mut replica = empty();
+        put(&mut replica, EXTERNAL_TIMESTAMP, &9_u64);
+        put(&mut replica, SETTINGS, &ReplicatedSettings { revision: 3, ..Default::default() });
+        let mut engine = MemoryEngine::new();
+        engine.commit(replica.into_batch(), Durability::Durable).unwrap();
+        let mut floors = PlacementFloors::default();
+        floors.settings.revision = 2;
+        let state = recovered(&mut engine, floors);
+        let settings: ReplicatedSettings = get(&state, SETTINGS).unwrap().unwrap();
+        assert_eq!(settings.revision, 3 + ID_JUMP);
+        assert_eq!(number(&state, EXTERNAL_TIMESTAMP).unwrap(), 9);
+
+        let floors = PlacementFloors { last_region: ID_JUMP + 5, ..Default::default() };
+        let state = recovered(&mut MemoryEngine::new(), floors);
+        assert_eq!(catalog(&state).unwrap().revision, 2 * ID_JUMP);
     }
 }

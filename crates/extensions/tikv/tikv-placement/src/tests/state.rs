@@ -89,6 +89,30 @@ fn safe_point_waits_for_services_and_yields_to_clients() {
 }
 
 #[test]
+fn lowest_live_claim_counts_and_no_point_falls() {
+    let mut region = Region::new();
+    region.run(&hold("high", 70, 200));
+    let gc = region.catalog(&hold("low", 50, 100)).gc;
+    assert_eq!([99, 100, 200].map(|now_s| gc.allowed(80, now_s)), [50, 70, 80]);
+    assert_eq!(region.catalog(&announce(80, true, 99)).gc.announced, 50, "a client waits too");
+    let gc = region.catalog(&announce(60, true, 100)).gc;
+    assert_eq!((gc.announced, gc.services.len()), (60, 1));
+    region.run(&hold("exact", 60, 200));
+    region.run(&hold("exact", 59, 300));
+    let gc = region.catalog(&announce(80, true, 100)).gc;
+    assert_eq!((gc.announced, gc.allowed(80, 200)), (60, 80));
+    let allow = |point| region.catalog(&Command::AllowCollection(point)).gc.collectable;
+    assert_eq!([55, 40, 90].map(allow), [55, 55, 60]);
+}
+
+#[test]
+fn only_the_collectors_claim_ends_automatic_announcements() {
+    let mut region = Region::new();
+    let is_managed = |service| region.catalog(&hold(service, 5, 100)).gc.is_managed;
+    assert_eq!(["a", "gc_worker", "gc_worker", "b"].map(is_managed), [false, true, true, true]);
+}
+
+#[test]
 fn catalog_is_bounded() {
     let mut region = Region::new();
     assert!(region.refuses(&hold(&"s".repeat(257), 1, 9), "1 to 256 bytes"));
@@ -106,6 +130,7 @@ fn catalog_is_bounded() {
         full.gc.services.insert(id.to_string().into(), ServiceSafePoint { point: 1, expires_s: 9 });
     }
     region.0.put(TABLES[0], "catalog", codec::encode(&full));
+    assert_eq!(region.catalog(&hold("1", 2, 9)).gc.services.len(), 1_024);
     assert!(region.refuses(&hold("more", 1, 9), "at most 1024 services"));
     assert!(region.refuses(&Command::PutStore(info(2_000, "")), "at most 1024 stores"));
     region.run(&Command::RemoveStore(StoreId(5)));

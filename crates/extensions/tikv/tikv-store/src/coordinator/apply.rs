@@ -327,3 +327,82 @@ impl RegionStore {
         self.queue_step(event, CommitNotice::Sent);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_engine::{Engine, Error, MemoryEngine, Table};
+    use quorate_raft::{EntryMeta, Term};
+
+    use super::*;
+
+    const ROWS: Table = Table("rows");
+
+    /// Stores each command as a key, and then fails at `bad`.
+    #[derive(Debug)]
+    struct FailingMachine;
+
+    impl RegionMachine for FailingMachine {
+        fn tables(&self, _: RegionId) -> &'static [Table] {
+            &[ROWS]
+        }
+
+        fn apply(
+            &self,
+            _: &RegionDescriptor,
+            command: &Bytes,
+            state: &mut Staged,
+        ) -> Result<MachineReply, Error> {
+            state.put(ROWS, command.clone(), "");
+            if command == "bad" {
+                return Err(Error::Corrupt {
+                    location: "a file".into(),
+                    offset: 0,
+                    what: "torn".into(),
+                });
+            }
+            Ok(Box::new(()))
+        }
+
+        fn boundary(&self, _: Table, key: &[u8]) -> Vec<u8> {
+            key.to_vec()
+        }
+    }
+
+    #[test]
+    fn failed_run_writes_nothing_and_the_others_of_its_batch_apply_once() {
+        let store = StoreId(1);
+        let at = |index| EntryId { term: Term(1), index: Index(index) };
+        let write = |command: &&str| Entry {
+            meta: EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: 0 },
+            payload: entry::seal_write(store, 1, 1, command.as_bytes()),
+        };
+        let run = |(region, commands): (RegionDescriptor, &[&str])| Run {
+            region: Arc::new(region),
+            version: Some(1),
+            applied: at(5),
+            entries: commands.iter().map(write).collect(),
+            outcome: RunOutcome::default(),
+        };
+        let regions = RegionDescriptor::founding(&[store].into(), &["m".into(), "t".into()]);
+        let commands = [&["before"][..], &["good", "bad"], &["after"], &[]];
+        let mut runs: Vec<_> = regions.into_iter().zip(commands).map(run).collect();
+        let evaluator = Evaluator {
+            store,
+            machine: Arc::new(FailingMachine),
+            view: MemoryEngine::new().view().unwrap(),
+            room_bytes: usize::MAX,
+            holds_writes: false,
+            ignores_epoch: false,
+        };
+        let state = Staged::with(Arc::clone(&evaluator.view), evaluator.evaluate(&mut runs));
+        let is_stored = |key: &str| state.get(ROWS, key.as_bytes()).unwrap().is_some();
+        assert_eq!(["before", "good", "bad", "after"].map(is_stored), [true, false, false, true]);
+        assert!(runs[1].outcome.failure.is_some());
+        for run in [&runs[0], &runs[2]] {
+            assert_eq!((run.last_applied(), run.outcome.replies.len()), (at(6), 1));
+        }
+        let has_moved = |id: u64| state.get(records::APPLIED, &id.to_be_bytes()).unwrap().is_some();
+        assert_eq!([1, 2, 3, 4].map(has_moved), [true, false, true, false]);
+    }
+}

@@ -27,7 +27,7 @@ quorate_engine::replicated_tables! {
             backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;
     }
 
-    const APPLIED = "store.applied" {
+    pub(crate) const APPLIED = "store.applied" {
         /// Each replica's last applied entry. Unlike its record, it changes with every batch.
         APPLIED_ENTRIES = b"" =>
             backup: Rebuilt, archive: Rebuilt, standby: Dropped, recovery: Raised;

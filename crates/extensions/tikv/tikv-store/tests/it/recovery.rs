@@ -3,10 +3,12 @@
 use std::sync::mpsc;
 
 use quorate_engine::{Batch, View};
+use quorate_raft::{EntryId, Index, Term};
 use quorate_tikv_region::{
-    RecoveryFacts, RecoveryPlan, RecoverySource, RecoveryStep, RegionId, StoreId, plan_recovery,
+    RecoveryFacts, RecoveryPlan, RecoverySource, RecoveryStep, RegionDescriptor, RegionEpoch,
+    RegionId, ReplicaId, StoreId, plan_recovery,
 };
-use quorate_tikv_store::RegionOrder;
+use quorate_tikv_store::{RegionError, RegionOrder};
 
 use crate::{
     damage::{damaged_at, unreadable},
@@ -202,6 +204,55 @@ fn block_that_no_replica_can_read_is_given_up_only_on_request() {
     assert_eq!(rig.get(2, "k05"), None);
     rig.run(1_000);
     assert_eq!([1, 2, 3].map(|id| rig.handle(id).stats().damaged_replicas), [0; 3]);
+}
+
+#[test]
+fn step_that_does_not_fit_the_replicas_is_refused() {
+    use RecoveryStep::{ApplyLog, Carve, Create, Refound};
+
+    let mut rig = Rig::new(3, &["m".into()]).started(3);
+    rig.put(2, "a", "1");
+    rig.move_to(3, &[1, 2]);
+    rig.until(|rig| (rig.regions_on(3) == [1, 2]).then_some(()));
+    (1..=2).for_each(|id| rig.stop(id));
+    rig.run(1_000);
+    let (done, answer) = mpsc::channel();
+    rig.handle(3).survey(RegionId(1), move |page| done.send(page).unwrap());
+    let own = rig.until(|_| answer.try_recv().ok()).unwrap().remove(0);
+    let shared = own.descriptor;
+    let alone = RegionDescriptor::founding(&[StoreId(3)].into(), &["m".into()]);
+    let [_, left, right] = alone.try_into().unwrap();
+    let named =
+        |id, region: &RegionDescriptor| RegionDescriptor { id: RegionId(id), ..region.clone() };
+    let base = EntryId { term: Term(99), index: Index(999) };
+    let from = shared.epoch;
+    let successor = ReplicaId::new(StoreId(3), 9);
+    let mut take = |step| {
+        let (done, answer) = mpsc::channel();
+        let rows = |_: std::sync::Arc<dyn View>| Ok(Batch::new());
+        rig.handle(3).recover(step, rows, move |it| done.send(it).unwrap());
+        rig.until(|_| answer.try_recv().ok())
+    };
+    let refound = |base| Refound { from, region: left.clone(), base };
+    for (flaw, step) in [
+        ("another replica", ApplyLog(RegionId(2), successor)),
+        (
+            "another epoch",
+            Refound { from: RegionEpoch { version: 9, ..from }, region: left.clone(), base },
+        ),
+        ("other voters", Refound { from, region: shared.clone(), base }),
+        ("a used index", refound(EntryId { index: own.last.index, ..base })),
+        ("a used term", refound(EntryId { term: own.term, ..base })),
+        ("a served range", Create { region: named(9, &left), base }),
+        ("a used id", Create { region: named(2, &right), base }),
+        ("a removed replica", Create { region: right.clone(), base }),
+        ("another source", Carve { from: left.clone(), parts: vec![named(9, &left)] }),
+        ("a shared part", Carve { from: shared.clone(), parts: vec![named(9, &shared)] }),
+    ] {
+        assert!(matches!(take(step), Err(RegionError::Changing)), "{flaw}");
+    }
+    take(Create { region: named(9, &right), base }).unwrap();
+    take(refound(base)).unwrap();
 }
 
 #[test]

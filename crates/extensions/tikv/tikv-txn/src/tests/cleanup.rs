@@ -88,6 +88,27 @@ fn transactions_below_the_safe_point_are_refused() {
     assert!(region.refused(prewrite(19, vec![put("a", "v")])).abort.contains("too old"));
     assert!(region.refused(prewrite(20, vec![put("k", "v")])).conflict.is_some());
     assert!(region.start(GcRequest { context: None, safe_point: 21 }).is_err());
+    assert!(region.start(GcRequest { context: None, safe_point: 20 }).is_ok());
+}
+
+#[test]
+fn every_snapshot_read_and_every_lock_checks_the_safe_point() {
+    for version in [19, 20] {
+        let requests: [KvRequest; 7] = [
+            get("k", version).into(),
+            BatchGetRequest { keys: vec![b("k")], version, ..Default::default() }.into(),
+            BufferBatchGetRequest { context: None, keys: vec![b("k")], version }.into(),
+            scan("a", "z", version, 1).into(),
+            prewrite(version, vec![put("k", "v")]).into(),
+            flush(version, 1, vec![put("k", "v")]).into(),
+            lock("k", version, 30).into(),
+        ];
+        for request in requests {
+            let response =
+                format!("{:?}", Region { safe_point: 20, ..Region::new() }.send(request));
+            assert_eq!(response.contains("too old"), version < 20, "{response}");
+        }
+    }
 }
 
 #[test]

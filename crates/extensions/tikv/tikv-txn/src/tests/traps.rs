@@ -461,3 +461,29 @@ fn committed_key_cannot_be_rolled_back() {
     let cleanup = CleanupRequest { context: None, key: b("k"), start_version: 10, current_ts: 0 };
     assert_eq!((region.call(cleanup).commit_version, region.dump()), (20, before));
 }
+
+#[test]
+fn batch_that_fails_at_its_last_key_changes_and_releases_nothing() {
+    let mut region = Region::new();
+    region.prewritten(prewrite(10, vec![put("a", "v"), put("done", "v")]));
+    assert_eq!(region.call(commit("done", 10, 11)).error, None);
+    region.range.end = b("x");
+    let locks = |last| ["free", last].map(|key| mutation(Op::PessimisticLock, key)).to_vec();
+    let pair = |key| KvPair { key: b(key), value: b("v"), ..Default::default() };
+    let requests: [KvRequest; 8] = [
+        CommitRequest { keys: vec![b("a"), b("never locked")], ..commit("", 10, 11) }.into(),
+        BatchRollbackRequest { keys: vec![b("a"), b("done")], ..rollback("", 10) }.into(),
+        ResolveLockRequest { keys: vec![b("a"), b("z")], ..resolve(10, 11) }.into(),
+        PessimisticLockRequest { mutations: locks("a"), ..lock("free", 20, 20) }.into(),
+        PessimisticLockRequest { mutations: locks("done"), ..lock("free", 5, 5) }.into(),
+        prewrite(20, vec![put("free", "v"), put("a", "v")]).into(),
+        flush(20, 1, vec![put("free", "v"), put("a", "v")]).into(),
+        RawBatchPutRequest { pairs: vec![pair("free"), pair("z")], ..Default::default() }.into(),
+    ];
+    let before = region.dump();
+    for request in requests {
+        let proposed = region.start(request).unwrap();
+        let reply = region.finish(proposed);
+        assert!(region.dump() == before && reply.released.is_empty(), "{:?}", reply.response);
+    }
+}
