@@ -208,3 +208,14 @@ fn promises_that_do_not_hold_are_found() {
         has(found, "retention-cut")
     });
 }
+
+#[test]
+fn proof_of_a_false_reply_is_verified_offline() {
+    let home = concat!(env!("CARGO_MANIFEST_DIR"), "/../extensions/bft/etcd-signed/testdata/v1");
+    let verify = |signers| {
+        let words = ["audit", "verify", "lie.proof", "--trusted-root-file=root.pub", signers];
+        quorate().current_dir(home).args(words).output().unwrap()
+    };
+    assert!(verify("--signers=2").stdout.starts_with(b"valid proof: member 0 "));
+    assert!(!verify("--signers=3").status.success());
+}

@@ -96,13 +96,12 @@ impl Cluster {
     }
 
     fn client(&self, user: &str) -> Client {
-        self.client_with(user, PATIENCE)
+        Client::new(keys(user), &self.endpoints, PATIENCE, self.reporting()).unwrap()
     }
 
-    fn client_with(&self, user: &str, timeout: Duration) -> Client {
+    fn reporting(&self) -> DissentReporting {
         let proof_dir = self.home.path().join("proofs");
-        let reporting = DissentReporting { proof_dir, warn: |_| (), wait: Duration::ZERO };
-        Client::new(keys(user), &self.endpoints, timeout, reporting).unwrap()
+        DissentReporting { proof_dir, warn: |_| (), wait: Duration::ZERO }
     }
 
     /// The member `at` approves that the first member moves.
@@ -161,7 +160,9 @@ async fn watch(client: &Client) -> ReceiverStream<Result<pb::WatchResponse, Stat
 async fn watch_that_cannot_reopen_its_streams_fails() {
     let cluster = Cluster::start().await;
     cluster.client("admin").require_signatures(false).await.unwrap();
-    let client = cluster.client_with("ann", Duration::from_secs(3));
+    let client =
+        Client::new(keys("ann"), &cluster.endpoints, Duration::from_secs(3), cluster.reporting())
+            .unwrap();
     let mut responses = watch(&client).await;
     cluster.stop();
     let error = timeout(PATIENCE, responses.next()).await.unwrap();
@@ -293,7 +294,12 @@ async fn approval_that_was_planned_from_other_members_is_dropped() {
 async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
     let cluster = Cluster::with_liar().await;
     let liar = &cluster.endpoints[0];
-    let twice = Client::new(keys("ann"), &vec![liar.clone(); 3], Duration::from_secs(1));
+    let twice = Client::new(
+        keys("ann"),
+        &vec![liar.clone(); 3],
+        Duration::from_secs(1),
+        cluster.reporting(),
+    );
     assert_eq!(write(twice.unwrap(), "k".into()).await.unwrap_err().code(), Code::Unavailable);
 
     // The liar orders a session's second request twice.
