@@ -21,6 +21,9 @@ mod bench;
 #[path = "../../extensions/bft/bft-daemon/tests/programs/bft_recovery.rs"]
 mod bft_recovery;
 #[cfg(test)]
+#[path = "programs/call_rules.rs"]
+mod call_rules;
+#[cfg(test)]
 #[path = "programs/chart.rs"]
 mod chart;
 #[cfg(test)]

@@ -86,7 +86,9 @@ pub(crate) struct Mirror;
 
 impl Service for Mirror {
     fn spec(&self) -> ServiceSpec {
-        let methods = vec![MethodSpec::unary("/f.F/One"), MethodSpec::bidi_stream("/f.F/Each")];
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+        let methods =
+            vec![MethodSpec::unary("/f.F/One", rules), MethodSpec::bidi_stream("/f.F/Each", rules)];
         ServiceSpec { methods, http_prefixes: vec![""], ..ServiceSpec::default() }
     }
 

@@ -21,7 +21,7 @@
 //! | `dyn_backend`, [`backend`] | the server, as the handlers see it |
 //! | [`watches`], [`feed`], [`open_views`] | what a server shares with the streams of its clients |
 //! | [`metrics`], [`trace`] | monitoring |
-//! | `method`, `bugs` | the table of methods; injected bugs |
+//! | `bugs` | injected bugs |
 
 mod admission;
 pub mod auth;
@@ -36,7 +36,6 @@ mod front;
 mod grpc;
 pub mod handle;
 mod http;
-mod method;
 pub mod metrics;
 pub mod open_views;
 pub mod serve;
@@ -61,4 +60,4 @@ pub use handle::tikv_clients::SAFE_POINT_KEY;
 pub use quorate_etcd_common::json;
 pub use quorate_rpc::admission::Load;
 pub use settings::{HttpAccess, Layers, MESSAGE_OVERHEAD_BYTES, Settings};
-pub use tikv::TikvSide;
+pub use tikv::{CallUser, TikvSide, Users};

@@ -3,19 +3,20 @@
 use std::{sync::Arc, time::Duration};
 
 use http::{Request, Response, request::Parts};
+use quorate_etcd_common::methods::Method;
 pub use quorate_rpc::server::{
     ClientPort, HTTP2_DEBUG, ListenAddress, ParseAddressError, Running, ServeError, try_addresses,
 };
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceSpec,
-    grpc::{GrpcCall, MethodSpec},
+    grpc::GrpcCall,
     server::{self, ClientSocket, ListenConfig},
 };
 use quorate_tls::Tls;
 
 use crate::{
     admission::readers::ReaderThreads, backend::Backend, front::Front, grpc::call,
-    http as endpoints, method::Method, metrics::Metrics, settings::Settings,
+    http as endpoints, metrics::Metrics, settings::Settings,
 };
 
 /// The configuration of the client-facing server.
@@ -75,14 +76,13 @@ fn listen(front: Front, config: &ServeConfig) -> Result<Running, ServeError> {
         listen, listen_http, listen_metrics, threads, drain, tls, mut services, ..
     } = config.clone();
     let transport = Arc::clone(&front.connection.transport);
-    services.insert(0, Arc::new(front.with_readers(Arc::new(ReaderThreads))));
+    let front = Arc::new(front.with_readers(Arc::new(ReaderThreads)));
+    if let Some(tikv) = &front.settings.tikv {
+        tikv.attach_users(Arc::<Front>::downgrade(&front));
+    }
+    services.insert(0, front);
     let config = ListenConfig { listen, listen_http, listen_metrics, threads, drain, tls };
     server::serve(&transport, services, &config)
-}
-
-/// The gRPC methods of etcd's API, for a process that is not a member and refuses them.
-pub fn method_specs() -> Vec<MethodSpec> {
-    Method::specs()
 }
 
 /// Serves one connection that did not come from a listener, on the caller's task, until its client
@@ -106,8 +106,7 @@ impl Service for Front {
     }
 
     fn call(self: Arc<Self>, call: GrpcCall) -> CallFuture {
-        let names_user = self.settings.auth.client_cert_auth;
-        let common_name = self.connection.info.common_name.as_ref().filter(|_| names_user).cloned();
+        let common_name = self.certified_name(&self.connection.info);
         call::start(self, call, common_name, true)
     }
 

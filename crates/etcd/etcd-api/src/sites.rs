@@ -7,13 +7,15 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
+use quorate_calls::Site;
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{Command, Reply, auth::Caller};
 use quorate_etcd_proto::etcdserverpb::{RangeRequest, TxnRequest};
 use quorate_rpc::grpc::metadata_value;
 use tonic::Status;
 
+use crate::backend::ServerError;
 pub use crate::backend::layers::LayerFuture;
-use crate::{backend::ServerError, method::Method};
 
 /// The metadata by which a call asks for consistency levels.
 pub const LEVEL_HEADER: &str = "quorate-consistency";
@@ -92,7 +94,7 @@ impl LevelMetadata {
         if metadata_value(request, LEVEL_HEADER).is_none() {
             return Ok(None);
         }
-        if !matches!(method, Method::Range | Method::Put | Method::DeleteRange | Method::Txn) {
+        if method.rules().site != Site::Levels {
             return Err(Status::invalid_argument(
                 "etcdserver: only Range, Put, DeleteRange and Txn have consistency levels",
             ));

@@ -4,12 +4,15 @@
 //! | Module | Holds |
 //! |---|---|
 //! | [`errors`] | etcd's errors with their codes and texts, and the texts that `ctl` recognizes |
+//! | [`methods`], [`pages`] | every gRPC method and HTTP route, with its rules |
 //! | [`json`] | protobuf's JSON mapping |
 //! | [`invariants`] | the check of the members' reports against Raft's invariants |
 
 pub mod errors;
 pub mod invariants;
 pub mod json;
+pub mod methods;
+pub mod pages;
 
 /// The bytes by which a gRPC message may exceed the request limit, for its overhead. Source: etcd
 /// `server/embed/config.go`.

@@ -23,7 +23,7 @@ use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 use crate::process::{Program, ctl, ctl_at_last, free_ports, lines_until, text, url_flags};
 
 const READY: &str = "ready to serve client requests";
-const PEER: &str = "unixs://@/localhost:0";
+pub(crate) const PEER: &str = "unixs://@/localhost:0";
 const CLIENT: &str = "unixs://@/localhost:1";
 const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
@@ -93,7 +93,7 @@ impl Site {
         TlsConfig { identity, trusted_ca_file: Some(self.path("ca")), ..TlsConfig::default() }
     }
 
-    fn start(&self, name: &str, clients: &str, peers: &str, more: &str) -> Program {
+    pub(crate) fn start(&self, name: &str, clients: &str, peers: &str, more: &str) -> Program {
         let urls = url_flags(clients, peers);
         let words = self.words(&format!(
             "server --name {name} --data-dir @/{name} {urls} --client-cert-auth

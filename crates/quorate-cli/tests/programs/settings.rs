@@ -33,6 +33,9 @@ fn settings_override_the_flags_until_they_are_reset() {
         ("set auto-compaction-retention 5x", "the mode is periodic"),
         ("set auto-compaction-mode revision", "set auto-compaction-retention to 0"),
         ("set auto-compaction-mode periodic", "set auto-compaction-retention to 0"),
+        ("set auto-compaction-retention 1ms", "confirm with --force"),
+        ("set tikv-replicas 1", "confirm with --force"),
+        ("set gc-life-time 1s", "confirm with --force"),
         ("set archive-retention 30d", "restart the members"),
         ("reset tikv-replicas", "only seed"),
     ] {
@@ -43,6 +46,8 @@ fn settings_override_the_flags_until_they_are_reset() {
     for line in [
         "quota-backend-bytes -1",
         "quota-backend-bytes 8GiB",
+        "tikv-replicas 1 --force",
+        "auto-compaction-retention 1d",
         "auto-compaction-retention 0",
         "auto-compaction-mode revision",
         "auto-compaction-retention 1000",

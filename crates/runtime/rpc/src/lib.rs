@@ -14,7 +14,7 @@
 //! A service lists its gRPC methods and HTTP path prefixes in a [`ServiceSpec`], with its own
 //! limits. The server routes by path, applies `grpc-timeout`, decompresses gzip, charges requests
 //! and replies to the connection's memory account, and counts and traces each call. It does not
-//! authenticate: a service decides by the call's metadata and [`ClientInfo`].
+//! authenticate: a service decides by the method's rules, the call's metadata and [`ClientInfo`].
 //!
 //! Handlers run on the serving threads, so they must not block. A handler is dropped when its
 //! client cancels, its deadline passes or its connection closes. The calls of one connection may run
@@ -34,10 +34,11 @@
 //!
 //! impl Service for Echo {
 //!     fn spec(&self) -> ServiceSpec {
+//!         let rules = quorate_calls::rules!(ByRequest Never Believes NotProxied Serves Local);
 //!         ServiceSpec {
 //!             methods: vec![
-//!                 MethodSpec::unary("/demo.Echo/Once"),
-//!                 MethodSpec::bidi_stream("/demo.Echo/Each"),
+//!                 MethodSpec::unary("/demo.Echo/Once", rules),
+//!                 MethodSpec::bidi_stream("/demo.Echo/Each", rules),
 //!             ],
 //!             http_prefixes: Vec::new(),
 //!             limits: ServiceLimits { message_bytes_max: 64 << 20, ..ServiceLimits::default() },

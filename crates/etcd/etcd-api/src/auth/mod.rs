@@ -2,7 +2,7 @@
 //!
 //! The rules are replicated state ([`quorate_etcd_kv::auth`]). This module has what that state may
 //! not: cryptography, clocks and threads. Every call passes `front/gate.rs`, which identifies its
-//! caller by token or certificate and checks the [`MethodPolicy`] of its method. Handlers then
+//! caller by token or certificate and checks the permission of its method. Handlers then
 //! check key permissions, against the state that they read or before they propose, and the state
 //! machine checks again at the command's position in the log. A call that waits, for its message,
 //! in a queue or for a lock, is checked again afterwards. Logging in writes nothing to the log, and
@@ -18,8 +18,6 @@ use std::{sync::Arc, time::Duration};
 
 pub use jwt::{Jwt, JwtError};
 pub use passwords::PASSWORD_BYTES_MAX;
-
-pub use crate::method::{MethodPolicy, policies};
 
 /// Authentication settings. Names and defaults are etcd's.
 #[derive(Clone, Debug)]

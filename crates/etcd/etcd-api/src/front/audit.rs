@@ -3,14 +3,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use quorate_rpc::activity::RequestFacts;
+use quorate_calls::Audit;
+use quorate_etcd_common::methods::Method;
+use quorate_rpc::activity::{AuditLine, CLIENT_GONE, RequestFacts};
 use tonic::{Code, Status};
 
-use crate::{
-    errors::refusal_kind,
-    front::Front,
-    method::{Method, MethodPolicy},
-};
+use crate::{errors::refusal_kind, front::Front};
 
 /// The maximum logged length of a subject or a name.
 const TOLD_CHARS_MAX: usize = 512;
@@ -26,13 +24,6 @@ pub(crate) struct Audited {
     error: Option<Status>,
 }
 
-impl Method {
-    /// Whether a call may write an audit line.
-    pub(crate) fn is_audited(self) -> bool {
-        matches!(self, Self::Alarm | Self::Authenticate) || self.policy() == MethodPolicy::Root
-    }
-}
-
 impl Front {
     /// Records what this call is about to do.
     pub(crate) fn audit(&self, subject: std::fmt::Arguments<'_>) {
@@ -42,7 +33,7 @@ impl Front {
 
 impl Audited {
     pub(crate) fn begin(front: &Arc<Front>, method: Method) -> Self {
-        let error = Some(Status::cancelled("the client has gone; the outcome is unknown"));
+        let error = Some(Status::cancelled(CLIENT_GONE));
         Self { front: Arc::clone(front), method, error }
     }
 
@@ -56,34 +47,21 @@ impl Drop for Audited {
         let kind = self.error.as_ref().and_then(refusal_kind);
         let is_invalid = self.error.as_ref().is_some_and(|it| it.code() == Code::InvalidArgument);
         let subject = self.front.subject.get();
-        if kind.is_none() && !is_invalid && subject.is_none() {
+        let is_refused = kind.is_some() || is_invalid;
+        let is_due = self.method.rules().audit == Audit::Always && self.error.is_none();
+        if !is_refused && !is_due && subject.is_none() {
             return;
         }
         let connection = &self.front.connection;
         let (method, user) = (self.method.spec().log_name(), cut(self.front.user()));
-        let common_name = &*connection.activity.common_name;
-        let remote = connection.info.remote.map(tracing::field::display);
         let error = self.error.as_ref().map(Status::message);
         if let Some((kind, error)) = kind.zip(error) {
             let request = RequestFacts { method, user: &user, ..RequestFacts::default() };
             let error = subject.map_or_else(|| error.to_owned(), |it| format!("{it}: {error}"));
             connection.activity.record_refusal(kind, request, &error);
         }
-        if kind.is_none() && !is_invalid {
-            tracing::info!(method, user, common_name, remote, subject, error, "audit");
-        } else if let Some(left_out) = connection.admit_refusal_line(&user) {
-            let lines_left_out = (left_out > 0).then_some(left_out);
-            tracing::warn!(
-                method,
-                user,
-                common_name,
-                remote,
-                subject,
-                error,
-                lines_left_out,
-                "audit: refused"
-            );
-        }
+        let subject = subject.map(String::as_str);
+        connection.audit(AuditLine { method, user: &user, subject, error, is_refused });
     }
 }
 

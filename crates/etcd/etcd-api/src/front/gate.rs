@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
+use quorate_calls::{Permission, Rules, Witness};
+use quorate_etcd_common::{methods::Method, pages::Page};
 use quorate_etcd_kv::{
     ReadError, Reader,
     auth::{Access, Caller},
 };
-use quorate_rpc::grpc::metadata_value;
+use quorate_rpc::{ClientInfo, grpc::metadata_value};
 
 use crate::{
     auth::tokens,
-    backend::ServerError,
+    backend::{ServerError, layers::LayerFuture},
     console::ConsoleVisitor,
     front::Front,
-    method::{Method, MethodPolicy},
+    tikv::{CallUser, Users},
 };
 
 /// A check of permissions for `S`.
@@ -50,7 +52,7 @@ impl Front {
     ) -> Option<&Arc<Self>> {
         let Credentials::Certificate(name) = credentials? else { return None };
         let has_own_state = method.is_audited() || self.trace.is_some() || self.levels.is_some();
-        if has_own_state || method.policy() == MethodPolicy::Anybody {
+        if has_own_state || method.rules().permission == Permission::Anybody {
             return None;
         }
         let begin = || Arc::new(self.for_caller(Some(Caller::certified(name))));
@@ -59,9 +61,23 @@ impl Front {
     }
 
     /// A front for one call, with its caller.
-    pub(crate) async fn for_call(&self, method: Method, credentials: Option<Credentials>) -> Self {
+    pub(crate) fn for_call(
+        &self,
+        method: Method,
+        credentials: Option<Credentials>,
+    ) -> impl Future<Output = Self> {
+        let credentials = credentials.filter(|_| method.rules().permission != Permission::Anybody);
+        self.for_credentials(credentials, method.is_request_stream())
+    }
+
+    /// The same for any request. With `is_stream`, each of its messages is a use of its token.
+    pub(crate) async fn for_credentials(
+        &self,
+        credentials: Option<Credentials>,
+        is_stream: bool,
+    ) -> Self {
         let mut front = self.for_caller(None);
-        match credentials.filter(|_| method.policy() != MethodPolicy::Anybody) {
+        match credentials {
             None => {}
             Some(Credentials::Certificate(name)) => front.caller = Some(Caller::certified(&name)),
             Some(Credentials::Token(token)) => {
@@ -77,19 +93,52 @@ impl Front {
                 front.caller = Some(self.owner(&self.backend.reader(), &token));
                 self.connection.activity.note_user(front.user());
                 front.token = Some(token);
-                front.reuses_token = method.is_request_stream();
+                front.reuses_token = is_stream;
             }
         }
         front
     }
 
-    /// Checks the caller against the policy of `method`.
-    pub(crate) async fn enter(&self, method: Method) -> Result<(), ServerError> {
-        match method.policy() {
-            MethodPolicy::Anybody | MethodPolicy::ByRequest => Ok(()),
-            MethodPolicy::User => self.permit(|_| Ok(())).await,
-            MethodPolicy::Root => self.permit(|access| access.root()).await,
+    /// Checks the caller against the permission of `method`.
+    pub(crate) fn enter(&self, method: Method) -> impl Future<Output = Result<(), ServerError>> {
+        self.require(method.rules().permission)
+    }
+
+    async fn require(&self, permission: Permission) -> Result<(), ServerError> {
+        match permission {
+            Permission::Anybody | Permission::ByRequest => Ok(()),
+            Permission::User => self.permit(|_| Ok(())).await,
+            // Only a store's gate admits TiKV's clients.
+            Permission::Root | Permission::StoreClient | Permission::StoreLookup => {
+                self.permit(|access| access.root()).await
+            }
         }
+    }
+
+    /// Refuses a call that a witness does not serve, if this member is one.
+    pub(crate) fn check_witness(&self, rules: &Rules) -> Result<(), ServerError> {
+        if rules.witness == Witness::Refuses && self.backend.is_witness() {
+            return Err(ServerError::Witness);
+        }
+        Ok(())
+    }
+
+    /// Checks an HTTP request against the rules of `page`.
+    pub(crate) async fn enter_page(
+        &self,
+        page: Page,
+        headers: &HeaderMap,
+    ) -> Result<(), ServerError> {
+        let rules = page.rules();
+        self.check_witness(&rules)?;
+        let credentials = Credentials::of(headers, None);
+        let credentials = credentials.filter(|_| rules.permission != Permission::Anybody);
+        self.for_credentials(credentials, false).await.require(rules.permission).await
+    }
+
+    /// The user that the connection's certificate names.
+    pub(crate) fn certified_name(&self, client: &ClientInfo) -> Option<Arc<str>> {
+        client.common_name.as_ref().filter(|_| self.settings.auth.client_cert_auth).cloned()
     }
 
     /// Repeats that check for a call whose message came later than its headers.
@@ -197,11 +246,9 @@ impl Front {
 
     /// This call's caller, if it may use the console.
     pub(crate) async fn visitor(&self) -> Result<ConsoleVisitor, ServerError> {
-        // A witness has no keys, and cannot authorize access to other members' details.
-        if self.backend.is_witness() {
-            return Err(ServerError::Witness);
-        }
-        self.enter(Method::Status).await?;
+        let rules = Page::ConsoleCall.rules();
+        self.check_witness(&rules)?;
+        self.require(rules.permission).await?;
         let is_root = self.permitted(|access| access.root()).is_ok();
         let caller = self.caller.as_ref().filter(|_| self.backend.reader().auth().is_enabled());
         let user = caller.map(|caller| caller.user.clone());
@@ -211,5 +258,30 @@ impl Front {
             is_root,
             caller: self.caller.clone(),
         })
+    }
+}
+
+impl Users for Front {
+    fn identify<'a>(
+        &'a self,
+        client: &ClientInfo,
+        headers: &HeaderMap,
+    ) -> LayerFuture<'a, Box<dyn CallUser>> {
+        let credentials = Credentials::of(headers, self.certified_name(client));
+        Box::pin(async move {
+            self.backend.read_barrier().await?;
+            Ok(Box::new(self.for_credentials(credentials, false).await) as Box<dyn CallUser>)
+        })
+    }
+}
+
+impl CallUser for Front {
+    fn name(&self) -> &str {
+        self.user()
+    }
+
+    fn check_root(&self) -> Result<(), ServerError> {
+        self.permitted(|access| access.root())?;
+        self.check_token()
     }
 }

@@ -4,6 +4,7 @@ use std::{future::poll_fn, pin::pin, sync::Arc};
 
 use http::{Request, Response};
 use prost::Message;
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{GetResponse, auth::AuthChange, is_get};
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_probe::injected;
@@ -37,7 +38,6 @@ use crate::{
         settings, sites, snapshot, standby, tikv_clients, upgrade,
         watch::WatchSession,
     },
-    method::Method,
     sites::LevelMetadata,
 };
 
@@ -168,9 +168,7 @@ impl EtcdCall<'_, '_> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run(self) -> Result<CallReply, Status> {
         let (front, CallKind { method, needs_leader, is_direct }) = (self.front, self.kind);
-        if method.needs_data() && front.backend.is_witness() {
-            return Err(ServerError::Witness.into());
-        }
+        front.check_witness(method.rules())?;
         if needs_leader && front.backend.leaderless_for().is_some() {
             return Err(EtcdError::NoLeader.into());
         }

@@ -9,6 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_etcd_common::methods::Method;
 use quorate_rpc::{
     admission::Permit,
     grpc::{CallReply, ReplySource, Segments},
@@ -22,7 +23,6 @@ use crate::{
     backend::ServerError,
     front::Front,
     handle::stall::{StallGuard, StallPolicy},
-    method::Method,
 };
 
 /// A reply with one large message. Its memory permit is released as the client reads it, and

@@ -3,6 +3,7 @@
 
 use std::any::Any;
 
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::check::{self, Keys};
 use quorate_etcd_proto::{
     etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest},
@@ -16,7 +17,7 @@ use quorate_rpc::{
     sampling::{SampledApi, TimedRequest},
 };
 
-use crate::{errors::refusal_kind, front::Front, method::Method};
+use crate::{errors::refusal_kind, front::Front};
 
 /// Starts timing a call. Streams and calls that wait for other clients have no meaningful latency,
 /// and are not sampled.

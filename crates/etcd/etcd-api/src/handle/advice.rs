@@ -5,6 +5,7 @@ use std::{fmt::Debug, sync::Arc};
 
 use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 pub use quorate_etcd_common::BUNDLE_CALL;
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_proto::inspect::{AdviceRequest, AdviceResponse};
 use tonic::Status;
 
@@ -13,7 +14,6 @@ use crate::{
     console::{ConsolePages, JsonAnswer},
     examination::{REPORT_QUESTION, member_health},
     front::{Front, gate::Credentials},
-    method::Method,
 };
 
 /// The advisers of the members.
@@ -32,6 +32,7 @@ pub(crate) async fn read(
     needs_leader: bool,
     request: AdviceRequest,
 ) -> Result<AdviceResponse, Status> {
+    front.check_witness(Method::AdviceRead.rules())?;
     if needs_leader && front.backend.leaderless_for().is_some() {
         return Err(ServerError::NoLeader.into());
     }

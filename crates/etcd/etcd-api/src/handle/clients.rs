@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 pub use quorate_etcd_common::LISTED_CLIENTS_MAX;
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_proto::{
     inspect::{
         Client, ClientCall, ClientRefusals, ClientsRequest, ClientsResponse, clients_request::Order,
@@ -25,7 +26,6 @@ use crate::{
     backend::ServerError,
     front::Front,
     json::{self, JsonDialect},
-    method::Method,
     metrics::Metrics,
     watches::{Watches, listing::ClientWatches},
 };

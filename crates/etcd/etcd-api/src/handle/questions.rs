@@ -58,8 +58,8 @@ pub(crate) async fn revision_at(
             "that time is compacted, or not known. Give a revision, or use a backup".to_owned()
         }
         Dated::Unknown { revision } => format!(
-            "the time of revision {revision} {TIME_UNKNOWN}, copied from another cluster or \
-             site, or made below feature level 6 or with --consensus bft. \
+            "the time of revision {revision} {TIME_UNKNOWN}, copied from another cluster, \
+             or made below feature level 6 or with --consensus bft. \
              Give a revision, or use a backup"
         ),
     };

@@ -15,6 +15,9 @@ pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatu
     let call = request.call.ok_or_else(|| refused("this call of a standby is not known"))?;
     front.confirm_root().await?;
     let is_read = matches!(call, StandbyCall::Status(_) | StandbyCall::Probe(_));
+    if !is_read {
+        front.audit(format_args!("standby take-over"));
+    }
     let status = layer.answer(call).await?;
     let permitted = front.permitted(|access| access.root()).map_err(ServerError::from);
     permitted.map_err(|error| if is_read { error } else { error.after_apply() })?;

@@ -15,6 +15,7 @@ use http::{
 };
 use http_body_util::BodyExt;
 use hyper::body::Body;
+use quorate_etcd_common::pages::Page;
 use quorate_etcd_kv::auth::AuthError;
 use quorate_rpc::{ReplyBody, admission::Charge};
 use tokio::time::{Instant, timeout_at};
@@ -26,7 +27,6 @@ use crate::{
     console::{ConsolePages, ConsoleVisitor},
     front::{Front, gate::Credentials},
     handle::advice::own_health,
-    method::Method,
 };
 
 /// The header that every call has.
@@ -43,7 +43,7 @@ pub(super) fn owns(request: &Parts) -> bool {
 
 /// Whether a request is for something that is the same for every caller.
 pub(super) fn is_file(request: &Parts) -> bool {
-    owns(request) && request.uri.path() != "/ui/api"
+    owns(request) && Page::from_path(request.uri.path()) != Some(Page::ConsoleCall)
 }
 
 /// Whether a request under TLS comes from the console's own page, or from a program that says so.
@@ -65,22 +65,31 @@ pub(super) async fn serve(
     head: &Parts,
     body: impl Body<Data = Bytes, Error: Display>,
 ) -> Response<ReplyBody> {
-    let mut response = match head.uri.path().strip_prefix("/ui/") {
-        None => redirect("ui/", None),
-        Some("api") => match call(front, site, head, body).await {
-            Ok(json) => answer(StatusCode::OK, JSON, json),
-            Err(status) => gateway::refusal(&status),
-        },
-        Some("findings") => match findings(front).await {
-            Ok(json) => answer(StatusCode::OK, JSON, json),
-            Err(error) => gateway::refusal(&error.into()),
-        },
-        Some(name) => site.file(name, head).map(ReplyBody::Plain),
-    };
+    let response = respond(front, site, head, body).await;
+    let mut response = response.unwrap_or_else(|status| gateway::refusal(&status));
     let headers = response.headers_mut();
     headers.insert(NOSNIFF, HeaderValue::from_static("nosniff"));
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
+}
+
+async fn respond(
+    front: &Front,
+    site: &Arc<dyn ConsolePages>,
+    head: &Parts,
+    body: impl Body<Data = Bytes, Error: Display>,
+) -> Result<Response<ReplyBody>, Status> {
+    let path = head.uri.path();
+    let page = Page::from_path(path).ok_or_else(|| Status::not_found("no such page"))?;
+    if page == Page::ConsoleCall {
+        return Ok(answer(StatusCode::OK, JSON, call(front, site, head, body).await?));
+    }
+    front.enter_page(page, &head.headers).await?;
+    Ok(match path.strip_prefix("/ui/") {
+        _ if page == Page::ConsoleFindings => answer(StatusCode::OK, JSON, findings(front).await?),
+        Some(name) => site.file(name, head).map(ReplyBody::Plain),
+        None => redirect("ui/", None),
+    })
 }
 
 /// The codes and severities of this member's findings, which `/metrics` tells anybody. The page
@@ -124,7 +133,7 @@ async fn admit(front: &Front, head: &Parts) -> Result<ConsoleVisitor, ServerErro
     if let Some(reason) = front.backend.catching_up() {
         return Err(ServerError::CatchingUp(reason));
     }
-    front.for_call(Method::Status, Credentials::of(&head.headers, None)).await.visitor().await
+    front.for_credentials(Credentials::of(&head.headers, None), false).await.visitor().await
 }
 
 async fn read(

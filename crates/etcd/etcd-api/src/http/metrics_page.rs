@@ -1,12 +1,12 @@
 //! The page behind `/metrics`.
 
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, Member};
 use quorate_rpc::metrics::{Families, MetricsPage};
 
 use crate::{
     backend::Status,
     front::Front,
-    method::Method,
     metrics::{Counter, Feature, Gauge, Metrics, PeerMetrics, process},
 };
 

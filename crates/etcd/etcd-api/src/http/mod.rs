@@ -24,6 +24,7 @@ use http::{
     header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, LOCATION},
     request::Parts,
 };
+use quorate_etcd_common::pages::Page;
 use quorate_rpc::{ListenerRole, ReplyBody, RequestBody};
 use tonic::Status;
 
@@ -142,29 +143,36 @@ async fn route(front: &Front, request: &Parts) -> Response<ReplyBody> {
     {
         return redirect(&clean, request.uri.query());
     }
+    let not_found = || answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     let probe = probe::find(path);
-    let is_told = matches!(path, "/metrics" | "/health") || probe.is_some();
-    if front.connection.info.role == ListenerRole::Metrics && !is_told {
-        return answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
+    let is_served = |page: &Page| match page {
+        Page::Metrics | Page::Health => true,
+        Page::Live | Page::Ready | Page::Check => probe.is_some(),
+        Page::Version | Page::Variables => front.connection.info.role != ListenerRole::Metrics,
+        Page::ConsoleCall
+        | Page::ConsoleFindings
+        | Page::ConsoleFile
+        | Page::ProxyHealth
+        | Page::ProxyMetrics => false,
+    };
+    let Some(page) = Page::from_path(path).filter(is_served) else { return not_found() };
+    if let Err(error) = Box::pin(front.enter_page(page, &request.headers)).await {
+        return gateway::refusal(&error.into());
     }
     // Prometheus' handler answers whatever the method.
-    if path == "/metrics" {
-        return answer(StatusCode::OK, METRICS, metrics_page::render(front).await);
-    }
-    if !matches!(path, "/health" | "/version" | "/debug/vars") && probe.is_none() {
-        return answer(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
-    }
-    if request.method != Method::GET {
+    if page != Page::Metrics && request.method != Method::GET {
         let mut refusal = answer(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
         refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
         return refusal;
     }
     let query = Query::parse(request.uri.query().unwrap_or_default());
-    match (path, probe) {
+    match (page, probe) {
         (_, Some(probe)) => probe::run(front, path, probe, &query).await,
-        ("/health", _) => health::health(front, &query).await,
-        ("/debug/vars", _) => answer(StatusCode::OK, JSON, variables(front)),
-        _ => answer(StatusCode::OK, JSON, version(front)),
+        (Page::Metrics, _) => answer(StatusCode::OK, METRICS, metrics_page::render(front).await),
+        (Page::Health, _) => health::health(front, &query).await,
+        (Page::Variables, _) => answer(StatusCode::OK, JSON, variables(front)),
+        (Page::Version, _) => answer(StatusCode::OK, JSON, version(front)),
+        _ => not_found(),
     }
 }
 

@@ -7,7 +7,7 @@ use quorate_rpc::grpc::metadata_value;
 use tonic::Code;
 
 use super::{Counter, Metrics, success};
-use crate::method::Method;
+use quorate_etcd_common::methods::Method;
 
 /// The longest version of a client that becomes a label, in bytes.
 const VERSION_BYTES_MAX: usize = 16;

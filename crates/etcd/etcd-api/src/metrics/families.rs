@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorate_rpc::metrics::{MethodMetrics, Registry, TransportMetrics};
 
 use super::{Counter, Gauge, Histogram, Labelled, PeerMetrics, families};
-use crate::method::Method;
+use quorate_etcd_common::methods::Method;
 
 families! {
     /// The metrics of one member. Any thread may feed them.

@@ -23,6 +23,7 @@ pub(crate) mod tls;
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorate_etcd_common::methods::Method;
 use quorate_rpc::metrics::{MethodMetrics, MetricsPage};
 pub use quorate_rpc::{
     families,
@@ -33,7 +34,7 @@ pub use self::{
     families::Metrics,
     process::{process_cpu_seconds, process_resident_bytes},
 };
-use crate::{method::Method, trace::TraceSettings};
+use crate::trace::TraceSettings;
 
 /// The detail of a member's metrics, log and traces.
 #[derive(Clone, Debug)]

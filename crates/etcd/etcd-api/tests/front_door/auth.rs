@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+use quorate_calls::Permission;
 use quorate_etcd_api::{
     Front, Limits, Settings,
-    auth::{AuthSettings, MethodPolicy, policies},
+    auth::AuthSettings,
     backend::{Backend, ServerError},
     handle::{auth::authenticate, lease::KeepAlives, watch::WatchSession},
 };
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{
     Command,
     auth::{AuthChange, Caller, ROOT},
@@ -154,16 +156,19 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
         .map(|caller| (caller, true))
         .into_iter()
         .chain([("nobody", false), ("stranger", false)]);
-    for (path, policy) in policies() {
+    for method in Method::ALL {
+        let path = method.path().to_owned();
         let name = path.rsplit('/').next().unwrap();
-        let (message, allowed) = match policy {
-            MethodPolicy::Anybody => {
+        let (message, allowed) = match method.rules().permission {
+            Permission::Anybody => {
                 (Vec::new(), "nobody forger deleted owner reader writer stranger")
             }
-            MethodPolicy::User => (Vec::new(), "owner reader writer stranger"),
-            MethodPolicy::Root if name == "UserAdd" => ("new".to_owned().encode_to_vec(), ""),
-            MethodPolicy::Root => (Vec::new(), ""),
-            MethodPolicy::ByRequest => by_request(name),
+            Permission::User => (Vec::new(), "owner reader writer stranger"),
+            Permission::Root if name == "UserAdd" => ("new".to_owned().encode_to_vec(), ""),
+            Permission::Root | Permission::StoreClient | Permission::StoreLookup => {
+                (Vec::new(), "")
+            }
+            Permission::ByRequest => by_request(name),
         };
         for (caller, is_on) in cases.clone() {
             let home = home();

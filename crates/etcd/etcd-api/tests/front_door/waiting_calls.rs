@@ -5,12 +5,13 @@ use std::{pin::pin, sync::Arc};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Response, request::Parts};
+use quorate_calls::Permission;
 use quorate_etcd_api::{
     ConsolePages, ConsoleVisitor, Front, JsonAnswer, Limits, Settings,
-    auth::{MethodPolicy, policies},
     backend::ServerError,
     handle::{lock::lock, maintenance, range_stream::range_stream, snapshot::snapshot},
 };
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{
     Command, RequestError,
     auth::{AuthChange, Caller, ROOT},
@@ -62,8 +63,9 @@ fn is_denied<T>(outcome: &Result<T, ServerError>) -> bool {
 #[tokio::test]
 async fn every_method_checks_its_caller_when_the_message_arrives() {
     let home = home();
-    let checked = |policy| matches!(policy, MethodPolicy::Root | MethodPolicy::User);
-    for (path, _) in policies().filter(|(_, policy)| checked(*policy)) {
+    let checked = |policy| matches!(policy, Permission::Root | Permission::User);
+    for method in Method::ALL.iter().filter(|it| checked(it.rules().permission)) {
+        let path = method.path().to_owned();
         as_root(&home.server, AuthChange::Enable(false));
         // This call's headers are not checked: its message may ask for the public codes alone.
         let checks_headers = path != "/quorate.Advice/Read";
@@ -241,7 +243,8 @@ async fn member_that_is_catching_up_answers_only_probes_metrics_and_version() {
     let settings = Settings::default().with_layer::<dyn ConsolePages>(Some(console));
     let home = Home::with(settings, WatchLimits::default());
     home.server.set_catching_up(true);
-    for (path, _) in policies() {
+    for method in Method::ALL {
+        let path = method.path().to_owned();
         let expected = if path.starts_with("/grpc.health.") { "" } else { REFUSAL };
         assert_eq!(refusal(&home, &path, Vec::new(), None).await, expected, "{path}");
     }

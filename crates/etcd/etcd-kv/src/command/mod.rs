@@ -240,11 +240,16 @@ impl Command {
         }
     }
 
-    /// Whether its changes of keys record their [author](crate::Requester).
+    /// Whether its changes of keys record their [author](crate::Requester). Another site's changes
+    /// get the time of their arrival, so that times ascend with this cluster's revisions.
     pub fn has_author(&self) -> bool {
         matches!(
             self.without_caller(),
-            Self::Put(_) | Self::DeleteRange(_) | Self::Txn(_) | Self::LeaseRevoke(_)
+            Self::Put(_)
+                | Self::DeleteRange(_)
+                | Self::Txn(_)
+                | Self::LeaseRevoke(_)
+                | Self::Sites(_)
         )
     }
 

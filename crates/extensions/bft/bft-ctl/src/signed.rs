@@ -60,10 +60,6 @@ pub(crate) fn client(session: &Session) -> Option<&Client> {
 struct SignedClient(Client);
 
 impl Signer for SignedClient {
-    fn serves(&self, path: &str) -> bool {
-        Client::serves(path)
-    }
-
     fn send(&self, request: Request<Body>) -> Pending<'_, Response<Body>> {
         Box::pin(send(&self.0, request))
     }

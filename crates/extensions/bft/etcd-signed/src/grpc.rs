@@ -4,7 +4,9 @@ use std::{collections::VecDeque, pin::Pin};
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_calls::Signing;
 use quorate_etcd_api::backend::ServerError;
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{Command, auth::AuthChange, check};
 use quorate_etcd_proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
@@ -23,31 +25,13 @@ const RENEWALS_MAX: usize = 4_096;
 /// The encoded messages of one direction of a call.
 pub type Messages = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
-/// The services of which the client serves every method but `Authenticate`.
-const SERVICES: [&str; 7] = [
-    "/etcdserverpb.KV/",
-    "/etcdserverpb.Watch/",
-    "/etcdserverpb.Lease/",
-    "/etcdserverpb.Cluster/",
-    "/etcdserverpb.Auth/",
-    "/v3lockpb.Lock/",
-    "/v3electionpb.Election/",
-];
-
-/// The name of a method that the client serves. Those names are unique.
-fn method(path: &str) -> Option<&str> {
-    let name = SERVICES.iter().find_map(|service| path.strip_prefix(service));
-    let alarm = (path == "/etcdserverpb.Maintenance/Alarm").then_some("Alarm");
-    name.filter(|name| *name != "Authenticate").or(alarm)
+/// The name of a method that the client confirms. Those names are unique.
+fn method(path: &str) -> Option<&'static str> {
+    let method = Method::from_path(path).filter(|it| it.rules().signing == Signing::Confirms)?;
+    Some(method.names().1)
 }
 
 impl Client {
-    /// Whether the method at `path` concerns the replicated state. The others, such as `Status`,
-    /// concern one member, and the caller sends them there.
-    pub fn serves(path: &str) -> bool {
-        method(path).is_some()
-    }
-
     /// Makes a call of any kind. Dropping the responses ends it.
     pub async fn call(&self, path: &str, mut requests: Messages) -> Result<Messages, Status> {
         match method(path) {

@@ -7,20 +7,13 @@ use bytes::Bytes;
 use prost::encoding::{
     DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
 };
+use quorate_calls::Namespace as Rule;
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_proto::schema::{FieldKind, MessageType, Rpc};
 use tonic::Status;
 
 /// The depth of messages within messages. Each nested transaction takes two levels.
 const MESSAGE_DEPTH_MAX: usize = 200;
-
-/// The services whose keys are in the namespace. As in etcd, those of permissions are not.
-const SERVICES: [&str; 5] = [
-    "/etcdserverpb.KV/",
-    "/quorate.Keys/",
-    "/etcdserverpb.Lease/",
-    "/v3lockpb.Lock/",
-    "/v3electionpb.Election/",
-];
 
 /// The prefix; empty for none.
 #[derive(Clone, Debug, Default)]
@@ -59,12 +52,6 @@ impl Namespace {
 
     /// Adds the prefix to the keys of an encoded request.
     pub(crate) fn request(&self, rpc: &Rpc, request: Bytes) -> Result<Bytes, Status> {
-        // The answer names the keys, users and addresses of all namespaces.
-        if !self.0.is_empty() && rpc.path.starts_with("/quorate.Clients/") {
-            return Err(Status::permission_denied(
-                "a proxy with --namespace does not list a member's clients: connect to the member",
-            ));
-        }
         self.apply(rpc, rpc.request, request, Direction::Request)
     }
 
@@ -80,10 +67,21 @@ impl Namespace {
         message: Bytes,
         direction: Direction,
     ) -> Result<Bytes, Status> {
-        if self.0.is_empty() || !SERVICES.iter().any(|service| rpc.path.starts_with(service)) {
+        if self.0.is_empty() {
             return Ok(message);
         }
-        self.rewrite(kind, &message, direction, MESSAGE_DEPTH_MAX).map(Bytes::from)
+        match Method::from_path(rpc.path).map(|method| method.rules().namespace) {
+            Some(Rule::Prefixed) => {
+                self.rewrite(kind, &message, direction, MESSAGE_DEPTH_MAX).map(Bytes::from)
+            }
+            Some(Rule::Passed) => Ok(message),
+            Some(Rule::Refused | Rule::NotProxied) | None => {
+                Err(Status::permission_denied(format!(
+                    "a proxy with --namespace does not serve {}: connect to the member",
+                    rpc.path
+                )))
+            }
+        }
     }
 
     fn rewrite(

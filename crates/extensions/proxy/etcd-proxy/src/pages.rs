@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE};
+use quorate_calls::Namespace;
+use quorate_etcd_common::pages::Page;
 use quorate_etcd_proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, watch_request::RequestUnion,
 };
@@ -34,9 +36,11 @@ pub(crate) async fn serve(
     if method != Method::GET && method != Method::HEAD {
         return page(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
     }
-    match path {
-        "/health" | "/proxy/health" => {
-            let checked = tokio::time::timeout(HEALTH_TIMEOUT, check(upstream, path != "/health"));
+    let route = Page::from_path(path).filter(|it| it.rules().namespace == Namespace::Passed);
+    match route {
+        Some(Page::Health | Page::ProxyHealth) => {
+            let checked =
+                tokio::time::timeout(HEALTH_TIMEOUT, check(upstream, route != Some(Page::Health)));
             let late = |_| Err(Status::deadline_exceeded("the cluster does not answer"));
             let (code, reason) = match checked.await.unwrap_or_else(late) {
                 Ok(()) => (StatusCode::OK, String::new()),
@@ -45,7 +49,7 @@ pub(crate) async fn serve(
             let body = json!({ "health": code.is_success().to_string(), "reason": reason });
             page(code, "application/json", body.to_string())
         }
-        "/metrics" => match upstream.metrics().await {
+        Some(Page::Metrics) => match upstream.metrics().await {
             Ok(text) => page(StatusCode::OK, TEXT, text),
             Err(status) => {
                 let is_absent = status.code() == Code::Unimplemented;
@@ -53,7 +57,7 @@ pub(crate) async fn serve(
                 page(code, TEXT, format!("{}\n", status.message()))
             }
         },
-        "/proxy/metrics" => {
+        Some(Page::ProxyMetrics) => {
             let mut metrics = MetricsPage::default();
             watches.write_metrics(&mut metrics);
             upstream.write_metrics(&mut metrics);
@@ -61,7 +65,7 @@ pub(crate) async fn serve(
             transport.grpc.write(&mut metrics);
             page(StatusCode::OK, TEXT, metrics.into_text())
         }
-        _ => page(StatusCode::NOT_FOUND, TEXT, "404 page not found\n"),
+        Some(_) | None => page(StatusCode::NOT_FOUND, TEXT, "404 page not found\n"),
     }
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use http::{HeaderMap, Request, header::AUTHORIZATION};
+use http::{HeaderMap, HeaderValue, Request, header::AUTHORIZATION};
+use quorate_calls::{Namespace::NotProxied, Signing};
+use quorate_etcd_common::methods::{Method, UNCONFIRMED_HEADER};
 use quorate_etcd_proto::schema::{self, Rpc};
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, RequestBody, Service, ServiceLimits, ServiceSpec,
@@ -19,7 +21,7 @@ use crate::{
     namespace::Namespace,
     pages,
     registry::Registry,
-    upstream::{BLOCKING, Caller, KEEP_ALIVE, MEMBER_LIST, Responses, Upstream, WATCH},
+    upstream::{Caller, KEEP_ALIVE, MEMBER_LIST, Responses, Upstream, WATCH},
     watch::Watches,
 };
 
@@ -32,13 +34,6 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 
 /// The charge for a stream of renewals, with those that are unanswered.
 const KEEP_ALIVE_BYTES: usize = 16 << 10;
-
-const SERVER_STREAMS: [&str; 4] = [
-    "/etcdserverpb.KV/RangeStream",
-    "/etcdserverpb.Maintenance/Snapshot",
-    "/v3electionpb.Election/Observe",
-    "/grpc.health.v1.Health/Watch",
-];
 
 /// The headers that are passed on, besides the token and `hasleader`.
 const HEADERS: [&str; 2] = ["client-api-version", "quorate-force"];
@@ -76,8 +71,7 @@ impl Proxy {
     ) -> Self {
         let ProxySettings { namespace, request_bytes_max, advertisement } = settings;
         let namespace = Namespace::new(&namespace);
-        let rpcs = schema::files().iter().flat_map(|file| file.rpcs);
-        let rpcs = rpcs.filter(|rpc| !rpc.path.starts_with("/grpc.reflection.")).collect();
+        let rpcs = proxied().map(|(_, rpc)| rpc).collect();
         let watches = Watches::new(Arc::clone(&upstream), namespace.clone(), request_bytes_max);
         let registry = advertisement.map(|own| Registry {
             upstream: Arc::clone(&upstream),
@@ -138,6 +132,12 @@ impl Proxy {
     }
 }
 
+/// The methods that a proxy serves, with the tables of their messages.
+fn proxied() -> impl Iterator<Item = (Method, &'static Rpc)> {
+    let methods = Method::ALL.iter().filter(|it| it.rules().namespace != NotProxied);
+    methods.filter_map(|method| Some((*method, schema::rpc(method.path())?)))
+}
+
 fn caller(metadata: &HeaderMap) -> Result<Caller, Status> {
     // The level's receipt and session token would be lost with the headers of the response.
     if metadata.contains_key("quorate-consistency") {
@@ -178,22 +178,26 @@ impl ReplySource for Forwarded {
 
 impl Service for Proxy {
     fn spec(&self) -> ServiceSpec {
-        let method = |rpc: &&Rpc| match rpc.path {
-            WATCH | KEEP_ALIVE => MethodSpec::bidi_stream(rpc.path),
-            path if BLOCKING.contains(&path) => MethodSpec::unary(rpc.path).blocking(),
-            path if SERVER_STREAMS.contains(&path) => MethodSpec::server_stream(path),
-            path => MethodSpec::unary(path),
+        let spec = |(method, _): (Method, _)| MethodSpec {
+            is_timed_by_service: false,
+            log_name: None,
+            ..*method.spec()
         };
         let limits = ServiceLimits::default();
         let message_bytes_max = limits.message_bytes_max.max(self.request_bytes_max);
         ServiceSpec {
-            methods: self.rpcs.iter().map(method).collect(),
+            methods: proxied().map(spec).collect(),
             http_prefixes: vec![""],
             limits: ServiceLimits { message_bytes_max, ..limits },
         }
     }
 
     fn call(self: Arc<Self>, call: GrpcCall) -> CallFuture {
+        if call.method().rules.signing == Signing::Believes && self.upstream.signs() {
+            let mut mark = HeaderMap::new();
+            mark.insert(UNCONFIRMED_HEADER, HeaderValue::from_static("true"));
+            return Box::pin(async move { Ok(self.answer(call).await?.with_metadata(mark)) });
+        }
         Box::pin(async move { self.answer(call).await })
     }
 

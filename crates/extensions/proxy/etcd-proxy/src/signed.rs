@@ -5,6 +5,9 @@ use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use quorate_calls::Signing;
+use quorate_etcd_common::methods::{Method, NO_LOGINS};
 use quorate_etcd_proto::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchRequest, WatchResponse,
 };
@@ -20,13 +23,14 @@ use crate::{
 
 /// The time for a confirmation: that of a member's own requests with the default timeouts.
 const TIMEOUT: Duration = Duration::from_secs(7);
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
 /// A signing client. Calls that concern one member, such as `Status`, go to one member unsigned.
 #[derive(Debug)]
 pub struct SignedMembers {
     client: Client,
     unsigned: Members,
+    /// The believed methods that the log has warned of.
+    warned: Mutex<Vec<Method>>,
 }
 
 impl SignedMembers {
@@ -45,7 +49,26 @@ impl SignedMembers {
         let warn = |warning: &str| tracing::warn!(warning, "a member's reply is not the others'");
         let reporting = DissentReporting { proof_dir, warn, wait: Duration::ZERO };
         let client = Client::new(keys, &targets, TIMEOUT, reporting)?;
-        Ok(Self { client, unsigned: Members::start(endpoints, dialer, None)? })
+        Ok(Self {
+            client,
+            unsigned: Members::start(endpoints, dialer, None)?,
+            warned: Mutex::default(),
+        })
+    }
+
+    /// The rule that the method at `path` declares. Logs the first call of a believed one.
+    fn rule(&self, path: &str) -> Signing {
+        let Some(method) = Method::from_path(path) else {
+            return Signing::Refuses("the method cannot be signed");
+        };
+        if method.rules().signing == Signing::Believes {
+            let mut warned = self.warned.lock();
+            if !warned.contains(&method) {
+                warned.push(method);
+                tracing::warn!(method = path, "answers are not confirmed: one member is believed");
+            }
+        }
+        method.rules().signing
     }
 
     fn call(&self, path: &'static str, caller: &Caller, requests: Messages) -> Responses<Bytes> {
@@ -58,23 +81,18 @@ impl SignedMembers {
     }
 }
 
-fn no_logins() -> Status {
-    Status::failed_precondition(
-        "this proxy acts as the user of its --signing-key-file: connect without a user or token",
-    )
-}
-
 /// A client with a token expects that user's permissions, and must not get the key's.
 fn check(caller: &Caller) -> Result<(), Status> {
-    if caller.token.is_some() { Err(no_logins()) } else { Ok(()) }
+    if caller.token.is_some() { Err(Status::failed_precondition(NO_LOGINS)) } else { Ok(()) }
 }
 
 impl Upstream for SignedMembers {
     fn unary(&self, path: &'static str, caller: &Caller, request: Bytes) -> Reply {
-        if !Client::serves(path) && path != AUTHENTICATE {
-            return self.unsigned.unary(path, caller, request);
-        }
-        let checked = if path == AUTHENTICATE { Err(no_logins()) } else { check(caller) };
+        let checked = match self.rule(path) {
+            Signing::Confirms => check(caller),
+            Signing::Believes => return self.unsigned.unary(path, caller, request),
+            Signing::Refuses(why) => Err(Status::failed_precondition(why)),
+        };
         let client = self.client.clone();
         Box::pin(async move {
             checked?;
@@ -120,9 +138,16 @@ impl Upstream for SignedMembers {
         caller: &Caller,
         request: Bytes,
     ) -> Responses<Bytes> {
-        if !Client::serves(path) {
-            return self.unsigned.server_stream(path, caller, request);
+        match self.rule(path) {
+            Signing::Confirms => self.call(path, caller, Box::pin(stream::iter([Ok(request)]))),
+            Signing::Believes => self.unsigned.server_stream(path, caller, request),
+            Signing::Refuses(why) => {
+                Box::pin(stream::iter([Err(Status::failed_precondition(why))]))
+            }
         }
-        self.call(path, caller, Box::pin(stream::iter([Ok(request)])))
+    }
+
+    fn signs(&self) -> bool {
+        true
     }
 }

@@ -86,6 +86,11 @@ pub trait Upstream: fmt::Debug + Send + Sync + 'static {
     /// Adds its own families to `/proxy/metrics`.
     fn write_metrics(&self, _: &mut MetricsPage) {}
 
+    /// Whether its clients expect answers that several members have confirmed.
+    fn signs(&self) -> bool {
+        false
+    }
+
     /// Fetches a member's page `/metrics`.
     fn metrics(&self) -> Reply {
         let refusal = Status::unimplemented("this proxy serves only /proxy/metrics");

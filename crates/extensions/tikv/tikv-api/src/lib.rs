@@ -33,6 +33,6 @@ mod tests;
 pub use errors::UnknownOutcome;
 pub use machine::{TikvMachine, founding_regions};
 pub use scans::{InlineScans, ScanExecutor};
-pub use service::{tikv_service, tikv_service_spec};
+pub use service::{CONFIG_RULES, tikv_service, tikv_service_spec};
 pub use stopped::{RangeReport, RangeShortfall, StoppedRegions};
 pub use store::{TikvConfig, TikvStore};

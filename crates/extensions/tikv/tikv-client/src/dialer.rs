@@ -14,6 +14,12 @@ pub type DialFuture<'a> = Pin<Box<dyn Future<Output = io::Result<Channel>> + Sen
 pub trait Dialer: fmt::Debug + Send + Sync + 'static {
     /// Connects to `url`, which has no scheme if the endpoint had none. An error names the URL.
     fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a>;
+
+    /// Whether PD's calls go to the leader that an endpoint names. They need not with Quorate,
+    /// where every store serves them.
+    fn follows_leader(&self) -> bool {
+        true
+    }
 }
 
 /// Dials `http://` URLs without TLS, and `https://` URLs with these certificates.

@@ -238,7 +238,8 @@ impl Leader {
         let members = members.map(|url| with_scheme(scheme, url)).collect();
         *self.known() = Known { scheme, members, channel: None };
         let no_leader = || Error::Unavailable(format!("PD at {url} has no leader"));
-        self.dial(&with_scheme(scheme, &leader.ok_or_else(no_leader)?)).await
+        let leader = with_scheme(scheme, &leader.ok_or_else(no_leader)?);
+        if self.dialer.follows_leader() { self.dial(&leader).await } else { Ok(channel) }
     }
 
     async fn dial(&self, url: &str) -> Result<Channel> {

@@ -12,6 +12,7 @@ pub(crate) struct SessionDialer(pub(crate) Session);
 
 impl Dialer for SessionDialer {
     fn dial<'a>(&'a self, url: &'a str) -> DialFuture<'a> {
+        self.0.believe("TiKV's API");
         Box::pin(async { Ok(self.0.dial_direct(url).await?.0) })
     }
 }

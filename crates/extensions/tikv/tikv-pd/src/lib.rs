@@ -29,6 +29,7 @@ pub use quorate_tikv_placement::{
     LoadRates, SchedulerChange, SchedulerMode, SettingName, StoreInfo,
 };
 pub use service::bounds::{ROUNDED_PEER, round_bound, rounded_region};
+pub use service::routes::{ROUTES, RouteSpec};
 pub use service::{
     PdAccessCheck, keyspaces::keyspace_meta, pd_service, pd_service_spec, peer_meta, region_meta,
 };

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use quorate_etcd_kv::AutoCompaction;
 
-use super::values::{self, ValueError};
+use super::{
+    human,
+    values::{self, ValueError},
+};
 
 /// The unit of `--auto-compaction-retention`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,11 +43,11 @@ impl CompactionMode {
     }
 }
 
-/// A plain number counts hours.
+/// A plain number counts hours. Beside etcd's units there are days and weeks.
 fn periodic(text: &str) -> Result<Duration, ValueError> {
     match text.parse::<u32>() {
         _ if text.is_empty() => Ok(Duration::ZERO),
         Ok(hours) => Ok(Duration::from_secs(u64::from(hours) * 3600)),
-        Err(_) => values::duration(text),
+        Err(_) => values::duration(text).or_else(|_| human::duration(text)),
     }
 }

@@ -9,7 +9,12 @@ use std::{collections::VecDeque, sync::Arc};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
+use quorate_calls::Signing;
 use quorate_etcd_client::{Cause, Exchange, Streamed, Transport};
+use quorate_etcd_common::{
+    methods::{Method, UNCONFIRMED_HEADER},
+    pages::Page,
+};
 use quorate_etcd_proto::etcdserverpb::{LeaseKeepAliveRequest, WatchRequest};
 use tonic::{
     Status,
@@ -18,7 +23,7 @@ use tonic::{
     transport::Channel as Connection,
 };
 
-use super::session::Session;
+use super::{session::Session, signer::warn_unconfirmed};
 use crate::args::consistency::CONSISTENCY;
 
 /// The most token renewals for one call. Every change to a user or role invalidates signed tokens,
@@ -57,10 +62,15 @@ impl Channel {
     }
 
     async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
-        if let Some(signer) = &self.session.signer
-            && signer.serves(request.uri().path())
-        {
-            return Ok(signer.send(request).await);
+        if self.session.global.has_signing_key() {
+            let path = request.uri().path();
+            match (signing(path), &self.session.signer) {
+                (Signing::Confirms, Some(signer)) => return Ok(signer.send(request).await),
+                (Signing::Confirms | Signing::Believes, _) => warn_unconfirmed(path),
+                (Signing::Refuses(why), _) => {
+                    return Ok(Status::failed_precondition(why).into_http());
+                }
+            }
         }
         let credentials = &self.session.credentials;
         if let Some(levels) = CONSISTENCY.get() {
@@ -79,6 +89,9 @@ impl Channel {
             let body = Body::new(Full::new(message.clone()));
             let response = self.send_once(Request::from_parts(head.clone(), body)).await?;
             let Some(refusal) = Status::from_header_map(response.headers()) else {
+                if response.headers().contains_key(UNCONFIRMED_HEADER) {
+                    warn_unconfirmed(head.uri.path());
+                }
                 if let Some(levels) = CONSISTENCY.get() {
                     (levels.handle_reply)(&self.session.global, response.headers())?;
                 }
@@ -122,6 +135,13 @@ impl Channel {
         *self.route.lock() = Route { connection, untried };
         true
     }
+}
+
+/// The rule that the method or route at `path` declares for a signing client.
+fn signing(path: &str) -> Signing {
+    let of_method = Method::from_path(path).map(|method| method.rules().signing);
+    let declared = of_method.or_else(|| Some(Page::from_path(path)?.rules().signing));
+    declared.unwrap_or(Signing::Refuses("this call is not signed: leave out --signing-key-file"))
 }
 
 impl Transport for Channel {

@@ -1,16 +1,20 @@
 //! A client for PD's HTTP routes, over the same kind of HTTP/2 connection as gRPC calls.
 
-use std::{future::poll_fn, time::Duration};
+use std::{future::poll_fn, sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request, StatusCode, header::CONTENT_TYPE};
+use hyper::{
+    Method, Request, StatusCode,
+    header::{CONTENT_TYPE, HeaderValue},
+};
+use quorate_etcd_client::Credentials;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tonic::{body::Body, codegen::Service, transport::Channel as Connection};
+use tonic::{Code, body::Body, codegen::Service, transport::Channel as Connection};
 
-use super::session::{Pending, Session};
+use super::session::{CallError, Pending, Session};
 
 /// The response size limit: enough for a list of several hundred thousand regions.
 const PD_ANSWER_BYTES_MAX: usize = 256 << 20;
@@ -37,6 +41,7 @@ pub enum PdError {
 #[derive(Debug)]
 pub struct PdHttp {
     connection: Connection,
+    credentials: Arc<Credentials>,
     timeout: Duration,
 }
 
@@ -55,13 +60,15 @@ impl PdHttp {
 
     /// Connects to the store at this address.
     pub async fn connect_to(session: &Session, address: &str) -> anyhow::Result<Self> {
-        Self::dial(session, vec![endpoint_of(session, address)]).await
+        Self::dial(&session.anonymous(), vec![endpoint_of(session, address)]).await
     }
 
     async fn dial(session: &Session, endpoints: Vec<String>) -> anyhow::Result<Self> {
         let connection = session.dial_first(&mut endpoints.into()).await;
         let connection = connection.map_err(|error| anyhow!(error.text))?;
-        Ok(Self { connection, timeout: session.global.command_timeout })
+        session.believe("PD's API");
+        let credentials = Arc::clone(&session.credentials);
+        Ok(Self { connection, credentials, timeout: session.global.command_timeout })
     }
 
     /// Raises the request timeout to at least `timeout`.
@@ -96,6 +103,15 @@ impl PdHttp {
         Err(PdError::Rejected { status: status.as_u16(), text }.into())
     }
 
+    /// The token for a change, which is never repeated. A joined store has no logins.
+    async fn fresh_token(&self) -> anyhow::Result<Option<HeaderValue>> {
+        self.credentials.forget_token();
+        match self.credentials.token(self.connection.clone()).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            token => token.map_err(|status| anyhow!(CallError::from(status).text)),
+        }
+    }
+
     async fn exchange(
         &self,
         method: Method,
@@ -104,9 +120,14 @@ impl PdHttp {
     ) -> anyhow::Result<(StatusCode, Bytes)> {
         let request = Request::builder().method(method).uri(format!("/pd/api/v1/{path}"));
         let request = request.header(CONTENT_TYPE, "application/json");
-        let request = request.body(Body::new(Full::new(body)))?;
+        let mut request = request.body(Body::new(Full::new(body)))?;
         let mut connection = self.connection.clone();
         let exchange: Pending<'_, anyhow::Result<_>> = Box::pin(async move {
+            if request.method() != Method::GET
+                && let Some(token) = self.fresh_token().await?
+            {
+                request.headers_mut().insert("token", token);
+            }
             poll_fn(|cx| connection.poll_ready(cx)).await?;
             let (head, body) = connection.call(request).await?.into_parts();
             Ok((head.status, read_body(body, PD_ANSWER_BYTES_MAX).await?))

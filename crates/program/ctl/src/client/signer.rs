@@ -2,7 +2,8 @@
 
 use std::{any::Any, fmt::Debug, sync::Arc};
 
-use quorate_cli_common::CliError;
+use parking_lot::Mutex;
+use quorate_cli_common::{CliError, output};
 use tonic::{
     body::Body,
     codegen::http::{Request, Response},
@@ -18,9 +19,27 @@ pub type OpenSigner = fn(&Session) -> Result<Option<Arc<dyn Signer>>, CliError>;
 
 /// A client that signs requests.
 pub trait Signer: Any + Debug + Send + Sync {
-    /// Whether it takes the calls of the method at `path`.
-    fn serves(&self, path: &str) -> bool;
-
     /// Makes a call, and returns the response that a server would give.
     fn send(&self, request: Request<Body>) -> Pending<'_, Response<Body>>;
+}
+
+/// Warns that one member is believed, once for each `call` in a run.
+pub(super) fn warn_unconfirmed(call: &str) {
+    static WARNED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let mut warned = WARNED.lock();
+    if warned.iter().all(|known| known != call) {
+        warned.push(call.to_owned());
+        output::complain(format_args!(
+            "Warning: the answer of {call} is not confirmed: one member is believed"
+        ));
+    }
+}
+
+impl Session {
+    /// Notes a call that one member answers, of which a user with a signing key is warned.
+    pub fn believe(&self, call: &str) {
+        if self.global.has_signing_key() {
+            warn_unconfirmed(call);
+        }
+    }
 }

@@ -83,6 +83,10 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     // The probes already show whether a member is alive, and etcd disconnects frequent pingers.
     global.keepalive_time = Duration::ZERO;
     let session = Session::new(Program::Quorate, global, "Password: ")?;
+    // One warning now, since later ones would land in the drawn screen.
+    session.believe("each endpoint");
+    let mut session = session.with_flags(|flags| *flags = flags.clone().unsigned())?;
+    session.signer = None;
     if session.format != Format::Simple {
         let name = &session.global.write_out;
         return Err(coded(exit::FEATURE, format!("{name} not supported as output format of top")));

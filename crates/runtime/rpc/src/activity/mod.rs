@@ -7,6 +7,7 @@
 //! The server counts calls and finds the slow ones. Only a service knows which of its errors are
 //! refusals, so it [reports](ClientConnection::report_refusal) those.
 
+mod audit;
 mod list;
 mod log_limit;
 
@@ -24,8 +25,11 @@ use std::{
 use http::{HeaderMap, header::USER_AGENT};
 use parking_lot::Mutex;
 
-pub use self::list::ClientList;
 pub(crate) use self::log_limit::RefusalLogLimit;
+pub use self::{
+    audit::{AuditLine, CLIENT_GONE},
+    list::ClientList,
+};
 use crate::{ClientConnection, ClientInfo, admission::ClientId};
 
 /// The bytes of a key, a name or a user agent that are kept or logged.

@@ -18,6 +18,8 @@ mod method;
 mod reply;
 mod segments;
 
+pub use quorate_calls::{MethodKind, MethodSpec};
+
 pub(crate) use self::{
     call::RunningCall,
     reply::{Answer, failure},
@@ -26,7 +28,7 @@ pub use self::{
     call::{CallRequest, CallScope, GrpcCall},
     deframe::{PREFIX_BYTES, RequestStream},
     metadata::metadata_value,
-    method::{MethodKind, MethodSpec, unknown_method},
+    method::unknown_method,
     reply::{CallReply, ReplySource, refusal},
     segments::{Segments, put_prefix},
 };

@@ -89,8 +89,9 @@ impl CallReply {
 
     /// The same with these headers in its response.
     #[must_use]
-    pub fn with_metadata(self, metadata: HeaderMap) -> Self {
-        Self { metadata: Some(Box::new(metadata)), ..self }
+    pub fn with_metadata(mut self, metadata: HeaderMap) -> Self {
+        self.metadata.get_or_insert_default().extend(metadata);
+        self
     }
 
     /// The size of its one message, if that is encoded already; otherwise 0.

@@ -198,7 +198,11 @@ mod tests {
 
     impl Service for Aborting {
         fn spec(&self) -> ServiceSpec {
-            ServiceSpec { methods: vec![MethodSpec::unary("/t.T/Abort")], ..ServiceSpec::default() }
+            let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+            ServiceSpec {
+                methods: vec![MethodSpec::unary("/t.T/Abort", rules)],
+                ..ServiceSpec::default()
+            }
         }
 
         fn call(self: Arc<Self>, _: GrpcCall) -> CallFuture {

@@ -50,11 +50,12 @@ fn here() -> String {
 
 impl Service for Where {
     fn spec(&self) -> ServiceSpec {
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
         let methods = vec![
-            MethodSpec::unary("/t.Where/Burn").blocking(),
-            MethodSpec::unary("/t.Where/Echo"),
-            MethodSpec::unary("/t.Where/Hold"),
-            MethodSpec::server_stream("/t.Where/Count"),
+            MethodSpec::unary("/t.Where/Burn", rules).blocking(),
+            MethodSpec::unary("/t.Where/Echo", rules),
+            MethodSpec::unary("/t.Where/Hold", rules),
+            MethodSpec::server_stream("/t.Where/Count", rules),
         ];
         ServiceSpec { methods, ..ServiceSpec::default() }
     }

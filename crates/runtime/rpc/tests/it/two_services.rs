@@ -30,10 +30,11 @@ struct Spell;
 
 impl Service for Spell {
     fn spec(&self) -> ServiceSpec {
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
         ServiceSpec {
             methods: vec![
-                MethodSpec::unary("/toy.Spell/Upper"),
-                MethodSpec::server_stream("/toy.Spell/Letters"),
+                MethodSpec::unary("/toy.Spell/Upper", rules),
+                MethodSpec::server_stream("/toy.Spell/Letters", rules),
             ],
             http_prefixes: vec![""],
             limits: ServiceLimits { message_bytes_max: 16, ..ServiceLimits::default() },
@@ -67,10 +68,11 @@ struct Measure;
 
 impl Service for Measure {
     fn spec(&self) -> ServiceSpec {
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
         ServiceSpec {
             methods: vec![
-                MethodSpec::unary("/toy.Measure/One"),
-                MethodSpec::bidi_stream("/toy.Measure/Each"),
+                MethodSpec::unary("/toy.Measure/One", rules),
+                MethodSpec::bidi_stream("/toy.Measure/Each", rules),
             ],
             http_prefixes: vec!["/measure/"],
             limits: ServiceLimits { message_bytes_max: 8 << 20, ..ServiceLimits::default() },

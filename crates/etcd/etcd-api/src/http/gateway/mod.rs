@@ -25,6 +25,7 @@ use http::{
 };
 use http_body_util::{BodyDataStream, StreamBody};
 use hyper::body::Frame;
+use quorate_etcd_common::methods::Method;
 use quorate_etcd_proto::schema::{self, Rpc};
 use quorate_rpc::{ReplyBody, RequestBody, grpc::deadline};
 use tokio::time::Instant;
@@ -36,7 +37,7 @@ use self::{
     requests::{Pieces, Requests},
 };
 use super::{JSON, answer};
-use crate::{backend::ServerError, front::Front, grpc::call, method::Method};
+use crate::{backend::ServerError, front::Front, grpc::call};
 
 /// The headers that are passed on, and their names as metadata.
 const METADATA: [(&str, &str); 6] = [

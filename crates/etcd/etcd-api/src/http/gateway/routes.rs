@@ -3,7 +3,7 @@
 //! Source: the `google.api.http` options in etcd's `rpc.proto`, `v3lock.proto` and
 //! `v3election.proto`. `RangeStream` has none. Those below `quorate/` are our own.
 
-use crate::method::Method;
+use quorate_etcd_common::methods::Method;
 
 /// The path without the gateway's prefix, if it has that.
 pub(in crate::http) fn route_of(path: &str) -> Option<&str> {

@@ -151,7 +151,7 @@ impl PendingRestore {
                 let raised = handle.raise_level_after_restore(self.level).await;
                 raised.map_err(|error| anyhow!("all members must run: {error}"))?;
             }
-            let cluster = self.cluster.connect().await?;
+            let cluster = self.cluster.connect_as_operator().await?;
             // Fails at once if this client is refused, before the whole file is read.
             cluster.unfinished_restore().await?;
             let settings = self.path.with_file_name(PENDING_SETTINGS);

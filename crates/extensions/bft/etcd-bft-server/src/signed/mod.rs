@@ -16,6 +16,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_bft::REQUEST_BYTES_MAX;
+use quorate_calls::rules;
 use quorate_etcd_api::{
     Front, ReaderThreads,
     backend::{Backend, ServerError},
@@ -227,8 +228,14 @@ impl SignedService {
 
 impl Service for SignedService {
     fn spec(&self) -> ServiceSpec {
+        // The state machine checks each signed operation, and logs an administrator's changes.
+        let submit = rules!(ByRequest Changes Confirms NotProxied Refuses Local);
+        let watch = rules!(ByRequest Never Confirms NotProxied Refuses Local);
         ServiceSpec {
-            methods: vec![MethodSpec::unary(SUBMIT_PATH), MethodSpec::bidi_stream(WATCH_PATH)],
+            methods: vec![
+                MethodSpec::unary(SUBMIT_PATH, submit),
+                MethodSpec::bidi_stream(WATCH_PATH, watch),
+            ],
             http_prefixes: Vec::new(),
             limits: ServiceLimits { message_bytes_max: REQUEST_BYTES_MAX, ..Default::default() },
         }

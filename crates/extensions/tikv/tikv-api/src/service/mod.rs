@@ -14,6 +14,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE};
+use quorate_calls::{Rules, store_rules};
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceLimits,
     ServiceSpec, Status,
@@ -50,6 +51,29 @@ enum Handler {
     Refused,
 }
 
+impl Handler {
+    /// The store's gate enforces them. It does not look into a batch, so a method that can be
+    /// batched has the rules of `BatchCommands`.
+    fn rules(self) -> Rules {
+        match self {
+            Self::Kv(KvMethod::UnsafeDestroyRange) => store_rules!(StoreClient Always),
+            Self::Kv(_)
+            | Self::BatchCommands
+            | Self::SplitRegion
+            | Self::SafeTs
+            | Self::LockWaitInfo
+            | Self::HealthFeedback
+            | Self::TxnStatus
+            | Self::MarkJournal
+            | Self::ReadChanges
+            | Self::Refused => store_rules!(StoreClient Never),
+        }
+    }
+}
+
+/// The rules of the service's only HTTP route, `/config`.
+pub const CONFIG_RULES: Rules = store_rules!(StoreClient Never);
+
 static METHODS: LazyLock<Vec<(String, Handler)>> = LazyLock::new(|| {
     let handler = |name| match name {
         "BatchCommands" => Handler::BatchCommands,
@@ -80,11 +104,11 @@ struct TikvService {
 pub fn tikv_service_spec() -> ServiceSpec {
     let spec = |(path, handler): &'static (String, Handler)| {
         if matches!(handler, Handler::BatchCommands) {
-            MethodSpec::bidi_stream(path).blocking()
+            MethodSpec::bidi_stream(path, handler.rules()).blocking()
         } else if matches!(handler, Handler::Kv(_)) {
-            MethodSpec::unary(path).timed_by_service()
+            MethodSpec::unary(path, handler.rules()).timed_by_service()
         } else {
-            MethodSpec::unary(path)
+            MethodSpec::unary(path, handler.rules())
         }
     };
     ServiceSpec {

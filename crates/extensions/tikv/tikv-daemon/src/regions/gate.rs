@@ -4,27 +4,23 @@
 //! clients that had to present a certificate, unless the operator has opened it to all. The store
 //! opens after the process has caught up, so the check never sees a state older than its start. A
 //! process that is cut off from etcd's majority can't know that authentication is still off, and
-//! refuses clients too.
+//! refuses clients too. An operator's change also needs etcd's role `root`.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use crate::TikvSettings;
-use http::{Method, Request, Response, StatusCode, header::ORIGIN};
-use quorate_etcd_api::TikvSide;
+use http::HeaderMap;
+use quorate_etcd_api::{CallUser, TikvSide, Users};
+use quorate_etcd_kv::auth::ROOT;
 use quorate_etcd_server::ServerConfig;
-use quorate_rpc::{
-    CallFuture, ClientConnection, ClientInfo, HttpFuture, ReplyBody, RequestBody, Service,
-    ServiceSpec, Status,
-    activity::{RefusalKind, RequestFacts},
-    grpc::GrpcCall,
-    metrics::MetricsPage,
-};
+use quorate_rpc::{ClientInfo, Service, Status, metrics::MetricsPage};
 use quorate_tasks::Runtime;
-use quorate_tikv_pd::{PdAccessCheck, PdAgent};
+use quorate_tikv_pd::PdAgent;
 use quorate_tikv_store::StoreHandle;
+use quorate_tls::Tls;
 use tokio::sync::watch;
 
 use super::{
@@ -37,6 +33,8 @@ const REFUSAL: &str = "authentication is on, and TiKV's API has no users: it nee
 const UNCONFIRMED: &str = "this store can't reach a majority of etcd's members, which might have \
                            turned authentication on: it serves only clients with a required \
                            certificate, or all with --tikv-without-auth";
+const NEEDS_ROOT: &str = "permission denied: this change needs the role root";
+const NO_USERS: &str = "ask a member, or show the certificate of the user root";
 
 /// The services behind the gate, once the store runs.
 #[derive(Debug)]
@@ -59,6 +57,9 @@ pub(super) struct Gate {
     runtime: Runtime,
     cluster: Arc<dyn StoreCluster>,
     settings: TikvSettings,
+    /// A joined store has none.
+    users: OnceLock<Weak<dyn Users>>,
+    tls: Option<Arc<Tls>>,
     /// The time that a request waits for the store to open.
     wait_max: Duration,
     backends: OnceLock<Backends>,
@@ -76,19 +77,12 @@ impl Gate {
             runtime: runtime.clone(),
             cluster,
             settings: crate::settings(config).clone(),
+            users: OnceLock::new(),
+            tls: config.client_tls.clone(),
             wait_max: config.cluster_ready_wait,
             backends: OnceLock::new(),
             obstacle: watch::Sender::new(None),
         }
-    }
-
-    /// PD's and TiKV's services.
-    pub(super) fn services(self: &Arc<Self>) -> Vec<Arc<dyn Service>> {
-        let gated = |spec, pick| Arc::new(Gated { gate: Arc::clone(self), spec, pick }) as _;
-        vec![
-            gated(quorate_tikv_pd::pd_service_spec(), (|backends| &backends.pd) as Pick),
-            gated(quorate_tikv_api::tikv_service_spec(), |backends| &backends.tikv),
-        ]
     }
 
     /// Refuses requests immediately, with this reason, until the store opens.
@@ -118,8 +112,45 @@ impl Gate {
         if self.always_admits(client) { Ok(()) } else { check_auth(&*self.cluster, is_lookup) }
     }
 
+    /// The user of a call that needs the role `root`; `None` if no user can or need be checked.
+    pub(super) async fn identify(
+        &self,
+        client: &ClientInfo,
+        headers: &HeaderMap,
+    ) -> Result<Option<Box<dyn CallUser>>, Status> {
+        let is_needed = self.cluster.auth() == AuthState::On && !self.is_operator(client);
+        match self.users.get().and_then(Weak::upgrade).filter(|_| is_needed) {
+            Some(users) => Ok(Some(users.identify(client, headers).await?)),
+            None => Ok(None),
+        }
+    }
+
+    /// Whether a client that is served may also change the cluster now.
+    pub(super) fn check_root(
+        &self,
+        client: &ClientInfo,
+        user: Option<&dyn CallUser>,
+    ) -> Result<(), Status> {
+        if self.is_operator(client) {
+            Ok(())
+        } else {
+            check_role(self.cluster.auth(), client, user)
+        }
+    }
+
+    /// Whether this client needs no role. A member's restore and the chart's drain show the
+    /// process's own certificate, whose key only its operator has.
+    fn is_operator(&self, client: &ClientInfo) -> bool {
+        let own = self
+            .tls
+            .as_ref()
+            .and_then(|tls| tls.client().client_auth_cert_resolver.resolve(&[], &[]));
+        let both = own.as_ref().and_then(|own| own.cert.first()).zip(client.certificate.as_ref());
+        self.settings.ignores_auth || both.is_some_and(|(own, shown)| own == shown)
+    }
+
     /// Waits for the store to open, or returns why it has not.
-    async fn backends(&self) -> Result<&Backends, String> {
+    pub(super) async fn backends(&self) -> Result<&Backends, String> {
         let mut changes = self.obstacle.subscribe();
         let settled = changes.wait_for(|it| it.is_some() || self.backends.get().is_some());
         let settled = self.runtime.timeout(self.wait_max, settled).await;
@@ -132,7 +163,7 @@ impl Gate {
 
     /// Whether this client is served regardless of etcd's authentication. This checks the
     /// connection's own certificate, since the member may also listen without TLS.
-    fn always_admits(&self, client: &ClientInfo) -> bool {
+    pub(super) fn always_admits(&self, client: &ClientInfo) -> bool {
         self.settings.ignores_auth
             || (self.settings.requires_certificates && client.certificate.is_some())
     }
@@ -147,22 +178,32 @@ fn check_auth(cluster: &dyn StoreCluster, is_lookup: bool) -> Result<(), Status>
     }
 }
 
-/// Whether a gRPC method only reads placement's state, or asks it for timestamps.
-fn is_lookup_call(path: &str) -> bool {
-    let services = ["/pdpb.PD/", "/keyspacepb.Keyspace/", "/meta_storagepb.MetaStorage/"];
-    let name = services.iter().find_map(|service| path.strip_prefix(service));
-    let verbs = ["Get", "Is", "Load", "Scan", "BatchScan", "Query", "Tso"];
-    name.is_some_and(|name| verbs.iter().any(|verb| name.starts_with(verb)))
-}
-
-/// The same for an HTTP request.
-fn is_lookup_route(method: &Method, path: &str) -> bool {
-    method == Method::GET && (path.starts_with("/pd/") || path == "/status")
+fn check_role(
+    auth: AuthState,
+    client: &ClientInfo,
+    user: Option<&dyn CallUser>,
+) -> Result<(), Status> {
+    let denied = |why: &str| Status::permission_denied(format!("{NEEDS_ROOT} ({why})"));
+    match (auth, user) {
+        (AuthState::Off, _) => Ok(()),
+        (_, Some(user)) => user.check_root().map_err(|error| denied(Status::from(error).message())),
+        // While authentication is on, this user exists and has the role.
+        (_, None) if client.common_name.as_deref() == Some(ROOT) => Ok(()),
+        (AuthState::On, None) => Err(denied(NO_USERS)),
+        (AuthState::OffWithoutLeader | AuthState::Unknown, None) => Err(Status::unavailable(
+            "this store can't reach a majority of etcd's members, which might have turned \
+             authentication on: show the certificate of the user root",
+        )),
+    }
 }
 
 impl TikvSide for Gate {
     fn admits(&self, client: &ClientInfo) -> bool {
         self.check(client, true).is_ok()
+    }
+
+    fn attach_users(&self, users: Weak<dyn Users>) {
+        self.users.get_or_init(|| users);
     }
 
     fn safe_point(&self) -> u64 {
@@ -186,88 +227,9 @@ impl Gate {
     }
 }
 
-type Pick = fn(&Backends) -> &Arc<dyn Service>;
-
-/// One service behind the gate.
-#[derive(Debug)]
-struct Gated {
-    gate: Arc<Gate>,
-    spec: ServiceSpec,
-    pick: Pick,
-}
-
-impl Gated {
-    fn pass(&self, backends: &Backends, mut call: GrpcCall) -> CallFuture {
-        if !self.gate.always_admits(&call.connection().info) {
-            let cluster = Arc::clone(&self.gate.cluster);
-            let is_lookup = is_lookup_call(call.method().path);
-            let check = move || check_auth(&*cluster, is_lookup);
-            if let Err(refusal) = check() {
-                if refusal.code() == quorate_rpc::Code::PermissionDenied {
-                    let method = call.method().log_name();
-                    let request = RequestFacts { method, ..RequestFacts::default() };
-                    call.connection().report_refusal(RefusalKind::Denied, request, REFUSAL);
-                }
-                return Box::pin(std::future::ready(Err(refusal)));
-            }
-            call.check_each_message(check);
-        }
-        Arc::clone((self.pick)(backends)).call(call)
-    }
-}
-
-impl Service for Gated {
-    fn spec(&self) -> ServiceSpec {
-        self.spec.clone()
-    }
-
-    fn call(self: Arc<Self>, call: GrpcCall) -> CallFuture {
-        if let Some(backends) = self.gate.backends.get() {
-            return self.pass(backends, call);
-        }
-        Box::pin(async move {
-            let backends = self.gate.backends().await.map_err(Status::unavailable)?;
-            self.pass(backends, call).await
-        })
-    }
-
-    fn http(
-        self: Arc<Self>,
-        connection: Arc<ClientConnection>,
-        mut request: Request<RequestBody>,
-    ) -> HttpFuture {
-        Box::pin(async move {
-            let gate = &self.gate;
-            let backends = match gate.backends().await {
-                Ok(backends) => backends,
-                Err(reason) => return refusal(StatusCode::SERVICE_UNAVAILABLE, &reason),
-            };
-            // A browser presents its certificate on behalf of any web page.
-            let is_page = request.headers().contains_key(ORIGIN);
-            let client = if is_page { ClientInfo::default() } else { connection.info.clone() };
-            let is_lookup = is_lookup_route(request.method(), request.uri().path());
-            if let Err(status) = gate.check(&client, is_lookup) {
-                let is_denied = status.code() == quorate_rpc::Code::PermissionDenied;
-                let code =
-                    if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };
-                return refusal(code, status.message());
-            }
-            let gate = Arc::clone(gate);
-            let check = move || gate.check(&client, is_lookup);
-            request.extensions_mut().insert(PdAccessCheck(Arc::new(check)));
-            Arc::clone((self.pick)(backends)).http(connection, request).await
-        })
-    }
-}
-
-fn refusal(status: StatusCode, reason: &str) -> Response<ReplyBody> {
-    let mut response = Response::new(ReplyBody::Plain(format!("{reason}\n").into()));
-    *response.status_mut() = status;
-    response
-}
-
 #[cfg(test)]
 mod tests {
+    use quorate_calls::Permission::StoreLookup;
     use quorate_etcd_kv::StoreTable;
     use quorate_tikv_region::StoreId;
 
@@ -295,10 +257,22 @@ mod tests {
     }
 
     #[test]
+    fn store_without_users_takes_changes_only_from_the_certificate_of_root() {
+        let may = |auth, name: Option<&str>| {
+            let client = ClientInfo { common_name: name.map(Arc::from), ..ClientInfo::default() };
+            check_role(auth, &client, None).is_ok()
+        };
+        assert!(may(AuthState::Off, None));
+        for auth in [AuthState::On, AuthState::OffWithoutLeader, AuthState::Unknown] {
+            assert!(may(auth, Some(ROOT)) && !may(auth, Some("app")) && !may(auth, None));
+        }
+    }
+
+    #[test]
     fn partitioned_member_refuses_placement_changes() {
         let is_served = |is_lookup| check_auth(&CutOffMember, is_lookup).is_ok();
         let methods = quorate_tikv_pd::pd_service_spec().methods;
-        let refused = methods.iter().filter(|it| !is_served(is_lookup_call(it.path)));
+        let refused = methods.iter().filter(|it| !is_served(it.rules.permission == StoreLookup));
         let refused: Vec<_> = refused.filter_map(|it| it.path.rsplit('/').next()).collect();
         let changes = "AllocID UpdateGCSafePoint UpdateServiceGCSafePoint SetExternalTimestamp \
                        SplitRegions ScatterRegion SplitAndScatterRegions UpdateKeyspaceState \
@@ -306,9 +280,6 @@ mod tests {
                        SetGlobalGCBarrier DeleteGlobalGCBarrier";
         assert_eq!(refused.join(" "), changes);
         let methods = quorate_tikv_api::tikv_service_spec().methods;
-        assert!(!methods.iter().any(|it| is_served(is_lookup_call(it.path))));
-        let drain = "/pd/api/v1/quorate/stores/4/drain";
-        assert!(is_served(is_lookup_route(&Method::GET, drain)));
-        assert!(!is_served(is_lookup_route(&Method::POST, drain)));
+        assert!(!methods.iter().any(|it| is_served(it.rules.permission == StoreLookup)));
     }
 }

@@ -15,6 +15,7 @@
 //! | `placement` | the store's labels and disk, for the scheduler |
 //! | `links` | packets between stores, over the peer connections |
 //! | `gate` | access control, and the errors while the store is not open |
+//! | `gated` | the services behind the gate: each call's declared permission and audit |
 //! | `duties` | the store as a subsystem: findings, safe removals, space, settings |
 //! | `metrics` | the store's part of `/metrics` |
 
@@ -26,6 +27,7 @@ mod driver;
 mod duties;
 mod forced;
 mod gate;
+mod gated;
 pub(super) mod joined;
 mod links;
 mod member;
@@ -140,7 +142,7 @@ impl Regions {
 
     /// PD's and TiKV's services, behind the gate.
     pub(super) fn services(&self) -> Vec<Arc<dyn Service>> {
-        self.0.gate.services()
+        gated::services(&self.0.gate)
     }
 
     /// Opens the store when the cluster allows it, and runs its timers until [`Self::stop`].

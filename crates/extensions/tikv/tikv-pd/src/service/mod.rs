@@ -27,6 +27,7 @@ use std::sync::Arc;
 use ::http::{Request, Response};
 use futures_util::TryStreamExt;
 use parking_lot::Mutex;
+use quorate_calls::store_rules;
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceLimits,
     ServiceSpec, Status,
@@ -50,10 +51,10 @@ pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
 
 /// The methods of [`pd_service`], for a server that listens before its store is open.
 pub fn pd_service_spec() -> ServiceSpec {
-    let unary = UNARY.iter().map(|path| MethodSpec::unary(path));
-    let streams = [TSO, QUERY_REGION].map(|path| MethodSpec::bidi_stream(path).blocking());
+    let lookup = store_rules!(StoreLookup Never);
+    let streams = [TSO, QUERY_REGION].map(|path| MethodSpec::bidi_stream(path, lookup).blocking());
     ServiceSpec {
-        methods: unary.chain(streams).collect(),
+        methods: UNARY.iter().copied().chain(streams).collect(),
         http_prefixes: vec!["/pd/", "/status"],
         limits: ServiceLimits::default(),
     }
@@ -75,8 +76,8 @@ struct PdService {
 /// Lists the unary methods once, for the spec and for the dispatch. A lookup also gets its
 /// client's view.
 macro_rules! unary_methods {
-    ($($path:literal => $handler:path $(| $view:ident)?,)*) => {
-        const UNARY: &[&str] = &[$($path),*];
+    ($($path:literal [$($rule:tt)+] => $handler:path $(| $view:ident)?,)*) => {
+        const UNARY: &[MethodSpec] = &[$(MethodSpec::unary($path, store_rules!($($rule)+))),*];
 
         async fn unary(service: &PdService, call: &mut GrpcCall) -> Result<CallReply, Status> {
             let agent = &service.agent;
@@ -92,40 +93,42 @@ macro_rules! unary_methods {
     };
 }
 
+// In brackets: permission, audit. Applications split regions and collect garbage themselves.
 unary_methods! {
-    "/pdpb.PD/GetMembers" => cluster::get_members,
-    "/pdpb.PD/GetClusterInfo" => cluster::get_cluster_info,
-    "/pdpb.PD/IsBootstrapped" => cluster::is_bootstrapped,
-    "/pdpb.PD/AllocID" => cluster::alloc_id,
-    "/pdpb.PD/GetStore" => cluster::get_store,
-    "/pdpb.PD/GetAllStores" => cluster::get_all_stores,
-    "/pdpb.PD/GetGCSafePoint" => cluster::get_gc_safe_point,
-    "/pdpb.PD/UpdateGCSafePoint" => cluster::update_gc_safe_point,
-    "/pdpb.PD/UpdateServiceGCSafePoint" => cluster::update_service_gc_safe_point,
-    "/pdpb.PD/GetMinTS" => tso::get_min_ts,
-    "/pdpb.PD/GetExternalTimestamp" => tso::get_external_timestamp,
-    "/pdpb.PD/SetExternalTimestamp" => tso::set_external_timestamp,
-    "/pdpb.PD/GetRegion" => regions::get_region | view,
-    "/pdpb.PD/GetPrevRegion" => regions::get_prev_region | view,
-    "/pdpb.PD/GetRegionByID" => regions::get_region_by_id | view,
-    "/pdpb.PD/ScanRegions" => regions::scan_regions | view,
-    "/pdpb.PD/BatchScanRegions" => regions::batch_scan_regions | view,
-    "/pdpb.PD/SplitRegions" => regions::split_regions,
-    "/pdpb.PD/ScatterRegion" => regions::scatter_region,
-    "/pdpb.PD/SplitAndScatterRegions" => regions::split_and_scatter_regions,
-    "/pdpb.PD/GetOperator" => regions::get_operator,
-    "/keyspacepb.Keyspace/LoadKeyspace" => keyspaces::load_keyspace,
-    "/keyspacepb.Keyspace/GetAllKeyspaces" => keyspaces::get_all_keyspaces,
-    "/keyspacepb.Keyspace/UpdateKeyspaceState" => keyspaces::update_keyspace_state,
-    "/pdpb.PD/GetGCState" => gc_state::get,
-    "/pdpb.PD/GetAllKeyspacesGCStates" => gc_state::get_all,
-    "/pdpb.PD/AdvanceTxnSafePoint" => gc_state::advance_txn_safe_point,
-    "/pdpb.PD/AdvanceGCSafePoint" => gc_state::advance_gc_safe_point,
-    "/pdpb.PD/SetGCBarrier" => gc_state::set_barrier,
-    "/pdpb.PD/DeleteGCBarrier" => gc_state::delete_barrier,
-    "/pdpb.PD/SetGlobalGCBarrier" => gc_state::set_global_barrier,
-    "/pdpb.PD/DeleteGlobalGCBarrier" => gc_state::delete_global_barrier,
-    "/meta_storagepb.MetaStorage/Get" => cluster::find_microservice,
+    "/pdpb.PD/GetMembers" [StoreLookup Never] => cluster::get_members,
+    "/pdpb.PD/GetClusterInfo" [StoreLookup Never] => cluster::get_cluster_info,
+    "/pdpb.PD/IsBootstrapped" [StoreLookup Never] => cluster::is_bootstrapped,
+    "/pdpb.PD/AllocID" [StoreClient Never] => cluster::alloc_id,
+    "/pdpb.PD/GetStore" [StoreLookup Never] => cluster::get_store,
+    "/pdpb.PD/GetAllStores" [StoreLookup Never] => cluster::get_all_stores,
+    "/pdpb.PD/GetGCSafePoint" [StoreLookup Never] => cluster::get_gc_safe_point,
+    "/pdpb.PD/UpdateGCSafePoint" [StoreClient Always] => cluster::update_gc_safe_point,
+    "/pdpb.PD/UpdateServiceGCSafePoint" [StoreClient Never]
+        => cluster::update_service_gc_safe_point,
+    "/pdpb.PD/GetMinTS" [StoreLookup Never] => tso::get_min_ts,
+    "/pdpb.PD/GetExternalTimestamp" [StoreLookup Never] => tso::get_external_timestamp,
+    "/pdpb.PD/SetExternalTimestamp" [StoreClient Never] => tso::set_external_timestamp,
+    "/pdpb.PD/GetRegion" [StoreLookup Never] => regions::get_region | view,
+    "/pdpb.PD/GetPrevRegion" [StoreLookup Never] => regions::get_prev_region | view,
+    "/pdpb.PD/GetRegionByID" [StoreLookup Never] => regions::get_region_by_id | view,
+    "/pdpb.PD/ScanRegions" [StoreLookup Never] => regions::scan_regions | view,
+    "/pdpb.PD/BatchScanRegions" [StoreLookup Never] => regions::batch_scan_regions | view,
+    "/pdpb.PD/SplitRegions" [StoreClient Never] => regions::split_regions,
+    "/pdpb.PD/ScatterRegion" [StoreClient Never] => regions::scatter_region,
+    "/pdpb.PD/SplitAndScatterRegions" [StoreClient Never] => regions::split_and_scatter_regions,
+    "/pdpb.PD/GetOperator" [StoreLookup Never] => regions::get_operator,
+    "/keyspacepb.Keyspace/LoadKeyspace" [StoreLookup Never] => keyspaces::load_keyspace,
+    "/keyspacepb.Keyspace/GetAllKeyspaces" [StoreLookup Never] => keyspaces::get_all_keyspaces,
+    "/keyspacepb.Keyspace/UpdateKeyspaceState" [Root Always] => keyspaces::update_keyspace_state,
+    "/pdpb.PD/GetGCState" [StoreLookup Never] => gc_state::get,
+    "/pdpb.PD/GetAllKeyspacesGCStates" [StoreLookup Never] => gc_state::get_all,
+    "/pdpb.PD/AdvanceTxnSafePoint" [StoreClient Always] => gc_state::advance_txn_safe_point,
+    "/pdpb.PD/AdvanceGCSafePoint" [StoreClient Always] => gc_state::advance_gc_safe_point,
+    "/pdpb.PD/SetGCBarrier" [StoreClient Never] => gc_state::set_barrier,
+    "/pdpb.PD/DeleteGCBarrier" [StoreClient Always] => gc_state::delete_barrier,
+    "/pdpb.PD/SetGlobalGCBarrier" [StoreClient Never] => gc_state::set_global_barrier,
+    "/pdpb.PD/DeleteGlobalGCBarrier" [StoreClient Always] => gc_state::delete_global_barrier,
+    "/meta_storagepb.MetaStorage/Get" [StoreLookup Never] => cluster::find_microservice,
 }
 
 impl Service for PdService {
@@ -201,7 +204,7 @@ mod tests {
 
     #[test]
     fn served_methods_have_the_names_of_the_protocol() {
-        for spec in UNARY.iter().chain([&TSO, &QUERY_REGION]).map(|path| MethodSpec::unary(path)) {
+        for spec in pd_service_spec().methods {
             let names = match spec.service() {
                 "pdpb.PD" => methods::PD,
                 "keyspacepb.Keyspace" => methods::KEYSPACE,

@@ -18,9 +18,11 @@ const PD_BODY_BYTES_MAX: usize = 1 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An extension of an HTTP request: its client's permission, which is checked again when the body
-/// of a change has arrived.
+/// of a change has arrived. The check gets that body, for the audit log.
 #[derive(Clone)]
-pub struct PdAccessCheck(pub Arc<dyn Fn() -> Result<(), Status> + Send + Sync>);
+pub struct PdAccessCheck(pub Arc<BodyCheck>);
+
+type BodyCheck = dyn Fn(&[u8]) -> Result<(), Status> + Send + Sync;
 
 impl fmt::Debug for PdAccessCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -108,7 +110,8 @@ pub(super) async fn read_body(
             return Err(Failure(StatusCode::REQUEST_TIMEOUT, "the body has not arrived".into()));
         }
     };
-    if let Some(Err(refusal)) = head.extensions.get::<PdAccessCheck>().map(|check| check.0()) {
+    if let Some(Err(refusal)) = head.extensions.get::<PdAccessCheck>().map(|check| check.0(&bytes))
+    {
         let is_denied = refusal.code() == Code::PermissionDenied;
         let status =
             if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };

@@ -1,16 +1,23 @@
-//! The table of HTTP routes, with the query parameters that each takes. Any other is refused.
+//! The table of HTTP routes, with the rules and the query parameters of each. Any other is refused.
 
 use http::{Method, StatusCode, request::Parts};
+use quorate_calls::{Rules, store_rules};
 
 use super::request::{Failure, bad_request, pairs};
 
-/// One row of [`ROUTES`].
-pub(crate) struct RouteSpec {
+/// One HTTP route of PD's API.
+#[derive(Debug)]
+pub struct RouteSpec {
     route: HttpRoute,
-    pub(crate) method: &'static str,
+    /// Its name in the log.
+    pub name: &'static str,
+    /// Its HTTP method.
+    pub method: &'static str,
     /// Relative to `/pd/api/`, or absolute. `*` stands for one step, and `**` for the rest.
-    pub(crate) paths: &'static [&'static str],
+    pub paths: &'static [&'static str],
     pub(crate) parameters: &'static [&'static str],
+    /// The store's gate enforces them.
+    pub rules: Rules,
 }
 
 /// The routes whose parameter may be given more than once.
@@ -18,14 +25,18 @@ const REPEATABLE: [HttpRoute; 4] =
     [HttpRoute::Stores, HttpRoute::CheckStores, HttpRoute::Operators, HttpRoute::HotRegions];
 
 macro_rules! routes {
-    ($($route:ident: $method:literal $($path:literal)|+ $(, $($parameter:literal)+)?;)*) => {
-        #[derive(Clone, Copy, PartialEq, Eq)]
+    ($($route:ident: $method:literal $($path:literal)|+ $(, $($parameter:literal)+)?
+       [$($rule:tt)+];)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum HttpRoute {
             $($route),*
         }
 
-        pub(crate) const ROUTES: &[RouteSpec] = &[$(RouteSpec {
+        /// Every HTTP route of PD's API.
+        pub const ROUTES: &[RouteSpec] = &[$(RouteSpec {
             route: HttpRoute::$route,
+            name: stringify!($route),
+            rules: store_rules!($($rule)+),
             method: $method,
             paths: &[$($path),+],
             parameters: &[$($($parameter),+)?],
@@ -33,85 +44,98 @@ macro_rules! routes {
     };
 }
 
+// In brackets: permission, audit.
 routes! {
-    Ping: "GET" "/pd/ping" | "v1/ping" | "/status";
-    Ready: "GET" "v2/ready", "verbose";
-    Version: "GET" "v1/version" | "v1/status";
-    Health: "GET" "v1/health" | "/pd/health";
-    Cluster: "GET" "v1/cluster";
-    ClusterStatus: "GET" "v1/cluster/status";
-    Members: "GET" "v1/members";
-    Leader: "GET" "v1/leader";
-    MoveLeader: "POST" "v1/leader/resign" | "v1/leader/transfer/*";
-    Config: "GET" "v1/config" | "v1/config/*";
-    SetConfig: "POST" "v1/config" | "v1/config/schedule" | "v1/config/replicate";
-    Stores: "GET" "v1/stores", "state";
-    CheckStores: "GET" "v1/stores/check", "state";
-    Store: "GET" "v1/store/*";
-    DeleteStore: "DELETE" "v1/store/*", "force";
-    SetStoreState: "POST" "v1/store/*/state", "state";
-    SetLabels: "POST" "v1/store/*/label";
-    RemoveTombstones: "DELETE" "v1/stores/remove-tombstone";
-    Limits: "GET" "v1/stores/limit", "type";
-    SetLimits: "POST" "v1/stores/limit";
-    Labels: "GET" "v1/labels";
-    LabelledStores: "GET" "v1/labels/stores", "name" "value";
-    Schedulers: "GET" "v1/schedulers", "status";
-    AddScheduler: "POST" "v1/schedulers" | "v1/scheduler-config/evict-leader-scheduler/config";
-    RemoveScheduler: "DELETE" "v1/schedulers/*";
-    EvictedStores: "GET" "v1/scheduler-config/evict-leader-scheduler/list";
-    EndEviction: "DELETE" "v1/scheduler-config/evict-leader-scheduler/delete/*";
-    Operators: "GET" "v1/operators", "kind";
-    Operator: "GET" "v1/operators/*";
-    AddOperator: "POST" "v1/operators";
-    CancelOperators: "DELETE" "v1/operators" | "v1/operators/*";
-    Regions: "GET" "v1/regions";
-    ScanRegions: "GET" "v1/regions/key", "key" "end_key" "limit" "format";
-    StoreRegions: "GET" "v1/regions/store/*";
-    CheckRegions: "GET" "v1/regions/check/*";
-    RegionById: "GET" "v1/region/id/*";
-    RegionByKey: "GET" "v1/region/key/**", "format";
-    HotRegions: "GET" "v1/hotspot/regions/*", "store_id";
-    HotStores: "GET" "v1/hotspot/stores";
-    MinResolvedTs: "GET" "v1/min-resolved-ts", "scope";
-    SafePoints: "GET" "v1/gc/safepoint";
-    DeleteSafePoint: "DELETE" "v1/gc/safepoint/**";
-    ResetTs: "POST" "v1/admin/reset-ts";
-    Keyspaces: "GET" "v2/keyspaces", "page_token" "limit";
-    CreateKeyspace: "POST" "v2/keyspaces";
-    Keyspace: "GET" "v2/keyspaces/*", "force_refresh_group_id";
-    KeyspaceById: "GET" "v2/keyspaces/id/*";
-    SetKeyspaceState: "PUT" "v2/keyspaces/*/state";
-    Load: "GET" "v1/quorate/load", "limit";
-    Plans: "GET" "v1/quorate/plans";
-    ApprovePlan: "POST" "v1/quorate/plans/*/approve";
-    CancelPlan: "POST" "v1/quorate/plans/*/cancel";
-    Origins: "GET" "v1/quorate/origins";
-    PlanRecovery: "GET" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point";
-    Recover: "POST" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point";
-    Rules: "GET" "v1/quorate/rules";
-    SetRules: "POST" "v1/quorate/rules";
-    Settings: "GET" "v1/quorate/settings";
-    SetSetting: "POST" "v1/quorate/settings";
-    ReleaseSafePoint: "POST" "v1/quorate/safe-points/release";
-    Scheduler: "GET" "v1/quorate/scheduler";
-    SetScheduler: "POST" "v1/quorate/scheduler";
-    DrainStatus: "GET" "v1/quorate/stores/*/drain";
-    Drain: "POST" "v1/quorate/stores/*/drain";
-    Undrain: "POST" "v1/quorate/stores/*/undrain";
-    EvictionStatus: "GET" "v1/quorate/stores/*/evict";
-    Evict: "POST" "v1/quorate/stores/*/evict";
-    Unevict: "POST" "v1/quorate/stores/*/unevict";
+    Ping: "GET" "/pd/ping" | "v1/ping" | "/status" [StoreLookup Never];
+    Ready: "GET" "v2/ready", "verbose" [StoreLookup Never];
+    Version: "GET" "v1/version" | "v1/status" [StoreLookup Never];
+    Health: "GET" "v1/health" | "/pd/health" [StoreLookup Never];
+    Cluster: "GET" "v1/cluster" [StoreLookup Never];
+    ClusterStatus: "GET" "v1/cluster/status" [StoreLookup Never];
+    Members: "GET" "v1/members" [StoreLookup Never];
+    Leader: "GET" "v1/leader" [StoreLookup Never];
+    MoveLeader: "POST" "v1/leader/resign" | "v1/leader/transfer/*" [Root Always];
+    Config: "GET" "v1/config" | "v1/config/*" [StoreLookup Never];
+    SetConfig: "POST" "v1/config" | "v1/config/schedule" | "v1/config/replicate" [Root Always];
+    Stores: "GET" "v1/stores", "state" [StoreLookup Never];
+    CheckStores: "GET" "v1/stores/check", "state" [StoreLookup Never];
+    Store: "GET" "v1/store/*" [StoreLookup Never];
+    DeleteStore: "DELETE" "v1/store/*", "force" [Root Always];
+    SetStoreState: "POST" "v1/store/*/state", "state" [Root Always];
+    SetLabels: "POST" "v1/store/*/label" [Root Always];
+    RemoveTombstones: "DELETE" "v1/stores/remove-tombstone" [Root Always];
+    Limits: "GET" "v1/stores/limit", "type" [StoreLookup Never];
+    SetLimits: "POST" "v1/stores/limit" [Root Always];
+    Labels: "GET" "v1/labels" [StoreLookup Never];
+    LabelledStores: "GET" "v1/labels/stores", "name" "value" [StoreLookup Never];
+    Schedulers: "GET" "v1/schedulers", "status" [StoreLookup Never];
+    AddScheduler: "POST" "v1/schedulers" | "v1/scheduler-config/evict-leader-scheduler/config"
+        [Root Always];
+    RemoveScheduler: "DELETE" "v1/schedulers/*" [Root Always];
+    EvictedStores: "GET" "v1/scheduler-config/evict-leader-scheduler/list" [StoreLookup Never];
+    EndEviction: "DELETE" "v1/scheduler-config/evict-leader-scheduler/delete/*" [Root Always];
+    Operators: "GET" "v1/operators", "kind" [StoreLookup Never];
+    Operator: "GET" "v1/operators/*" [StoreLookup Never];
+    AddOperator: "POST" "v1/operators" [Root Always];
+    CancelOperators: "DELETE" "v1/operators" | "v1/operators/*" [Root Always];
+    Regions: "GET" "v1/regions" [StoreLookup Never];
+    ScanRegions: "GET" "v1/regions/key", "key" "end_key" "limit" "format" [StoreLookup Never];
+    StoreRegions: "GET" "v1/regions/store/*" [StoreLookup Never];
+    CheckRegions: "GET" "v1/regions/check/*" [StoreLookup Never];
+    RegionById: "GET" "v1/region/id/*" [StoreLookup Never];
+    RegionByKey: "GET" "v1/region/key/**", "format" [StoreLookup Never];
+    HotRegions: "GET" "v1/hotspot/regions/*", "store_id" [StoreLookup Never];
+    HotStores: "GET" "v1/hotspot/stores" [StoreLookup Never];
+    MinResolvedTs: "GET" "v1/min-resolved-ts", "scope" [StoreLookup Never];
+    SafePoints: "GET" "v1/gc/safepoint" [StoreLookup Never];
+    DeleteSafePoint: "DELETE" "v1/gc/safepoint/**" [Root Always];
+    ResetTs: "POST" "v1/admin/reset-ts" [Root Always];
+    Keyspaces: "GET" "v2/keyspaces", "page_token" "limit" [StoreLookup Never];
+    CreateKeyspace: "POST" "v2/keyspaces" [Root Always];
+    Keyspace: "GET" "v2/keyspaces/*", "force_refresh_group_id" [StoreLookup Never];
+    KeyspaceById: "GET" "v2/keyspaces/id/*" [StoreLookup Never];
+    SetKeyspaceState: "PUT" "v2/keyspaces/*/state" [Root Always];
+    Load: "GET" "v1/quorate/load", "limit" [StoreLookup Never];
+    Plans: "GET" "v1/quorate/plans" [StoreLookup Never];
+    ApprovePlan: "POST" "v1/quorate/plans/*/approve" [Root Always];
+    CancelPlan: "POST" "v1/quorate/plans/*/cancel" [Root Always];
+    Origins: "GET" "v1/quorate/origins" [StoreLookup Never];
+    PlanRecovery: "GET" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point"
+        [StoreLookup Never];
+    Recover: "POST" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point"
+        [Root Always];
+    Rules: "GET" "v1/quorate/rules" [StoreLookup Never];
+    SetRules: "POST" "v1/quorate/rules" [Root Always];
+    Settings: "GET" "v1/quorate/settings" [StoreLookup Never];
+    SetSetting: "POST" "v1/quorate/settings" [Root Always];
+    ReleaseSafePoint: "POST" "v1/quorate/safe-points/release" [Root Always];
+    Scheduler: "GET" "v1/quorate/scheduler" [StoreLookup Never];
+    SetScheduler: "POST" "v1/quorate/scheduler" [Root Always];
+    DrainStatus: "GET" "v1/quorate/stores/*/drain" [StoreLookup Never];
+    Drain: "POST" "v1/quorate/stores/*/drain" [Root Always];
+    Undrain: "POST" "v1/quorate/stores/*/undrain" [Root Always];
+    EvictionStatus: "GET" "v1/quorate/stores/*/evict" [StoreLookup Never];
+    Evict: "POST" "v1/quorate/stores/*/evict" [Root Always];
+    Unevict: "POST" "v1/quorate/stores/*/unevict" [Root Always];
 }
 
-/// The request's route, and the part of its path that a `*` stands for.
-pub(super) fn find(head: &Parts) -> Result<(HttpRoute, &str), Failure> {
+impl RouteSpec {
+    /// The request's route, and the part of its path that a `*` stands for.
+    pub fn find(head: &Parts) -> Option<(&'static Self, &str)> {
+        let path = relative_path(head);
+        let mut specs = ROUTES.iter().filter(|spec| head.method == spec.method);
+        specs.find_map(|spec| Some((spec, spec.paths.iter().find_map(|it| argument(it, path))?)))
+    }
+}
+
+fn relative_path(head: &Parts) -> &str {
     let path = head.uri.path();
-    let path = path.strip_prefix("/pd/api/").unwrap_or(path);
-    let mut specs = ROUTES.iter().filter(|spec| head.method == spec.method);
-    let found =
-        specs.find_map(|spec| Some((spec, spec.paths.iter().find_map(|it| argument(it, path))?)));
-    let (spec, argument) = found.ok_or_else(|| unserved(head, path))?;
+    path.strip_prefix("/pd/api/").unwrap_or(path)
+}
+
+/// [`RouteSpec::find`], with a check of the query's parameters.
+pub(super) fn find(head: &Parts) -> Result<(HttpRoute, &str), Failure> {
+    let (spec, argument) = RouteSpec::find(head).ok_or_else(|| unserved(head))?;
     let mut seen = Vec::new();
     for (name, _) in pairs(head) {
         if !spec.parameters.contains(&name) {
@@ -140,7 +164,8 @@ fn argument<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
 }
 
 /// A change never gets 404, which tiup and tidb-operator take for "already removed".
-fn unserved(head: &Parts, path: &str) -> Failure {
+fn unserved(head: &Parts) -> Failure {
+    let path = relative_path(head);
     let hints = [
         ("v1/members/", ": use `quorate ctl member`"),
         ("v1/store/", ": labels come from --tikv-labels, and all stores have one limit"),

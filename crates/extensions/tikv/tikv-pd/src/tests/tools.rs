@@ -66,8 +66,9 @@ fn every_route_is_documented_and_refuses_unknown_parameters() {
 #[test]
 fn every_change_checks_its_permission_after_its_body() {
     let cluster = &mut started(2);
-    let denied = PdAccessCheck(Arc::new(|| Err(Status::permission_denied("revoked"))));
+    let denied = PdAccessCheck(Arc::new(|_| Err(Status::permission_denied("revoked"))));
     for spec in ROUTES.iter().filter(|spec| spec.method != "GET") {
+        assert_eq!(spec.rules, quorate_calls::store_rules!(Root Always), "{}", spec.name);
         let uri = format!("/pd/api/{}", spec.paths[0].replace('*', "1"));
         let request = Request::builder().method(spec.method).uri(&uri).extension(denied.clone());
         let request = request.body(RequestBody::new(Empty::new())).unwrap();

@@ -4,6 +4,7 @@
 //! and automatic compaction ([`storage`]), and placement those of TiKV's API. With
 //! `--consensus bft` each member stores its own ([`MemberSettings`]).
 
+mod safety;
 pub mod storage;
 
 use anyhow::{Context, anyhow};
@@ -16,7 +17,7 @@ use quorate_cli_common::{
 use quorate_duties::{BackupPart, ProcessHealth, SettingOrigin};
 use quorate_etcd_kv::SettingRequest;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::storage::StorageFlag;
 use crate::{
@@ -72,7 +73,7 @@ enum SettingsVerb {
         /// As for the flag, such as 8GiB or 12h; a rate of 0 means no limit
         #[arg(allow_negative_numbers = true)]
         value: String,
-        /// Take a quota that stops puts, or a number of revisions by one member's mode
+        /// Take a value that lowers safety: fewer replicas, less history, a quota that stops puts
         #[arg(long)]
         force: bool,
     },
@@ -121,7 +122,7 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
         return Err(bad_arguments(ARCHIVE_RETENTION));
     }
     let Some(flag) = StorageFlag::named(&name) else {
-        return change_in_placement(session, &name, value.as_deref()).await;
+        return change_in_placement(session, &name, value.as_deref(), is_forced).await;
     };
     let channel = session.connect().await?;
     let mut before = report(&channel).await?;
@@ -167,6 +168,7 @@ async fn change_in_placement(
     session: &Session,
     name: &str,
     text: Option<&str>,
+    is_forced: bool,
 ) -> Result<(), CliError> {
     let Some(text) = text else {
         let way_out = "Flags only seed the settings of TiKV's API: use `quorate ctl settings set`.";
@@ -187,7 +189,12 @@ async fn change_in_placement(
             return Err(bad_arguments(unknown(name, &known)));
         }
     }
-    let change = placement_change(name, text).map_err(bad_arguments)?;
+    let (name, value) = placement_change(name, text).map_err(bad_arguments)?;
+    let known = of_placement(session).await?;
+    let before = known.iter().find(|row| row.name == name).and_then(|row| row.value);
+    let before = before.ok_or_else(|| bad_arguments(unknown(&name, &known)))?;
+    safety::confirm(safety::of_placement(&name, before, value), is_forced)?;
+    let change = json!({ "name": name, "value": value });
     let answer = PdHttp::connect(session).await?.post(PD_ROUTE, &change).await?;
     let rows = SettingRows::deserialize(&answer).context("read the settings")?.settings;
     show(session, ask(session).await, Some(rows)).await
@@ -205,8 +212,8 @@ fn unknown(name: &str, of_tikv: &[SettingRow]) -> String {
     format!("{name:?} is none of {}{hint}", names.join(", "))
 }
 
-/// Builds the request for a change. The route takes durations in milliseconds.
-fn placement_change(name: &str, text: &str) -> Result<Value, String> {
+/// The full name and the value of a change. The route takes durations in milliseconds.
+fn placement_change(name: &str, text: &str) -> Result<(String, u64), String> {
     let name = format!("tikv-{}", name.strip_prefix("tikv-").unwrap_or(name));
     let value = if name.ends_with("-time") {
         values::duration(text).map(|time| time.as_millis().try_into().unwrap_or(u64::MAX))
@@ -216,7 +223,7 @@ fn placement_change(name: &str, text: &str) -> Result<Value, String> {
         values::number::<u64>(text)
     };
     let value = value.map_err(|why| format!("{text:?} for {name}: {why}"))?;
-    Ok(json!({ "name": name, "value": value }))
+    Ok((name, value))
 }
 
 /// Prints the settings of both APIs. Each API admits callers by its own rules, so one that refuses

@@ -13,7 +13,7 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_proto::etcdserverpb::StatusRequest;
 
-use super::SettingRow;
+use super::{SettingRow, safety};
 use crate::{
     args::bad_arguments,
     client::{channel::Channel, session::CallError},
@@ -174,8 +174,16 @@ pub fn wanted_compaction(
     is_forced: bool,
 ) -> Result<Option<String>, CliError> {
     let Some(text) = text else { return check_reset(stored, report, is_forced).map(|()| None) };
-    let after = compaction(flag, text, stored, report)?;
+    let before = match StoredSetting::compaction(&stored.value) {
+        StoredSetting::Set(before) => before,
+        StoredSetting::Unreadable => AutoCompaction::Off,
+        StoredSetting::Unset => CompactionMode::parse(StorageFlag::Mode.given(report))
+            .and_then(|mode| mode.with_retention(StorageFlag::Retention.given(report)))
+            .map_err(|why| anyhow!("the member's flags can't be read: {why}"))?,
+    };
+    let after = compaction(flag, text, stored, before)?;
     check_unit(after, stored, is_forced)?;
+    safety::confirm(safety::of_retention(before, after), is_forced)?;
     Ok(Some(after.to_setting()))
 }
 
@@ -241,15 +249,8 @@ fn compaction(
     flag: StorageFlag,
     text: &str,
     stored: &Setting,
-    report: &ProcessHealth,
+    before: AutoCompaction,
 ) -> Result<AutoCompaction, CliError> {
-    let before = match StoredSetting::compaction(&stored.value) {
-        StoredSetting::Set(before) => before,
-        StoredSetting::Unreadable => AutoCompaction::Off,
-        StoredSetting::Unset => CompactionMode::parse(StorageFlag::Mode.given(report))
-            .and_then(|mode| mode.with_retention(StorageFlag::Retention.given(report)))
-            .map_err(|why| anyhow!("the member's flags can't be read: {why}"))?,
-    };
     if flag == StorageFlag::Retention {
         let mode = before.mode();
         let after = CompactionMode::parse(mode).and_then(|it| it.with_retention(text));

@@ -8,14 +8,15 @@ use http::{
     header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS},
     request::Parts,
 };
+use quorate_calls::Permission;
 use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 use quorate_etcd_api::{
     HttpAccess, SAFE_POINT_KEY, TikvSide,
     examination::{listed_members, wall_clock_ms},
     handle::advice::health_response,
     metrics::Metrics,
-    serve::method_specs,
 };
+use quorate_etcd_common::{methods::Method, pages::Page};
 use quorate_etcd_proto::{
     etcdserverpb::{MemberListResponse, RangeRequest, RangeResponse, ResponseHeader},
     health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus},
@@ -50,8 +51,8 @@ impl StoreFront {
     async fn answer(&self, mut call: GrpcCall) -> Result<CallReply, Status> {
         let path = call.method().path;
         let refusal = || Status::unimplemented(format!("{path} is not served: {NO_MEMBER}"));
-        match path {
-            "/grpc.health.v1.Health/Check" => {
+        match Method::from_path(path) {
+            Some(Method::HealthCheck) => {
                 if !call.message::<HealthCheckRequest>().await?.service.is_empty() {
                     return Err(Status::not_found("unknown service"));
                 }
@@ -60,12 +61,12 @@ impl StoreFront {
                     if is_open { ServingStatus::Serving } else { ServingStatus::NotServing };
                 Ok(CallReply::message(&HealthCheckResponse { status: status.into() }))
             }
-            "/etcdserverpb.Cluster/MemberList" => {
+            Some(Method::MemberList) => {
                 let view = self.view_for(&call)?;
                 let (header, members) = (Some(header(&view)), view.members.clone());
                 Ok(CallReply::message(&MemberListResponse { header, members }))
             }
-            "/etcdserverpb.KV/Range" => {
+            Some(Method::Range) => {
                 let request: RangeRequest = call.message().await?;
                 if request.key != SAFE_POINT_KEY || !request.range_end.is_empty() {
                     return Err(refusal());
@@ -80,7 +81,7 @@ impl StoreFront {
                 let (header, count) = (Some(header(&view)), i64::from(point > 0));
                 Ok(CallReply::message(&RangeResponse { header, kvs, count, more: false }))
             }
-            "/quorate.Advice/Read" => {
+            Some(Method::AdviceRead) => {
                 let request: AdviceRequest = call.message().await?;
                 if request.member != 0
                     || ![HEALTH_CALL, HEALTH_CODES_CALL].contains(&&*request.call)
@@ -95,7 +96,7 @@ impl StoreFront {
                 let health = if is_whole { health } else { health.codes_only() };
                 Ok(CallReply::message(&health_response(&health)?))
             }
-            _ => Err(refusal()),
+            Some(_) | None => Err(refusal()),
         }
     }
 
@@ -129,8 +130,9 @@ impl StoreFront {
     fn page(&self, path: &str) -> Response<ReplyBody> {
         let status =
             |is_good| if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        match path {
-            "/metrics" => {
+        // A store has no users.
+        match Page::from_path(path).filter(|it| it.rules().permission == Permission::Anybody) {
+            Some(Page::Metrics) => {
                 let mut page = MetricsPage::default();
                 self.gate.write_metrics(&mut page);
                 if let Some(age) = self.follower.age() {
@@ -140,7 +142,7 @@ impl StoreFront {
                 self.metrics.write_process(&mut page);
                 reply(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page.into_text())
             }
-            "/health" => {
+            Some(Page::Health) => {
                 let (problem, kind) = (self.problem(), "application/json");
                 let (is_good, reason) = (problem.is_none(), problem.unwrap_or_default());
                 reply(
@@ -149,11 +151,13 @@ impl StoreFront {
                     format!(r#"{{"health":"{is_good}","reason":"{reason}"}}"#),
                 )
             }
-            "/readyz" if self.gate.agent().is_none() => {
+            Some(Page::Ready) if self.gate.agent().is_none() => {
                 reply(status(false), TEXT, "the store is not open\n".to_owned())
             }
-            "/readyz" | "/livez" => reply(StatusCode::OK, TEXT, "ok\n".to_owned()),
-            _ => reply(StatusCode::NOT_FOUND, TEXT, format!("404 page not found: {NO_MEMBER}\n")),
+            Some(Page::Ready | Page::Live) => reply(StatusCode::OK, TEXT, "ok\n".to_owned()),
+            Some(_) | None => {
+                reply(StatusCode::NOT_FOUND, TEXT, format!("404 page not found: {NO_MEMBER}\n"))
+            }
         }
     }
 }
@@ -161,7 +165,7 @@ impl StoreFront {
 impl Service for StoreFront {
     fn spec(&self) -> ServiceSpec {
         ServiceSpec {
-            methods: method_specs(),
+            methods: Method::specs(),
             http_prefixes: vec![""],
             limits: ServiceLimits::default(),
         }

@@ -37,8 +37,11 @@ struct Echo;
 
 impl Service for Echo {
     fn spec(&self) -> ServiceSpec {
-        let unary = ["/t.Echo/One", "/t.Echo/Panic", "/t.Echo/Never"].map(MethodSpec::unary);
-        let methods = unary.into_iter().chain([MethodSpec::bidi_stream("/t.Echo/Each")]).collect();
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+        let unary = ["/t.Echo/One", "/t.Echo/Panic", "/t.Echo/Never"]
+            .map(|path| MethodSpec::unary(path, rules));
+        let methods =
+            unary.into_iter().chain([MethodSpec::bidi_stream("/t.Echo/Each", rules)]).collect();
         ServiceSpec { methods, http_prefixes: vec![""], ..ServiceSpec::default() }
     }
 
