@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorate_calls::Permission;
+use quorate_calls::Permission as Needed;
 use quorate_etcd_api::{
     Front, Limits, Settings,
     auth::AuthSettings,
@@ -160,15 +160,11 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
         let path = method.path().to_owned();
         let name = path.rsplit('/').next().unwrap();
         let (message, allowed) = match method.rules().permission {
-            Permission::Anybody => {
-                (Vec::new(), "nobody forger deleted owner reader writer stranger")
-            }
-            Permission::User => (Vec::new(), "owner reader writer stranger"),
-            Permission::Root if name == "UserAdd" => ("new".to_owned().encode_to_vec(), ""),
-            Permission::Root | Permission::StoreClient | Permission::StoreLookup => {
-                (Vec::new(), "")
-            }
-            Permission::ByRequest => by_request(name),
+            Needed::Anybody => (Vec::new(), "nobody forger deleted owner reader writer stranger"),
+            Needed::User => (Vec::new(), "owner reader writer stranger"),
+            Needed::Root if name == "UserAdd" => ("new".to_owned().encode_to_vec(), ""),
+            Needed::Root | Needed::StoreClient | Needed::StoreLookup => (Vec::new(), ""),
+            Needed::ByRequest => by_request(name),
         };
         for (caller, is_on) in cases.clone() {
             let home = home();

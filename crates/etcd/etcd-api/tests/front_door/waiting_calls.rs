@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Response, request::Parts};
-use quorate_calls::Permission;
+use quorate_calls::Permission as Needed;
 use quorate_etcd_api::{
     ConsolePages, ConsoleVisitor, Front, JsonAnswer, Limits, Settings,
     backend::ServerError,
@@ -63,7 +63,7 @@ fn is_denied<T>(outcome: &Result<T, ServerError>) -> bool {
 #[tokio::test]
 async fn every_method_checks_its_caller_when_the_message_arrives() {
     let home = home();
-    let checked = |policy| matches!(policy, Permission::Root | Permission::User);
+    let checked = |policy| matches!(policy, Needed::Root | Needed::User);
     for method in Method::ALL.iter().filter(|it| checked(it.rules().permission)) {
         let path = method.path().to_owned();
         as_root(&home.server, AuthChange::Enable(false));
