@@ -47,7 +47,8 @@ class Api:
 
 
 @contextlib.contextmanager
-def control_plane(binary, home, store_flags=(), server_flags=()):
+def control_plane(binary, home, store_flags=(), server_flags=(), controllers="statefulset,job,disruption",
+                  disabled_admission="ServiceAccount,StorageObjectInUseProtection"):
     """Its namespace admits only pods that meet the Pod Security Standard `restricted`."""
     api, key = Api(home), home / "key.pem"
     (home / "tokens").write_text(f"{api.token},test,test,system:masters\n")
@@ -55,17 +56,17 @@ def control_plane(binary, home, store_flags=(), server_flags=()):
         "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--bind-address=127.0.0.1", "--advertise-address=10.1.0.1",
         "--service-cluster-ip-range=10.2.0.0/24", f"--tls-cert-file={api.certificate}", f"--tls-private-key-file={key}",
         f"--token-auth-file={home}/tokens", f"--service-account-key-file={api.certificate}", f"--service-account-signing-key-file={key}",
-        f"--service-account-issuer={SERVER}", "--disable-admission-plugins=ServiceAccount,StorageObjectInUseProtection",
+        f"--service-account-issuer={SERVER}", f"--disable-admission-plugins={disabled_admission}",
         *server_flags,
     ]
-    controllers = [
+    manager = [
         "kube-controller-manager", f"--kubeconfig={api.kubeconfig}", "--leader-elect=false", "--secure-port=0",
-        "--controllers=statefulset,job,disruption",
+        f"--controllers={controllers}",
     ]
     with contextlib.ExitStack() as stack:
         stack.enter_context(running(home / "store.log", binary, "server", "--data-dir", home / "store", *store_flags))
         stack.callback(stack.enter_context(running(home / "apiserver.log", *server)).kill)
         until(lambda: api("/api/v1/namespaces/default/services/kubernetes"), "the API server")
         api("/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
-        stack.enter_context(running(home / "controllers.log", *controllers))
+        stack.enter_context(running(home / "controllers.log", *manager))
         yield api

@@ -1,6 +1,11 @@
-"""A namespace's ConfigMaps are deleted below kube-apiserver, and `ctl undo` brings them back while a watch is open."""
+"""`ctl undo` below kube-apiserver: ConfigMaps return under an open watch, and a namespace that kubectl has deleted returns from the archive.
+
+With UNDO_REAL_TIME=1, kube-apiserver compacts at its default interval, and the namespace is observed for a minute. That takes 12 minutes.
+"""
+import base64
 import json
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -18,8 +23,12 @@ from .programs import WAIT_SECONDS, need, run
 PREFIX = f"/registry/configmaps/{NAMESPACE}/"
 SECURE = "https://127.0.0.1:2479"
 NAMES = [f"settings-{number:02}" for number in range(70)]
-# kube-apiserver's default of five minutes, shortened. It compacts to the revision of one interval ago.
-COMPACTION_SECONDS = 10
+IS_REAL_TIME = os.environ.get("UNDO_REAL_TIME") == "1"
+# kube-apiserver compacts to the revision of one interval ago.
+COMPACTION_SECONDS = 300 if IS_REAL_TIME else 10
+# The controllers that delete a namespace's objects, bind volumes, or would delete an object again.
+CONTROLLERS = "namespace,garbagecollector,serviceaccount,persistentvolume-binder,pvc-protection,pv-protection"
+SHOP_KEY = "/registry/namespaces/shop"
 
 
 def printed(*command: object) -> str:
@@ -47,6 +56,72 @@ def reported(events: Iterator[Any], kind: str) -> dict[str, Any]:
     return contents([event["object"] for event in batch])
 
 
+def command_in(text: str, binary: Path) -> list[object]:
+    """The only command that an output offers."""
+    [line] = [line for line in text.splitlines() if line.startswith("  quorate ctl ")]
+    return [binary, *shlex.split(line)[1:], "--command-timeout=60s"]
+
+
+class Shop:
+    """The namespace `shop` with a bound volume claim, and the neighbour `shopping`, which must not change."""
+
+    def __init__(self, api: Api, binary: Path, home: Path) -> None:
+        self.api = api
+        self.binary = binary
+        self.ctl = [binary, "ctl", "--command-timeout=60s"]
+        self.kubectl = ["kubectl", f"--kubeconfig={api.kubeconfig}", f"--cache-dir={home}/kubectl", "--namespace=shop"]
+        for name in ("shop", "shopping"):
+            api("/api/v1/namespaces", {"metadata": {"name": name}})
+            for config in ("shop", "obsolete"):
+                api(f"/api/v1/namespaces/{name}/configmaps", {"metadata": {"name": config}, "data": {"mode": "fast"}})
+        api("/api/v1/namespaces/shop/configmaps/obsolete", method="DELETE")
+        size = {"storage": "1Gi"}
+        modes = {"accessModes": ["ReadWriteOnce"]}
+        api("/api/v1/persistentvolumes", {"metadata": {"name": "disk"}, "spec": {**modes, "capacity": size, "hostPath": {"path": str(home)}}})
+        api("/api/v1/namespaces/shop/persistentvolumeclaims", {"metadata": {"name": "data"}, "spec": {**modes, "resources": {"requests": size}}})
+        until(lambda: [it[1] for it in self.objects()] == ["Active", "Bound", "Bound", None, None], "a bound claim")
+        self.before = self.objects()
+
+    def objects(self) -> list[tuple[Any, ...]]:
+        """The UID, the phase and the mark of deletion of each object."""
+        inside = ["persistentvolumeclaims/data", "configmaps/shop", "serviceaccounts/default"]
+        paths = ["namespaces/shop", "persistentvolumes/disk", *(f"namespaces/shop/{path}" for path in inside)]
+        found = [self.api(f"/api/v1/{path}") for path in paths]
+        return [(it["metadata"]["uid"], it.get("status", {}).get("phase"), it["metadata"].get("deletionTimestamp")) for it in found]
+
+    def revisions(self) -> set[tuple[str, int]]:
+        """All keys with their revisions, but for the leases that kube-apiserver renews."""
+        pairs = json.loads(printed(*self.ctl, "get", "/registry/", "--prefix", "--keys-only", "-w", "json"))["kvs"]
+        keys = {(base64.b64decode(it["key"]).decode(), it["mod_revision"]) for it in pairs}
+        return {it for it in keys if not it[0].startswith(("/registry/masterleases/", "/registry/leases/kube-system/"))}
+
+    def delete(self) -> None:
+        run(*self.kubectl, "delete", "namespace", "shop")
+        self.api("/api/v1/namespaces/shopping/configmaps/shop", method="DELETE")
+        until(lambda: self.api("/api/v1/persistentvolumes/disk")["status"]["phase"] == "Released", "a released volume")
+
+    def bring_back(self) -> None:
+        """Runs the commands that are printed: the history in the archive, the undo's preview, and its writes."""
+        assert not printed(*self.ctl, "history", SHOP_KEY), "the deletion is compacted"
+        before = self.revisions()
+        text = run(*self.ctl, "history", SHOP_KEY)
+        for _ in range(3):
+            print(text, flush=True)
+            text = run(*command_in(text, self.binary))
+        print(text, flush=True)
+        until(lambda: self.objects() == self.before, "the namespace as it was")
+        changed = {key.removeprefix("/registry/") for key, _ in before ^ self.revisions()}
+        inside = {"persistentvolumeclaims/shop/data", "configmaps/shop/shop", "serviceaccounts/shop/default"}
+        assert {it for it in changed if not it.startswith("events/shop/")} == {"namespaces/shop", "persistentvolumes/disk", *inside}, changed
+
+        # The controllers have had their turn once they have deleted a namespace that was marked later.
+        end = time.monotonic() + (60 if IS_REAL_TIME else 0)
+        run(*self.kubectl, "delete", "namespace", "shopping")
+        until(lambda: self.objects() != self.before or time.monotonic() > end, "the end of the observation", WAIT_SECONDS)
+        assert self.objects() == self.before
+        print(run(*self.kubectl, "get", "namespace/shop", "pvc/data", "pv/disk"))
+
+
 def story(binary: Path, etcdctl: Path, home: Path) -> None:
     run("ip", "link", "set", "lo", "up")
     ctl = [binary, "ctl", "--command-timeout=60s"]
@@ -58,8 +133,11 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
              f"--cert-file={home}/cert.pem", f"--key-file={home}/key.pem", f"--trusted-ca-file={ann}", "--client-cert-auth"]
     as_ann = [etcdctl, "--command-timeout=60s", "--dial-timeout=60s", f"--endpoints={SECURE}", f"--cacert={home}/cert.pem",
               f"--cert={ann}", f"--key={ann_key}"]
-    with control_plane(binary, home, store, [f"--etcd-compaction-interval={COMPACTION_SECONDS}s"]) as api:
+    server = [] if IS_REAL_TIME else [f"--etcd-compaction-interval={COMPACTION_SECONDS}s"]
+    with control_plane(binary, home, store, server, CONTROLLERS, disabled_admission="ServiceAccount") as api:
         until(lambda: "restorable" in run(binary, "backup", "list", archive, check=False), "the archive's first full copy")
+        shop = Shop(api, binary, home)
+        shop.delete()
         before = contents([api("configmaps", {"metadata": {"name": name}, "data": {"name": name}}) for name in NAMES])
         events = watch(api, api("configmaps")["metadata"]["resourceVersion"])
         for source in ([], ["--from", archive]):
@@ -69,8 +147,8 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
             assert reported(events, "DELETED") == before
             undo = [*ctl, "undo", "--prefix", PREFIX, "--to", revision - 1, "--only-deleted", "--scratch-dir", home]
             if source:
-                until(lambda: not printed(*ctl, "history", PREFIX, "--prefix"), "a compaction")
-                assert "--from BACKUP" in run(*undo, check=False)
+                until(lambda: not printed(*ctl, "history", PREFIX, "--prefix"), "a compaction", 2 * COMPACTION_SECONDS + WAIT_SECONDS)
+                assert f"--from {archive}" in run(*undo, check=False)
 
             page = json.loads(printed(*ctl, "history", PREFIX, "--prefix", "--since", revision - 1, "-w", "json", *source))
             assert len(page["changes"]) == len(NAMES), page
@@ -87,11 +165,13 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
             assert contents(api("configmaps")["items"]) == before
         api(f"configmaps/{NAMES[0]}", {"data": {"name": "new"}}, "PATCH")
         assert next(events)["type"] == "MODIFIED"
+        shop.bring_back()
 
 
 def check(binary: Path, etcdctl: Path) -> None:
     """Tells the story in namespaces of its own, whose end takes every process and address with it."""
     need("conda-forge's kubernetes-server", "kube-apiserver", "kube-controller-manager")
+    need("conda-forge's kubernetes-client", "kubectl")
     need("Debian's iproute2", "ip")
     assert os.geteuid() == 0, "a network of its own needs root"
     with scratch("quorate-undo-") as home:
