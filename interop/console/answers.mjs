@@ -25,7 +25,8 @@ export default {
     tab.page.on("request", count);
     await tab.open("space", { prefix: "/space/" });
     await tab.seeRow("Parts", /^pods\/ [\d.]+ % 1\d\d KiB 40 0 B 0$/);
-    await tab.seeRow("Most rewritten keys", /onerror.* KiB 4 20[\d-]+ [\d:]+ \(no user\) 127\.0\.0\.1:\d+$/);
+    await tab.seeRow("Most rewritten keys", /onerror.* KiB 4 20[\d-]+ [\d:]+ \+05:30 \(no user\) 127\.0\.0\.1:\d+$/);
+    await tab.see(/^[\d.]+ % used by all keys$/);
     const map = tab.role("group", "Treemap");
     const area = async (locator) => locator.boundingBox().then(({ width, height }) => width * height);
     const tile = (name) => map.getByRole("link", { name });
@@ -54,14 +55,17 @@ export default {
     await demo.call("lease/revoke", { ID: gone });
 
     await tab.open("keys", { prefix: "/undo/" });
-    await tab.seeRow("Deleted keys", /and 150 more 20[\d-]+ [\d:]+ \(no user\) 127\.0\.0\.1:\d+/);
+    await tab.seeRow("Deleted keys", /and 150 more 20[\d-]+ [\d:]+ \+05:30 \(no user\) 127\.0\.0\.1:\d+/);
     await tab.audit("deleted");
     await tab.type("As of", "yesterday");
     await tab.submit("Find");
     await tab.see("Give a revision, a time");
-    await tab.type("As of", "2999-01-01 00:00");
+    await tab.type("As of", "2999-01-01 00:00 UTC");
     await tab.submit("Find");
-    await tab.see("is in the future");
+    await tab.see("2999-01-01 05:30:00 +05:30 is in the future");
+    await tab.type("As of", "2999-01-01 00:00 -01:00");
+    await tab.submit("Find");
+    await tab.see("2999-01-01 06:30:00 +05:30 is in the future");
     // One member's wrong clock leads the search to a revision that is too early.
     const misled = (route) => route.fulfill({ json: { revision: "1" } });
     await tab.page.route("**/revision-at", misled);

@@ -161,12 +161,16 @@ export const monitoring = {
   async "settings name their origin"({ tab }) {
     await tab.open("settings");
     await tab.leave(() => tab.role("combobox", "Member").selectOption("node2"));
+    await tab.seeRow("Given", /^name node2 Command line/);
+    assert.equal(await tab.role("group", "Defaults").count(), 0);
+    await tab.audit("settings");
+    await tab.press(/^Show \d+ defaults$/);
+    await tab.seeRow("Defaults", /^auth-token-ttl /);
     await tab.role("searchbox", "Filter").fill("name");
     await tab.seeRow("Given", /^name .* node2 Command line/);
     await tab.role("searchbox", "Filter").fill("token");
     await tab.seeRow("Given", /^initial-cluster-token .* Hidden Command line/);
     await tab.seeRow("Defaults", /^auth-token-ttl .* 300 Default/);
-    await tab.audit("settings");
   },
 
   async "each family of advice shows its track record"({ tab }) {

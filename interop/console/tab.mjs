@@ -23,7 +23,7 @@ export class Tab {
   complaints = [];
 
   async start(browser, demo, { assets, screenshots }) {
-    const page = await browser.newPage({ viewport: WIDE });
+    const page = await browser.newPage({ viewport: WIDE, timezoneId: "Asia/Kolkata" });
     Object.assign(this, { page, screenshots, origins: demo.nodes.map(({ origin }) => origin) });
     page.setDefaultTimeout(PATIENCE_MS);
     const checkHost = (request) => {

@@ -17,7 +17,7 @@ export default {
     await tab.follow("Show on the heat map");
     await tab.seeRow("Hottest ranges", /^\/load\/\d+/);
     await tab.page.locator(".cells").hover();
-    await tab.see(/^\/load\/.* at \d\d:\d\d:\d\d: [\d.]+\/s$/);
+    await tab.see(/^\/load\/.* at \d\d:\d\d:\d\d \+05:30: [\d.]+\/s$/);
     await tab.audit("heatmap");
     await tab.open("workload", { api: "tikv" });
     await tab.seeRow("Hottest prefixes", `cart:${MARKUP}:`);

@@ -30,9 +30,6 @@ use crate::{
     watches::{Watches, listing::ClientWatches},
 };
 
-/// The most connections in each list of the console.
-const CONSOLE_CLIENTS_MAX: u32 = 50;
-
 const ORDERS: &str = "the order is one of CALLS, WATCHES, LAG, SLOW, REFUSED and AGE";
 
 pub(crate) async fn list(
@@ -62,7 +59,7 @@ pub(crate) async fn list(
 /// `order` names no order.
 pub fn as_json(metrics: &Metrics, watches: &Watches, order: &str) -> Result<Value, String> {
     let order = Order::from_str_name(order).ok_or(ORDERS)?;
-    let response = gather(&metrics.transport.clients, watches, order, CONSOLE_CLIENTS_MAX);
+    let response = gather(&metrics.transport.clients, watches, order, LISTED_CLIENTS_MAX);
     let kind = schema::message("quorate.ClientsResponse").ok_or("the schema lacks clients")?;
     let text = json::print(kind, &response.encode_to_vec(), JsonDialect::Declared);
     serde_json::from_str(&text.map_err(|it| it.to_string())?).map_err(|it| it.to_string())

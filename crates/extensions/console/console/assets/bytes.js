@@ -31,7 +31,7 @@ export function spell(bytes) {
     return bytes.replace(unusual, (run) => {
         if (run === "\\") return "\\\\";
         const character = toText(run);
-        return character === null || /[\p{C}\p{Z}]/u.test(character) ? escaped(run) : character;
+        return character === null || /[\p{C}\p{Z}\p{DI}\u2800]/u.test(character) ? escaped(run) : character;
     });
 }
 

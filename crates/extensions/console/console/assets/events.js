@@ -1,7 +1,7 @@
 // The list of events, for the overview and for the Events page.
 
 import { h } from "./dom.js";
-import { clock, duration } from "./format.js";
+import { clock, dateTime, duration } from "./format.js";
 import { readable } from "./regions/names.js";
 import { empty, prose } from "./widgets.js";
 
@@ -23,7 +23,7 @@ function item({ age, kind, severity, text, seen_by }) {
     const facts = [
         KINDS[kind] ?? kind,
         severity,
-        age < 86_400 ? clock(at) : new Date(at).toLocaleString("sv"),
+        age < 86_400 ? clock(at) : dateTime(at),
         `${duration(age)} ago`,
         kind !== "member" && seen_by.length > 0 && `from ${seen_by.toSorted().join(", ")}`,
     ];

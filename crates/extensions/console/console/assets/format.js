@@ -26,15 +26,24 @@ export function duration(seconds) {
     return minutes ? `${minutes} min ${Math.floor(seconds % 60)} s` : `${Math.floor(seconds)} s`;
 }
 
-/** The local time of day. */
-export const clock = (epochMs) => new Date(epochMs).toTimeString().slice(0, 8);
+/** The browser's zone at a time: `UTC`, or an offset such as `+01:00`. @type {(epochMs: number) => string} */
+export function zone(epochMs) {
+    const [, hours, minutes] = new Date(epochMs).toTimeString().match(/GMT(.\d\d)(\d\d)/) ?? [];
+    return Number(hours + minutes) ? `${hours}:${minutes}` : "UTC";
+}
 
-/** The local date and time, as a field for a time takes it. */
-export const dateTime = (epochMs) => new Date(epochMs).toLocaleString("sv-SE");
+/** @type {(epochMs: number) => string} */
+const timeOfDay = (epochMs) => new Date(epochMs).toTimeString().slice(0, 8);
 
-/** The time of day; on an axis of a day or more, the date too. */
+/** The local time of day, with its zone. */
+export const clock = (epochMs) => `${timeOfDay(epochMs)} ${zone(epochMs)}`;
+
+/** The local date and time with its zone, as a field for a time and `ctl` take it. */
+export const dateTime = (epochMs) => `${new Date(epochMs).toLocaleString("sv-SE")} ${zone(epochMs)}`;
+
+/** The time of day on an axis, which names the zone once; on one of a day or more, the date too. */
 export const moment = (epochMs, seconds) =>
-    seconds < 86400 ? clock(epochMs) : `${new Date(epochMs).toDateString().slice(4, 10)} ${clock(epochMs).slice(0, 5)}`;
+    seconds < 86400 ? timeOfDay(epochMs) : `${new Date(epochMs).toDateString().slice(4, 10)} ${timeOfDay(epochMs).slice(0, 5)}`;
 
 export const plural = (count, noun) => `${whole(count)} ${noun}${Number(count) === 1 ? "" : "s"}`;
 

@@ -1,7 +1,7 @@
 // The parts that pages are made of.
 
 import { fill, h, patch } from "./dom.js";
-import { moment } from "./format.js";
+import { moment, zone } from "./format.js";
 import { colorOf, leader, members, nameOf, state, updates } from "./state.js";
 
 const TOAST_MS = 6000;
@@ -100,7 +100,7 @@ export function roleOf(member) {
 export function timeAxis(seconds) {
     return h(
         "div.time-axis",
-        [1, 0.5, 0].map((share) => h("span", moment(state.at - share * seconds * 1000, seconds))),
+        [1, 0.5, 0].map((share) => h("span", moment(state.at - share * seconds * 1000, seconds), !share && ` ${zone(state.at)}`)),
     );
 }
 

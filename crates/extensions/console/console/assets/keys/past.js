@@ -57,11 +57,11 @@ export const momentField = (label, text, more) =>
     field(label, textInput("at", text, { placeholder: "revision, time, or 10m ago", ...more }));
 
 /**
- * Digits alone are a revision. A time without a zone is the browser's, as are those that the console shows.
+ * Digits alone are a revision. A time without a zone is the browser's.
  * @type {(text: string) => Moment}
  */
 export function parseMoment(text) {
-    const given = text.trim();
+    const given = text.trim().replace(/ UTC$/, "Z").replace(/ (?=[+-])/, "");
     const revision = given.replaceAll(",", "");
     if (/^[1-9]\d{0,17}$/.test(revision)) return { revision };
     const age = given.match(/^(\d+) ?([smhd]) ago$/);

@@ -4,7 +4,7 @@ import { etcd, stream } from "../api.js";
 import { bundleButton } from "../bundle.js";
 import { toArray } from "../bytes.js";
 import { h } from "../dom.js";
-import { size, whole } from "../format.js";
+import { dateTime, size, whole } from "../format.js";
 import { answering, refreshState, state } from "../state.js";
 import { action, card, download, field, heading, live, rootOnly, stat, textInput, toast } from "../widgets.js";
 
@@ -35,7 +35,7 @@ function summary() {
         stat("Revision", whole(revision), BigInt(compacted) > 0 ? `compacted at ${whole(compacted)}` : "never compacted"),
         stat(
             "Last scheduled backup",
-            backedUp ? new Date(backedUp * 1000).toLocaleString("sv") : "None",
+            backedUp ? dateTime(backedUp * 1000) : "None",
             "by --backup-dir, on any member",
         ),
     );

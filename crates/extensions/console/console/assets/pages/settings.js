@@ -2,8 +2,9 @@
 
 import { ask } from "../api.js";
 import { fill, h } from "../dom.js";
+import { plural } from "../format.js";
 import { state } from "../state.js";
-import { badge, card, empty, heading, memberChoice, problem, rootOnly, table, textInput } from "../widgets.js";
+import { badge, button, card, empty, heading, memberChoice, note, problem, prose, rootOnly, table, textInput } from "../widgets.js";
 
 const SHARED = new Map([
     ["cluster", "The cluster (ctl settings)"],
@@ -11,37 +12,40 @@ const SHARED = new Map([
     ["fallback", "A fallback: the cluster's value is unreadable"],
 ]);
 
+const CHANGING = "`quorate ctl settings set NAME VALUE` changes the quota and the retention for all members. A flag needs a restart.";
+
 export default async ({ member = state.cluster.serving }) => [
     heading("Settings", "The values in force at this member.", memberChoice("settings", member)),
     state.visitor.is_root ? await ask(member, "settings").then(filtered, problem) : rootOnly(),
 ];
 
+/** @typedef {{name: string, value: string | null, origin?: string, help: string}} Setting */
+
+/** The defaults and the explanations are shown only on request. @type {(settings: Setting[]) => Node[]} */
 function filtered(settings) {
     const lists = h("div.stack");
-    const show = (text) => {
+    const show = (text, isFull = text !== "") => {
         const found = settings.filter(({ name, value, help }) =>
             `--${name} ${value ?? ""} ${help}`.toLowerCase().includes(text.toLowerCase()),
         );
-        fill(
-            lists,
-            list(
-                "Given",
-                found.filter(({ origin }) => origin),
-            ),
-            list(
-                "Defaults",
-                found.filter(({ origin }) => !origin),
-            ),
-        );
+        const given = found.filter(({ origin }) => origin);
+        const defaults = found.filter(({ origin }) => !origin);
+        const expand = button(`Show ${plural(defaults.length, "default")}`, () => {
+            show(text, true);
+            filter.focus({ preventScroll: true });
+        });
+        fill(lists, list("Given", given, isFull), isFull ? list("Defaults", defaults, true) : card(["Defaults", expand]));
     };
-    show("");
     const oninput = (event) => show(event.target.value);
-    return [textInput("filter", "", { type: "search", placeholder: "Filter", "aria-label": "Filter", oninput }), lists];
+    const filter = textInput("filter", "", { type: "search", placeholder: "Filter all settings", "aria-label": "Filter", oninput });
+    show("");
+    return [filter, lists, note(prose(CHANGING))];
 }
 
-function list(title, settings) {
+/** @type {(title: string, settings: Setting[], hasHelp: boolean) => Node} */
+function list(title, settings, hasHelp) {
     const rows = settings.map(({ name, value, origin, help }) => [
-        [h("code", name), h("small.prose", help)],
+        [h("code", { title: help }, name), hasHelp && h("small.prose", help)],
         value === null ? badge("neutral", "Hidden") : value ? h("code.bytes", value) : h("span.quiet", "not set"),
         source(origin),
     ]);

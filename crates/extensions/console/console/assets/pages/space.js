@@ -9,7 +9,7 @@ import { crumbs, keyLink } from "../keys/detail.js";
 import { authorParts } from "../keys/past.js";
 import { mayReadAll, readablePrefixes } from "../keys/rights.js";
 import { insets } from "../keys/treemap.js";
-import { nameOf, state } from "../state.js";
+import { members, nameOf, state } from "../state.js";
 import { address, button, card, empty, go, heading, link, meter, note, problem, stat, table } from "../widgets.js";
 
 /**
@@ -27,8 +27,13 @@ const PERMITTED_PREFIXES_MAX = 16;
 const KEY_BYTES_MAX = 1024;
 /** A smaller part is only in the table. */
 const TILE_SHARE_MIN = 0.003;
+/** A smaller tile has only the last level of its name. */
+const WHOLE_NAME_SHARE_MIN = 0.1;
 /** The shapes of the map, as in `pages.css`. */
 const [WIDE_ASPECT, NARROW_ASPECT] = [3, 1];
+/** Smaller parts are summed up, after the first few. */
+const PART_SHARE_MIN = 0.001;
+const PARTS_SHOWN_LEAST = 3;
 const FIGURES = ["live_keys", "live_bytes", "old_versions", "old_bytes"];
 
 /** @type {(params: {prefix?: string}, signal: AbortSignal) => Node[]} */
@@ -91,7 +96,10 @@ function partsOf(prefix, { total, prefixes, largest }) {
         );
     const folders = open(prefix, 1).map((item) => ({ ...item, kind: "folder" }));
     const keys = largest.filter(({ key }) => !folders.some((folder) => key.startsWith(folder.key)));
-    const parts = [...folders, ...keys.map((item) => ({ ...item, kind: "key" }))].sort(largerFirst).slice(0, PARTS_SHOWN);
+    const parts = [...folders, ...keys.map((item) => ({ ...item, kind: "key" }))]
+        .sort(largerFirst)
+        .filter((part, index) => index < PARTS_SHOWN_LEAST || bytes(part) >= PART_SHARE_MIN * bytes(total))
+        .slice(0, PARTS_SHOWN);
     const listed = summed(parts);
     return [...parts, { ...usageOf((name) => total[name] - listed[name]), key: "", kind: "rest" }].filter(bytes);
 }
@@ -118,6 +126,7 @@ function report(prefix, measured) {
             stat("Total", size(bytes(total)), `on ${nameOf(state.cluster.serving)}, at ${clock(Date.now())}`),
             stat("Live", size(total.live_bytes), plural(total.live_keys, "key")),
             stat("History", size(total.old_bytes), plural(total.old_versions, "old version")),
+            quota(),
         ),
         card(
             ["By prefix", legend],
@@ -131,6 +140,14 @@ function report(prefix, measured) {
         ranking("Largest keys", largest),
         rewritten.length > 0 && ranking("Most rewritten keys", rewritten),
     ];
+}
+
+/** The serving member's use of its quota, which counts all keys. @type {() => Node | undefined} */
+function quota() {
+    const report = members().find(({ id }) => id === state.cluster.serving)?.report;
+    if (!report?.quota_bytes) return report && stat("Quota", "None");
+    const share = report.data_bytes / report.quota_bytes;
+    return stat("Quota", size(report.quota_bytes), meter(Math.min(1, share), `${percent(share)} used by all keys`));
 }
 
 /** @type {(usage: Usage) => string[]} */
@@ -162,7 +179,8 @@ function treemap(parts, prefix, totalBytes) {
         const name = part.kind === "rest" ? "Everything else" : nameIn(part, shared.length > prefix.length ? shared : prefix);
         const title = `${name} ${size(bytes(part))}, of which ${size(part.old_bytes)} are history`;
         const style = `--wide: ${wide[index]}; --narrow: ${narrow[index]}; --live: ${(100 * part.live_bytes) / bytes(part)}%`;
-        const label = h("span", h("b", name), " ", size(bytes(part)));
+        const short = bytes(part) < WHOLE_NAME_SHARE_MIN * totalBytes && name.match(/[^/]+\/?$/)?.[0];
+        const label = h("span", h("b", short || name), " ", size(bytes(part)));
         if (part.kind === "rest") return h("div.tile", { style, title }, label);
         return h("a.tile", { style, title, "aria-label": title, href: addressOf(part) }, label);
     };
