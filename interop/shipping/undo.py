@@ -18,7 +18,7 @@ from harness.processes import until
 from members import scratch
 
 from .control_plane import NAMESPACE, SERVER, Api, control_plane
-from .programs import WAIT_SECONDS, need, run
+from .programs import WAIT_SECONDS, fetch, key, need, run
 
 PREFIX = f"/registry/configmaps/{NAMESPACE}/"
 SECURE = "https://127.0.0.1:2479"
@@ -54,6 +54,11 @@ def reported(events: Iterator[Any], kind: str) -> dict[str, Any]:
     batch = [next(events) for _ in NAMES]
     assert {event["type"] for event in batch} == {kind}, batch
     return contents([event["object"] for event in batch])
+
+
+def is_forgotten() -> bool:
+    """Whether the deletion of the ConfigMaps is compacted."""
+    return "changes" not in json.loads(fetch("http://127.0.0.1:2379/v3/quorate/keys/history", key(PREFIX + NAMES[0])))
 
 
 def command_in(text: str, binary: Path) -> list[object]:
@@ -110,7 +115,7 @@ class Shop:
             text = run(*command_in(text, self.binary))
         print(text, flush=True)
         until(lambda: self.objects() == self.before, "the namespace as it was")
-        changed = {key.removeprefix("/registry/") for key, _ in before ^ self.revisions()}
+        changed = {name.removeprefix("/registry/") for name, _ in before ^ self.revisions()}
         inside = {"persistentvolumeclaims/shop/data", "configmaps/shop/shop", "serviceaccounts/shop/default"}
         assert {it for it in changed if not it.startswith("events/shop/")} == {"namespaces/shop", "persistentvolumes/disk", *inside}, changed
 
@@ -147,7 +152,7 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
             assert reported(events, "DELETED") == before
             undo = [*ctl, "undo", "--prefix", PREFIX, "--to", revision - 1, "--only-deleted", "--scratch-dir", home]
             if source:
-                until(lambda: not printed(*ctl, "history", PREFIX, "--prefix"), "a compaction", 2 * COMPACTION_SECONDS + WAIT_SECONDS)
+                until(is_forgotten, "a compaction", 2 * COMPACTION_SECONDS + WAIT_SECONDS)
                 assert f"--from {archive}" in run(*undo, check=False)
 
             page = json.loads(printed(*ctl, "history", PREFIX, "--prefix", "--since", revision - 1, "-w", "json", *source))
