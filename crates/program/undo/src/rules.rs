@@ -120,11 +120,12 @@ impl Compared<'_> {
     }
 
     /// Keys are written by ascending rank. Kubernetes deletes an object whose owner is absent, and
-    /// releases a volume whose claim is.
+    /// releases a volume whose claim is. While the namespace is absent, no controller can create an
+    /// object, such as the default service account, in the place of one that is still to come.
     pub fn rank(&self) -> u32 {
         let [Some(object), _] = self.objects() else { return 0 };
         match object.kind {
-            Kind::Namespace => 0,
+            Kind::Namespace => 4,
             Kind::Pod | Kind::Volume => 3,
             Kind::Claim | Kind::Lease | Kind::Other | Kind::Unreadable => {
                 1 + u32::from(object.has_owner)

@@ -90,7 +90,7 @@ fn owners_and_claims_are_written_first() {
         ("Pod", &owned),
         ("PersistentVolume", &free),
     ];
-    assert_eq!(ranks.map(|(kind, then)| object(kind, then, &Value::Null).rank()), [0, 1, 2, 3, 3]);
+    assert_eq!(ranks.map(|(kind, then)| object(kind, then, &Value::Null).rank()), [4, 1, 2, 3, 3]);
 }
 
 #[test]

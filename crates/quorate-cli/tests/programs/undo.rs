@@ -251,7 +251,7 @@ fn kubernetes_namespace_returns_as_before_its_deletion_began() {
     );
     member.ctl(command_of(&shown));
     assert_eq!(member.pairs("/registry/"), before);
-    let written = ["namespaces/shop", "secrets/shop/a", "persistentvolumes/a"].map(|path| {
+    let written = ["secrets/shop/a", "persistentvolumes/a", "namespaces/shop"].map(|path| {
         member.json(&format!("get /registry/{path}"))["kvs"][0]["mod_revision"].clone()
     });
     assert_eq!(written, [15, 16, 17]);
