@@ -192,7 +192,7 @@ impl Core {
     }
 
     /// A survey is not of one moment, and could miss a replica that is made or moved meanwhile.
-    async fn confirm_plan(
+    pub(crate) async fn confirm_plan(
         self: &Arc<Self>,
         facts: &RecoveryFacts,
         plan: &RecoveryPlan,

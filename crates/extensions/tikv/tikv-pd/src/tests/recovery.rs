@@ -8,7 +8,9 @@ use quorate_tikv_placement::{
     LOGICAL_BITS, Operator, PlacementCommand, PlacementQuery, PlacementReply,
 };
 use quorate_tikv_proto::pdpb::{RequestHeader, SetExternalTimestampRequest};
-use quorate_tikv_region::{PLACEMENT_REGION, StoreId, codec};
+use quorate_tikv_region::{
+    PLACEMENT_REGION, RecoveryFacts, RegionEpoch, StoreId, codec, plan_recovery,
+};
 use quorate_tikv_store::RegionRoute;
 use quorate_tikv_txn::{HighestUsed, KeySpan, TABLES};
 use serde_json::{Value, json};
@@ -179,6 +181,32 @@ fn no_step_is_taken_unasked_or_before_the_lost_stores_are_written_off() {
     agent.set_written_off([1, 3].map(StoreId).into());
     assert_eq!(ask(&mut cluster, "GET"), 0);
     recover(&mut cluster, "");
+}
+
+#[test]
+fn plan_from_a_survey_that_missed_replicas_is_not_confirmed() {
+    let mut cluster = Cluster::new(1, 1);
+    cluster.pass(2);
+    let facts = RecoveryFacts {
+        replicas: Vec::new(),
+        stores: [StoreId(1)].into(),
+        known_epoch: RegionEpoch { version: 1, conf_version: 1 },
+        known_term: quorate_raft::Term(1),
+        first_free_id: 0,
+        gives_up_damage: false,
+    };
+    let refusal = cluster.run(cluster.core(1).confirm_plan(&facts, &plan_recovery(&facts)));
+    assert!(refusal.unwrap_err().to_string().contains("still changing"));
+}
+
+#[test]
+fn only_a_lone_survivor_recovers_below_level_5() {
+    let mut cluster = Cluster::at_level(4, 2, 1, |_| {});
+    cluster.pass(2);
+    assert_eq!(http(&mut cluster, "GET", "v1/quorate/recovery", &Value::Null).0, 400);
+    cluster.kill(1);
+    cluster.pass(12);
+    assert_eq!(http(&mut cluster, "GET", "v1/quorate/recovery", &Value::Null).0, 200);
 }
 
 #[test]
