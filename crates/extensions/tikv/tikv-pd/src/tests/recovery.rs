@@ -205,8 +205,9 @@ fn only_a_lone_survivor_recovers_below_level_5() {
     cluster.pass(2);
     assert_eq!(http(&mut cluster, "GET", "v1/quorate/recovery", &Value::Null).0, 400);
     cluster.kill(1);
-    cluster.pass(12);
-    assert_eq!(http(&mut cluster, "GET", "v1/quorate/recovery", &Value::Null).0, 200);
+    // At this level no store is written off.
+    cluster.remove(1);
+    recover(&mut cluster, "");
 }
 
 #[test]

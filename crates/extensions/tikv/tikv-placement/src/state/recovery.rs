@@ -238,6 +238,16 @@ mod tests {
     }
 
     #[test]
+    fn lost_and_skipped_keyspaces_are_dated_in_seconds() {
+        let view = MemoryEngine::new().view().unwrap();
+        let floors = PlacementFloors { unix_ms: 7_000, ..PlacementFloors::default() };
+        let data = DataFloors { last_keyspace: 1, ..searched() };
+        let rows = recovered_rows(Some(floors), &data, Arc::clone(&view)).unwrap();
+        let listed = keyspaces::list(&Staged::with(view, rows), 1, 2).unwrap();
+        assert_eq!(listed.iter().map(|it| it.created_s).collect::<Vec<_>>(), [7, 7]);
+    }
+
+    #[test]
     fn lost_keyspace_never_takes_a_name_that_is_in_use() {
         let known = keyspaces::lost_keyspaces(&[], 0, &[(1, "recovered-2".into())].into(), 0);
         let lost = keyspaces::lost_keyspaces(&known, 2, &[(3, "recovered-2".into())].into(), 0);

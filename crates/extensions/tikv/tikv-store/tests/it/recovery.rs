@@ -241,7 +241,7 @@ fn step_that_does_not_fit_the_replicas_is_refused() {
             Refound { from: RegionEpoch { version: 9, ..from }, region: left.clone(), base },
         ),
         ("other voters", Refound { from, region: shared.clone(), base }),
-        ("a used index", refound(EntryId { index: own.last.index, ..base })),
+        ("a used index", refound(EntryId { index: own.last.index, term: Term(200) })),
         ("a used term", refound(EntryId { term: own.term, ..base })),
         ("a served range", Create { region: named(9, &left), base }),
         ("a used id", Create { region: named(2, &right), base }),
@@ -252,6 +252,7 @@ fn step_that_does_not_fit_the_replicas_is_refused() {
         assert!(matches!(take(step), Err(RegionError::Changing)), "{flaw}");
     }
     take(Create { region: named(9, &right), base }).unwrap();
+    // This would fail if a refused step had raised the term.
     take(refound(base)).unwrap();
 }
 
