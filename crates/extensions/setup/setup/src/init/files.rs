@@ -105,3 +105,40 @@ impl Editor<'_> {
         self.write(name, &read(from)?)
     }
 }
+
+/// Keeps other runs of `init` out of a directory.
+pub(super) struct DirectoryLock(File);
+
+impl DirectoryLock {
+    pub(super) fn take(directory: &Path) -> anyhow::Result<Self> {
+        let shown = directory.display();
+        let file = File::open(directory).with_context(|| format!("open {shown}"))?;
+        if let Err(fs::TryLockError::WouldBlock) = file.try_lock() {
+            anyhow::bail!("another `quorate init` uses {shown}: wait for its end");
+        }
+        Ok(Self(file))
+    }
+}
+
+impl Drop for DirectoryLock {
+    /// Closing is not enough: a child process shares the descriptor, and so the lock, until `exec`.
+    fn drop(&mut self) {
+        // After an error, the last close still releases it.
+        let _ = self.0.unlock();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_ends_although_a_child_shares_its_descriptor() {
+        let home = tempfile::tempdir().unwrap();
+        let lock = DirectoryLock::take(home.path()).unwrap();
+        let _inherited = lock.0.try_clone().unwrap();
+        assert!(DirectoryLock::take(home.path()).is_err());
+        drop(lock);
+        assert!(DirectoryLock::take(home.path()).is_ok());
+    }
+}

@@ -17,9 +17,9 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::{fs::File, path::Path};
+use std::path::Path;
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
 
 pub(super) use self::description::{DAYS, Description, Mode, User};
@@ -106,10 +106,7 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
              --hosts and --backup-to"
         )));
     }
-    let lock = File::open(directory).with_context(|| format!("open {shown}"))?;
-    if let Err(std::fs::TryLockError::WouldBlock) = lock.try_lock() {
-        return Err(anyhow!("another `quorate init` uses {shown}: wait for its end").into());
-    }
+    let _lock = files::DirectoryLock::take(directory)?;
     let is_adopted = !directory.join(WRITTEN).exists();
     let mut before = if is_adopted {
         adoption::describe(directory)?
