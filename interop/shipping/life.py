@@ -47,7 +47,7 @@ quorate ctl user add app --no-password
 quorate ctl user grant-role app app
 cp before/quorate.deb prod/
 """
-WRITE_PAUSE_SECONDS = 0.4
+WRITE_PAUSE_SECONDS = 2
 
 
 class Life(setup.Site):
@@ -143,7 +143,12 @@ class Life(setup.Site):
 
     def await_writes(self) -> None:
         count = len(self.written)
-        until(lambda: len(self.written) > count + 1, "writes")
+
+        def has_written() -> bool:
+            self.write()
+            return len(self.written) > count + 1
+
+        until(has_written, "writes")
 
     def keys_at(self, host: str) -> set[str]:
         until(lambda: "is healthy" in self.ctl("--endpoints", f"https://{host}:2379", "endpoint", "health", check=False), f"{host}'s health")
