@@ -5,6 +5,7 @@ use std::fmt;
 
 use prost::Message;
 use quorate_archive_target::Target;
+use quorate_etcd_disk::backup::MemberHome;
 
 use crate::{
     Catalog, ClusterLabel, Error,
@@ -19,6 +20,8 @@ use crate::{
 pub const REVISION_STEP: u64 = 1_000_000_000;
 
 const UPDATES: &str = "lineages/";
+/// The homes that a history remembers.
+const LINEAGE_HOMES_MAX: usize = 1024;
 
 /// The description of a history, by which an operator tells it from the others.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -41,6 +44,9 @@ pub struct Lineage {
     /// Its cluster. Release 0.3.0 recorded none.
     #[prost(message, optional, tag = "6")]
     pub label: Option<ClusterLabel>,
+    /// The homes that its members have had, oldest first. Release 0.3.0 recorded none.
+    #[prost(message, repeated, tag = "7")]
+    pub homes: Vec<MemberHome>,
 }
 
 /// The point at which a history branches off another.
@@ -71,6 +77,8 @@ pub struct Census {
     pub restored: Option<RestoreNote>,
     /// The cluster, as this member knows it.
     pub label: ClusterLabel,
+    /// The members' homes.
+    pub homes: Vec<MemberHome>,
 }
 
 /// The restore that made a cluster. It is the same on all hosts.
@@ -139,7 +147,11 @@ impl Lineage {
 
     /// The record with the cluster's present facts.
     pub(crate) fn updated(&self, census: Census) -> Self {
-        let Census { members, awaited, keys, restored, mut label } = census;
+        let Census { members, awaited, keys, restored, mut label, homes: present } = census;
+        let mut homes = self.homes.clone();
+        homes.retain(|it| !present.contains(it));
+        homes.extend(present);
+        homes.drain(..homes.len().saturating_sub(LINEAGE_HOMES_MAX));
         if label.token.is_empty() {
             label.token = self.label().token;
         }
@@ -155,6 +167,7 @@ impl Lineage {
             awaited,
             restored,
             label: Some(label),
+            homes,
         }
     }
 }
@@ -249,5 +262,22 @@ fn unless_denied<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
             Ok(None)
         }
         read => read.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lineage_remembers_the_newest_homes() {
+        let update = |known: &Lineage, directories: &[u64]| {
+            let homes = directories.iter().map(|&directory| MemberHome { directory, address: 1 });
+            known.updated(Census { homes: homes.collect(), ..Census::default() })
+        };
+        let full = update(&Lineage::default(), &(0..1024).collect::<Vec<_>>());
+        let later = update(&full, &[0, 5000]);
+        assert!(later.homes.iter().map(|it| it.directory).eq((2..1024).chain([0, 5000])));
+        assert_eq!(update(&later, &[0, 5000]), later);
     }
 }

@@ -7,6 +7,7 @@ use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{
     Census, ClusterLabel, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise,
 };
+use quorate_etcd_disk::backup::MemberHome;
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_sorted::SharedSort;
 
@@ -62,7 +63,8 @@ impl DirectoryFacts {
             .collect();
         members.shared_sort();
         let keys = handle.key_count().map(i64::unsigned_abs);
-        Ok(Census { members, awaited, keys, restored: self.restored.clone(), label })
+        let homes = MemberHome::all(&handle.reader());
+        Ok(Census { members, awaited, keys, restored: self.restored.clone(), label, homes })
     }
 }
 

@@ -78,16 +78,18 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     };
     let member = args.restore.new_member()?;
     let (target, catalogs) = super::open(&url.to_string_lossy())?;
-    restore(args, member, (url, target), &catalogs, goal)
+    restore(args, member, (url, target), &catalogs, goal, &|_| Ok(()))
 }
 
-/// Creates the directory of `member` from one of the histories of the target at `url`.
+/// Creates the directory of `member` from one of the histories of the target at `url`. `confirm`
+/// may refuse its base before that is loaded.
 pub(in crate::offline) fn restore(
     args: &ArchiveRestoreArgs,
     mut member: NewMember,
     (url, target): (&Path, Arc<dyn Target>),
     catalogs: &[Catalog],
     goal: Goal,
+    confirm: &dyn Fn(&Database) -> anyhow::Result<()>,
 ) -> Result<(), CliError> {
     let identities = args.restore.member.decryption.identities()?;
     let catalog = choose(catalogs, args.goal.history.as_deref())?;
@@ -103,7 +105,7 @@ pub(in crate::offline) fn restore(
         if !args.restore.is_for_bft() {
             descent.write(&data_dir)?;
         }
-        load(&mut restore, &data_dir, engine)
+        load(&mut restore, &data_dir, engine, confirm)
     };
     let plan = || RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
@@ -133,8 +135,9 @@ pub(in crate::offline) fn load(
     restore: &mut Restore<'_>,
     data_dir: &Path,
     engine: Box<dyn Engine>,
+    confirm: &dyn Fn(&Database) -> anyhow::Result<()>,
 ) -> anyhow::Result<Store> {
-    load_observed(restore, data_dir, engine, &mut |_| Ok(()))
+    load_observed(restore, data_dir, engine, confirm, &mut |_| Ok(()))
 }
 
 /// Like [`load`], for a caller that reads the changes before they are compacted.
@@ -142,6 +145,7 @@ pub(in crate::offline) fn load_observed(
     restore: &mut Restore<'_>,
     data_dir: &Path,
     engine: Box<dyn Engine>,
+    confirm: &dyn Fn(&Database) -> anyhow::Result<()>,
     observe: BeforeCompaction<'_>,
 ) -> anyhow::Result<Store> {
     let copy = UnnamedFile::create_in(data_dir)
@@ -149,6 +153,7 @@ pub(in crate::offline) fn load_observed(
     let progress = ProgressReporter::begin("download full copy", ProgressUnit::Bytes, None);
     let mut reached = progress.end(restore.download(copy.file()))?.revision;
     let database = Database::open_backup(&Metered(copy), Path::new(UnnamedFile::PATH))?;
+    confirm(&database)?;
     let mut store = quorate_ctl::offline::load(&database, engine)?;
     drop(database);
     let revisions = restore.moment().revision.abs_diff(reached);

@@ -10,7 +10,7 @@ use quorate_archive_target::Target;
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{Catalog, Goal, Point};
 
-use super::{copy::SavedCopy, source::Source};
+use super::{clusters::backups, copy::SavedCopy, rivals, source::Source};
 use crate::offline::archive::shown_time;
 
 /// Members that save at about the same time finish in any order, and some lag behind.
@@ -33,7 +33,28 @@ pub(super) enum Choice<'s> {
     Copy(&'s SavedCopy),
 }
 
+impl<'s> Choice<'s> {
+    /// The name of its backup, unless that is one of several histories.
+    pub(super) fn name(&self, source: &'s Source) -> Option<&'s str> {
+        match (self, source.histories.as_slice()) {
+            (Self::Copy(copy), _) => Some(&copy.name),
+            (Self::History(..), [only]) => Some(only.history()),
+            (Self::History(..), _) => None,
+        }
+    }
+}
+
 pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
+    let choice = find(source, wanted)?;
+    if let (Some(name), None) = (choice.name(source), wanted.history.or(wanted.copy))
+        && let Some(doubt) = rivals::doubt(&backups(source), name)
+    {
+        bail!("{doubt}: {WAY_OUT}");
+    }
+    Ok(choice)
+}
+
+fn find<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
     let Source { shown, histories, copies, unreadable, .. } = source;
     if let Some(name) = wanted.copy {
         return named(source, name).map(Choice::Copy);
@@ -165,19 +186,9 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
     }
     let newest = newest.ok_or_else(|| anyhow!("{} has no full copy", source.shown))?;
     refuse_several_clusters(source)?;
-    let apart = unlinked(source, newest);
-    let has_directory = |number| newest.homes.iter().any(|it| it.directory == number);
-    if let Some(other) =
-        apart.iter().rfind(|it| it.homes.iter().any(|it| has_directory(it.directory)))
-    {
-        bail!(
-            "the copies {} and {} are of one data directory at different addresses, so one may be \
-             a clone's: {WAY_OUT}",
-            other.name,
-            newest.name
-        );
-    }
-    // A lone member lags behind nobody, so only its saves that overlap are one round.
+    let all = backups(source);
+    let apart = rivals::unlinked(&all, &newest.name);
+    // A lone member cannot lag, so only its saves that overlap are one round.
     let lone_since = newest.keys_ms.filter(|_| newest.homes.len() == 1);
     let since = lone_since.or(newest.time_ms.map(|it| it.saturating_sub(SAME_ROUND_MS)));
     let is_of_round =
@@ -221,18 +232,6 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
         );
     }
     Ok(newest)
-}
-
-/// The copies that no chain of common homes links to `copy`, of those that have homes.
-fn unlinked<'s>(source: &'s Source, copy: &SavedCopy) -> Vec<&'s SavedCopy> {
-    let mut homes = copy.homes.clone();
-    let mut apart: Vec<_> =
-        source.copies.iter().filter(|it| !it.homes.is_empty() && !homes.is_empty()).collect();
-    while let Some(at) = apart.iter().position(|it| it.homes.iter().any(|it| homes.contains(it))) {
-        let linked = apart.remove(at).homes.iter().filter(|it| !homes.contains(it));
-        homes.extend(linked.copied().collect::<Vec<_>>());
-    }
-    apart
 }
 
 fn refuse_several_clusters(source: &Source) -> Result<()> {
@@ -340,11 +339,13 @@ mod tests {
                 };
                 (copy.homes, copy.time_ms) = (homes.iter().map(home).collect(), Some(1));
             }
+            assert_eq!(chosen(&source, None, Some("c1")), "c1");
             chosen(&source, Some(Goal::Latest), None)
         };
         assert!(latest(&[5, 9], &[&[(1, 1)], &[(1, 2)]]).contains("c0 and c1 are of one data"));
         assert!(latest(&[9, 5], &[&[(1, 1)], &[(2, 1)]]).contains("older backup has revision 9"));
-        assert_eq!(latest(&[5, 9], &[&[(1, 1)], &[(2, 1)]]), "c1", "it was restored");
+        assert!(latest(&[5, 9], &[&[(1, 1)], &[(2, 1)]]).contains("founded anew"));
+        assert_eq!(latest(&[5, 1_000_000_005], &[&[(1, 1)], &[(2, 1)]]), "c1", "it was restored");
         let moved: [&[_]; 3] = [&[(1, 1), (2, 2)], &[(1, 3), (2, 2)], &[(1, 3), (2, 4)]];
         assert_eq!(latest(&[5, 7, 9], &moved), "c2", "its members moved one by one");
         for homes in [[&[][..], &[(1, 1)]], [&[(1, 1)], &[]], [&[(1, 1)], &[(1, 1)]]] {

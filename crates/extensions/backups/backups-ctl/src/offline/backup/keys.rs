@@ -137,7 +137,13 @@ fn of_history(
     let base_bytes = leg.and_then(|leg| leg.base_bytes_max(target, catalog).ok()).unwrap_or(0);
     check_room(dir, base_bytes.saturating_mul(1 + STATE_SIZE_FACTOR))?;
     Ok(RestoredKeys {
-        store: archive::load_observed(&mut restore, dir, scratch_engine(dir)?, observe)?,
+        store: archive::load_observed(
+            &mut restore,
+            dir,
+            scratch_engine(dir)?,
+            &|_| Ok(()),
+            observe,
+        )?,
         name: catalog.history().to_owned(),
         origin: catalog.cluster_id().map_or(Origin::Members(Vec::new()), Origin::Cluster),
         warnings,

@@ -9,9 +9,10 @@ use quorate_cli_common::{go, output::listed};
 use quorate_ctl::print::{Answer, Lines, Table};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{Catalog, ClusterLabel, Lineage, Offer, Stretch};
+use quorate_sorted::SortedSet;
 use serde::Serialize;
 
-use super::{copy::SavedCopy, source::Source};
+use super::{clusters::backups, copy::SavedCopy, rivals, source::Source};
 use crate::offline::archive::{regions, shown_time};
 
 const EXAMPLES: &str = "Examples:
@@ -127,8 +128,14 @@ struct Unreadable {
 }
 
 pub(super) fn run(args: &ListArgs) -> Result<Listing> {
-    let Source { target, histories, copies, mut lineages, mut unreadable, .. } =
-        Source::open(&args.source)?;
+    let mut source = Source::open(&args.source)?;
+    let all = backups(&source);
+    let mut judged = SortedSet::new();
+    // Each judgement reads all backups, so the newest copy stands for those with the same homes.
+    for copy in source.copies.iter_mut().rev().filter(|it| judged.insert(it.homes.clone())) {
+        copy.warnings.extend(rivals::doubt(&all, &copy.name));
+    }
+    let Source { target, histories, copies, mut lineages, mut unreadable, .. } = source;
     let mut rows = Vec::new();
     for (target, catalog) in target.iter().cycle().zip(&histories) {
         match History::read(target, catalog, lineages.remove(catalog.history())) {

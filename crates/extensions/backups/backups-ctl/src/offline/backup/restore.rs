@@ -14,7 +14,7 @@ use quorate_cli_common::{
 };
 use quorate_ctl::{args::bad_arguments, backup_scratch::check_free};
 use quorate_etcd_archive::{ClusterLabel, Moment};
-use quorate_etcd_disk::backup::NewMember;
+use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_proto::etcdserverpb::Member;
 
 use super::{
@@ -76,19 +76,27 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     let mut member = args.restore.new_member()?;
     let mut source = Source::open(&location)?;
     let wanted = Wanted { goal: args.goal.goal(), history: args.goal.history.as_deref(), copy };
+    let mut owner = None;
     if wanted.history.is_none() && wanted.copy.is_none() {
         let label = label(&member, args.restore.member.token());
         let (founding_id, member) = (member.identity.cluster_id, member.identity.me.0);
         // Flags without a token describe no cluster that has run.
         let is_described = is_configured || !label.token.is_empty();
-        let owner = is_described.then_some(Owner { founding_id, label, member });
+        owner = is_described.then_some(Owner { founding_id, label, member });
         clusters::narrow(&mut source, owner.as_ref(), wanted.goal)?;
     }
-    let copy = match choose(&source, wanted)? {
+    let choice = choose(&source, wanted)?;
+    let chosen = owner.as_ref().zip(choice.name(&source));
+    let confirm = &|keys: &Database| {
+        let Some((owner, name)) = chosen else { return Ok(()) };
+        let held = ClusterLabel::new("", &keys.provenance().members);
+        owner.confirm(&clusters::backups(&source), name, &held)
+    };
+    let copy = match choice {
         Choice::Copy(copy) => copy,
         Choice::History(target, goal) => {
             let at = (Path::new(&source.shown), Arc::clone(target));
-            return archive::restore::restore(&args, member, at, &source.histories, goal);
+            return archive::restore::restore(&args, member, at, &source.histories, goal, confirm);
         }
     };
     if copy.lacks_regions && !args.skip_regions {
@@ -128,7 +136,14 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     let descent = descent(copy, &mut member)?;
     // A Byzantine-safe member does not archive, so nothing would read the note.
     let descent = descent.as_ref().filter(|_| !args.restore.is_for_bft());
-    whole_backup::restore::restore(&args.restore, member, Path::new(&copy.name), &files, descent)?;
+    whole_backup::restore::restore(
+        &args.restore,
+        member,
+        Path::new(&copy.name),
+        &files,
+        descent,
+        confirm,
+    )?;
     Ok(print_times(copy, files.regions.is_some())?)
 }
 

@@ -232,7 +232,7 @@ impl Verifier<'_> {
         check_room(self.scratch, base_bytes.saturating_mul(1 + STATE_SIZE_FACTOR))?;
         let home = TempDir::new_in(self.scratch)?;
         let engine = scratch_engine(home.path())?;
-        let store = archive::load(restore, self.scratch, engine)?;
+        let store = archive::load(restore, self.scratch, engine, &|_| Ok(()))?;
         compare(&store)?;
         described(&store)
     }

@@ -21,7 +21,7 @@ use quorate_ctl::{
     offline::{load, restore::RestoreArgs},
 };
 use quorate_duties::BackupPart;
-use quorate_etcd_disk::backup::NewMember;
+use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_kv::Store;
 use quorate_vfs::{RealVfs, Vfs};
 
@@ -51,16 +51,19 @@ impl BackupFiles {
     }
 }
 
-/// Creates the directory of `member` from `files`, which messages call `name`.
+/// Creates the directory of `member` from `files`, which messages call `name`. `confirm` may
+/// refuse etcd's keys before they are loaded.
 pub(in crate::offline) fn restore(
     args: &RestoreArgs,
     member: NewMember,
     name: &Path,
     files: &BackupFiles,
     descent: Option<&Descent>,
+    confirm: &dyn Fn(&Database) -> anyhow::Result<()>,
 ) -> Result<(), CliError> {
     let data_dir = args.member.data_dir();
     let database = files.keys.as_ref().map(|file| args.member.open(file)).transpose()?;
+    database.iter().try_for_each(confirm)?;
     let regions = files.regions.as_ref();
     if regions.is_some() && args.is_for_bft() {
         return Err(bad_arguments(
