@@ -47,7 +47,7 @@ impl<'s> Choice<'s> {
 pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
     let choice = find(source, wanted)?;
     if let (Some(name), None) = (choice.name(source), wanted.history.or(wanted.copy))
-        && let Some(doubt) = rivals::doubt(&backups(source), name)
+        && let Some(doubt) = rivals::doubt(source.lives.as_ref().unwrap_or(&backups(source)), name)
     {
         bail!("{doubt}: {WAY_OUT}");
     }
@@ -187,7 +187,7 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
     let newest = newest.ok_or_else(|| anyhow!("{} has no full copy", source.shown))?;
     refuse_several_clusters(source)?;
     let all = backups(source);
-    let apart = rivals::unlinked(&all, &newest.name);
+    let apart = rivals::Line::of(&all, &newest.name).apart;
     // A lone member cannot lag, so only its saves that overlap are one round.
     let lone_since = newest.keys_ms.filter(|_| newest.homes.len() == 1);
     let since = lone_since.or(newest.time_ms.map(|it| it.saturating_sub(SAME_ROUND_MS)));

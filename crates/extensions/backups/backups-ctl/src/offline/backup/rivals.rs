@@ -1,77 +1,89 @@
-//! Tells apart clusters that have one id and one label: a clone, or one founded anew by the same
-//! flags, and its original.
+//! Tells apart clusters that have one label: an original, and its clone, a drill of its restore, or
+//! a cluster that was founded anew by the same flags.
 //!
 //! Backups are of one cluster if a chain of common [homes](MemberHome) links them. No backup shows
 //! which of two such clusters is the production, so the operator has to name one.
 
 use quorate_etcd_archive::REVISION_STEP;
 use quorate_etcd_disk::backup::MemberHome;
-use quorate_sorted::SortedSet;
+use quorate_sorted::{SharedSort, SortedSet};
 
 use super::clusters::Backup;
 
 /// The reason why the backup called `name` may be of another cluster than others in `all`.
 pub(super) fn doubt(all: &[Backup], name: &str) -> Option<String> {
     let chosen = all.iter().find(|it| it.name == name)?;
-    let is_alike = |other: &&Backup| other.cluster_id == chosen.cluster_id;
+    // Names begin with their time.
+    let is_older = |other: &&Backup| other.name < chosen.name;
     // A clone with its original's addresses shows only by the history that it has begun.
     let has_parent = |fork: &&Backup| all.iter().any(|it| fork.forked_from() == Some(&it.name));
-    let fork = all.iter().filter(is_alike).filter(|it| it.name < chosen.name).rfind(has_parent);
-    if let Some(fork) = fork {
+    let earlier = all.iter().filter(is_older).filter(|it| it.cluster_id == chosen.cluster_id);
+    if let Some(fork) = earlier.chain([chosen]).rfind(has_parent) {
+        return Some(format!("the history {} is a fork, so {name} may be a clone's", fork.name));
+    }
+    let Line { own, homes, mut apart } = Line::of(all, name);
+    apart.shared_sort_by_key(|it| it.end_ms());
+    let shares = |other: &Backup, part: fn(&MemberHome) -> u64| {
+        homes.iter().any(|own| other.homes.iter().any(|it| part(it) == part(own)))
+    };
+    // A history goes on only in the files that began it, so a later clone leaves no doubt.
+    let mut suspects = apart.iter().copied().filter(|it| is_older(it) || !chosen.is_history());
+    if let Some(other) = suspects.rfind(|other| shares(other, |it| it.directory)) {
         return Some(format!(
-            "the history {} was begun from copied files, so {name} may be a clone's",
-            fork.name
+            "{} and {name} are of one data directory at different addresses, so one may be a \
+             clone's",
+            other.name
         ));
     }
-    for other in unlinked(all, name).into_iter().rev().filter(is_alike) {
-        // Names begin with their time.
-        let is_older = other.name < chosen.name;
-        // A history goes on only in the files that began it, so a later clone leaves no doubt.
-        if shares(chosen, other, |it| it.directory) && (is_older || !chosen.is_history()) {
-            return Some(format!(
-                "{} and {name} are of one data directory at different addresses, so one may be a \
-                 clone's",
-                other.name
-            ));
-        }
-        let is_restored = chosen.span.zip(other.span).is_some_and(|([first, _], [_, last])| {
-            first.revision >= last.revision.saturating_add_unsigned(REVISION_STEP / 2)
-        });
-        let has_outlived_hosts = other.is_kept && !shares(chosen, other, |it| it.address.into());
-        if is_older && !is_restored && !has_outlived_hosts {
-            return Some(format!(
-                "{} and {name} have no data directory in common, so the cluster may have been \
-                 founded anew between them",
-                other.name
-            ));
-        }
-    }
-    None
+    apart.retain(|it| is_older(it) && is_alike(chosen, it));
+    let before = apart.last()?;
+    let [_, ended] = before.span?;
+    let begun = own.iter().filter_map(|it| Some(it.span?[0])).min_by_key(|it| it.time_ms)?;
+    let is_restored = own.iter().any(|it| it.is_restored())
+        || begun.revision >= ended.revision.saturating_add_unsigned(REVISION_STEP / 2);
+    let why = if ended.time_ms > begun.time_ms {
+        "ran side by side"
+    } else if !is_restored {
+        "no restore links, so the second may have been founded anew"
+    } else if !apart.iter().any(|other| shares(other, |it| it.address.into())) {
+        "served at different addresses, so the second may be a drill"
+    } else {
+        return None;
+    };
+    Some(format!("{} and {name} are of two clusters that {why}", before.name))
 }
 
-/// The backups that no chain of homes links to the one called `name`, of those that have homes.
-pub(super) fn unlinked<'a>(all: &'a [Backup], name: &str) -> Vec<&'a Backup> {
-    let own = all.iter().filter(|it| it.name == name).flat_map(|it| &it.homes);
-    let mut homes: SortedSet<MemberHome> = own.copied().collect();
-    let mut apart: Vec<_> =
-        all.iter().filter(|it| !it.homes.is_empty() && !homes.is_empty()).collect();
-    loop {
-        let known = homes.len();
-        apart.retain(|backup| {
-            let is_linked = backup.homes.iter().any(|it| homes.contains(it));
-            if is_linked {
-                homes.extend(&backup.homes);
+/// Whether one configuration could mean both.
+fn is_alike(one: &Backup, other: &Backup) -> bool {
+    let [own, theirs] = [&one.label, &other.label];
+    own.shares_peer(theirs).unwrap_or(one.cluster_id == other.cluster_id)
+        && ![own.shares_token(theirs), own.shares_name(theirs)].contains(&Some(false))
+}
+
+/// One cluster's backups, and the others. Backups without homes are in neither.
+pub(super) struct Line<'a> {
+    own: Vec<&'a Backup>,
+    homes: SortedSet<MemberHome>,
+    pub(super) apart: Vec<&'a Backup>,
+}
+
+impl<'a> Line<'a> {
+    /// That of the backup called `name`. It is empty if that has no homes.
+    pub(super) fn of(all: &'a [Backup], name: &str) -> Self {
+        let named = all.iter().filter(|it| it.name == name);
+        let mut homes: SortedSet<_> = named.flat_map(|it| it.homes.clone()).collect();
+        loop {
+            let known = homes.len();
+            let (own, apart): (Vec<_>, _) = all
+                .iter()
+                .filter(|it| !it.homes.is_empty() && !homes.is_empty())
+                .partition(|it| it.homes.iter().any(|it| homes.contains(it)));
+            homes.extend(own.iter().flat_map(|it| it.homes.clone()));
+            if homes.len() == known {
+                return Self { own, homes, apart };
             }
-            !is_linked
-        });
-        if homes.len() == known {
-            return apart;
         }
     }
-}
-
-fn shares(one: &Backup, other: &Backup, part: fn(&MemberHome) -> u64) -> bool {
-    one.homes.iter().any(|own| other.homes.iter().any(|it| part(it) == part(own)))
 }
 
 #[cfg(test)]
@@ -79,20 +91,19 @@ mod tests {
     use super::*;
     use crate::offline::backup::clusters::{
         backups,
-        tests::{fork, source},
+        tests::{fork, label, source},
     };
 
     const CLONE: &str = "may be a clone's";
     const ANEW: &str = "founded anew";
     const TAKEN: &str = "taken";
 
-    /// Each row is a history, a copy or a kept copy, with its revision and one home; oldest first.
+    /// Each row is a history or a copy, with its revision and one home; oldest first.
     fn of(rows: &[(char, i64, u64, u32)]) -> Vec<Backup> {
         let backup = |(second, &(kind, revision, directory, address))| {
-            let row = (if kind == 'k' { 'c' } else { kind }, 1, "prod a A", second, revision);
+            let row = (kind, 1, "prod a A", second, revision);
             let mut backup = backups(&source(&[row])).remove(0);
             backup.homes = vec![MemberHome { directory, address }];
-            backup.is_kept = kind == 'k';
             backup
         };
         (1..).zip(rows).map(backup).collect()
@@ -110,7 +121,7 @@ mod tests {
     fn clone_at_another_address_needs_a_choice() {
         check(&of(&[('h', 5, 1, 1), ('c', 9, 1, 2)]), &[TAKEN, CLONE]);
         check(&of(&[('c', 5, 1, 1), ('h', 9, 1, 2)]), &[CLONE, CLONE]);
-        check(&of(&[('k', 5, 1, 1), ('c', 9, 1, 2)]), &[CLONE, CLONE]);
+        check(&of(&[('c', 5, 1, 1), ('c', 9, 1, 2)]), &[CLONE, CLONE]);
         check(&of(&[('h', 5, 1, 1), ('c', 9, 1, 1)]), &[TAKEN, TAKEN]);
     }
 
@@ -123,15 +134,34 @@ mod tests {
 
     #[test]
     fn cluster_that_was_founded_anew_needs_a_choice() {
-        for (old, new) in [('c', 'c'), ('h', 'c'), ('c', 'h'), ('k', 'c')] {
+        for (old, new) in [('c', 'c'), ('h', 'c'), ('c', 'h')] {
             check(&of(&[(old, 5, 1, 1), (new, 500_000_004, 2, 1)]), &[TAKEN, ANEW]);
             check(&of(&[(old, 5, 1, 1), (new, 500_000_005, 2, 1)]), &[TAKEN, TAKEN]);
         }
-        check(&of(&[('k', 5, 1, 1), ('c', 9, 2, 2)]), &[TAKEN, TAKEN]);
-        let mut all = of(&[('c', 5, 1, 1), ('c', 9, 2, 2)]);
-        check(&all, &[TAKEN, ANEW]);
-        all[0].cluster_id = Some(2);
-        check(&all, &[TAKEN, TAKEN]);
+        for (id, text, verdict) in [
+            (2, "prod a A", ANEW),
+            (1, "- - -", ANEW),
+            (2, "- - -", TAKEN),
+            (1, "prod a B", TAKEN),
+            (2, "prod b A", TAKEN),
+            (2, "other a A", TAKEN),
+        ] {
+            let mut all = of(&[('c', 5, 1, 1), ('c', 9, 2, 2)]);
+            all[0].cluster_id = Some(id);
+            all[0].label = label(text);
+            check(&all, &[TAKEN, verdict]);
+        }
+    }
+
+    #[test]
+    fn drill_needs_a_choice() {
+        let restored = ('c', 1_000_000_005, 2, 1);
+        let interleaved = of(&[('c', 5, 1, 1), restored, ('c', 6, 1, 1), restored]);
+        check(&interleaved, &[TAKEN, TAKEN, "side by side", "side by side"]);
+        check(&of(&[('c', 5, 1, 7), restored]), &[TAKEN, "may be a drill"]);
+        let mut at_once = of(&[('c', 5, 1, 1), restored]);
+        at_once[0].span.as_mut().unwrap()[1].time_ms = 2000;
+        check(&at_once, &[TAKEN, TAKEN]);
     }
 
     #[test]
@@ -140,7 +170,7 @@ mod tests {
         let mut source = source(&rows.map(|(kind, id, second)| (kind, id, "- - -", second, 5)));
         fork(&mut source);
         let all = backups(&source);
-        check(&all, &[TAKEN, TAKEN, TAKEN, CLONE, TAKEN]);
+        check(&all, &[TAKEN, CLONE, TAKEN, CLONE, TAKEN]);
         check(&all[1..], &[TAKEN; 4]);
     }
 }

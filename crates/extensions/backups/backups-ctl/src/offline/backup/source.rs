@@ -22,7 +22,7 @@ use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_sorted::{SharedSort, SortedMap};
 use quorate_text::FileKind;
 
-use super::{copy::SavedCopy, scheduled};
+use super::{clusters::Backup, copy::SavedCopy, scheduled};
 use crate::manifest::WholeBackup;
 
 /// The entries of a directory without backups that are inspected for a hint.
@@ -47,6 +47,8 @@ pub(super) struct Source {
     pub(super) unreadable: Vec<(String, String)>,
     /// Which of those are histories. Their ends are unknown.
     pub(super) unreadable_histories: Vec<String>,
+    /// The backups of all of the cluster's lives, once some were taken out of the other fields.
+    pub(super) lives: Option<Vec<Backup>>,
 }
 
 impl Source {

@@ -20,13 +20,12 @@ pub(super) struct Owner {
 }
 
 /// A history or a copy.
+#[derive(Clone)]
 pub(super) struct Backup {
     pub(super) name: String,
     pub(super) cluster_id: Option<u64>,
     pub(super) label: ClusterLabel,
     pub(super) homes: Vec<MemberHome>,
-    /// It is a copy that does not expire.
-    pub(super) is_kept: bool,
     /// Its first and last moment, if it has any.
     pub(super) span: Option<[Point; 2]>,
     /// `None` for a copy.
@@ -52,7 +51,7 @@ pub(super) fn backups(source: &Source) -> Vec<Backup> {
             cluster_id: catalog.cluster_id(),
             label: lineage.label(),
             homes: lineage.homes.clone(),
-            is_kept: false,
+
             span: stretches
                 .first()
                 .zip(stretches.last())
@@ -67,7 +66,7 @@ pub(super) fn backups(source: &Source) -> Vec<Backup> {
             cluster_id: copy.cluster_id.filter(|id| *id != 0),
             label: copy.label.clone(),
             homes: copy.homes.clone(),
-            is_kept: copy.keep.is_some(),
+
             span: copy.time_ms.map(|time_ms| [Point { index: 0, revision, time_ms }; 2]),
             lineage: None,
         }
@@ -151,6 +150,11 @@ impl Backup {
         self.lineage.is_some()
     }
 
+    /// Whether it records that a restore has begun it.
+    pub(super) fn is_restored(&self) -> bool {
+        self.lineage.as_ref().and_then(|it| it.parent.as_ref()).is_some_and(|it| it.is_restore)
+    }
+
     /// The history that this one has left without a restore.
     pub(super) fn forked_from(&self) -> Option<&String> {
         let parent = self.lineage.as_ref()?.parent.as_ref()?;
@@ -199,9 +203,16 @@ fn cluster_in(name: &str) -> Option<u64> {
 pub(super) fn keep_last_lives(source: &mut Source) {
     let all = backups(source);
     let is_ended = |old: &&Backup| all.iter().any(|it| it.continues(old) && it.succeeds(old, 0));
-    let ended: Vec<_> = all.iter().filter(is_ended).map(|it| it.name.as_str()).collect();
+    let last: Vec<_> = all.iter().filter(is_ended).collect();
+    // An early copy may have no member in common with the next life.
+    let is_earlier = |old: &&Backup| {
+        last.iter().any(|it| it.cluster_id == old.cluster_id && it.end_ms() >= old.end_ms())
+    };
+    let earlier = all.iter().filter(|it| !it.is_history()).filter(is_earlier);
+    let ended: Vec<_> = earlier.chain(last.iter().copied()).map(|it| it.name.as_str()).collect();
     source.histories.retain(|it| !ended.contains(&it.history()));
     source.copies.retain(|it| !ended.contains(&it.name.as_str()));
+    source.lives = Some(all);
 }
 
 /// Fails if one of `others` may go on where `ours` ends. One that ran beside it is another
@@ -258,6 +269,7 @@ pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Go
         let renamed = all.iter().filter(is_foreign).filter(|it| it.has_members_of(ours));
         refuse_successor(ours, &moved.into_iter().chain(renamed).collect::<Vec<_>>())?;
     }
+    let lives = left.iter().map(|it| it.0.clone()).collect();
     match goal.zip(owner) {
         Some((Goal::Latest, owner)) => {
             left.retain(|(it, _)| !own.iter().any(|own| own.succeeds(it, owner.member)));
@@ -287,6 +299,7 @@ pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Go
     let is_left = |name: &str| left.iter().any(|(it, _)| it.name == name);
     source.histories.retain(|it| is_left(it.history()));
     source.copies.retain(|it| is_left(&it.name));
+    source.lives = Some(lives);
     Ok(())
 }
 

@@ -4,7 +4,11 @@ use quorate_archive_target::{Directory, Target};
 use quorate_etcd_archive::{Catalog, copies::new_name};
 
 use super::*;
-use crate::offline::backup::copy::SavedCopy;
+use crate::offline::backup::{
+    choice::{Wanted, choose},
+    copy::SavedCopy,
+    rivals::doubt,
+};
 
 /// A token, and one member's name and URL; `-` for what is unknown.
 pub(in crate::offline::backup) fn label(text: &str) -> ClusterLabel {
@@ -253,4 +257,61 @@ fn copies_of_an_earlier_life_are_left_out() {
     let mut source = source(&[('c', 1, "prod a A", 1, 5), ('c', 2, "prod a A", 2, 9)]);
     keep_last_lives(&mut source);
     assert_eq!(source.copies.iter().map(|it| it.revision).collect::<Vec<_>>(), [Some(9)]);
+}
+
+#[test]
+fn earlier_life_ends_with_its_copies_of_former_members() {
+    let mut source = source(&[
+        ('c', 1, "prod z Z", 1, 4),
+        ('c', 3, "other y Y", 1, 3),
+        ('c', 1, "prod a A", 2, 5),
+        ('c', 2, "prod a A", 3, 9),
+        ('c', 1, "prod z Z", 4, 6),
+    ]);
+    keep_last_lives(&mut source);
+    assert!(source.copies.iter().filter_map(|it| it.revision).eq([3, 9, 6]));
+}
+
+#[test]
+fn life_that_was_left_out_still_shows_that_the_next_is_a_forced_clone() {
+    let owner = Owner { founding_id: 1, label: label("prod a A"), member: 7 };
+    for is_owned in [false, true] {
+        let mut source = source(&[('c', 1, "prod a A", 1, 5), ('c', 2, "prod a A", 2, 9)]);
+        for (address, copy) in (1..).zip(&mut source.copies) {
+            copy.homes = vec![MemberHome { directory: 1, address }];
+        }
+        if is_owned {
+            narrow(&mut source, Some(&owner), Some(Goal::Latest)).unwrap();
+        } else {
+            keep_last_lives(&mut source);
+        }
+        let wanted = Wanted { goal: Some(Goal::Latest), history: None, copy: None };
+        assert!(choose(&source, wanted).err().unwrap().to_string().contains("clone's"));
+    }
+}
+
+#[test]
+fn recorded_restore_links_two_lives_without_a_raised_revision() {
+    let mut source = source(&[('h', 1, "prod a A", 1, 5), ('h', 1, "prod a A", 2, 9)]);
+    fork(&mut source);
+    let mut all = backups(&source);
+    all[1].lineage.as_mut().unwrap().parent.as_mut().unwrap().is_restore = true;
+    for (directory, backup) in (1..).zip(&mut all) {
+        backup.homes = vec![MemberHome { directory, address: 1 }];
+    }
+    assert_eq!(doubt(&all, &all[1].name), None);
+    assert!(all[1].succeeds(&all[0], 7) && !all[1].may_rival(&all[0]));
+}
+
+#[test]
+fn copy_and_history_of_one_cluster_are_one_life() {
+    let all = backups(&source(&[
+        ('h', 1, "prod a A", 1, 5),
+        ('c', 1, "prod z Z", 2, 9),
+        ('c', 0, "- - -", 3, 9),
+        ('c', 2, "- - -", 4, 9),
+    ]));
+    assert!(!all[1].succeeds(&all[0], 7));
+    assert!(all[0].continues(&all[1]) && !all[1].continues(&all[0]));
+    assert!(!all[0].continues(&all[2]) && !all[0].continues(&all[3]));
 }
