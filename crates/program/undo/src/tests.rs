@@ -115,6 +115,13 @@ fn each_harmful_write_has_its_warning() {
 }
 
 #[test]
+fn only_a_live_lease_counts_as_attached() {
+    let attached = [0, 7, GONE]
+        .map(|lease| json!(tally(&leased("a", Some(lease), None), FORCED))["with_lease"].clone());
+    assert_eq!(attached, [0, 1, 0]);
+}
+
+#[test]
 fn only_writes_need_room() {
     let needs = |then, now| {
         let tally = tally(&leased("key", then, now), PLAIN);

@@ -144,6 +144,7 @@ fn undo_writes_what_was_shown_across_a_compaction_and_refuses_changed_keys() {
     for (line, way_out) in [
         (command_of(&shown), "without --apply"),
         ("undo --prefix= --to 15", "--all-keys"),
+        ("undo --to 15 ", "not empty"),
         ("undo --prefix /p/", "give --to"),
         ("undo --prefix /p/ --to 99", "only at revision 17"),
         ("undo --prefix /p/ --to @1", "--from BACKUP"),
@@ -226,7 +227,7 @@ fn kubernetes_namespace_returns_as_before_its_deletion_began() {
     put("pods/mall/a", "Pod", "");
     put("pods/shop/ended", "Pod", "");
     put("pods/shop/ended", "Pod", mark);
-    member.ctl("del /registry/pods/mall/a");
+    put("namespaces/mall", "Namespace", "");
     put("pods/shop/ended", "Pod", mark);
     let undo = "undo --kubernetes-namespace shop --only-deleted --to";
     assert_has(

@@ -15,6 +15,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
+use quorate_etcd_proto::mvccpb::KeyValue;
 use sha2::{Digest, Sha256};
 use tempfile::NamedTempFile;
 
@@ -36,6 +37,13 @@ pub(super) struct Head {
     /// A proxy's namespace has the cluster's id and revision, and other keys.
     #[prost(string, repeated, tag = "3")]
     pub(super) endpoints: Vec<String>,
+}
+
+impl Head {
+    /// A cluster with an earlier revision was restored or founded again.
+    pub(super) fn fits(&self, cluster_id: u64, revision: i64) -> bool {
+        cluster_id == self.cluster_id && revision >= self.revision
+    }
 }
 
 /// The change of one key.
@@ -60,12 +68,29 @@ pub(super) struct Step {
     pub(super) rank: u32,
 }
 
+impl Step {
+    /// Whether the key is already as planned.
+    pub(super) fn is_reached(&self, now: Option<&KeyValue>, without_lease: bool) -> bool {
+        now.map_or(self.is_deletion, |now| {
+            let has_lease = now.lease == self.lease || (without_lease && now.lease == 0);
+            !self.is_deletion && now.value == self.value && has_lease
+        })
+    }
+}
+
 /// A step as it is read.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) step: Step,
     pub(super) is_done: bool,
     offset: u64,
+}
+
+impl Entry {
+    /// Whether this run must write it.
+    pub(super) fn is_due(&self, without_lease: bool) -> bool {
+        !self.is_done && (without_lease || !self.step.is_lease_gone)
+    }
 }
 
 /// A plan that is being written. Only its owner can read it, and it is removed unless it is kept.
@@ -203,6 +228,42 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plan_fits_only_its_cluster_from_its_revision_on() {
+        let head = Head { cluster_id: 7, revision: 9, ..Head::default() };
+        assert!(head.fits(7, 9) && head.fits(7, 10) && !head.fits(7, 8) && !head.fits(6, 9));
+    }
+
+    #[test]
+    fn step_is_reached_only_with_its_value_and_lease() {
+        let put = Step { value: "v".into(), lease: 3, ..Step::default() };
+        for (value, lease, reached) in [
+            ("v", 3, [true; 2]),
+            ("v", 0, [false, true]),
+            ("v", 4, [false; 2]),
+            ("w", 3, [false; 2]),
+        ] {
+            let now = KeyValue { value: value.into(), lease, ..KeyValue::default() };
+            assert_eq!([false, true].map(|it| put.is_reached(Some(&now), it)), reached, "{now:?}");
+        }
+        let deletion = Step { is_deletion: true, ..Step::default() };
+        assert!(deletion.is_reached(None, false) && !put.is_reached(None, false));
+        assert!(!deletion.is_reached(Some(&KeyValue::default()), false));
+    }
+
+    #[test]
+    fn step_is_due_unless_done_or_left_out() {
+        let due = |is_done, is_lease_gone| {
+            let entry =
+                Entry { step: Step { is_lease_gone, ..Step::default() }, is_done, offset: 0 };
+            [false, true].map(|without_lease| entry.is_due(without_lease))
+        };
+        assert_eq!(
+            [due(false, false), due(false, true), due(true, false)],
+            [[true; 2], [false, true], [false; 2]]
+        );
+    }
 
     #[test]
     fn plan_stops_before_the_disks_reserve() {

@@ -12,14 +12,11 @@ use quorate_cli_common::{
 };
 use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
-use quorate_etcd_proto::{
-    etcdserverpb::{
-        Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
-        compare::{CompareResult, CompareTarget, TargetUnion},
-        request_op::Request,
-        response_op::Response,
-    },
-    mvccpb::KeyValue,
+use quorate_etcd_proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest,
+    compare::{CompareResult, CompareTarget, TargetUnion},
+    request_op::Request,
+    response_op::Response,
 };
 use quorate_sorted::SortedSet;
 use quorate_undo::quota;
@@ -91,7 +88,7 @@ impl<'s> Writer<'s> {
         let key = plan.next()?.step.key;
         let probe = RangeRequest { key, count_only: true, ..RangeRequest::default() };
         let header = channel.unary(&probe).await?.header.unwrap_or_default();
-        if header.cluster_id != plan.head.cluster_id || header.revision < plan.head.revision {
+        if !plan.head.fits(header.cluster_id, header.revision) {
             let text = format!(
                 "the plan is for cluster {:x} at revision {}, and this is cluster {:x} at revision \
                  {}: give the same --endpoints, or run undo without --apply",
@@ -130,9 +127,10 @@ impl<'s> Writer<'s> {
         let mut has_puts = false;
         self.plan.rewind()?;
         for _ in 0..self.plan.steps {
-            let Entry { step, is_done, .. } = self.plan.next()?;
+            let entry = self.plan.next()?;
+            let step = &entry.step;
             ranks.insert(step.rank);
-            if !is_done && (self.without_lease || !step.is_lease_gone) {
+            if entry.is_due(self.without_lease) {
                 needed_bytes += quota::write_bytes(&step.key, step.value.len() as u64);
                 has_puts |= !step.is_deletion;
             }
@@ -157,11 +155,11 @@ impl<'s> Writer<'s> {
                 self.outcome.already_done += 1;
                 continue;
             }
+            if !entry.is_due(self.without_lease) {
+                self.outcome.left_out += 1;
+                continue;
+            }
             if entry.step.is_lease_gone {
-                if !self.without_lease {
-                    self.outcome.left_out += 1;
-                    continue;
-                }
                 entry.step.lease = 0;
             }
             // The key is in the comparison, and in both branches.
@@ -247,7 +245,7 @@ impl<'s> Writer<'s> {
             // One value at a time: together they may be large.
             let read = RangeRequest { key: entry.step.key.clone(), ..RangeRequest::default() };
             let now = self.channel.unary(&read).await?.kvs.pop();
-            if self.is_as_planned(&entry.step, now.as_ref()) {
+            if entry.step.is_reached(now.as_ref(), self.without_lease) {
                 self.outcome.already_done += 1;
                 self.plan.mark_done(&entry)?;
             } else {
@@ -262,13 +260,6 @@ impl<'s> Writer<'s> {
             return Err(coded(1, "the server has failed a transaction, and shows no changed key"));
         }
         Ok(rest)
-    }
-
-    fn is_as_planned(&self, step: &Step, now: Option<&KeyValue>) -> bool {
-        now.map_or(step.is_deletion, |now| {
-            let has_lease = now.lease == step.lease || (self.without_lease && now.lease == 0);
-            !step.is_deletion && now.value == step.value && has_lease
-        })
     }
 
     fn refuse(&mut self, step: &Step, reason: String) -> Result<(), CliError> {
