@@ -19,6 +19,8 @@ pub struct ConfiguredMember {
     pub wal_dir: Option<PathBuf>,
     /// `initial-advertise-peer-urls`
     pub peer_urls: Vec<String>,
+    /// `advertise-client-urls`
+    pub client_urls: Vec<String>,
     /// `initial-cluster`; empty if the file has none.
     pub initial_cluster: MemberUrls,
     /// Whether the member learned its peers from discovery, or by joining a running cluster. The

@@ -26,10 +26,15 @@ impl MemberHome {
         let directories = reader.member_directories().unwrap_or_default();
         let homes = directories.iter().filter_map(|known| {
             let own = infos.iter().find(|info| info.id == known.member)?.attributes.as_ref()?;
-            let address = format!("{} {}", own.name, own.client_urls.join(","));
-            Some(Self { directory: known.directory, address: crc32c::crc32c(address.as_bytes()) })
+            let address = Self::address_of(&own.name, &own.client_urls);
+            Some(Self { directory: known.directory, address })
         });
         homes.collect()
+    }
+
+    /// The [`address`](Self::address) of such a member.
+    pub fn address_of(name: &str, client_urls: &[String]) -> u32 {
+        crc32c::crc32c(format!("{name} {}", client_urls.join(",")).as_bytes())
     }
 
     /// The value of their row in a backup.

@@ -29,6 +29,7 @@ pub fn configured_member(path: &Path) -> Result<ConfiguredMember, String> {
         data_dir: draft.data_dir(),
         wal_dir: draft.upkeep.etcd_wal_dir,
         peer_urls: draft.initial_advertise_peer_urls,
+        client_urls: draft.advertise_client_urls,
         initial_cluster: draft.initial_cluster,
         has_joined: draft.existing || discovers,
         initial_cluster_token: draft.initial_cluster_token,

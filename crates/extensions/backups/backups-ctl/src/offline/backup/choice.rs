@@ -47,7 +47,11 @@ impl<'s> Choice<'s> {
 pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
     let choice = find(source, wanted)?;
     if let (Some(name), None) = (choice.name(source), wanted.history.or(wanted.copy))
-        && let Some(doubt) = rivals::doubt(source.lives.as_ref().unwrap_or(&backups(source)), name)
+        && let Some(doubt) = rivals::doubt(
+            source.lives.as_ref().unwrap_or(&backups(source)),
+            name,
+            source.own_address,
+        )
     {
         bail!("{doubt}: {WAY_OUT}");
     }

@@ -133,7 +133,7 @@ pub(super) fn run(args: &ListArgs) -> Result<Listing> {
     let mut judged = SortedSet::new();
     // Each judgement reads all backups, so the newest copy stands for those with the same homes.
     for copy in source.copies.iter_mut().rev().filter(|it| judged.insert(it.homes.clone())) {
-        copy.warnings.extend(rivals::doubt(&all, &copy.name));
+        copy.warnings.extend(rivals::doubt(&all, &copy.name, None));
     }
     let Source { target, histories, copies, mut lineages, mut unreadable, .. } = source;
     let mut rows = Vec::new();

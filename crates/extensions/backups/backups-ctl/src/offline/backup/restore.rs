@@ -14,7 +14,7 @@ use quorate_cli_common::{
 };
 use quorate_ctl::{args::bad_arguments, backup_scratch::check_free};
 use quorate_etcd_archive::{ClusterLabel, Moment};
-use quorate_etcd_disk::backup::{Database, NewMember};
+use quorate_etcd_disk::backup::{Database, MemberHome, NewMember};
 use quorate_etcd_proto::etcdserverpb::Member;
 
 use super::{
@@ -66,15 +66,17 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     };
     let location = location.clone();
     let (mut has_store, is_configured) = (true, args.config_file.is_some());
+    let mut own_address = None;
     if let Some(path) = &args.config_file {
         let member = read_config(path).map_err(|why| anyhow!(why))?;
         check_peers(path, &member, args.archive.restore.member.initial_cluster.is_some())?;
         has_store = member.has_store;
+        own_address = Some(MemberHome::address_of(&member.name, &member.client_urls));
         args.archive.restore.configure(member);
     }
     let (copy, mut args) = (args.copy.as_deref(), args.archive);
     let mut member = args.restore.new_member()?;
-    let mut source = Source::open(&location)?;
+    let mut source = Source { own_address, ..Source::open(&location)? };
     let wanted = Wanted { goal: args.goal.goal(), history: args.goal.history.as_deref(), copy };
     let mut owner = None;
     if wanted.history.is_none() && wanted.copy.is_none() {

@@ -11,7 +11,8 @@ use quorate_sorted::{SharedSort, SortedSet};
 use super::clusters::Backup;
 
 /// The reason why the backup called `name` may be of another cluster than others in `all`.
-pub(super) fn doubt(all: &[Backup], name: &str) -> Option<String> {
+/// `own_address` is that of the member that is to be restored from it.
+pub(super) fn doubt(all: &[Backup], name: &str, own_address: Option<u32>) -> Option<String> {
     let chosen = all.iter().find(|it| it.name == name)?;
     // Names begin with their time.
     let is_older = |other: &&Backup| other.name < chosen.name;
@@ -36,6 +37,16 @@ pub(super) fn doubt(all: &[Backup], name: &str) -> Option<String> {
         ));
     }
     apart.retain(|it| is_older(it) && is_alike(chosen, it));
+    let is_own = |home: &MemberHome| Some(home.address) == own_address;
+    let is_at_own_address = homes.iter().any(is_own);
+    if !is_at_own_address && let Some(other) = apart.iter().rfind(|it| it.homes.iter().any(is_own))
+    {
+        return Some(format!(
+            "{} is of a cluster at this member's client address, and the later {name} is not, so \
+             that may be a drill's",
+            other.name
+        ));
+    }
     let before = apart.last()?;
     let [_, ended] = before.span?;
     let begun = own.iter().filter_map(|it| Some(it.span?[0])).min_by_key(|it| it.time_ms)?;
@@ -45,7 +56,8 @@ pub(super) fn doubt(all: &[Backup], name: &str) -> Option<String> {
         "ran side by side"
     } else if !is_restored {
         "no restore links, so the second may have been founded anew"
-    } else if !apart.iter().any(|other| shares(other, |it| it.address.into())) {
+    } else if !is_at_own_address && !apart.iter().any(|other| shares(other, |it| it.address.into()))
+    {
         "served at different addresses, so the second may be a drill"
     } else {
         return None;
@@ -112,7 +124,7 @@ mod tests {
     #[track_caller]
     fn check(all: &[Backup], verdicts: &[&str]) {
         for (backup, verdict) in all.iter().zip(verdicts) {
-            let said = doubt(all, &backup.name).unwrap_or(TAKEN.into());
+            let said = doubt(all, &backup.name, None).unwrap_or(TAKEN.into());
             assert!(said.contains(verdict), "{}: {said}", backup.name);
         }
     }
@@ -150,6 +162,15 @@ mod tests {
             all[0].cluster_id = Some(id);
             all[0].label = label(text);
             check(&all, &[TAKEN, verdict]);
+        }
+    }
+
+    #[test]
+    fn configured_address_tells_the_production_from_its_drills() {
+        let all = of(&[('c', 5, 1, 1), ('c', 1_000_000_005, 2, 7), ('c', 2_000_000_005, 3, 7)]);
+        for drill in &all[1..] {
+            assert!(doubt(&all, &drill.name, Some(1)).unwrap().starts_with(&all[0].name));
+            assert_eq!(doubt(&all, &drill.name, Some(7)), None, "the cluster has moved there");
         }
     }
 

@@ -49,6 +49,8 @@ pub(super) struct Source {
     pub(super) unreadable_histories: Vec<String>,
     /// The backups of all of the cluster's lives, once some were taken out of the other fields.
     pub(super) lives: Option<Vec<Backup>>,
+    /// The address in the home of the member that is restored, if its configuration gives that.
+    pub(super) own_address: Option<u32>,
 }
 
 impl Source {

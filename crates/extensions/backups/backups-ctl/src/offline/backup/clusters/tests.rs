@@ -299,7 +299,7 @@ fn recorded_restore_links_two_lives_without_a_raised_revision() {
     for (directory, backup) in (1..).zip(&mut all) {
         backup.homes = vec![MemberHome { directory, address: 1 }];
     }
-    assert_eq!(doubt(&all, &all[1].name), None);
+    assert_eq!(doubt(&all, &all[1].name, None), None);
     assert!(all[1].succeeds(&all[0], 7) && !all[1].may_rival(&all[0]));
 }
 
