@@ -178,10 +178,14 @@ fn proxys_namespace_meets_neither_a_backup_nor_a_members_plan() {
     let member = Member::start("");
     let endpoint = &member.endpoint;
     let proxy = format!("127.0.0.1:{}", free_ports());
-    let _proxy = Program::start_line(&format!(
-        "grpc-proxy start --endpoints {endpoint} --listen-addr {proxy} --namespace team"
-    ));
-    ctl_at_last(&proxy, &["get", "any"]);
+    let start = |namespace: &str| {
+        let started = Program::start_line(&format!(
+            "grpc-proxy start --endpoints {endpoint} --listen-addr {proxy} --namespace {namespace}"
+        ));
+        ctl_at_last(&proxy, &["get", "any"]);
+        started
+    };
+    let first = start("team");
     member.all("put /a 1; put /ab 1; put team/b 1; snapshot save a.db; del /a --prefix");
     for (line, code) in [("undo --prefix /", 1), ("history /a", 0)] {
         let (exit, _, errors) =
@@ -191,6 +195,42 @@ fn proxys_namespace_meets_neither_a_backup_nor_a_members_plan() {
     let shown = member.ctl("undo /a --from a.db");
     member.ctl(&command_of(&shown).replace(endpoint, &format!("{proxy},{endpoint}")));
     assert_eq!([member.pairs("/"), member.pairs("team")], ["/a 1", "team/b 1"]);
+
+    member.ctl("del team/b");
+    let shown = member.ctl(&format!("--endpoints {proxy} undo /b --to 4"));
+    drop(first);
+    let other = start("other");
+    assert_has(&member.refusal(command_of(&shown)), &["another --namespace"]);
+    drop(other);
+    let _again = start("team");
+    assert_has(&member.ctl(command_of(&shown)), &["Written: 1."]);
+}
+
+#[test]
+fn plan_of_the_first_release_is_written_without_its_locks() {
+    use prost::encoding::{bool, string, uint64};
+    use sha2::{Digest, Sha256};
+
+    let member = Member::start("");
+    let lease = u64::from_str_radix(&member.lease(), 16).unwrap();
+    member.ctl(&format!("put /held/{lease:x} 1 --lease {lease:x}"));
+    let [mut head, mut held, mut released, mut plain] = [const { Vec::new() }; 4];
+    let cluster_id = member.json("get any")["header"]["cluster_id"].as_u64().unwrap();
+    uint64::encode(1, &cluster_id, &mut head);
+    string::encode(3, &member.endpoint, &mut head);
+    string::encode(1, &format!("/held/{lease:x}"), &mut held);
+    uint64::encode(2, &2, &mut held);
+    bool::encode(3, &true, &mut held);
+    string::encode(1, &format!("/released/{lease:x}"), &mut released);
+    uint64::encode(5, &lease, &mut released);
+    string::encode(1, &"/plain".to_owned(), &mut plain);
+    let sized = |body: &[u8]| [&u32::try_from(body.len()).unwrap().to_be_bytes(), body].concat();
+    let records = [head, held, released, plain].map(|it| sized(&it));
+    let hash = sized(&Sha256::digest(records.concat()));
+    let plan = [&b"quorate undo plan 1\np"[..], &records.join(&b'p'), b"e", &hash].concat();
+    fs::write(member.home.path().join("old.plan"), plan).unwrap();
+    assert_has(&member.refusal("undo --apply old.plan"), &["it is a lock", "Refused: 2."]);
+    assert_eq!(member.pairs("/"), format!("/held/{lease:x} 1 /plain"));
 }
 
 #[test]
@@ -287,10 +327,12 @@ fn undo_attaches_living_leases_and_obeys_permissions() {
     assert_has(&member.refusal(&line), &["permission denied"]);
     member.ctl("--user root:pw role grant-permission r read /p/ --prefix");
     let shown = member.ctl(&line);
+    assert_has(&shown, &["you may not write all of this range"]);
     assert_has(command_of(&shown), &["--user ann undo"]);
     let apply = format!("{} --password pw", command_of(&shown));
     assert_has(&member.refusal(&apply), &["permission denied", "To resume it"]);
     member.ctl("--user root:pw role grant-permission r readwrite /p/ --prefix");
+    assert!(!member.ctl(&line).contains("you may not write"));
     assert_has(&member.ctl(&apply), &["Written: 2."]);
 }
 

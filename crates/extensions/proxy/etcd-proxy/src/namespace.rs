@@ -77,8 +77,10 @@ impl Namespace {
             Some(Rule::Passed) => Ok(message),
             Some(Rule::Refused | Rule::NotProxied) | None => {
                 Err(Status::permission_denied(format!(
-                    "a proxy with --namespace does not serve {}: connect to the member",
-                    rpc.path
+                    "a proxy with --namespace does not serve {}: connect to the member, which has \
+                     its keys below \"{}\"",
+                    rpc.path,
+                    self.0.escape_ascii()
                 )))
             }
         }

@@ -15,7 +15,7 @@ mod dial_error;
 pub(crate) mod discovery;
 pub mod health;
 pub mod metrics;
-mod namespace;
+pub(crate) mod namespace;
 pub mod pd_http;
 pub mod rpc;
 pub mod session;

@@ -6,34 +6,59 @@ use quorate_etcd_proto::{etcdserverpb::MemberListRequest, inspect::ClientsReques
 
 use super::{channel::Channel, session::CallError};
 
+/// The keys that an endpoint serves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum KeyView {
+    Whole,
+    /// Our proxy's namespace, as its refusal words it.
+    Namespace(String),
+    /// etcd's proxy does not tell its namespace.
+    ForeignProxy,
+    /// etcd, or its proxy if that lists the members as they are.
+    Unknown,
+}
+
+impl KeyView {
+    /// Empty if none is known.
+    pub(crate) fn namespace(&self) -> &str {
+        if let Self::Namespace(name) = self { name } else { "" }
+    }
+
+    /// The reason why these keys may not be those of a backup, with the way out.
+    pub(crate) fn mismatch_with_backups(&self) -> Option<String> {
+        let what = match self {
+            Self::Namespace(_) => "a proxy with --namespace",
+            Self::ForeignProxy => "a proxy, which may have a namespace",
+            Self::Whole | Self::Unknown => return None,
+        };
+        Some(format!(
+            "the endpoint is {what}, and a backup has the keys of the whole cluster: give a \
+             member's --endpoints, and put the namespace before the key or the prefix"
+        ))
+    }
+}
+
 impl Channel {
-    /// The reason why this endpoint's keys may not be those of a backup, with the way out.
-    pub(crate) async fn mismatch_with_backups(&self) -> Result<Option<String>, CallError> {
+    pub(crate) async fn key_view(&self) -> Result<KeyView, CallError> {
         // A signed request cannot be rewritten.
         if self.session.signer.is_some() {
-            return Ok(None);
+            return Ok(KeyView::Whole);
         }
         // Every release of our proxy refuses this call in a namespace, also behind another proxy.
-        let what = match self.unary(&ClientsRequest { limit: 1, ..<_>::default() }).await {
-            Err(error) if error.text.contains("--namespace") => "a proxy with --namespace",
+        match self.unary(&ClientsRequest { limit: 1, ..<_>::default() }).await {
+            Err(error) if error.text.contains("--namespace") => {
+                let name = error.text.split_once("its keys below ").map_or("unnamed", |it| it.1);
+                Ok(KeyView::Namespace(name.to_owned()))
+            }
             Err(error) if error.cause == Cause::Unimplemented => {
                 // etcd's proxy lists itself, without an id.
                 let list = self.unary(&MemberListRequest::default()).await?;
-                if list.members.iter().any(|it| it.id != 0) {
-                    return Ok(None);
-                }
-                "a proxy, which may have a namespace"
+                let has_ids = list.members.iter().any(|it| it.id != 0);
+                Ok(if has_ids { KeyView::Unknown } else { KeyView::ForeignProxy })
             }
-            Err(error) if error.is_transient || error.cause == Cause::Deadline => {
-                return Err(error);
-            }
+            Err(error) if error.is_transient || error.cause == Cause::Deadline => Err(error),
             // A member has answered, if only to deny it.
-            Ok(_) | Err(_) => return Ok(None),
-        };
-        let text = format!(
-            "the endpoint is {what}, and a backup has the keys of the whole cluster: give a \
-             member's --endpoints, and put the namespace before the key or the prefix"
-        );
-        Ok(Some(text))
+            Ok(_) | Err(_) => Ok(KeyView::Whole),
+        }
     }
 }

@@ -70,7 +70,8 @@ async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
     // A backup is also read without a cluster.
     if args.source.from.is_some()
         && let Ok(channel) = session.connect().await
-        && let Ok(Some(mismatch)) = channel.mismatch_with_backups().await
+        && let Ok(view) = channel.key_view().await
+        && let Some(mismatch) = view.mismatch_with_backups()
     {
         output::complain(format_args!("Warning: {mismatch}"));
     }

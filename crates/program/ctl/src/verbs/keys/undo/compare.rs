@@ -6,8 +6,13 @@ use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
+use quorate_etcd_client::Cause;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::{
-    etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest},
+    etcdserverpb::{
+        DeleteRangeRequest, LeaseTimeToLiveRequest, RangeRequest, RequestOp, TxnRequest,
+        request_op::Request,
+    },
     mvccpb::KeyValue,
 };
 use quorate_sorted::SortedMap;
@@ -26,7 +31,11 @@ use super::{
     scan::Scan,
     scope::Scope,
 };
-use crate::client::{channel::Channel, session::Session};
+use crate::{
+    args::coded,
+    client::{channel::Channel, namespace::KeyView, session::Session},
+    print::shown_text,
+};
 
 /// The leases whose state is remembered. Beyond that, all are forgotten.
 const KNOWN_LEASES_MAX: usize = 4_096;
@@ -40,7 +49,10 @@ pub(super) async fn find(
 ) -> Result<(Difference, Option<NamedTempFile>), CliError> {
     let UndoArgs { only_deleted, without_lease, live_leases, .. } = *args;
     let choices = Choices { only_deleted, without_lease, live_leases };
-    let past = Past::find(session, scope, args).await?;
+    let mut past = Past::find(session, scope, args).await?;
+    past.warnings.extend(lack_of_permission(&past.channel, scope.range()).await);
+    let view = past.channel.key_view().await?;
+    let may_hide_namespace = past.backup.is_some() && view == KeyView::Unknown;
     let Past { channel, header, .. } = &past;
     let mut old = past.scan(scope.range())?;
     // A claim that returns may find its volume taken.
@@ -51,6 +63,7 @@ pub(super) async fn find(
         cluster_id: header.cluster_id,
         revision: header.revision,
         endpoints: session.endpoints(),
+        namespace: Some(view.namespace().to_owned()),
     };
     let mut plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
     let mut has_steps = false;
@@ -85,6 +98,9 @@ pub(super) async fn find(
             is_before_deletion,
         };
         let Some(action) = compared.action(choices) else { continue };
+        if may_hide_namespace && action.is_write() {
+            check_same_keys(now.as_ref(), past.revision)?;
+        }
         difference.add(&compared, action, then.as_ref(), now.as_ref());
         // `--apply` may still be given `--without-lease`.
         if action.is_write() || action == Action::LeaveOut {
@@ -110,7 +126,34 @@ pub(super) async fn find(
     Ok((difference, has_steps.then(|| plan.finish()).transpose()?))
 }
 
-fn version(pair: &KeyValue) -> Version {
+/// A key that has not changed since a backup's `revision` differs from that backup only if the two
+/// sides mean different keys.
+fn check_same_keys(differing: Option<&KeyValue>, revision: i64) -> Result<(), CliError> {
+    let Some(now) = differing.filter(|it| it.mod_revision <= revision) else { return Ok(()) };
+    let text = format!(
+        "{} is older than the backup, and yet differs from it. So the endpoint is a proxy with a \
+         namespace, or the backup is another cluster's: give a member's --endpoints, or for another \
+         cluster's backup --only-deleted",
+        shown_text(&now.key)
+    );
+    Err(coded(1, text))
+}
+
+/// A warning if the user may not write all of the range. The server checks both branches of a
+/// transaction, and without a comparison never runs the second.
+async fn lack_of_permission(channel: &Channel, range: RangeRequest) -> Option<String> {
+    let RangeRequest { key, range_end, .. } = range;
+    let write = Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false });
+    let probe = TxnRequest { failure: vec![RequestOp { request: Some(write) }], ..<_>::default() };
+    let error = channel.unary(&probe).await.err()?;
+    (error.cause == Cause::Etcd(EtcdError::PermissionDenied)).then(|| {
+        "you may not write all of this range, so the undo may stop half-way: apply it as a user \
+         that may, or choose a narrower range"
+            .to_owned()
+    })
+}
+
+pub(super) fn version(pair: &KeyValue) -> Version {
     Version {
         value_bytes: pair.value.len() as u64,
         lease: pair.lease,
@@ -144,6 +187,13 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn key_from_before_the_backup_must_not_differ() {
+        let now = KeyValue { mod_revision: 5, ..KeyValue::default() };
+        assert!(check_same_keys(Some(&now), 5).is_err());
+        assert!(check_same_keys(Some(&now), 4).is_ok() && check_same_keys(None, 5).is_ok());
+    }
 
     #[test]
     fn known_leases_are_limited() {

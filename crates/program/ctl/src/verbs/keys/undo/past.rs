@@ -179,7 +179,7 @@ async fn connect(
     let channel = session.connect().await?;
     let probe = RangeRequest { limit: 1, keys_only: true, ..range.clone() };
     let header = channel.unary(&probe).await?.header.unwrap_or_default();
-    if has_backup && let Some(refusal) = channel.mismatch_with_backups().await? {
+    if has_backup && let Some(refusal) = channel.key_view().await?.mismatch_with_backups() {
         return Err(coded(1, refusal));
     }
     Ok((channel, header))

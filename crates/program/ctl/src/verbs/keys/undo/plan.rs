@@ -37,6 +37,9 @@ pub(super) struct Head {
     /// A proxy's namespace has the cluster's id and revision, and other keys.
     #[prost(string, repeated, tag = "3")]
     pub(super) endpoints: Vec<String>,
+    /// The namespace of the proxy there, or empty. Release 0.3.0 wrote none, and skipped no lock.
+    #[prost(string, optional, tag = "4")]
+    pub(super) namespace: Option<String>,
 }
 
 impl Head {
@@ -277,7 +280,8 @@ mod tests {
     #[test]
     fn plan_keeps_its_marks_and_refuses_any_damage() {
         let home = tempfile::tempdir().unwrap();
-        let head = Head { cluster_id: 7, revision: 9, endpoints: vec!["a:1".to_owned()] };
+        let head =
+            Head { cluster_id: 7, revision: 9, endpoints: vec!["a:1".to_owned()], namespace: None };
         let steps = ["a", "b"].map(|key| Step { key: key.into(), lease: 3, ..Step::default() });
         let mut writer = PlanWriter::create(home.path(), &head).unwrap();
         for step in &steps {

@@ -18,12 +18,17 @@ use quorate_etcd_proto::etcdserverpb::{
     request_op::Request,
     response_op::Response,
 };
+use quorate_etcd_proto::mvccpb::KeyValue;
 use quorate_sorted::SortedSet;
-use quorate_undo::quota;
+use quorate_undo::{
+    quota,
+    rules::{Action, Choices, Compared},
+};
 use serde::Serialize;
 use tonic::Code;
 
 use super::{
+    compare::version,
     difference::base64,
     plan::{Entry, Plan, Step},
     room,
@@ -104,6 +109,13 @@ impl<'s> Writer<'s> {
             );
             return Err(coded(1, text));
         }
+        if let Some(namespace) = &plan.head.namespace
+            && channel.key_view().await?.namespace() != namespace
+        {
+            let text = "the endpoint has another --namespace than when the plan was made: put that \
+                        back, or run undo without --apply";
+            return Err(coded(1, text));
+        }
         let outcome = Outcome { revision: header.revision, ..Outcome::default() };
         let batch_keys_max = UNDO_BATCH_KEYS_MAX;
         Ok(Self { session, channel, plan, without_lease, batch_keys_max, outcome })
@@ -159,6 +171,10 @@ impl<'s> Writer<'s> {
                 self.outcome.left_out += 1;
                 continue;
             }
+            if self.plan.head.namespace.is_none() && self.is_lock(&entry.step).await? {
+                self.refuse(&entry.step, "it is a lock, which no undo writes".to_owned())?;
+                continue;
+            }
             if entry.step.is_lease_gone {
                 entry.step.lease = 0;
             }
@@ -172,6 +188,19 @@ impl<'s> Writer<'s> {
             batch_bytes += bytes;
         }
         self.write(batch).await
+    }
+
+    /// Judges a step of a plan whose preview did not.
+    async fn is_lock(&self, step: &Step) -> Result<bool, CliError> {
+        let pair = if step.is_deletion {
+            let read = RangeRequest { key: step.key.clone(), ..RangeRequest::default() };
+            self.channel.unary(&read).await?.kvs.pop()
+        } else {
+            Some(KeyValue { value: step.value.clone(), lease: step.lease, ..KeyValue::default() })
+        };
+        let then = pair.as_ref().map(version);
+        let compared = Compared { key: &step.key, then, ..Compared::default() };
+        Ok(compared.action(Choices::default()) == Some(Action::SkipLock))
     }
 
     /// Ends each step of `batch` as done or refused.
