@@ -99,9 +99,12 @@ impl Compared<'_> {
         if claim_now.is_some() && then.is_some_and(|it| it.claim.as_ref() != claim_now) {
             return Some(Action::SkipRebound);
         }
+        // Its claim would return to a volume that is about to go.
+        let is_ending_volume =
+            then.is_some() && now.is_some_and(|it| it.kind == Kind::Volume && it.is_terminating);
         let write = match (&self.then, &self.now) {
             (None, None) => return None,
-            (_, Some(_)) if choices.only_deleted => return None,
+            (_, Some(_)) if choices.only_deleted && !is_ending_volume => return None,
             (Some(_), None) => Action::BringBack,
             (Some(_), Some(_)) => Action::ChangeBack,
             (None, Some(_)) => Action::Delete,
@@ -151,7 +154,11 @@ impl Compared<'_> {
     /// etcd's locks and elections name a key after its lease. Kubernetes' are `Lease` objects.
     fn is_lock(&self) -> bool {
         let names = |lease: i64| lease != 0 && self.key.ends_with(format!("/{lease:x}").as_bytes());
-        self.leases().into_iter().any(names)
-            || self.objects().into_iter().flatten().any(|it| it.kind == Kind::Lease)
+        // An encrypted one shows only by its key, which ends with `leases/NAMESPACE/NAME`.
+        let resource = self.key.rsplit(|byte| *byte == b'/').nth(2).unwrap_or_default();
+        let is_lease = |object: &Object| {
+            object.kind == Kind::Lease || (object.kind == Kind::Unreadable && resource == b"leases")
+        };
+        self.leases().into_iter().any(names) || self.objects().into_iter().flatten().any(is_lease)
     }
 }

@@ -138,3 +138,26 @@ fn quota_warns_when_tight_and_refuses_beyond() {
     assert_eq!(warns, [Some(false), Some(true), Some(true), None]);
     assert!(Quota { has_alarm: true, ..quota }.check(1).is_err());
 }
+
+#[test]
+fn encrypted_lease_is_known_by_its_key() {
+    let action = |key: &str, value: &str| {
+        let then = Some(Version { object: Object::of(value.as_bytes()), ..Version::default() });
+        Compared { key: key.as_bytes(), then, ..Compared::default() }.action(FORCED).unwrap()
+    };
+    assert_eq!(action("/registry/leases/a/b", "k8s:enc:x"), Action::SkipLock);
+    assert_eq!(action("/registry/secrets/leases/b", "k8s:enc:x"), Action::BringBack);
+    assert_eq!(action("/cars/leases/a/b", "plain"), Action::BringBack);
+}
+
+#[test]
+fn terminating_volume_counts_as_deleted() {
+    let marked = json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } });
+    let action = |kind, then: &Value, now: &Value| {
+        object(kind, then, now).action(Choices { only_deleted: true, ..PLAIN })
+    };
+    assert_eq!(action("PersistentVolume", &json!({}), &marked), Some(Action::ChangeBack));
+    assert_eq!(action("PersistentVolume", &json!({}), &json!({})), None);
+    assert_eq!(action("PersistentVolume", &Value::Null, &marked), None);
+    assert_eq!(action("Pod", &json!({}), &marked), None);
+}

@@ -270,11 +270,10 @@ fn kubernetes_namespace_returns_as_before_its_deletion_began() {
     put("namespaces/mall", "Namespace", "");
     put("pods/shop/ended", "Pod", mark);
     let undo = "undo --kubernetes-namespace shop --only-deleted --to";
-    assert_has(
-        &member.ctl("undo --kubernetes-namespace shop --to 9"),
-        &["As before their deletion began: 1,"],
-    );
+    let early = member.ctl("undo --kubernetes-namespace shop --to 9");
+    assert_has(&early, &["As before their deletion began: 1,"]);
     put("namespaces/shop", "Namespace", mark);
+    assert_has(&member.refusal(command_of(&early)), &["the namespace is terminating"]);
     member.all("del /registry/secrets/shop/a; compaction 12");
     put("namespaces/shop", "Namespace", mark);
     wait_until("the archive has all", || lists("to 13\n"));

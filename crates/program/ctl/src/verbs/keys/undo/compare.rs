@@ -64,6 +64,11 @@ pub(super) async fn find(
         revision: header.revision,
         endpoints: session.endpoints(),
         namespace: Some(view.namespace().to_owned()),
+        kubernetes_namespace: if let Scope::Kubernetes(it) = scope {
+            it.key().into()
+        } else {
+            <_>::default()
+        },
     };
     let mut plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
     let mut has_steps = false;

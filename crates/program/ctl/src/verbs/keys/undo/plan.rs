@@ -40,6 +40,9 @@ pub(super) struct Head {
     /// The namespace of the proxy there, or empty. Release 0.3.0 wrote none, and skipped no lock.
     #[prost(string, optional, tag = "4")]
     pub(super) namespace: Option<String>,
+    /// The key of the Kubernetes namespace that the plan writes into, or empty.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(super) kubernetes_namespace: Bytes,
 }
 
 impl Head {
@@ -280,8 +283,12 @@ mod tests {
     #[test]
     fn plan_keeps_its_marks_and_refuses_any_damage() {
         let home = tempfile::tempdir().unwrap();
-        let head =
-            Head { cluster_id: 7, revision: 9, endpoints: vec!["a:1".to_owned()], namespace: None };
+        let head = Head {
+            cluster_id: 7,
+            revision: 9,
+            endpoints: vec!["a:1".to_owned()],
+            ..Head::default()
+        };
         let steps = ["a", "b"].map(|key| Step { key: key.into(), lease: 3, ..Step::default() });
         let mut writer = PlanWriter::create(home.path(), &head).unwrap();
         for step in &steps {

@@ -21,6 +21,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use quorate_etcd_proto::mvccpb::KeyValue;
 use quorate_sorted::SortedSet;
 use quorate_undo::{
+    kubernetes::is_terminating,
     quota,
     rules::{Action, Choices, Compared},
 };
@@ -116,6 +117,16 @@ impl<'s> Writer<'s> {
                         back, or run undo without --apply";
             return Err(coded(1, text));
         }
+        if !plan.head.kubernetes_namespace.is_empty() {
+            let key = plan.head.kubernetes_namespace.clone();
+            let now = channel.unary(&RangeRequest { key, ..<_>::default() }).await?.kvs.pop();
+            let is_newer = |it: &KeyValue| it.mod_revision > plan.head.revision;
+            if now.is_some_and(|it| is_newer(&it) && is_terminating(&it.value)) {
+                let text = "the namespace is terminating, and has changed since the plan was made, \
+                            so its objects would be deleted again: run undo without --apply";
+                return Err(coded(1, text));
+            }
+        }
         let outcome = Outcome { revision: header.revision, ..Outcome::default() };
         let batch_keys_max = UNDO_BATCH_KEYS_MAX;
         Ok(Self { session, channel, plan, without_lease, batch_keys_max, outcome })
@@ -171,8 +182,8 @@ impl<'s> Writer<'s> {
                 self.outcome.left_out += 1;
                 continue;
             }
-            if self.plan.head.namespace.is_none() && self.is_lock(&entry.step).await? {
-                self.refuse(&entry.step, "it is a lock, which no undo writes".to_owned())?;
+            if self.plan.head.namespace.is_none() && self.is_harmful(&entry.step).await? {
+                self.refuse(&entry.step, "it is a lock, or a terminating object".to_owned())?;
                 continue;
             }
             if entry.step.is_lease_gone {
@@ -191,7 +202,7 @@ impl<'s> Writer<'s> {
     }
 
     /// Judges a step of a plan whose preview did not.
-    async fn is_lock(&self, step: &Step) -> Result<bool, CliError> {
+    async fn is_harmful(&self, step: &Step) -> Result<bool, CliError> {
         let pair = if step.is_deletion {
             let read = RangeRequest { key: step.key.clone(), ..RangeRequest::default() };
             self.channel.unary(&read).await?.kvs.pop()
@@ -200,7 +211,8 @@ impl<'s> Writer<'s> {
         };
         let then = pair.as_ref().map(version);
         let compared = Compared { key: &step.key, then, ..Compared::default() };
-        Ok(compared.action(Choices::default()) == Some(Action::SkipLock))
+        let is_lock = compared.action(Choices::default()) == Some(Action::SkipLock);
+        Ok(is_lock || is_terminating(&step.value))
     }
 
     /// Ends each step of `batch` as done or refused.
