@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_test_support::{PATIENCE, wait_until};
+use quorate_test_support::{PATIENCE, wait_for, wait_until};
 use quorate_tikv_client::{DirectDialer, TikvClient};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -197,11 +197,13 @@ fn acknowledged_writes_survive_splits_merges_moves_and_a_kill() {
         assert_eq!(members.store_of(victim), 4);
         load.goes_on();
 
-        wait_until("the regions are merged", || {
-            let Some((source, target)) = members.region_at('h').zip(members.region_at('f')) else {
-                return true;
-            };
-            members.try_ctl(&format!("region merge {} {}", source["id"], target["id"])).is_ok()
+        wait_for(|| {
+            let Some(source) = members.region_at('h') else { return Ok(()) };
+            // The scheduler may have split the region at `f` for its load.
+            let regions = members.list("region");
+            let left = regions.iter().find(|it| it["end_key"] == source["start_key"]);
+            let target = left.ok_or_else(|| "no region ends at h".to_owned())?;
+            members.try_ctl(&format!("region merge {} {}", source["id"], target["id"])).map(drop)
         });
         assert_eq!(members.region_at('h'), None);
         load.goes_on();
