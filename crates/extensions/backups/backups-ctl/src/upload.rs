@@ -88,7 +88,8 @@ impl CopyUpload {
         let copies = usable_copies(&*target).with_context(listing)?;
         if let Some(copy) = copies.iter().find(|copy| copy.keep == *keep) {
             bail!(
-                "the copy {} is already kept as {keep}: choose another name, or remove it with \
+                "the copy {} is already kept as {keep}: choose another name. If `quorate backup \
+                 list` shows it as this cluster's, you may remove it with \
                  `quorate backup expire TARGET --remove {keep}`",
                 copy.name
             );

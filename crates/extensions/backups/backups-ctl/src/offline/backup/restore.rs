@@ -78,17 +78,21 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     let mut member = args.restore.new_member()?;
     let mut source = Source { own_address, ..Source::open(&location)? };
     let wanted = Wanted { goal: args.goal.goal(), history: args.goal.history.as_deref(), copy };
-    let mut owner = None;
-    if wanted.history.is_none() && wanted.copy.is_none() {
-        let label = label(&member, args.restore.member.token());
-        let (founding_id, member) = (member.identity.cluster_id, member.identity.me.0);
-        // Flags without a token describe no cluster that has run.
-        let is_described = is_configured || !label.token.is_empty();
-        owner = is_described.then_some(Owner { founding_id, label, member });
+    let label = label(&member, args.restore.member.token());
+    // Flags without a token describe no cluster that has run.
+    let is_described = is_configured || !label.token.is_empty();
+    let founding_id = member.identity.cluster_id;
+    let owner = is_described.then_some(Owner { founding_id, label, member: member.identity.me.0 });
+    let is_named = wanted.history.or(copy).is_some();
+    if !is_named {
         clusters::narrow(&mut source, owner.as_ref(), wanted.goal)?;
     }
     let choice = choose(&source, wanted)?;
     let chosen = owner.as_ref().zip(choice.name(&source));
+    if let Some((owner, name)) = chosen.filter(|(_, name)| copy.is_some_and(|it| it != *name)) {
+        owner.confirm_kept(&clusters::backups(&source), name)?;
+    }
+    let chosen = chosen.filter(|_| !is_named);
     let confirm = &|keys: &Database| {
         let Some((owner, name)) = chosen else { return Ok(()) };
         let held = ClusterLabel::new("", &keys.provenance().members);

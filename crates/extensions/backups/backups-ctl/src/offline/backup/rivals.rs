@@ -52,13 +52,19 @@ pub(super) fn doubt(all: &[Backup], name: &str, own_address: Option<u32>) -> Opt
     let begun = own.iter().filter_map(|it| Some(it.span?[0])).min_by_key(|it| it.time_ms)?;
     let is_restored = own.iter().any(|it| it.is_restored())
         || begun.revision >= ended.revision.saturating_add_unsigned(REVISION_STEP / 2);
+    // A later cluster may be a drill itself.
+    let first = Line::of(all, &apart.first()?.name).own;
     let why = if ended.time_ms > begun.time_ms {
         "ran side by side"
     } else if !is_restored {
         "no restore links, so the second may have been founded anew"
-    } else if !is_at_own_address && !apart.iter().any(|other| shares(other, |it| it.address.into()))
+    } else if !is_at_own_address && !first.iter().any(|other| shares(other, |it| it.address.into()))
     {
-        "served at different addresses, so the second may be a drill"
+        let first = &first.iter().max_by_key(|it| it.end_ms())?.name;
+        return Some(format!(
+            "{first} is the last backup at the first cluster's client addresses, so each later one, \
+             up to {name}, may be a drill's"
+        ));
     } else {
         return None;
     };
@@ -171,6 +177,9 @@ mod tests {
         for drill in &all[1..] {
             assert!(doubt(&all, &drill.name, Some(1)).unwrap().starts_with(&all[0].name));
             assert_eq!(doubt(&all, &drill.name, Some(7)), None, "the cluster has moved there");
+            for unknown in [None, Some(9)] {
+                assert!(doubt(&all, &drill.name, unknown).unwrap().starts_with(&all[0].name));
+            }
         }
     }
 

@@ -5,8 +5,9 @@
 //! Backups with one id share their tokens, because a copy may lack what a history has.
 
 use anyhow::{Result, bail, ensure};
-use quorate_etcd_archive::{ClusterLabel, Goal, Lineage, Point};
+use quorate_etcd_archive::{ClusterLabel, Goal, Lineage, Point, REVISION_STEP};
 use quorate_etcd_disk::backup::MemberHome;
+use quorate_sorted::{SharedSort, SortedMap};
 
 use super::{choice::WAY_OUT, source::Source};
 
@@ -89,6 +90,21 @@ impl Owner {
         Ok(())
     }
 
+    /// Judges the copy `name`, which was asked for by a kept name. Clusters that share a repository
+    /// are apt to choose the same one.
+    pub(super) fn confirm_kept(&self, all: &[Backup], name: &str) -> Result<()> {
+        let is_other = |it: &Backup| {
+            matches!(self.kinship(it.cluster_id, &it.label, all), Kinship::Moved | Kinship::Foreign)
+        };
+        match all.iter().find(|it| it.name == name && is_other(it)) {
+            Some(copy) if !all.iter().all(is_other) => bail!(
+                "the copy of that name is another cluster's. If it is meant, give {}",
+                copy.described()
+            ),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// `label` is that of one backup, since clusters may have equal ids.
     fn kinship(&self, cluster_id: Option<u64>, label: &ClusterLabel, all: &[Backup]) -> Kinship {
         let Some(id) = cluster_id else { return Kinship::Unknown };
@@ -139,11 +155,19 @@ impl Backup {
         (is_linked && !differs) || (is_alike && self.lineage.is_some() && older.lineage.is_none())
     }
 
-    /// Whether it was restored from the cluster of `parent`, onto the same members.
+    /// Whether it may be restored from the cluster of `parent`, onto the same members. A copy
+    /// records no origin.
     fn has_members_of(&self, parent: &Self) -> bool {
         let shared = [ClusterLabel::shares_peer, ClusterLabel::shares_name]
             .map(|it| it(&self.label, &parent.label));
-        self.parent_id() == parent.cluster_id && shared == [Some(true); 2]
+        (self.parent_id() == parent.cluster_id || !self.is_history()) && shared == [Some(true); 2]
+    }
+
+    /// Whether its revision is raised above that of `parent`, as by one restore or several.
+    fn may_be_restored_from(&self, parent: &Self) -> bool {
+        self.span.zip(parent.span).is_some_and(|([first, _], [_, last])| {
+            first.revision >= last.revision.saturating_add_unsigned(REVISION_STEP / 2)
+        })
     }
 
     pub(super) fn is_history(&self) -> bool {
@@ -216,7 +240,7 @@ pub(super) fn keep_last_lives(source: &mut Source) {
 }
 
 /// Fails if one of `others` may go on where `ours` ends. One that ran beside it is another
-/// cluster's, unless it is the history of which `ours` is a copy.
+/// cluster's, unless it is the history of which `ours` is a copy, or was restored from it.
 fn refuse_successor(ours: &Backup, others: &[&Backup]) -> Result<()> {
     let is_successor = |other: &&&Backup| {
         let alike = others.iter().filter(|it| it.cluster_id == other.cluster_id);
@@ -224,17 +248,21 @@ fn refuse_successor(ours: &Backup, others: &[&Backup]) -> Result<()> {
         let is_its_history = other.cluster_id == ours.cluster_id
             && other.lineage.is_some()
             && ours.lineage.is_none();
+        let is_restored = other.may_be_restored_from(ours)
+            && other.label.shares_token(&ours.label) != Some(false);
         begun_ms.is_none_or(|it| Some(it) >= ours.end_ms())
-            || (is_its_history && other.end_ms() > ours.end_ms())
+            || ((is_its_history || is_restored) && other.end_ms() > ours.end_ms())
     };
-    if let Some(other) = others.iter().rfind(is_successor) {
-        bail!(
-            "this cluster may have moved to other hosts or another token. Its newest backup with \
-             these is {}, and a later one is {}: give the one that is meant",
-            ours.described(),
-            other.described()
-        );
-    }
+    let mut later: Vec<_> = others.iter().filter(is_successor).collect();
+    later.shared_sort_by_key(|it| it.end_ms());
+    let newest: SortedMap<_, _> = later.iter().map(|it| (it.cluster_id, it.described())).collect();
+    ensure!(
+        newest.is_empty(),
+        "this cluster may have moved to other hosts or another token. Its newest backup with these \
+         is {}, and later ones are {}: give the one that is meant. `quorate backup list` shows all",
+        ours.described(),
+        newest.values().cloned().collect::<Vec<_>>().join(", and ")
+    );
     Ok(())
 }
 
@@ -266,7 +294,10 @@ pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Go
     }
     if let Some(ours) = ours.filter(|_| goal == Some(Goal::Latest)) {
         let is_foreign = |it: &&Backup| kinship(it.cluster_id, &it.label) == Kinship::Foreign;
-        let renamed = all.iter().filter(is_foreign).filter(|it| it.has_members_of(ours));
+        let renamed = all
+            .iter()
+            .filter(is_foreign)
+            .filter(|it| it.has_members_of(ours) || it.may_be_restored_from(ours));
         refuse_successor(ours, &moved.into_iter().chain(renamed).collect::<Vec<_>>())?;
     }
     let lives = left.iter().map(|it| it.0.clone()).collect();

@@ -315,3 +315,37 @@ fn copy_and_history_of_one_cluster_are_one_life() {
     assert!(all[0].continues(&all[1]) && !all[1].continues(&all[0]));
     assert!(!all[0].continues(&all[2]) && !all[0].continues(&all[3]));
 }
+
+#[test]
+fn later_copy_with_a_raised_revision_may_be_this_clusters_next_life() {
+    for text in ["new a B", "- b B"] {
+        let beside = |second, revision| {
+            left(&[('c', 1, "prod a A", 2, 5), ('c', 2, text, second, revision)], Goal::Latest)
+        };
+        assert!(beside(3, 500_000_005).unwrap_err().contains("may have moved"));
+        assert_eq!([beside(3, 500_000_004), beside(1, 500_000_005)], [Ok(vec![5]), Ok(vec![5])]);
+    }
+}
+
+#[test]
+fn kept_name_means_another_clusters_copy_only_if_there_is_no_own() {
+    let owner = Owner { founding_id: 1, label: label("prod a A"), member: 7 };
+    let all = backups(&source(&[('c', 1, "prod a A", 1, 5), ('c', 2, "stage b B", 2, 9)]));
+    assert!(owner.confirm_kept(&all, &all[0].name).is_ok());
+    assert!(owner.confirm_kept(&all, &all[1].name).is_err());
+    assert!(owner.confirm_kept(&all[1..], &all[1].name).is_ok());
+}
+
+#[test]
+fn refusal_names_each_cluster_that_may_have_gone_on() {
+    let raised = 1_000_000_005;
+    let rows = [
+        ('c', 2, "prod a B", 1, raised),
+        ('c', 1, "prod a A", 2, 5),
+        ('c', 2, "prod a B", 3, raised),
+        ('c', 3, "new a A", 4, 6),
+    ];
+    let refusal = left(&rows, Goal::Latest).unwrap_err();
+    let named = rows.map(|(_, id, _, second, _)| refusal.contains(&new_name(second * 1000, id, 0)));
+    assert_eq!(named, [false, true, true, true], "{refusal}");
+}
