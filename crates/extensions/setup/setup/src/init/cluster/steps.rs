@@ -20,6 +20,8 @@ use crate::init::{hosts::Host, texts::shell};
 /// A cluster refuses changes for a few seconds after each.
 const RETRY: &str =
     r#"retry() { for _ in $(seq 60); do "$@" 2>/dev/null && return; sleep 1; done; "$@"; }"#;
+/// `confine USER PREFIX` gives a user that prefix, and no other right.
+const CONFINE: &str = include_str!("confine.sh");
 /// The stores that a drain needs beside its own, with the default number of replicas.
 const DRAIN_HOSTS_MIN: usize = 3;
 
@@ -338,6 +340,14 @@ impl<'a> Writer<'a> {
                 r#"! echo "$users" | grep -qxF {user} || quorate ctl user delete {user}"#
             ));
         }
+        let users = next.wanted.users.iter().filter(|it| it.name != ROOT);
+        let confine =
+            |it: &User| Some(format!("confine {} {}", shell(&it.name), shell(it.prefix.as_ref()?)));
+        let confined: Vec<_> = users.filter_map(confine).collect();
+        if !confined.is_empty() {
+            self.heading("The backup may have rights that were taken away since.");
+            self.lines.extend(CONFINE.lines().skip(1).map(str::to_owned).chain(confined));
+        }
         self.heading("Then run init again without --restore, for users that the backup lacks.");
     }
 
@@ -430,6 +440,10 @@ impl<'a> Writer<'a> {
         });
         for host in hosts {
             self.on(host, if may_restart { "--update" } else { "--update --no-restart" });
+        }
+        if self.situation.before.wanted.authorities != next.wanted.authorities {
+            self.comment("A member looks at its authorities once a second.");
+            self.lines.push("sleep 1".to_owned());
         }
     }
 

@@ -426,6 +426,15 @@ fn raised_numbers_replace_keys_once_and_keep_what_earlier_backups_need() {
 }
 
 #[test]
+fn restore_confines_the_users_that_have_a_prefix() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    let restore = Act::Restore { source: String::new(), goal: Vec::new(), mark: "M".into() };
+    let users = ["app=/app/", "free"].map(|it| User::parse(it).unwrap());
+    let steps = prod.edit(|it| it.users = users.to_vec()).run(&restore, running("a b c"));
+    assert!(steps.ends_with("}; confine app /app/"), "{steps}");
+}
+
+#[test]
 fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored() {
     let prod = Directory::new("a b c", Mode::Accountable);
     let restore = |source: &str, goal: &[&str]| Act::Restore {
