@@ -63,6 +63,8 @@ pub enum Action {
     SkipTerminating,
     /// It is a volume that another claim has taken since.
     SkipRebound,
+    /// It is a volume that is retained now, and would be erased with its claim.
+    SkipRetained,
 }
 
 impl Action {
@@ -82,6 +84,7 @@ impl Action {
             Self::SkipLock => "skip lock",
             Self::SkipTerminating => "skip terminating",
             Self::SkipRebound => "skip rebound",
+            Self::SkipRetained => "skip retained",
         }
     }
 }
@@ -95,7 +98,7 @@ impl Compared<'_> {
             return None;
         }
         let [then, now] = self.objects();
-        let claim_now = now.and_then(|it| it.claim.as_ref());
+        let claim_now = now.and_then(Object::bound_claim);
         if claim_now.is_some() && then.is_some_and(|it| it.claim.as_ref() != claim_now) {
             return Some(Action::SkipRebound);
         }
@@ -109,12 +112,15 @@ impl Compared<'_> {
             (Some(_), Some(_)) => Action::ChangeBack,
             (None, Some(_)) => Action::Delete,
         };
+        let erases = [then, now].map(|it| it.map(|it| it.erased_with.is_some()));
         Some(if self.is_lock() {
             Action::SkipLock
         } else if self.has_live_lease() && !choices.live_leases {
             Action::SkipLeased
         } else if then.is_some_and(|it| it.is_terminating) {
             Action::SkipTerminating
+        } else if erases == [Some(true), Some(false)] {
+            Action::SkipRetained
         } else if self.is_lease_gone && !choices.without_lease {
             Action::LeaveOut
         } else {
@@ -126,8 +132,10 @@ impl Compared<'_> {
     /// releases a volume whose claim is. While the namespace is absent, no controller can create an
     /// object, such as the default service account, in the place of one that is still to come.
     pub fn rank(&self) -> u32 {
-        let [Some(object), _] = self.objects() else { return 0 };
+        let [Some(object), now] = self.objects() else { return 0 };
         match object.kind {
+            // One that is terminating would take its objects along.
+            Kind::Namespace if now.is_some() => 0,
             Kind::Namespace => 4,
             Kind::Pod | Kind::Volume => 3,
             Kind::Claim | Kind::Lease | Kind::Other | Kind::Unreadable => {

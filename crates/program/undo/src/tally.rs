@@ -20,6 +20,7 @@ pub struct Tally {
     skip_lock: u64,
     skip_terminating: u64,
     skip_rebound: u64,
+    skip_retained: u64,
     with_lease: u64,
     without_lease: u64,
     before_deletion: u64,
@@ -27,6 +28,7 @@ pub struct Tally {
     unreadable_objects: u64,
     deleted_volumes: u64,
     dropped_claims: u64,
+    ended_deletions: u64,
     /// The estimated growth of the data.
     pub needed_bytes: u64,
 }
@@ -60,6 +62,10 @@ impl Tally {
             (&mut self.unreadable_objects, was(Kind::Unreadable)),
             (&mut self.deleted_volumes, was(Kind::Volume) && now.is_none()),
             (&mut self.dropped_claims, drops_claim),
+            (
+                &mut self.ended_deletions,
+                was(Kind::Namespace) && now.is_some_and(|it| it.is_terminating),
+            ),
         ] {
             *count = count.saturating_add(u64::from(applies && action.is_write()));
         }
@@ -77,6 +83,7 @@ impl Tally {
             Action::SkipLock => &mut self.skip_lock,
             Action::SkipTerminating => &mut self.skip_terminating,
             Action::SkipRebound => &mut self.skip_rebound,
+            Action::SkipRetained => &mut self.skip_retained,
         };
         *count = count.saturating_add(1);
         *count
@@ -134,6 +141,12 @@ impl Tally {
                 "Skip rebound: #, since another claim has the volume now",
                 "",
             ),
+            count(
+                "SkipRetained",
+                self.skip_retained,
+                "Skip retained: #, since the old reclaim policy would erase the volume",
+                "",
+            ),
             count("WithLease", self.with_lease, "With their lease: #, which expire with it", ""),
             count(
                 "WithoutLease",
@@ -171,12 +184,18 @@ impl Tally {
             (
                 self.deleted_volumes,
                 "deleted PersistentVolumes",
-                "Only the objects return: check that their storage still exists",
+                "Only the objects return: check that their storage still exists. Under the reclaim \
+                 policy Delete, each needs its claim back too",
             ),
             (
                 self.dropped_claims,
                 "newer PersistentVolumeClaims that are deleted or replaced",
                 "Kubernetes may then erase their volumes",
+            ),
+            (
+                self.ended_deletions,
+                "namespaces whose deletion is ended",
+                "Their controller may go on for a while: repeat the undo until nothing is left",
             ),
         ];
         let found = all.into_iter().filter(|(keys, ..)| *keys > 0);

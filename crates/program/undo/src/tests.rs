@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use crate::{
-    kubernetes::Object,
+    kubernetes::{Namespace, Object},
     quota::Quota,
     rules::{Action, Choices, Compared, Version},
     tally::Tally,
@@ -77,6 +77,50 @@ fn terminating_object_and_rebound_volume_are_skipped() {
     let actions = [bound("a"), json!({}), bound("b")]
         .map(|now| object("PersistentVolume", &bound("a"), &now).action(FORCED).unwrap());
     assert_eq!(actions, [Action::ChangeBack, Action::ChangeBack, Action::SkipRebound]);
+}
+
+fn volume(policy: &str, uid: &str) -> Value {
+    let claim = json!({ "namespace": "shop", "name": "data", "uid": uid });
+    json!({ "spec": { "claimRef": claim, "persistentVolumeReclaimPolicy": policy } })
+}
+
+#[test]
+fn retained_volume_never_gets_a_policy_that_erases_it() {
+    for (then, now, uid_now, label) in [
+        ("Delete", "Retain", "a", "skip retained"),
+        ("Recycle", "Retain", "a", "skip retained"),
+        ("Retain", "Delete", "a", "change back"),
+        ("Delete", "Delete", "", "change back"),
+    ] {
+        let key = object("PersistentVolume", &volume(then, "a"), &volume(now, uid_now));
+        assert_eq!(key.action(FORCED).unwrap().label(), label);
+        let counts = tally(&key, FORCED).counts();
+        assert!(counts.iter().any(|it| it.text.to_lowercase().starts_with(&format!("{label}: 1"))));
+    }
+}
+
+#[test]
+fn volume_that_can_be_erased_needs_its_own_claim() {
+    let of = |kind, fields| object(kind, &fields, &Value::Null).then.unwrap().object.unwrap();
+    let [erased, retained, free] = [("Delete", "a"), ("Retain", "a"), ("Delete", "")]
+        .map(|(policy, uid)| of("PersistentVolume", volume(policy, uid)));
+    let needs = [&erased, &retained, &free].map(|it| it.vital_claim(b"/r/persistentvolumes/v"));
+    assert_eq!(needs, [Some(b"/r/persistentvolumeclaims/shop/data".to_vec()), None, None]);
+    for (uid, deleted_at, holds) in [("a", "", true), ("b", "", false), ("a", "now", false)] {
+        let fields = json!({ "metadata": { "uid": uid, "deletionTimestamp": deleted_at } });
+        assert_eq!(of("PersistentVolumeClaim", fields).holds(&erased), holds);
+    }
+}
+
+#[test]
+fn namespace_is_found_by_a_key_and_ends_its_deletion_first() {
+    for key in ["/r/pods/shop/a", "/r/example.com/carts/shop/a"] {
+        assert!(Namespace::keys_for(key.as_bytes()).contains(&b"/r/namespaces/shop".to_vec()));
+    }
+    let key =
+        object("Namespace", &json!({}), &json!({ "metadata": { "deletionTimestamp": "now" } }));
+    assert_eq!(key.rank(), 0);
+    assert!(tally(&key, PLAIN).warnings()[0].contains("repeat the undo"));
 }
 
 #[test]

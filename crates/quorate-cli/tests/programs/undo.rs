@@ -298,6 +298,34 @@ fn kubernetes_namespace_returns_as_before_its_deletion_began() {
 }
 
 #[test]
+fn objects_do_not_return_to_be_deleted_or_erased() {
+    let member = Member::start("");
+    let put = |path: &str, kind: &str, more: &str| {
+        member.ctl(&format!(r#"put /registry/{path} {{"apiVersion":"v1","kind":"{kind}"{more}}}"#));
+    };
+    let claim = r#""claimRef":{"namespace":"shop","name":"a","uid":"1"}"#;
+    let spec = format!(r#","spec":{{{claim},"persistentVolumeReclaimPolicy":"Delete"}}"#);
+    put("namespaces/shop", "Namespace", "");
+    put("persistentvolumeclaims/shop/a", "PersistentVolumeClaim", r#","metadata":{"uid":"1"}"#);
+    put("persistentvolumes/a", "PersistentVolume", &spec);
+    member.ctl("del /registry/persistent --prefix");
+    let refusal = |shown: &str| member.refusal(command_of(shown));
+    let volume = member.ctl("undo /registry/persistentvolumes/a --to 4");
+    assert_has(&refusal(&volume), &["would erase this volume", "Written: 0."]);
+
+    let whole = "undo --kubernetes-namespace shop --to 4";
+    let early = member.ctl(whole);
+    member.ctl("del /registry/namespaces/shop");
+    assert_has(&refusal(&early), &["the namespace is deleted"]);
+    put("namespaces/shop", "Namespace", r#","metadata":{"deletionTimestamp":"now"}"#);
+    let alone = member.ctl("undo --prefix /registry/persistent --to 4");
+    for said in [&alone, &refusal(&alone)] {
+        assert_has(said, &["the namespace is terminating"]);
+    }
+    assert_has(&refusal(&member.ctl(whole)), &["Written: 3.", "repeat the undo"]);
+}
+
+#[test]
 fn undo_attaches_living_leases_and_obeys_permissions() {
     let member = Member::start("--bcrypt-cost=4");
     let [alive, gone, ending] = [(); 3].map(|()| member.lease());

@@ -31,6 +31,15 @@ impl Namespace {
         [self.root.as_slice(), b"namespaces/", self.name.as_bytes()].concat()
     }
 
+    /// The keys that the namespace of the object at `key` may have: the root is not known, and a
+    /// resource's path has one part or two.
+    pub fn keys_for(key: &[u8]) -> Vec<Vec<u8>> {
+        let parts: Vec<_> = key.split(|byte| *byte == b'/').collect();
+        let [root @ .., _, name, _] = parts.as_slice() else { return Vec::new() };
+        let roots = [root].into_iter().chain(root.split_last().map(|(_, root)| root));
+        roots.map(|root| [root, &[b"namespaces", name]].concat().join(&b'/')).collect()
+    }
+
     /// Whether a key belongs to it. Only a volume is judged by its value, which may be encrypted.
     pub fn contains(&self, key: &[u8], value: &[u8]) -> bool {
         let Some(path) = key.strip_prefix(self.root.as_slice()) else { return false };

@@ -39,6 +39,8 @@ pub struct Object {
     pub(crate) claim: Option<(String, String)>,
     /// A volume's claim was deleted.
     pub(crate) is_released: bool,
+    /// For a volume that is erased when its claim goes, that claim's name; empty without a claim.
+    pub(crate) erased_with: Option<String>,
 }
 
 enum Encoded<'v> {
@@ -75,6 +77,7 @@ impl Encoded<'_> {
             has_owner: !self.text(&[2, 1, 13, 4], "/metadata/ownerReferences/0/uid")?.is_empty(),
             claim: None,
             is_released: false,
+            erased_with: None,
         };
         if kind == Kind::Volume {
             let namespace = self.text(&[2, 2, 4, 2], "/spec/claimRef/namespace")?;
@@ -82,6 +85,9 @@ impl Encoded<'_> {
             let phase = self.text(&[2, 3, 1], "/status/phase")?;
             object.claim = (!namespace.is_empty()).then_some((namespace, uid));
             object.is_released = ["Released", "Failed"].contains(&phase.as_str());
+            let policy = self.text(&[2, 2, 5], "/spec/persistentVolumeReclaimPolicy")?;
+            let name = self.text(&[2, 2, 4, 3], "/spec/claimRef/name")?;
+            object.erased_with = ["Delete", "Recycle"].contains(&policy.as_str()).then_some(name);
         }
         Ok(object)
     }
@@ -98,6 +104,28 @@ impl Object {
             None => json_object(value).transpose()?.map(Encoded::Json),
         };
         Some(encoded.and_then(|it| it.object()).unwrap_or_default())
+    }
+
+    /// Whether it is a `Namespace`.
+    pub fn is_namespace(&self) -> bool {
+        self.kind == Kind::Namespace
+    }
+
+    /// The key of the claim without which Kubernetes erases this volume, whose key is `own`.
+    pub fn vital_claim(&self, own: &[u8]) -> Option<Vec<u8>> {
+        let (namespace, _) = self.bound_claim()?;
+        let path = format!("/persistentvolumeclaims/{namespace}/{}", self.erased_with.as_ref()?);
+        Some([own.rsplitn(3, |byte| *byte == b'/').nth(2)?, path.as_bytes()].concat())
+    }
+
+    /// Whether this is the claim of `volume`, and stays.
+    pub fn holds(&self, volume: &Self) -> bool {
+        !self.is_terminating && volume.bound_claim().is_some_and(|(_, uid)| *uid == self.uid)
+    }
+
+    /// A reference without a UID only reserves a volume.
+    pub(crate) fn bound_claim(&self) -> Option<&(String, String)> {
+        self.claim.as_ref().filter(|(_, uid)| !uid.is_empty())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use quorate_cli_common::CliError;
-use quorate_etcd_proto::inspect::{Author, HistoryResponse, KeyChange};
+use quorate_etcd_proto::inspect::{Author, HistoryCursor, HistoryResponse, KeyChange};
 use serde::Serialize;
 
 use super::window::Window;
@@ -28,7 +28,10 @@ pub(super) fn show(
         let response = HistoryResponse {
             header: window.header,
             changes: changes.by_ref().take(PAGE_CHANGES).cloned().collect(),
-            next: None,
+            next: changes
+                .peek()
+                .map(|it| HistoryCursor { key: it.key.clone(), revision: it.revision })
+                .or_else(|| window.first_left_out()),
             compact_revision: window.compact_revision,
         };
         session.show(&Page { response, is_first, with_values })?;

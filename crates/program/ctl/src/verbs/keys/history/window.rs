@@ -69,6 +69,11 @@ impl Window {
         self.changes.values()
     }
 
+    /// The change that follows its last one, if the limit or the memory has left any out.
+    pub(super) fn first_left_out(&self) -> Option<HistoryCursor> {
+        self.end.clone().map(|(Reverse(revision), key)| HistoryCursor { key, revision })
+    }
+
     /// The empty window for the rest of the answer, if there is any.
     pub(super) fn next(&self) -> Option<Self> {
         let mut query = self.query.clone();
@@ -208,6 +213,16 @@ mod tests {
         assert_eq!(windows(0, None, 9), ["b6 a5 c5 b4 a3 c2"]);
         assert_eq!(windows(2, None, 9), ["b6 a5"]);
         assert_eq!(windows(0, Some(4), 9), ["b6 a5 c5"]);
+    }
+
+    #[test]
+    fn limit_names_the_first_change_that_it_leaves_out() {
+        let request = HistoryRequest { limit: 1, ..<_>::default() };
+        let mut window = Window::new(Query { request, after_ms: None });
+        window.add(change("a", 5));
+        assert_eq!(window.first_left_out(), None);
+        window.add(change("b", 6));
+        assert_eq!(window.first_left_out(), Some(HistoryCursor { key: "a".into(), revision: 5 }));
     }
 
     #[test]

@@ -25,8 +25,9 @@ use tempfile::NamedTempFile;
 use super::{
     UndoArgs,
     difference::Difference,
+    kubernetes::Namespaces,
     past::Past,
-    plan::{Head, PlanWriter, Step},
+    plan::{Head, Plan, PlanWriter, Step},
     room,
     scan::Scan,
     scope::Scope,
@@ -34,7 +35,6 @@ use super::{
 use crate::{
     args::coded,
     client::{channel::Channel, namespace::KeyView, session::Session},
-    print::shown_text,
 };
 
 /// The leases whose state is remembered. Beyond that, all are forgotten.
@@ -52,7 +52,8 @@ pub(super) async fn find(
     let mut past = Past::find(session, scope, args).await?;
     past.warnings.extend(lack_of_permission(&past.channel, scope.range()).await);
     let view = past.channel.key_view().await?;
-    let may_hide_namespace = past.backup.is_some() && view == KeyView::Unknown;
+    let mut is_same_view = past.backup.is_none() || view != KeyView::Unknown;
+    let mut overwrites = false;
     let Past { channel, header, .. } = &past;
     let mut old = past.scan(scope.range())?;
     // A claim that returns may find its volume taken.
@@ -86,6 +87,7 @@ pub(super) async fn find(
         let now = if order.is_ge() { present.take() } else { None };
         progress.add(1);
         let key = then.as_ref().or(now.as_ref()).map(|it| it.key.clone()).unwrap_or_default();
+        is_same_view |= is_one_key(then.as_ref(), now.as_ref());
         if then == now || (keys_only && now.is_some()) || !scope.covers(&key, then.as_ref()) {
             continue;
         }
@@ -103,9 +105,7 @@ pub(super) async fn find(
             is_before_deletion,
         };
         let Some(action) = compared.action(choices) else { continue };
-        if may_hide_namespace && action.is_write() {
-            check_same_keys(now.as_ref(), past.revision)?;
-        }
+        overwrites |= action.is_write() && now.is_some();
         difference.add(&compared, action, then.as_ref(), now.as_ref());
         // `--apply` may still be given `--without-lease`.
         if action.is_write() || action == Action::LeaveOut {
@@ -122,26 +122,33 @@ pub(super) async fn find(
         }
     }
     progress.finish();
-    // The plan is kept even without room, since making room may compact the old values away.
-    let mut lack = None;
-    if difference.tally.has_puts() {
-        lack = room::check(channel, difference.tally.needed_bytes).await.unwrap_or_else(Some);
+    let mut warnings = Vec::from_iter(check_view(is_same_view, overwrites)?);
+    let file = has_steps.then(|| plan.finish()).transpose()?;
+    if let Some(file) = &file {
+        warnings.extend(Namespaces::of(channel, &mut Plan::open(file.path())?).await?.refusal);
     }
-    difference.finish(lack);
-    Ok((difference, has_steps.then(|| plan.finish()).transpose()?))
+    // The plan is kept even without room, since making room may compact the old values away.
+    if difference.tally.has_puts() {
+        let room = room::check(session, channel, difference.tally.needed_bytes).await;
+        warnings.extend(room.unwrap_or_else(Some));
+    }
+    difference.finish(warnings);
+    Ok((difference, file))
 }
 
-/// A key that has not changed since a backup's `revision` differs from that backup only if the two
-/// sides mean different keys.
-fn check_same_keys(differing: Option<&KeyValue>, revision: i64) -> Result<(), CliError> {
-    let Some(now) = differing.filter(|it| it.mod_revision <= revision) else { return Ok(()) };
-    let text = format!(
-        "{} is older than the backup, and yet differs from it. So the endpoint is a proxy with a \
-         namespace, or the backup is another cluster's: give a member's --endpoints, or for another \
-         cluster's backup --only-deleted",
-        shown_text(&now.key)
-    );
-    Err(coded(1, text))
+/// Whether a name means the same key on both sides, which a namespace would prevent.
+fn is_one_key(then: Option<&KeyValue>, now: Option<&KeyValue>) -> bool {
+    then.zip(now).is_some_and(|(then, now)| then.create_revision == now.create_revision)
+}
+
+/// Lets no key be overwritten through an endpoint that may mean other keys than the backup.
+fn check_view(is_same: bool, overwrites: bool) -> Result<Option<String>, CliError> {
+    let doubt = "no key of this range has lived since the backup, so the endpoint may be a proxy \
+                 with a namespace";
+    if !is_same && overwrites {
+        return Err(coded(1, format!("{doubt}: give a member's --endpoints, or --only-deleted")));
+    }
+    Ok((!is_same).then(|| doubt.to_owned()))
 }
 
 /// A warning if the user may not write all of the range. The server checks both branches of a
@@ -194,10 +201,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_from_before_the_backup_must_not_differ() {
-        let now = KeyValue { mod_revision: 5, ..KeyValue::default() };
-        assert!(check_same_keys(Some(&now), 5).is_err());
-        assert!(check_same_keys(Some(&now), 4).is_ok() && check_same_keys(None, 5).is_ok());
+    fn keys_are_overwritten_only_if_one_shows_that_both_sides_are_the_same() {
+        let [old, new] = [4, 5].map(|it| KeyValue { create_revision: it, ..KeyValue::default() });
+        let shown = [Some(&old), Some(&new), None].map(|now| is_one_key(Some(&old), now));
+        assert_eq!(shown, [true, false, false]);
+        assert!(check_view(false, true).is_err() && check_view(false, false).unwrap().is_some());
+        assert_eq!(check_view(true, true).unwrap(), None);
     }
 
     #[test]

@@ -116,9 +116,9 @@ impl Difference {
     }
 
     /// Sorts the list, and adds the warnings.
-    pub(super) fn finish(&mut self, lack_of_room: Option<String>) {
+    pub(super) fn finish(&mut self, warnings: Vec<String>) {
         self.keys.shared_sort_by_key(|it| it.action);
-        self.warnings.extend(self.tally.warnings().into_iter().chain(lack_of_room));
+        self.warnings.extend(self.tally.warnings().into_iter().chain(warnings));
     }
 }
 

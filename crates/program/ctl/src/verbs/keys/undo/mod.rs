@@ -9,6 +9,7 @@
 
 mod compare;
 mod difference;
+mod kubernetes;
 mod past;
 mod plan;
 mod room;
@@ -120,6 +121,14 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
         let text = format!(
             "some keys were refused, and the others are written. For a new difference, run undo \
              again. {} still has the old values: remove it when you are done",
+            path.display()
+        );
+        return Err(coded(1, text));
+    }
+    if outcome.has_ended_deletion {
+        let text = format!(
+            "all is written, but the namespace's controller may still be deleting its objects: wait \
+             a minute, and repeat the undo until nothing is left. Then remove {}",
             path.display()
         );
         return Err(coded(1, text));

@@ -1,9 +1,4 @@
-//! The file that holds an undo between showing and writing.
-//!
-//! After [`MAGIC`] come records: a state byte, a length of 32 bits, and that many bytes. The first
-//! is the [`Head`], each further one a [`Step`], and the last the SHA-256 of all before it, without
-//! their states. Only states are written later. They are not synced: a step that is repeated fails
-//! its guard, and finds its value there.
+//! The file that holds an undo between showing and writing: `docs/formats/undo-plan.md`.
 
 use std::{
     fs::File,

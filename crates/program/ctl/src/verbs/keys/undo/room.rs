@@ -1,24 +1,64 @@
 //! Asks the cluster whether its quota has room for an undo.
 
 use quorate_etcd_proto::etcdserverpb::StatusRequest;
+use quorate_sorted::SharedSort;
 use quorate_undo::quota::Quota;
 
-use crate::client::channel::Channel;
+use crate::client::{channel::Channel, session::Session};
+
+/// A refusal, or else a warning.
+type Verdict = Result<Option<String>, String>;
 
 /// As [`Quota::check`]. It only warns if the quota is unknown: etcd tells it from 3.6 on, and only
-/// to some users.
-pub(super) async fn check(channel: &Channel, needed_bytes: u64) -> Result<Option<String>, String> {
-    let unknown = |why: &str| Ok(Some(format!("the room in the quota is not known: {why}")));
-    let status = match channel.unary(&StatusRequest {}).await {
-        Ok(status) if status.db_size_quota == 0 => return unknown("the server does not tell it"),
-        Ok(status) => status,
-        Err(error) => return unknown(&error.text),
-    };
-    let quota = Quota {
+/// to some users. The figures are not signed, so a signing client asks every endpoint.
+pub(super) async fn check(session: &Session, channel: &Channel, needed_bytes: u64) -> Verdict {
+    let mut answers = Vec::new();
+    if session.global.has_signing_key() {
+        for endpoint in session.endpoints() {
+            answers.push(match session.connect_to(&endpoint).await {
+                Ok(member) => ask(&member).await,
+                Err(error) => Err(error.text),
+            });
+        }
+    } else {
+        answers.push(ask(channel).await);
+    }
+    median(&answers, needed_bytes)
+}
+
+async fn ask(channel: &Channel) -> Result<Quota, String> {
+    let status = channel.unary(&StatusRequest {}).await.map_err(|error| error.text)?;
+    if status.db_size_quota == 0 {
+        return Err("the server does not tell it".to_owned());
+    }
+    Ok(Quota {
         used_bytes: status.db_size.unsigned_abs(),
         // A negative quota is none.
         limit_bytes: u64::try_from(status.db_size_quota).unwrap_or(u64::MAX),
         has_alarm: status.errors.iter().any(|it| it.contains("alarm:NOSPACE")),
-    };
-    quota.check(needed_bytes)
+    })
+}
+
+/// The verdict that no minority of the members can turn.
+fn median(answers: &[Result<Quota, String>], needed_bytes: u64) -> Verdict {
+    let mut verdicts: Vec<_> = answers.iter().flatten().map(|it| it.check(needed_bytes)).collect();
+    verdicts.shared_sort_by_key(Clone::clone);
+    verdicts.get(verdicts.len() / 2).cloned().unwrap_or_else(|| {
+        let why = answers.iter().find_map(|it| it.as_ref().err());
+        Ok(why.map(|why| format!("the room in the quota is not known: {why}")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_member_neither_blocks_an_undo_nor_hides_a_full_quota() {
+        let used = |used_bytes| Ok(Quota { used_bytes, limit_bytes: 100, has_alarm: false });
+        let down = || Err("no answer".to_owned());
+        assert_eq!(median(&[0, 0, 100, 0].map(used), 1), Ok(None));
+        assert!(median(&[used(100), used(0), down(), used(100)], 1).is_err());
+        assert!(median(&[down()], 1).unwrap().unwrap().ends_with("not known: no answer"));
+    }
 }

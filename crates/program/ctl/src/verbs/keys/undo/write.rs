@@ -21,9 +21,8 @@ use quorate_etcd_proto::etcdserverpb::{
 use quorate_etcd_proto::mvccpb::KeyValue;
 use quorate_sorted::SortedSet;
 use quorate_undo::{
-    kubernetes::is_terminating,
     quota,
-    rules::{Action, Choices, Compared},
+    rules::{Choices, Compared},
 };
 use serde::Serialize;
 use tonic::Code;
@@ -31,6 +30,7 @@ use tonic::Code;
 use super::{
     compare::version,
     difference::base64,
+    kubernetes::{Namespaces, erases_volume},
     plan::{Entry, Plan, Step},
     room,
 };
@@ -59,6 +59,8 @@ pub(super) struct Outcome {
     pub(super) refused: u64,
     /// The cluster's revision at the last response.
     revision: i64,
+    #[serde(skip)]
+    pub(super) has_ended_deletion: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -117,17 +119,15 @@ impl<'s> Writer<'s> {
                         back, or run undo without --apply";
             return Err(coded(1, text));
         }
-        if !plan.head.kubernetes_namespace.is_empty() {
-            let key = plan.head.kubernetes_namespace.clone();
-            let now = channel.unary(&RangeRequest { key, ..<_>::default() }).await?.kvs.pop();
-            let is_newer = |it: &KeyValue| it.mod_revision > plan.head.revision;
-            if now.is_some_and(|it| is_newer(&it) && is_terminating(&it.value)) {
-                let text = "the namespace is terminating, and has changed since the plan was made, \
-                            so its objects would be deleted again: run undo without --apply";
-                return Err(coded(1, text));
-            }
+        let Namespaces { refusal, ends_deletion } = Namespaces::of(&channel, &mut plan).await?;
+        if let Some(refusal) = refusal {
+            return Err(coded(1, refusal));
         }
-        let outcome = Outcome { revision: header.revision, ..Outcome::default() };
+        let outcome = Outcome {
+            revision: header.revision,
+            has_ended_deletion: ends_deletion,
+            ..Outcome::default()
+        };
         let batch_keys_max = UNDO_BATCH_KEYS_MAX;
         Ok(Self { session, channel, plan, without_lease, batch_keys_max, outcome })
     }
@@ -159,7 +159,9 @@ impl<'s> Writer<'s> {
             }
         }
         if has_puts {
-            room::check(&self.channel, needed_bytes).await.map_err(|why| coded(1, why))?;
+            room::check(self.session, &self.channel, needed_bytes)
+                .await
+                .map_err(|why| coded(1, why))?;
         }
         Ok(ranks)
     }
@@ -183,7 +185,15 @@ impl<'s> Writer<'s> {
                 continue;
             }
             if self.plan.head.namespace.is_none() && self.is_harmful(&entry.step).await? {
-                self.refuse(&entry.step, "it is a lock, or a terminating object".to_owned())?;
+                self.refuse(
+                    &entry.step,
+                    "it is a lock, or a new preview would skip it".to_owned(),
+                )?;
+                continue;
+            }
+            if erases_volume(&self.channel, &entry.step).await? {
+                let why = "Kubernetes would erase this volume: bring its claim back first";
+                self.refuse(&entry.step, why.to_owned())?;
                 continue;
             }
             if entry.step.is_lease_gone {
@@ -203,16 +213,17 @@ impl<'s> Writer<'s> {
 
     /// Judges a step of a plan whose preview did not.
     async fn is_harmful(&self, step: &Step) -> Result<bool, CliError> {
-        let pair = if step.is_deletion {
-            let read = RangeRequest { key: step.key.clone(), ..RangeRequest::default() };
-            self.channel.unary(&read).await?.kvs.pop()
-        } else {
-            Some(KeyValue { value: step.value.clone(), lease: step.lease, ..KeyValue::default() })
+        let read = RangeRequest { key: step.key.clone(), ..RangeRequest::default() };
+        let then = KeyValue { value: step.value.clone(), lease: step.lease, ..KeyValue::default() };
+        let compared = Compared {
+            key: &step.key,
+            then: (!step.is_deletion).then(|| version(&then)),
+            now: self.channel.unary(&read).await?.kvs.first().map(version),
+            is_lease_gone: step.is_lease_gone,
+            ..Compared::default()
         };
-        let then = pair.as_ref().map(version);
-        let compared = Compared { key: &step.key, then, ..Compared::default() };
-        let is_lock = compared.action(Choices::default()) == Some(Action::SkipLock);
-        Ok(is_lock || is_terminating(&step.value))
+        let choices = Choices { without_lease: true, ..Choices::default() };
+        Ok(compared.action(choices).is_some_and(|it| !it.is_write()))
     }
 
     /// Ends each step of `batch` as done or refused.
@@ -357,7 +368,7 @@ impl Answer for Refusal {
 
 impl Answer for Outcome {
     fn simple(&self, out: &mut Lines) {
-        let Self { written, already_done, left_out, refused, revision } = self;
+        let Self { written, already_done, left_out, refused, revision, .. } = self;
         out.line(format_args!(
             "Written: {written}. Already done: {already_done}. Left out: {left_out}. Refused: \
              {refused}. The revision is {revision}."
