@@ -10,11 +10,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::{HeaderMap, Request};
 use quorate_calls::{Audit, MethodSpec, Namespace, Permission, Rules, Signing, Site, Witness};
 use quorate_dial::{Connector, Target};
+use quorate_etcd_bft_server::SIGNED_METHODS;
 use quorate_etcd_common::{
     methods::{Method, NO_LOGINS, UNCONFIRMED_HEADER},
     pages::Page,
 };
 use quorate_etcd_proto::{etcdserverpb::AuthenticateRequest, grpc::auth_client::AuthClient};
+use quorate_sites_uplink::LINK_METHOD;
 use quorate_test_support::{PATIENCE, Wait, wait_for, wait_until};
 use quorate_tls::{Tls, TlsConfig};
 use tonic::{Status, body::Body, codegen::Service, transport::Channel};
@@ -57,6 +59,11 @@ fn etcd_calls() -> impl Iterator<Item = Call> {
         path: page.paths()[0].replace('*', "serializable_read"),
         rules: page.rules(),
     }))
+}
+
+/// Those that only one mode serves.
+fn mode_calls() -> impl Iterator<Item = Call> {
+    SIGNED_METHODS.into_iter().chain([LINK_METHOD]).map(Call::from)
 }
 
 fn store_calls() -> Vec<Call> {
@@ -216,6 +223,9 @@ async fn member_and_store_keep_to_permissions_and_audit() {
     }
     root.send(&Call::from(*Method::Defragment.spec()), EMPTY).await;
     root.send(&Call::from(*Method::UserList.spec()), EMPTY).await;
+    for role in [b"\0\0\0\0\x05\x0a\x03ant", b"\0\0\0\0\x05\x0a\x03elk"] {
+        root.send(&Call::from(*Method::RoleAdd.spec()), role).await;
+    }
     let set = |name: &str, more: &str| {
         let flags = format!("--cacert @/ca --cert @/{name} --key @/{name}");
         let words = site.words(&format!("{flags} settings set --force tikv-replicas {more}"));
@@ -243,6 +253,7 @@ async fn member_and_store_keep_to_permissions_and_audit() {
         assert!(!is_audited(&log, call.name, &[]), "{call:?}");
     }
     assert!(is_audited(&log, "Defragment", &["\"root\""]));
+    assert!(is_audited(&log, "RoleAdd", &["elk"]), "each call of a connection has its own subject");
     assert!(!is_audited(&log, "UserList", &["\"root\""]));
 }
 
@@ -257,7 +268,7 @@ async fn witness_and_namespace_serve_what_is_declared() {
     let (_proxy, proxy) = start_proxy(home.path(), &format!("--endpoints={url} --namespace=n/"));
     let absent = ["unknown service", "404 page", "Method Not Allowed"];
     let proxy = Client::connect(&proxy, None).await;
-    for call in etcd_calls().chain(store_calls()) {
+    for call in etcd_calls().chain(store_calls()).chain(mode_calls()) {
         let rule = call.rules.namespace;
         proxy.expect(&call, &absent, rule == Namespace::NotProxied).await;
         proxy.expect(&call, &["--namespace does not serve"], rule == Namespace::Refused).await;
@@ -272,8 +283,9 @@ async fn witness_and_namespace_serve_what_is_declared() {
     let _witness = start(2, &flags);
     wait_logged(&home.path().join("w.log"), "ready to serve client requests");
     let witness = Client::connect(&local_url(ports[2].1), None).await;
+    let calls = etcd_calls().chain(store_calls()).chain(mode_calls());
     // The answer of `/readyz` is that a witness is never ready.
-    for call in etcd_calls().chain(store_calls()).filter(|it| it.path != "/readyz") {
+    for call in calls.filter(|it| it.path != "/readyz") {
         let refusals = ["witness", absent[0], absent[1]];
         witness.expect(&call, &refusals, call.rules.witness == Witness::Refuses).await;
     }

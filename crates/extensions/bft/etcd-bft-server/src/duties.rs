@@ -2,10 +2,12 @@
 
 use std::sync::{Arc, Weak};
 
+use quorate_bft::Refusal;
 use quorate_duties::{
     BackupPart, ClusterSetting, FindingCode, HealthFinding, HealthReport, OwnedFile, SettingOrigin,
     Severity, SpaceUse, Subsystem, UnsafeStep,
     codes::{
+        damage::MISDEED_PROVED,
         members::{ENTRIES_LOST, MEMBER_DOWN, NO_MAJORITY, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
         process::CLOCK_SKEW,
     },
@@ -57,6 +59,11 @@ fn time_ahead(ahead_ms: u64) -> HealthFinding {
     )
 }
 
+fn equivocated(name: &str) -> HealthFinding {
+    let what = format!("{name} has sent two different signed blocks for one round.");
+    MISDEED_PROVED.finding(Severity::Warning, what).with_remedy(format!("Replace it: {REPLACE}"))
+}
+
 fn revoked(name: &str) -> HealthFinding {
     let what = format!("The key of {name} is revoked, so it counts as one of the faulty members.");
     PEER_REFUSED.finding(Severity::Critical, what).with_remedy(format!("Replace it: {REPLACE}"))
@@ -102,6 +109,12 @@ impl Subsystem for BftKeySpace {
         drop(published);
         report.check("lost votes", has_lost_records.then(lost_records));
         report.check("clocks", (ahead_ms > TIME_AHEAD_MS).then(|| time_ahead(ahead_ms)));
+        let refusals = handle.report().refusals;
+        let members = handle.members();
+        let liars = members
+            .iter()
+            .filter(|it| refusals.contains_key(&(it.id, Refusal::Equivocation.name())));
+        report.check("proposals", liars.map(|it| equivocated(&it.name)));
         report.check("revoked keys", handle.revoked_members().iter().map(|it| revoked(it)));
     }
 

@@ -73,6 +73,6 @@ pub use founding::{BftFounding, BftOrigin};
 pub use liar::BftLiar;
 pub use node::{BftNode, BftStop};
 pub use shared::{BftChannel, BftHandle, BftPeers, BftReport};
-pub use signed::serve_bft_clients;
+pub use signed::{SIGNED_METHODS, serve_bft_clients};
 pub use state::BftDirectory;
 pub use stopped::StoppedBftMember;

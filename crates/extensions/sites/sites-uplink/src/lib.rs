@@ -36,6 +36,7 @@ pub use crate::{
     config::UplinkConfig,
     grpc_link::GrpcLink,
     parent_client::{CallError, ParentLink},
+    service::LINK_METHOD,
 };
 use crate::{duties::Observed, parent_client::ParentClient};
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_calls::{Rules, Witness, rules};
+use quorate_calls::{Witness, rules};
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_rpc::{
     CallFuture, ClientInfo, Service, ServiceLimits, ServiceSpec,
@@ -25,12 +25,15 @@ pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// How long a site's call waits for news. An idle cache is at most twice that old.
 const NEWS_WAIT: Duration = Duration::from_millis(400);
 
-const LINK_RULES: Rules = rules!(ByRequest Never Believes NotProxied Refuses Local);
+/// The method by which a site calls its parent.
+pub const LINK_METHOD: MethodSpec =
+    MethodSpec::unary(LINK_PATH, rules!(ByRequest Never Believes NotProxied Refuses Local))
+        .blocking();
 
 impl Service for SiteDriver {
     fn spec(&self) -> ServiceSpec {
         ServiceSpec {
-            methods: vec![MethodSpec::unary(LINK_PATH, LINK_RULES).blocking()],
+            methods: vec![LINK_METHOD],
             http_prefixes: Vec::new(),
             limits: ServiceLimits {
                 message_bytes_max: LINK_MESSAGE_BYTES_MAX,
@@ -58,7 +61,7 @@ impl SiteDriver {
         let LinkRequest { site, call } = request;
         check_site_name(&site).map_err(Status::invalid_argument)?;
         let call = call.ok_or_else(|| Status::invalid_argument("an empty call"))?;
-        if LINK_RULES.witness == Witness::Refuses && self.handle.is_witness() {
+        if LINK_METHOD.rules.witness == Witness::Refuses && self.handle.is_witness() {
             return Err(ServerError::Witness.into());
         }
         self.handle.read_barrier().await?;

@@ -107,6 +107,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         |draft, value| set_bool(&mut tikv(draft).ignores_auth, value),
         "Serve TiKV's API to every client, even while etcd's authentication is enabled.",
     )
+    .opening()
     .own(),
 ];
 

@@ -88,10 +88,15 @@ impl DaemonExtension for Tikv {
 
     fn check_setup(&self, config: &ServerConfig, _: bool, report: &mut HealthReport) {
         let tikv = settings(config);
-        let is_open = tikv.is_enabled && tikv.ignores_auth && !requires_certificates(config);
+        let is_open = tikv.is_enabled && tikv.ignores_auth;
+        let what = if requires_certificates(config) {
+            "Every certificate may change TiKV's stores and settings, without the role root."
+        } else {
+            "TiKV's API is served to clients without a certificate."
+        };
         let open = || {
             AUTHENTICATION_OFF
-                .finding(Warning, "TiKV's API is served to clients without a certificate.")
+                .finding(Warning, what)
                 .with_remedy("Drop --tikv-without-auth, and give TiKV's clients certificates.")
         };
         report.check("authentication", is_open.then(open));

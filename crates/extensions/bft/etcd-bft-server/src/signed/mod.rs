@@ -226,16 +226,17 @@ impl SignedService {
     }
 }
 
+/// The methods of signing clients. The state machine checks each signed operation, and logs an
+/// administrator's changes.
+pub const SIGNED_METHODS: [MethodSpec; 2] = [
+    MethodSpec::unary(SUBMIT_PATH, rules!(ByRequest Changes Confirms NotProxied Refuses Local)),
+    MethodSpec::bidi_stream(WATCH_PATH, rules!(ByRequest Never Confirms NotProxied Refuses Local)),
+];
+
 impl Service for SignedService {
     fn spec(&self) -> ServiceSpec {
-        // The state machine checks each signed operation, and logs an administrator's changes.
-        let submit = rules!(ByRequest Changes Confirms NotProxied Refuses Local);
-        let watch = rules!(ByRequest Never Confirms NotProxied Refuses Local);
         ServiceSpec {
-            methods: vec![
-                MethodSpec::unary(SUBMIT_PATH, submit),
-                MethodSpec::bidi_stream(WATCH_PATH, watch),
-            ],
+            methods: SIGNED_METHODS.into(),
             http_prefixes: Vec::new(),
             limits: ServiceLimits { message_bytes_max: REQUEST_BYTES_MAX, ..Default::default() },
         }

@@ -252,6 +252,12 @@ async fn full_quota_is_a_finding_whose_remedy_works() {
     let member = &members[0].0;
     member.ready().await.unwrap();
     let order = async |request| member.order(request, async { Ok(None) }).await;
+    let is_accusing = || {
+        member.0.metrics.subsystems.examine().findings.iter().any(|it| it.code == "misdeed-proved")
+    };
+    assert!(!is_accusing());
+    member.0.refusals.lock().insert((members[1].0.identity().member_id, "equivocation"), 1);
+    assert!(is_accusing());
     let findings = || {
         let all = member.0.metrics.subsystems.examine().findings.into_iter();
         all.filter(|it| it.code.starts_with("quota")).collect::<Vec<_>>()

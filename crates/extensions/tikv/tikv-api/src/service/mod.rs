@@ -57,7 +57,40 @@ impl Handler {
     fn rules(self) -> Rules {
         match self {
             Self::Kv(KvMethod::UnsafeDestroyRange) => store_rules!(StoreClient Always),
-            Self::Kv(_)
+            Self::Kv(
+                KvMethod::Get
+                | KvMethod::Scan
+                | KvMethod::Prewrite
+                | KvMethod::Commit
+                | KvMethod::Cleanup
+                | KvMethod::BatchGet
+                | KvMethod::BatchRollback
+                | KvMethod::ScanLock
+                | KvMethod::ResolveLock
+                | KvMethod::Gc
+                | KvMethod::DeleteRange
+                | KvMethod::RawGet
+                | KvMethod::RawBatchGet
+                | KvMethod::RawPut
+                | KvMethod::RawBatchPut
+                | KvMethod::RawDelete
+                | KvMethod::RawBatchDelete
+                | KvMethod::RawScan
+                | KvMethod::RawDeleteRange
+                | KvMethod::RawBatchScan
+                | KvMethod::PessimisticLock
+                | KvMethod::PessimisticRollback
+                | KvMethod::CheckTxnStatus
+                | KvMethod::TxnHeartBeat
+                | KvMethod::CheckSecondaryLocks
+                | KvMethod::Flush
+                | KvMethod::BufferBatchGet
+                | KvMethod::RawGetKeyTtl
+                | KvMethod::RawCas
+                | KvMethod::RawChecksum
+                | KvMethod::MvccGetByKey
+                | KvMethod::MvccGetByStartTs,
+            )
             | Self::BatchCommands
             | Self::SplitRegion
             | Self::SafeTs

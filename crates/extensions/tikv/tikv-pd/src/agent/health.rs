@@ -195,7 +195,9 @@ impl PdAgent {
         report.check("clocks of stores", core.clock_skews(&state));
         let is_settled = stores.values().all(|it| age(it) >= REPAIR_GRACE)
             && now >= state.watch.settings_since + REPAIR_GRACE;
-        let wanted = if is_settled { core.replicas_in(&state).min(stores.len()) } else { 0 };
+        let wanted = core.replicas_in(&state).min(stores.len());
+        // A region that one loss stops has no time of grace.
+        let wanted = if is_settled { wanted } else { wanted.min(REDUNDANT_MIN) };
         report
             .check("number of stores", core.too_few_stores(&state, &stores).filter(|_| is_settled));
         report.check("redundancy of regions", too_few_replicas(core.replicas_in(&state), &stores));

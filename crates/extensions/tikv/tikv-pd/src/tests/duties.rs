@@ -262,7 +262,9 @@ fn shared_address_missing_replicas_and_stuck_work_are_reported() {
     cluster.timestamp(1);
     (2..=4).for_each(|id| cluster.start(id));
     cluster.pass(2);
-    assert_eq!(examine(&cluster, 1).1, "Stores 1, 2, 3, 4 all advertise http://balancer:1.");
+    let (codes, text) = examine(&cluster, 1);
+    assert_eq!(codes, ["stores-share-address", "region-short-of-replicas"]);
+    assert!(text.starts_with("Stores 1, 2, 3, 4 all advertise http://balancer:1."), "{text}");
     assert_eq!(http(&mut cluster, "POST", "v1/quorate/stores/1/drain", &Value::Null).0, 200);
     assert_eq!(set(&mut cluster, "tikv-replicas", 4).0, 200);
     cluster.pass(370);

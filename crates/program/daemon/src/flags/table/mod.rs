@@ -122,8 +122,8 @@ pub struct Flag {
     pub prerequisites: Option<&'static [&'static str]>,
     /// Whether another value may delete what this one would keep.
     pub is_retention: bool,
-    /// Whether members may differ in it, although it protects access.
-    is_per_member: bool,
+    /// Whether all processes must agree in it, unless that follows from what it protects.
+    uniformity: Option<bool>,
 }
 
 impl Flag {
@@ -147,7 +147,7 @@ impl Flag {
             is_own: false,
             prerequisites: None,
             is_retention: false,
-            is_per_member: false,
+            uniformity: None,
         }
     }
 
@@ -172,7 +172,13 @@ impl Flag {
     /// Marks a protecting flag that one member may have without the others.
     #[must_use]
     pub const fn per_member(self) -> Self {
-        Self { is_per_member: true, ..self }
+        Self { uniformity: Some(false), ..self }
+    }
+
+    /// Marks a flag that lifts a protection of the whole cluster, at any process that has it.
+    #[must_use]
+    pub const fn opening(self) -> Self {
+        Self { uniformity: Some(true), ..self }
     }
 
     /// Whether a process that differs in it weakens the cluster. A joined store has no users and
@@ -180,9 +186,10 @@ impl Flag {
     pub(crate) fn is_uniform(&self, is_member: bool) -> bool {
         let mut of_tls =
             [tls::CLIENT_FLAGS, tls::PEER_FLAGS, tls::SHARED_FLAGS].into_iter().flatten();
-        self.protects == Protects::Access
-            && !self.is_per_member
-            && (is_member || of_tls.any(|it| it.name == self.name))
+        self.uniformity.unwrap_or(
+            self.protects == Protects::Access
+                && (is_member || of_tls.any(|it| it.name == self.name)),
+        )
     }
 
     /// Whether its value is a whole number. The retention may be a duration too.
