@@ -34,7 +34,7 @@ use crate::server::{Home, Memory, assert_refused};
 
 /// The only key. It is attached to [`LEASE`], and holds the lock and the election `k`.
 pub(crate) const KEY: &str = "k/7";
-const LEASE: i64 = 7;
+pub(crate) const LEASE: i64 = 7;
 /// Each has a role of its name, and its name as password. `stranger` has full access to other keys.
 const USERS: [(&str, Type, &str, &str); 5] = [
     (ROOT, Type::Read, "z", ""),
@@ -80,7 +80,7 @@ pub(crate) fn home() -> Home {
     home
 }
 
-async fn log_in(home: &Home, name: &str, password: &str) -> Result<String, Status> {
+pub(crate) async fn log_in(home: &Home, name: &str, password: &str) -> Result<String, Status> {
     let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
     Ok(AuthClient::new(home.channel().await).authenticate(request).await?.into_inner().token)
 }

@@ -1,6 +1,10 @@
 //! Calls whose caller loses a right while they wait, and calls at a member that is catching up.
 
-use std::{pin::pin, sync::Arc};
+use std::{
+    pin::pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -8,8 +12,12 @@ use http::{Response, request::Parts};
 use quorate_calls::Permission as Needed;
 use quorate_etcd_api::{
     ConsolePages, ConsoleVisitor, Front, JsonAnswer, Limits, Settings,
+    auth::AuthSettings,
     backend::ServerError,
-    handle::{lock::lock, maintenance, range_stream::range_stream, snapshot::snapshot},
+    handle::{
+        cluster::member_list, lease::keep_alive, lock::lock, maintenance,
+        range_stream::range_stream, snapshot::snapshot,
+    },
 };
 use quorate_etcd_common::methods::Method;
 use quorate_etcd_kv::{
@@ -32,7 +40,7 @@ use tokio::{
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 
 use crate::{
-    auth::{KEY, Raw, as_root, home, refusal},
+    auth::{KEY, LEASE, Raw, as_root, home, log_in, refusal},
     http::ask,
     server::{Home, IDENTITY, Memory},
 };
@@ -118,6 +126,57 @@ async fn late_message_with_a_bad_token_is_validated_first() {
     };
     let (answer, ()) = tokio::join!(call, send_late);
     assert_eq!(answer.err().unwrap().message(), "etcdserver: key is not provided");
+}
+
+#[tokio::test]
+async fn token_that_expires_before_its_message_arrives_is_refused() {
+    let token_ttl = Duration::from_secs(1);
+    let auth = AuthSettings { token_ttl, ..AuthSettings::default() };
+    let home = Home::over(home().server, Settings { auth, ..Settings::default() });
+    let channel = home.channel().await;
+    let mut client = tonic::client::Grpc::new(channel.clone());
+    client.ready().await.unwrap();
+    let token = log_in(&home, ROOT, ROOT).await.unwrap();
+    let (message, held) = mpsc::channel(1);
+    let mut request = tonic::Request::new(ReceiverStream::new(held));
+    request.metadata_mut().insert("token", token.parse().unwrap());
+    home.server.apply_after_next_read(by_root(AuthChange::Enable(true)));
+    let call = client.streaming(request, Method::UserList.path().parse().unwrap(), Raw);
+    let send_late = async {
+        home.server.applied_after_read().await;
+        // The connection takes this call after the other's headers.
+        let check = HealthCheckRequest::default();
+        HealthClient::new(channel).check(check).await.unwrap();
+        let used_at = Instant::now();
+        let wait = quorate_test_support::Wait::begin();
+        while used_at.elapsed() < 3 * token_ttl {
+            wait.pause_async("the token has not expired").await;
+        }
+        // The call may have been refused already.
+        let _ = message.send(Vec::new()).await;
+        drop(message);
+    };
+    let (answer, ()) = tokio::join!(call, send_late);
+    assert_eq!(answer.err().unwrap().message(), "etcdserver: invalid auth token");
+}
+
+#[tokio::test]
+async fn barrier_is_followed_by_a_check_of_the_user_except_in_a_probe() {
+    let home = home();
+    let nobody = Front::new(home.server.clone(), Settings::default(), Arc::default());
+    assert!(is_denied(&member_list(&nobody, pb::MemberListRequest { linearizable: true }).await));
+    for probe in ["/health", "/readyz"] {
+        assert_eq!(ask(home.address, "GET", probe).0, 200);
+    }
+}
+
+#[tokio::test]
+async fn denied_renewal_renews_nothing() {
+    let server = home().server;
+    let front = Front::new(server.clone(), Settings::default(), Arc::default());
+    let stranger = front.for_caller(Some(Caller::certified("stranger")));
+    assert!(is_denied(&keep_alive(&stranger, vec![LEASE]).await));
+    assert_eq!(server.renewals(), 0);
 }
 
 #[tokio::test]

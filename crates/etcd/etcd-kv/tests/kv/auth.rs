@@ -203,3 +203,35 @@ fn users_and_roles_take_bounded_room() {
     by(&mut world, ROOT, AuthChange::UserDelete("large".into())).unwrap();
     by(&mut world, ROOT, AuthChange::RoleAdd("more".into())).unwrap();
 }
+
+#[test]
+fn user_without_root_reads_its_own_records_and_writes_its_own_keys() {
+    let reader = guarded(&[(Type::Readwrite, "a", "")], 1).reader();
+    let ann = Caller::certified("ann");
+    let access = reader.access(Some(&ann)).unwrap();
+    assert!(access.user("ann").is_ok() && access.role("0").is_ok());
+    assert!(access.root().is_err() && access.user(ROOT).is_err() && access.role(ROOT).is_err());
+    for (key, action, is_permitted) in [("a", 0, true), ("b", 1, false)] {
+        for command in [
+            Command::Put(put(key, "")),
+            Command::DeleteRange(delete_request(key, "")),
+            Command::Alarm(pb::AlarmRequest { action, ..Default::default() }),
+            Command::By(ann.clone(), Box::new(Command::Put(put(key, "")))),
+        ] {
+            assert_eq!(access.command(&command).is_ok(), is_permitted, "{command:?}");
+        }
+        let txn = pb::TxnRequest { failure: vec![op_put(key, "")], ..Default::default() };
+        assert_eq!(access.denied_keys(&txn), (!is_permitted).then_some((&bytes(key), None)));
+    }
+}
+
+#[test]
+fn each_checked_key_counts_as_work() {
+    const ROLES: u64 = 3;
+    let reader = guarded(&[(Type::Readwrite, "a", "c")], 3).reader();
+    let success = vec![op_put("a", ""), op_put("b", "")];
+    let txn = Command::Txn(pb::TxnRequest { success, ..Default::default() });
+    let checked = Command::By(Caller::certified("ann"), Box::new(txn.clone()));
+    let steps = |command| reader.work(command, 10_000).unwrap().steps;
+    assert_eq!(steps(&checked) - steps(&txn), 2 * (8 + ROLES) + ROLES);
+}
