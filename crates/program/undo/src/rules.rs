@@ -63,7 +63,7 @@ pub enum Action {
     SkipTerminating,
     /// It is a volume that another claim has taken since.
     SkipRebound,
-    /// It is a volume that is retained now, and would be erased with its claim.
+    /// It is a volume that is retained now, or a claim that has no owner now, and would lose that.
     SkipRetained,
 }
 
@@ -112,7 +112,7 @@ impl Compared<'_> {
             (Some(_), Some(_)) => Action::ChangeBack,
             (None, Some(_)) => Action::Delete,
         };
-        let erases = [then, now].map(|it| it.map(|it| it.erased_with.is_some()));
+        let erases = [then, now].map(|it| it.map(Object::lets_storage_be_erased));
         Some(if self.is_lock() {
             Action::SkipLock
         } else if self.has_live_lease() && !choices.live_leases {
@@ -139,7 +139,7 @@ impl Compared<'_> {
             Kind::Namespace => 4,
             Kind::Pod | Kind::Volume => 3,
             Kind::Claim | Kind::Lease | Kind::Other | Kind::Unreadable => {
-                1 + u32::from(object.has_owner)
+                1 + u32::from(object.owner.is_some())
             }
         }
     }

@@ -144,7 +144,7 @@ impl Tally {
             count(
                 "SkipRetained",
                 self.skip_retained,
-                "Skip retained: #, since the old reclaim policy would erase the volume",
+                "Skip retained: #, since the old reclaim policy or owner could erase a volume",
                 "",
             ),
             count("WithLease", self.with_lease, "With their lease: #, which expire with it", ""),

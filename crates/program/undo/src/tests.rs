@@ -100,6 +100,14 @@ fn retained_volume_never_gets_a_policy_that_erases_it() {
 }
 
 #[test]
+fn orphaned_claim_gets_no_owner_back() {
+    let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "a" }] } });
+    let actions =
+        ["PersistentVolumeClaim", "Pod"].map(|it| object(it, &owned, &json!({})).action(PLAIN));
+    assert_eq!(actions, [Some(Action::SkipRetained), Some(Action::ChangeBack)]);
+}
+
+#[test]
 fn volume_that_can_be_erased_needs_its_own_claim() {
     let of = |kind, fields| object(kind, &fields, &Value::Null).then.unwrap().object.unwrap();
     let [erased, retained, free] = [("Delete", "a"), ("Retain", "a"), ("Delete", "")]

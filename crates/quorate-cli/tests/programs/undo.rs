@@ -323,6 +323,23 @@ fn objects_do_not_return_to_be_deleted_or_erased() {
         assert_has(said, &["the namespace is terminating"]);
     }
     assert_has(&refusal(&member.ctl(whole)), &["Written: 3.", "repeat the undo"]);
+
+    for (name, owner) in [("x", ""), ("y", "x"), ("z", "y")] {
+        let owners = format!(r#""ownerReferences":[{{"name":"{owner}","uid":"{owner}"}}]"#);
+        let group = if owner.is_empty() { "owners" } else { "owned" };
+        put(
+            &format!("{group}/shop/{name}"),
+            "Thing",
+            &format!(r#","metadata":{{"uid":"{name}",{owners}}}"#),
+        );
+    }
+    let undo = format!("undo --to {} --prefix /registry/", member.revision());
+    member.ctl("del /registry/owne --prefix");
+    let owned = member.ctl(&format!("{undo}owned"));
+    assert_has(&owned, &["will be refused: 2."]);
+    assert_has(&refusal(&owned), &["its owner is gone", "Written: 0."]);
+    member.ctl(command_of(&member.ctl(&format!("{undo}owners"))));
+    assert_has(&member.ctl(command_of(&owned)), &["Written: 2."]);
 }
 
 #[test]

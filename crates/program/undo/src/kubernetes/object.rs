@@ -31,10 +31,12 @@ pub enum Kind {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Object {
     pub(crate) kind: Kind,
-    pub(crate) uid: String,
+    /// Its UID.
+    pub uid: String,
     /// It has a `deletionTimestamp`.
-    pub(crate) is_terminating: bool,
-    pub(crate) has_owner: bool,
+    pub is_terminating: bool,
+    /// The name and the UID of an owner.
+    pub owner: Option<(String, String)>,
     /// The namespace and the UID of a volume's claim.
     pub(crate) claim: Option<(String, String)>,
     /// A volume's claim was deleted.
@@ -70,11 +72,13 @@ impl Encoded<'_> {
             ("coordination.k8s.io", "Lease") => Kind::Lease,
             _ => Kind::Other,
         };
+        let owner_name = self.text(&[2, 1, 13, 3], "/metadata/ownerReferences/0/name")?;
+        let owner_uid = self.text(&[2, 1, 13, 4], "/metadata/ownerReferences/0/uid")?;
         let mut object = Object {
             kind,
             uid: self.text(&[2, 1, 5], "/metadata/uid")?,
             is_terminating: !self.text(&[2, 1, 9], "/metadata/deletionTimestamp")?.is_empty(),
-            has_owner: !self.text(&[2, 1, 13, 4], "/metadata/ownerReferences/0/uid")?.is_empty(),
+            owner: (!owner_uid.is_empty()).then_some((owner_name, owner_uid)),
             claim: None,
             is_released: false,
             erased_with: None,
@@ -121,6 +125,11 @@ impl Object {
     /// Whether this is the claim of `volume`, and stays.
     pub fn holds(&self, volume: &Self) -> bool {
         !self.is_terminating && volume.bound_claim().is_some_and(|(_, uid)| *uid == self.uid)
+    }
+
+    /// Whether the deletion of another object erases its storage.
+    pub(crate) fn lets_storage_be_erased(&self) -> bool {
+        self.erased_with.is_some() || (self.kind == Kind::Claim && self.owner.is_some())
     }
 
     /// A reference without a UID only reserves a volume.

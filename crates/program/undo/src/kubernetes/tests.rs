@@ -130,7 +130,7 @@ fn view_hides_a_secrets_data_even_if_it_is_damaged() {
 fn mark_and_owner_are_read_from_protobuf() {
     let metadata = [field(9, &[8, 1]), field(13, &field(4, b"uid"))].concat();
     let marked = enveloped(&field(1, &metadata));
-    assert!(is_terminating(&marked) && Object::of(&marked).unwrap().has_owner);
+    assert!(is_terminating(&marked) && Object::of(&marked).unwrap().owner.is_some());
     assert!(!FIXTURES.iter().any(|name| is_terminating(&fixture(name))));
     assert_eq!(Object::of(&fixture("encrypted")).unwrap().kind, Kind::Unreadable);
     assert_eq!(Object::of(b"{}"), None);

@@ -26,6 +26,7 @@ use super::{
     UndoArgs,
     difference::Difference,
     kubernetes::Namespaces,
+    owners::Owners,
     past::Past,
     plan::{Head, Plan, PlanWriter, Step},
     room,
@@ -125,7 +126,9 @@ pub(super) async fn find(
     let mut warnings = Vec::from_iter(check_view(is_same_view, overwrites)?);
     let file = has_steps.then(|| plan.finish()).transpose()?;
     if let Some(file) = &file {
-        warnings.extend(Namespaces::of(channel, &mut Plan::open(file.path())?).await?.refusal);
+        let plan = &mut Plan::open(file.path())?;
+        warnings.extend(Namespaces::of(channel, plan).await?.refusal);
+        warnings.extend(Owners::of(channel, plan).await?.warning());
     }
     // The plan is kept even without room, since making room may compact the old values away.
     if difference.tally.has_puts() {

@@ -10,6 +10,7 @@
 mod compare;
 mod difference;
 mod kubernetes;
+mod owners;
 mod past;
 mod plan;
 mod room;

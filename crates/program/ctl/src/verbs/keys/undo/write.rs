@@ -31,6 +31,7 @@ use super::{
     compare::version,
     difference::base64,
     kubernetes::{Namespaces, erases_volume},
+    owners::{OWNERLESS, Owners},
     plan::{Entry, Plan, Step},
     room,
 };
@@ -74,6 +75,7 @@ pub(super) struct Writer<'s> {
     session: &'s Session,
     channel: Channel,
     plan: Plan,
+    owners: Owners,
     without_lease: bool,
     batch_keys_max: usize,
     outcome: Outcome,
@@ -129,7 +131,8 @@ impl<'s> Writer<'s> {
             ..Outcome::default()
         };
         let batch_keys_max = UNDO_BATCH_KEYS_MAX;
-        Ok(Self { session, channel, plan, without_lease, batch_keys_max, outcome })
+        let owners = Owners::of(&channel, &mut plan).await?;
+        Ok(Self { session, channel, plan, owners, without_lease, batch_keys_max, outcome })
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, CliError> {
@@ -189,6 +192,10 @@ impl<'s> Writer<'s> {
                     &entry.step,
                     "it is a lock, or a new preview would skip it".to_owned(),
                 )?;
+                continue;
+            }
+            if self.owners.lacks_owner(&entry.step) {
+                self.refuse(&entry.step, OWNERLESS.to_owned())?;
                 continue;
             }
             if erases_volume(&self.channel, &entry.step).await? {
@@ -316,6 +323,7 @@ impl<'s> Writer<'s> {
 
     fn refuse(&mut self, step: &Step, reason: String) -> Result<(), CliError> {
         self.outcome.refused += 1;
+        self.owners.note_refused(step);
         self.session.show(&Refusal { refused_key: step.key.clone(), reason })
     }
 }
