@@ -28,6 +28,7 @@ pub struct Tally {
     unreadable_objects: u64,
     deleted_volumes: u64,
     dropped_claims: u64,
+    dropped_objects: u64,
     ended_deletions: u64,
     /// The estimated growth of the data.
     pub needed_bytes: u64,
@@ -52,8 +53,7 @@ impl Tally {
         let [then, now] = key.objects();
         let [lease_then, _] = key.leases();
         let was = |kind| then.is_some_and(|it| it.kind == kind);
-        let drops_claim = now
-            .is_some_and(|now| now.kind == Kind::Claim && then.is_none_or(|it| it.uid != now.uid));
+        let dropped = now.filter(|now| then.is_none_or(|it| it.uid != now.uid)).map(|it| it.kind);
         for (count, applies) in [
             (&mut self.with_lease, lease_then != 0 && !key.is_lease_gone),
             (&mut self.without_lease, key.is_lease_gone),
@@ -61,7 +61,8 @@ impl Tally {
             (&mut self.live_leases, key.has_live_lease()),
             (&mut self.unreadable_objects, was(Kind::Unreadable)),
             (&mut self.deleted_volumes, was(Kind::Volume) && now.is_none()),
-            (&mut self.dropped_claims, drops_claim),
+            (&mut self.dropped_claims, dropped == Some(Kind::Claim)),
+            (&mut self.dropped_objects, dropped.is_some_and(|it| it != Kind::Claim)),
             (
                 &mut self.ended_deletions,
                 was(Kind::Namespace) && now.is_some_and(|it| it.is_terminating),
@@ -191,6 +192,12 @@ impl Tally {
                 self.dropped_claims,
                 "newer PersistentVolumeClaims that are deleted or replaced",
                 "Kubernetes may then erase their volumes",
+            ),
+            (
+                self.dropped_objects,
+                "newer objects that are deleted or replaced",
+                "Kubernetes then deletes all that they own, and with a claim may ERASE ITS VOLUME. \
+                 --only-deleted keeps them",
             ),
             (
                 self.ended_deletions,
