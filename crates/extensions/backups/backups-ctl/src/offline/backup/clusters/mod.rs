@@ -240,8 +240,9 @@ pub(super) fn keep_last_lives(source: &mut Source) {
 }
 
 /// Fails if one of `others` may go on where `ours` ends. One that ran beside it is another
-/// cluster's, unless it is the history of which `ours` is a copy, or was restored from it.
-fn refuse_successor(ours: &Backup, others: &[&Backup]) -> Result<()> {
+/// cluster's, unless it is the history of which `ours` is a copy, or was restored from it. The
+/// refusal also offers the later ones of `unknown`.
+fn refuse_successor(ours: &Backup, others: &[&Backup], unknown: &[&Backup]) -> Result<()> {
     let is_successor = |other: &&&Backup| {
         let alike = others.iter().filter(|it| it.cluster_id == other.cluster_id);
         let begun_ms = alike.filter_map(|it| it.span).map(|[first, _]| first.time_ms).min();
@@ -254,16 +255,18 @@ fn refuse_successor(ours: &Backup, others: &[&Backup]) -> Result<()> {
             || ((is_its_history || is_restored) && other.end_ms() > ours.end_ms())
     };
     let mut later: Vec<_> = others.iter().filter(is_successor).collect();
+    if later.is_empty() {
+        return Ok(());
+    }
+    later.extend(unknown.iter().filter(|it| it.end_ms() > ours.end_ms()));
     later.shared_sort_by_key(|it| it.end_ms());
     let newest: SortedMap<_, _> = later.iter().map(|it| (it.cluster_id, it.described())).collect();
-    ensure!(
-        newest.is_empty(),
+    bail!(
         "this cluster may have moved to other hosts or another token. Its newest backup with these \
          is {}, and later ones are {}: give the one that is meant. `quorate backup list` shows all",
         ours.described(),
         newest.values().cloned().collect::<Vec<_>>().join(", and ")
-    );
-    Ok(())
+    )
 }
 
 /// Takes the backups out of `source` that `goal` cannot mean: those of other clusters than `owner`,
@@ -279,6 +282,7 @@ pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Go
     let with =
         |kinship| left.iter().filter(|it| it.1 == kinship).map(|it| it.0).collect::<Vec<_>>();
     let (own, moved) = (with(Kinship::Own), with(Kinship::Moved));
+    let unknown = with(Kinship::Unknown);
     left.retain(|(_, kinship)| matches!(kinship, Kinship::Own | Kinship::Unknown));
     let (shown, ours) = (&source.shown, own.iter().max_by_key(|it| it.end_ms()));
     if let Some(other) = all
@@ -298,7 +302,7 @@ pub(super) fn narrow(source: &mut Source, owner: Option<&Owner>, goal: Option<Go
             .iter()
             .filter(is_foreign)
             .filter(|it| it.has_members_of(ours) || it.may_be_restored_from(ours));
-        refuse_successor(ours, &moved.into_iter().chain(renamed).collect::<Vec<_>>())?;
+        refuse_successor(ours, &moved.into_iter().chain(renamed).collect::<Vec<_>>(), &unknown)?;
     }
     let lives = left.iter().map(|it| it.0.clone()).collect();
     match goal.zip(owner) {

@@ -344,8 +344,9 @@ fn refusal_names_each_cluster_that_may_have_gone_on() {
         ('c', 1, "prod a A", 2, 5),
         ('c', 2, "prod a B", 3, raised),
         ('c', 3, "new a A", 4, 6),
+        ('c', 4, "- a A", 5, raised),
     ];
     let refusal = left(&rows, Goal::Latest).unwrap_err();
     let named = rows.map(|(_, id, _, second, _)| refusal.contains(&new_name(second * 1000, id, 0)));
-    assert_eq!(named, [false, true, true, true], "{refusal}");
+    assert_eq!(named, [false, true, true, true, true], "{refusal}");
 }
