@@ -27,6 +27,7 @@ pub struct Tally {
     live_leases: u64,
     unreadable_objects: u64,
     deleted_volumes: u64,
+    stateful_objects: u64,
     dropped_claims: u64,
     dropped_objects: u64,
     ended_deletions: u64,
@@ -61,6 +62,7 @@ impl Tally {
             (&mut self.live_leases, key.has_live_lease()),
             (&mut self.unreadable_objects, was(Kind::Unreadable)),
             (&mut self.deleted_volumes, was(Kind::Volume) && now.is_none()),
+            (&mut self.stateful_objects, was(Kind::Stateful)),
             (&mut self.dropped_claims, dropped == Some(Kind::Claim)),
             (&mut self.dropped_objects, dropped.is_some_and(|it| it != Kind::Claim)),
             (
@@ -192,6 +194,12 @@ impl Tally {
                 self.dropped_claims,
                 "newer PersistentVolumeClaims that are deleted or replaced",
                 "Kubernetes may then erase their volumes",
+            ),
+            (
+                self.stateful_objects,
+                "custom resources, and StatefulSets with whenScaled: Delete",
+                "Their controllers may ERASE VOLUMES that were added since: go back only to the last \
+                 good version, or first give those volumes the reclaim policy Retain",
             ),
             (
                 self.dropped_objects,

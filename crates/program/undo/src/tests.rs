@@ -148,6 +148,8 @@ fn owners_and_claims_are_written_first() {
 #[test]
 fn each_harmful_write_has_its_warning() {
     let [one, other] = ["a", "b"].map(|uid| json!({ "metadata": { "uid": uid } }));
+    let scaled =
+        |it| json!({ "spec": { "persistentVolumeClaimRetentionPolicy": { "whenScaled": it } } });
     let encrypted = Version { object: Object::of(b"k8s:enc:"), ..Version::default() };
     for (key, warning) in [
         (leased("a", None, Some(7)), Some("two holders")),
@@ -156,6 +158,9 @@ fn each_harmful_write_has_its_warning() {
         (Compared { then: Some(encrypted), ..Compared::default() }, Some("encrypted")),
         (object("PersistentVolume", &one, &Value::Null), Some("storage")),
         (object("PersistentVolume", &one, &one), None),
+        (object("apps/v1 StatefulSet", &scaled("Delete"), &Value::Null), Some("controllers")),
+        (object("apps/v1 StatefulSet", &scaled("Retain"), &Value::Null), None),
+        (object("example.com/v1 Database", &one, &one), Some("controllers")),
         (object("ConfigMap", &one, &other), Some("all that they own")),
         (object("ConfigMap", &Value::Null, &one), Some("all that they own")),
         (object("PersistentVolumeClaim", &one, &other), Some("erase")),
