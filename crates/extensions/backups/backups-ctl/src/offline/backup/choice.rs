@@ -102,6 +102,9 @@ fn find<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
     };
     if let Some(exact) = copies.iter().rfind(|it| order(it).is_some_and(Ordering::is_eq)) {
         refuse_several_clusters(source)?;
+        if let Goal::Revision(revision) = goal {
+            refuse_doubtful_state(source, exact, revision)?;
+        }
         return Ok(Choice::Copy(exact));
     }
     if let Some(target) = archive {
@@ -122,12 +125,17 @@ fn find<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
     }
 }
 
-/// Whether a history has the goal; for the latest moment, whether no copy is newer.
+/// Whether a history has the goal, and no copy has a later state that meets it.
 fn is_in_histories(source: &Source, goal: Goal) -> bool {
     let stretches = || source.histories.iter().flat_map(Catalog::stretches);
     let mut ranges = stretches().filter(|it| it.is_restorable);
     match goal {
-        Goal::Revision(at) => ranges.any(|it| (it.from.revision..=it.to.revision).contains(&at)),
+        Goal::Revision(at) => {
+            // Users and leases change without the revision, also after a history's end.
+            let copy = source.copies.iter().rfind(|it| it.revision == Some(at));
+            let copied = (at, copy.and_then(|it| it.keys_ms.or(it.time_ms)).unwrap_or(0));
+            ranges.any(|it| it.from.revision <= at && (it.to.revision, it.to.time_ms) >= copied)
+        }
         Goal::Time(at) => ranges.any(|it| (it.from.time_ms..=it.to.time_ms).contains(&at)),
         Goal::Latest => {
             let (end, copy) = (stretches().map(|it| it.to.time_ms).max(), source.copies.last());
@@ -136,6 +144,23 @@ fn is_in_histories(source: &Source, goal: Goal) -> bool {
             is_unknown || (end.is_some() && end >= copy.and_then(|it| it.keys_ms.or(it.time_ms)))
         }
     }
+}
+
+/// Refuses `copy` as the last state with `revision`, if another backup may have a later one.
+fn refuse_doubtful_state(source: &Source, copy: &SavedCopy, revision: i64) -> Result<()> {
+    let ends_there =
+        |history: &&Catalog| history.stretches().iter().any(|it| it.to.revision == revision);
+    let histories: Vec<_> = source.histories.iter().filter(ends_there).collect();
+    let copies = source.copies.iter().filter(|it| it.revision == Some(revision));
+    let own = copy.cluster_id.map(|id| format!("-{id:016x}-")).unwrap_or_default();
+    let is_foreign = histories.iter().any(|it| !it.history().contains(&own));
+    ensure!(
+        histories.len() + copies.count() == 1 || !(copy.is_of_stopped || is_foreign),
+        "several backups have revision {revision}, and the newest, {}, is of {}: {WAY_OUT}",
+        copy.name,
+        if is_foreign { "another cluster" } else { "stopped members, whose users may be older" }
+    );
+    Ok(())
 }
 
 /// Refuses the end of a history as the latest moment, if a copy may have newer data.
@@ -320,6 +345,26 @@ mod tests {
         assert_eq!(latest(&source), "c2");
         source.copies[2].cluster_id = Some(2);
         assert!(latest(&source).contains("of another cluster"));
+    }
+
+    #[test]
+    fn revision_means_the_last_state_that_had_it() {
+        let of = |source: &Source| chosen(source, Some(Goal::Revision(7)), None);
+        let mut copies = source(&[7, 7]);
+        copies.copies[1].is_of_stopped = true;
+        assert!(of(&copies).contains("c1, is of stopped members"));
+        copies.copies[0].revision = Some(6);
+        assert_eq!(of(&copies), "c1");
+
+        let (mut source, home) = (source(&[3, 5, 7]), tempfile::tempdir().unwrap());
+        add_history(&mut source, home.path());
+        assert_eq!(of(&source), "c2");
+        source.copies[2].is_of_stopped = true;
+        assert!(of(&source).contains("c2, is of stopped members"));
+        (source.copies[2].is_of_stopped, source.copies[2].cluster_id) = (false, Some(2));
+        assert!(of(&source).contains("c2, is of another cluster"));
+        source.copies[2].keys_ms = Some(149_000);
+        assert_eq!(of(&source), "history");
     }
 
     #[test]
