@@ -138,9 +138,12 @@ impl Compared<'_> {
             Kind::Namespace if now.is_some() => 0,
             Kind::Namespace => 4,
             Kind::Pod | Kind::Volume => 3,
-            Kind::Claim | Kind::Lease | Kind::Stateful | Kind::Other | Kind::Unreadable => {
-                1 + u32::from(object.owner.is_some())
-            }
+            Kind::Claim
+            | Kind::Lease
+            | Kind::Definition
+            | Kind::Passive
+            | Kind::Other
+            | Kind::Unreadable => 1 + u32::from(object.owner.is_some()),
         }
     }
 

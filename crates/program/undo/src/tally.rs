@@ -27,7 +27,8 @@ pub struct Tally {
     live_leases: u64,
     unreadable_objects: u64,
     deleted_volumes: u64,
-    stateful_objects: u64,
+    controlled_objects: u64,
+    older_definitions: u64,
     dropped_claims: u64,
     dropped_objects: u64,
     ended_deletions: u64,
@@ -62,7 +63,8 @@ impl Tally {
             (&mut self.live_leases, key.has_live_lease()),
             (&mut self.unreadable_objects, was(Kind::Unreadable)),
             (&mut self.deleted_volumes, was(Kind::Volume) && now.is_none()),
-            (&mut self.stateful_objects, was(Kind::Stateful)),
+            (&mut self.controlled_objects, was(Kind::Pod) || was(Kind::Other)),
+            (&mut self.older_definitions, was(Kind::Definition) && now.is_some()),
             (&mut self.dropped_claims, dropped == Some(Kind::Claim)),
             (&mut self.dropped_objects, dropped.is_some_and(|it| it != Kind::Claim)),
             (
@@ -196,10 +198,15 @@ impl Tally {
                 "Kubernetes may then erase their volumes",
             ),
             (
-                self.stateful_objects,
-                "custom resources, and StatefulSets with whenScaled: Delete",
-                "Their controllers may ERASE VOLUMES that were added since: go back only to the last \
-                 good version, or first give those volumes the reclaim policy Retain",
+                self.controlled_objects,
+                "pods, workloads and other objects that a controller acts on",
+                "To match an older version it may delete claims, which ERASES THEIR VOLUMES: first \
+                 give the volumes in use the reclaim policy Retain",
+            ),
+            (
+                self.older_definitions,
+                "CustomResourceDefinitions that get an older schema",
+                "The next write of each of their objects DROPS THE FIELDS that this schema lacks",
             ),
             (
                 self.dropped_objects,

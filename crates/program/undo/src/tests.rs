@@ -148,8 +148,7 @@ fn owners_and_claims_are_written_first() {
 #[test]
 fn each_harmful_write_has_its_warning() {
     let [one, other] = ["a", "b"].map(|uid| json!({ "metadata": { "uid": uid } }));
-    let scaled =
-        |it| json!({ "spec": { "persistentVolumeClaimRetentionPolicy": { "whenScaled": it } } });
+    let definition = "apiextensions.k8s.io/v1 CustomResourceDefinition";
     let encrypted = Version { object: Object::of(b"k8s:enc:"), ..Version::default() };
     for (key, warning) in [
         (leased("a", None, Some(7)), Some("two holders")),
@@ -158,9 +157,12 @@ fn each_harmful_write_has_its_warning() {
         (Compared { then: Some(encrypted), ..Compared::default() }, Some("encrypted")),
         (object("PersistentVolume", &one, &Value::Null), Some("storage")),
         (object("PersistentVolume", &one, &one), None),
-        (object("apps/v1 StatefulSet", &scaled("Delete"), &Value::Null), Some("controllers")),
-        (object("apps/v1 StatefulSet", &scaled("Retain"), &Value::Null), None),
-        (object("example.com/v1 Database", &one, &one), Some("controllers")),
+        (object("Pod", &one, &Value::Null), Some("controller")),
+        (object("batch/v1 Job", &one, &one), Some("controller")),
+        (object("example.com/v1 Database", &one, &one), Some("controller")),
+        (object("Secret", &one, &one), None),
+        (object(definition, &one, &one), Some("schema")),
+        (object(definition, &one, &Value::Null), None),
         (object("ConfigMap", &one, &other), Some("all that they own")),
         (object("ConfigMap", &Value::Null, &one), Some("all that they own")),
         (object("PersistentVolumeClaim", &one, &other), Some("erase")),

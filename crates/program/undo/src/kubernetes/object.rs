@@ -1,13 +1,11 @@
 //! The few fields of an object that an undo depends on.
 //!
-//! Source: `generated.proto` in `core/v1` and `apps/v1` of kubernetes/api.
+//! Source: `core/v1/generated.proto` of kubernetes/api.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{json_object, protobuf::field_at};
-
-const WHEN_SCALED: &str = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
 
 /// The kinds that an undo tells apart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -22,10 +20,11 @@ pub enum Kind {
     Claim,
     /// `Lease`, by which controllers elect their leader.
     Lease,
-    /// Its controller may delete storage to match it: a custom resource, or a `StatefulSet` that
-    /// deletes claims when it shrinks.
-    Stateful,
-    /// Any other kind.
+    /// `CustomResourceDefinition`
+    Definition,
+    /// A kind for whose content none of Kubernetes' controllers deletes anything.
+    Passive,
+    /// Any other kind. Its controller may delete other objects to match it.
     Other,
     /// The value is encrypted or damaged.
     #[default]
@@ -75,10 +74,9 @@ impl Encoded<'_> {
             ("", "PersistentVolume") => Kind::Volume,
             ("", "PersistentVolumeClaim") => Kind::Claim,
             ("coordination.k8s.io", "Lease") => Kind::Lease,
-            ("apps", "StatefulSet") if self.text(&[2, 2, 10, 2], WHEN_SCALED)? == "Delete" => {
-                Kind::Stateful
-            }
-            _ if group.contains('.') && matches!(self, Self::Json(_)) => Kind::Stateful,
+            ("apiextensions.k8s.io", "CustomResourceDefinition") => Kind::Definition,
+            ("", "ConfigMap" | "Secret" | "ServiceAccount" | "Event")
+            | ("rbac.authorization.k8s.io", _) => Kind::Passive,
             _ => Kind::Other,
         };
         let owner_name = self.text(&[2, 1, 13, 3], "/metadata/ownerReferences/0/name")?;
