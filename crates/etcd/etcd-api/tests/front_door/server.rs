@@ -47,6 +47,7 @@ struct Inner {
     after_next_read: Mutex<Option<Command>>,
     applied_after_read: Notify,
     is_catching_up: AtomicBool,
+    is_witness: AtomicBool,
     /// Applied between a proposal's cost estimate and its application.
     before_next_write: Mutex<Option<Command>>,
     /// Proposals that are never answered, once there may be any.
@@ -83,6 +84,7 @@ impl Memory {
             after_next_read: Mutex::new(None),
             applied_after_read: Notify::new(),
             is_catching_up: AtomicBool::new(false),
+            is_witness: AtomicBool::new(false),
             before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
             proposal_gate: tokio::sync::RwLock::new(()),
@@ -130,6 +132,10 @@ impl Memory {
     /// Resolves when that command has been applied.
     pub(crate) async fn applied_after_read(&self) {
         self.0.applied_after_read.notified().await;
+    }
+
+    pub(crate) fn become_witness(&self) {
+        self.0.is_witness.store(true, Relaxed);
     }
 
     pub(crate) fn set_catching_up(&self, is_catching_up: bool) {
@@ -222,6 +228,10 @@ impl Backend for Memory {
 
     async fn ready(&self) -> Result<(), ServerError> {
         self.catching_up().map_or(Ok(()), |why| Err(ServerError::CatchingUp(why)))
+    }
+
+    fn is_witness(&self) -> bool {
+        self.0.is_witness.load(Relaxed)
     }
 
     fn catching_up(&self) -> Option<String> {

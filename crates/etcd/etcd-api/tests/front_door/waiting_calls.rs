@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use http::{Response, request::Parts};
 use quorate_calls::Permission as Needed;
 use quorate_etcd_api::{
-    ConsolePages, ConsoleVisitor, Front, JsonAnswer, Limits, Settings,
+    ConsolePages, ConsoleVisitor, Front, JsonAnswer, Limits, Settings, Users,
     auth::AuthSettings,
     backend::ServerError,
     handle::{
@@ -167,6 +167,31 @@ async fn barrier_is_followed_by_a_check_of_the_user_except_in_a_probe() {
     assert!(is_denied(&member_list(&nobody, pb::MemberListRequest { linearizable: true }).await));
     for probe in ["/health", "/readyz"] {
         assert_eq!(ask(home.address, "GET", probe).0, 200);
+    }
+}
+
+#[tokio::test]
+async fn witness_refuses_a_login_and_serves_its_version() {
+    let home = home();
+    home.server.become_witness();
+    let refusal = log_in(&home, ROOT, ROOT).await.unwrap_err();
+    assert_eq!(refusal.message(), tonic::Status::from(ServerError::Witness).message());
+    assert_eq!(ask(home.address, "GET", "/version").0, 200);
+}
+
+#[tokio::test]
+async fn tikvs_caller_is_root_only_by_a_trusted_certificate_of_root() {
+    let server = home().server;
+    for (name, client_cert_auth, is_root) in
+        [(ROOT, true, true), (ROOT, false, false), ("owner", true, false)]
+    {
+        let auth = AuthSettings { client_cert_auth, ..AuthSettings::default() };
+        let settings = Settings { auth, ..Settings::default() };
+        let front = Front::new(server.clone(), settings, Arc::default());
+        let client =
+            quorate_rpc::ClientInfo { common_name: Some(name.into()), ..Default::default() };
+        let user = front.identify(&client, &http::HeaderMap::new()).await.unwrap();
+        assert_eq!(user.check_root().is_ok(), is_root, "{name} {client_cert_auth}");
     }
 }
 
