@@ -63,7 +63,7 @@ pub enum Action {
     SkipTerminating,
     /// It is a volume that another claim has taken since.
     SkipRebound,
-    /// It is a volume that is retained now, or a claim that has no owner now, and would lose that.
+    /// It is a volume that is retained now, or an object that would get an owner that it has left.
     SkipRetained,
 }
 
@@ -113,13 +113,17 @@ impl Compared<'_> {
             (None, Some(_)) => Action::Delete,
         };
         let erases = [then, now].map(|it| it.map(Object::lets_storage_be_erased));
+        // It would go with that owner, and take all along that it owns.
+        let gains_owner = then.zip(now).is_some_and(|(then, now)| {
+            then.uid == now.uid && then.owner.is_some() && then.owner != now.owner
+        });
         Some(if self.is_lock() {
             Action::SkipLock
         } else if self.has_live_lease() && !choices.live_leases {
             Action::SkipLeased
         } else if then.is_some_and(|it| it.is_terminating) {
             Action::SkipTerminating
-        } else if erases == [Some(true), Some(false)] {
+        } else if erases == [Some(true), Some(false)] || gains_owner {
             Action::SkipRetained
         } else if self.is_lease_gone && !choices.without_lease {
             Action::LeaveOut

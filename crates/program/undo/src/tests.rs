@@ -132,6 +132,21 @@ fn namespace_is_found_by_a_key_and_ends_its_deletion_first() {
 }
 
 #[test]
+fn live_object_never_returns_to_an_owner_that_it_has_left() {
+    let owned = |uid, by| json!({ "metadata": { "uid": uid, "ownerReferences": [{ "uid": by }] } });
+    for (then, uid_now, now, action) in [
+        ("x", "a", "", Action::SkipRetained),
+        ("x", "a", "y", Action::SkipRetained),
+        ("x", "a", "x", Action::ChangeBack),
+        ("", "a", "x", Action::ChangeBack),
+        ("x", "b", "y", Action::ChangeBack),
+    ] {
+        let key = object("ConfigMap", &owned("a", then), &owned(uid_now, now));
+        assert_eq!(key.action(Choices::default()), Some(action), "{then} {uid_now} {now}");
+    }
+}
+
+#[test]
 fn owners_and_claims_are_written_first() {
     let free = json!({});
     let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "a" }] } });
