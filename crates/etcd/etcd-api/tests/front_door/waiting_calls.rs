@@ -171,11 +171,13 @@ async fn barrier_is_followed_by_a_check_of_the_user_except_in_a_probe() {
 }
 
 #[tokio::test]
-async fn witness_refuses_a_login_and_serves_its_version() {
+async fn witness_refuses_the_methods_that_declare_it() {
     let home = home();
     home.server.become_witness();
-    let refusal = log_in(&home, ROOT, ROOT).await.unwrap_err();
-    assert_eq!(refusal.message(), tonic::Status::from(ServerError::Witness).message());
+    let wanted = tonic::Status::from(ServerError::Witness);
+    for method in [Method::Authenticate, Method::Range, Method::Snapshot, Method::UserList] {
+        assert_eq!(refusal(&home, method.path(), Vec::new(), None).await, wanted.message());
+    }
     assert_eq!(ask(home.address, "GET", "/version").0, 200);
 }
 
