@@ -101,7 +101,7 @@ fn retained_volume_never_gets_a_policy_that_erases_it() {
 
 #[test]
 fn orphaned_claim_gets_no_owner_back() {
-    let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "a" }] } });
+    let owned = json!({ "metadata": { "uid": "older", "ownerReferences": [{ "uid": "a" }] } });
     let actions =
         ["PersistentVolumeClaim", "Pod"].map(|it| object(it, &owned, &json!({})).action(PLAIN));
     assert_eq!(actions, [Some(Action::SkipRetained), Some(Action::ChangeBack)]);

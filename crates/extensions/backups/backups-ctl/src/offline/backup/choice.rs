@@ -111,7 +111,12 @@ fn find<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
         // Its refusal lists the ranges.
         return Ok(Choice::History(target, goal));
     }
-    match copies.iter().rfind(|it| order(it).is_some_and(Ordering::is_lt)) {
+    let before = copies.iter().filter(|it| order(it).is_some_and(Ordering::is_lt));
+    // A stopped member may have lagged.
+    let may_lag = |copy: &SavedCopy, behind: &SavedCopy| {
+        copy.is_of_stopped && copy.revision <= behind.revision
+    };
+    match before.reduce(|best, next| if may_lag(next, best) { best } else { next }) {
         Some(older) => bail!(
             "{shown} has no backup of exactly that moment. The newest before it is {}: choose it \
              with --copy {}",
@@ -481,5 +486,8 @@ mod tests {
         let mut source = source(&[7, 7]);
         source.copies[1].is_of_stopped = true;
         assert!(chosen(&source, Some(Goal::Latest), None).contains("read from stopped members"));
+        assert!(chosen(&source, Some(Goal::Time(200_000)), None).ends_with("--copy c0"));
+        source.copies[1].revision = Some(8);
+        assert!(chosen(&source, Some(Goal::Time(200_000)), None).ends_with("--copy c1"));
     }
 }
