@@ -63,7 +63,7 @@ pub enum Action {
     SkipTerminating,
     /// It is a volume that another claim has taken since.
     SkipRebound,
-    /// It is a volume that is retained now, or an object that would get an owner that it has left.
+    /// Its old reclaim policy, owner or UID could make Kubernetes delete what is in use now.
     SkipRetained,
 }
 
@@ -117,13 +117,17 @@ impl Compared<'_> {
         let gains_owner = then.zip(now).is_some_and(|(then, now)| {
             then.uid == now.uid && then.owner.is_some() && then.owner != now.owner
         });
+        // All that the new one owns would lose its owner.
+        let is_created_anew = then.zip(now).is_some_and(|(then, now)| {
+            then.uid != now.uid && matches!(now.kind, Kind::Pod | Kind::Definition | Kind::Other)
+        });
         Some(if self.is_lock() {
             Action::SkipLock
         } else if self.has_live_lease() && !choices.live_leases {
             Action::SkipLeased
         } else if then.is_some_and(|it| it.is_terminating) {
             Action::SkipTerminating
-        } else if erases == [Some(true), Some(false)] || gains_owner {
+        } else if erases == [Some(true), Some(false)] || gains_owner || is_created_anew {
             Action::SkipRetained
         } else if self.is_lease_gone && !choices.without_lease {
             Action::LeaveOut

@@ -149,7 +149,7 @@ impl Tally {
             count(
                 "SkipRetained",
                 self.skip_retained,
-                "Skip retained: #, since the old reclaim policy or owner could erase a volume",
+                "Skip retained: #, since an old reclaim policy, owner or UID could get data deleted",
                 "",
             ),
             count("WithLease", self.with_lease, "With their lease: #, which expire with it", ""),
@@ -201,7 +201,8 @@ impl Tally {
                 self.controlled_objects,
                 "pods, workloads and other objects that a controller acts on",
                 "To match an older version it may delete claims, which ERASES THEIR VOLUMES: first \
-                 give the volumes in use the reclaim policy Retain",
+                 give the volumes in use the reclaim policy Retain. It may also create an empty claim \
+                 before the old one returns: then undo again, without --only-deleted",
             ),
             (
                 self.older_definitions,

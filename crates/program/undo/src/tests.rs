@@ -103,7 +103,7 @@ fn retained_volume_never_gets_a_policy_that_erases_it() {
 fn orphaned_claim_gets_no_owner_back() {
     let owned = json!({ "metadata": { "uid": "older", "ownerReferences": [{ "uid": "a" }] } });
     let actions =
-        ["PersistentVolumeClaim", "Pod"].map(|it| object(it, &owned, &json!({})).action(PLAIN));
+        ["PersistentVolumeClaim", "Secret"].map(|it| object(it, &owned, &json!({})).action(PLAIN));
     assert_eq!(actions, [Some(Action::SkipRetained), Some(Action::ChangeBack)]);
 }
 
@@ -147,6 +147,21 @@ fn live_object_never_returns_to_an_owner_that_it_has_left() {
 }
 
 #[test]
+fn workload_that_was_created_anew_keeps_its_uid() {
+    let [old, new] = ["a", "b"].map(|uid| json!({ "metadata": { "uid": uid } }));
+    for kind in ["apps/v1 StatefulSet", "Pod"] {
+        assert_eq!(object(kind, &old, &new).action(PLAIN), Some(Action::SkipRetained));
+        assert_eq!(object(kind, &old, &old).action(PLAIN), Some(Action::ChangeBack));
+    }
+}
+
+#[test]
+fn only_the_core_kind_is_a_namespace() {
+    let is = |kind| object(kind, &json!({}), &Value::Null).objects()[0].unwrap().is_namespace();
+    assert_eq!(["Namespace", "example.com/v1 Namespace"].map(is), [true, false]);
+}
+
+#[test]
 fn owners_and_claims_are_written_first() {
     let free = json!({});
     let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "a" }] } });
@@ -176,6 +191,7 @@ fn each_harmful_write_has_its_warning() {
         (object("batch/v1 Job", &one, &one), Some("controller")),
         (object("example.com/v1 Database", &one, &one), Some("controller")),
         (object("Secret", &one, &one), None),
+        (object("Namespace", &one, &one), None),
         (object(definition, &one, &one), Some("schema")),
         (object(definition, &one, &Value::Null), None),
         (object("ConfigMap", &one, &other), Some("all that they own")),

@@ -252,7 +252,7 @@ fn undo_beyond_the_quota_writes_nothing_and_keeps_its_plan() {
 
 #[test]
 fn kubernetes_namespace_returns_as_before_its_deletion_began() {
-    let member = Member::start("--archive-to=archive --archive-interval=200ms");
+    let member = Member::start("--max-txn-ops=1 --archive-to=archive --archive-interval=200ms");
     let lists = |text| member.call("backup list archive", "").1.contains(text);
     wait_until("the archive begins", || lists("revision 1 to"));
     let put = |path: &str, kind: &str, more: &str| {
@@ -294,7 +294,7 @@ fn kubernetes_namespace_returns_as_before_its_deletion_began() {
     let written = ["secrets/shop/a", "persistentvolumes/a", "namespaces/shop"].map(|path| {
         member.json(&format!("get /registry/{path}"))["kvs"][0]["mod_revision"].clone()
     });
-    assert_eq!(written, [15, 16, 17]);
+    assert_eq!(written, [16, 17, 18]);
 }
 
 #[test]
@@ -323,6 +323,9 @@ fn objects_do_not_return_to_be_deleted_or_erased() {
         assert_has(said, &["the namespace is terminating"]);
     }
     assert_has(&refusal(&member.ctl(whole)), &["Written: 3.", "repeat the undo"]);
+    let written =
+        |path| member.json(&format!("get /registry/{path}"))["kvs"][0]["mod_revision"].clone();
+    assert_eq!(written("namespaces/shop"), written("persistentvolumeclaims/shop/a"));
 
     for (name, owner) in [("x", ""), ("y", "x"), ("z", "y")] {
         let owners = format!(r#""ownerReferences":[{{"name":"{owner}","uid":"{owner}"}}]"#);

@@ -21,6 +21,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use quorate_etcd_proto::mvccpb::KeyValue;
 use quorate_sorted::SortedSet;
 use quorate_undo::{
+    kubernetes::Object,
     quota,
     rules::{Choices, Compared},
 };
@@ -78,6 +79,9 @@ pub(super) struct Writer<'s> {
     owners: Owners,
     without_lease: bool,
     batch_keys_max: usize,
+    /// The next transaction, and its bytes. It spans ranks, so that no controller sees an owner
+    /// without its dependents in a small undo.
+    batch: (Vec<Entry>, usize),
     outcome: Outcome,
 }
 
@@ -130,9 +134,9 @@ impl<'s> Writer<'s> {
             has_ended_deletion: ends_deletion,
             ..Outcome::default()
         };
-        let batch_keys_max = UNDO_BATCH_KEYS_MAX;
+        let (batch_keys_max, batch) = (UNDO_BATCH_KEYS_MAX, (Vec::new(), 0));
         let owners = Owners::of(&channel, &mut plan).await?;
-        Ok(Self { session, channel, plan, owners, without_lease, batch_keys_max, outcome })
+        Ok(Self { session, channel, plan, owners, without_lease, batch_keys_max, batch, outcome })
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, CliError> {
@@ -142,6 +146,7 @@ impl<'s> Writer<'s> {
         for rank in ranks {
             self.write_rank(rank, &progress).await?;
         }
+        self.flush().await?;
         progress.finish();
         Ok(self.outcome)
     }
@@ -170,8 +175,6 @@ impl<'s> Writer<'s> {
     }
 
     async fn write_rank(&mut self, rank: u32, progress: &ProgressReporter) -> Result<(), CliError> {
-        let mut batch = Vec::new();
-        let mut batch_bytes = 0;
         self.plan.rewind()?;
         for _ in 0..self.plan.steps {
             let mut entry = self.plan.next()?;
@@ -198,6 +201,10 @@ impl<'s> Writer<'s> {
                 self.refuse(&entry.step, OWNERLESS.to_owned())?;
                 continue;
             }
+            let step = &entry.step;
+            if Object::of(&step.value).is_some_and(|it| it.vital_claim(&step.key).is_some()) {
+                self.flush().await?;
+            }
             if erases_volume(&self.channel, &entry.step).await? {
                 let why = "Kubernetes would erase this volume: bring its claim back first";
                 self.refuse(&entry.step, why.to_owned())?;
@@ -208,13 +215,18 @@ impl<'s> Writer<'s> {
             }
             // The key is in the comparison, and in both branches.
             let bytes = 3 * entry.step.key.len() + entry.step.value.len();
+            let (batch, batch_bytes) = &self.batch;
             if batch.len() >= self.batch_keys_max || batch_bytes + bytes > UNDO_BATCH_BYTES_MAX {
-                self.write(std::mem::take(&mut batch)).await?;
-                batch_bytes = 0;
+                self.flush().await?;
             }
-            batch.push(entry);
-            batch_bytes += bytes;
+            self.batch.0.push(entry);
+            self.batch.1 += bytes;
         }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), CliError> {
+        let (batch, _) = std::mem::take(&mut self.batch);
         self.write(batch).await
     }
 
