@@ -98,6 +98,10 @@ impl Compared<'_> {
             return None;
         }
         let [then, now] = self.objects();
+        // Its controller derives it from the pods, and stalls if its generation goes back.
+        if then.into_iter().chain(now).any(|it| it.kind == Kind::Slice && it.owner.is_some()) {
+            return None;
+        }
         let claim_now = now.and_then(Object::bound_claim);
         if claim_now.is_some() && then.is_some_and(|it| it.claim.as_ref() != claim_now) {
             return Some(Action::SkipRebound);
@@ -117,17 +121,13 @@ impl Compared<'_> {
         let gains_owner = then.zip(now).is_some_and(|(then, now)| {
             then.uid == now.uid && then.owner.is_some() && then.owner != now.owner
         });
-        // All that the new one owns would lose its owner.
-        let is_created_anew = then.zip(now).is_some_and(|(then, now)| {
-            then.uid != now.uid && matches!(now.kind, Kind::Pod | Kind::Definition | Kind::Other)
-        });
         Some(if self.is_lock() {
             Action::SkipLock
         } else if self.has_live_lease() && !choices.live_leases {
             Action::SkipLeased
         } else if then.is_some_and(|it| it.is_terminating) {
             Action::SkipTerminating
-        } else if erases == [Some(true), Some(false)] || gains_owner || is_created_anew {
+        } else if erases == [Some(true), Some(false)] || gains_owner || self.is_created_anew() {
             Action::SkipRetained
         } else if self.is_lease_gone && !choices.without_lease {
             Action::LeaveOut
@@ -148,11 +148,18 @@ impl Compared<'_> {
             Kind::Pod | Kind::Volume => 3,
             Kind::Claim
             | Kind::Lease
+            | Kind::Slice
             | Kind::Definition
             | Kind::Passive
             | Kind::Other
             | Kind::Unreadable => 1 + u32::from(object.owner.is_some()),
         }
+    }
+
+    /// Whether it is a workload whose dependents would lose their owner with the old UID.
+    pub(crate) fn is_created_anew(&self) -> bool {
+        let [Some(then), Some(now)] = self.objects() else { return false };
+        then.uid != now.uid && matches!(now.kind, Kind::Pod | Kind::Definition | Kind::Other)
     }
 
     /// The leases then and now.

@@ -32,6 +32,11 @@ pub struct Tally {
     dropped_claims: u64,
     dropped_objects: u64,
     ended_deletions: u64,
+    kept_objects: u64,
+    created_anew: u64,
+    /// The key of one of those, escaped.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    created_anew_key: String,
     /// The estimated growth of the data.
     pub needed_bytes: u64,
 }
@@ -73,6 +78,14 @@ impl Tally {
             ),
         ] {
             *count = count.saturating_add(u64::from(applies && action.is_write()));
+        }
+        if action == Action::SkipRetained && !was(Kind::Volume) {
+            self.kept_objects = self.kept_objects.saturating_add(1);
+            // One with an owner is made to match that owner.
+            if key.is_created_anew() && now.is_some_and(|it| it.owner.is_none()) {
+                self.created_anew = self.created_anew.saturating_add(1);
+                self.created_anew_key = key.key.escape_ascii().to_string();
+            }
         }
         if action.is_write() {
             let value_bytes = key.then.as_ref().map_or(0, |it| it.value_bytes);
@@ -168,6 +181,19 @@ impl Tally {
         ]
     }
 
+    /// Why nothing may be written. Old policies and Services may not select a new workload's pods.
+    pub fn refusal(&self) -> Option<String> {
+        let Self { created_anew, created_anew_key, .. } = self;
+        (*created_anew > 0).then(|| {
+            format!(
+                "objects that were deleted and created anew since: {created_anew}, such as \
+                 {created_anew_key}. Their old UIDs would get their dependents deleted, and the \
+                 other old objects may not fit them. Undo only deleted keys (--only-deleted) or a \
+                 narrower range, or first delete those objects with --cascade=orphan"
+            )
+        })
+    }
+
     /// The harm that the writes may do.
     pub fn warnings(&self) -> Vec<String> {
         let all = [
@@ -195,7 +221,13 @@ impl Tally {
             (
                 self.dropped_claims,
                 "newer PersistentVolumeClaims that are deleted or replaced",
-                "Kubernetes may then erase their volumes",
+                "Kubernetes may then erase their volumes. Restart the pods that use them",
+            ),
+            (
+                self.kept_objects,
+                "objects that keep their present owner or UID",
+                "They are not undone, and may not fit the others: check that Services and policies \
+                 select the pods, and that claims have the right volumes",
             ),
             (
                 self.controlled_objects,

@@ -152,7 +152,23 @@ fn workload_that_was_created_anew_keeps_its_uid() {
     for kind in ["apps/v1 StatefulSet", "Pod"] {
         assert_eq!(object(kind, &old, &new).action(PLAIN), Some(Action::SkipRetained));
         assert_eq!(object(kind, &old, &old).action(PLAIN), Some(Action::ChangeBack));
+        assert!(tally(&object(kind, &old, &new), PLAIN).refusal().is_some());
     }
+    let owned = json!({ "metadata": { "uid": "b", "ownerReferences": [{ "uid": "x" }] } });
+    for (then, now) in [(&old, &owned), (&owned, &new)] {
+        let kept = tally(&object("Pod", then, now), PLAIN);
+        assert!(kept.refusal().is_none() && kept.warnings().concat().contains("not undone"));
+    }
+}
+
+#[test]
+fn endpoint_slice_of_a_service_is_left_to_its_controller() {
+    let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "x" }] } });
+    let action = |then: &Value, now: &Value| {
+        object("discovery.k8s.io/v1 EndpointSlice", then, now).action(PLAIN)
+    };
+    assert_eq!([action(&owned, &Value::Null), action(&Value::Null, &owned)], [None, None]);
+    assert_eq!(action(&json!({}), &Value::Null), Some(Action::BringBack));
 }
 
 #[test]

@@ -343,6 +343,8 @@ fn objects_do_not_return_to_be_deleted_or_erased() {
     assert_has(&refusal(&owned), &["its owner is gone", "Written: 0."]);
     member.ctl(command_of(&member.ctl(&format!("{undo}owners"))));
     assert_has(&member.ctl(command_of(&owned)), &["Written: 2."]);
+    put("owners/shop/x", "Thing", r#","metadata":{"uid":"new"}"#);
+    assert_has(&member.refusal(&undo), &["created anew since: 1, such as /registry/owners/shop/x"]);
 }
 
 #[test]

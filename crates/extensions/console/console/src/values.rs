@@ -86,7 +86,7 @@ impl ValuesCall {
                     "tally": tally,
                     "counts": tally.counts(),
                     "warnings": warnings,
-                    "refusal": refusal,
+                    "refusal": tally.refusal().or(refusal),
                 }))
             }
         }

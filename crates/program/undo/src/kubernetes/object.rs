@@ -20,6 +20,8 @@ pub enum Kind {
     Claim,
     /// `Lease`, by which controllers elect their leader.
     Lease,
+    /// `EndpointSlice`
+    Slice,
     /// `CustomResourceDefinition`
     Definition,
     /// A kind for whose content none of Kubernetes' controllers deletes anything.
@@ -74,6 +76,7 @@ impl Encoded<'_> {
             ("", "PersistentVolume") => Kind::Volume,
             ("", "PersistentVolumeClaim") => Kind::Claim,
             ("coordination.k8s.io", "Lease") => Kind::Lease,
+            ("discovery.k8s.io", "EndpointSlice") => Kind::Slice,
             ("apiextensions.k8s.io", "CustomResourceDefinition") => Kind::Definition,
             ("", "ConfigMap" | "Secret" | "ServiceAccount" | "Event")
             | ("rbac.authorization.k8s.io", _) => Kind::Passive,

@@ -123,6 +123,9 @@ pub(super) async fn find(
         }
     }
     progress.finish();
+    if let Some(refusal) = difference.tally.refusal() {
+        return Err(coded(1, refusal));
+    }
     let mut warnings = Vec::from_iter(check_view(is_same_view, overwrites)?);
     let file = has_steps.then(|| plan.finish()).transpose()?;
     if let Some(file) = &file {
