@@ -91,7 +91,7 @@ fn damage_is_reported_and_the_last_whole_copy_stays() {
     cluster
         .run(cluster.core(1).operate(Operator::Place(LEFT, [1, 3].map(StoreId).into())))
         .unwrap();
-    cluster.until("the replica's end", |it| examine(it, 1).0.is_empty());
+    cluster.until("the replica's end", |it| examine(it, 1).0 == ["region-short-of-replicas"]);
 }
 
 /// Store 3 has joined, with flags that would drop replicas and old versions.
@@ -220,6 +220,8 @@ fn findings_follow_the_loss_of_stores_but_not_splits_and_moves() {
     let mut cluster = Cluster::with(1, 9, |_| {});
     cluster.start(2);
     cluster.start(3);
+    cluster.until("lone copies", |it| examine(it, 1).0 == ["region-short-of-replicas"]);
+    cluster.pass(15);
     cluster.run(cluster.core(1).split(&["a", "b", "c"].map(boundary))).unwrap();
     let end = cluster.now() + Duration::from_secs(15);
     cluster.until("rest", |it| {

@@ -359,6 +359,7 @@ mod tests {
         copies.copies[1].is_of_stopped = true;
         assert!(of(&copies).contains("c1, is of stopped members"));
         copies.copies[0].revision = Some(6);
+        copies.copies.insert(0, SavedCopy { revision: Some(5), ..SavedCopy::default() });
         assert_eq!(of(&copies), "c1");
 
         let (mut source, home) = (source(&[3, 5, 7]), tempfile::tempdir().unwrap());
