@@ -13,6 +13,15 @@ use quorate_host::{Job, Jobs};
 
 /// The most threads for jobs of one name. Jobs of different names never wait for one another.
 const JOB_THREADS_MAX: usize = 16;
+/// Room for serde's recursion through the deepest state, also without the optimiser. Only the pages
+/// that are used take memory.
+const STACK_BYTES: usize = if cfg!(debug_assertions) { 64 << 20 } else { 8 << 20 };
+
+/// A thread that may call a state machine. `RUST_MIN_STACK` can give it a larger stack.
+pub(crate) fn machine_thread(name: &str) -> thread::Builder {
+    let wanted = std::env::var("RUST_MIN_STACK").ok().and_then(|it| it.parse().ok());
+    thread::Builder::new().name(name.into()).stack_size(STACK_BYTES.max(wanted.unwrap_or(0)))
+}
 
 /// The jobs of one member. A thread ends when no job of its name waits.
 #[derive(Clone, Default)]
@@ -56,7 +65,7 @@ impl Jobs for JobPool {
         kind.threads += 1;
         drop(kinds);
         let this = self.clone();
-        let spawned = thread::Builder::new().name(name.into()).spawn(move || this.work(name, job));
+        let spawned = machine_thread(name).spawn(move || this.work(name, job));
         spawned.map(drop).inspect_err(|_| self.0.lock().entry(name).or_default().threads -= 1)
     }
 }

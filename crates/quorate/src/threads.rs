@@ -29,7 +29,7 @@ use crate::{
     Config, FatalError, FatalKind, Member, StateMachine,
     error::REPLACE_ADVICE,
     fatal::catch,
-    jobs::JobPool,
+    jobs::{JobPool, machine_thread},
     process::Process,
     replicated::Replicated,
     simulation::Sides,
@@ -130,7 +130,7 @@ fn add_appliers(process: &Process, threads: &mut Vec<JoinHandle<()>>) -> anyhow:
     for _ in (0..=threads.len()).take_while(|_| process.appliers.takes_thread()) {
         let appliers = Arc::clone(&process.appliers);
         let work = move || as_own(|| appliers.work());
-        let thread = thread::Builder::new().name("apply-groups".into()).spawn(work);
+        let thread = machine_thread("apply-groups").spawn(work);
         threads.push(thread.context("start a thread")?);
     }
     Ok(())
@@ -215,7 +215,7 @@ impl Threads {
             }
         };
         let running = self.hold()?;
-        let thread = thread::Builder::new().name(name.into()).spawn(guarded);
+        let thread = machine_thread(name).spawn(guarded);
         let mut running = running.borrow_mut();
         running.get_or_insert_default().push(thread.context("start a thread")?);
         Ok(())

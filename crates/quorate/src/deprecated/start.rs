@@ -98,6 +98,8 @@ impl Config {
     #[deprecated = "use `Config::open`"]
     pub async fn start_async<M: StateMachine>(self, machine: M) -> Result<Member<M>, FatalError> {
         let start = move || threads::start(&self, machine);
-        threads::unblock(&quorate_host::JobThreads, "start", start).await.map_err(FatalError::new)
+        threads::unblock(&crate::jobs::JobPool::default(), "start", start)
+            .await
+            .map_err(FatalError::new)
     }
 }

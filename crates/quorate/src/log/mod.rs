@@ -6,6 +6,7 @@
 mod adapter;
 mod binding;
 mod memory;
+mod reader;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use std::{
 
 pub(crate) use self::binding::open;
 pub use self::memory::MemoryLog;
+pub(crate) use self::reader::LogReader;
 use crate::{BoxError, Config};
 
 /// Storage for the Raft logs of one member's groups. Give it to [`Config::log_storage`], and test

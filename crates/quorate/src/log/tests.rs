@@ -144,3 +144,19 @@ fn move_removes_only_the_files_of_the_write_ahead_log() {
     names.retain(|name| name != "LOCK" && !name.starts_with("external-"));
     assert_eq!(names, ["log.db"]);
 }
+
+#[test]
+fn reader_gives_all_entries_within_its_limit_or_none() {
+    let mut reader = super::LogReader::default();
+    let (mut log, _) = reader.share(open(&MemoryVfs::new(), None).unwrap());
+    let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: 8 };
+    let entries = &[1, 2, 3].map(|it| Entry { meta, payload: vec![it; 8].into() });
+    let (group, first) = (GroupId(7), Index(1));
+    log.append(&[LogRecord::Save { group, hard_state: None, first, entries }]).unwrap();
+    log.sync().unwrap();
+    let read = |bytes_max| reader.read(group, EntryRange { first, last: Index(3) }, bytes_max);
+    assert_eq!(read(24).unwrap(), entries);
+    assert!(read(23).is_err());
+    drop(log);
+    assert!(read(24).is_err());
+}

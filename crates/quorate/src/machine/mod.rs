@@ -27,7 +27,7 @@ pub use self::{
 pub(crate) use self::{
     codec::{Encoded, decode_command, encode_command},
     driven::unstreamed,
-    snapshot::Provided,
+    snapshot::{Provided, TooDeep},
 };
 
 pub(crate) const DEFAULT_BATCH_COMMANDS: usize = 256;

@@ -36,6 +36,20 @@ impl fmt::Debug for FrozenState {
     }
 }
 
+/// The error of a value that could not be read back.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", Self::TEXT)]
+pub(crate) struct TooDeep;
+
+impl TooDeep {
+    pub(crate) const TEXT: &str =
+        "the value is nested more than 2,048 levels deep: make it flatter";
+
+    pub(crate) fn caused(error: &anyhow::Error) -> bool {
+        error.downcast_ref::<BoxError>().is_some_and(|it| it.is::<Self>())
+    }
+}
+
 /// The choices for [`Machine::Snapshot`](super::Machine::Snapshot): the state machine `M` itself,
 /// with the feature `serde`, and [`FrozenState`].
 ///

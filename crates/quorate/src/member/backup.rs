@@ -75,15 +75,40 @@ impl<M: StateMachine> Member<M> {
         Ok(self.process().beside("backup", write).await.map_err(FatalError::new)?)
     }
 
-    /// As [`backup`](Self::backup), of the state that is applied here now. It needs no majority,
-    /// and may lack acknowledged commands. It is for [`restore_group`](Self::restore_group).
+    /// As [`backup`](Self::backup), without a majority: of the state here, and the commands that
+    /// follow it in this member's log. It lacks those that never reached this member, and may have
+    /// some that were never committed. It is for [`restore_group`](Self::restore_group).
+    ///
+    /// # Errors
+    /// This replica is empty, has left its group, or is still to be filled; the state machine
+    /// fails, or the file cannot be written.
+    pub async fn backup_stale(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
+        let (group, me) = (&self.0.state.group, self.process().host.identity.me);
+        let seen = group.inspect().await?;
+        let is_in = seen.voters.contains(&me) || group.replica.members().contains(me);
+        let is_new = self.process().records_or_seed().was_outside(self.group(), self.id());
+        if !is_in || is_new || seen.last.index.0 == 0 {
+            return Err(format!(
+                "the replica of group {} here may be empty or outdated: take the backup at a \
+                 member that had the group when it last ran. If none is left, call \
+                 `Member::backup_outdated`",
+                self.group()
+            )
+            .into());
+        }
+        self.backup_outdated(path).await
+    }
+
+    /// As [`backup_stale`](Self::backup_stale), of a replica that may be empty or long outdated.
+    /// A restore of it gives up all later commands.
     ///
     /// # Errors
     /// The state machine fails, or the file cannot be written.
-    pub async fn backup_stale(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
+    pub async fn backup_outdated(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
         let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
-        let written = self.process().beside("backup", move || state.back_up(&path));
-        Ok(written.await.map_err(FatalError::new)?)
+        let (log, last) = (self.process().log.clone(), state.group.inspect().await?.durable);
+        let write = move || state.back_up_with_log(&log, last, &path);
+        Ok(self.process().beside("backup", write).await.map_err(FatalError::new)?)
     }
 
     /// Each group's state, once it has all that was acknowledged. The groups wait side by side.

@@ -35,7 +35,8 @@ impl<M: StateMachine> Member<M> {
     /// [`Error::OlderRelease`].
     ///
     /// # Cancel safety
-    /// The group counts as lost until the call has ended. Repeat it on this member.
+    /// The group counts as lost until the call has ended. Repeat it on this member, with the same
+    /// file.
     pub async fn restore_group(&self, id: u64, backup: impl AsRef<Path>) -> Result<(), BoxError> {
         let (process, backup) = (Arc::clone(self.process()), backup.as_ref().to_owned());
         let (me, checked) = (process.host.identity.me, backup.clone());
@@ -55,6 +56,7 @@ impl<M: StateMachine> Member<M> {
         let create = move || {
             let (_running, _alone) = (process.hold()?, process.opening.lock());
             if let Some(group) = process.group(GroupId(id)) {
+                startup::check_restored_from(group.store.newest_file().as_deref(), &backup)?;
                 return Ok(group);
             }
             anyhow::ensure!(

@@ -19,6 +19,9 @@ pub struct GroupStatus {
     pub id: u64,
     /// The numbers of the members that are to hold it.
     pub members: BTreeSet<u64>,
+    /// Those of them that run no copy: they are down or out of reach, or their replica has failed
+    /// or is still to be filled. A member counts as down after six seconds without a report.
+    pub missing: BTreeSet<u64>,
     /// It rises with each move. It is 0 while the group's moves are not counted: a member with a
     /// [factory](crate::Config::groups) starts that once all members are upgraded.
     pub epoch: u64,
@@ -77,8 +80,14 @@ impl<M: StateMachine> Member<M> {
         let group = group.filter(|_| matches!(replica, ReplicaState::Open | ReplicaState::Failed));
         let leader = group.and_then(|group| group.replica.status.leader());
         let placed = records.members.iter().filter(|it| it.is_live() && records.places(id, it.id));
+        let holders = process.holders(GroupId(id));
         Some(GroupStatus {
             id,
+            missing: placed
+                .clone()
+                .filter(|it| !holders.contains(&it.node))
+                .map(|it| it.id)
+                .collect(),
             members: placed.map(|it| it.id).collect(),
             epoch: placement.map_or(0, |it| it.epoch),
             is_moving: placement.is_some_and(|it| match it.epoch {

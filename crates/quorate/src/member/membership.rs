@@ -141,9 +141,10 @@ impl<M: StateMachine> Member<M> {
     /// Removes a member, and waits until it has left. It then [ends](Self::ended) by itself. A
     /// member that removes itself does not wait.
     ///
-    /// A member that is down while a further group has no leader only loses its vote in group 0,
-    /// and the call returns then. It stays [`Leaving`](MemberRole::Leaving), since its directory
-    /// may be that group's way back to a majority.
+    /// A member that is down while a further group has no leader, or moves to a member that is
+    /// down, only loses its vote in group 0, and the call returns then. It stays
+    /// [`Leaving`](MemberRole::Leaving), since its directory may be that group's way back to a
+    /// majority.
     ///
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] for the last voter; [`Error::Timeout`] while no
@@ -166,7 +167,7 @@ impl<M: StateMachine> Member<M> {
     /// Replaces a member whose directory is lost by a new one with the same number and role. Start
     /// it next with an empty directory: with [`Config::join`](crate::Config::join), or with its
     /// old configuration if `address` is the same and that names a member that runs. Do not
-    /// bootstrap it. The old member ends if it still runs.
+    /// bootstrap it. The old member ends if it still runs, once its further groups have moved.
     ///
     /// Each call makes a new member, so repeat it only until you start that one.
     ///

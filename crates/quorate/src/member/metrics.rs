@@ -63,30 +63,7 @@ impl<M: StateMachine> Member<M> {
             "Time spent syncing the log.",
             &counts.log_sync_ns,
         );
-        let groups = self.group_statuses();
-        let count =
-            |holds: fn(&GroupStatus) -> bool| groups.iter().filter(|it| holds(it)).count() as u64;
-        vec![
-            gauge(
-                "quorate_groups_open",
-                "Further groups that are open here.",
-                count(|it| it.replica == ReplicaState::Open),
-            ),
-            gauge(
-                "quorate_groups_failed",
-                "Further groups whose replica here has failed, or that are lost.",
-                count(|it| matches!(it.replica, ReplicaState::Failed | ReplicaState::Lost)),
-            ),
-            gauge(
-                "quorate_groups_leaderless",
-                "Further groups that are open here and know no leader.",
-                count(|it| it.replica == ReplicaState::Open && it.leader.is_none()),
-            ),
-            gauge(
-                "quorate_groups_moving",
-                "Further groups whose move has not ended.",
-                count(|it| it.is_moving),
-            ),
+        let own = [
             gauge(
                 "quorate_has_leader",
                 "1 if a leader is known.",
@@ -140,6 +117,45 @@ impl<M: StateMachine> Member<M> {
                 "quorate_state_mismatches_total",
                 "Comparisons in which states differed.",
                 &counts.state_mismatches,
+            ),
+        ];
+        self.group_counts()
+            .into_iter()
+            .map(|(name, help, count)| gauge(name, help, count))
+            .chain(own)
+            .collect()
+    }
+
+    /// The name, the description and the value of each gauge that counts groups.
+    fn group_counts(&self) -> Vec<(&'static str, &'static str, u64)> {
+        let groups = self.group_statuses();
+        let count =
+            |holds: fn(&GroupStatus) -> bool| groups.iter().filter(|it| holds(it)).count() as u64;
+        vec![
+            (
+                "quorate_groups_open",
+                "Further groups that are open here.",
+                count(|it| it.replica == ReplicaState::Open),
+            ),
+            (
+                "quorate_groups_failed",
+                "Further groups whose replica here has failed, or that are lost.",
+                count(|it| matches!(it.replica, ReplicaState::Failed | ReplicaState::Lost)),
+            ),
+            (
+                "quorate_groups_leaderless",
+                "Further groups that are open here and know no leader.",
+                count(|it| it.replica == ReplicaState::Open && it.leader.is_none()),
+            ),
+            (
+                "quorate_groups_moving",
+                "Further groups whose move has not ended.",
+                count(|it| it.is_moving),
+            ),
+            (
+                "quorate_groups_under_replicated",
+                "Further groups with fewer running copies than members.",
+                count(|it| !it.missing.is_empty()),
             ),
         ]
     }

@@ -16,6 +16,7 @@ use super::Member;
 use crate::{
     BoxError, Error, FatalError, StateMachine,
     command::Command,
+    machine::TooDeep,
     process::{AnyState, Question, decode_hash},
     replicated::StateHash,
 };
@@ -46,6 +47,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Errors
     /// [`Error::Stopped`]: the member has ended, perhaps because the snapshot failed.
+    /// [`Error::Invalid`]: the state is nested too deeply, and the log is kept.
     ///
     /// # Cancel safety
     /// After the first poll the snapshot is written, even if the future is dropped.
@@ -55,7 +57,10 @@ impl<M: StateMachine> Member<M> {
         group.replica.wake_machine();
         let kept = || Some(group.store.applied().index.0).filter(|index| *index >= wanted);
         let refusal = || self.0.state.refusal.get().copied().map(Err);
-        self.process().until(Duration::MAX, || refusal().or_else(|| kept().map(Ok))).await?
+        let is_too_deep = || group.too_deep_at.load(SeqCst) >= wanted;
+        let too_deep = || is_too_deep().then_some(Err(Error::Invalid(TooDeep::TEXT)));
+        let outcome = || refusal().or_else(|| kept().map(Ok)).or_else(too_deep);
+        self.process().until(Duration::MAX, outcome).await?
     }
 
     /// Writes this group's state and sessions to the file `path`, for

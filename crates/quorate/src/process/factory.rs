@@ -21,6 +21,8 @@ pub(crate) struct GroupSettings {
     pub(super) keeps_set_aside: Duration,
     /// A damaged state in a group's snapshot fails that replica, and not the start.
     pub(crate) bears_damage: bool,
+    /// The factory makes async state machines, and may itself wait for their runtime.
+    pub(crate) needs_executor: bool,
 }
 
 // `Config` promises these traits. A panic of either function concerns one group alone.
@@ -34,6 +36,7 @@ impl Default for GroupSettings {
             on_deleted: None,
             keeps_set_aside: Duration::from_hours(24),
             bears_damage: false,
+            needs_executor: false,
         }
     }
 }

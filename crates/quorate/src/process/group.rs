@@ -35,8 +35,7 @@ pub(crate) trait AnyState: Any + Send + Sync {
 
 impl<M: StateMachine> AnyState for SharedState<M> {
     fn back_up(&self, path: &Path) -> anyhow::Result<u64> {
-        let is_witness = self.group.replica.host.identity.me.is_witness();
-        anyhow::ensure!(!is_witness, "a witness has no data: take the backup at another member");
+        self.group.check_has_data()?;
         let (head, frozen) = self.freeze()?;
         let index = head.applied.index.0;
         self.group.store.back_up(path, head, frozen).map(|()| index)
@@ -67,6 +66,8 @@ pub(crate) struct Group {
     pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
     pub(crate) snapshot_wanted: AtomicU64,
+    /// The last index at which its state was too deep for a snapshot.
+    pub(crate) too_deep_at: AtomicU64,
     pub(crate) news: Arc<News>,
     /// Whether the program got its handle. A cancelled call leaves the group open without one.
     pub(crate) has_handle: AtomicBool,
@@ -115,6 +116,7 @@ impl Group {
             log_end: AtomicU64::new(0),
             began_as_member: AtomicBool::new(false),
             snapshot_wanted: AtomicU64::new(0),
+            too_deep_at: AtomicU64::new(0),
             news: Arc::clone(news),
             began_alone: AtomicBool::new(false),
             reached: AtomicU64::new(0),
@@ -158,6 +160,12 @@ impl Group {
             }
             Life::Closing(_) | Life::Deleting | Life::Forgotten => Err(Error::GroupRemoved),
         }
+    }
+
+    pub(crate) fn check_has_data(&self) -> anyhow::Result<()> {
+        let is_witness = self.replica.host.identity.me.is_witness();
+        anyhow::ensure!(!is_witness, "a witness has no data: take the backup at another member");
+        Ok(())
     }
 
     /// Its state, while it is open.

@@ -42,13 +42,14 @@ pub(crate) use self::{
     roster::{Roster, successor},
     signal::News,
 };
-use crate::{Config, Error, startup::LocalFile};
+use crate::{Config, Error, log::LogReader, startup::LocalFile};
 
 /// One member.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) config: Config,
     pub(crate) host: Arc<Host>,
+    pub(crate) log: LogReader,
     /// The group that holds the records.
     pub(crate) first: Arc<Group>,
     groups: RwLock<BTreeMap<GroupId, Arc<Group>>>,
@@ -83,11 +84,14 @@ impl Process {
         config: Config,
         groups: BTreeMap<GroupId, Arc<Group>>,
         local: LocalFile,
+        log: LogReader,
         counters: Arc<Counters>,
         number: u64,
     ) -> anyhow::Result<Self> {
         let first = Arc::clone(groups.get(&SYSTEM_GROUP).context("there is no first group")?);
         Ok(Self {
+            needs_executor: AtomicBool::new(config.groups.needs_executor),
+            log,
             config,
             host: Arc::clone(&first.replica.host),
             news: Arc::clone(&first.news),
@@ -106,7 +110,6 @@ impl Process {
             old_copy: old_copy::Guard::default(),
             leaving: Mutex::default(),
             ended: Ended::default(),
-            needs_executor: AtomicBool::new(false),
             stops_async: Arc::default(),
             counters,
         })

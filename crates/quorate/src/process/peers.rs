@@ -114,7 +114,8 @@ impl Process {
         for &id in inherited.groups.keys() {
             let is_filled =
                 self.group(GroupId(id)).is_some_and(|it| !it.is_forced_empty.load(SeqCst));
-            if !is_filled || !inherited.places(id, self.config.me) || inherited.is_lost(id) {
+            let is_current = inherited.has_filled(id, self.config.me, self.host.identity.me);
+            if !is_filled || !is_current || inherited.is_lost(id) {
                 groups.entry(id).or_default().insert(NOBODY);
             }
         }

@@ -39,18 +39,20 @@ impl Process {
             !can_elect(voters, is_live)
         };
         let needs_them = |(id, first_voters): (&u64, &BTreeSet<NodeId>)| {
+            // A report may be that of a leader that has failed, from before a move to this node.
+            let is_source =
+                |it: &Record| leaving.contains(&it.node) && records.is_leaving(*id, it.id);
+            if records.members.iter().any(is_source) {
+                return true;
+            }
             let views = self.views(GroupId(*id));
             // A leader removes a node by itself, once a majority of the others keeps up.
             let mut leaders = views.iter().filter(|(_, view)| view.leads).peekable();
             if leaders.peek().is_some() {
-                return leaders.all(|(_, view)| has_leaving(&view.membership));
+                return leaders.any(|(_, view)| has_leaving(&view.membership));
             }
-            // Without one, a node that runs the group may be needed to elect one. So may one that
-            // the group has not left yet, whatever the replicas that lag behind remember.
-            let is_source =
-                |it: &Record| leaving.contains(&it.node) && records.is_leaving(*id, it.id);
+            // Without one, a node that runs the group may be needed to elect one.
             if awaits_reports
-                || records.members.iter().any(is_source)
                 || views
                     .iter()
                     .any(|(node, it)| leaving.contains(node) && it.membership.contains(*node))
@@ -70,14 +72,22 @@ impl Process {
     }
 
     /// Whether a removed node is only listed in case it returns: it is down and has no vote in the
-    /// first group, and a further group has no leader.
+    /// first group, and a further group has no leader or waits for another member.
     pub(crate) fn only_lingers(&self, node: NodeId) -> bool {
         let (first, records) = (self.first.replica.members(), self.records().unwrap_or_default());
         let has_leader = |id: &u64| self.views(GroupId(*id)).iter().any(|(_, view)| view.leads);
+        let is_down = |it: &Record| {
+            it.is_live() && it.node != self.host.identity.me && self.is_silent(it.node)
+        };
+        let is_stuck = |id: &u64| {
+            records.is_moving(*id)
+                && records.members.iter().any(|it| records.places(*id, it.id) && is_down(it))
+        };
+        let waits = |id: &u64| !records.is_lost(*id) && (!has_leader(id) || is_stuck(id));
         first.learners.contains(&node)
             && first.voters_outgoing.is_empty()
             && self.is_silent(node)
-            && !records.groups.keys().all(|id| has_leader(id) || records.is_lost(*id))
+            && records.groups.keys().any(waits)
     }
 
     /// Whether no further group needs the files of `member`. The records alone do not tell: a group
@@ -87,7 +97,10 @@ impl Process {
         let mut held = records.groups.keys().filter(|id| !records.has_left(**id, member.id));
         held.all(|&id| {
             let is_placed = records.placements.contains_key(&id);
-            (!is_placed || (records.can_spare(id, member.id) && self.is_settled(GroupId(id))))
+            (!is_placed
+                || (records.can_spare(id, member.id)
+                    && !records.is_moving(id)
+                    && self.is_settled(GroupId(id))))
                 && self.runs_without(GroupId(id), member.node)
         })
     }

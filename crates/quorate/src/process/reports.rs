@@ -136,6 +136,12 @@ impl Process {
         self.reports.lock().received.get(&node).is_none_or(|(_, open)| open.contains_key(&group))
     }
 
+    /// The running nodes whose replica of `group` is open, and has joined it.
+    pub(crate) fn holders(&self, group: GroupId) -> Vec<NodeId> {
+        let views = self.views(group).into_iter();
+        views.filter(|(node, it)| it.membership.contains(*node)).map(|(node, _)| node).collect()
+    }
+
     /// The views of the running members that have `group` open, including this one.
     pub(super) fn views(&self, group: GroupId) -> Vec<(NodeId, GroupView)> {
         let own = self.group(group).filter(|it| it.is_open());

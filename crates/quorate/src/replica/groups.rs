@@ -18,9 +18,10 @@ impl Config {
     /// [`open`](Self::open) is group 0.
     #[must_use]
     pub fn groups<G: Machine>(
-        self,
+        mut self,
         open: impl Fn(u64) -> Result<G, BoxError> + Send + Sync + 'static,
     ) -> Self {
+        self.groups.needs_executor = G::NEEDS_EXECUTOR;
         self.byte_groups(move |group| open(group).map(Hosted::new))
     }
 }

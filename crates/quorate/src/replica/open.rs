@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use quorate_host::{DataDirError, JobThreads};
+use quorate_host::DataDirError;
 use quorate_vfs::RealVfs;
 
 use super::Replica;
 use crate::{
-    Config, FatalError, Hosted, Machine, Member, RestoreOptions, StateMachine, Witness, startup,
-    threads,
+    Config, FatalError, Hosted, Machine, Member, RestoreOptions, StateMachine, Witness,
+    jobs::JobPool, startup, threads,
 };
 
 /// The operator's intent for one start of a member. Take it from a command or a flag, with
@@ -72,7 +72,7 @@ impl Config {
         machine: M,
     ) -> Result<Member<M>, FatalError> {
         let open = move || threads::start(&self.prepare(start)?, machine);
-        threads::unblock(&JobThreads, "start", open).await.map_err(FatalError::new)
+        threads::unblock(&JobPool::default(), "start", open).await.map_err(FatalError::new)
     }
 
     fn prepare(self, start: Start) -> anyhow::Result<Self> {

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 
-use super::{Records, placement::Placement, sessions::Sessions};
+use super::{Records, placement::Placement, sessions::Sessions, tail::Tail};
 use crate::codec::{Decoder, Encoder};
 
 const FIRST_VERSION: u8 = 1;
@@ -10,6 +10,27 @@ const FIRST_VERSION: u8 = 1;
 const PLACED_VERSION: u8 = 2;
 /// Written only once a group has an epoch, which needs command version 4.
 const EPOCHS_VERSION: u8 = 3;
+/// A [`Tail`], and then one of the other versions. Only a backup without a majority has it.
+const TAIL_VERSION: u8 = 4;
+
+/// Puts `tail` before an encoded state.
+pub(super) fn with_tail(tail: &Tail<'_>, state: &[u8]) -> Vec<u8> {
+    Encoder::collect(|to| {
+        to.u8(TAIL_VERSION).u64(tail.state_index);
+        to.list(&tail.commands, |to, (index, command)| to.u64(*index).bytes(command)).raw(state)
+    })
+}
+
+/// The tail of an encoded state, and the rest.
+pub(super) fn split_tail(bytes: &[u8]) -> anyhow::Result<(Option<Tail<'_>>, &[u8])> {
+    let Some(fields) = bytes.strip_prefix(&[TAIL_VERSION]) else { return Ok((None, bytes)) };
+    Decoder::whole(fields, |from| {
+        let state_index = from.u64()?;
+        let commands = from.list(|from| Some((from.u64()?, from.bytes()?)))?;
+        Some((Some(Tail { state_index, commands }), from.rest()))
+    })
+    .context("the backup's last commands are malformed")
+}
 
 pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     let Records { members, placements, removed_groups, .. } = records;
@@ -62,17 +83,19 @@ pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
 
 /// The records in an encoded state.
 pub(crate) fn records(bytes: &[u8]) -> anyhow::Result<Records> {
-    Ok(decode(bytes)?.0)
+    Ok(decode(split_tail(bytes)?.1)?.0)
 }
 
 /// An encoded state for a restored cluster, which has only the groups that it `keeps`, on all
 /// founders.
 pub(crate) fn for_restore(bytes: &[u8], keeps: impl Fn(u64) -> bool) -> anyhow::Result<Vec<u8>> {
+    let (tail, bytes) = split_tail(bytes)?;
     let (mut records, sessions) = decode(bytes)?;
     records.groups.retain(|group, _| keeps(*group));
     records.groups.values_mut().for_each(std::collections::BTreeSet::clear);
     records.placements.clear();
-    Ok(encode(&records, &sessions))
+    let state = encode(&records, &sessions);
+    Ok(tail.map(|tail| with_tail(&tail, &state)).unwrap_or(state))
 }
 
 /// An encoded state without its sessions, whose answers are the program's data.

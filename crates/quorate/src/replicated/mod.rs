@@ -12,6 +12,7 @@ mod readers;
 mod records;
 mod sessions;
 mod shared;
+mod tail;
 
 use std::{
     cell::Cell,
@@ -47,6 +48,8 @@ pub(crate) use self::{
 use crate::{
     Error, FrozenState, StateMachine,
     command::Command,
+    jobs::machine_thread,
+    machine::TooDeep,
     member::Changing,
     process::{Group, Process},
     snapshot::{Head, Pace, SnapshotFile},
@@ -72,6 +75,8 @@ pub struct Replicated<M: StateMachine> {
     snapshot_count: u64,
     /// The bytes applied since the newest snapshot began.
     bytes_since: u64,
+    /// The index of the last snapshot that was begun. The newest is older if that was too deep.
+    captured: u64,
     /// The outcome of the job that writes a snapshot.
     writing: Option<Receiver<anyhow::Result<()>>>,
     /// The last index for which `work` has made the loop consider a requested snapshot.
@@ -91,6 +96,12 @@ struct Answers<A> {
     is_news: bool,
 }
 
+impl<A> Answers<A> {
+    fn new() -> Self {
+        Self { plain: vec![], once: vec![], control: vec![], is_news: false }
+    }
+}
+
 impl<M: StateMachine> fmt::Debug for Replicated<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replicated").field("applied", &self.applied).finish_non_exhaustive()
@@ -107,7 +118,7 @@ impl<M: StateMachine> Replicated<M> {
         process.needs_executor.store(true, SeqCst);
         thread::scope(|scope| {
             let recover = || Self::recover(process, group, machine);
-            let thread = thread::Builder::new().name("restore".into()).spawn_scoped(scope, recover);
+            let thread = machine_thread("restore").spawn_scoped(scope, recover);
             let outcome = thread.context("start a thread")?.join();
             outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
@@ -129,10 +140,11 @@ impl<M: StateMachine> Replicated<M> {
             state,
             is_on_disk: on_disk.is_some(),
             applied: EntryId::default(),
-            answers: Answers { plain: vec![], once: vec![], control: vec![], is_news: false },
+            answers: Answers::new(),
             provenance,
             snapshot_count: process.config.snapshot_count / 2,
             bytes_since: 0,
+            captured: 0,
             writing: None,
             noticed: 0,
             stops_async,
@@ -162,12 +174,36 @@ impl<M: StateMachine> Replicated<M> {
         if self.is_on_disk && file.has_state {
             let head = Head { installed: file.head.installed.clone(), ..self.state.sync()? };
             self.state.group.store.save(head, None, Pace::Full)?;
+        } else if library_state::split_tail(&file.head.library)?.0.is_some() {
+            // Members of release 0.3.0 cannot read a tail.
+            let (head, state) = self.state.freeze()?;
+            let head = Head { installed: file.head.installed.clone(), ..head };
+            self.bear_depth(self.state.group.store.save(head, Some(state), Pace::Full))?;
         }
         Ok(())
     }
 
+    /// Goes on without a snapshot of a state that is too deep. All members have that state, and
+    /// would end at each start. The log stays, and a later command can make the state flatter.
+    fn bear_depth(&self, saved: anyhow::Result<()>) -> anyhow::Result<()> {
+        if !saved.as_ref().is_err_and(TooDeep::caused) {
+            return saved;
+        }
+        let group = &self.state.group;
+        tracing::error!(group = group.replica.group.0, error = %TooDeep, "the log cannot be cut");
+        group.too_deep_at.store(self.captured, SeqCst);
+        group.announce();
+        Ok(())
+    }
+
+    /// The index of the newest snapshot, or of a later one that was too deep.
+    fn last_tried(&self) -> Index {
+        let group = &self.state.group;
+        group.store.applied().index.max(Index(group.too_deep_at.load(SeqCst)))
+    }
+
     fn is_requested(&self) -> bool {
-        let (group, kept) = (&self.state.group, self.state.group.store.applied().index);
+        let (group, kept) = (&self.state.group, self.last_tried());
         let is_wanted = group.snapshot_wanted.load(SeqCst) > kept.0 || group.store.is_damaged();
         is_wanted && self.applied.index > kept
     }
@@ -176,7 +212,7 @@ impl<M: StateMachine> Replicated<M> {
     /// per command.
     fn is_due(&self) -> bool {
         let store = &self.state.group.store;
-        let count = self.applied.index.0.saturating_sub(store.applied().index.0);
+        let count = self.applied.index.0.saturating_sub(self.last_tried().0);
         let is_worthwhile = self.bytes_since + count * ENTRY_COST_BYTES >= store.state_bytes() / 4;
         let is_long = count >= self.snapshot_count && is_worthwhile;
         is_long || self.bytes_since > self.log_bytes_max() || self.is_requested()
@@ -184,7 +220,7 @@ impl<M: StateMachine> Replicated<M> {
 
     fn capture(&mut self) -> anyhow::Result<(Head, Option<FrozenState>)> {
         let _watched = self.state.group.watchdog.watch();
-        self.bytes_since = 0;
+        (self.bytes_since, self.captured) = (0, self.applied.index.0);
         if self.is_on_disk {
             return Ok((self.state.sync()?, None));
         }
@@ -271,7 +307,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
                     let (group, error) = (self.state.group.replica.group.0, format!("{error:#}"));
                     tracing::warn!(group, error, "a replica is closed without a last snapshot");
                 }
-                saved => saved?,
+                saved => self.bear_depth(saved)?,
             }
         }
         Ok(self.state.group.store.applied().index)
@@ -309,12 +345,23 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
 
     fn end_checkpoint(&mut self) -> anyhow::Result<bool> {
         match self.writing.as_ref().map_or(Ok(Ok(())), Receiver::try_recv) {
-            Ok(outcome) => outcome?,
+            Ok(outcome) => self.bear_depth(outcome)?,
             Err(TryRecvError::Empty) => return Ok(false),
             Err(TryRecvError::Disconnected) => bail!("the job that writes a snapshot did not end"),
         }
-        (self.writing, self.answers.is_news) = (None, true);
-        Ok(true)
+        self.answers.is_news |= self.writing.take().is_some();
+        // The loop cuts the log at a checkpoint's end, so it lasts until a snapshot succeeds.
+        let is_saved = self.state.group.store.applied().index.0 >= self.captured;
+        if !is_saved && let Some(write) = self.begin_checkpoint()? {
+            let replica = Arc::clone(&self.state.group.replica);
+            let job = move || {
+                write();
+                replica.wake_machine();
+            };
+            let jobs = &self.state.group.replica.host.jobs;
+            jobs.run("flush", Box::new(job)).context("start a thread")?;
+        }
+        Ok(is_saved)
     }
 
     /// Replaying or sending a longer log would take more time than a snapshot.

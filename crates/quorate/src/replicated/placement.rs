@@ -94,6 +94,29 @@ impl Records {
         self.placements.get(&group).is_some_and(|it| it.leaving.contains(&id))
     }
 
+    /// Whether a counted move of `group` has not ended.
+    pub(crate) fn is_moving(&self, group: u64) -> bool {
+        self.placements.get(&group).is_some_and(|it| it.epoch > 0 && !it.is_settled)
+    }
+
+    /// Whether the group is known to have filled the replica of `node`, whose number is `id`.
+    /// During a move, that replica may be left from an earlier epoch.
+    pub(crate) fn has_filled(&self, group: u64, id: u64, node: NodeId) -> bool {
+        let is_founder = self.placements.get(&group).is_some_and(|it| it.epoch == 1)
+            && self.groups.get(&group).is_some_and(|it| it.contains(&node));
+        self.places(group, id) && (!self.is_moving(group) || is_founder)
+    }
+
+    /// Whether the member `id` is known not to have been in `group` when its last move ended.
+    pub(crate) fn was_outside(&self, group: u64, id: u64) -> bool {
+        // A move lists all earlier members as leaving, and a removal only the removed one.
+        let stays = |id: &u64| self.members.iter().all(|it| it.id != *id || it.is_live());
+        let is_new = |it: &Placement| {
+            it.epoch > 1 && !it.leaving.contains(&id) && it.leaving.iter().any(stays)
+        };
+        self.has_left(group, id) || self.placements.get(&group).is_some_and(is_new)
+    }
+
     /// Whether `group` waits to be restored or given up.
     pub(crate) fn is_lost(&self, group: u64) -> bool {
         self.groups.get(&group).is_some_and(|voters| voters.contains(&NOBODY))
@@ -339,6 +362,28 @@ mod tests {
         assert!(apply(&mut records, Change::Group(7, Settle(2))));
         assert!(apply(&mut records, discard()));
         assert!(records.retires(7, NodeId(2)) && !records.retires(7, NodeId(1)));
+    }
+
+    #[test]
+    fn replica_is_trusted_only_after_the_move_to_it() {
+        let mut records = three_members();
+        // After each change: the members that are filled, and those that were outside.
+        let steps: [(_, &[u64], &[u64]); 7] = [
+            (Change::CreateGroup(7, [1].into()), &[1], &[]),
+            (Change::PlaceGroup(7, [1, 2].into()), &[1, 2], &[]),
+            (Change::Group(7, Count), &[1], &[]),
+            (Change::Group(7, Settle(1)), &[1, 2], &[3]),
+            (Change::PlaceGroup(7, [1, 3].into()), &[], &[3]),
+            (Change::Group(7, Settle(2)), &[1, 3], &[2]),
+            (Change::Remove(NodeId(3)), &[], &[2]),
+        ];
+        for (change, filled, outside) in steps {
+            assert!(apply(&mut records, change.clone()));
+            for id in 1..=3 {
+                let found = (records.has_filled(7, id, NodeId(id)), records.was_outside(7, id));
+                assert_eq!(found, (filled.contains(&id), outside.contains(&id)), "{change:?} {id}");
+            }
+        }
     }
 
     #[test]

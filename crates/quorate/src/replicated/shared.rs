@@ -8,7 +8,7 @@ use std::sync::{
 use anyhow::ensure;
 use parking_lot::{Mutex, RwLock};
 use quorate_host::Pending;
-use quorate_raft::EntryId;
+use quorate_raft::{EntryId, Index};
 
 use super::{library_state, readers::Readers, sessions::Sessions};
 use crate::{
@@ -75,13 +75,22 @@ impl<M: StateMachine> SharedState<M> {
 
     /// Freezes the whole state, for a snapshot or a backup.
     pub(crate) fn freeze(&self) -> anyhow::Result<(Head, FrozenState)> {
+        self.freeze_within(Index(0)).map(|(head, state, _)| (head, state))
+    }
+
+    /// The same, where a state on disk may be ahead of the head up to `last`. Also returns the
+    /// state's index.
+    pub(super) fn freeze_within(&self, last: Index) -> anyhow::Result<(Head, FrozenState, u64)> {
         let machine = self.machine.read();
         ensure!(!self.is_incomplete.load(Relaxed), "the state machine has failed, or is closed");
         let (head, on_disk) = (self.head(), self.position.lock().on_disk);
         let index = head.applied.index;
-        ensure!(on_disk <= index.0, "the log is not replayed up to the state on disk yet");
+        ensure!(
+            on_disk <= index.max(last).0,
+            "the log is not replayed up to the state on disk yet"
+        );
         let call = MachineCall::snapshot(self.group.replica.group, index.0);
-        Ok((head, call.run(|| machine.freeze_state())?))
+        Ok((head, call.run(|| machine.freeze_state())?, on_disk.max(index.0)))
     }
 
     /// Syncs an on-disk state machine, and returns the library's state to be stored with it.
@@ -103,12 +112,14 @@ impl<M: StateMachine> SharedState<M> {
     /// Restores `file`. If it holds no state, the state machine must have its own on disk.
     pub(super) fn restore(&self, file: &SnapshotFile) -> anyhow::Result<()> {
         let Head { applied, given, library, .. } = &file.head;
+        let (tail, library) = library_state::split_tail(library)?;
         let (records, sessions) = library_state::decode(library)?;
         let _changing = Changing::begin(&self.machine);
         let mut machine = self.machine.write();
         self.is_incomplete.store(true, Relaxed);
         let (given, on_disk) = if file.has_state {
-            let (group, index) = (self.group.replica.group, applied.index.0);
+            let group = self.group.replica.group;
+            let index = tail.as_ref().map_or(applied.index.0, |it| it.state_index);
             let call = MachineCall { action: "restore the snapshot of", group, index };
             file.read_state(|from| call.run(|| machine.restore_from(index, from)))?;
             (index, 0)
@@ -125,9 +136,13 @@ impl<M: StateMachine> SharedState<M> {
             }
             (*given, on_disk)
         };
-        self.group.sessions.store(sessions.len(), Relaxed);
+        let mut position = Position { applied: *applied, given, on_disk, sessions };
+        if let Some(tail) = tail {
+            self.apply_tail(&tail, &mut machine, &mut position)?;
+        }
+        self.group.sessions.store(position.sessions.len(), Relaxed);
         self.group.records.store(Arc::new(records));
-        *self.position.lock() = Position { applied: *applied, given, on_disk, sessions };
+        *self.position.lock() = position;
         self.is_incomplete.store(false, Relaxed);
         Ok(())
     }

@@ -26,11 +26,14 @@ pub(crate) use self::{
     generations::{Generation, Generations},
     join::{Admitted, admission, admit, replace_damaged},
     local_file::LocalFile,
-    restore::{backup_file, check_group_backup, group_of_file, restore, restore_group},
+    restore::{
+        backup_file, check_group_backup, check_restored_from, group_of_file, restore, restore_group,
+    },
 };
 use crate::{
     Config, FatalKind, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
+    log::LogReader,
     process::{Counters, Group, Life, Process},
     replicated::{Replicated, SharedState},
     simulation::Sides,
@@ -160,7 +163,8 @@ pub(crate) fn open(
     };
     let counters = Arc::<Counters>::default();
     let (host, observer) = (config.host(local.oldest_version), Arc::clone(&counters));
-    let open_log = |vfs: &_, wal| crate::log::open(config, vfs, wal);
+    let mut reader = LogReader::default();
+    let open_log = |vfs: &_, wal| crate::log::open(config, vfs, wal).map(|it| reader.share(it));
     let mut opening =
         HostBuilder::open_with_log(host, identity, config.wal(), env, observer, open_log)?;
     // The host refuses it too, but by then the files of the real owner would be replaced.
@@ -202,7 +206,7 @@ pub(crate) fn open(
         opening.add(&group.replica, group.store.applied(), installed, config.group(id));
         groups.insert(id, group);
     }
-    let process = Process::new(config.clone(), groups, local, counters, opening.draw())?;
+    let process = Process::new(config.clone(), groups, local, reader, counters, opening.draw())?;
     process.find_set_aside()?;
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     opening.free_inherited_ids()?;

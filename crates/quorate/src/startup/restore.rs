@@ -211,6 +211,23 @@ pub(crate) fn check_group_backup(backup: &Path) -> anyhow::Result<()> {
     Ok(file.verify().map(drop)?)
 }
 
+/// Checks that an interrupted restore has made `snapshot` from this backup.
+pub(crate) fn check_restored_from(
+    snapshot: Option<&SnapshotFile>,
+    backup: &Path,
+) -> anyhow::Result<()> {
+    let content = |file: &SnapshotFile| {
+        file.verify().map(|sum| (sum, file.state_bytes, file.head.given, file.head.library.clone()))
+    };
+    ensure!(
+        snapshot.map(content).transpose()? == Some(content(&open(backup)?)?),
+        "this member has a replica of the group that is not from {}: repeat the restore with the \
+         file that it began with, or restore this one under a new id",
+        backup.display()
+    );
+    Ok(())
+}
+
 /// Makes a backup the snapshot of `group`, which has no replica on `host` yet.
 pub(crate) fn restore_group(host: &Host, group: GroupId, backup: &Path) -> anyhow::Result<()> {
     let (mut file, now) = (open(backup)?, SystemTime::now());

@@ -139,3 +139,39 @@ async fn a_state_on_disk_gets_only_what_it_lacks_and_is_streamed_only_on_demand(
     assert_eq!(disks[1].lock().unwrap().applies, 2);
     assert_eq!(disks[1].lock().unwrap().bytes, b"abcdee");
 }
+
+/// Each command sets its depth.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Nested(Vec<Self>);
+
+impl Machine for Nested {
+    type Answer = ();
+    type Codec = MessagePack;
+    type Command = usize;
+    type Snapshot = Self;
+
+    fn apply(&mut self, batch: Batch<usize>) -> Result<Vec<()>, BoxError> {
+        Ok(batch.map(|_, depth| *self = (1..depth).fold(Self::default(), |it, _| Self(vec![it]))))
+    }
+}
+
+#[tokio::test]
+async fn state_that_is_too_deep_keeps_its_log_and_its_member() {
+    let cluster = Cluster::new(28538, 1);
+    let mut stored = 1;
+    for depths in [&[2048][..], &[2049; 9], &[2049, 7], &[]] {
+        let member = cluster.config(1).open(Start::Found, Nested::default()).await.unwrap();
+        let depth = member.read(|it| std::iter::successors(Some(it), |it| it.0.first()).count());
+        assert_eq!(depth.await, Ok(stored));
+        for &depth in depths {
+            member.propose(&depth).await.unwrap();
+            let refusal = member.take_snapshot().await.err();
+            assert_eq!(
+                refusal.map(|it| it.to_string().contains("flatter")),
+                (depth > 2048).then_some(true)
+            );
+            stored = depth;
+        }
+        member.stop().unwrap();
+    }
+}

@@ -9,7 +9,7 @@ use std::{
 
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 
-use super::SOME_NIL;
+use super::{SOME_NIL, VALUE_DEPTH_MAX};
 use crate::BoxError;
 
 const NIL: u8 = 0xc0;
@@ -18,8 +18,19 @@ const FIXEXT_1: u8 = 0xd4;
 
 /// Decodes a value that must be all of `from`.
 pub(crate) fn from_read<T: DeserializeOwned>(from: &mut dyn Read) -> Result<T, BoxError> {
+    // An extension or a unit struct counts as one more level.
+    within(from, VALUE_DEPTH_MAX + 2)
+}
+
+/// The same, for a value of fewer than `levels` levels.
+pub(super) fn within<T: DeserializeOwned>(
+    from: &mut dyn Read,
+    levels: usize,
+) -> Result<T, BoxError> {
     let input = Input(RefCell::new(Lookahead { from, peeked: Vec::new() }));
-    let value = T::deserialize(input.wrap(&mut rmp_serde::Deserializer::new(&input)))?;
+    let mut deserializer = rmp_serde::Deserializer::new(&input);
+    deserializer.set_max_depth(levels);
+    let value = T::deserialize(input.wrap(&mut deserializer))?;
     if (&input).read(&mut [0])? > 0 {
         return Err("more bytes follow the value".into());
     }

@@ -1,4 +1,5 @@
-//! The serializer's adapter: counts the `Some`s around a nil, and notices skipped fields.
+//! The serializer's adapter: counts the `Some`s around a nil and the levels of nesting, and
+//! notices skipped fields.
 
 use std::{
     cell::Cell,
@@ -7,14 +8,15 @@ use std::{
 
 use serde::{Serialize, Serializer, ser};
 
-use super::SOME_NIL;
-use crate::BoxError;
+use super::{SOME_NIL, VALUE_DEPTH_MAX};
+use crate::{BoxError, machine::TooDeep};
 
 /// An encoded value.
 pub(crate) struct Encoded {
     pub(crate) bytes: Vec<u8>,
     /// Whether it holds [`SOME_NIL`], which earlier releases cannot decode.
     pub(crate) has_extension: bool,
+    pub(crate) depth: usize,
 }
 
 pub(crate) fn to_vec(value: &impl Serialize) -> Result<Encoded, BoxError> {
@@ -24,7 +26,7 @@ pub(crate) fn to_vec(value: &impl Serialize) -> Result<Encoded, BoxError> {
         bytes.clear();
         pass(&mut bytes, value, &seen)?;
     }
-    Ok(Encoded { bytes, has_extension: seen.extension.get() })
+    Ok(Encoded { bytes, has_extension: seen.extension.get(), depth: seen.deepest.get() })
 }
 
 /// A stream cannot be taken back, so a first pass only looks for skipped fields.
@@ -39,11 +41,12 @@ fn pass<W: Write + ?Sized>(
     value: &impl Serialize,
     seen: &Seen,
 ) -> Result<(), BoxError> {
-    if seen.skipped_field.get() {
-        Ok(rmp_serde::encode::write_named(to, &seen.wrap(value))?)
+    let written = if seen.skipped_field.get() {
+        rmp_serde::encode::write_named(to, &seen.wrap(value, 0))
     } else {
-        Ok(rmp_serde::encode::write(to, &seen.wrap(value))?)
-    }
+        rmp_serde::encode::write(to, &seen.wrap(value, 0))
+    };
+    if seen.deepest.get() > VALUE_DEPTH_MAX { Err(TooDeep.into()) } else { Ok(written?) }
 }
 
 /// The findings of a pass over a value.
@@ -51,11 +54,17 @@ fn pass<W: Write + ?Sized>(
 struct Seen {
     skipped_field: Cell<bool>,
     extension: Cell<bool>,
+    deepest: Cell<usize>,
 }
 
 impl Seen {
-    fn wrap<T>(&self, inner: T) -> Adapter<'_, T> {
-        Adapter { inner, seen: self, somes: 0 }
+    fn wrap<T>(&self, inner: T, depth: usize) -> Adapter<'_, T> {
+        Adapter { inner, seen: self, somes: 0, depth }
+    }
+
+    fn descend_to<E: ser::Error>(&self, depth: usize) -> Result<usize, E> {
+        self.deepest.set(self.deepest.get().max(depth));
+        if depth > VALUE_DEPTH_MAX { Err(E::custom(TooDeep)) } else { Ok(depth) }
     }
 }
 
@@ -65,11 +74,18 @@ struct Adapter<'a, T> {
     seen: &'a Seen,
     /// The number of `Some`s directly around the value.
     somes: usize,
+    /// The number of arrays and maps around it.
+    depth: usize,
 }
 
 impl<T: Serialize + ?Sized> Serialize for Adapter<'_, &T> {
     fn serialize<S: Serializer>(&self, inner: S) -> Result<S::Ok, S::Error> {
-        self.inner.serialize(Adapter { inner, seen: self.seen, somes: self.somes })
+        self.inner.serialize(Adapter {
+            inner,
+            seen: self.seen,
+            somes: self.somes,
+            depth: self.depth,
+        })
     }
 }
 
@@ -93,11 +109,12 @@ macro_rules! forward_leaves {
 }
 
 macro_rules! forward_compounds {
-    ($($method:ident($($name:ident: $type:ty),*) -> $compound:ident)*) => {$(
+    ($($method:ident($($name:ident: $type:ty),*) -> $compound:ident $levels:literal)*) => {$(
         type $compound = Adapter<'a, S::$compound>;
 
         fn $method(self, $($name: $type),*) -> Result<Self::$compound, S::Error> {
-            Ok(self.seen.wrap(self.inner.$method($($name),*)?))
+            let depth = self.seen.descend_to::<S::Error>(self.depth + $levels)?;
+            Ok(self.seen.wrap(self.inner.$method($($name),*)?, depth))
         }
     )*};
 }
@@ -116,15 +133,15 @@ impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
     }
 
     forward_compounds! {
-        serialize_seq(len: Option<usize>) -> SerializeSeq
-        serialize_map(len: Option<usize>) -> SerializeMap
-        serialize_tuple(len: usize) -> SerializeTuple
-        serialize_struct(name: Name, len: usize) -> SerializeStruct
-        serialize_tuple_struct(name: Name, len: usize) -> SerializeTupleStruct
+        serialize_seq(len: Option<usize>) -> SerializeSeq 1
+        serialize_map(len: Option<usize>) -> SerializeMap 1
+        serialize_tuple(len: usize) -> SerializeTuple 1
+        serialize_struct(name: Name, len: usize) -> SerializeStruct 1
+        serialize_tuple_struct(name: Name, len: usize) -> SerializeTupleStruct 1
         serialize_tuple_variant(name: Name, index: u32, variant: Name, len: usize)
-            -> SerializeTupleVariant
+            -> SerializeTupleVariant 2
         serialize_struct_variant(name: Name, index: u32, variant: Name, len: usize)
-            -> SerializeStructVariant
+            -> SerializeStructVariant 2
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
@@ -150,7 +167,7 @@ impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
         name: Name,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        let value = Adapter { inner: value, seen: self.seen, somes: self.somes };
+        let value = Adapter { inner: value, seen: self.seen, somes: self.somes, depth: self.depth };
         self.inner.serialize_newtype_struct(name, &value)
     }
 
@@ -161,7 +178,8 @@ impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
         variant: Name,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        self.inner.serialize_newtype_variant(name, index, variant, &self.seen.wrap(value))
+        let depth = self.seen.descend_to::<S::Error>(self.depth + 1)?;
+        self.inner.serialize_newtype_variant(name, index, variant, &self.seen.wrap(value, depth))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -179,7 +197,7 @@ macro_rules! compound {
             where
                 T: Serialize + ?Sized,
             {
-                self.inner.$method($($key,)? &self.seen.wrap(value))
+                self.inner.$method($($key,)? &self.seen.wrap(value, self.depth))
             })*
 
             $(fn $skip(&mut self, _: Name) -> Result<(), S::Error> {

@@ -21,6 +21,11 @@ use super::{BoxError, Codec};
 
 /// The extension type of a nil inside of `Some`s. Its one byte is their number.
 const SOME_NIL: u8 = 0x51;
+/// The most arrays and maps around a value, for the encoder and the decoder. The content of an
+/// enum's variant has a map around it.
+const VALUE_DEPTH_MAX: usize = 2048;
+/// The number of arrays and maps at which release 0.3.0 gives up. It does not count variants.
+const RELEASED_NESTING: usize = 1024;
 
 /// The [`Codec`] of serde's types.
 ///
@@ -30,6 +35,8 @@ const SOME_NIL: u8 = 0x51;
 ///
 /// Values come back as serde described them, `Some(None)` and `skip_serializing_if` included. Serde
 /// does not describe fields with `#[serde(skip)]`, nor the variant of an untagged enum.
+///
+/// A value may be nested 2,048 levels deep, and a command 1,023. A deeper one is not encoded.
 #[derive(Clone, Copy, Debug)]
 pub struct MessagePack;
 
@@ -39,7 +46,12 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for MessagePack {
     }
 
     fn encode_for_log(value: &T) -> Result<(Vec<u8>, bool), BoxError> {
-        to_vec(value).map(|encoded| (encoded.bytes, encoded.has_extension))
+        let encoded = to_vec(value)?;
+        // A member that cannot decode a command ends.
+        if encoded.depth + 1 >= RELEASED_NESTING {
+            decode::within::<T>(&mut &*encoded.bytes, RELEASED_NESTING)?;
+        }
+        Ok((encoded.bytes, encoded.has_extension))
     }
 
     fn decode(mut bytes: &[u8]) -> Result<T, BoxError> {
@@ -117,6 +129,34 @@ mod tests {
             (IpAddr::from([0xd4, SOME_NIL, 1, 1]), u128::MAX, i128::MIN, 'x', Some(vec![()])),
         );
         assert_eq!(round_trip(&value), rmp_serde::to_vec(&value).unwrap());
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Chain {
+        End(Option<()>),
+        Newtype(Box<Self>),
+        Struct { next: Box<Self> },
+    }
+
+    #[test]
+    fn deepest_value_that_is_written_is_read() {
+        fn check<T: Serialize + DeserializeOwned>(leaf: T, wraps: usize, wrap: fn(T) -> T) {
+            let deepest = (0..wraps).fold(leaf, |value, _| wrap(value));
+            let bytes = to_vec(&deepest).unwrap().bytes;
+            assert!(from_read::<T>(&mut &*bytes).is_ok());
+            assert!(from_read::<serde::de::IgnoredAny>(&mut &*bytes).is_ok());
+            assert!(to_vec(&wrap(deepest)).is_err_and(|it| it.is::<crate::machine::TooDeep>()));
+        }
+        let checks = || {
+            let (end, list) = (|| Chain::End(Some(())), |it| Value::Array(vec![it]));
+            check(Value::Null, VALUE_DEPTH_MAX, list);
+            check(end(), VALUE_DEPTH_MAX - 1, |it| Chain::Newtype(it.into()));
+            check(end(), VALUE_DEPTH_MAX / 2 - 1, |it| Chain::Struct { next: it.into() });
+            let command = (1..RELEASED_NESTING).fold(Value::Null, |it, _| list(it));
+            assert!(MessagePack::encode_for_log(&command).is_ok());
+            assert!(MessagePack::encode_for_log(&list(command)).is_err());
+        };
+        crate::jobs::machine_thread("test").spawn(checks).unwrap().join().unwrap();
     }
 
     #[test]

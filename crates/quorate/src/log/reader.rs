@@ -1,0 +1,71 @@
+//! Reads entries beside the Raft loop, which owns the log.
+
+use std::sync::{Arc, Weak};
+
+use anyhow::{Context, ensure};
+use parking_lot::Mutex;
+use quorate_host::{HostLog, OpenLog};
+use quorate_node::{Entry, LogError, LogRecord, LogStore};
+use quorate_raft::{EntryRange, GroupId, Index};
+
+type Log = Mutex<Box<dyn HostLog>>;
+
+/// A second way to the log, which does not keep it open.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogReader(Weak<Log>);
+
+impl LogReader {
+    /// From now on, reads the log that it returns.
+    pub(crate) fn share(&mut self, (log, groups): OpenLog) -> OpenLog {
+        let log = Arc::new(Mutex::new(log));
+        self.0 = Arc::downgrade(&log);
+        (Box::new(Shared(log)), groups)
+    }
+
+    /// All entries of `range`. Writes wait meanwhile, so that no leader replaces a part of them.
+    pub(crate) fn read(
+        &self,
+        group: GroupId,
+        mut range: EntryRange,
+        bytes_max: u64,
+    ) -> anyhow::Result<Vec<Entry>> {
+        let log = self.0.upgrade().context("the member has ended")?;
+        let (mut log, mut all, mut bytes) = (log.lock(), Vec::new(), 0);
+        while range.first <= range.last {
+            let entries = log.read(group, range, bytes_max - bytes)?;
+            bytes += entries.iter().map(|it| it.payload.len() as u64).sum::<u64>();
+            ensure!(bytes <= bytes_max, "they have more than {bytes_max} bytes");
+            range.first = Index(range.first.0 + entries.len() as u64);
+            all.extend(entries);
+        }
+        Ok(all)
+    }
+}
+
+#[derive(Debug)]
+struct Shared(Arc<Log>);
+
+impl LogStore for Shared {
+    fn append(&mut self, records: &[LogRecord<'_>]) -> Result<(), LogError> {
+        self.0.lock().append(records)
+    }
+
+    fn sync(&mut self) -> Result<(), LogError> {
+        self.0.lock().sync()
+    }
+
+    fn read(
+        &mut self,
+        group: GroupId,
+        range: EntryRange,
+        bytes_max: u64,
+    ) -> Result<Vec<Entry>, LogError> {
+        self.0.lock().read(group, range, bytes_max)
+    }
+}
+
+impl HostLog for Shared {
+    fn written_bytes(&self) -> u64 {
+        self.0.lock().written_bytes()
+    }
+}
