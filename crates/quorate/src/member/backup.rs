@@ -84,6 +84,7 @@ impl<M: StateMachine> Member<M> {
     /// fails, or the file cannot be written.
     pub async fn backup_stale(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
         let (group, me) = (&self.0.state.group, self.process().host.identity.me);
+        self.replay_records().await?;
         let seen = group.inspect().await?;
         let is_in = seen.voters.contains(&me) || group.replica.members().contains(me);
         let is_new = self.process().records_or_seed().was_outside(self.group(), self.id());
@@ -97,6 +98,16 @@ impl<M: StateMachine> Member<M> {
             .into());
         }
         self.backup_outdated(path).await
+    }
+
+    /// Waits until the records are as new as this member can make them, with or without a majority.
+    async fn replay_records(&self) -> Result<(), Error> {
+        let (process, seen) = (self.process(), self.process().first.inspect().await?);
+        let has = |index: u64| (process.first.replica.status.applied() >= index).then_some(());
+        process.until(process.config.call_timeout(), || has(seen.commit.0)).await?;
+        let election = process.config.election_timeout.saturating_mul(3);
+        let _ = process.until(election, || has(seen.last.index.0)).await;
+        Ok(())
     }
 
     /// As [`backup_stale`](Self::backup_stale), of a replica that may be empty or long outdated.

@@ -81,6 +81,12 @@ pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
     .context("the snapshot's sessions and members are malformed")
 }
 
+/// The last index and a checksum of an encoded state that has a tail.
+pub(crate) fn tail_summary(bytes: &[u8]) -> anyhow::Result<Option<[u64; 2]>> {
+    let last = split_tail(bytes)?.0.and_then(|tail| Some(tail.commands.last()?.0));
+    Ok(last.map(|last| [last, crc32c::crc32c(bytes).into()]))
+}
+
 /// The records in an encoded state.
 pub(crate) fn records(bytes: &[u8]) -> anyhow::Result<Records> {
     Ok(decode(split_tail(bytes)?.1)?.0)

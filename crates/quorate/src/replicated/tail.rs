@@ -95,6 +95,9 @@ mod tests {
             assert!(library_state::records(bytes).unwrap().groups.contains_key(&7));
         }
         assert!(library_state::split_tail(&fixture[..30]).is_err());
+        let [one, other] =
+            [&fixture[..], &restored].map(|it| library_state::tail_summary(it).unwrap().unwrap());
+        assert!(one[0] == 7 && one != other);
         assert!(!belongs(&Command::Hash));
     }
 }

@@ -188,7 +188,8 @@ fn copy(
     let mut draft = Draft::create(vfs, path, Pace::Full, Arc::default())?;
     file.read_state(|from| Ok(io::copy(from, &mut draft).map(drop)?))
         .with_context(|| format!("copy {} to {}", source.display(), path.display()))?;
-    let applied = EntryId { index, ..file.head.applied };
+    // A state that had applied nothing has term 0, which no entry can have.
+    let applied = EntryId { index, term: file.head.applied.term.max(Term(1)) };
     let (mut copy, name) =
         draft.finish(Head { applied, installed: None, backup_of: None, ..file.head }, true)?;
     name.rename(&mut copy, path)?;
@@ -230,9 +231,7 @@ pub(crate) fn check_restored_from(
 
 /// Makes a backup the snapshot of `group`, which has no replica on `host` yet.
 pub(crate) fn restore_group(host: &Host, group: GroupId, backup: &Path) -> anyhow::Result<()> {
-    let (mut file, now) = (open(backup)?, SystemTime::now());
-    // The backup of a group that never had a leader has term 0, which no entry can have.
-    file.head.applied.term = file.head.applied.term.max(Term(1));
+    let (file, now) = (open(backup)?, SystemTime::now());
     let index = base_index(file.head.applied.index.0, RestoreOptions::lenient(), true, now)?;
     let path = snapshot::path(&host.config.data_dir, host.identity.me, group);
     copy(&host.vfs, (file, backup), &path, Index(index)).map(drop)
@@ -254,7 +253,9 @@ pub(crate) fn restore(
         let file = open(path)?;
         let EntryId { term, index } = file.head.applied;
         origin.extend([group.0, term.0, index.0, file.verify()?.into()]);
-        highest = highest.max(index.0);
+        let tail = library_state::tail_summary(&file.head.library)?;
+        origin.extend(tail.iter().flatten());
+        highest = highest.max(tail.map_or(index.0, |[last, _]| last));
     }
     let is_sole_founder = identity.members.len() == 1;
     let index = base_index(highest, options, is_sole_founder, SystemTime::now());
@@ -292,6 +293,16 @@ mod tests {
 
     fn at(micros: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_micros(micros)
+    }
+
+    #[test]
+    fn state_that_applied_nothing_gets_a_term() {
+        let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("snapshot");
+        let draft = Draft::create(&vfs, &path, Pace::Full, Arc::default()).unwrap();
+        let (file, _name) = draft.finish(Head::default(), true).unwrap();
+        assert_eq!(copy(&vfs, (file, &path), &path, Index(9)).unwrap().term, Term(1));
     }
 
     #[test]

@@ -463,13 +463,13 @@ async fn fatal_errors_have_kinds() {
 async fn drop_does_not_wait_for_a_factory_of_async_machines() {
     let (runtime, barrier) = (tokio::runtime::Handle::current(), Arc::new(Barrier::new(2)));
     let (cluster, connecting) = (Cluster::new(28539, 1), Arc::clone(&barrier));
-    let (ended, end) = std::sync::mpsc::channel::<()>();
+    let (ended, end) = mpsc::channel::<()>();
     let end = std::sync::Mutex::new(end);
     let (saw_drop, mut outcome) = tokio::sync::mpsc::unbounded_channel();
     let config = cluster.config(1).groups(move |_| {
         let runtime = runtime.clone();
         runtime.block_on(connecting.wait());
-        saw_drop.send(end.lock().unwrap().recv_timeout(quorate_test_support::PATIENCE).is_ok())?;
+        saw_drop.send(end.lock().unwrap().recv_timeout(PATIENCE).is_ok())?;
         Ok(OnRuntime::new(Remote::default(), move |future| runtime.block_on(future)))
     });
     let member = started(config);
