@@ -99,7 +99,7 @@ impl Compared<'_> {
         }
         let [then, now] = self.objects();
         // Its controller derives it from the pods, and stalls if its generation goes back.
-        if then.into_iter().chain(now).any(|it| it.kind == Kind::Slice && it.owner.is_some()) {
+        if then.is_some_and(|it| it.kind == Kind::Slice) {
             return None;
         }
         let claim_now = now.and_then(Object::bound_claim);

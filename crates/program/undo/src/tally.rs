@@ -232,9 +232,11 @@ impl Tally {
             (
                 self.controlled_objects,
                 "pods, workloads and other objects that a controller acts on",
-                "To match an older version it may delete claims, which ERASES THEIR VOLUMES: first \
-                 give the volumes in use the reclaim policy Retain. It may also create an empty claim \
-                 before the old one returns: then undo again, without --only-deleted",
+                "They change at once, without a rollout, and pods return with their old status: \
+                 expect DOWNTIME until they have started. To match an older version a controller \
+                 may delete claims, which ERASES THEIR VOLUMES: first give the volumes in use the \
+                 reclaim policy Retain. It may also create an empty claim before the old one \
+                 returns: then undo again, without --only-deleted",
             ),
             (
                 self.older_definitions,
@@ -245,7 +247,8 @@ impl Tally {
                 self.dropped_objects,
                 "newer objects that are deleted or replaced",
                 "Kubernetes then deletes all that they own, and with a claim may ERASE ITS VOLUME. \
-                 --only-deleted keeps them",
+                 A Service is DOWN while it lacks pods or endpoints; `kubectl rollout undo` avoids \
+                 that. --only-deleted keeps them",
             ),
             (
                 self.ended_deletions,

@@ -162,13 +162,29 @@ fn workload_that_was_created_anew_keeps_its_uid() {
 }
 
 #[test]
-fn endpoint_slice_of_a_service_is_left_to_its_controller() {
-    let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "x" }] } });
+fn managed_endpoint_slice_gets_no_old_version() {
+    let label = "endpointslice.kubernetes.io/managed-by";
     let action = |then: &Value, now: &Value| {
         object("discovery.k8s.io/v1 EndpointSlice", then, now).action(PLAIN)
     };
-    assert_eq!([action(&owned, &Value::Null), action(&Value::Null, &owned)], [None, None]);
-    assert_eq!(action(&json!({}), &Value::Null), Some(Action::BringBack));
+    let field = |number: u8, content: &[u8]| {
+        [&[number << 3 | 2, u8::try_from(content.len()).unwrap()], content].concat()
+    };
+    let pair =
+        |key: &str, value: &str| [field(1, key.as_bytes()), field(2, value.as_bytes())].concat();
+    for (manager, fate) in [
+        ("endpointslice-controller.k8s.io", None),
+        ("the-staff-of-the-shop.example.com", Some(Action::BringBack)),
+    ] {
+        let slice = json!({ "metadata": { "labels": { label: manager } } });
+        assert_eq!(action(&slice, &Value::Null), fate);
+        assert_eq!(action(&Value::Null, &slice), Some(Action::Delete));
+        let kind = field(1, &pair("discovery.k8s.io/v1", "EndpointSlice"));
+        let content = field(2, &field(1, &field(11, &pair(label, manager))));
+        let object = Object::of(&[b"k8s\0".to_vec(), kind, content].concat());
+        let then = Some(Version { object, ..Version::default() });
+        assert_eq!(Compared { then, ..Compared::default() }.action(PLAIN), fate);
+    }
 }
 
 #[test]

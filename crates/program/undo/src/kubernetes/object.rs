@@ -20,7 +20,7 @@ pub enum Kind {
     Claim,
     /// `Lease`, by which controllers elect their leader.
     Lease,
-    /// `EndpointSlice`
+    /// An `EndpointSlice` that one of Kubernetes' controllers manages.
     Slice,
     /// `CustomResourceDefinition`
     Definition,
@@ -67,6 +67,22 @@ impl Encoded<'_> {
         })
     }
 
+    fn is_managed_slice(&self) -> bool {
+        const LABEL: &str = "endpointslice.kubernetes.io/managed-by";
+        let managers =
+            ["endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"];
+        managers.into_iter().any(|manager| match self {
+            // The map's entry has the value behind the key, a tag and a length.
+            Self::Envelope(bytes) => bytes
+                .windows(LABEL.len() + 2 + manager.len())
+                .any(|it| it.starts_with(LABEL.as_bytes()) && it.ends_with(manager.as_bytes())),
+            Self::Json(object) => object
+                .pointer("/metadata/labels")
+                .and_then(|it| it.get(LABEL))
+                .is_some_and(|it| it == manager),
+        })
+    }
+
     fn object(&self) -> Result<Object, String> {
         let api_version = self.text(&[1, 1], "/apiVersion")?;
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
@@ -76,9 +92,10 @@ impl Encoded<'_> {
             ("", "PersistentVolume") => Kind::Volume,
             ("", "PersistentVolumeClaim") => Kind::Claim,
             ("coordination.k8s.io", "Lease") => Kind::Lease,
-            ("discovery.k8s.io", "EndpointSlice") => Kind::Slice,
+            ("discovery.k8s.io", "EndpointSlice") if self.is_managed_slice() => Kind::Slice,
             ("apiextensions.k8s.io", "CustomResourceDefinition") => Kind::Definition,
             ("", "ConfigMap" | "Secret" | "ServiceAccount" | "Event")
+            | ("apps", "ControllerRevision")
             | ("rbac.authorization.k8s.io", _) => Kind::Passive,
             _ => Kind::Other,
         };
