@@ -100,7 +100,8 @@ impl Compared<'_> {
         let [then, now] = self.objects();
         // Its controller derives it from the pods, and stalls if its generation goes back.
         if then.is_some_and(|it| it.kind == Kind::Slice) {
-            return None;
+            let is_taken_over = now.is_some_and(|it| it.kind != Kind::Slice);
+            return (is_taken_over && !choices.only_deleted).then_some(Action::SkipRetained);
         }
         let claim_now = now.and_then(Object::bound_claim);
         if claim_now.is_some() && then.is_some_and(|it| it.claim.as_ref() != claim_now) {

@@ -225,7 +225,7 @@ impl Tally {
             ),
             (
                 self.kept_objects,
-                "objects that keep their present owner or UID",
+                "objects that keep their present owner, manager or UID",
                 "They are not undone, and may not fit the others: check that Services and policies \
                  select the pods, and that claims have the right volumes",
             ),
@@ -248,7 +248,8 @@ impl Tally {
                 "newer objects that are deleted or replaced",
                 "Kubernetes then deletes all that they own, and with a claim may ERASE ITS VOLUME. \
                  A Service is DOWN while it lacks pods or endpoints; `kubectl rollout undo` avoids \
-                 that. --only-deleted keeps them",
+                 that. Preview again afterwards, since a controller may put one back. \
+                 --only-deleted keeps them",
             ),
             (
                 self.ended_deletions,

@@ -179,6 +179,8 @@ fn managed_endpoint_slice_gets_no_old_version() {
         let slice = json!({ "metadata": { "labels": { label: manager } } });
         assert_eq!(action(&slice, &Value::Null), fate);
         assert_eq!(action(&Value::Null, &slice), Some(Action::Delete));
+        let taken_over = fate.map_or(Action::SkipRetained, |_| Action::ChangeBack);
+        assert_eq!(action(&slice, &json!({})), Some(taken_over));
         let kind = field(1, &pair("discovery.k8s.io/v1", "EndpointSlice"));
         let content = field(2, &field(1, &field(11, &pair(label, manager))));
         let object = Object::of(&[b"k8s\0".to_vec(), kind, content].concat());
