@@ -29,6 +29,7 @@ pub struct Tally {
     deleted_volumes: u64,
     controlled_objects: u64,
     older_definitions: u64,
+    services: u64,
     dropped_claims: u64,
     dropped_objects: u64,
     ended_deletions: u64,
@@ -61,7 +62,11 @@ impl Tally {
         let [lease_then, _] = key.leases();
         let was = |kind| then.is_some_and(|it| it.kind == kind);
         let dropped = now.filter(|now| then.is_none_or(|it| it.uid != now.uid)).map(|it| it.kind);
+        // The key ends with `services/specs/NAMESPACE/NAME`, also if the value is encrypted.
+        let resource = key.key.rsplit(|byte| *byte == b'/').skip(2).take(2);
+        let is_service = resource.eq([&b"specs"[..], b"services"]);
         for (count, applies) in [
+            (&mut self.services, is_service && then.is_some()),
             (&mut self.with_lease, lease_then != 0 && !key.is_lease_gone),
             (&mut self.without_lease, key.is_lease_gone),
             (&mut self.before_deletion, key.is_before_deletion),
@@ -162,7 +167,7 @@ impl Tally {
             count(
                 "SkipRetained",
                 self.skip_retained,
-                "Skip retained: #, since an old reclaim policy, owner or UID could get data deleted",
+                "Skip retained: #, since an old reclaim policy, owner or UID could do harm now",
                 "",
             ),
             count("WithLease", self.with_lease, "With their lease: #, which expire with it", ""),
@@ -237,6 +242,12 @@ impl Tally {
                  may delete claims, which ERASES THEIR VOLUMES: first give the volumes in use the \
                  reclaim policy Retain. It may also create an empty claim before the old one \
                  returns: then undo again, without --only-deleted",
+            ),
+            (
+                self.services,
+                "Services that get their old addresses and node ports",
+                "Another Service may have those now, and BOTH then lose traffic: first compare the \
+                 old values (get --decode --rev) with `kubectl get services -A`",
             ),
             (
                 self.older_definitions,

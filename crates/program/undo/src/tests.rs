@@ -225,6 +225,10 @@ fn each_harmful_write_has_its_warning() {
         (object("batch/v1 Job", &one, &one), Some("controller")),
         (object("example.com/v1 Database", &one, &one), Some("controller")),
         (object("Secret", &one, &one), None),
+        (
+            Compared { key: b"/r/services/specs/a/b", ..object("Secret", &one, &one) },
+            Some("node ports"),
+        ),
         (object("Namespace", &one, &one), None),
         (object(definition, &one, &one), Some("schema")),
         (object(definition, &one, &Value::Null), None),
