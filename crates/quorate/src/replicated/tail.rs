@@ -11,7 +11,7 @@ use quorate_node::Envelope;
 use quorate_raft::{EntryKind, EntryRange, Index};
 
 use super::{
-    Answers, SharedState,
+    Answers, Change, GroupChange, Records, SharedState,
     applying::{Applying, Batch},
     library_state,
     shared::Position,
@@ -44,14 +44,17 @@ impl<M: StateMachine> SharedState<M> {
             .read(self.group.replica.group, EntryRange { first, last }, BACKUP_TAIL_BYTES_MAX)
             .context("the entries that are not applied yet cannot be saved; try again later")?;
         let mut tail = Tail { state_index, commands: Vec::new() };
+        let (mut records, sessions) = library_state::decode(&head.library)?;
         for (index, entry) in (first.0..).zip(&entries) {
             if entry.meta.kind == EntryKind::Normal {
                 let unreadable = || format!("entry {index} can't be read");
                 let command = Envelope::open(&entry.payload).with_context(unreadable)?.command;
                 let decoded = Command::decode(command).with_context(unreadable)?;
+                note_new_group(&mut records, &decoded);
                 tail.commands.extend(belongs(&decoded).then_some((index, command)));
             }
         }
+        head.library = library_state::encode(&records, &sessions).into();
         if !tail.commands.is_empty() {
             head.library = library_state::with_tail(&tail, &head.library).into();
         }
@@ -76,6 +79,21 @@ impl<M: StateMachine> SharedState<M> {
     }
 }
 
+/// Lists a group that `command` creates, so that a restore asks for its backup.
+fn note_new_group(records: &mut Records, command: &Command<'_>) {
+    if let Command::Change(
+        _,
+        Change::CreateGroup(id, _)
+        | Change::AddGroup(id, _)
+        | Change::Group(id, GroupChange::Claim(_)),
+    ) = command
+        && *id != 0
+        && !records.removed_groups.contains(id)
+    {
+        records.groups.entry(*id).or_default();
+    }
+}
+
 /// Whether a command has a meaning outside of its cluster.
 fn belongs(command: &Command<'_>) -> bool {
     !matches!(command, Command::Change(..) | Command::Hash | Command::Tick)
@@ -84,6 +102,16 @@ fn belongs(command: &Command<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn group_whose_creation_is_not_applied_is_listed() {
+        let mut records = Records { removed_groups: [8].into(), ..Records::default() };
+        let creations = [0, 7, 8].map(|id| Change::CreateGroup(id, [1].into()));
+        for change in creations.into_iter().chain([Change::RemoveGroup(7)]) {
+            note_new_group(&mut records, &Command::Change(Records::default(), change));
+        }
+        assert!(records.groups.keys().eq(&[7]));
+    }
 
     #[test]
     fn tail_of_the_fixture_reaches_a_restored_cluster() {
