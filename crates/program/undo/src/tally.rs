@@ -29,7 +29,7 @@ pub struct Tally {
     deleted_volumes: u64,
     controlled_objects: u64,
     older_definitions: u64,
-    services: u64,
+    allocations: u64,
     dropped_claims: u64,
     dropped_objects: u64,
     ended_deletions: u64,
@@ -62,11 +62,8 @@ impl Tally {
         let [lease_then, _] = key.leases();
         let was = |kind| then.is_some_and(|it| it.kind == kind);
         let dropped = now.filter(|now| then.is_none_or(|it| it.uid != now.uid)).map(|it| it.kind);
-        // The key ends with `services/specs/NAMESPACE/NAME`, also if the value is encrypted.
-        let resource = key.key.rsplit(|byte| *byte == b'/').skip(2).take(2);
-        let is_service = resource.eq([&b"specs"[..], b"services"]);
         for (count, applies) in [
-            (&mut self.services, is_service && then.is_some()),
+            (&mut self.allocations, then.or(now).is_some() && holds_allocation(key.key)),
             (&mut self.with_lease, lease_then != 0 && !key.is_lease_gone),
             (&mut self.without_lease, key.is_lease_gone),
             (&mut self.before_deletion, key.is_before_deletion),
@@ -244,10 +241,12 @@ impl Tally {
                  returns: then undo again, without --only-deleted",
             ),
             (
-                self.services,
-                "Services that get their old addresses and node ports",
-                "Another Service may have those now, and BOTH then lose traffic: first compare the \
-                 old values (get --decode --rev) with `kubectl get services -A`",
+                self.allocations,
+                "Services, Nodes and other objects that hold addresses, ports or devices",
+                "An undo passes no allocator, so TWO OBJECTS may get the same one, and both fail. \
+                 Afterwards look for duplicates (`kubectl get -A -o yaml`), and create the \
+                 returned one anew. Before you create any other, restart kube-apiserver and the \
+                 controller manager, which count the allocations at their start",
             ),
             (
                 self.older_definitions,
@@ -271,4 +270,15 @@ impl Tally {
         let found = all.into_iter().filter(|(keys, ..)| *keys > 0);
         found.map(|(keys, what, harm)| format!("{what}: {keys}. {harm}")).collect()
     }
+}
+
+/// Judges by the key, since the value may be encrypted.
+fn holds_allocation(key: &[u8]) -> bool {
+    let parts: Vec<_> = key.rsplit(|byte| *byte == b'/').skip(1).take(3).collect();
+    matches!(
+        parts[..],
+        [b"minions" | b"ranges" | b"ipaddresses" | b"servicecidrs", ..]
+            | [_, b"resourceclaims", ..]
+            | [_, b"specs", b"services"]
+    )
 }

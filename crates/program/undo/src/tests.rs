@@ -227,8 +227,9 @@ fn each_harmful_write_has_its_warning() {
         (object("Secret", &one, &one), None),
         (
             Compared { key: b"/r/services/specs/a/b", ..object("Secret", &one, &one) },
-            Some("node ports"),
+            Some("allocator"),
         ),
+        (Compared { key: b"/r/minions/a", ..object("Secret", &one, &one) }, Some("allocator")),
         (object("Namespace", &one, &one), None),
         (object(definition, &one, &one), Some("schema")),
         (object(definition, &one, &Value::Null), None),
