@@ -244,9 +244,9 @@ impl Tally {
                 self.allocations,
                 "Services, Nodes and other objects that hold addresses, ports or devices",
                 "An undo passes no allocator, so TWO OBJECTS may get the same one, and both fail. \
-                 Afterwards look for duplicates (`kubectl get -A -o yaml`), and create the \
-                 returned one anew. Before you create any other, restart kube-apiserver and the \
-                 controller manager, which count the allocations at their start",
+                 Afterwards look for duplicates (`kubectl get services,nodes -A -o yaml`), and \
+                 delete one of each pair. Then restart kube-apiserver and the controller manager, \
+                 even if there were none. Only then create any, without the old address or ports",
             ),
             (
                 self.older_definitions,
