@@ -463,7 +463,7 @@ async fn fatal_errors_have_kinds() {
 async fn drop_does_not_wait_for_a_factory_of_async_machines() {
     let (runtime, barrier) = (tokio::runtime::Handle::current(), Arc::new(Barrier::new(2)));
     let (cluster, connecting) = (Cluster::new(28539, 1), Arc::clone(&barrier));
-    let (ended, end) = mpsc::channel::<()>();
+    let (ended, end) = channel::<()>();
     let end = std::sync::Mutex::new(end);
     let (saw_drop, mut outcome) = tokio::sync::mpsc::unbounded_channel();
     let config = cluster.config(1).groups(move |_| {
