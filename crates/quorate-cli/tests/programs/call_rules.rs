@@ -31,6 +31,8 @@ use crate::{
 
 const MALFORMED: &[u8] = &[0, 0, 0, 0, 1, 0xff];
 const EMPTY: &[u8] = &[0; 5];
+/// The call of the site `a`. A link decodes its message before it applies any rule.
+const LINK_CALL: &[u8] = b"\0\0\0\0\x05\x0a\x01a\x12\0";
 
 /// A row of one of the tables.
 #[derive(Debug)]
@@ -138,8 +140,9 @@ impl Client {
     /// Asserts that the call's error has one of `texts` if and only if that `is_expected`.
     async fn expect(&self, call: &Call, texts: &[&str], is_expected: bool) {
         let wait = Wait::begin();
+        let message = if call.path == LINK_METHOD.path { LINK_CALL } else { MALFORMED };
         loop {
-            let (_, error) = self.send(call, MALFORMED).await;
+            let (_, error) = self.send(call, message).await;
             if !["timed out", "leader changed", "no leader"].iter().any(|it| error.contains(it)) {
                 let is_found = texts.iter().any(|text| error.contains(text));
                 return assert_eq!(is_found, is_expected, "{texts:?} in {error:?}: {call:?}");
