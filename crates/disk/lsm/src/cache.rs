@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{directory::lock, keys::mix, table::filter::place};
+use crate::{LsmConfig, cache_size::CacheSize, directory::lock, keys::mix, table::filter::place};
 
 /// An entry's memory overhead beyond its block: the map's slot, the queue's and the allocator's
 /// headers.
@@ -41,7 +41,9 @@ pub(crate) enum BlockKind {
 pub(crate) struct BlockCache {
     /// Their number is a power of two.
     shards: Vec<Mutex<Shard>>,
+    /// The bound. It is set under the lock of `size`.
     bytes: AtomicUsize,
+    size: Mutex<CacheSize>,
     /// The shard for indexes of more than `large_from` bytes, and the bytes that it holds.
     large: Mutex<Shard>,
     large_from: usize,
@@ -102,15 +104,28 @@ impl BlockCache {
         Self {
             shards: (0..count).map(|_| Mutex::default()).collect(),
             bytes: bytes.into(),
+            size: Mutex::default(),
             large: Mutex::default(),
             large_from: bytes / count / 10,
             large_bytes: AtomicUsize::new(0),
         }
     }
 
-    /// Sets the bound. A cache that is above it shrinks as blocks come in.
-    pub(crate) fn resize(&self, bytes: usize) {
-        self.bytes.store(bytes, Relaxed);
+    /// Sets the bound for new files that hold `data_bytes`.
+    pub(crate) fn files_changed(&self, data_bytes: u64, config: &LsmConfig) {
+        let mut size = lock(&self.size);
+        let bytes = size.files_changed(data_bytes, config);
+        let has_fallen = self.bytes.swap(bytes, Relaxed) > bytes;
+        drop(size);
+        if has_fallen {
+            self.shrink();
+        }
+    }
+
+    /// Takes note of values that a list has read from files, which may raise the bound.
+    pub(crate) fn list_missed(&self, bytes: usize, config: &LsmConfig) {
+        let mut size = lock(&self.size);
+        self.bytes.store(size.list_missed(bytes as u64, config), Relaxed);
     }
 
     fn shard_bytes(&self) -> usize {
@@ -195,6 +210,10 @@ impl BlockCache {
         large.insert(id, BlockKind::Meta, block, self.bytes.load(Relaxed) / 2);
         self.large_bytes.store(large.held_bytes(), Relaxed);
         drop(large);
+        self.shrink();
+    }
+
+    fn shrink(&self) {
         for shard in &self.shards {
             lock(shard).shrink_to(self.shard_bytes());
         }

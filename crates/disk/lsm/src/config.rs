@@ -27,7 +27,7 @@ pub struct LsmConfig {
     pub memtable_bytes: usize,
     /// Memory for cached data, index and filter blocks together.
     pub cache_bytes: usize,
-    /// The cache grows with the data, as a sixteenth of it, up to this size.
+    /// The cache grows with the data, as a sixteenth of it, and for repeated lists, up to this size.
     pub grown_cache_bytes: usize,
     /// Table files that are kept open for reading.
     pub open_files_max: usize,

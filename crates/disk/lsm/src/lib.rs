@@ -16,6 +16,7 @@
 //! Start at `engine.rs`. `docs/formats/lsm.md` describes the files.
 
 mod cache;
+mod cache_size;
 mod codec;
 mod compaction;
 mod config;

@@ -68,7 +68,7 @@ impl FileSet {
             needs_survey: false,
             trees,
         };
-        directory.cache.resize(config.cache_bytes_for(files.tally.bytes));
+        directory.cache.files_changed(files.tally.bytes, config);
         let needs_survey = files.unsurveyed().next().is_some();
         Arc::new(Self { needs_survey, ..files })
     }

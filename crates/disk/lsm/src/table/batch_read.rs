@@ -75,6 +75,7 @@ struct Wanted<'a> {
     pointer: BlockPointer,
     keys: Range<usize>,
     block: Option<Block>,
+    was_cached: bool,
     /// The offset and size of the read whose buffer holds the block, unless it has its own.
     read: Option<(u64, usize)>,
 }
@@ -164,7 +165,9 @@ fn locate<'a, 'k>(
         if let Some(pointer) = cursor.as_ref().map(|at| at.data) {
             let block = file.directory.cache.get((file.number, pointer.offset));
             let block = block.and_then(Block::parse);
-            wanted.push(Wanted { file, pointer, keys: position..position + 1, block, read: None });
+            let was_cached = block.is_some();
+            let keys = position..position + 1;
+            wanted.push(Wanted { file, pointer, keys, block, was_cached, read: None });
         }
     }
     Ok(wanted)
@@ -214,6 +217,7 @@ fn read_joined(blocks: &mut [Wanted<'_>]) -> Result<(), Fault> {
 /// Looks up the keys of each block, and takes the places of those that have an entry.
 fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Result<(), Error> {
     let mut found = Vec::new();
+    let mut missed_bytes = 0;
     for together in wanted.chunk_by(Wanted::shares_buffer) {
         for it in together {
             for (key, place) in open.get_mut(it.keys.clone()).unwrap_or_default() {
@@ -221,6 +225,7 @@ fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Res
                     Some((_, Lookup::Absent)) => {}
                     Some((_, Lookup::Deleted)) => *place = None,
                     Some((block, Lookup::Found(value))) => {
+                        missed_bytes += if it.was_cached { 0 } else { value.len() };
                         found.extend(place.take().map(|place| (place, block, value)));
                     }
                     // A single lookup reports the damage, with the keys that it affects.
@@ -241,6 +246,10 @@ fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Res
         for (place, block, value) in found.drain(..) {
             *place = Some(hand_out(block.buffer(), value, is_shared));
         }
+    }
+    if let Some(first) = wanted.first().filter(|_| missed_bytes > 0) {
+        let directory = &first.file.directory;
+        directory.cache.list_missed(missed_bytes, &directory.config);
     }
     Ok(())
 }

@@ -75,3 +75,29 @@ fn cache_does_not_keep_the_buffer_of_a_joined_read() {
     values.truncate(1);
     assert_eq!(copies(&values), 1, "only the value holds the buffer");
 }
+
+#[test]
+fn cache_grows_for_repeated_lists_within_its_limit_and_shrinks_again() {
+    let cache_bytes = 32 << 10;
+    let data_bytes = KEYS as usize * 3000;
+    for grown_cache_bytes in [cache_bytes, 100 << 10, 1 << 20] {
+        let config = LsmConfig { cache_bytes, grown_cache_bytes, ..LsmConfig::default() };
+        let mut engine = filled(3000, config);
+        engine.commit(Batch::new(), Durability::Durable).unwrap();
+        let after_three_lists = || {
+            for _ in 0..3 {
+                look_up(&engine, 1);
+            }
+            engine.cached_bytes()
+        };
+        assert!(after_three_lists() <= cache_bytes);
+        let least = data_bytes.min(grown_cache_bytes * 3 / 4);
+        assert!((least..=grown_cache_bytes).contains(&after_three_lists()));
+        for key in KEYS..KEYS + 40 {
+            let mut batch = Batch::new();
+            batch.put(DATA, number(key), value(key, 1));
+            engine.commit(batch, Durability::Durable).unwrap();
+        }
+        assert!(engine.cached_bytes() < cache_bytes * 9 / 8);
+    }
+}

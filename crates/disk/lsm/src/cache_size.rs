@@ -1,0 +1,48 @@
+//! The bound of the block cache: a share of the data, and more while lists repeat.
+//!
+//! A block outside the cache is read, checked and expanded for each list. But one pass over the
+//! data, such as a client's first list, gains nothing from a larger cache. So the cache grows only
+//! once lists have taken several times all data from the files, and then by what they take.
+//!
+//! The engine has no clock. Each change of its files, such as a flush, ages both amounts.
+
+use crate::LsmConfig;
+
+/// Lists read the data this many times before the cache grows for them.
+const LIST_PASSES: u64 = 3;
+/// A change of the files takes this fraction off the lists' amounts.
+const AGING_SHARE: u64 = 8;
+
+#[derive(Default)]
+#[expect(clippy::struct_field_names, reason = "a size ends in its unit")]
+pub(crate) struct CacheSize {
+    data_bytes: u64,
+    /// The values that lists have lately found outside the cache.
+    missed_bytes: u64,
+    added_bytes: u64,
+}
+
+impl CacheSize {
+    /// Takes note of new files that hold `data_bytes`, and returns the bound.
+    pub(crate) fn files_changed(&mut self, data_bytes: u64, config: &LsmConfig) -> usize {
+        self.data_bytes = data_bytes;
+        self.missed_bytes -= self.missed_bytes.div_ceil(AGING_SHARE);
+        self.added_bytes -= self.added_bytes.div_ceil(AGING_SHARE);
+        self.bound(config)
+    }
+
+    /// Takes note of values that a list has read from files, and returns the bound.
+    pub(crate) fn list_missed(&mut self, bytes: u64, config: &LsmConfig) -> usize {
+        let missed_bytes = self.missed_bytes + bytes;
+        self.missed_bytes = missed_bytes.min(self.data_bytes.saturating_mul(LIST_PASSES));
+        let added_bytes = self.added_bytes + (missed_bytes - self.missed_bytes).min(bytes);
+        self.added_bytes = added_bytes.min(config.grown_cache_bytes as u64);
+        self.bound(config)
+    }
+
+    fn bound(&self, config: &LsmConfig) -> usize {
+        let usual = config.cache_bytes_for(self.data_bytes);
+        let added = usize::try_from(self.added_bytes).unwrap_or(usize::MAX);
+        usual.saturating_add(added).min(config.grown_cache_bytes).max(usual)
+    }
+}
