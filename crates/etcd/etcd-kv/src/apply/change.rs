@@ -377,9 +377,15 @@ impl<'r> Change<'r> {
         }
         let event = Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None };
         self.made.push(event, old.map(predecessor));
-        if cfg!(debug_assertions)
-            && self.known.limits.cross_checks
-            && let Some((pair, old)) = self.made.replaced(rev.sub as usize).zip(old)
+        if cfg!(debug_assertions) && self.known.limits.cross_checks {
+            self.check_replaced(rev, old);
+        }
+    }
+
+    /// Asserts that the engine has the previous value that the cache gave.
+    #[inline(never)] // bench/instructions.py leaves it out by its name.
+    fn check_replaced(&self, rev: Rev, old: Option<KeyMeta>) {
+        if let Some((pair, old)) = self.made.replaced(rev.sub as usize).zip(old)
             && let Ok(stored) = self.read_view().load(old)
         {
             debug_assert_eq!(pair, stored, "a cached previous value");

@@ -48,6 +48,7 @@ pub(crate) fn check_entry(run: &Run<'_>, before: Progress, refusal: Option<&Requ
 }
 
 /// After a command of the plain key space. It reads rows, so only debug builds call it.
+#[inline(never)] // bench/instructions.py leaves it out by its name.
 pub(crate) fn check_command(run: &Run<'_>, before: Progress) -> Result<(), Error> {
     let made = run.output.revisions.get(before.revisions..).unwrap_or_default();
     debug_assert!(made.len() <= 1, "a command has made several revisions");

@@ -113,6 +113,7 @@ impl ReadView<'_> {
 }
 
 /// Asserts that the engine gives the same answer, unless it is damaged.
+#[inline(never)] // bench/instructions.py leaves it out by its name.
 pub(crate) fn check(view: &dyn View, key: &[u8], revision: i64, cached: &Cached) {
     let stored = || index::newest(view, key, revision).map(|it| it.filter(|it| !it.tombstone)).ok();
     match cached {
