@@ -386,13 +386,15 @@ impl HostBuilder {
         }
         directory.settle()?;
         log_start(&host, &starts);
+        let spaces_batches = config.batch_spacing_ns_max > 0;
         let node = Node::recover(config, starts, host.clock.now(), seed)?;
         for (group, replica) in &replicas {
             replica.status.recovered(node.view(*group).map_or(Term(0), |view| view.term));
             host.replicas.insert(replica);
         }
         host.report_command_version();
-        let raft = RaftLoop::new(Arc::clone(&host), node, log, replicas, seed);
+        let mut raft = RaftLoop::new(Arc::clone(&host), node, log, replicas, seed);
+        raft.spaces_batches = spaces_batches;
         Ok((raft, log_loop(host)))
     }
 
