@@ -4,7 +4,7 @@ mod shard;
 mod tuning;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::{Broken, Core, EntryId, GroupId, Index, Mono, NodeId, RecoverError, Role, View};
 
@@ -32,6 +32,8 @@ pub struct Node {
     leaving: BTreeSet<GroupId>,
     scheduler: Scheduler,
     liveness: Liveness,
+    /// The node of each member whose id does not tell it.
+    aliases: BTreeMap<NodeId, NodeId>,
     pacer: Pacer,
     recorders: RecorderPool,
     /// Hibernated groups whose core was unpacked for inspection since the last round.
@@ -133,6 +135,7 @@ impl Node {
             leaving: BTreeSet::new(),
             scheduler: Scheduler::default(),
             liveness: Liveness::default(),
+            aliases: BTreeMap::new(),
             pacer: Pacer::default(),
             recorders: RecorderPool::default(),
             unpacked: RefCell::default(),
@@ -160,7 +163,8 @@ impl Node {
     }
 
     /// As [`Node::add_group`], for a group that knows this node as `member`.
-    /// [`NodeConfig::node_of`] must map that id to this node's.
+    /// [`NodeConfig::node_of`], or the peers' [aliases](Self::set_aliases), must map that id to
+    /// this node's.
     pub fn add_member(
         &mut self,
         start: GroupStart,
@@ -184,6 +188,11 @@ impl Node {
         self.groups.insert(id, GroupSlot::Active(Box::new(group)));
         budget.share_among(self.groups.ids().len());
         Ok(())
+    }
+
+    /// Sets the node of each member for which [`NodeConfig::node_of`] cannot compute it.
+    pub fn set_aliases(&mut self, aliases: BTreeMap<NodeId, NodeId>) {
+        self.aliases = aliases;
     }
 
     /// Removes a group and returns whether it existed. Its proposals and reads are answered in
@@ -308,7 +317,8 @@ impl Node {
             (true, false) => self.liveness.woke(),
             (false, true) => {
                 let others = view.membership.members().into_iter().filter(|node| *node != view.id);
-                self.liveness.fell_silent(others.map(self.shared.config.node_of), now);
+                let nodes = others.map(|member| node_of(&self.aliases, &self.shared, member));
+                self.liveness.fell_silent(nodes, now);
             }
             (true, true) | (false, false) => {}
         }
@@ -325,9 +335,9 @@ impl Node {
     /// Tracks the liveness of nodes, on which quiet groups rely instead of heartbeats.
     #[inline]
     fn watch_nodes(&mut self, event: &NodeEvent, call: &mut Call<'_>) {
-        let NodeConfig { raft, node_of, wakes_per_heartbeat, .. } = &self.shared.config;
+        let NodeConfig { raft, wakes_per_heartbeat, .. } = &self.shared.config;
         if let NodeEvent::Peer { from, .. } = event {
-            let node = node_of(*from);
+            let node = node_of(&self.aliases, &self.shared, *from);
             if self.liveness.heard(node, call.now) {
                 self.spread(node, PeerNews::Heard, call);
             }
@@ -354,7 +364,8 @@ impl Node {
 
     /// Tells the groups concerned what has become of a node. Hibernated ones may hear it later.
     fn spread(&mut self, node: NodeId, news: PeerNews, call: &mut Call<'_>) {
-        let NodeConfig { node_of, wakes_per_heartbeat, .. } = self.shared.config;
+        let wakes_per_heartbeat = self.shared.config.wakes_per_heartbeat;
+        let node_of = |member| node_of(&self.aliases, &self.shared, member);
         self.pacer.note(node, news);
         let mut at_once = Vec::new();
         for (id, slot) in self.groups.range(..) {
@@ -476,6 +487,11 @@ impl Node {
     pub fn progress(&self, group: GroupId) -> Option<Progress> {
         self.groups.get(group)?.progress()
     }
+}
+
+#[inline]
+fn node_of(aliases: &BTreeMap<NodeId, NodeId>, shared: &NodeShared, member: NodeId) -> NodeId {
+    aliases.get(&member).copied().unwrap_or_else(|| (shared.config.node_of)(member))
 }
 
 /// A group, resumed if it is hibernated, and with a flight recorder if it is its turn.

@@ -14,7 +14,8 @@
 //! `N.removed` is durable before the node forgets the group, and stays, like `TiKV`'s tombstone of
 //! a removed peer: the group's votes and acknowledgements are forgotten, so no other group may use
 //! its id. The empty directory `groups/N/` stays too. A successor or a forced cluster in the same
-//! directory has cast none of those votes, and may drop the tombstones.
+//! directory has cast none of those votes, and may drop the tombstones. So may a replica with a new
+//! id of its own.
 
 use std::{
     io,
@@ -79,7 +80,7 @@ pub(crate) fn drop_tombstones(
 ) -> Result<(), DataDirError> {
     for group in groups {
         let mark = mark(data_dir, *group, REMOVED);
-        vfs.remove(&mark).map_err(DataDirError::io("remove", &mark))?;
+        unless_missing(vfs.remove(&mark)).map_err(DataDirError::io("remove", &mark))?;
     }
     let dir = data_dir.join("groups");
     vfs.sync_dir(&dir).map_err(DataDirError::io("sync", &dir))

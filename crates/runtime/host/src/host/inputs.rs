@@ -1,6 +1,6 @@
 //! The messages in the queues of the Raft loop and of the apply loops.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_node::{Apply, GroupConfig, MembershipChange, NodeEvent, PeerMessage, RoleChange};
 use quorate_raft::{EntryId, GroupId, Index, NodeId, SnapshotMeta};
@@ -21,6 +21,8 @@ pub(crate) enum RaftInput {
     Change(GroupId, Box<MembershipChange>, Waiter<()>),
     /// The host's tuning has changed.
     Tune,
+    /// The node of each replica that has an id of its own.
+    Aliases(BTreeMap<NodeId, NodeId>),
     /// Adds a group to this process.
     Add(Box<NewGroup>, Waiter<()>),
     /// Removes a group from this process.

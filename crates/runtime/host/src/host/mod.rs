@@ -96,12 +96,27 @@ impl Host {
         self.replicas.check_free(group) == Err(Error::Removed)
     }
 
+    /// Drops the tombstone of `group`, if it has one. Its next replica here must have an
+    /// [id](Replica::with_id) that has never voted, also after a crash.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn free_group(&self, group: GroupId) -> anyhow::Result<()> {
+        let _alone = self.making.lock();
+        if self.has_removed(group) {
+            group_files::drop_tombstones(&*self.vfs, &self.config.data_dir, &[group])
+                .map_err(DataDirError::into_anyhow)?;
+            self.replicas.free(group);
+        }
+        Ok(())
+    }
+
     /// Creates the empty state of a group that is to be [added](Self::add_group), and removes what
     /// a crash left of an earlier attempt.
     ///
-    /// Ids are never reused. A group that was removed from this process, in any run, may have voted
-    /// and acknowledged here. Under its id this process would vote again, and acknowledged entries
-    /// could be lost.
+    /// An id is reused only once it is [freed](Self::free_group). A group that was removed from
+    /// this process, in any run, may have voted and acknowledged here. Under its id this process
+    /// would vote again, and acknowledged entries could be lost.
     ///
     /// # Errors
     /// [`Error::Exists`]: the group is here, as the first always is, or the log has not forgotten
@@ -161,7 +176,7 @@ impl Host {
         self.ask(RaftInput::Add(Box::new(NewGroup { replica, config, applied }), waiter));
     }
 
-    /// Removes a group from this process for good; its id is never reused here. Its pending
+    /// Removes a group from this process for good, and leaves a tombstone. Its pending
     /// requests fail and its apply loop ends. Other members are not affected. The
     /// [first](crate::SYSTEM_GROUP) group cannot be removed.
     ///

@@ -1,6 +1,6 @@
 //! The host's interface to the transport: sending, routing incoming messages, and admission.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_node::{Admission, DirectoryId, NodeEvent, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, Message, NodeId};
@@ -121,6 +121,12 @@ impl Host {
             }
         }
         None
+    }
+
+    /// Sets the node of each replica that has an [id](crate::Replica::with_id) of its own. Quiet
+    /// groups watch nodes.
+    pub fn set_aliases(&self, aliases: BTreeMap<NodeId, NodeId>) {
+        self.raft.put(RaftInput::Aliases(aliases));
     }
 
     /// A connection to a member was established.

@@ -11,8 +11,7 @@ use quorate_raft::GroupId;
 use super::Replica;
 use crate::{Error, datadir::SYSTEM_GROUP};
 
-/// The groups of a process by id. The references are weak: a group's driver owns it. Ids are never
-/// reused.
+/// The groups of a process by id. The references are weak: a group's driver owns it.
 #[derive(Debug)]
 pub(crate) struct Replicas(RwLock<BTreeMap<GroupId, Registration>>);
 
@@ -62,6 +61,10 @@ impl Replicas {
     /// Drops a group that the log has yet to forget.
     pub(crate) fn remove(&self, group: GroupId) {
         self.0.write().insert(group, Registration::Live(Weak::new()));
+    }
+
+    pub(crate) fn free(&self, group: GroupId) {
+        self.0.write().remove(&group);
     }
 
     /// Frees the ids that have tombstones, and returns them.

@@ -42,6 +42,7 @@ pub struct Replica {
     pub group: GroupId,
     /// The status that the Raft loop last published.
     pub status: RaftStatus,
+    pub(crate) id: NodeId,
     pub(crate) apply: Queue<ApplyInput>,
     pub(crate) snapshots: Snapshots,
     pub(crate) refusals: Rejections,
@@ -70,6 +71,7 @@ impl Replica {
             snapshots: Snapshots::new(dir, draw()),
             refusals: Rejections::default(),
             losses: LostAcks::default(),
+            id: host.identity.me,
             host,
             group,
             unanswered,
@@ -77,6 +79,18 @@ impl Replica {
             members: MembershipHistory::new(membership.clone()),
             first_membership: membership,
         }
+    }
+
+    /// Has the group know this replica as `id`, and not by its process's id. The transport must
+    /// keep it from getting the messages for any other replica.
+    #[must_use]
+    pub fn with_id(self, id: NodeId) -> Self {
+        Self { id, ..self }
+    }
+
+    /// The id by which its group knows it.
+    pub fn id(&self) -> NodeId {
+        self.id
     }
 
     /// Proposes a command. The waiter gets the state machine's answer or an error.

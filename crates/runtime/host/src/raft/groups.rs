@@ -15,6 +15,14 @@ use crate::{
 };
 
 impl RaftLoop {
+    /// The payload bytes in the log of `group`, up to the index `upto`.
+    pub fn log_bytes(&self, group: GroupId, upto: Index) -> u64 {
+        self.node.core(group).map_or(0, |core| {
+            let view = core.view();
+            core.log_bytes(view.compacted.index, upto.clamp(view.compacted.index, view.last.index))
+        })
+    }
+
     /// Adds a group. If that fails, its pending proposals fail too.
     pub(super) fn add_group(&mut self, now: Mono, new: NewGroup) -> Result<(), Error> {
         let replica = Arc::clone(&new.replica);
@@ -44,7 +52,7 @@ impl RaftLoop {
             first_membership: membership,
             config,
         };
-        self.node.add_group(start, now, self.seed).map_err(|_| Error::Exists)?;
+        self.node.add_member(start, replica.id, now, self.seed).map_err(|_| Error::Exists)?;
         if has_state {
             // The core's own tokens begin at 1, and the state is in place already.
             let install = NodeIo::Install { group, token: IoToken(0), hard_state, snapshot: base };

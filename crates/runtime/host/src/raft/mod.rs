@@ -358,6 +358,7 @@ impl RaftLoop {
                 self.sync_interval_ns = tuning.log_sync_interval.map_or(0, nanoseconds);
                 self.node.tune(now, tuning.node, &mut self.log, &mut self.effects);
             }
+            RaftInput::Aliases(aliases) => self.node.set_aliases(aliases),
             RaftInput::Add(new, waiter) => {
                 waiter.give(self.add_group(now, *new), &mut WakeBatch::default());
             }

@@ -25,7 +25,7 @@ impl RaftLoop {
                 (notice, replica)
             {
                 replica.losses.note(member, acknowledged, last);
-                if member == self.host.identity.me {
+                if member == replica.id {
                     self.host.observer.lost_acknowledged(group);
                 }
             } else {

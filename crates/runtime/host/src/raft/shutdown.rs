@@ -106,6 +106,7 @@ impl RaftLoop {
                 RaftInput::Event(_)
                 | RaftInput::Applied
                 | RaftInput::Tune
+                | RaftInput::Aliases(_)
                 | RaftInput::Send(..)
                 | RaftInput::LogDone(_)
                 | RaftInput::Installed(_)

@@ -375,7 +375,7 @@ impl HostBuilder {
             start.log = logs.remove(&replica.group).unwrap_or_default();
             let mut start = catch_up(&host, start, &mut *log)?;
             if forces {
-                force_new_cluster::make_sole_voter(host.identity.me, &mut start, &mut *log)?;
+                force_new_cluster::make_sole_voter(replica.id, &mut start, &mut *log)?;
             }
             remember_members(&replica, &start);
             starts.push(start);
@@ -387,7 +387,12 @@ impl HostBuilder {
         directory.settle()?;
         log_start(&host, &starts);
         let spaces_batches = config.batch_spacing_ns_max > 0;
-        let node = Node::recover(config, starts, host.clock.now(), seed)?;
+        let now = host.clock.now();
+        let mut node = Node::recover(config, [], now, seed)?;
+        for start in starts {
+            let id = replicas.get(&start.group).map_or(host.identity.me, |replica| replica.id);
+            node.add_member(start, id, now, seed)?;
+        }
         for (group, replica) in &replicas {
             replica.status.recovered(node.view(*group).map_or(Term(0), |view| view.term));
             host.replicas.insert(replica);
