@@ -1,5 +1,5 @@
 //! Development tasks: `cargo xtask check | folders | fix | promise | outside | test | sizes | ci |
-//! codegen`.
+//! publish | codegen`.
 //!
 //! `check` only reads; `fix` writes. Each check has a file: [`layers`] for the dependencies between
 //! crates, [`purity`] for the APIs that pure code may use, [`tidy`] for recurring review comments,
@@ -38,6 +38,7 @@ const USAGE: &str = "Usage: cargo xtask <task>
   api              Only list the libraries' public API in docs/api
   promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
+  publish [ARG..]  Run `cargo publish` for the libraries and the crates that they need; try it with --dry-run
   test             All tests that need only Rust and a C compiler; --campaigns[=PART/PARTS] runs all cases of the seeded ones, or of a share of them; --jobs=N runs N programs at once
   sizes PROFILE    Print the machine code of each crate in the last build of a profile; needs binutils
   ci               All checks that must pass before a change lands: `.ci/run`; --turn NAME for another day's stages, --all for all
@@ -90,6 +91,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "api" => api::write(),
         "promise" => api::release(),
         "outside" => packages::outside(rest),
+        "publish" => packages::publish(rest),
         "test" => test::run(rest),
         "sizes" => sizes::show(rest),
         "ci" => cargo::ci(rest),

@@ -55,6 +55,13 @@ pub(crate) fn check() -> Result<()> {
     package()
 }
 
+/// Publishes the libraries and the crates that they need. Cargo finds their order.
+pub(crate) fn publish(options: &[String]) -> Result<()> {
+    let workspace: Workspace = serde_json::from_str(&cargo::metadata()?)?;
+    let names = needed(&workspace.packages).map(|package| format!("--package={}", package.name));
+    cargo::run(cargo::command(&["publish", "--locked"]).args(names).args(options))
+}
+
 fn package() -> Result<()> {
     let all = ["package", "--workspace", "--exclude=xtask"];
     cargo::run(cargo::command(&all).args(["--no-verify", "--allow-dirty", "--locked", "--quiet"]))
