@@ -8,6 +8,9 @@
 //!
 //! Commands: `create`, once; `set K V`; `get K`; `move SHARD 1 2 4`; `moved SHARD`, which waits for
 //! the end of a move. Each is safe to repeat. Kill any member, also during a move.
+//!
+//! `status SHARD` shows a shard, and `rebuild SHARD` replaces this member's replica. If a shard has
+//! lost its majority, send a survivor `save SHARD` and `recover SHARD`, and then move it.
 
 #![allow(clippy::print_stdout, reason = "it is here to show something")]
 
@@ -39,6 +42,8 @@ struct Store {
     /// Group 0, which is on all members and knows where the shards are. It has no keys.
     cluster: Replica<Shard>,
     shards: u64,
+    /// Where shards are saved.
+    directory: String,
 }
 
 impl Store {
@@ -65,6 +70,10 @@ impl Store {
         self.cluster.replica(hash % self.shards + 1).await
     }
 
+    fn file(&self, shard: u64) -> String {
+        format!("{}/saved-{shard}", self.directory)
+    }
+
     async fn answer(&self, line: &str) -> Result<String, BoxError> {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["get", key] => {
@@ -85,7 +94,23 @@ impl Store {
                 self.cluster.read(|_| ()).await?;
                 self.cluster.group_moved(shard.parse()?).await?;
             }
-            _ => return Err("the commands are create, set, get, move and moved".into()),
+            ["status", shard] => {
+                return Ok(format!("{:?}", self.cluster.group_status(shard.parse()?)));
+            }
+            ["rebuild", shard] => self.cluster.rebuild_group(shard.parse()?).await?,
+            ["save", shard] => {
+                let shard = self.cluster.replica::<Shard>(shard.parse()?).await?;
+                shard.backup_stale(self.file(shard.group())).await?;
+            }
+            ["recover", shard] => {
+                let shard = shard.parse()?;
+                self.cluster.recover_group(shard, self.file(shard)).await?;
+            }
+            _ => {
+                return Err(
+                    "use create, set, get, move, moved, status, rebuild, save or recover".into()
+                );
+            }
         }
         Ok("ok".into())
     }
@@ -116,6 +141,7 @@ async fn main() -> Result<(), BoxError> {
     // The library calls the factory whenever a shard is to run here: at a start, or after a move.
     let cluster = Config::founder(format!("{directory}/{id}"), id, members)
         .groups(|_shard| Ok(Shard::default()))
+        .replace_if_damaged(false)
         .open(start, Shard::default())
         .await?;
     let clients = TcpListener::bind(format!("{host}:{}", 7400 + id)).await?;
@@ -125,6 +151,7 @@ async fn main() -> Result<(), BoxError> {
             client = clients.accept() => client?,
             () = cluster.ended() => return Ok(cluster.stop()?),
         };
-        tokio::spawn(Store { cluster: cluster.clone(), shards }.serve(client));
+        let store = Store { cluster: cluster.clone(), shards, directory: directory.clone() };
+        tokio::spawn(store.serve(client));
     }
 }

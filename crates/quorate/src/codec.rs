@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_raft::NodeId;
+use quorate_raft::{EntryId, Index, NodeId, Term};
 
 /// Appends fields to a buffer.
 #[derive(Debug, Default)]
@@ -48,6 +48,10 @@ impl Encoder {
             write(self, item);
         }
         self
+    }
+
+    pub(crate) fn entry(&mut self, entry: EntryId) -> &mut Self {
+        self.u64(entry.term.0).u64(entry.index.0)
     }
 
     pub(crate) fn nodes(&mut self, nodes: &BTreeSet<NodeId>) -> &mut Self {
@@ -116,6 +120,10 @@ impl<'a> Decoder<'a> {
         mut read: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<C> {
         (0..self.u64()?).map(|_| read(self)).collect()
+    }
+
+    pub(crate) fn entry(&mut self) -> Option<EntryId> {
+        Some(EntryId { term: Term(self.u64()?), index: Index(self.u64()?) })
     }
 
     pub(crate) fn node(&mut self) -> Option<NodeId> {

@@ -20,7 +20,10 @@ pub(crate) const VERSION: u8 = 2;
 pub(crate) const PLACING_VERSION: u8 = 3;
 /// The version of placement epochs, and of the recovery of one group. Only a program's call, or a
 /// member with a factory, proposes such a change.
-pub(crate) const NEWEST_VERSION: u8 = 4;
+pub(crate) const EPOCHS_VERSION: u8 = 4;
+/// The version of replicas with ids of their own, and of many ticks in one entry. The same holds.
+pub(crate) const LINEAGE_VERSION: u8 = 5;
+pub(crate) const NEWEST_VERSION: u8 = LINEAGE_VERSION;
 
 /// The prefix of library commands. It is random, so that no command logged by a release without
 /// them begins with it.
@@ -41,6 +44,11 @@ pub(crate) enum Command<'a> {
     CloseSession(u64),
     /// At least a second has passed on a leader's clock.
     Tick,
+    /// At least `count` seconds have passed since the entries up to `after` were applied.
+    Ticks {
+        count: u64,
+        after: u64,
+    },
     /// Every member hashes its state.
     Hash,
     /// Changes the records, after replacing them with these if they belong to another cluster.
@@ -66,7 +74,13 @@ pub(crate) fn port() -> CommandPort {
 
 impl<'a> Command<'a> {
     pub(crate) fn version(&self) -> u8 {
-        if let Self::Change(_, change) = self { change.version() } else { VERSION }
+        if let Self::Change(_, change) = self {
+            change.version()
+        } else if matches!(self, Self::Ticks { .. }) {
+            LINEAGE_VERSION
+        } else {
+            VERSION
+        }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -82,6 +96,7 @@ impl<'a> Command<'a> {
                 Self::Tick => to.u8(4),
                 Self::Hash => to.u8(5),
                 Self::Change(seed, change) => change.encode(seed.encode(to.u8(6))),
+                Self::Ticks { count, after } => to.u8(7).u64(*count).u64(*after),
             }
         })
     }
@@ -101,6 +116,7 @@ impl<'a> Command<'a> {
                 4 => Self::Tick,
                 5 => Self::Hash,
                 6 => Self::Change(Records::decode(from)?, Change::decode(from)?),
+                7 => Self::Ticks { count: from.u64()?, after: from.u64()? },
                 _ => return None,
             })
         })
@@ -131,7 +147,7 @@ mod tests {
         assert_eq!(version_of(&demotion), Some(PLACING_VERSION));
         let fact = Change::Group(7, crate::replicated::GroupChange::Settle(2));
         let fact = Command::Change(Records::default(), fact).encode();
-        assert_eq!(version_of(&fact), Some(NEWEST_VERSION));
+        assert_eq!(version_of(&fact), Some(EPOCHS_VERSION));
         assert_eq!(version_of(&[&MARK[..], &[9, 9]].concat()), Some(9));
     }
 }

@@ -12,6 +12,11 @@ use crate::fatal::{FatalKind, MachineCall, Panic};
 pub(crate) const REPLACE_ADVICE: &str = "call `Member::replace_member` on another member, and \
     start this one again with an empty directory";
 
+/// The way to get the state of `group` from the other members.
+pub(crate) fn refill_advice(group: quorate_raft::GroupId) -> &'static str {
+    if group.0 == 0 { REPLACE_ADVICE } else { "call `Member::rebuild_group`" }
+}
+
 /// The reason why a member did not start, or ended by itself. Its text names the operation, the
 /// place and the value concerned, followed by the causes.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -132,13 +137,13 @@ pub enum Error {
     /// The group's state machine has failed on this member, or could not be opened. A command's
     /// outcome is unknown.
     #[error(
-        "this member's replica of the group has failed: use another member, or mend the cause that `Member::group_status` gives and open the group again"
+        "this member's replica of the group has failed: use another member, or mend the cause that `Member::group_status` gives and open the group again, or call `Member::rebuild_group`"
     )]
     GroupFailed,
     /// A forced cluster has no current replica of the group, or its restore has not ended. Nothing
     /// was done.
     #[error(
-        "the cluster has no current copy of the group: call `Member::restore_group`, `Member::give_up_group` or `Member::remove_group`"
+        "the cluster has no current copy of the group: repeat an interrupted restore, or call `Member::restore_group`, `Member::give_up_group` or `Member::remove_group`"
     )]
     GroupLost,
 }

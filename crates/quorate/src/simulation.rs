@@ -80,6 +80,11 @@ pub fn with_groups<S: StateMachine>(
     config.byte_groups(open)
 }
 
+/// As [`Start::Force`](crate::Start::Force).
+pub fn forcing(config: Config) -> Config {
+    config.forcing()
+}
+
 /// The handle of the member's replica of `group`, if that is open and has such a state machine.
 pub fn replica<M: StateMachine, S: StateMachine>(
     member: &Member<M>,

@@ -65,10 +65,13 @@ impl<M: StateMachine> Member<M> {
         // Group 0 may have no majority either, and its error is then among the results.
         let _ = self.process().first.barrier().await;
         let (states, dir) = (self.current_states().await, dir.as_ref().to_owned());
+        let call = self.process().draw()?;
         let write = move || {
             RealVfs.create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
             let write = |id, state: Result<Arc<dyn AnyState>, Error>| -> Result<u64, BoxError> {
-                Ok(state?.back_up(&backup_file(&dir, GroupId(id))).map_err(FatalError::new)?)
+                Ok(state?
+                    .back_up(&backup_file(&dir, GroupId(id)), call)
+                    .map_err(FatalError::new)?)
             };
             Ok(states.into_iter().map(|(id, state)| (id, write(id, state))).collect())
         };
@@ -77,18 +80,21 @@ impl<M: StateMachine> Member<M> {
 
     /// As [`backup`](Self::backup), without a majority: of the state here, and the commands that
     /// follow it in this member's log. It lacks those that never reached this member, and may have
-    /// some that were never committed. It is for [`restore_group`](Self::restore_group).
+    /// some that were never committed. It is for [`recover_group`](Self::recover_group).
     ///
     /// # Errors
     /// This replica is empty, has left its group, or is still to be filled; the state machine
     /// fails, or the file cannot be written.
     pub async fn backup_stale(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
-        let (group, me) = (&self.0.state.group, self.process().host.identity.me);
+        let (process, group) = (self.process(), &self.0.state.group);
         self.replay_records().await?;
         let seen = group.inspect().await?;
-        let is_in = seen.voters.contains(&me) || group.replica.members().contains(me);
-        let is_new = self.process().records_or_seed().was_outside(self.group(), self.id());
-        if !is_in || is_new || seen.last.index.0 == 0 {
+        let is_in = seen.voters.contains(&group.replica.id()) || group.is_member();
+        let records = process.records_or_seed();
+        let is_outdated = records.was_outside(self.group(), self.id())
+            || process.is_superseded(&records, group)
+            || seen.last < records.lineage(self.group()).floor;
+        if !is_in || is_outdated || seen.last.index.0 == 0 {
             return Err(format!(
                 "the replica of group {} here may be empty or outdated: take the backup at a \
                  member that had the group when it last ran. If none is left, call \
@@ -126,7 +132,7 @@ impl<M: StateMachine> Member<M> {
     async fn current_states(&self) -> BTreeMap<u64, Result<Arc<dyn AnyState>, Error>> {
         let (process, records) = (self.process(), self.process().records_or_seed());
         let find = |&id: &u64| {
-            let group = process.group(GroupId(id)).filter(|_| records.places(id, self.id()));
+            let group = process.living(id).filter(|_| records.places(id, self.id()));
             (
                 id,
                 if records.is_lost(id) {
@@ -158,13 +164,14 @@ fn write_all(
     dir: &Path,
 ) -> anyhow::Result<BTreeMap<u64, u64>> {
     ensure!(!dir.try_exists()?, "{} exists: name a new directory", dir.display());
-    let draft = dir.with_added_extension(format!("{:016x}.partial", process.draw()?));
+    let call = process.draw()?;
+    let draft = dir.with_added_extension(format!("{call:016x}.partial"));
     ensure!(draft != dir, "{} does not name a new directory", dir.display());
     let write = || {
         RealVfs.create_dir_all(&draft)?;
         let mut indexes = BTreeMap::new();
         for (id, state) in states {
-            indexes.insert(id.0, state.back_up(&backup_file(&draft, *id))?);
+            indexes.insert(id.0, state.back_up(&backup_file(&draft, *id), call)?);
             if *id == SYSTEM_GROUP {
                 let listed = &process.records().unwrap_or_default().groups;
                 let is_whole = listed.keys().all(|id| states.contains_key(&GroupId(*id)));

@@ -25,7 +25,7 @@ pub struct GroupStatus {
     /// It rises with each move. It is 0 while the group's moves are not counted: a member with a
     /// [factory](crate::Config::groups) starts that once all members are upgraded.
     pub epoch: u64,
-    /// Whether the group has yet to confirm these members.
+    /// Whether the group has yet to confirm these members, or a rebuilt replica.
     pub is_moving: bool,
     /// The leader's number, if this member's replica is open or has failed, and knows one.
     pub leader: Option<u64>,
@@ -66,7 +66,7 @@ impl<M: StateMachine> Member<M> {
     fn status_of(&self, records: &Records, known: &[Record], id: u64) -> Option<GroupStatus> {
         records.groups.get(&id)?;
         let (process, placement) = (self.process(), records.placements.get(&id));
-        let group = process.group(GroupId(id));
+        let group = process.living(id);
         let (replica, failure) = match group.as_ref().map(|group| group.life()) {
             _ if records.is_lost(id) => (ReplicaState::Lost, None),
             Some(Life::Open) => (ReplicaState::Open, None),
@@ -78,7 +78,7 @@ impl<M: StateMachine> Member<M> {
             },
         };
         let group = group.filter(|_| matches!(replica, ReplicaState::Open | ReplicaState::Failed));
-        let leader = group.and_then(|group| group.replica.status.leader());
+        let leader = group.and_then(|group| process.leader_of(&group));
         let placed = records.members.iter().filter(|it| it.is_live() && records.places(id, it.id));
         let holders = process.holders(GroupId(id));
         Some(GroupStatus {
@@ -90,10 +90,13 @@ impl<M: StateMachine> Member<M> {
                 .collect(),
             members: placed.map(|it| it.id).collect(),
             epoch: placement.map_or(0, |it| it.epoch),
-            is_moving: placement.is_some_and(|it| match it.epoch {
-                0 => process.config.groups.factory.is_some() || !process.is_settled(GroupId(id)),
-                _ => !it.is_settled,
-            }),
+            is_moving: records.lineage(id).is_filling
+                || placement.is_some_and(|it| match it.epoch {
+                    0 => {
+                        process.config.groups.factory.is_some() || !process.is_settled(GroupId(id))
+                    }
+                    _ => !it.is_settled,
+                }),
             leader: known.iter().find(|it| Some(it.node) == leader).map(|it| it.id),
             replica,
             failure,

@@ -6,14 +6,14 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
-use anyhow::{Context, ensure};
-use quorate_raft::{GroupId, Membership};
+use anyhow::ensure;
+use quorate_raft::GroupId;
 
 use super::{Member, Running};
 use crate::{
     Error, FatalError, StateMachine,
     process::{Group, Life, Process, attach},
-    replicated::{Change, GroupChange},
+    replicated::{Change, GroupChange, Records, ReplicaChange},
     startup,
 };
 
@@ -22,11 +22,11 @@ impl<M: StateMachine> Member<M> {
     pub(crate) async fn byte_replica<G: StateMachine>(&self, id: u64) -> Result<Member<G>, Error> {
         let process = self.process();
         self.check_factory()?;
-        if let Some(handle) = process.group(GroupId(id)).and_then(|it| self.handle_of(&it)) {
+        if let Some(handle) = process.living(id).and_then(|it| self.handle_of(&it)) {
             return handle;
         }
         let look = || {
-            let (records, group) = (process.records_or_seed(), process.group(GroupId(id)));
+            let (records, group) = (process.records_or_seed(), process.living(id));
             let has_failed = match group.as_ref().map(|group| group.life()) {
                 Some(life) => matches!(life, Life::Failed { .. }),
                 None => process.creation_failure(id).is_some(),
@@ -116,6 +116,8 @@ impl<M: StateMachine> Member<M> {
         startup::check_role::<G>(process)?;
         let voters = || process.first.replica.members().voters;
         let is_needed = || process.records().is_some_and(|it| process.needs_replica(&it, id));
+        let is_clear = || process.living(id).is_some() || process.group(GroupId(id)).is_none();
+        process.until(process.config.call_timeout(), || is_clear().then_some(())).await?;
         let is_new = process.group(GroupId(id)).is_none();
         if is_new && !is_needed() {
             self.change(|| Ok(Change::AddGroup(id, voters()))).await?;
@@ -139,9 +141,7 @@ impl<M: StateMachine> Member<M> {
     pub fn groups(&self) -> BTreeMap<u64, BTreeSet<u64>> {
         let (process, records) = (self.process(), self.process().records_or_seed());
         let must_open = |group| {
-            let is_due = |it: Arc<Group>| {
-                !it.is_open() && it.replica.members().contains(process.host.identity.me)
-            };
+            let is_due = |it: Arc<Group>| !it.is_open() && it.is_member();
             self.check_factory().is_err()
                 && process.needs_replica(&records, group)
                 && process.group(GroupId(group)).is_none_or(is_due)
@@ -171,9 +171,18 @@ impl<M: StateMachine> Member<M> {
     /// to repeat and to cancel.
     ///
     /// # Errors
-    /// Those of [`create_group`](Self::create_group); [`Error::Invalid`] for group 0, an unknown
-    /// group, or a member that has discarded this one.
+    /// Those of [`create_group`](Self::create_group); [`Error::Invalid`] for group 0 or an
+    /// unknown group. A move to a member that has discarded the group needs the group's leader.
     pub async fn set_group_members(&self, id: u64, members: &[u64]) -> Result<(), Error> {
+        let process = self.process();
+        process.first.barrier().await?;
+        let records = process.records_or_seed();
+        let nodes = members.iter().filter_map(|member| process.node_of(*member));
+        for node in nodes.filter(|node| records.retires(id, *node)).collect::<Vec<_>>() {
+            let rebuild = ReplicaChange::Rebuild { node, birth: records.birth(id, node) };
+            self.change(|| Ok(Change::Replicas(id, rebuild))).await?;
+            self.until_placed(id, |records| !records.retires(id, node)).await?;
+        }
         self.change(|| Ok(Change::PlaceGroup(id, self.members_for(id, members)?))).await
     }
 
@@ -187,23 +196,23 @@ impl<M: StateMachine> Member<M> {
             .ok_or(Error::Invalid("a member is listed twice"))
     }
 
-    /// Waits until the group `id` has exactly the members of its last move, and the cluster has
-    /// recorded that. The call is safe to repeat and to cancel.
+    /// Waits until the group `id` has exactly the members of its last move, every
+    /// [rebuilt](Self::rebuild_group) replica is back, and the cluster has recorded that.
+    /// The call is safe to repeat and to cancel.
     ///
     /// # Errors
     /// [`Error::Timeout`] during the move; [`Error::GroupRemoved`]; [`Error::Invalid`] for an
     /// unknown group; [`Error::OlderRelease`].
     pub async fn group_moved(&self, id: u64) -> Result<(), Error> {
-        self.until_placed(id, |records| records.placements.get(&id).is_none_or(|it| it.is_settled))
-            .await
+        self.until_placed(id, |records| {
+            records.placements.get(&id).is_none_or(|it| it.is_settled)
+                && !records.lineage(id).is_filling
+        })
+        .await
     }
 
     /// Waits for a fact about the placement of a group, which needs its moves to be counted.
-    async fn until_placed(
-        &self,
-        id: u64,
-        holds: impl Fn(&crate::replicated::Records) -> bool,
-    ) -> Result<(), Error> {
+    async fn until_placed(&self, id: u64, holds: impl Fn(&Records) -> bool) -> Result<(), Error> {
         let process = self.process();
         process.first.barrier().await?;
         if process.records_or_seed().placements.get(&id).is_some_and(|it| it.epoch == 0) {
@@ -218,9 +227,8 @@ impl<M: StateMachine> Member<M> {
 
     /// Waits until the cluster has recorded that the group `id` has [moved](Self::group_moved) away
     /// from this member. Then it deletes the log here, and
-    /// [sets the last snapshot aside](crate::Config::keep_set_aside). That forgets this member's
-    /// votes, so the group can return only to its [replacement](Self::replace_member). The call is
-    /// safe to repeat and to cancel.
+    /// [sets the last snapshot aside](crate::Config::keep_set_aside). If the group returns, this
+    /// member gets a new replica. The call is safe to repeat and to cancel.
     ///
     /// # Errors
     /// [`Error::Invalid`] if the group is meant to be here; those of `group_moved`.
@@ -266,13 +274,15 @@ fn open<G: StateMachine>(
 ) -> anyhow::Result<Result<Arc<Group>, FatalError>> {
     let (_running, alone) = (process.hold()?, process.opening.lock());
     let records = process.records_or_seed();
-    ensure!(!records.retires(id, process.host.identity.me), Error::GroupRemoved);
+    let is_meant = process.group(GroupId(id)).is_none_or(|it| process.is_current(&records, &it));
+    ensure!(!(is_meant && records.retires(id, process.host.identity.me)), Error::GroupRemoved);
     let group = if let Some(group) = process.group(GroupId(id)) {
         group
     } else {
         startup::check_empty(process, &machine)?;
-        let voters = records.groups.get(&id).context("the cluster has no record of it")?;
-        process.create(GroupId(id), Membership::of_voters(voters.iter().copied()))?
+        records.check_listed(id)?;
+        ensure!(!records.is_lost(id), Error::GroupLost);
+        process.create(&records, id)?
     };
     if !group.begin_opening(|_| true) {
         return Ok(Ok(group));

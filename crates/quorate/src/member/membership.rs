@@ -55,7 +55,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     pub(super) fn nodes(&self) -> Vec<(NodeId, MemberDetails)> {
-        let membership = self.0.state.group.replica.members();
+        let membership = self.process().nodes_of(&self.0.state.group);
         // In a joint configuration, the outgoing voters still count too.
         let settled = [&membership.voters, &membership.voters_outgoing];
         let votes = |node| settled.iter().all(|voters| voters.is_empty() || voters.contains(&node));
@@ -228,7 +228,7 @@ impl<M: StateMachine> Member<M> {
         let is_shared = [id, self.id()].iter().all(|id| records.places(self.group(), *id));
         let group = if is_shared { &self.0.state.group } else { &process.first };
         let has_role = || {
-            let (node, now) = (process.node_of(id)?, group.replica.members());
+            let (node, now) = (process.node_of(id)?, process.nodes_of(group));
             (now.voters_outgoing.is_empty() && role(&now).contains(&node)).then_some(())
         };
         process.until(process.config.call_timeout(), has_role).await

@@ -214,7 +214,7 @@ impl<M: StateMachine> Member<M> {
 
     /// The leader's number, as far as this member knows.
     pub fn leader(&self) -> Option<u64> {
-        self.process().number_of(self.0.state.group.replica.status.leader()?)
+        self.process().number_of(self.process().leader_of(&self.0.state.group)?)
     }
 
     /// The index of the last command applied at this member.
@@ -226,7 +226,9 @@ impl<M: StateMachine> Member<M> {
     /// [`try_transfer_leader`](Self::try_transfer_leader) reports the result.
     pub fn transfer_leader(&self, to: u64) {
         if let Some(to) = self.process().node_of(to) {
-            self.0.state.group.replica.transfer_leader(to);
+            let group = &self.0.state.group;
+            self.process().choose_leader(group, to);
+            group.replica.transfer_leader(self.process().replica_on(group, to));
         }
     }
 

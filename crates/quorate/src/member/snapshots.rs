@@ -78,7 +78,7 @@ impl<M: StateMachine> Member<M> {
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
         let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
         state.group.barrier().await?;
-        let written = self.process().beside("backup", move || state.back_up(&path));
+        let written = self.process().beside("backup", move || state.back_up(&path, 0));
         Ok(written.await.map_err(FatalError::new)?)
     }
 

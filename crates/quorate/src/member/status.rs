@@ -95,7 +95,8 @@ impl<M: StateMachine> Member<M> {
 
     fn view(&self) -> ClusterView {
         let known = self.0.state.group.replica.status.leadership();
-        let leader = known.leader.and_then(|node| self.process().number_of(node));
+        let leader = known.leader.map(|it| self.process().node_with(&self.0.state.group, it));
+        let leader = leader.and_then(|node| self.process().number_of(node));
         ClusterView { leader, term: known.term.0, members: self.members() }
     }
 
@@ -107,13 +108,14 @@ impl<M: StateMachine> Member<M> {
     pub async fn status(&self) -> Result<MemberStatus, Error> {
         let (process, group) = (self.process(), &self.0.state.group);
         let seen = group.inspect().await?;
-        let reply = match seen.leader {
+        let reply = match seen.leader.map(|it| process.node_with(group, it)) {
             Some(leader) => process.ask(leader, group.replica.group, Question::Progress).await,
             None => None,
         };
         let progress = reply.as_deref().and_then(decode_progress).unwrap_or_default();
         let lag = |(node, MemberDetails { id, .. })| {
-            progress.get(&node).map(|&(entries, is_active)| PeerLag { id, entries, is_active })
+            let found = progress.get(&process.replica_on(group, node));
+            found.map(|&(entries, is_active)| PeerLag { id, entries, is_active })
         };
         Ok(MemberStatus {
             cluster: self.view(),
@@ -125,7 +127,8 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Makes the voter `to` the leader, and waits until it is. Any member accepts this call.
-    /// Commands wait meanwhile, for an election timeout at most.
+    /// Commands wait meanwhile, for an election timeout at most. A leader that was chosen in this
+    /// way does not hand over for the sake of balance.
     ///
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] if it is no voter; [`Error::NoLeader`];
@@ -138,12 +141,13 @@ impl<M: StateMachine> Member<M> {
         {
             return Err(Error::Invalid("only a voter can lead"));
         }
-        let status = &group.replica.status;
-        let leader = status.leader().ok_or(Error::NoLeader)?;
+        let leader = process.leader_of(group).ok_or(Error::NoLeader)?;
+        process.choose_leader(group, node);
         if leader != node {
-            process.ask(leader, group.replica.group, Question::Transfer(node)).await;
+            let question = Question::Transfer(process.replica_on(group, node));
+            process.ask(leader, group.replica.group, question).await;
         }
         let timeout = process.config.election_timeout.saturating_mul(2);
-        process.until(timeout, || (status.leader() == Some(node)).then_some(())).await
+        process.until(timeout, || (process.leader_of(group) == Some(node)).then_some(())).await
     }
 }

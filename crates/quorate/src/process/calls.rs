@@ -4,7 +4,10 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicU64,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
 };
 
@@ -12,9 +15,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_host::{Inspection, ServiceMessage, Waiter};
 use quorate_node::PeerMessage;
-use quorate_raft::{GroupId, NodeId};
+use quorate_raft::{EntryId, GroupId, Index, NodeId, Role, Term};
 
-use super::{Process, old_copy, reports};
+use super::{Group, Process, old_copy, reports};
 use crate::{
     codec::{Decoder, Encoder},
     replicated::StateHash,
@@ -25,10 +28,46 @@ use crate::{
 pub(crate) enum Question {
     /// Asks the leader for its peers' progress.
     Progress,
-    /// Asks the leader to transfer leadership to this node.
+    /// Asks the leader to transfer leadership to this replica.
     Transfer(NodeId),
     /// Asks for the hash of the state at this index.
     Hash(u64),
+    /// Asks for the replica's [`Standing`].
+    Standing,
+    /// Says that the program has chosen this replica as the leader, up to this term.
+    Chosen(u64),
+}
+
+impl Question {
+    fn encode(self, group: GroupId) -> Bytes {
+        let (kind, argument) = match self {
+            Self::Progress => (0, 0),
+            Self::Transfer(to) => (1, to.0),
+            Self::Hash(index) => (2, index),
+            Self::Standing => (3, 0),
+            Self::Chosen(term) => (4, term),
+        };
+        Encoder::collect(|to| to.u8(kind).u64(group.0).u64(argument)).into()
+    }
+}
+
+/// What a member has of a group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Standing {
+    /// Whether it leads, and has a state machine.
+    pub(crate) leads: bool,
+    /// The last entry of its log. The term is 0 if forcing has hidden it.
+    pub(crate) last: EntryId,
+}
+
+impl Standing {
+    pub(crate) fn decode(reply: &[u8]) -> Option<Self> {
+        Decoder::whole(reply, |from| Some(Self { leads: from.flag()?, last: from.entry()? }))
+    }
+
+    pub(crate) fn is_ahead_of(self, other: EntryId) -> bool {
+        if self.last.term == Term(0) { self.last.index > other.index } else { self.last > other }
+    }
 }
 
 /// This member's requests that wait for replies.
@@ -81,12 +120,7 @@ impl Process {
         group: GroupId,
         question: Question,
     ) -> Option<Bytes> {
-        let (kind, argument) = match question {
-            Question::Progress => (0, 0),
-            Question::Transfer(to) => (1, to.0),
-            Question::Hash(index) => (2, index),
-        };
-        let body = Encoder::collect(|to| to.u8(kind).u64(group.0).u64(argument)).into();
+        let body = question.encode(group);
         let id = self.calls.next.fetch_add(1, Relaxed);
         self.calls.replies.lock().insert((node, id), None);
         let asked = Asked(&self.calls, (node, id));
@@ -95,6 +129,13 @@ impl Process {
         }
         let reply = || self.calls.replies.lock().get_mut(&asked.1)?.take();
         self.until(self.config.election_timeout, reply).await.ok()
+    }
+
+    /// Keeps the replica of `group` on `node` from handing over for balance, once it leads.
+    pub(crate) fn choose_leader(self: &Arc<Self>, group: &Group, node: NodeId) {
+        let term = group.replica.status.leadership().term.next();
+        let body = Question::Chosen(term.0).encode(group.replica.group);
+        self.send(node, PeerMessage::ServiceRequest { id: 0, body });
     }
 
     fn send(self: &Arc<Self>, to: NodeId, message: PeerMessage) -> bool {
@@ -107,11 +148,8 @@ impl Process {
 
     /// Handles a peer's message. It blocks only to store a peer's new directory or start.
     pub(crate) fn take_message(self: &Arc<Self>, from: NodeId, message: PeerMessage) {
-        if message.group().is_some_and(|it| it.0 != 0 && self.muted.load().contains(&it)) {
-            return;
-        }
         let Some(message) = self.screen(from, message) else { return };
-        match self.host.take_peer_message(from, message) {
+        match self.deliver(from, message) {
             None => {}
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&reports::KIND) => {
                 self.take_report(from, &body);
@@ -162,8 +200,31 @@ impl Process {
                     .u64(applied)
                 }));
             }
+            Some((3, group, _)) => self.tell_standing(&group, reply),
+            Some((4, group, term)) => group.chosen.store(term, SeqCst),
             _ => reply(Vec::new()),
         }
+    }
+
+    /// Gives no reply if the replica cannot be inspected: an empty one would deny that it exists.
+    fn tell_standing(&self, group: &Group, reply: impl FnOnce(Vec<u8>) + Send + 'static) {
+        let (id, records) = (group.replica.group.0, self.records_or_seed());
+        let encode = |leads, last| Encoder::collect(|to| to.flag(leads).entry(last));
+        let is_lost = records.is_lost(id);
+        if is_lost && records.epoch(id) == 0 {
+            let index = Index(group.forced_after.load(SeqCst).min(group.log_end.load(SeqCst)));
+            return reply(encode(false, EntryId { term: Term(0), index }));
+        }
+        // During a restore the old replicas count, and not the copy of the backup.
+        if is_lost != self.is_superseded(&records, group) {
+            return reply(Vec::new());
+        }
+        let is_open = group.is_open();
+        group.replica.inspect(Waiter::Call(Box::new(move |seen: Result<Inspection, _>| {
+            if let Ok(seen) = seen {
+                reply(encode(is_open && seen.role == Role::Leader, seen.last));
+            }
+        })));
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct GroupSettings {
     pub(crate) factory: Option<Arc<Open>>,
     pub(super) on_deleted: Option<Arc<dyn Fn(u64) + Send + Sync>>,
     pub(super) keeps_set_aside: Duration,
-    /// A damaged state in a group's snapshot fails that replica, and not the start.
+    /// Damage to a group's snapshot fails that replica, and not the start.
     pub(crate) bears_damage: bool,
     /// The factory makes async state machines, and may itself wait for their runtime.
     pub(crate) needs_executor: bool,
@@ -66,8 +66,9 @@ impl Config {
     }
 
     /// Has `delete` called with a group's id when this member's replica of it is gone for good: it
-    /// was removed or discarded, and its [time set aside](Self::keep_set_aside) is over. Delete the
-    /// files of an on-disk state machine there. After a crash it may be called again.
+    /// was removed or discarded, and its [time set aside](Self::keep_set_aside) is over, or a new
+    /// replica is about to take its place. Delete the files of an on-disk state machine there.
+    /// After a crash it may be called again.
     #[must_use]
     pub fn on_group_deleted(mut self, delete: impl Fn(u64) + Send + Sync + 'static) -> Self {
         self.groups.on_deleted = Some(Arc::new(delete));

@@ -17,26 +17,31 @@ use quorate_host::{
     oneshot::{Slot, Wait, WakeBatch},
 };
 use quorate_node::Scope;
-use quorate_raft::{GroupId, Membership, Mono, NodeId, SnapshotMeta};
+use quorate_raft::{EntryId, GroupId, Membership, Mono, NodeId, SnapshotMeta};
 
-use super::{Life, leader::Pause, signal::News, stall::Watchdog};
+use super::{
+    Life, leader::Pause, log_budget::LogShare, session_clock::SessionClock, signal::News,
+    stall::Watchdog,
+};
 use crate::{
     Error, StateMachine,
     command::Command,
-    replicated::{Hashes, Records, SharedState},
-    snapshot::SnapshotStore,
+    replicated::{Hashes, Records, SharedState, replica_id},
+    snapshot::{SnapshotStore, Stamp},
 };
 
 /// The [`SharedState`] of a group, whatever its state machine.
 pub(crate) trait AnyState: Any + Send + Sync {
-    /// Writes a backup of the applied state durably, and returns its index.
-    fn back_up(&self, path: &Path) -> anyhow::Result<u64>;
+    /// Writes a backup of the applied state durably, and returns its index. `call` is that of its
+    /// [`Stamp`].
+    fn back_up(&self, path: &Path, call: u64) -> anyhow::Result<u64>;
 }
 
 impl<M: StateMachine> AnyState for SharedState<M> {
-    fn back_up(&self, path: &Path) -> anyhow::Result<u64> {
+    fn back_up(&self, path: &Path, call: u64) -> anyhow::Result<u64> {
         self.group.check_has_data()?;
-        let (head, frozen) = self.freeze()?;
+        let (mut head, frozen) = self.freeze()?;
+        head.stamp = Some(self.group.stamp(head.applied, call));
         let index = head.applied.index.0;
         self.group.store.back_up(path, head, frozen).map(|()| index)
     }
@@ -46,12 +51,17 @@ impl<M: StateMachine> AnyState for SharedState<M> {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) replica: Arc<Replica>,
+    /// Tells it from the earlier and later replicas of its group on this node.
+    pub(crate) birth: u64,
+    pub(crate) log: LogShare,
     pub(crate) store: Arc<SnapshotStore>,
     pub(crate) waiters: Arc<Waiters>,
     /// Only the first group's are used.
     pub(crate) records: ArcSwap<Records>,
     /// The number of open sessions.
     pub(crate) sessions: AtomicUsize,
+    /// At most the timeout of the shortest of them, in ticks.
+    pub(crate) shortest_session: AtomicU64,
     pub(crate) hashes: Hashes,
     pub(crate) watchdog: Watchdog,
     /// The last index of its log when the member started.
@@ -60,8 +70,14 @@ pub(crate) struct Group {
     pub(crate) reached: AtomicU64,
     /// Whether this member was its only voter at the start.
     pub(crate) began_alone: AtomicBool,
-    /// Whether its log was empty when the cluster was forced.
-    pub(crate) is_forced_empty: AtomicBool,
+    /// The last index of its log when the cluster was forced, if it has not run since.
+    pub(crate) forced_after: AtomicU64,
+    /// The last term for which the program has chosen this replica as the leader.
+    pub(super) chosen: AtomicU64,
+    /// Whether it ends because another replica may take its place.
+    pub(super) has_successor: AtomicBool,
+    /// Whether it ends because of a restore, and so may have commands that no later replica gets.
+    pub(crate) ends_its_run: AtomicBool,
     /// Whether the newest membership in that log had this member.
     pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
@@ -79,9 +95,7 @@ pub(crate) struct Group {
     pub(super) is_open: AtomicBool,
     /// Whether this leader has a membership step in flight.
     pub(super) is_changing: AtomicBool,
-    /// The time at which this leader's last tick was applied or counting began; `u64::MAX` while a
-    /// tick is in flight.
-    pub(super) ticked_at: AtomicU64,
+    pub(super) session_clock: Mutex<SessionClock>,
 }
 
 impl Group {
@@ -90,6 +104,7 @@ impl Group {
     pub(crate) fn new(
         host: &Arc<Host>,
         id: GroupId,
+        birth: u64,
         membership: Membership,
         state: OpenState,
         news: &Arc<News>,
@@ -103,14 +118,19 @@ impl Group {
         let (unanswered, state) = (Arc::clone(&waiters) as _, Arc::clone(&store) as _);
         let parts = Parts { dir, unanswered, state, membership };
         let applied = store.applied().index.0;
-        let replica = Arc::new(Replica::new(Arc::clone(host), id, applied, parts, || number));
+        let own = replica_id(host.identity.cluster_id, host.identity.me, birth);
+        let replica = Replica::new(Arc::clone(host), id, applied, parts, || number);
+        let replica = Arc::new(replica.with_id(own));
         store.replica.get_or_init(|| Arc::downgrade(&replica));
         let group = Self {
             replica,
+            birth,
+            log: LogShare::default(),
             store,
             waiters,
             records: ArcSwap::default(),
             sessions: AtomicUsize::new(0),
+            shortest_session: AtomicU64::new(u64::MAX),
             hashes: Hashes::default(),
             watchdog: Watchdog::default(),
             log_end: AtomicU64::new(0),
@@ -120,14 +140,17 @@ impl Group {
             news: Arc::clone(news),
             began_alone: AtomicBool::new(false),
             reached: AtomicU64::new(0),
-            is_forced_empty: AtomicBool::new(false),
+            forced_after: AtomicU64::new(u64::MAX),
+            chosen: AtomicU64::new(0),
+            has_successor: AtomicBool::new(false),
+            ends_its_run: AtomicBool::new(false),
             has_handle: AtomicBool::new(id == SYSTEM_GROUP),
             state: Mutex::default(),
             life: Mutex::new(Life::Closed),
             pause: Mutex::default(),
             is_open: AtomicBool::new(false),
             is_changing: AtomicBool::new(false),
-            ticked_at: AtomicU64::new(0),
+            session_clock: Mutex::default(),
         };
         Ok((Arc::new(group), installed))
     }
@@ -154,6 +177,7 @@ impl Group {
         }
         match self.life() {
             Life::Open => Ok(()),
+            _ if self.has_successor.load(SeqCst) => Err(Error::NotHere),
             Life::Failed { .. } => Err(Error::GroupFailed),
             Life::Closed | Life::Opening | Life::Closing(quorate_host::Error::MachineClosed) => {
                 Err(Error::NotHere)
@@ -166,6 +190,12 @@ impl Group {
         let is_witness = self.replica.host.identity.me.is_witness();
         anyhow::ensure!(!is_witness, "a witness has no data: take the backup at another member");
         Ok(())
+    }
+
+    /// The stamp of a backup of this replica, up to the entry `last`.
+    pub(crate) fn stamp(&self, last: EntryId, call: u64) -> Stamp {
+        let identity = &self.replica.host.identity;
+        Stamp { cluster_id: identity.cluster_id, node: identity.me, birth: self.birth, last, call }
     }
 
     /// Its state, while it is open.

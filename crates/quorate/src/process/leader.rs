@@ -1,5 +1,5 @@
 //! The leader's background work: it moves the membership towards the records, one safe step at a
-//! time, records the end of a group's move, and proposes the ticks by which sessions expire.
+//! time, and records the end of a group's move or rebuild.
 //!
 //! The end of a move is final. The leader confirms its term before it records one, and every leader
 //! of a further group reads the records anew before it adds a member. So no leader can act on an
@@ -7,25 +7,21 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::Ordering::{Relaxed, SeqCst},
-    },
+    sync::{Arc, atomic::Ordering::SeqCst},
 };
 
 use quorate_host::{Inspection, SYSTEM_GROUP, Waiter};
 use quorate_node::{MembershipChange, Scope};
-use quorate_raft::{GroupId, Membership, Mono, NodeId, PeerView, Role, Term};
+use quorate_raft::{EntryId, GroupId, Membership, Mono, NodeId, PeerView, Role, Term};
 
-use super::{Group, Process, reports::GroupView};
+use super::{Group, Process, reports::GroupView, session_clock};
 use crate::{
     command::{self, Command},
-    replicated::{Change, Goal, GroupChange, Record, Records},
+    replicated::{Change, Goal, GroupChange, Records, ReplicaChange},
 };
 
 /// A peer that is this close to the commit index, in entries, counts as caught up.
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
-const TICK_NS: u64 = 1_000_000_000;
 /// The shortest and the longest pause of a further group's leader that could take no step.
 const PAUSE_NS: (u64, u64) = (20_000_000, 1_000_000_000);
 /// The most groups that one member moves at a time. Each move costs reads of the records, changes
@@ -53,12 +49,12 @@ enum Step {
     Transfer(NodeId),
 }
 
-/// The role that a node is to get in one group.
+/// The role that a replica is to get.
 #[derive(Clone, Copy, Debug)]
 struct Target {
     node: NodeId,
     goal: Goal,
-    /// The node was removed from the cluster, which no later record undoes.
+    /// Its node was removed from the cluster, or it is to be rebuilt, which no later record undoes.
     is_final: bool,
 }
 
@@ -74,14 +70,16 @@ impl Target {
 
 /// The targets of `group`. A group that moves keeps its old voters until all new ones vote.
 fn targets(records: &Records, group: GroupId, from: &Membership) -> Vec<Target> {
-    let target = |it: &Record| {
+    let mut targets = Vec::new();
+    for it in &records.members {
         let goal = if records.places(group.0, it.id) { it.goal } else { Goal::Removed };
-        Target { node: it.node, goal, is_final: !it.is_live() }
-    };
-    let mut targets: Vec<_> = records.members.iter().map(target).collect();
+        let is_final = !it.is_live() || records.lineage(group.0).rebuilding.contains(&it.node);
+        let node = records.replica_on(group.0, it.node);
+        targets.push(Target { node, goal: if is_final { Goal::Removed } else { goal }, is_final });
+    }
     let awaits =
         |it: &Target| it.goal == Goal::Voter && !it.node.is_witness() && !it.is_reached(from);
-    if targets.iter().any(awaits) {
+    if targets.iter().any(awaits) || !records.lineage(group.0).rebuilding.is_empty() {
         targets.retain(|it| {
             it.goal != Goal::Removed || it.is_final || !from.voters.contains(&it.node)
         });
@@ -93,7 +91,7 @@ impl Process {
     /// Whether the leader of a further group reports the membership that the records ask for.
     pub(crate) fn is_settled(&self, group: GroupId) -> bool {
         let records = self.records().unwrap_or_default();
-        self.views(group).iter().any(|(_, GroupView { leads, membership })| {
+        self.reported(group).iter().any(|(_, GroupView { leads, membership })| {
             *leads
                 && membership.voters_outgoing.is_empty()
                 && targets(&records, group, membership).iter().all(|it| it.is_reached(membership))
@@ -117,14 +115,8 @@ pub(super) fn tend(
     keeps_removed: bool,
     turns: &mut usize,
 ) {
-    let Some(term) = group.replica.status.leads() else {
-        return restart_count(group);
-    };
-    if group.is_open() && group.sessions.load(Relaxed) > 0 {
-        tick(group, term);
-    } else {
-        restart_count(group);
-    }
+    session_clock::tend(process, group);
+    let Some(term) = group.replica.status.leads() else { return };
     let (id, from) = (group.replica.group, group.replica.members());
     let mut aims = targets(records, id, &from);
     if keeps_removed {
@@ -138,7 +130,8 @@ pub(super) fn tend(
     let is_reached = group.is_open()
         && unreached().next().is_none()
         && from.lease_ms == lease_ms(process, &from);
-    let fact = due_fact(process, records, id).filter(|_| is_reached);
+    let vacated = Fact::of_rebuild(records, id.0, &from).filter(|_| group.is_open());
+    let fact = vacated.or_else(|| Fact::of_move(process, records, id.0).filter(|_| is_reached));
     if (is_reached && fact.is_none())
         || (group.is_open() && !group.pause.lock().takes_turn(turns))
         || !from.voters_outgoing.is_empty()
@@ -160,7 +153,7 @@ pub(super) fn tend(
         Some(now) if group.is_first() && now.members == records.members => {
             plan(this, group, (term, from), aims);
         }
-        Some(now) if now.groups.contains_key(&id.0) => {
+        Some(now) if now.groups.contains_key(&id.0) && this.is_current(&now, &group) => {
             let aims = targets(&now, id, &from);
             plan(this, group, (term, from), aims);
         }
@@ -169,36 +162,67 @@ pub(super) fn tend(
     process.first.replica.read(Waiter::Call(Box::new(confirmed)));
 }
 
-/// What the records lack about a group that has the members they ask for.
-fn due_fact(process: &Process, records: &Records, group: GroupId) -> Option<GroupChange> {
-    let placement = records.placements.get(&group.0).filter(|it| !it.is_settled)?;
-    if placement.epoch > 0 {
-        return Some(GroupChange::Settle(placement.epoch));
+/// What the records lack about a group.
+#[derive(Clone, Copy, Debug)]
+enum Fact {
+    Placement(GroupChange),
+    Vacated { node: NodeId, birth: u64 },
+    Filled { epoch: u64, births: u64 },
+}
+
+impl Fact {
+    /// A replica that is to be rebuilt has left the membership `from`.
+    fn of_rebuild(records: &Records, group: u64, from: &Membership) -> Option<Self> {
+        let mut nodes = records.lineage(group).rebuilding.iter().copied();
+        let node = nodes.find(|node| !from.contains(records.replica_on(group, *node)))?;
+        Some(Self::Vacated { node, birth: records.birth(group, node) })
     }
-    // A program that uses nothing new keeps its way back to release 0.2.0.
-    let counts = process.config.groups.factory.is_some()
-        && process.host.command_version() >= command::NEWEST_VERSION;
-    counts.then_some(GroupChange::Count)
+
+    /// The group has the members that the records ask for.
+    fn of_move(process: &Process, records: &Records, group: u64) -> Option<Self> {
+        let (lineage, epoch) = (records.lineage(group), records.epoch(group));
+        let filled = Self::Filled { epoch, births: lineage.births };
+        if lineage.is_filling {
+            return Some(filled);
+        }
+        records.placements.get(&group).filter(|it| !it.is_settled)?;
+        if epoch == 0 {
+            process.chooses(command::EPOCHS_VERSION).then_some(Self::Placement(GroupChange::Count))
+        } else if process.chooses(command::LINEAGE_VERSION) {
+            Some(filled)
+        } else {
+            Some(Self::Placement(GroupChange::Settle(epoch)))
+        }
+    }
+
+    /// The change that records it, with the entry of the membership that the leader has `seen`.
+    fn change(self, group: u64, seen: &Inspection) -> Change {
+        let index = seen.voters_since;
+        let run = seen.runs.iter().rfind(|first| first.index <= index);
+        let at = run.map_or(seen.base, |first| EntryId { term: first.term, index });
+        match self {
+            Self::Placement(change) => Change::Group(group, change),
+            Self::Vacated { node, birth } => {
+                Change::Replicas(group, ReplicaChange::Vacated { node, birth, at })
+            }
+            Self::Filled { epoch, births } => {
+                Change::Replicas(group, ReplicaChange::Filled { epoch, births, at })
+            }
+        }
+    }
 }
 
 /// Proposes `fact`, if this member still leads in `term`, and `from` is committed and the newest.
-fn record(
-    process: Arc<Process>,
-    group: Arc<Group>,
-    (term, from): (Term, Membership),
-    fact: GroupChange,
-) {
+fn record(process: Arc<Process>, group: Arc<Group>, (term, from): (Term, Membership), fact: Fact) {
     let (reader, inspector) = (Arc::clone(&group.replica), Arc::clone(&group.replica));
     let inspected = move |seen: Result<Inspection, quorate_host::Error>| {
-        let holds = seen.is_ok_and(|seen| {
+        let seen = seen.ok().filter(|seen| {
             (seen.role, seen.term) == (Role::Leader, term)
                 && seen.voters_since <= seen.applied
                 && group.replica.members() == from
         });
-        if !holds {
-            return take(group, from, None);
-        }
-        let change = Command::Change(process.seed(), Change::Group(group.replica.group.0, fact));
+        let Some(seen) = seen else { return take(group, from, None) };
+        let change = Command::Change(process.seed(), fact.change(group.replica.group.0, &seen));
         let done = move |outcome: Result<Result<u64, _>, _>| {
             if !matches!(outcome, Ok(Ok(_))) {
                 return take(group, from, None);
@@ -225,13 +249,13 @@ fn plan(
         let seen = seen.ok().filter(|seen| (seen.role, seen.term) == (Role::Leader, term));
         let step = seen.and_then(|seen| {
             let id = group.replica.group;
-            let is_open = |node| id == SYSTEM_GROUP || process.may_have_open(node, id);
+            let is_open = |node| {
+                id == SYSTEM_GROUP || process.may_have_open(process.node_with(&group, node), id)
+            };
             let is_ready = |peer: &&PeerView| {
-                let matched = peer.match_index.0;
-                let is_level = matched > 0 && matched + CAUGHT_UP_ENTRIES >= seen.commit.0;
                 // A closed or failed replica acknowledges too, but must not take a voter's place.
                 peer.recent_active
-                    && is_level
+                    && is_level(peer, &seen)
                     && (from.voters.contains(&peer.node) || is_open(peer.node))
             };
             let ready: BTreeSet<_> = seen.peers.iter().filter(is_ready).map(|it| it.node).collect();
@@ -245,7 +269,7 @@ fn plan(
                 // This leader would soon refuse all proposals.
                 return seen.voters.into_iter().find(may_lead).map(Step::Transfer);
             }
-            next_step(process.host.identity.me, &from, &targets, &ready, &may_lead).or_else(|| {
+            next_step(group.replica.id(), &from, &targets, &ready, &may_lead).or_else(|| {
                 let to = Membership { lease_ms: lease_ms(&process, &from), ..from.clone() };
                 (to != from).then_some(Step::Change(to))
             })
@@ -253,6 +277,12 @@ fn plan(
         take(group, from, step);
     };
     replica.inspect(Waiter::Call(Box::new(inspected)));
+}
+
+/// Whether `peer` has caught up.
+pub(super) fn is_level(peer: &PeerView, seen: &Inspection) -> bool {
+    let matched = peer.match_index.0;
+    matched > 0 && matched + CAUGHT_UP_ENTRIES >= seen.commit.0
 }
 
 fn take(group: Arc<Group>, from: Membership, step: Option<Step>) {
@@ -302,11 +332,18 @@ fn next_step(
         let witnesses = to.voters.iter().filter(|node| node.is_witness());
         2 * running.count() > to.voters.len() && 2 * witnesses.count() <= to.voters.len()
     };
+    // Voters leave together, since the second may have just failed, and be needed after the first.
+    let mut remaining = from.clone();
+    remaining
+        .voters
+        .retain(|node| !unreached().any(|it| (it.node, it.goal) == (*node, Goal::Removed)));
     let promotions = unreached().filter(|it| it.goal == Goal::Voter && ready.contains(&it.node));
     promotions.chain(unreached().filter(|it| it.goal != Goal::Voter)).find_map(|target| {
         let mut to = from.clone();
         if to.learners.remove(&target.node) {
             to.voters.insert(target.node);
+        } else if target.goal == Goal::Removed && is_viable(&remaining) {
+            to.clone_from(&remaining);
         } else {
             to.voters.remove(&target.node);
         }
@@ -318,33 +355,16 @@ fn next_step(
         if !is_viable(&to) {
             return None;
         }
-        if target.node != me {
+        if to.voters.contains(&me) {
             return Some(Step::Change(to));
         }
         let stays = |it: &&Target| it.goal == Goal::Voter && to.voters.contains(&it.node);
-        targets.iter().filter(stays).map(|it| it.node).find(may_lead).map(Step::Transfer)
+        // A rebuild does not wait for a move, so a voter that leaves later may lead meanwhile.
+        let kept =
+            to.voters.iter().copied().filter(|node| targets.iter().all(|it| it.node != *node));
+        let mut successors = targets.iter().filter(stays).map(|it| it.node).chain(kept);
+        successors.find(may_lead).map(Step::Transfer)
     })
-}
-
-fn restart_count(group: &Group) {
-    if group.ticked_at.load(SeqCst) != u64::MAX {
-        group.ticked_at.store(group.replica.host.clock.now().0, SeqCst);
-    }
-}
-
-/// A tick is proposed a second after the last one was applied, so ticks never run ahead of time.
-fn tick(group: &Arc<Group>, term: Term) {
-    if group.replica.host.clock.now().0.saturating_sub(group.ticked_at.load(SeqCst)) < TICK_NS {
-        return;
-    }
-    group.ticked_at.store(u64::MAX, SeqCst);
-    let behind = Arc::downgrade(group);
-    let done = move |_| {
-        if let Some(group) = behind.upgrade() {
-            group.ticked_at.store(group.replica.host.clock.now().0, SeqCst);
-        }
-    };
-    group.propose(&Command::Tick, Scope::LeaderOf(term), Some(Waiter::Call(Box::new(done))));
 }
 
 #[cfg(test)]
@@ -381,6 +401,7 @@ mod tests {
         assert_eq!(step(&learning, &[Voter; 4], &[2, 4]), change(&[1, 2, 3, 4], &[]));
         assert_eq!(step(&three, &[Voter, Voter, Removed], &[3]), None);
         assert_eq!(step(&three, &[Voter, Voter, Removed], &[2]), change(&[1, 2], &[]));
+        assert_eq!(step(&three, &[Voter, Removed, Removed], &[2, 3]), change(&[1], &[]));
         assert_eq!(step(&three, &[Removed, Voter, Voter], &[2]), None);
         assert_eq!(step(&three, &[Voter, Voter, Learner], &[3]), None);
         assert_eq!(

@@ -1,10 +1,13 @@
 //! The state that a member's groups share, whether threads or a simulator drive it.
 
 mod appliers;
+mod balance;
+mod births;
 mod calls;
 mod factory;
 mod group;
 mod leader;
+mod log_budget;
 mod old_copy;
 mod other_clusters;
 mod peers;
@@ -12,6 +15,8 @@ mod removals;
 mod replicas;
 mod reports;
 mod roster;
+mod routes;
+mod session_clock;
 mod signal;
 mod stall;
 
@@ -35,14 +40,15 @@ use self::{
     replicas::Absent, reports::Reports, signal::Ended,
 };
 pub(crate) use self::{
-    calls::{Question, decode_hash, decode_progress},
+    calls::{Question, Standing, decode_hash, decode_progress},
     factory::GroupSettings,
     group::{AnyState, Group},
     replicas::{Life, attach},
     roster::{Roster, successor},
+    routes::Router,
     signal::News,
 };
-use crate::{Config, Error, log::LogReader, startup::LocalFile};
+use crate::{Config, Error, log::LogReader, replicated::Records, startup::LocalFile};
 
 /// One member.
 #[derive(Debug)]
@@ -61,7 +67,15 @@ pub(crate) struct Process {
     pub(crate) working: RwLock<()>,
     /// Held by a program's call that creates or opens a replica.
     pub(crate) opening: Mutex<()>,
+    /// Held while the program deletes a replica's files, so that it hits none of a later one.
+    deleting: Mutex<()>,
     pub(crate) local: Mutex<LocalFile>,
+    /// Held while that file is written.
+    writing_local: Mutex<()>,
+    router: Arc<Router>,
+    /// The records from which its routes were made.
+    routed: Mutex<Arc<Records>>,
+    rounds: Mutex<balance::Rounds>,
     peers: Mutex<PeerBook>,
     calls: Calls,
     reports: Mutex<Reports>,
@@ -85,6 +99,7 @@ impl Process {
         groups: BTreeMap<GroupId, Arc<Group>>,
         local: LocalFile,
         log: LogReader,
+        router: Arc<Router>,
         counters: Arc<Counters>,
         number: u64,
     ) -> anyhow::Result<Self> {
@@ -102,7 +117,12 @@ impl Process {
             opening: Mutex::default(),
             first,
             groups: RwLock::new(groups),
+            deleting: Mutex::default(),
             local: Mutex::new(local),
+            writing_local: Mutex::default(),
+            router,
+            routed: Mutex::default(),
+            rounds: Mutex::default(),
             peers: Mutex::default(),
             calls: Calls::new(number),
             reports: Mutex::default(),
@@ -137,6 +157,8 @@ impl Process {
         let groups = self.groups();
         let further = groups.get(1..).unwrap_or_default();
         groups.iter().for_each(stall::tend);
+        log_budget::divide(&groups);
+        self.update_routes(false);
         self.meet()?;
         self.tend_generation()?;
         self.reconcile(self.host.clock.now(), further);
@@ -144,12 +166,31 @@ impl Process {
         let records = self.records().unwrap_or_default();
         let mut turns = leader::MOVES_MAX;
         for group in further {
-            if !records.retires(group.replica.group.0, self.host.identity.me) {
+            if self.is_current(&records, group)
+                && !records.retires(group.replica.group.0, self.host.identity.me)
+            {
                 leader::tend(self, group, &records, false, &mut turns);
             }
         }
         leader::tend(self, &self.first, &records, self.needs_removed_nodes(&records), &mut 1);
+        self.spread_leaders(&records, further);
         self.news.signal.fire();
+        Ok(())
+    }
+
+    /// Whether this member proposes commands of `version` by itself. One without a factory does
+    /// not, so that its cluster keeps the way back to an earlier release.
+    fn chooses(&self, version: u8) -> bool {
+        self.config.groups.factory.is_some() && self.host.command_version() >= version
+    }
+
+    /// Changes the file `library` durably.
+    fn change_local(&self, change: impl FnOnce(&mut LocalFile)) -> anyhow::Result<()> {
+        let _alone = self.writing_local.lock();
+        let mut local = self.local.lock().clone();
+        change(&mut local);
+        local.write(&*self.host.vfs, &self.config.data_dir)?;
+        *self.local.lock() = local;
         Ok(())
     }
 

@@ -194,7 +194,7 @@ impl Process {
         let mut gate = self.old_copy.gate.lock();
         let held = gate.awaited.remove(&peer).filter(|_| !gate.is_shut);
         for message in held.into_iter().flat_map(|held| held.messages) {
-            self.host.take_peer_message(peer, message);
+            self.deliver(peer, message);
         }
     }
 

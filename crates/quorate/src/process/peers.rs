@@ -16,7 +16,6 @@ use super::Process;
 use crate::{
     Error, FatalKind,
     replicated::{Goal, NOBODY, Record, Records},
-    startup::LocalFile,
 };
 
 /// The most nodes that are dialled only because they connected first.
@@ -112,9 +111,12 @@ impl Process {
     fn mark_lost(&self, groups: &mut BTreeMap<u64, BTreeSet<NodeId>>) {
         let inherited = self.first.records.load();
         for &id in inherited.groups.keys() {
+            let (me, floor) = (self.host.identity.me, inherited.lineage(id).floor.index.0.max(1));
             let is_filled =
-                self.group(GroupId(id)).is_some_and(|it| !it.is_forced_empty.load(SeqCst));
-            let is_current = inherited.has_filled(id, self.config.me, self.host.identity.me);
+                self.group(GroupId(id)).is_some_and(|it| it.forced_after.load(SeqCst) >= floor);
+            let birth = self.local.lock().births.get(inherited.cluster_id, me, id).number;
+            let is_current =
+                inherited.has_filled(id, self.config.me, me) && birth == inherited.birth(id, me);
             if !is_filled || !is_current || inherited.is_lost(id) {
                 groups.entry(id).or_default().insert(NOBODY);
             }
@@ -165,7 +167,7 @@ impl Process {
         let (live, removed): (Vec<_>, Vec<_>) = known.into_iter().partition(Record::is_live);
         let groups = if removed.is_empty() { Vec::new() } else { self.groups() };
         let open = groups.iter().filter(|group| group.is_open());
-        let needed: BTreeSet<_> = open.flat_map(|it| it.replica.members().members()).collect();
+        let needed: BTreeSet<_> = open.flat_map(|it| self.nodes_of(it).members()).collect();
         let has_left = removed.iter().any(|it| it.node == me) && !needed.contains(&me);
         anyhow::ensure!(
             !has_left && !self.host.was_removed(),
@@ -205,11 +207,8 @@ impl Process {
 
     /// Founders need no hints until the members change.
     fn remember(&self, hints: Vec<Record>) -> anyhow::Result<()> {
-        let local = self.local.lock().clone();
-        if self.records().is_some() && local.hints != hints {
-            let local = LocalFile { hints, ..local };
-            local.write(&*self.host.vfs, &self.config.data_dir)?;
-            *self.local.lock() = local;
+        if self.records().is_some() && self.local.lock().hints != hints {
+            self.change_local(|local| local.hints = hints)?;
         }
         Ok(())
     }

@@ -60,7 +60,7 @@ impl Process {
                 return true;
             }
             // The other voters must be able to elect one when they open the group again.
-            let own = self.group(GroupId(*id)).map(|group| group.replica.members());
+            let own = self.group(GroupId(*id)).map(|group| self.nodes_of(&group));
             let known: Vec<_> = views.into_iter().map(|(_, it)| it.membership).chain(own).collect();
             (known.is_empty() && lacks_majority(first_voters))
                 || known
@@ -101,6 +101,7 @@ impl Process {
                 || (records.can_spare(id, member.id)
                     && !records.is_moving(id)
                     && self.is_settled(GroupId(id))))
+                && !records.lineage(id).is_filling
                 && self.runs_without(GroupId(id), member.node)
         })
     }
@@ -112,9 +113,9 @@ impl Process {
         let mut leaders: Vec<_> = reported.map(|(leader, it)| (leader, it.membership)).collect();
         // A leader does not report if it is of an older release, or has not opened the group.
         if let Some(own) = self.group(group).filter(|_| leaders.iter().all(|it| it.0 == node)) {
-            let membership = own.replica.members();
+            let membership = self.nodes_of(&own);
             let votes = membership.voters.contains(&self.host.identity.me);
-            leaders.extend(own.replica.status.leader().filter(|_| votes).zip(Some(membership)));
+            leaders.extend(self.leader_of(&own).filter(|_| votes).zip(Some(membership)));
         }
         let is_spare = |voters: &_| keeps_majority(voters, |other| other != node);
         leaders.iter().any(|(leader, it)| {

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, ensure};
 use quorate_host::{Waiter, nanoseconds};
 use quorate_node::{ProposeError, Scope};
-use quorate_raft::{GroupId, Membership, Mono};
+use quorate_raft::{GroupId, Mono};
 
 use super::{Group, Process, appliers::Applier};
 use crate::{
@@ -77,16 +77,16 @@ impl Process {
         if records.is_lost(group) || records.retires(group, me) {
             return false;
         }
+        let is_founder =
+            first_voters.contains(&me) && records.birth(group, me) == records.lineage(group).run;
         let is_here = || self.groups.read().contains_key(&GroupId(group));
         if self.was_removed(records) {
             // Without an epoch, a placement no longer tells whether the group waits for it.
-            let is_in = |it: Arc<Group>| {
-                records.is_leaving(group, id) || it.is_open() || it.replica.members().contains(me)
-            };
-            return self.group(GroupId(group)).map_or(first_voters.contains(&me), is_in);
+            let is_in =
+                |it: Arc<Group>| records.is_leaving(group, id) || it.is_open() || it.is_member();
+            return self.group(GroupId(group)).map_or(is_founder, is_in);
         }
-        records.places(group, id)
-            || (!records.has_left(group, id) && (first_voters.contains(&me) || is_here()))
+        records.places(group, id) || (!records.has_left(group, id) && (is_founder || is_here()))
     }
 
     /// Begins the steps that are due at `now`.
@@ -103,8 +103,17 @@ impl Process {
         let mut muted = BTreeSet::new();
         for group in further {
             let id = group.replica.group.0;
-            if records.retires(id, self.host.identity.me) {
+            let (me, is_current) = (self.host.identity.me, self.is_current(&records, group));
+            if records.removed_groups.contains(&id) || (is_current && records.retires(id, me)) {
                 self.delete(group);
+            } else if self.is_superseded(&records, group) {
+                group.has_successor.store(true, SeqCst);
+                group.ends_its_run.store(group.birth < records.lineage(id).run, SeqCst);
+                group.close(quorate_host::Error::MachineClosed);
+                // Until a restore has ended, only its own member gives up the old replica.
+                if !records.is_lost(id) || records.places(id, self.config.me) {
+                    self.delete(group);
+                }
             } else if has_factory && records.groups.contains_key(&id) {
                 self.open_or_close(now, group, self.needs_replica(&records, id));
             }
@@ -148,7 +157,7 @@ impl Process {
             view.leads && !view.membership.contains(me)
         };
         records.has_left(id.0, self.config.me)
-            || (!group.replica.members().contains(me) && self.views(id).iter().any(reports_it))
+            || (!group.is_member() && self.views(id).iter().any(reports_it))
     }
 
     fn was_removed(&self, records: &Records) -> bool {
@@ -179,25 +188,24 @@ impl Process {
         self.host.clock.now().after(nanoseconds(RETRY_AFTER))
     }
 
-    fn create_missing(self: &Arc<Self>, now: Mono, records: &Records) {
+    fn create_missing(self: &Arc<Self>, now: Mono, records: &Arc<Records>) {
         // Under this lock a finished job's replica is either listed as in work, or in the process.
         let mut absent = self.absent.lock();
-        // Records that are being replayed may still place a group here that was deleted since.
         let needs = |id: &u64| {
             self.group(GroupId(*id)).is_none()
                 && self.needs_replica(records, *id)
-                && !self.host.has_removed(GroupId(*id))
+                && self.is_unborn(records, *id)
         };
         let stays = |id: &u64, (_, retry_at): &(_, Mono)| now < *retry_at && needs(id);
         absent.creating.retain(|id, failed| failed.as_ref().is_none_or(|it| stays(id, it)));
         let is_due = |id: &u64| !absent.creating.contains_key(id) && needs(id);
-        let due: Vec<_> = records.groups.iter().filter(|(id, _)| is_due(id)).collect();
-        absent.creating.extend(due.iter().map(|(id, _)| (**id, None)));
+        let due: Vec<_> = records.groups.keys().copied().filter(is_due).collect();
+        absent.creating.extend(due.iter().map(|id| (*id, None)));
         drop(absent);
-        for (&id, voters) in due {
-            let first = Membership::of_voters(voters.iter().copied());
+        for id in due {
+            let records = Arc::clone(records);
             self.in_job("create-group", move |this| {
-                let failure = this.create(GroupId(id), first).err().map(FatalError::new);
+                let failure = this.create(&records, id).err().map(FatalError::new);
                 let mut absent = this.absent.lock();
                 absent.creating.remove(&id);
                 if let Some(error) = failure {
@@ -208,17 +216,25 @@ impl Process {
         }
     }
 
+    /// Whether a job is creating the replica of `group`.
+    pub(crate) fn is_creating(&self, group: u64) -> bool {
+        self.absent.lock().creating.get(&group).is_some_and(Option::is_none)
+    }
+
     /// Why the replica of `group` could not be created.
     pub(crate) fn creation_failure(&self, group: u64) -> Option<FatalError> {
         self.absent.lock().creating.get(&group)?.as_ref().map(|(error, _)| error.clone())
     }
 
     /// Adds a closed replica, from the group's snapshot if there is one. Every member begins a
-    /// group with the same `first` members, and its leader adds later ones. It blocks on the disk.
-    pub(crate) fn create(&self, id: GroupId, first: Membership) -> anyhow::Result<Arc<Group>> {
-        let (host, number) = (&self.host, self.draw()?);
+    /// group with the same first members, and its leader adds later ones. It blocks on the disk.
+    pub(crate) fn create(&self, records: &Records, id: u64) -> anyhow::Result<Arc<Group>> {
+        self.prepare_birth(records, id)?;
+        let (birth, first) =
+            (records.birth(id, self.host.identity.me), records.first_membership(id));
+        let (id, host, number) = (GroupId(id), &self.host, self.draw()?);
         let (group, _) =
-            Group::new(host, id, first, host.make_bare_state(id)?, &self.news, number)?;
+            Group::new(host, id, birth, first, host.make_bare_state(id)?, &self.news, number)?;
         let behind = Arc::clone(host);
         let added = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {
@@ -227,6 +243,7 @@ impl Process {
         };
         let (replica, waiter) = (Arc::clone(&group.replica), Waiter::Call(Box::new(added)));
         host.add_group_at(replica, group.store.applied(), self.config.group(id), waiter);
+        let _alone = self.deleting.lock();
         self.groups.write().insert(id, Arc::clone(&group));
         Ok(group)
     }
@@ -318,9 +335,10 @@ impl Process {
         for (id, _) in over {
             self.in_job("delete-group", move |this| {
                 let deleted = catch(|| {
-                    // An interrupted restore leaves a file there too, and may have been repeated.
+                    let _alone = this.deleting.lock();
+                    // A later replica may have taken its place.
                     if this.group(id).is_none() {
-                        this.config.groups.on_deleted.iter().for_each(|delete| delete(id.0));
+                        this.delete_state(id.0)?;
                     }
                     Ok(set_aside::delete(&this.host, id)?)
                 });
@@ -341,6 +359,11 @@ impl Process {
 }
 
 impl Group {
+    /// Whether its applied membership has this replica.
+    pub(crate) fn is_member(&self) -> bool {
+        self.replica.members().contains(self.replica.id())
+    }
+
     pub(crate) fn life(&self) -> Life {
         self.life.lock().clone()
     }

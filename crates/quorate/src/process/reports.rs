@@ -127,7 +127,7 @@ impl Process {
     }
 
     /// Whether `node` has sent no report of late.
-    pub(super) fn is_silent(&self, node: NodeId) -> bool {
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         !self.reports.lock().received.contains_key(&node)
     }
 
@@ -142,8 +142,25 @@ impl Process {
         views.filter(|(node, it)| it.membership.contains(*node)).map(|(node, _)| node).collect()
     }
 
-    /// The views of the running members that have `group` open, including this one.
+    /// The views of the running members that have `group` open, including this one, by nodes.
     pub(super) fn views(&self, group: GroupId) -> Vec<(NodeId, GroupView)> {
+        let records = self.records().unwrap_or_default();
+        let by_nodes = |(node, GroupView { leads, membership })| {
+            let membership = records.nodes_in(group.0, membership);
+            // A leader that is not in its own membership is leaving, or of an earlier run.
+            (node, GroupView { leads: leads && membership.contains(node), membership })
+        };
+        self.reported(group).into_iter().map(by_nodes).collect()
+    }
+
+    /// The number of further groups that each running peer leads.
+    pub(super) fn leader_counts(&self) -> BTreeMap<NodeId, usize> {
+        let count = |open: &BTreeMap<_, GroupView>| open.values().filter(|it| it.leads).count();
+        self.reports.lock().received.iter().map(|(node, (_, open))| (*node, count(open))).collect()
+    }
+
+    /// As [`Self::views`], by the ids of the replicas.
+    pub(super) fn reported(&self, group: GroupId) -> Vec<(NodeId, GroupView)> {
         let own = self.group(group).filter(|it| it.is_open());
         let own = own.map(|it| (self.host.identity.me, GroupView::of(&it)));
         let reports = self.reports.lock();

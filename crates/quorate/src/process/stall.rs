@@ -56,7 +56,7 @@ pub(super) fn tend(group: &Arc<Group>) {
         *seen = Some((call, since));
         return;
     }
-    let (replica, me) = (Arc::clone(&group.replica), host.identity.me);
+    let (replica, me) = (Arc::clone(&group.replica), group.replica.id());
     let hand_over = move |seen: Result<Inspection, _>| {
         let Ok(Inspection { peers, voters, .. }) = seen else { return };
         let may_lead = |node| node != me && voters.contains(&node) && !node.is_witness();

@@ -1,6 +1,6 @@
 //! Applies entries: the library's own commands at once, and a program's in batches.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use super::{Answers, Records, SharedState, sessions::Admitted, shared::Position};
 use crate::{Error, StateMachine, command::Command, fatal::MachineCall};
@@ -79,13 +79,21 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                 self.answers.once.extend(own.map(|own| (own, answer)));
                 return Ok(());
             }
-            Command::OpenSession { id, ticks } => Ok(sessions.open(index, id, ticks)),
+            Command::OpenSession { id, ticks } => {
+                self.state.group.shortest_session.fetch_min(ticks, Relaxed);
+                Ok(sessions.open(index, id, ticks))
+            }
             Command::CloseSession(id) => {
                 sessions.close(id);
                 Ok(index)
             }
             Command::Tick => {
                 sessions.tick();
+                Ok(index)
+            }
+            Command::Ticks { count, after } => {
+                sessions.advance(count, after);
+                self.state.group.shortest_session.store(sessions.shortest(), Relaxed);
                 Ok(index)
             }
             Command::Hash => {

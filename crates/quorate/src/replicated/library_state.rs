@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 
-use super::{Records, placement::Placement, sessions::Sessions, tail::Tail};
+use super::{Records, lineage::Lineage, placement::Placement, sessions::Sessions, tail::Tail};
 use crate::codec::{Decoder, Encoder};
 
 const FIRST_VERSION: u8 = 1;
@@ -12,6 +12,8 @@ const PLACED_VERSION: u8 = 2;
 const EPOCHS_VERSION: u8 = 3;
 /// A [`Tail`], and then one of the other versions. Only a backup without a majority has it.
 const TAIL_VERSION: u8 = 4;
+/// The lineages, and then one of the first three versions. They need command version 5.
+const LINEAGES_VERSION: u8 = 5;
 
 /// Puts `tail` before an encoded state.
 pub(super) fn with_tail(tail: &Tail<'_>, state: &[u8]) -> Vec<u8> {
@@ -36,6 +38,9 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     let Records { members, placements, removed_groups, .. } = records;
     let has_witness = members.iter().any(|record| record.node.is_witness());
     Encoder::collect(|to| {
+        if !records.lineages.is_empty() {
+            to.u8(LINEAGES_VERSION).list(&records.lineages, |to, (id, it)| it.encode(to.u64(*id)));
+        }
         if placements.is_empty() && removed_groups.is_empty() && !has_witness {
             records.encode(to.u8(FIRST_VERSION));
         } else {
@@ -54,8 +59,17 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     })
 }
 
-/// A snapshot of a release without sessions has no such part.
 pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
+    let Some(fields) = bytes.strip_prefix(&[LINEAGES_VERSION]) else { return decode_base(bytes) };
+    let (lineages, rest) = Decoder::whole(fields, |from| {
+        Some((from.list(|from| Some((from.u64()?, Lineage::decode(from)?)))?, from.rest()))
+    })
+    .context("the snapshot's records of replicas are malformed")?;
+    decode_base(rest).map(|(records, sessions)| (Records { lineages, ..records }, sessions))
+}
+
+/// A snapshot of a release without sessions has no such part.
+fn decode_base(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
     let Some((&version, rest)) = bytes.split_first() else { return Ok(Default::default()) };
     ensure!(
         matches!(version, FIRST_VERSION..=EPOCHS_VERSION),
@@ -100,6 +114,7 @@ pub(crate) fn for_restore(bytes: &[u8], keeps: impl Fn(u64) -> bool) -> anyhow::
     records.groups.retain(|group, _| keeps(*group));
     records.groups.values_mut().for_each(std::collections::BTreeSet::clear);
     records.placements.clear();
+    records.lineages.clear();
     let state = encode(&records, &sessions);
     Ok(tail.map(|tail| with_tail(&tail, &state)).unwrap_or(state))
 }

@@ -6,6 +6,7 @@
 mod applying;
 mod hashes;
 pub(crate) mod library_state;
+mod lineage;
 mod on_disk;
 mod placement;
 mod readers;
@@ -41,6 +42,7 @@ use self::{
 };
 pub(crate) use self::{
     hashes::{Hashes, StateHash},
+    lineage::{ReplicaChange, mix, replica_id},
     placement::{GroupChange, NOBODY},
     records::{Change, Goal, Record, Records, later_node},
     shared::SharedState,
@@ -55,8 +57,6 @@ use crate::{
     snapshot::{Head, Pace, SnapshotFile},
 };
 
-/// The log may always grow to this many bytes, however small the state is.
-const LOG_BYTES_LEAST: u64 = 64 << 20;
 /// The fixed cost of replaying an entry, expressed in snapshot bytes.
 const ENTRY_COST_BYTES: u64 = 1 << 10;
 /// A run ends with the command or batch that takes it past this time, so that its answers are
@@ -73,8 +73,6 @@ pub struct Replicated<M: StateMachine> {
     answers: Answers<M::Answer>,
     /// The number of entries after which a new snapshot is due.
     snapshot_count: u64,
-    /// The bytes applied since the newest snapshot began.
-    bytes_since: u64,
     /// The index of the last snapshot that was begun. The newest is older if that was too deep.
     captured: u64,
     /// The outcome of the job that writes a snapshot.
@@ -143,7 +141,6 @@ impl<M: StateMachine> Replicated<M> {
             answers: Answers::new(),
             provenance,
             snapshot_count: process.config.snapshot_count / 2,
-            bytes_since: 0,
             captured: 0,
             writing: None,
             noticed: 0,
@@ -169,7 +166,8 @@ impl<M: StateMachine> Replicated<M> {
     fn become_file(&mut self, file: &SnapshotFile) -> anyhow::Result<()> {
         let _watched = self.state.group.watchdog.watch();
         self.state.restore(file)?;
-        (self.applied, self.bytes_since) = (file.head.applied, 0);
+        self.applied = file.head.applied;
+        self.state.group.log.since.store(0, Relaxed);
         self.answers.is_news = true;
         if self.is_on_disk && file.has_state {
             let head = Head { installed: file.head.installed.clone(), ..self.state.sync()? };
@@ -213,14 +211,17 @@ impl<M: StateMachine> Replicated<M> {
     fn is_due(&self) -> bool {
         let store = &self.state.group.store;
         let count = self.applied.index.0.saturating_sub(self.last_tried().0);
-        let is_worthwhile = self.bytes_since + count * ENTRY_COST_BYTES >= store.state_bytes() / 4;
+        let bytes = self.state.group.log.since.load(Relaxed);
+        let is_worthwhile = bytes + count * ENTRY_COST_BYTES >= store.state_bytes() / 4;
         let is_long = count >= self.snapshot_count && is_worthwhile;
-        is_long || self.bytes_since > self.log_bytes_max() || self.is_requested()
+        is_long || bytes > self.state.group.log_bytes_max() || self.is_requested()
     }
 
     fn capture(&mut self) -> anyhow::Result<(Head, Option<FrozenState>)> {
         let _watched = self.state.group.watchdog.watch();
-        (self.bytes_since, self.captured) = (0, self.applied.index.0);
+        let log = &self.state.group.log;
+        log.kept.fetch_add(log.since.swap(0, Relaxed), Relaxed);
+        self.captured = self.applied.index.0;
         if self.is_on_disk {
             return Ok((self.state.sync()?, None));
         }
@@ -241,10 +242,10 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         state.is_incomplete.store(true, Relaxed);
         let (answers, batch) = (&mut self.answers, Batch::new());
         let mut applying = Applying { state, machine, position, answers, batch };
-        let (began, mut count) = (host.clock.now(), 0);
+        let (began, mut count, mut bytes) = (host.clock.now(), 0, 0);
         for &(index, ref entry) in &run {
             self.applied = EntryId { term: entry.meta.term, index };
-            self.bytes_since += entry.payload.len() as u64;
+            bytes += entry.payload.len() as u64;
             count += 1;
             if entry.meta.kind == EntryKind::Normal {
                 let unreadable = || format!("entry {index} can't be read");
@@ -268,6 +269,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         }
         drop(applying);
         position.applied = self.applied;
+        state.group.log.since.fetch_add(bytes, Relaxed);
         state.group.sessions.store(position.sessions.len(), Relaxed);
         state.is_incomplete.store(false, Relaxed);
         Ok(run.split_off(count))
@@ -298,9 +300,14 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// Writes a new snapshot, if one is due and none is being written, or the replica is closing.
     fn checkpoint(&mut self) -> anyhow::Result<Index> {
         let group = &self.state.group;
-        let is_last = group.is_closing() && self.applied.index > group.store.applied().index;
+        // The program's own files of the state go when the next replica comes.
+        let exports = self.is_on_disk && group.is_closing() && group.ends_its_run.load(SeqCst);
+        let is_last =
+            exports || (group.is_closing() && self.applied.index > group.store.applied().index);
         if is_last || (self.writing.is_none() && self.is_due()) {
-            let (head, state) = self.capture()?;
+            let exported = exports.then(|| self.state.freeze().ok()).flatten();
+            let (head, state) =
+                exported.map_or_else(|| self.capture(), |it| Ok((it.0, Some(it.1))))?;
             match self.state.group.store.save(head, state, Pace::Full) {
                 // A group may be removed or moved because the disk is nearly full.
                 Err(error) if is_last => {
@@ -364,9 +371,12 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         Ok(is_saved)
     }
 
-    /// Replaying or sending a longer log would take more time than a snapshot.
+    /// The loop asks at the end of a checkpoint, and has the log cut to it.
     fn log_bytes_max(&self) -> u64 {
-        LOG_BYTES_LEAST.max(2 * self.state.group.store.state_bytes())
+        let group = &self.state.group;
+        let bytes_max = if group.is_closing() { 0 } else { group.log_bytes_max() };
+        group.log.kept.fetch_min(bytes_max, Relaxed);
+        bytes_max
     }
 
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
@@ -381,7 +391,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// The loop considers a checkpoint only after a write, so a request counts as one.
     fn work(&mut self, _is_idle: bool) -> anyhow::Result<bool> {
         let index = self.applied.index.0;
-        Ok(self.is_requested() && std::mem::replace(&mut self.noticed, index) != index)
+        let is_new = self.is_requested() && std::mem::replace(&mut self.noticed, index) != index;
+        Ok(is_new || self.state.group.log.is_exceeded.swap(false, Relaxed))
     }
 }
 

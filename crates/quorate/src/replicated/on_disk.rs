@@ -10,7 +10,7 @@ use quorate_raft::{GroupId, NodeId};
 
 use crate::{
     FatalKind,
-    error::REPLACE_ADVICE,
+    error::refill_advice,
     process::{Group, Process, successor},
 };
 
@@ -67,9 +67,9 @@ impl Provenance {
     fn mismatch(&self, index: u64, why: &str) -> anyhow::Error {
         FatalKind::Mismatch.error(format!(
             "the state machine of group {} has applied index {index}, but {why}. Put back the data \
-             directory and the state that last ran together, or delete the state and \
-             {REPLACE_ADVICE}",
-            self.group.0
+             directory and the state that last ran together, or delete the state and {}",
+            self.group.0,
+            refill_advice(self.group)
         ))
     }
 }

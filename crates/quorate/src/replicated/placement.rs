@@ -28,7 +28,7 @@ pub(crate) const NOBODY: NodeId = NodeId(0);
 pub(crate) struct Placement {
     /// Their numbers, so that a replacement inherits its predecessor's groups.
     pub(crate) members: BTreeSet<u64>,
-    /// The nodes that deleted their replicas. They have forgotten their votes, and cannot return.
+    /// The nodes that deleted their replicas. Each needs a rebuild before the group returns.
     pub(crate) discarded: BTreeSet<NodeId>,
     /// Rises with each move. It is 0 until [`GroupChange::Count`], since release 0.2.0 counts none.
     pub(crate) epoch: u64,
@@ -94,6 +94,10 @@ impl Records {
         self.placements.get(&group).is_some_and(|it| it.leaving.contains(&id))
     }
 
+    pub(crate) fn epoch(&self, group: u64) -> u64 {
+        self.placements.get(&group).map_or(0, |it| it.epoch)
+    }
+
     /// Whether a counted move of `group` has not ended.
     pub(crate) fn is_moving(&self, group: u64) -> bool {
         self.placements.get(&group).is_some_and(|it| it.epoch > 0 && !it.is_settled)
@@ -104,7 +108,9 @@ impl Records {
     pub(crate) fn has_filled(&self, group: u64, id: u64, node: NodeId) -> bool {
         let is_founder = self.placements.get(&group).is_some_and(|it| it.epoch == 1)
             && self.groups.get(&group).is_some_and(|it| it.contains(&node));
-        self.places(group, id) && (!self.is_moving(group) || is_founder)
+        self.places(group, id)
+            && (!self.is_moving(group) || is_founder)
+            && !self.lineage(group).rebuilding.contains(&node)
     }
 
     /// Whether the member `id` is known not to have been in `group` when its last move ended.
@@ -122,7 +128,7 @@ impl Records {
         self.groups.get(&group).is_some_and(|voters| voters.contains(&NOBODY))
     }
 
-    /// Whether `node` is to delete its replica of `group`. That is final.
+    /// Whether `node` is to delete its replica of `group`.
     pub(crate) fn retires(&self, group: u64, node: NodeId) -> bool {
         self.removed_groups.contains(&group)
             || self.placements.get(&group).is_some_and(|it| it.discarded.contains(&node))
@@ -133,7 +139,7 @@ impl Records {
         2 * self.voters(group).filter(|it| it.id != id).count() > self.voters(group).count()
     }
 
-    fn voters(&self, group: u64) -> impl Iterator<Item = &Record> {
+    pub(crate) fn voters(&self, group: u64) -> impl Iterator<Item = &Record> {
         self.members.iter().filter(move |it| it.goal == Goal::Voter && self.places(group, it.id))
     }
 
@@ -167,11 +173,14 @@ impl Records {
 
     pub(super) fn place_group(&mut self, group: u64, members: BTreeSet<u64>) -> Result<(), Error> {
         self.check_listed(group)?;
+        if self.is_lost(group) && self.lineage(group).run > 0 {
+            return Err(Error::GroupLost);
+        }
         for id in &members {
             let node = self.live(*id)?.node;
             if self.retires(group, node) {
                 return Err(Error::Invalid(
-                    "a member has discarded its replica of this group: choose another, or replace it",
+                    "a member has just discarded its replica of this group: try again",
                 ));
             }
         }
@@ -199,6 +208,7 @@ impl Records {
             self.check_listed(group)?;
             self.groups.remove(&group);
             self.placements.remove(&group);
+            self.lineages.remove(&group);
             self.removed_groups.insert(group);
         }
         Ok(())
@@ -254,7 +264,12 @@ impl Records {
     /// Puts a lost group on `node` alone.
     fn refound(&mut self, group: u64, node: NodeId, voters: BTreeSet<NodeId>) -> Result<(), Error> {
         if !self.is_lost(group) {
-            return Err(Error::Invalid("the group exists: restore the backup under a new id"));
+            return Err(Error::Invalid(
+                "the group exists: take a new id, or call `Member::recover_group`",
+            ));
+        }
+        if self.lineage(group).run > 0 {
+            return Err(Error::Invalid("a recovery of the group has begun: repeat that call"));
         }
         let mut others = self.members.iter().filter(|it| it.is_live() && it.node != node);
         if others.any(|other| self.groups.get(&group).is_some_and(|it| it.contains(&other.node))) {
@@ -262,6 +277,16 @@ impl Records {
                 "another member has a replica of this lost group: make the call there",
             ));
         }
+        self.put_alone(group, node, voters)
+    }
+
+    /// Begins an epoch in which `group` is on `node` alone, with these first voters.
+    pub(super) fn put_alone(
+        &mut self,
+        group: u64,
+        node: NodeId,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<(), Error> {
         let record = self.members.iter().find(|it| it.node == node && it.may_lead());
         let id = record.ok_or(Error::Invalid("make the call at a voter with data"))?.id;
         self.groups.insert(group, voters);
@@ -300,7 +325,8 @@ impl Records {
 
     /// Takes removed members out of the groups, and checks the share of witnesses in each.
     pub(super) fn settle_placements(&mut self) -> Result<(), Error> {
-        let groups: Vec<_> = self.placements.keys().copied().chain([0]).collect();
+        let groups: BTreeSet<_> =
+            self.placements.keys().chain(self.lineages.keys()).copied().chain([0]).collect();
         groups.into_iter().try_for_each(|group| self.settle_placement(group))
     }
 
@@ -309,6 +335,11 @@ impl Records {
         if let Some(placement) = self.placements.get_mut(&group) {
             placement.members.retain(|id| live().any(|record| record.id == *id));
             placement.discarded.retain(|node| live().any(|record| record.node == *node));
+        }
+        if self.lacks_source(group, self.lineage(group)) {
+            return Err(Error::Invalid(
+                "a group's last voter would be one that is being rebuilt: wait for `Member::group_moved`",
+            ));
         }
         if 2 * self.voters(group).filter(|it| it.may_lead()).count() < self.voters(group).count() {
             return Err(Error::Invalid("more than half of a group's voters would be witnesses"));

@@ -9,7 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::{NodeId, VOTERS_MAX};
 
-use super::placement::{GroupChange, Placement};
+use super::{
+    lineage::{Lineage, ReplicaChange},
+    placement::{GroupChange, Placement},
+};
 use crate::{
     Error,
     codec::{Decoder, Encoder},
@@ -52,6 +55,8 @@ pub(crate) struct Records {
     pub(crate) placements: BTreeMap<u64, Placement>,
     /// The ids of removed groups, which are never used again.
     pub(crate) removed_groups: BTreeSet<u64>,
+    /// The groups whose replicas have a record.
+    pub(crate) lineages: BTreeMap<u64, Lineage>,
 }
 
 /// A change of the records.
@@ -80,6 +85,8 @@ pub(crate) enum Change {
     DiscardReplica(u64, NodeId),
     /// A change of one group that needs command version 4.
     Group(u64, GroupChange),
+    /// A change of one group's replicas, which needs command version 5.
+    Replicas(u64, ReplicaChange),
 }
 
 /// Derives a non-founder's node id from a random number. No store has such an id.
@@ -178,6 +185,7 @@ impl Records {
             Change::RemoveGroup(group) => self.remove_group(group),
             Change::DiscardReplica(group, node) => self.discard_replica(group, node),
             Change::Group(group, change) => self.change_group(group, change),
+            Change::Replicas(group, change) => self.change_replicas(group, change),
         }
     }
 
@@ -267,7 +275,8 @@ impl Change {
             | Self::PlaceGroup(..)
             | Self::RemoveGroup(_)
             | Self::DiscardReplica(..) => command::PLACING_VERSION,
-            Self::Group(..) => command::NEWEST_VERSION,
+            Self::Group(..) => command::EPOCHS_VERSION,
+            Self::Replicas(..) => command::LINEAGE_VERSION,
         }
     }
 
@@ -285,7 +294,8 @@ impl Change {
             | Self::PlaceGroup(group, _)
             | Self::RemoveGroup(group)
             | Self::DiscardReplica(group, _)
-            | Self::Group(group, _) => Some(*group),
+            | Self::Group(group, _)
+            | Self::Replicas(group, _) => Some(*group),
         }
     }
 
@@ -303,6 +313,7 @@ impl Change {
             Self::RemoveGroup(group) => to.u8(9).u64(*group),
             Self::DiscardReplica(group, node) => to.u8(10).u64(*group).u64(node.0),
             Self::Group(group, change) => change.encode(to.u8(11).u64(*group)),
+            Self::Replicas(group, change) => change.encode(to.u8(12).u64(*group)),
         }
     }
 
@@ -320,6 +331,7 @@ impl Change {
             9 => Self::RemoveGroup(from.u64()?),
             10 => Self::DiscardReplica(from.u64()?, from.node()?),
             11 => Self::Group(from.u64()?, GroupChange::decode(from)?),
+            12 => Self::Replicas(from.u64()?, ReplicaChange::decode(from)?),
             _ => return None,
         })
     }

@@ -77,8 +77,21 @@ impl Sessions {
         }
     }
 
+    /// The timeout of the shortest session, in ticks.
+    pub(crate) fn shortest(&self) -> u64 {
+        self.open.values().map(|it| it.idle_ticks_max).min().unwrap_or(u64::MAX)
+    }
+
     pub(crate) fn tick(&mut self) {
-        self.ticks += 1;
+        self.advance(1, u64::MAX);
+    }
+
+    /// Ages the sessions by `count` ticks, except those that were used behind the index `after`.
+    pub(crate) fn advance(&mut self, count: u64, after: u64) {
+        self.ticks = self.ticks.saturating_add(count);
+        for session in self.open.values_mut().filter(|it| it.used_index > after) {
+            session.used_tick = self.ticks;
+        }
         let is_expired = |it: &Session| self.ticks - it.used_tick > it.idle_ticks_max;
         let expired = self.open.iter().filter(|(_, session)| is_expired(session));
         for id in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -202,6 +215,18 @@ mod tests {
         assert!(matches!(sessions.admit(9, first(2), b"a"), Ok(Admitted::Repeated([7, ..]))));
         let encoded = Encoder::collect(|to| sessions.encode(to));
         assert!(Decoder::whole(&encoded, Sessions::decode) == Some(sessions));
+    }
+
+    #[test]
+    fn ticks_do_not_age_a_session_that_was_used_during_their_count() {
+        let mut sessions = Sessions::default();
+        sessions.open(1, 1, 5);
+        sessions.open(2, 2, 7);
+        assert_eq!(sessions.shortest(), 5);
+        for (count, after, left) in [(60, 1, 1), (7, 3, 1), (1, 4, 0)] {
+            sessions.advance(count, after);
+            assert_eq!(sessions.len(), left);
+        }
     }
 
     #[test]

@@ -131,7 +131,7 @@ impl<M: StateMachine> SharedState<M> {
                 return Err(FatalKind::Mismatch.error(format!(
                     "the state machine has applied index {on_disk}, but had synced index {given}, \
                      and the log is cut there. Put its files back, or delete them and {}",
-                    crate::error::REPLACE_ADVICE
+                    crate::error::refill_advice(self.group.replica.group)
                 )));
             }
             (*given, on_disk)
@@ -141,6 +141,7 @@ impl<M: StateMachine> SharedState<M> {
             self.apply_tail(&tail, &mut machine, &mut position)?;
         }
         self.group.sessions.store(position.sessions.len(), Relaxed);
+        self.group.shortest_session.store(position.sessions.shortest(), Relaxed);
         self.group.records.store(Arc::new(records));
         *self.position.lock() = position;
         self.is_incomplete.store(false, Relaxed);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use quorate_node::Envelope;
-use quorate_raft::{EntryKind, EntryRange, Index};
+use quorate_raft::{EntryId, EntryKind, EntryRange, Index};
 
 use super::{
     Answers, Change, GroupChange, Records, SharedState,
@@ -58,6 +58,8 @@ impl<M: StateMachine> SharedState<M> {
         if !tail.commands.is_empty() {
             head.library = library_state::with_tail(&tail, &head.library).into();
         }
+        let newest = entries.last().map(|it| EntryId { term: it.meta.term, index: last });
+        head.stamp = Some(self.group.stamp(newest.unwrap_or(head.applied), 0));
         self.group.store.back_up(path, head, frozen).map(|()| state_index.max(last.0))
     }
 
@@ -96,7 +98,7 @@ fn note_new_group(records: &mut Records, command: &Command<'_>) {
 
 /// Whether a command has a meaning outside of its cluster.
 fn belongs(command: &Command<'_>) -> bool {
-    !matches!(command, Command::Change(..) | Command::Hash | Command::Tick)
+    !matches!(command, Command::Change(..) | Command::Hash | Command::Tick | Command::Ticks { .. })
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::{
 use anyhow::ensure;
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
-use quorate_raft::{EntryId, GroupId, Index, Membership, Term};
+use quorate_raft::{EntryId, GroupId, Index, Membership, NodeId, Term};
 use quorate_vfs::VfsFile;
 
 use crate::{
@@ -55,13 +55,41 @@ pub(crate) struct Head {
     pub(crate) installed: Option<Membership>,
     /// The group, if this is a backup.
     pub(crate) backup_of: Option<GroupId>,
+    /// `None` also in a backup of release 0.3.0 or earlier.
+    pub(crate) stamp: Option<Stamp>,
+}
+
+/// Where a backup comes from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    pub(crate) cluster_id: u64,
+    pub(crate) node: NodeId,
+    /// The birth of the replica, which tells the group's run.
+    pub(crate) birth: u64,
+    /// The last entry that it holds, in its state or behind it.
+    pub(crate) last: EntryId,
+    /// A random number of the call that wrote it along with others; 0 if it was written alone.
+    pub(crate) call: u64,
+}
+
+impl Stamp {
+    fn encode(self, to: &mut Encoder) -> &mut Encoder {
+        to.u64(self.cluster_id).u64(self.node.0).u64(self.birth).entry(self.last).u64(self.call)
+    }
+
+    fn decode(from: &mut Decoder<'_>) -> Option<Self> {
+        let (cluster_id, node, birth) = (from.u64()?, from.node()?, from.u64()?);
+        Some(Self { cluster_id, node, birth, last: from.entry()?, call: from.u64()? })
+    }
 }
 
 impl Head {
     /// The header and the trailer of a file; `state_bytes` is `None` if it holds no state.
     pub(super) fn encode(&self, state_bytes: Option<u64>) -> (Vec<u8>, Vec<u8>) {
         let origin = match self.backup_of {
-            Some(group) => Encoder::collect(|to| to.raw(GROUP_TAG).u64(group.0)),
+            Some(group) => Encoder::collect(|to| {
+                self.stamp.iter().fold(to.raw(GROUP_TAG).u64(group.0), |to, it| it.encode(to))
+            }),
             None => self.installed.as_ref().map(Membership::to_bytes).unwrap_or_default(),
         };
         let trailer = Encoder::collect(|to| to.bytes(&self.library).bytes(origin).seal());
@@ -88,11 +116,11 @@ pub(crate) struct SnapshotFile {
     pub(crate) state_bytes: u64,
     pub(super) file: Box<dyn VfsFile>,
     pub(super) path: PathBuf,
-    /// A piece has failed its checksum.
+    /// A piece could not be read, or has failed its checksum.
     pub(super) is_damaged: AtomicBool,
 }
 
-fn corrupt(path: &Path, offset: u64, what: &str) -> Error {
+pub(super) fn corrupt(path: &Path, offset: u64, what: &str) -> Error {
     Error::Corrupt { location: path.display().to_string(), offset, what: what.to_owned() }
 }
 
@@ -139,15 +167,16 @@ impl SnapshotFile {
             .and_then(|it| Decoder::whole(it, |from| Some((from.bytes()?, from.bytes()?))));
         let (library, origin) =
             parts.ok_or_else(|| corrupt(path, offset, "the trailer fails its checksum"))?;
+        let backup = origin.strip_prefix(GROUP_TAG).and_then(|fields| {
+            Decoder::whole(fields, |from| Some((GroupId(from.u64()?), Stamp::decode(from))))
+        });
         let head = Head {
             applied: EntryId { term: Term(term), index: Index(index) },
             given,
             library: Bytes::copy_from_slice(library),
             installed: Membership::from_bytes(origin),
-            backup_of: origin
-                .strip_prefix(GROUP_TAG)
-                .and_then(|group| Decoder::whole(group, Decoder::u64))
-                .map(GroupId),
+            backup_of: backup.map(|(group, _)| group),
+            stamp: backup.and_then(|(_, stamp)| stamp),
         };
         let (path, is_damaged) = (path.to_owned(), AtomicBool::new(false));
         Ok(Self { head, has_state, state_bytes, file, path, is_damaged })
@@ -163,7 +192,8 @@ impl SnapshotFile {
         let length = usize::try_from(left).map_or(PIECE_BYTES, |left| left.min(PIECE_BYTES));
         let offset = HEADER_BYTES as u64 + number * (PIECE_BYTES + SUM_BYTES) as u64;
         let (room, _) = room.split_at_mut(length + SUM_BYTES);
-        read_at(&*self.file, &self.path, room, offset)?;
+        read_at(&*self.file, &self.path, room, offset)
+            .inspect_err(|_| self.is_damaged.store(true, Relaxed))?;
         let (piece, sum) = room.split_at(length);
         if piece_sum(number, piece) != sum {
             self.is_damaged.store(true, Relaxed);

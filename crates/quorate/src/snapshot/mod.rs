@@ -39,7 +39,7 @@ use self::{
 };
 pub(crate) use self::{
     draft::{Draft, Pace, write_frozen},
-    file::{Head, SnapshotFile},
+    file::{Head, SnapshotFile, Stamp},
 };
 use crate::FrozenState;
 
@@ -101,6 +101,8 @@ pub(crate) struct SnapshotStore {
     /// A simulated disk needs no pauses.
     is_paced: bool,
     newest: ArcSwapOption<SnapshotFile>,
+    /// Why the group has no snapshot that its log can follow. It then only votes.
+    loss: OnceLock<(u64, String)>,
     /// Held while the newest file is replaced. It has that file, if the group is a further one.
     replacing: Mutex<Option<ByName>>,
     /// Read-locked by every writer, so that `close` can wait for them.
@@ -119,20 +121,31 @@ impl fmt::Debug for SnapshotStore {
 
 impl SnapshotStore {
     /// Opens a group's file, if there is one, and checks all of it: damage must show before a state
-    /// machine is half restored. Damage to the state is left to [`Self::check`].
+    /// machine is half restored. Damage is left to [`Self::check`].
     pub(crate) fn open(host: &Host, group: GroupId) -> anyhow::Result<Self> {
         let path = path(&host.config.data_dir, host.identity.me, group);
+        let loss = OnceLock::new();
         let mut newest = match host.vfs.open(&path, Open::Existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => {
                 let file = opened.with_context(|| format!("open {}", path.display()))?;
-                let file = SnapshotFile::open(file, &path)?;
-                if let Err(error) = file.verify()
+                let file =
+                    SnapshotFile::open(file, &path).map(Some).or_else(|error| {
+                        match error.downcast_ref() {
+                            Some(Error::Corrupt { offset, what, .. }) if group != SYSTEM_GROUP => {
+                                loss.get_or_init(|| (*offset, what.clone()));
+                                Ok(None)
+                            }
+                            _ => Err(error),
+                        }
+                    })?;
+                if let Some(file) = &file
+                    && let Err(error) = file.verify()
                     && !file.is_damaged.load(Relaxed)
                 {
                     return Err(error.into());
                 }
-                Some(file)
+                file
             }
         };
         let by_name = newest.as_mut().and_then(|file| release(&host.vfs, group, file));
@@ -142,6 +155,7 @@ impl SnapshotStore {
             path,
             is_paced: matches!(host.clock, Clock::System { .. }),
             newest: ArcSwapOption::from_pointee(newest),
+            loss,
             replacing: Mutex::new(by_name),
             writers: RwLock::default(),
             is_closed: Arc::default(),
@@ -167,8 +181,17 @@ impl SnapshotStore {
         self.newest.load().as_ref().is_some_and(|file| file.is_damaged.load(Relaxed))
     }
 
+    /// Notes that the log begins behind the snapshot.
+    pub(crate) fn note_gap(&self) {
+        self.loss.get_or_init(|| (0, "the file is missing, or older than the log".into()));
+        self.newest.store(None);
+    }
+
     /// Fails if the newest snapshot was found damaged, and still is.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
+        if let Some((offset, what)) = self.loss.get() {
+            return Err(file::corrupt(&self.path, *offset, what).into());
+        }
         if let Some(file) = self.newest_file().filter(|_| self.is_damaged()) {
             file.verify()?;
         }
@@ -243,7 +266,9 @@ impl SnapshotStore {
         if file.head.applied.index < self.applied().index {
             return Ok(());
         }
-        let pinned = replacing.as_ref().map_or(Ok(()), ByName::pin);
+        // If the old file was deleted, its readers get an empty one, and never the new one.
+        let pin = |old: &ByName| self.vfs.open(&self.path, Open::Create).and_then(|_| old.pin());
+        let pinned = replacing.as_ref().map_or(Ok(()), pin);
         pinned.with_context(|| format!("open {}", self.path.display()))?;
         name.rename(&mut file, &self.path)?;
         *replacing = release(&self.vfs, self.group, &mut file);
@@ -287,7 +312,7 @@ impl StateSource for SnapshotStore {
             // A receiver asks too, for pieces that need not be sent. That is not worth an export.
             Some(_) if replica.is_some_and(|it| it.receives_snapshot()) => Err(None),
             Some(_) => self.export().map(Arc::new).map_err(|error| Some(format!("{error:#}"))),
-            None => Err(None),
+            None => Err(self.loss.get().map(|(_, what)| what.clone())),
         };
         let tables = vec![HEAD, PIECES];
         match file {

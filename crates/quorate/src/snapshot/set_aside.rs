@@ -16,18 +16,24 @@ fn dir(host: &Host) -> PathBuf {
 }
 
 /// Moves the snapshot at `path` aside. A replica without one leaves an empty file, which stands for
-/// the files of its state machine.
-pub(super) fn put(host: &Host, group: GroupId, path: &Path) -> io::Result<()> {
+/// the files of its state machine. An earlier file of the group gets a number after its name.
+pub(crate) fn put(host: &Host, group: GroupId, path: &Path) -> io::Result<()> {
     let (vfs, dir) = (&host.vfs, dir(host));
     vfs.create_dir_all(&dir)?;
     let aside = backup_file(&dir, group);
+    if [path, &aside].iter().all(|it| vfs.open(it, Open::Read).is_ok()) {
+        let number = earlier(host, group)?.into_iter().max().unwrap_or(0).saturating_add(1);
+        vfs.rename(&aside, &aside.with_extension(number.to_string()))?;
+    }
     match vfs.rename(path, &aside) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             vfs.open(&aside, Open::Create)?;
         }
         renamed => renamed?,
     }
-    vfs.sync_dir(&dir)
+    vfs.sync_dir(&dir)?;
+    // A power cut must not bring it back under a later replica.
+    path.parent().map_or(Ok(()), |snapshots| vfs.sync_dir(snapshots))
 }
 
 /// The groups that have a file there.
@@ -39,7 +45,20 @@ pub(crate) fn list(host: &Host) -> io::Result<Vec<GroupId>> {
     Ok(names.iter().filter_map(|name| crate::startup::group_of_file(name)).collect())
 }
 
-/// Deletes a group's file.
+/// The numbers of a group's earlier files.
+fn earlier(host: &Host, group: GroupId) -> io::Result<Vec<u64>> {
+    let number = |name: &String| {
+        let (stem, number) = name.split_once('.')?;
+        number.parse().ok().filter(|_| crate::startup::group_of_file(stem) == Some(group))
+    };
+    Ok(host.vfs.list(&dir(host))?.iter().filter_map(number).collect())
+}
+
+/// Deletes a group's files.
 pub(crate) fn delete(host: &Host, group: GroupId) -> io::Result<()> {
-    host.vfs.remove(&backup_file(&dir(host), group))
+    let newest = backup_file(&dir(host), group);
+    for number in earlier(host, group)? {
+        host.vfs.remove(&newest.with_extension(number.to_string()))?;
+    }
+    host.vfs.remove(&newest)
 }

@@ -2,6 +2,7 @@
 
 mod founding;
 mod generations;
+mod group_backup;
 mod join;
 mod local_file;
 mod restore;
@@ -24,17 +25,16 @@ pub use self::restore::RestoreOptions;
 pub(crate) use self::{
     founding::{bootstrap, check_founded_once, end_bootstrap, mark_founded_twice},
     generations::{Generation, Generations},
+    group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
-    local_file::LocalFile,
-    restore::{
-        backup_file, check_group_backup, check_restored_from, group_of_file, restore, restore_group,
-    },
+    local_file::{Birth, LocalFile},
+    restore::{backup_file, group_of_file, restore},
 };
 use crate::{
     Config, FatalKind, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
     log::LogReader,
-    process::{Counters, Group, Life, Process},
+    process::{Counters, Group, Life, Process, Router},
     replicated::{Replicated, SharedState},
     simulation::Sides,
     snapshot,
@@ -161,6 +161,8 @@ pub(crate) fn open(
     } else {
         stored.unwrap_or(configured)
     };
+    let router = Router::new(env.peers);
+    let env = Env { peers: Arc::clone(&router) as _, ..env };
     let counters = Arc::<Counters>::default();
     let (host, observer) = (config.host(local.oldest_version), Arc::clone(&counters));
     let mut reader = LogReader::default();
@@ -192,9 +194,10 @@ pub(crate) fn open(
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
         let (state, number) = (opening.open_bare_state(id, config.uses_redb)?, opening.draw());
-        let (group, installed) = Group::new(
+        let (group, mut installed) = Group::new(
             &host,
             id,
+            local.births.get(host.identity.cluster_id, host.identity.me, id.0).number,
             logged.unwrap_or_else(|| host.identity.membership()),
             state,
             &news,
@@ -203,11 +206,20 @@ pub(crate) fn open(
         if id == SYSTEM_GROUP || !config.groups.bears_damage {
             group.store.check()?;
         }
-        opening.add(&group.replica, group.store.applied(), installed, config.group(id));
+        let (mut applied, base) = (group.store.applied(), opening.log_base(id));
+        // The replica fails, and the other groups run.
+        if id != SYSTEM_GROUP && config.groups.factory.is_some() && applied.index < base.index {
+            group.store.note_gap();
+            group.replica.set_applied(base.index.0);
+            (applied, installed) = (base, None);
+        }
+        opening.add(&group.replica, applied, installed, config.group(id));
         groups.insert(id, group);
     }
-    let process = Process::new(config.clone(), groups, local, reader, counters, opening.draw())?;
+    let process =
+        Process::new(config.clone(), groups, local, reader, router, counters, opening.draw())?;
     process.find_set_aside()?;
+    process.update_routes(true);
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     opening.free_inherited_ids()?;
     let (raft, log) = opening.start(node, seed)?;
@@ -215,10 +227,11 @@ pub(crate) fn open(
     for group in process.groups() {
         let Some(view) = raft.view(group.replica.group) else { continue };
         group.log_end.store(view.last.index.0, SeqCst);
-        let is_forced_empty = view.membership_index.is_some_and(|index| index.0 == 1);
-        group.is_forced_empty.store(is_forced_empty, SeqCst);
+        group.forced_after.store(view.membership_index.map_or(u64::MAX, |it| it.0 - 1), SeqCst);
+        let kept = raft.log_bytes(group.replica.group, group.store.applied().index);
+        group.log.kept.store(kept, SeqCst);
         group.began_alone.store(view.membership.voters == [host.identity.me].into(), SeqCst);
-        group.began_as_member.store(view.membership.contains(host.identity.me), SeqCst);
+        group.began_as_member.store(view.membership.contains(group.replica.id()), SeqCst);
     }
     Ok(Recovered { process: Arc::new(process), raft, log, is_new })
 }

@@ -15,20 +15,20 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_host::{Bootstrap, Host, SYSTEM_GROUP};
+use quorate_host::{Bootstrap, SYSTEM_GROUP};
 use quorate_raft::{EntryId, GroupId, Index, Term};
 use quorate_vfs::{Open, RealVfs, Vfs};
 
 use super::LocalFile;
 use crate::{
     Config, FatalKind, command,
-    replicated::library_state,
-    snapshot::{self, Draft, Head, Pace, SnapshotFile},
+    replicated::{Records, library_state},
+    snapshot::{self, Draft, Head, Pace, SnapshotFile, Stamp},
 };
 
 /// The times that can be a base index: from the year 2005 to 2255. An earlier one is of a clock
 /// that was never set, and a later one is not exact as an `f64`.
-const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
+pub(super) const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
 /// A restore's time that is older than this is taken for that of an earlier restore.
 const RESTORE_AGE_MAX: Duration = Duration::from_hours(24);
 /// A restore's time may be this far ahead of a founder's clock.
@@ -36,13 +36,14 @@ const RESTORE_SKEW_MAX: Duration = Duration::from_mins(1);
 /// Without a common time, the logs go on from a multiple of this.
 const UNTIMED_STEP: u64 = 1 << 40;
 /// The name of a group's file in the directory of a backup, before its id.
-const FILE_PREFIX: &str = "group-";
+pub(super) const FILE_PREFIX: &str = "group-";
 
 /// The options of a [restore](crate::Start::Restore), which must be the same on every founder.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreOptions {
     began: Option<SystemTime>,
     allows_missing_groups: bool,
+    allows_mixed_files: bool,
     /// Accepts what release 0.1.4 did: no time, and a further group's file as the first group's.
     is_lenient: bool,
 }
@@ -65,6 +66,14 @@ impl RestoreOptions {
         Self { allows_missing_groups: true, ..self }
     }
 
+    /// Accepts a directory whose files do not belong together: one is of another cluster, is from
+    /// before its group's last restore, or was left by an earlier call of
+    /// [`backup_each`](crate::Member::backup_each).
+    #[must_use]
+    pub fn allow_mixed_files(self) -> Self {
+        Self { allows_mixed_files: true, ..self }
+    }
+
     pub(crate) fn lenient() -> Self {
         Self { is_lenient: true, ..Self::default() }
     }
@@ -81,8 +90,11 @@ pub(crate) fn group_of_file(name: &str) -> Option<GroupId> {
 }
 
 fn open(path: &Path) -> anyhow::Result<SnapshotFile> {
-    let file =
-        RealVfs.open(path, Open::Read).with_context(|| format!("open {}", path.display()))?;
+    open_on(&RealVfs, path)
+}
+
+pub(super) fn open_on(vfs: &dyn Vfs, path: &Path) -> anyhow::Result<SnapshotFile> {
+    let file = vfs.open(path, Open::Read).with_context(|| format!("open {}", path.display()))?;
     let file = SnapshotFile::open(file, path)?;
     ensure!(file.has_state, "{} is not a backup: it holds no state", path.display());
     Ok(file)
@@ -105,9 +117,12 @@ fn find_files(
     let mut files: BTreeMap<_, _> = ids.map(|id| (id, backup_file(backup, id))).collect();
     files.insert(SYSTEM_GROUP, first);
     let may_renumber = !backup.is_dir() && (options.allows_missing_groups || options.is_lenient);
+    let mut stamps = Vec::new();
     for (group, path) in &files {
+        let head = open(path)?.head;
+        stamps.extend(head.stamp.map(|stamp| (group.0, stamp)));
         // The backups of release 0.1.4 name no group.
-        let held = open(path)?.head.backup_of.unwrap_or(*group);
+        let held = head.backup_of.unwrap_or(*group);
         ensure!(
             held == *group || may_renumber,
             FatalKind::Mismatch.error(format!(
@@ -118,6 +133,13 @@ fn find_files(
                 group.0
             ))
         );
+    }
+    if let Some(why) = mixture(&stamps, &records).filter(|_| !options.allows_mixed_files) {
+        return Err(FatalKind::Mismatch.error(format!(
+            "in {}, {why}. Gather the newest file of each group, or start with `Start::Restore` \
+             and `RestoreOptions::allow_mixed_files`",
+            backup.display()
+        )));
     }
     let missing: Vec<_> =
         records.groups.keys().filter(|id| !files.contains_key(&GroupId(**id))).collect();
@@ -134,12 +156,30 @@ fn find_files(
     Ok(files)
 }
 
+/// Why the files with these stamps do not belong together.
+fn mixture(stamps: &[(u64, Stamp)], records: &Records) -> Option<String> {
+    let ((first, cluster), mut calls) = (stamps.first()?, BTreeMap::new());
+    stamps.iter().find_map(|(id, stamp)| {
+        if stamp.cluster_id != cluster.cluster_id {
+            return Some(format!("the files of groups {first} and {id} are of different clusters"));
+        }
+        if records.are_of(stamp.cluster_id) && stamp.birth < records.lineage(*id).run {
+            return Some(format!("the file of group {id} is from before its last restore"));
+        }
+        let own = (stamp.call != 0).then_some((id, stamp.call))?;
+        let (other, call) = *calls.entry(stamp.node).or_insert(own);
+        (call != stamp.call).then(|| {
+            format!("one member wrote the files of groups {other} and {id} in different backups")
+        })
+    })
+}
+
 fn micros(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros().try_into().unwrap_or(u64::MAX)
 }
 
 /// The index after which the logs go on. `highest` is that of the backup.
-fn base_index(
+pub(super) fn base_index(
     highest: u64,
     options: RestoreOptions,
     is_sole_founder: bool,
@@ -176,7 +216,7 @@ fn base_index(
 }
 
 /// Copies a backup to `path`, as a snapshot at `index`. Returns its last entry.
-fn copy(
+pub(super) fn copy(
     vfs: &Arc<dyn Vfs>,
     (file, source): (SnapshotFile, &Path),
     path: &Path,
@@ -190,51 +230,12 @@ fn copy(
         .with_context(|| format!("copy {} to {}", source.display(), path.display()))?;
     // A state that had applied nothing has term 0, which no entry can have.
     let applied = EntryId { index, term: file.head.applied.term.max(Term(1)) };
-    let (mut copy, name) =
-        draft.finish(Head { applied, installed: None, backup_of: None, ..file.head }, true)?;
+    let (mut copy, name) = draft.finish(
+        Head { applied, installed: None, backup_of: None, stamp: None, ..file.head },
+        true,
+    )?;
     name.rename(&mut copy, path)?;
     Ok(applied)
-}
-
-/// Checks the backup of one further group.
-pub(crate) fn check_group_backup(backup: &Path) -> anyhow::Result<()> {
-    ensure!(
-        !backup.is_dir(),
-        "{} is a directory: name one group's file in it, `{FILE_PREFIX}ID`",
-        backup.display()
-    );
-    let file = open(backup)?;
-    ensure!(
-        file.head.backup_of != Some(SYSTEM_GROUP),
-        "{} is a backup of group 0, which is restored as a new cluster",
-        backup.display()
-    );
-    Ok(file.verify().map(drop)?)
-}
-
-/// Checks that an interrupted restore has made `snapshot` from this backup.
-pub(crate) fn check_restored_from(
-    snapshot: Option<&SnapshotFile>,
-    backup: &Path,
-) -> anyhow::Result<()> {
-    let content = |file: &SnapshotFile| {
-        file.verify().map(|sum| (sum, file.state_bytes, file.head.given, file.head.library.clone()))
-    };
-    ensure!(
-        snapshot.map(content).transpose()? == Some(content(&open(backup)?)?),
-        "this member has a replica of the group that is not from {}: repeat the restore with the \
-         file that it began with, or restore this one under a new id",
-        backup.display()
-    );
-    Ok(())
-}
-
-/// Makes a backup the snapshot of `group`, which has no replica on `host` yet.
-pub(crate) fn restore_group(host: &Host, group: GroupId, backup: &Path) -> anyhow::Result<()> {
-    let (file, now) = (open(backup)?, SystemTime::now());
-    let index = base_index(file.head.applied.index.0, RestoreOptions::lenient(), true, now)?;
-    let path = snapshot::path(&host.config.data_dir, host.identity.me, group);
-    copy(&host.vfs, (file, backup), &path, Index(index)).map(drop)
 }
 
 /// The cluster's id derives from the backup and the base index, so its members refuse those of the

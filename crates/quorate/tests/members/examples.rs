@@ -172,3 +172,9 @@ fn the_service_applies_each_acknowledged_command_once_under_kill_9() {
         serde_json::from_slice(&service(&["compare"]).output().unwrap().stdout).unwrap();
     assert!(hashes.len() > 1 && hashes.values().min() == hashes.values().max(), "{hashes:?}");
 }
+
+#[test]
+fn state_on_disk_outlives_its_member_and_passes_its_simulation() {
+    let right = "visit 1\nvisit 2\nthree simulated clusters keep their promises\n";
+    assert_eq!(printed("on_disk"), right);
+}

@@ -152,7 +152,8 @@ async fn group_moves_between_members_and_is_removed() {
     first.discard_group(7).await.unwrap();
     assert!(!has_snapshot(1));
     assert_eq!(first.read(|_| ()).await, Err(Error::GroupRemoved));
-    assert!(matches!(first.set_group_members(7, &[1]).await, Err(Error::Invalid(_))));
+    first.set_group_members(7, &[1, 2, 3]).await.unwrap();
+    has(&open(&members[0], 7).await, 10).await;
     has(&third, 10).await;
     third.take_snapshot().await.unwrap();
 

@@ -32,6 +32,10 @@ fn ask_member(id: u64, line: &str) -> io::Result<String> {
     if answer.starts_with("error") { Err(io::Error::other(answer)) } else { Ok(answer) }
 }
 
+fn ask_at(id: u64, line: &str) -> String {
+    wait_for(|| ask_member(id, line).map_err(|error| format!("{line}: {error}")))
+}
+
 /// Asks the members in turn until one answers.
 fn ask(line: &str) -> String {
     static TURN: AtomicU64 = AtomicU64::new(0);
@@ -45,7 +49,7 @@ fn ask(line: &str) -> String {
 }
 
 #[test]
-fn sharded_store_keeps_acknowledged_writes_under_kill_9_and_moves() {
+fn sharded_store_keeps_acknowledged_writes_under_kill_9_moves_and_recovery() {
     let directory = tempfile::tempdir().unwrap();
     let start = |id: u64, found: Option<&str>| {
         let arguments = [host(), SHARDS.to_string(), id.to_string()];
@@ -79,10 +83,34 @@ fn sharded_store_keeps_acknowledged_writes_under_kill_9_and_moves() {
         });
     }
     drop(members);
-    let _members = [1, 2, 3, 4].map(|id| start(id, None));
+    let mut members = [1, 2, 3, 4].map(|id| start(id, None));
     for shard in 1..=SHARDS {
         ask(&format!("moved {shard}"));
     }
+
+    // Member 4 is lost, and with it the majority of shard 1.
+    for line in ["move 1 3 4", "moved 1", "move 2 4", "moved 2", "move 2 1 2 3", "moved 2"] {
+        ask(line);
+    }
+    // A replica that closes writes a snapshot.
+    wait_until("it is closed", || ask_at(4, "status 2").contains("Closed"));
+    for line in ["move 2 2 3 4", "moved 2"] {
+        ask(line);
+    }
+    members[3].kill().unwrap();
+    wait_for(|| {
+        ask_member(3, "save 1")
+            .and_then(|_| ask_member(3, "recover 1"))
+            .map_err(|it| it.to_string())
+    });
+    // It returns after all, with a damaged replica of shard 2.
+    std::fs::write(directory.path().join("4/snapshots/0000000000000004-2"), "damaged").unwrap();
+    members[3] = start(4, None);
+    wait_until("it has failed", || ask_at(4, "status 2").contains("Failed"));
+    for line in ["rebuild 2", "moved 2", "move 2 4", "moved 2", "move 1 1 2 4", "moved 1"] {
+        ask_at(4, line);
+    }
+
     let acknowledged = acknowledged.into_inner().unwrap();
     for (key, _) in &acknowledged {
         assert_eq!(ask(&format!("get {key}")), format!("{:?}", Some(key)));

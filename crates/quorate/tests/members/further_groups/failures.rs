@@ -135,7 +135,6 @@ async fn forced_cluster_answers_from_no_group_that_it_lacks() {
         assert_eq!(forced.replica::<Faulty>(group).await.unwrap_err(), Error::GroupLost);
         assert_eq!(forced.create_group(group, &[1]).await, Err(Error::GroupLost));
     }
-    assert!(forced.restore_group(8, cluster.path("each/group-8")).await.is_err());
     forced.restore_group(7, cluster.path("each/group-7")).await.unwrap();
     for group in [6, 8] {
         forced.give_up_group(group).await.unwrap();

@@ -3,6 +3,7 @@
 mod by_hand;
 mod failures;
 mod moves;
+mod rebirths;
 mod survivors;
 
 use std::{

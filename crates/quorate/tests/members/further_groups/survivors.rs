@@ -12,7 +12,7 @@ use super::*;
 
 /// Each number with its index. With `is_on_disk`, a clone stands for the disk.
 #[derive(Clone, Default)]
-struct Stored {
+pub(super) struct Stored {
     content: Arc<Mutex<Content>>,
     is_on_disk: bool,
 }
@@ -52,7 +52,11 @@ impl Machine for Stored {
 }
 
 impl Stored {
-    fn all(&self) -> Vec<(u64, u64)> {
+    pub(super) fn on_disk() -> Self {
+        Self { is_on_disk: true, ..Self::default() }
+    }
+
+    pub(super) fn all(&self) -> Vec<(u64, u64)> {
         self.content.lock().unwrap().1.clone()
     }
 }
@@ -81,12 +85,12 @@ impl LogStorage for Fragile {
     }
 }
 
-async fn shift(member: &Node, group: u64, to: &[u64]) {
+pub(super) async fn shift(member: &Node, group: u64, to: &[u64]) {
     member.set_group_members(group, to).await.unwrap();
     member.group_moved(group).await.unwrap();
 }
 
-async fn lead(member: &Node, to: u64) {
+pub(super) async fn lead(member: &Node, to: u64) {
     until(async || member.try_transfer_leader(to).await.is_ok()).await;
 }
 

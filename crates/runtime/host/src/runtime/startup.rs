@@ -176,6 +176,11 @@ impl HostBuilder {
         self.logs.keys().copied()
     }
 
+    /// The entry after which the log of a group begins.
+    pub fn log_base(&self, group: GroupId) -> EntryId {
+        self.logs.get(&group).map(GroupLog::base).unwrap_or_default()
+    }
+
     /// The membership of a group at the beginning of its log.
     pub fn membership(&self, group: GroupId) -> Option<&Membership> {
         self.logs.get(&group)?.base.as_ref().map(|base| &base.membership)

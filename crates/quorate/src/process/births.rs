@@ -1,0 +1,101 @@
+//! The identities of this member's replicas, and the place that it clears for a new one.
+
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use quorate_raft::{GroupId, Membership, NodeId};
+
+use super::{Group, Process};
+use crate::{
+    Error,
+    fatal::catch,
+    replicated::Records,
+    snapshot::{self, set_aside},
+    startup::Birth,
+};
+
+impl Process {
+    /// Whether `group` is the replica that `records` speak of. During a replay it may be newer.
+    pub(crate) fn is_current(&self, records: &Records, group: &Group) -> bool {
+        group.birth == records.birth(group.replica.group.0, self.host.identity.me)
+    }
+
+    /// Whether a rebuild or a restore has put an end to this replica.
+    pub(crate) fn is_superseded(&self, records: &Records, group: &Group) -> bool {
+        group.birth < records.birth(group.replica.group.0, self.host.identity.me)
+    }
+
+    /// This member's replica of the group `id`, unless it is superseded.
+    pub(crate) fn living(&self, id: u64) -> Option<Arc<Group>> {
+        let group = self.group(GroupId(id))?;
+        self.records().is_none_or(|records| !self.is_superseded(&records, &group)).then_some(group)
+    }
+
+    /// The applied membership of `group`, by nodes.
+    pub(crate) fn nodes_of(&self, group: &Group) -> Membership {
+        self.records().unwrap_or_default().nodes_in(group.replica.group.0, group.replica.members())
+    }
+
+    /// The node that leads `group`, if it is known.
+    pub(crate) fn leader_of(&self, group: &Group) -> Option<NodeId> {
+        Some(self.node_with(group, group.replica.status.leader()?))
+    }
+
+    pub(crate) fn node_with(&self, group: &Group, replica: NodeId) -> NodeId {
+        self.records().map_or(replica, |it| it.node_with(group.replica.group.0, replica))
+    }
+
+    pub(crate) fn replica_on(&self, group: &Group, node: NodeId) -> NodeId {
+        self.records().map_or(node, |it| it.replica_on(group.replica.group.0, node))
+    }
+
+    fn stored_birth(&self, id: u64) -> Birth {
+        self.local.lock().births.get(self.host.identity.cluster_id, self.host.identity.me, id)
+    }
+
+    /// Whether the replica that `records` ask for has never voted. Records that are being replayed
+    /// may ask for one that was deleted since.
+    pub(super) fn is_unborn(&self, records: &Records, id: u64) -> bool {
+        let wanted = records.birth(id, self.host.identity.me);
+        self.stored_birth(id).allows(wanted, self.host.has_removed(GroupId(id)))
+    }
+
+    /// Clears the place of the replica that `records` ask for, and stores its birth. The group must
+    /// not be here. It blocks on the disk, and on the program's deletion of an earlier state.
+    pub(crate) fn prepare_birth(&self, records: &Records, id: u64) -> anyhow::Result<()> {
+        ensure!(self.is_unborn(records, id), Error::GroupRemoved);
+        let (identity, group) = (&self.host.identity, GroupId(id));
+        let number = records.birth(id, identity.me);
+        if self.stored_birth(id) == (Birth { number, is_pending: false }) {
+            return Ok(());
+        }
+        let store = |is_pending| {
+            let is_gone = |id| records.removed_groups.contains(&id) && self.living(id).is_none();
+            self.change_local(|local| {
+                local.births.set(identity, id, Birth { number, is_pending }, is_gone);
+            })
+        };
+        if self.host.has_removed(group) {
+            let _alone = self.deleting.lock();
+            let path = snapshot::path(&self.config.data_dir, identity.me, group);
+            set_aside::put(&self.host, group, &path).context("set the old snapshot aside")?;
+            // Without a factory, the program has made the new state machine already.
+            if self.config.groups.factory.is_some() {
+                self.delete_state(id)?;
+            }
+            store(true)?;
+            self.host.free_group(group)?;
+        }
+        store(false)?;
+        self.update_routes(true);
+        Ok(())
+    }
+
+    /// Has the program delete its files of the group `id`.
+    pub(super) fn delete_state(&self, id: u64) -> anyhow::Result<()> {
+        catch(|| {
+            self.config.groups.on_deleted.iter().for_each(|delete| delete(id));
+            Ok(())
+        })
+    }
+}
