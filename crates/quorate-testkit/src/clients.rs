@@ -33,7 +33,7 @@ const WELL_ROUTED: u64 = 90;
 pub(crate) type Heard<T> = Arc<Mutex<Vec<(u64, Reply<<T as Test>::Machine>)>>>;
 
 /// A member's handle of one group.
-type Handle<T> = quorate::Member<Witness<<T as Test>::Machine>>;
+pub(crate) type Handle<T> = quorate::Member<Witness<<T as Test>::Machine>>;
 
 /// A reply from the library.
 pub(crate) enum Reply<M: StateMachine> {

@@ -46,6 +46,8 @@ pub(crate) enum GroupChange {
         to: u64,
         discards: bool,
     },
+    /// The replica at this place among its members is rebuilt.
+    Rebuild(usize),
     Remove,
 }
 
@@ -78,6 +80,9 @@ impl fmt::Display for Fault {
             }
             Kind::Group(group, GroupChange::Move { .. }) => {
                 return write!(f, "group {group} is to move");
+            }
+            Kind::Group(group, GroupChange::Rebuild(_)) => {
+                return write!(f, "a replica of group {group} is to be rebuilt");
             }
             Kind::Group(group, GroupChange::Remove) => {
                 return write!(f, "group {group} is to be removed");
@@ -171,7 +176,7 @@ impl Draft {
         Self { seed, members, groups, clients, operations, pause, faults, network, snapshot_count }
     }
 
-    /// Adds further groups, with up to three changes for each.
+    /// Adds further groups, with up to three changes and two rebuilds for each.
     pub(crate) fn with_groups(mut self, groups: u64) -> Self {
         let random = &mut Random::fork(self.seed, 4);
         for group in 1..=groups {
@@ -182,6 +187,12 @@ impl Draft {
                     GroupChange::Move { to: random.draw(), discards: random.percent(40) }
                 };
                 let kind = Kind::Group(group, change);
+                self.faults.push(Fault { at: random.below(FAULTS_NS), lasts: 0, kind });
+            }
+        }
+        for group in 1..=groups {
+            for _ in 0..random.below(3) {
+                let kind = Kind::Group(group, GroupChange::Rebuild(random.position(self.members)));
                 self.faults.push(Fault { at: random.below(FAULTS_NS), lasts: 0, kind });
             }
         }

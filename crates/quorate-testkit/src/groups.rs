@@ -6,6 +6,7 @@ use crate::{
     Test,
     clients::Client,
     failure::{Breach, Promise},
+    machines::BUSY,
     world::World,
 };
 
@@ -19,7 +20,7 @@ impl<T: Test> World<'_, T> {
         };
         for status in running.member.group_statuses().into_iter().filter(|it| it.id != 0) {
             let (group, id) = (status.id, running.member.id());
-            if let Some(error) = status.failure {
+            if let Some(error) = status.failure.filter(|it| !it.to_string().contains(BUSY)) {
                 let evidence = format!("the replica at member {id} failed: {error}");
                 return Err(Breach::new(Promise::Survives, evidence).of_group(group));
             }

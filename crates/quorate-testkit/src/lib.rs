@@ -66,6 +66,10 @@
 //! replica that lost a command or answers from an empty state is found. After the last fault every
 //! move must end, and no replica of a removed group may remain.
 //!
+//! Replicas are rebuilt too, and discarded groups return. Each run then ends in a disaster: members
+//! fail for good, and the operator forces one, restores a group from a stale backup, or removes a
+//! member during a move. An acknowledged command must survive, unless the call that lost it says so.
+//!
 //! After each run its log is replayed in batches of other sizes. An on-disk state machine then also
 //! crashes inside `apply` and `restore`, at each [`crash_point`]. [`check_log_storage`] does the
 //! same to a log storage of your own.
@@ -86,6 +90,7 @@
 mod clients;
 mod crash_point;
 mod cut;
+mod disaster;
 mod draft;
 mod evidence;
 mod failure;

@@ -1,11 +1,20 @@
 //! The state machines of one simulated process, from which the library's factory takes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
 
 use parking_lot::Mutex;
 use quorate::{BoxError, StateMachine};
 
 use crate::witness::{Held, Records, State, Witness};
+
+/// The error of a factory that is told to fail.
+pub(crate) const BUSY: &str = "the simulated database is busy";
 
 /// The state machines of a process. The library's factory must be `Send` and a test need not be, so
 /// the simulator creates empty ones in advance.
@@ -14,6 +23,7 @@ pub(crate) struct Machines<M: StateMachine> {
     /// The checker's records of each group.
     records: BTreeMap<u64, Records<M::Answer>>,
     shelf: Mutex<Shelf<M>>,
+    pub(crate) is_busy: AtomicBool,
 }
 
 struct Shelf<M> {
@@ -31,7 +41,7 @@ impl<M: StateMachine> Machines<M> {
     ) -> Arc<Self> {
         let held = survivors.into_iter().map(|(group, it)| (group, Arc::new(Mutex::new(it))));
         let shelf = Mutex::new(Shelf { empty: Vec::new(), held: held.collect() });
-        Arc::new(Self { member, records, shelf })
+        Arc::new(Self { member, records, shelf, is_busy: AtomicBool::new(false) })
     }
 
     /// Keeps an empty state machine ready for each group that has no state on disk.
@@ -43,6 +53,9 @@ impl<M: StateMachine> Machines<M> {
 
     /// The state on this member's disk, or else an empty one.
     pub(crate) fn open(&self, group: u64) -> Result<Witness<M>, BoxError> {
+        if self.is_busy.load(SeqCst) {
+            return Err(BUSY.into());
+        }
         let records = self.records.get(&group).ok_or("the operator never created this group")?;
         let Shelf { empty, held } = &mut *self.shelf.lock();
         let state = if let Some(state) = held.get(&group).filter(|it| it.lock().is_on_disk()) {

@@ -64,6 +64,8 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     has_groups: bool,
     /// Whether it has lost a disk, and so starts by joining instead of as a founder.
     joins: bool,
+    /// Whether its starts force a new cluster.
+    pub(crate) forces: bool,
     /// The rosters received since the loss. It can start again only once they admit it.
     pub(crate) rosters: Vec<Vec<u8>>,
     /// The on-disk state machine of each group, between a crash and the next start.
@@ -114,6 +116,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             snapshot_count: draft.snapshot_count,
             has_groups: draft.groups > 0,
             joins: false,
+            forces: false,
             rosters: Vec::new(),
             survivors: Vec::new(),
             founders: draft.members as u64,
@@ -134,6 +137,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             Config::founder("data", self.label, (1..=self.founders).map(|id| (id, address(id))))
         };
         let config = config.snapshot_count(self.snapshot_count).wal_segment_bytes(SEGMENT_BYTES);
+        let config = if self.forces { simulation::forcing(config) } else { config };
         if !self.has_groups {
             return config;
         }

@@ -33,13 +33,15 @@ pub(crate) struct Operator {
     error: Option<Error>,
     /// The time at which its last step was done.
     pub(crate) done_at: u64,
+    /// The member that is removed in a disaster.
+    pub(crate) leaving: Option<usize>,
 }
 
 impl Operator {
     /// An operator whose first steps create the groups.
     pub(crate) fn new(draft: &Draft) -> Self {
         let (placement, steps) = Placement::new(draft);
-        Self { steps: steps.into(), placement, calls: None, error: None, done_at: 0 }
+        Self { steps: steps.into(), placement, calls: None, error: None, done_at: 0, leaving: None }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -49,7 +51,7 @@ impl Operator {
     /// Whether this member is being removed, and so may stop by itself.
     pub(crate) fn removes(&self, member: usize) -> bool {
         let steps = [MemberStep::Remove, MemberStep::LoseDisk].map(|it| Step::Member(member, it));
-        self.steps.front().is_some_and(|step| steps.contains(step))
+        self.leaving == Some(member) || self.steps.front().is_some_and(|step| steps.contains(step))
     }
 
     /// Whether this group was removed, or will be.
@@ -76,13 +78,14 @@ impl fmt::Display for Step {
             GroupStep::Move(members) => write!(f, "Move to {:?}", ids(members)),
             GroupStep::Await(members) => write!(f, "Await voters {:?}", ids(members)),
             GroupStep::Discard(member) => write!(f, "Discard at member {}", member + 1),
+            GroupStep::Rebuild(member) => write!(f, "Rebuild at member {}", member + 1),
             GroupStep::Remove => f.write_str("Remove"),
         }
     }
 }
 
 /// The numbers by which the library knows these members.
-fn ids(members: &BTreeSet<usize>) -> Vec<u64> {
+pub(crate) fn ids(members: &BTreeSet<usize>) -> Vec<u64> {
     members.iter().map(|member| *member as u64 + 1).collect()
 }
 
@@ -114,6 +117,10 @@ async fn change_group<M: StateMachine>(
         GroupStep::Create(members) => member.create_group(group, &ids(&members)).await,
         GroupStep::Move(members) => member.set_group_members(group, &ids(&members)).await,
         GroupStep::Discard(_) => member.discard_group(group).await,
+        GroupStep::Rebuild(_) => {
+            // The other voters may all be in a rebuild, so a refusal is tried again.
+            member.rebuild_group(group).await
+        }
         GroupStep::Remove => member.remove_group(group).await,
         GroupStep::Await(members) => {
             member.group_moved(group).await?;
@@ -153,7 +160,7 @@ impl<T: Test> World<'_, T> {
                 return self.operated(Ok(()));
             }
             Step::Member(target, _) => (target + 1 + self.random.position(count - 1)) % count,
-            Step::Group(_, GroupStep::Discard(member)) => *member,
+            Step::Group(_, GroupStep::Discard(member) | GroupStep::Rebuild(member)) => *member,
             Step::Group(_, GroupStep::Await(members)) => {
                 members.iter().nth(self.random.position(members.len())).copied().unwrap_or(0)
             }

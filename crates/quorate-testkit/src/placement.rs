@@ -37,6 +37,8 @@ pub(crate) enum GroupStep {
     /// Waits until exactly these members vote.
     Await(BTreeSet<usize>),
     Discard(usize),
+    /// Begins a rebuild at this member, and does not wait for it.
+    Rebuild(usize),
     Remove,
 }
 
@@ -46,33 +48,25 @@ pub(crate) struct Placement {
     members: usize,
     /// The members of each group that is not removed.
     pub(crate) groups: BTreeMap<u64, BTreeSet<usize>>,
-    /// The groups that cannot return to a member.
-    discarded: BTreeSet<(u64, usize)>,
 }
 
 impl Placement {
     /// The first placement, and the steps that create it.
     pub(crate) fn new(draft: &Draft) -> (Self, Vec<Step>) {
-        let (groups, discarded) = (BTreeMap::new(), BTreeSet::new());
-        let mut this = Self { members: draft.members, groups, discarded };
+        let mut this = Self { members: draft.members, groups: BTreeMap::new() };
         let mut steps = Vec::new();
         for group in 1..=draft.groups {
-            let members = this.choose(group, Random::fork(draft.seed, STREAMS + group).draw());
+            let members = this.choose(Random::fork(draft.seed, STREAMS + group).draw());
             this.groups.insert(group, members.clone());
             steps.push(Step::Group(group, GroupStep::Create(members)));
         }
         (this, steps)
     }
 
-    /// The members that may hold `group`.
-    fn candidates(&self, group: u64) -> impl Iterator<Item = usize> {
-        (0..self.members).filter(move |member| !self.discarded.contains(&(group, *member)))
-    }
-
-    /// The candidates whose bit is set, or else the first one.
-    fn choose(&self, group: u64, bits: u64) -> BTreeSet<usize> {
-        let chosen: BTreeSet<_> = self.candidates(group).filter(|it| bits >> it & 1 == 1).collect();
-        if chosen.is_empty() { self.candidates(group).take(1).collect() } else { chosen }
+    /// The members whose bit is set, or else the first one.
+    fn choose(&self, bits: u64) -> BTreeSet<usize> {
+        let chosen: BTreeSet<_> = (0..self.members).filter(|it| bits >> it & 1 == 1).collect();
+        if chosen.is_empty() { [0].into() } else { chosen }
     }
 
     /// The steps that wait for the end of all moves.
@@ -85,14 +79,22 @@ impl Placement {
 
     pub(crate) fn change_group(&mut self, group: u64, change: GroupChange) -> Vec<Step> {
         let Some(old) = self.groups.get(&group).cloned() else { return Vec::new() };
-        let GroupChange::Move { to, discards } = change else {
-            self.groups.remove(&group);
-            return vec![Step::Group(group, GroupStep::Remove)];
+        let (to, discards) = match change {
+            GroupChange::Move { to, discards } => (to, discards),
+            GroupChange::Rebuild(place) => {
+                let member = old.iter().nth(place % old.len()).filter(|_| old.len() > 1);
+                return Vec::from_iter(
+                    member.map(|it| Step::Group(group, GroupStep::Rebuild(*it))),
+                );
+            }
+            GroupChange::Remove => {
+                self.groups.remove(&group);
+                return vec![Step::Group(group, GroupStep::Remove)];
+            }
         };
-        let new = self.choose(group, to);
+        let new = self.choose(to);
         let mut steps = vec![Step::Group(group, GroupStep::Move(new.clone()))];
         if let Some(&left) = old.difference(&new).next().filter(|_| discards) {
-            self.discarded.insert((group, left));
             steps.push(Step::Group(group, GroupStep::Discard(left)));
         }
         self.groups.insert(group, new);
@@ -115,7 +117,6 @@ impl Placement {
             } else {
                 return Vec::new();
             };
-        self.discarded.retain(|(_, it)| *it != member);
         steps.extend(own.iter().map(|step| Step::Member(member, *step)));
         steps
     }
@@ -127,7 +128,7 @@ impl Placement {
         for (group, members) in &mut groups {
             members.remove(&member);
             if members.is_empty() {
-                members.insert(self.candidates(*group).find(|it| *it != member)?);
+                members.insert((0..self.members).find(|it| *it != member)?);
                 steps.push(Step::Group(*group, GroupStep::Move(members.clone())));
             }
         }

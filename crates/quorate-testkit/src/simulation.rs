@@ -44,7 +44,8 @@ impl<W: Workload> Simulation<W> {
     }
 
     /// The number of groups beside group 0, each with a state machine of the workload. An operator
-    /// creates, moves and removes them during the faults.
+    /// creates, moves, rebuilds and removes them during the faults. Each run then ends with a
+    /// disaster: members fail for good, and the operator forces, restores or removes.
     pub fn groups(mut self, groups: u64) -> Self {
         self.groups = groups;
         self

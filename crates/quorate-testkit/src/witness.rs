@@ -77,6 +77,12 @@ impl<M: StateMachine> Witness<M> {
         MutexGuard::map(self.state.lock(), |state| &mut state.machine)
     }
 
+    /// The index of the last command, and a snapshot of the state machine.
+    pub(crate) fn content(&self) -> (u64, Vec<u8>) {
+        let state = self.state.lock();
+        (state.index, state.machine.snapshot())
+    }
+
     fn note(&mut self, index: u64, what: What<M::Answer>, has_snapshot: bool) {
         let snapshot = has_snapshot.then(|| self.machine().snapshot());
         let before = std::mem::replace(&mut self.state.lock().index, index);

@@ -6,7 +6,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use quorate::simulation;
+use quorate::{StateMachine, simulation};
 use quorate_node::{PeerInfo, PeerMessage};
 use quorate_raft::NodeId;
 use quorate_sim_kit::EventQueue;
@@ -90,6 +90,8 @@ pub(crate) struct World<'a, T: Test> {
     healed_at: Option<u64>,
     /// Whether the last clients of the further groups have begun.
     asks_replicas: bool,
+    /// A disaster may cut a history short, so it has checks of its own in place of the judges.
+    pub(crate) is_in_disaster: bool,
 }
 
 /// Runs a draft until it ends or a promise breaks. Returns the outcome and the trace.
@@ -137,6 +139,7 @@ impl<'a, T: Test> World<'a, T> {
             story: Story::default(),
             healed_at: None,
             asks_replicas: false,
+            is_in_disaster: false,
         };
         for member in 0..draft.members {
             let at = world.random.below(50 * MS);
@@ -164,7 +167,8 @@ impl<'a, T: Test> World<'a, T> {
         while !self.is_over() {
             self.step()?;
         }
-        self.judges.finish()
+        self.judges.finish()?;
+        crate::disaster::play(self)
     }
 
     /// Handles the next event.
@@ -178,8 +182,16 @@ impl<'a, T: Test> World<'a, T> {
         }
         let since = self.healed_at.map(|at| at.max(self.operator.done_at));
         let is_late = since.is_some_and(|at| self.now > at + PROGRESS_NS);
-        let next = self.queue.pop().filter(|_| !is_late);
-        let Some((at, event)) = next else { return Err(self.no_progress()) };
+        if is_late || !self.advance(u64::MAX)? { Err(self.no_progress()) } else { Ok(()) }
+    }
+
+    /// Handles the next event, if there is one up to the time `end`.
+    pub(crate) fn advance(&mut self, end: u64) -> Result<bool, Breach> {
+        let Some((at, event)) = self.queue.pop() else { return Ok(false) };
+        if at > end {
+            self.queue.push(at, event);
+            return Ok(false);
+        }
         self.now = at;
         match event {
             Event::Member(member, boot, what) => self.happen(member, boot, what)?,
@@ -188,7 +200,7 @@ impl<'a, T: Test> World<'a, T> {
             Event::Start(member) => self.start(member)?,
             Event::Operator => self.operate()?,
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Whether the faults are over, and the clients have finished or are stalled.
@@ -304,7 +316,7 @@ impl<'a, T: Test> World<'a, T> {
         if let Some(running) = self.members.get_mut(number).and_then(|it| it.running.as_mut()) {
             running.poll_calls();
         }
-        for (group, judge) in self.judges.all() {
+        for (group, judge) in self.judges.all().filter(|_| !self.is_in_disaster) {
             let outcome = judge.look();
             for (member, index) in std::mem::take(&mut judge.restores) {
                 let (id, of) = (member + 1, in_group(group));
@@ -361,7 +373,11 @@ impl<'a, T: Test> World<'a, T> {
         };
         let (who, mut survivors) = (format!("member {} starts", number + 1), BTreeMap::new());
         for (group, machine) in std::mem::take(&mut member.survivors) {
-            let index = self.judges.of(group).reopened(&who, &machine);
+            let index = if self.is_in_disaster {
+                Ok(machine.applied_on_disk().unwrap_or(0))
+            } else {
+                self.judges.of(group).reopened(&who, &machine)
+            };
             let index = index.map_err(|breach| breach.of_group(group))?;
             survivors.insert(group, State { machine, index });
         }
@@ -383,5 +399,7 @@ impl<'a, T: Test> World<'a, T> {
     }
 }
 
+#[cfg(test)]
+mod sharing_tests;
 #[cfg(test)]
 mod tests;

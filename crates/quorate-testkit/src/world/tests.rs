@@ -9,7 +9,7 @@ use super::*;
 use crate::Plan;
 
 /// Counts the commands.
-struct Count(u64);
+pub(super) struct Count(u64);
 
 impl StateMachine for Count {
     type Answer = u64;
@@ -33,7 +33,7 @@ impl StateMachine for Count {
     }
 }
 
-struct Counting;
+pub(super) struct Counting;
 
 impl Test for Counting {
     type Machine = Count;
@@ -126,4 +126,37 @@ fn group_that_answers_after_losing_its_log_is_found() {
     let Breach { promise, evidence } = world.run().unwrap_err();
     assert!(matches!(promise, Promise::Durable | Promise::Linearizable), "{evidence}");
     assert!(evidence.starts_with("In group 1: "), "{evidence}");
+}
+
+/// Each seed loses a command without one check: of an unfilled replica (2), a failed leader's
+/// report (4), the log behind a state (18), a second file (23), a forced member's replica (24), a
+/// newer survivor (42), or a replica's id (12).
+#[test]
+fn disasters_lose_nothing_unannounced() {
+    let plan = Plan { members: 2..=5, operations: 6, faults: 0, ..Plan::default() };
+    let stories = [2, 4, 12, 18, 23, 24, 42].map(|seed| {
+        let draft = Draft { groups: 1, network: Network::CALM, ..Draft::new(&plan, seed) };
+        let (outcome, story) = run(&Counting, &draft);
+        assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
+        story
+    });
+    for what in [
+        "is forced",
+        "backup_stale: done",
+        "restore_group",
+        "roll_back_group: done",
+        "remove_member",
+    ] {
+        assert!(stories.iter().any(|story| story.tells(what)), "never: {what}");
+    }
+}
+
+/// A group moves to its rebuilding member alone, and a power cut follows a snapshot's rename.
+#[test]
+fn rebuilds_meet_moves_and_power_cuts() {
+    let plan = Plan { members: 2..=5, operations: 40, ..Plan::default() };
+    for seed in [164, 219, 297] {
+        let (outcome, story) = run(&Counting, &Draft::new(&plan, seed).with_groups(2));
+        assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
+    }
 }
