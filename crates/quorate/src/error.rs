@@ -114,7 +114,7 @@ pub enum Error {
     AlreadyAMember(u64),
     /// A member runs a release of the library that lacks this call. Nothing was done.
     #[error(
-        "a member runs an older release of the library, or has not been seen since: upgrade and start all members"
+        "a member runs an older release of the library, or has not been seen since: upgrade and start all members, or remove those that are lost"
     )]
     OlderRelease,
     /// The session was closed, has expired, or is of another group. This attempt did nothing, but

@@ -8,6 +8,7 @@ use quorate_raft::{EntryId, GroupId, NodeId};
 use super::Member;
 use crate::{
     BoxError, Error, FatalError, StateMachine,
+    command::LINEAGE_VERSION,
     process::{Life, Question, Standing},
     replicated::{Change, GroupChange, Records, ReplicaChange},
     startup::GroupBackup,
@@ -111,6 +112,10 @@ impl<M: StateMachine> Member<M> {
     pub async fn recover_group(&self, id: u64, backup: impl AsRef<Path>) -> Result<(), BoxError> {
         let (process, (backup, records)) = (self.process(), self.prepare(backup.as_ref()).await?);
         records.check_listed(id)?;
+        let began = process.host.clock.now();
+        while process.host.command_version() < LINEAGE_VERSION {
+            process.wait_for_founders(LINEAGE_VERSION, began).await?;
+        }
         let elections = process.config.election_timeout.saturating_mul(3);
         let _ = process.until(elections, || None::<()>).await;
         self.check_newest(id, &backup, &records).await.map_err(FatalError::new)?;
@@ -184,7 +189,7 @@ impl<M: StateMachine> Member<M> {
         let Some((found, member)) = newest else { return Ok(()) };
         let way = match (records.is_lost(id), records.lineage(id).run) {
             (true, 0) => "call `Member::give_up_group` there, to go on with that replica",
-            (true, _) => "use the file with which the interrupted recovery began",
+            (true, _) => "repeat the interrupted call, with its file",
             (false, _) => "take the backup there, with `Member::backup_stale`",
         };
         bail!(

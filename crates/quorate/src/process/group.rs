@@ -5,7 +5,7 @@ use std::{
     any::Any,
     path::Path,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
 };
@@ -17,7 +17,7 @@ use quorate_host::{
     oneshot::{Slot, Wait, WakeBatch},
 };
 use quorate_node::Scope;
-use quorate_raft::{EntryId, GroupId, Membership, Mono, NodeId, SnapshotMeta};
+use quorate_raft::{EntryId, GroupId, Index, Membership, Mono, NodeId, SnapshotMeta};
 
 use super::{
     Life, leader::Pause, log_budget::LogShare, session_clock::SessionClock, signal::News,
@@ -26,6 +26,7 @@ use super::{
 use crate::{
     Error, StateMachine,
     command::Command,
+    log::LogReader,
     replicated::{Hashes, Records, SharedState, replica_id},
     snapshot::{SnapshotStore, Stamp},
 };
@@ -76,8 +77,8 @@ pub(crate) struct Group {
     pub(super) chosen: AtomicU64,
     /// Whether it ends because another replica may take its place.
     pub(super) has_successor: AtomicBool,
-    /// Whether it ends because of a restore, and so may have commands that no later replica gets.
-    pub(crate) ends_its_run: AtomicBool,
+    /// The log and its last index, if it is to write a backup when it closes.
+    pub(crate) last_backup: OnceLock<(LogReader, Index)>,
     /// Whether the newest membership in that log had this member.
     pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
@@ -143,7 +144,7 @@ impl Group {
             forced_after: AtomicU64::new(u64::MAX),
             chosen: AtomicU64::new(0),
             has_successor: AtomicBool::new(false),
-            ends_its_run: AtomicBool::new(false),
+            last_backup: OnceLock::new(),
             has_handle: AtomicBool::new(id == SYSTEM_GROUP),
             state: Mutex::default(),
             life: Mutex::new(Life::Closed),

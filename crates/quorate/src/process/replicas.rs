@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_host::{Waiter, nanoseconds};
+use quorate_host::{Inspection, Waiter, nanoseconds};
 use quorate_node::{ProposeError, Scope};
 use quorate_raft::{GroupId, Mono};
 
@@ -108,7 +108,9 @@ impl Process {
                 self.delete(group);
             } else if self.is_superseded(&records, group) {
                 group.has_successor.store(true, SeqCst);
-                group.ends_its_run.store(group.birth < records.lineage(id).run, SeqCst);
+                if group.birth < records.lineage(id).run && self.prepares_last_backup(now, group) {
+                    continue;
+                }
                 group.close(quorate_host::Error::MachineClosed);
                 // Until a restore has ended, only its own member gives up the old replica.
                 if !records.is_lost(id) || records.places(id, self.config.me) {
@@ -125,6 +127,33 @@ impl Process {
         if has_factory {
             self.create_missing(now, &records);
         }
+    }
+
+    /// A replica of an earlier run may have commands that no other has, in its state or only in its
+    /// log. So it is opened once more to save them. Returns whether its closing must wait for that.
+    fn prepares_last_backup(self: &Arc<Self>, now: Mono, group: &Arc<Group>) -> bool {
+        if group.last_backup.get().is_some() || self.host.identity.me.is_witness() {
+            return false;
+        }
+        match group.life() {
+            Life::Closed if self.config.groups.factory.is_some() => {
+                self.open_or_close(now, group, true)
+            }
+            Life::Opening | Life::Closing(_) => {}
+            Life::Open => {
+                let (log, closed) = (self.log.clone(), Arc::clone(group));
+                group.replica.inspect(Waiter::Call(Box::new(
+                    move |seen: Result<Inspection, _>| {
+                        if let Ok(seen) = seen {
+                            closed.last_backup.get_or_init(|| (log, seen.durable));
+                            closed.close(quorate_host::Error::MachineClosed);
+                        }
+                    },
+                )));
+            }
+            Life::Closed | Life::Failed { .. } | Life::Deleting | Life::Forgotten => return false,
+        }
+        true
     }
 
     /// A forced or restored cluster has groups, and no records of them until its first change.

@@ -300,14 +300,9 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// Writes a new snapshot, if one is due and none is being written, or the replica is closing.
     fn checkpoint(&mut self) -> anyhow::Result<Index> {
         let group = &self.state.group;
-        // The program's own files of the state go when the next replica comes.
-        let exports = self.is_on_disk && group.is_closing() && group.ends_its_run.load(SeqCst);
-        let is_last =
-            exports || (group.is_closing() && self.applied.index > group.store.applied().index);
+        let is_last = group.is_closing() && self.applied.index > group.store.applied().index;
         if is_last || (self.writing.is_none() && self.is_due()) {
-            let exported = exports.then(|| self.state.freeze().ok()).flatten();
-            let (head, state) =
-                exported.map_or_else(|| self.capture(), |it| Ok((it.0, Some(it.1))))?;
+            let (head, state) = self.capture()?;
             match self.state.group.store.save(head, state, Pace::Full) {
                 // A group may be removed or moved because the disk is nearly full.
                 Err(error) if is_last => {
@@ -323,6 +318,7 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// The replay skips the commands that a state on disk has, so only a snapshot brings their
     /// answers back.
     fn finish(&mut self) -> anyhow::Result<()> {
+        self.state.write_last_backup();
         let store = Arc::clone(&self.state.group.store);
         // A blocking stop may hold the thread that an async `sync` needs.
         let can_sync = self.stops_async.as_ref().is_none_or(|it| it.load(SeqCst));

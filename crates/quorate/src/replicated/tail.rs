@@ -16,7 +16,7 @@ use super::{
     library_state,
     shared::Position,
 };
-use crate::{StateMachine, command::Command, log::LogReader};
+use crate::{StateMachine, command::Command, log::LogReader, snapshot::set_aside};
 
 /// The most bytes of entries behind the state.
 const BACKUP_TAIL_BYTES_MAX: u64 = 1 << 30;
@@ -61,6 +61,18 @@ impl<M: StateMachine> SharedState<M> {
         let newest = entries.last().map(|it| EntryId { term: it.meta.term, index: last });
         head.stamp = Some(self.group.stamp(newest.unwrap_or(head.applied), 0));
         self.group.store.back_up(path, head, frozen).map(|()| state_index.max(last.0))
+    }
+
+    /// Saves all that this replica has, if a restore has put an end to it. The restore may have
+    /// been needed because of a full disk or a bad state, so a failure does not stop it.
+    pub(super) fn write_last_backup(&self) {
+        let Some((log, last)) = self.group.last_backup.get() else { return };
+        let replica = &self.group.replica;
+        let path = set_aside::last_backup(&replica.host, replica.group).map_err(Into::into);
+        if let Err(error) = path.and_then(|path| self.back_up_with_log(log, *last, &path)) {
+            let (group, error) = (replica.group.0, format!("{error:#}"));
+            tracing::warn!(group, error, "a replica is set aside without its newest commands");
+        }
     }
 
     /// Applies `tail` to the state and the sessions that were restored with it.

@@ -15,11 +15,29 @@ fn dir(host: &Host) -> PathBuf {
     host.config.data_dir.join("set-aside")
 }
 
-/// Moves the snapshot at `path` aside. A replica without one leaves an empty file, which stands for
-/// the files of its state machine. An earlier file of the group gets a number after its name.
+/// Where a replica that a restore has ended writes its last backup. It creates the folder.
+pub(crate) fn last_backup(host: &Host, group: GroupId) -> io::Result<PathBuf> {
+    host.vfs.create_dir_all(&dir(host))?;
+    Ok(backup_file(&dir(host), group).with_extension("last"))
+}
+
+/// Moves the snapshot at `path` aside, or in its place the replica's last backup if it wrote one.
 pub(crate) fn put(host: &Host, group: GroupId, path: &Path) -> io::Result<()> {
+    let backup = last_backup(host, group)?;
+    if host.vfs.open(&backup, Open::Read).is_err() {
+        return make_newest(host, group, path);
+    }
+    match host.vfs.remove(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Ok(()) | Err(_) => host.vfs.sync_dir(path.parent().unwrap_or(path))?,
+    }
+    make_newest(host, group, &backup)
+}
+
+/// A replica without a file leaves an empty one, which stands for the files of its state machine.
+/// An earlier file of the group gets a number after its name.
+fn make_newest(host: &Host, group: GroupId, path: &Path) -> io::Result<()> {
     let (vfs, dir) = (&host.vfs, dir(host));
-    vfs.create_dir_all(&dir)?;
     let aside = backup_file(&dir, group);
     if [path, &aside].iter().all(|it| vfs.open(it, Open::Read).is_ok()) {
         let number = earlier(host, group)?.into_iter().max().unwrap_or(0).saturating_add(1);

@@ -136,10 +136,17 @@ async fn recovery_takes_only_the_newest_copy_of_a_group_without_a_leader() {
     let third = start(cluster.config(3)).await;
     shift(&third, 7, &[3]).await;
     has(&replica(&third, 7).await, 4).await;
+    add(&replica(&third, 7).await, 4..5).await;
     drop(third);
     refuses(recover("stale").await, "last restore");
     first.roll_back_group(7, cluster.path("stale")).await.unwrap();
     has(&replica(&first, 7).await, 3).await;
+
+    // A member that returns saves what it has only in its log.
+    let _third = start(cluster.config(3)).await;
+    shift(&first, 7, &[1, 3]).await;
+    first.roll_back_group(7, cluster.path("3/set-aside/group-7")).await.unwrap();
+    has(&replica(&first, 7).await, 5).await;
 }
 
 #[tokio::test]
