@@ -8,15 +8,20 @@ busy machine adds up to 12 %. It takes a minute, and needs valgrind and a build 
 
 A put and a get have keys of 64 bytes and values of 256. A swap is Kubernetes' compare-and-swap of a node's lease of 487
 bytes, with a prev_kv watch on each member. Not counted: TLS, the kernel, the threads of periodic tasks, and the engine's
-flushes and compactions, which run by the clock.
+flushes and compactions, which run by the clock. Nor are the cross-checks of a build with debug assertions.
+
+--check compares the counts with those that --record has written, and fails if one has risen by more than 5 % in each of
+three samples. A sample that other work or a slow disk has disturbed is marked, and may be 25 % higher.
 """
 import argparse
 import itertools
+import json
 import os
 import random
 import re
 import shutil
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -25,6 +30,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from raw_grpc import PATIENCE_SECONDS, Connection, field, fields
 
@@ -34,14 +40,24 @@ LOADS = {"get": (WAVE, 48), "lone-get": (1, 150), "lone-put": (1, 150), "put": (
 # A thread is known by a function that it has run, and a job by its outermost function.
 SERVES = re.compile(r"RaftLoop::round|ApplyLoop<M>::finish_round|LogLoop::run|http2::Driver|net::reader::Reader")
 JOBS = re.compile(r"quorate_lsm::store::Store(::flush|>::compact)$")
+CROSS_CHECKS = re.compile(r"quorate_etcd_kv::.*(point::check|invariants::check_command|::check_replaced)$")
 # Valgrind counts each byte of a `rep movsb` as an instruction.
 TUNABLES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("movsb", "stosb"))
 # Long timers, so that slowness causes no heartbeats, elections, warnings or compression.
 FLAGS = ["--heartbeat-interval=4000", "--election-timeout=20000", "--peer-compression-round-trip=1h",
          "--warning-apply-duration=1h", "--warning-unary-request-duration=1h", "--client-threads=1"]
 CHECKPOINT_SECONDS = 6
+RISE_MAX, DISTURBED_RISE_MAX = 0.05, 0.25
+SAMPLES = 3
+# Members that get less of a core wait for other work or a slow disk, and their timers add to the counts.
+UNDISTURBED_CORES_MIN = 0.7
 
 Request = Callable[[Connection, Sequence[int]], None]
+
+
+class Sample(NamedTuple):
+    instructions: int
+    is_disturbed: bool
 
 
 class Clients:
@@ -108,7 +124,7 @@ def serving_instructions(dumps: Iterable[Path]) -> Counter[str]:
         names: dict[str, str] = {}
         current: dict[str, str] = {}
         own: Counter[str] = Counter()
-        jobs, is_call = 0, False
+        jobs, checks, is_call = 0, 0, False
         for line in dump.read_text().splitlines():
             if named := re.match(r"(c?fn)=\((\d+)\) ?(.*)", line):
                 current[named[1]] = names.setdefault(named[2], re.sub(r"'\d+$", "", named[3]))
@@ -118,10 +134,12 @@ def serving_instructions(dumps: Iterable[Path]) -> Counter[str]:
                 cost = int([*line.split(), "0"][1])
                 own[current["fn"]] += 0 if is_call else cost
                 jobs += cost if is_call and JOBS.search(current["cfn"]) else 0
+                checks += cost if is_call and CROSS_CHECKS.search(current["cfn"]) else 0
                 is_call = False
         if any(map(SERVES.search, +own)):
             serving.update(own)
             serving["jobs of a later thread with the same number"] -= jobs
+            serving["cross-checks"] -= checks
     return serving
 
 
@@ -174,18 +192,51 @@ class Cluster:
         for process in [subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for line in lines]:
             process.wait(PATIENCE_SECONDS)
 
-    def profile(self, clients: Clients, request: Request, wave: int, waves: int) -> list[list[Path]]:
-        """Runs a load, and returns the dumps of each member's threads, the leader's first."""
+    def cpu_seconds(self) -> float:
+        stats = [Path(f"/proc/{member.pid}/stat").read_text().rpartition(")")[2].split() for member in self.members]
+        return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
+
+    def profile(self, clients: Clients, request: Request, wave: int, waves: int) -> tuple[list[list[Path]], float]:
+        """Runs a load, and returns the dumps of each member's threads, the leader's first, and the cores that they used."""
         for _ in range(3):
             clients.run(request, wave, 6)
             order = sorted(range(3), key=lambda number: not leads(self.connections[number]))
             self.tell_callgrind("zero")
+            began, cpu_before = time.monotonic(), self.cpu_seconds()
             clients.run(request, wave, waves)
+            cores = (self.cpu_seconds() - cpu_before) / (time.monotonic() - began)
             self.tell_callgrind("dump")
             self.dumps += 1
             if leads(self.connections[order[0]]):
-                return [list(self.home.glob(f"m{number}.out.{self.dumps}-*")) for number in order]
+                return [list(self.home.glob(f"m{number}.out.{self.dumps}-*")) for number in order], cores
         sys.exit("the leader keeps changing: the machine is too busy")
+
+
+def sample(cluster: Cluster, clients: Clients, name: str, top: int, keep: Path | None) -> Sample:
+    """Runs a load once, prints its row, and returns the count of all three members."""
+    wave, waves = LOADS[name]
+    kind = name.removeprefix("lone-")
+    if kind == "swap" and not clients.watches:
+        clients.watch()
+    dumps, cores = cluster.profile(clients, {"get": clients.get, "put": clients.put, "swap": clients.swap}[kind], wave, waves)
+    profiles = [serving_instructions(of_member) for of_member in dumps]
+    leader, *followers = [profile.total() / (wave * waves) for profile in profiles]
+    is_disturbed = cores < UNDISTURBED_CORES_MIN
+    note = f"{cores:>7.1f}" + "  disturbed" * is_disturbed
+    print(f"{name:<17}{leader + sum(followers):>10,.0f}{leader:>10,.0f}{sum(followers) / 2:>10,.0f}{note}", flush=True)
+    for function, cost in sum(profiles, Counter[str]()).most_common(top):
+        print(f"{cost / (wave * waves):>27,.0f}  {function[:120]}")
+    if keep:
+        keep.mkdir(parents=True, exist_ok=True)
+        for role, threads in zip(["leader", "follower1", "follower2"], dumps, strict=True):
+            for dump in filter(os.path.getsize, threads):
+                shutil.copy(dump, keep / f"{name}.{role}.thread{dump.name.rsplit('-')[-1]}")
+    return Sample(round(leader + sum(followers)), is_disturbed)
+
+
+def has_risen(recorded: int, samples: Iterable[Sample]) -> bool:
+    """Whether all samples are too far above `recorded`. It takes none after one that is not."""
+    return all(it.instructions > recorded * (1 + (DISTURBED_RISE_MAX if it.is_disturbed else RISE_MAX)) for it in samples)
 
 
 def main() -> None:
@@ -194,34 +245,39 @@ def main() -> None:
     parser.add_argument("loads", nargs="*", metavar="LOAD", help=f"of {', '.join(LOADS)}; all by default")
     parser.add_argument("--top", type=int, default=0, metavar="N", help="list the N functions that take the most")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="keep the profiles there, for callgrind_annotate")
+    baseline = parser.add_mutually_exclusive_group()
+    baseline.add_argument("--record", type=Path, metavar="FILE", help="write the counts there")
+    baseline.add_argument("--check", type=Path, metavar="FILE", help="fail if a count has risen above that file's")
     options = parser.parse_args()
     if unknown := set(options.loads) - set(LOADS):
         parser.error(f"unknown load {min(unknown)}: choose from {', '.join(LOADS)}")
     if not shutil.which("valgrind"):
         parser.error("valgrind is missing: install it")
+    if options.loads and (options.record or options.check):
+        parser.error("--record and --check run all loads, since each leaves its data to the next")
+    counts: dict[str, int] = json.loads(options.check.read_text()) if options.check else {}
+    risen = []
     with ExitStack() as stack:
         cluster = Cluster(options.program, stack)
         clients = Clients(cluster.connections)
         clients.fill()
         cluster.tell_callgrind("instrumentation", "on")
-        print(f"{'instructions per':<17}{'all three':>10}{'leader':>10}{'follower':>10}")
-        for name, (wave, waves) in LOADS.items():
+        print(f"{'instructions per':<17}{'all three':>10}{'leader':>10}{'follower':>10}{'cores':>7}")
+        for name in LOADS:
             if options.loads and name not in options.loads:
                 continue
-            kind = name.removeprefix("lone-")
-            if kind == "swap" and not clients.watches:
-                clients.watch()
-            dumps = cluster.profile(clients, {"get": clients.get, "put": clients.put, "swap": clients.swap}[kind], wave, waves)
-            profiles = [serving_instructions(of_member) for of_member in dumps]
-            leader, *followers = [profile.total() / (wave * waves) for profile in profiles]
-            print(f"{name:<17}{leader + sum(followers):>10,.0f}{leader:>10,.0f}{sum(followers) / 2:>10,.0f}", flush=True)
-            for function, cost in sum(profiles, Counter[str]()).most_common(options.top):
-                print(f"{cost / (wave * waves):>27,.0f}  {function[:120]}")
-            if options.keep:
-                options.keep.mkdir(parents=True, exist_ok=True)
-                for role, threads in zip(["leader", "follower1", "follower2"], dumps, strict=True):
-                    for dump in filter(os.path.getsize, threads):
-                        shutil.copy(dump, options.keep / f"{name}.{role}.thread{dump.name.rsplit('-')[-1]}")
+            samples = (sample(cluster, clients, name, options.top, options.keep) for _ in range(SAMPLES))
+            if options.record:
+                counts[name] = statistics.median_low(it.instructions for it in samples)
+            elif not options.check:
+                next(samples)
+            elif has_risen(counts[name], samples):
+                risen.append(f"{name} from {counts[name]:,}")
+    if options.record:
+        options.record.write_text(json.dumps(counts, indent=2) + "\n")
+    if risen:
+        sys.exit(f"risen by more than {RISE_MAX:.0%}: {'; '.join(risen)}. Find the cause with --top. If it is intended, or a new "
+                 f"compiler, run: python3 {sys.argv[0]} {options.program} --record {options.check}")
 
 
 if __name__ == "__main__":
