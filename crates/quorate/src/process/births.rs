@@ -10,7 +10,10 @@ use crate::{
     Error,
     fatal::catch,
     replicated::Records,
-    snapshot::{self, set_aside},
+    snapshot::{
+        self,
+        set_aside::{self, Rank},
+    },
     startup::Birth,
 };
 
@@ -25,10 +28,11 @@ impl Process {
         group.birth < records.birth(group.replica.group.0, self.host.identity.me)
     }
 
-    /// This member's replica of the group `id`, unless it is superseded.
+    /// This member's replica of the group `id`, unless it is superseded or removed.
     pub(crate) fn living(&self, id: u64) -> Option<Arc<Group>> {
         let group = self.group(GroupId(id))?;
-        self.records().is_none_or(|records| !self.is_superseded(&records, &group)).then_some(group)
+        let ends = |it: &Records| self.is_superseded(it, &group) || it.removed_groups.contains(&id);
+        self.records().is_none_or(|records| !ends(&records)).then_some(group)
     }
 
     /// The applied membership of `group`, by nodes.
@@ -70,7 +74,8 @@ impl Process {
             return Ok(());
         }
         let store = |is_pending| {
-            let is_gone = |id| records.removed_groups.contains(&id) && self.living(id).is_none();
+            let is_gone =
+                |id| records.removed_groups.contains(&id) && self.group(GroupId(id)).is_none();
             self.change_local(|local| {
                 local.births.set(identity, id, Birth { number, is_pending }, is_gone);
             })
@@ -78,7 +83,8 @@ impl Process {
         if self.host.has_removed(group) {
             let _alone = self.deleting.lock();
             let path = snapshot::path(&self.config.data_dir, identity.me, group);
-            set_aside::put(&self.host, group, &path).context("set the old snapshot aside")?;
+            set_aside::put(&self.host, group, &path, Rank::Lesser)
+                .context("set the old snapshot aside")?;
             // Without a factory, the program has made the new state machine already.
             if self.config.groups.factory.is_some() {
                 self.delete_state(id)?;

@@ -76,7 +76,7 @@ pub(crate) struct Group {
     /// The last term for which the program has chosen this replica as the leader.
     pub(super) chosen: AtomicU64,
     /// Whether it ends because another replica may take its place.
-    pub(super) has_successor: AtomicBool,
+    pub(crate) has_successor: AtomicBool,
     /// The log and its last index, if it is to write a backup when it closes.
     pub(crate) last_backup: OnceLock<(LogReader, Index)>,
     /// Whether the newest membership in that log had this member.

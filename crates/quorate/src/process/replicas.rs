@@ -20,7 +20,7 @@ use crate::{
     command::Command,
     fatal::catch,
     replicated::{Change, Records},
-    snapshot::set_aside,
+    snapshot::set_aside::{self, Rank},
     startup,
     threads::as_own,
 };
@@ -104,17 +104,25 @@ impl Process {
         for group in further {
             let id = group.replica.group.0;
             let (me, is_current) = (self.host.identity.me, self.is_current(&records, group));
-            if records.removed_groups.contains(&id) || (is_current && records.retires(id, me)) {
-                self.delete(group);
+            if records.removed_groups.contains(&id) {
+                if !self.prepares_last_backup(now, group) {
+                    self.delete(group, Rank::Newest);
+                }
+            } else if is_current && records.retires(id, me) {
+                self.delete(group, Rank::Newest);
             } else if self.is_superseded(&records, group) {
                 group.has_successor.store(true, SeqCst);
-                if group.birth < records.lineage(id).run && self.prepares_last_backup(now, group) {
+                let has_served = !records.lineage(id).never_served(group.birth);
+                if has_served
+                    && group.birth < records.lineage(id).run
+                    && self.prepares_last_backup(now, group)
+                {
                     continue;
                 }
                 group.close(quorate_host::Error::MachineClosed);
                 // Until a restore has ended, only its own member gives up the old replica.
                 if !records.is_lost(id) || records.places(id, self.config.me) {
-                    self.delete(group);
+                    self.delete(group, if has_served { Rank::Newest } else { Rank::Lesser });
                 }
             } else if has_factory && records.groups.contains_key(&id) {
                 self.open_or_close(now, group, self.needs_replica(&records, id));
@@ -129,14 +137,22 @@ impl Process {
         }
     }
 
-    /// A replica of an earlier run may have commands that no other has, in its state or only in its
-    /// log. So it is opened once more to save them. Returns whether its closing must wait for that.
+    /// A replica of a removed group or an earlier run may have commands that no other has. So it is
+    /// opened once more to save them. Returns whether its closing must wait for that.
     fn prepares_last_backup(self: &Arc<Self>, now: Mono, group: &Arc<Group>) -> bool {
         if group.last_backup.get().is_some() || self.host.identity.me.is_witness() {
             return false;
         }
+        let has_successor = group.has_successor.load(SeqCst);
+        let is_unsaved =
+            has_successor || group.log_end.load(SeqCst) > group.store.applied().index.0;
+        let pending = if has_successor {
+            quorate_host::Error::MachineClosed
+        } else {
+            ProposeError::GroupRemoved.into()
+        };
         match group.life() {
-            Life::Closed if self.config.groups.factory.is_some() => {
+            Life::Closed if is_unsaved && self.config.groups.factory.is_some() => {
                 self.open_or_close(now, group, true)
             }
             Life::Opening | Life::Closing(_) => {}
@@ -146,7 +162,7 @@ impl Process {
                     move |seen: Result<Inspection, _>| {
                         if let Ok(seen) = seen {
                             closed.last_backup.get_or_init(|| (log, seen.durable));
-                            closed.close(quorate_host::Error::MachineClosed);
+                            closed.close(pending);
                         }
                     },
                 )));
@@ -320,7 +336,7 @@ impl Process {
     }
 
     /// Takes the next step in deleting a replica. It is closed first, for a last snapshot.
-    fn delete(self: &Arc<Self>, group: &Arc<Group>) {
+    fn delete(self: &Arc<Self>, group: &Arc<Group>, rank: Rank) {
         let (id, group) = (group.replica.group, Arc::clone(group));
         group.close(ProposeError::GroupRemoved.into());
         if group.change_life(Life::Deleting, |it| matches!(it, Life::Closed | Life::Failed { .. }))
@@ -332,7 +348,7 @@ impl Process {
         } else if group.change_life(Life::Deleting, |it| matches!(it, Life::Forgotten)) {
             self.in_job("delete-group", move |this| {
                 group.replica.close();
-                let moved = group.store.set_aside(&this.host).map_err(anyhow::Error::from);
+                let moved = group.store.set_aside(&this.host, rank).map_err(anyhow::Error::from);
                 if let Err(error) = moved.and_then(|()| this.host.remove_state(id)) {
                     let (group, error) = (id.0, format!("{error:#}"));
                     tracing::warn!(group, error, "a group's files stay until the next start");
@@ -345,7 +361,7 @@ impl Process {
 
     /// Lists the groups that earlier runs have set aside.
     pub(crate) fn find_set_aside(&self) -> anyhow::Result<()> {
-        let (found, now) = (set_aside::list(&self.host)?, self.host.clock.now());
+        let (found, now) = (set_aside::tidy(&self.host)?, self.host.clock.now());
         self.absent.lock().set_aside = found.into_iter().map(|id| (id, now)).collect();
         Ok(())
     }
@@ -354,12 +370,18 @@ impl Process {
         let kept_ns = nanoseconds(self.config.groups.keeps_set_aside);
         let is_over = |at: &Mono| now.since(*at) >= kept_ns;
         let is_replayed = self.first.replica.status.applied() >= self.first.log_end.load(SeqCst);
-        if !is_replayed || !self.absent.lock().set_aside.values().any(is_over) {
+        if !is_replayed || self.absent.lock().set_aside.is_empty() {
             return;
         }
-        // The file may be the last copy of a lost group.
+        // The file may be the last copy of a lost group, and then the way to undo its restore.
         let records = self.records_or_seed();
-        let expires = |id: &GroupId, at: &mut Mono| is_over(at) && !records.is_lost(id.0);
+        let expires = |id: &GroupId, at: &mut Mono| {
+            if records.is_lost(id.0) {
+                *at = now;
+                return false;
+            }
+            is_over(at)
+        };
         let over: Vec<_> = self.absent.lock().set_aside.extract_if(.., expires).collect();
         for (id, _) in over {
             self.in_job("delete-group", move |this| {

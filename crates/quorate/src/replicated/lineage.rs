@@ -26,7 +26,9 @@ pub(crate) struct Lineage {
     pub(crate) births: u64,
     /// The birth with which the present run began.
     pub(crate) run: u64,
-    /// The nodes with a later birth than that.
+    /// The run of the first attempt at the last restore.
+    first_attempt: u64,
+    /// The nodes with a later birth than `run`.
     born: BTreeMap<NodeId, u64>,
     /// The nodes whose replicas are to leave the group, and then to begin anew.
     pub(crate) rebuilding: BTreeSet<NodeId>,
@@ -40,6 +42,7 @@ pub(crate) struct Lineage {
 static FIRST: Lineage = Lineage {
     births: 0,
     run: 0,
+    first_attempt: 0,
     born: BTreeMap::new(),
     rebuilding: BTreeSet::new(),
     is_filling: false,
@@ -85,8 +88,13 @@ impl ReplicaChange {
 }
 
 impl Lineage {
+    /// Whether a replica of this birth is of an interrupted restore, and so has never served.
+    pub(crate) fn never_served(&self, birth: u64) -> bool {
+        (self.first_attempt..self.run).contains(&birth)
+    }
+
     pub(super) fn encode<'e>(&self, to: &'e mut Encoder) -> &'e mut Encoder {
-        to.u64(self.births).u64(self.run);
+        to.u64(self.births).u64(self.run).u64(self.first_attempt);
         to.list(&self.born, |to, (node, birth)| to.u64(node.0).u64(*birth));
         to.nodes(&self.rebuilding).flag(self.is_filling).entry(self.floor)
     }
@@ -95,6 +103,7 @@ impl Lineage {
         Some(Self {
             births: from.u64()?,
             run: from.u64()?,
+            first_attempt: from.u64()?,
             born: from.list(|from| Some((from.node()?, from.u64()?)))?,
             rebuilding: from.list(Decoder::node)?,
             is_filling: from.flag()?,
@@ -198,9 +207,12 @@ impl Records {
                 (lineage.is_filling, lineage.floor) = (false, lineage.floor.max(at));
             }
             ReplicaChange::Refound { node, run, at } if run == lineage.births + 1 => {
+                let is_repeated = self.is_lost(group) && lineage.run > 0;
+                let first_attempt = if is_repeated { lineage.first_attempt } else { run };
                 self.put_alone(group, node, [NOBODY, node].into())?;
                 self.placements.entry(group).and_modify(|it| it.discarded.clear());
-                lineage = Lineage { births: run, run, floor: at, ..Lineage::default() };
+                lineage =
+                    Lineage { births: run, run, first_attempt, floor: at, ..Lineage::default() };
             }
             ReplicaChange::Restored { run } if run == lineage.run => {
                 if self.is_lost(group) {
@@ -297,8 +309,11 @@ mod tests {
         assert!(
             !records.is_lost(7) && !change(&mut records, Refound { node: TWO, run: 3, at: AT })
         );
+        assert!((0..5).filter(|birth| records.lineage(7).never_served(*birth)).eq([2]));
         assert_eq!(old.map(|it| records.node_with(7, it)), [NOBODY; 2]);
         assert_eq!(records.first_membership(7).voters, [records.replica_on(7, TWO)].into());
+        assert!(change(&mut records, Refound { node: ONE, run: 4, at: AT }));
+        assert!(!records.lineage(7).never_served(3));
     }
 
     /// Logs and snapshots hold these ids.

@@ -318,7 +318,10 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// The replay skips the commands that a state on disk has, so only a snapshot brings their
     /// answers back.
     fn finish(&mut self) -> anyhow::Result<()> {
-        self.state.write_last_backup();
+        // The files of a state on disk stay as long as a backup would, unless a successor comes.
+        if !self.is_on_disk || self.state.group.has_successor.load(SeqCst) {
+            self.state.write_last_backup();
+        }
         let store = Arc::clone(&self.state.group.store);
         // A blocking stop may hold the thread that an async `sync` needs.
         let can_sync = self.stops_async.as_ref().is_none_or(|it| it.load(SeqCst));

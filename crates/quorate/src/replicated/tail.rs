@@ -63,7 +63,7 @@ impl<M: StateMachine> SharedState<M> {
         self.group.store.back_up(path, head, frozen).map(|()| state_index.max(last.0))
     }
 
-    /// Saves all that this replica has, if a restore has put an end to it. The restore may have
+    /// Saves all that this replica has, if a restore or a removal ends it. Either may have
     /// been needed because of a full disk or a bad state, so a failure does not stop it.
     pub(super) fn write_last_backup(&self) {
         let Some((log, last)) = self.group.last_backup.get() else { return };

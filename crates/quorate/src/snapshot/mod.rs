@@ -36,6 +36,7 @@ use self::{
     by_name::ByName,
     draft::Temporary,
     file::{HEAD, PIECES, WITNESS_HEAD},
+    set_aside::Rank,
 };
 pub(crate) use self::{
     draft::{Draft, Pace, write_frozen},
@@ -76,7 +77,7 @@ pub(crate) fn tidy(host: &Host, groups: &[GroupId]) -> anyhow::Result<()> {
             let path = dir.join(&name);
             match name.strip_prefix(&mine).and_then(|group| group.parse().ok()) {
                 _ if kept.contains(&path) => {}
-                Some(group) => set_aside::put(host, GroupId(group), &path)?,
+                Some(group) => set_aside::put(host, GroupId(group), &path, Rank::Lesser)?,
                 None => vfs.remove(&path)?,
             }
         }
@@ -249,10 +250,10 @@ impl SnapshotStore {
     }
 
     /// Sets the snapshot of a group aside that the log has forgotten.
-    pub(crate) fn set_aside(&self, host: &Host) -> io::Result<()> {
+    pub(crate) fn set_aside(&self, host: &Host, rank: Rank) -> io::Result<()> {
         self.close();
         self.newest.store(None);
-        set_aside::put(host, self.group, &self.path)
+        set_aside::put(host, self.group, &self.path, rank)
     }
 
     fn draft(&self, path: &Path, pace: Pace) -> anyhow::Result<Draft> {

@@ -95,6 +95,11 @@ fn open(path: &Path) -> anyhow::Result<SnapshotFile> {
 
 pub(super) fn open_on(vfs: &dyn Vfs, path: &Path) -> anyhow::Result<SnapshotFile> {
     let file = vfs.open(path, Open::Read).with_context(|| format!("open {}", path.display()))?;
+    ensure!(
+        file.size_bytes()? > 0,
+        "{} is empty: take a backup, or another member's file",
+        path.display()
+    );
     let file = SnapshotFile::open(file, path)?;
     ensure!(file.has_state, "{} is not a backup: it holds no state", path.display());
     Ok(file)

@@ -114,7 +114,7 @@ async fn recovery_takes_only_the_newest_copy_of_a_group_without_a_leader() {
     let shard = replica(&members[1], 7).await;
     refuses(recover("unmoved").await, "member 2 leads it");
     shift(&first, 7, &[2, 3]).await;
-    shard.backup(cluster.path("old")).await.unwrap();
+    shard.backup_stale(cluster.path("old")).await.unwrap();
     add(&shard, 0..3).await;
     members.pop();
     until(async || shard.leader().is_none()).await;
@@ -230,4 +230,35 @@ async fn only_running_replica_stays_and_fills_another_without_its_snapshot() {
     cluster.set_fault(2, 7, false);
     members[0].group_moved(7).await.unwrap();
     has(&replica(&members[0], 7).await, 18).await;
+}
+
+#[tokio::test]
+async fn member_that_missed_a_removal_sets_all_its_commands_aside() {
+    let cluster = Cluster::new(28547, 3);
+    let config = |cluster: &Cluster, id| cluster.config(id).snapshot_count(1000);
+    let mut members = cluster.start_with(config).await;
+    fs::create_dir(cluster.path("3/set-aside")).unwrap();
+    for group in [7, 8] {
+        members[0].create_group(group, &[3]).await.unwrap();
+        let shard = replica(&members[2], group).await;
+        // As an interrupted restore leaves it in a member that is then forced.
+        shard.backup(cluster.path(&format!("3/set-aside/group-{group}.last"))).await.unwrap();
+        add(&shard, 0..5).await;
+    }
+    replica(&members[2], 8).await.take_snapshot().await.unwrap();
+    members.pop();
+    cluster.set_fault(3, 8, true);
+    let draft = cluster.path("3/set-aside/group-7.last.0123.partial");
+    fs::write(&draft, "unfinished").unwrap();
+    for group in [7, 8] {
+        members[0].remove_group(group).await.unwrap();
+    }
+    let third = start(config(&cluster, 3)).await;
+    assert!(!draft.exists());
+    for group in [7, 8] {
+        third.remove_group(group).await.unwrap();
+        let file = cluster.path(&format!("3/set-aside/group-{group}"));
+        third.restore_group(group + 2, file).await.unwrap();
+        has(&replica(&third, group + 2).await, 5).await;
+    }
 }
