@@ -19,6 +19,17 @@ fn can_elect(voters: &BTreeSet<NodeId>, stays: impl Fn(NodeId) -> bool) -> bool 
     2 * with_data >= voters.len() && keeps_majority(voters, stays)
 }
 
+fn needs_removed_voters(records: &Records, voters: &BTreeSet<NodeId>) -> bool {
+    !can_elect(voters, |node| records.members.iter().any(|it| it.node == node && it.is_live()))
+}
+
+/// Whether the records let `group` lose the replica of the member `id`. `is_settled` is what its
+/// leader reports.
+fn is_spare(records: &Records, group: u64, id: u64, is_settled: bool) -> bool {
+    let has_others = records.can_spare(group, id) && !records.is_moving(group) && is_settled;
+    (has_others || !records.placements.contains_key(&group)) && !records.lineage(group).is_filling
+}
+
 impl Process {
     /// Whether removed nodes must stay in the first group for the sake of a further one. A node
     /// that has left the first group is cut off.
@@ -34,10 +45,7 @@ impl Process {
             self.host.clock.elapsed(noticed.0) < self.config.election_timeout.saturating_mul(2);
         drop(noticed);
         let has_leaving = |it: &Membership| leaving.iter().any(|node| it.contains(*node));
-        let lacks_majority = |voters: &BTreeSet<NodeId>| {
-            let is_live = |node| records.members.iter().any(|it| it.node == node && it.is_live());
-            !can_elect(voters, is_live)
-        };
+        let lacks_majority = |voters: &_| needs_removed_voters(records, voters);
         let needs_them = |(id, first_voters): (&u64, &BTreeSet<NodeId>)| {
             // A report may be that of a leader that has failed, from before a move to this node.
             let is_source =
@@ -96,12 +104,7 @@ impl Process {
         let records = self.records_or_seed();
         let mut held = records.groups.keys().filter(|id| !records.has_left(**id, member.id));
         held.all(|&id| {
-            let is_placed = records.placements.contains_key(&id);
-            (!is_placed
-                || (records.can_spare(id, member.id)
-                    && !records.is_moving(id)
-                    && self.is_settled(GroupId(id))))
-                && !records.lineage(id).is_filling
+            is_spare(&records, id, member.id, self.is_settled(GroupId(id)))
                 && self.runs_without(GroupId(id), member.node)
         })
     }
@@ -117,16 +120,39 @@ impl Process {
             let votes = membership.voters.contains(&self.host.identity.me);
             leaders.extend(self.leader_of(&own).filter(|_| votes).zip(Some(membership)));
         }
-        let is_spare = |voters: &_| keeps_majority(voters, |other| other != node);
-        leaders.iter().any(|(leader, it)| {
-            *leader != node && is_spare(&it.voters) && is_spare(&it.voters_outgoing)
-        })
+        let keeps = |voters: &_| keeps_majority(voters, |other| other != node);
+        leaders
+            .iter()
+            .any(|(leader, it)| *leader != node && keeps(&it.voters) && keeps(&it.voters_outgoing))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replicated::{Change, Goal, GroupChange, ReplicaChange};
+
+    #[test]
+    fn member_is_spare_only_in_a_whole_group_with_a_majority_of_others() {
+        let voter = |id| {
+            let address = format!("host-{id}:1");
+            Record { node: NodeId(id), id, address, goal: Goal::Voter, follows_config: false }
+        };
+        let mut records = Records { members: (1..=3).map(voter).collect(), ..Records::default() };
+        for (change, right) in [
+            (Change::CreateGroup(7, [1, 2].into()), false),
+            (Change::PlaceGroup(7, [1, 2, 3].into()), true),
+            (Change::Group(7, GroupChange::Count), false),
+            (Change::Group(7, GroupChange::Settle(1)), true),
+            (Change::Replicas(7, ReplicaChange::Rebuild { node: NodeId(2), birth: 0 }), false),
+            (Change::Remove(NodeId(3)), false),
+        ] {
+            records.apply(Records::default(), change).unwrap();
+            assert_eq!([true, false].map(|it| is_spare(&records, 7, 1, it)), [right, false]);
+        }
+        let needs = |other| needs_removed_voters(&records, &[NodeId(1), NodeId(other)].into());
+        assert!(needs(3) && !needs(2));
+    }
 
     #[test]
     fn witness_does_not_stand_in_for_a_leaving_voter() {
