@@ -100,7 +100,12 @@ impl Process {
             }
             return;
         };
-        let mut muted = BTreeSet::new();
+        // First, so that a replica acknowledges nothing behind the end of its last backup.
+        let out = further.iter().filter(|group| self.is_out(&records, group));
+        let muted: BTreeSet<_> = out.map(|group| group.replica.group).collect();
+        if **self.muted.load() != muted {
+            self.muted.store(Arc::new(muted));
+        }
         for group in further {
             let id = group.replica.group.0;
             let (me, is_current) = (self.host.identity.me, self.is_current(&records, group));
@@ -127,10 +132,6 @@ impl Process {
             } else if has_factory && records.groups.contains_key(&id) {
                 self.open_or_close(now, group, self.needs_replica(&records, id));
             }
-            muted.extend(self.is_out(&records, group).then_some(group.replica.group));
-        }
-        if **self.muted.load() != muted {
-            self.muted.store(Arc::new(muted));
         }
         if has_factory {
             self.create_missing(now, &records);
@@ -153,7 +154,7 @@ impl Process {
         };
         match group.life() {
             Life::Closed if is_unsaved && self.config.groups.factory.is_some() => {
-                self.open_or_close(now, group, true)
+                self.open_or_close(now, group, true);
             }
             Life::Opening | Life::Closing(_) => {}
             Life::Open => {
@@ -195,6 +196,9 @@ impl Process {
     /// member for as long as that answers.
     fn is_out(&self, records: &Records, group: &Group) -> bool {
         let (me, id) = (self.host.identity.me, group.replica.group);
+        if records.removed_groups.contains(&id.0) {
+            return true;
+        }
         if records.places(id.0, self.config.me) || self.was_removed(records) {
             return false;
         }
