@@ -19,8 +19,6 @@ mod echoes;
 mod groups;
 mod inspect;
 mod notices;
-mod report;
-mod riders;
 mod screening;
 mod shutdown;
 
@@ -33,10 +31,10 @@ use std::{
 
 use anyhow::Context;
 use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer, earliest};
-use quorate_raft::{GroupId, Index, Mono, NodeId, SnapshotMeta, Term, View};
+use quorate_raft::{GroupId, Index, Mono, NodeId, Notice, SnapshotMeta, Term, View};
 
+pub(crate) use self::echoes::Echoes;
 use self::{active_groups::ActiveGroups, inspect::Inspections, notices::Notices};
-pub(crate) use self::{echoes::Echoes, riders::Riders};
 #[cfg(feature = "mutants")]
 use crate::log::LogJob;
 use crate::{
@@ -95,10 +93,6 @@ pub struct RaftLoop {
     newly_applied: Vec<(GroupId, Index)>,
     /// Set by a driver that saves needless heartbeat replies.
     pub(crate) echoes: Option<Echoes>,
-    /// Set by a driver that lets small messages leave with later ones.
-    pub(crate) riders: Option<Riders>,
-    /// Whether the node may delay writes a little to save work.
-    pub(crate) spaces_batches: bool,
     /// The group whose apply loop the driver runs or wakes itself after this round.
     pub(crate) driver_applies: Option<GroupId>,
 }
@@ -156,8 +150,6 @@ impl RaftLoop {
             round_begun: Mono(0),
             newly_applied: Vec::new(),
             echoes: None,
-            riders: None,
-            spaces_batches: false,
             driver_applies: None,
         }
     }
@@ -336,13 +328,7 @@ impl RaftLoop {
                 self.step(now, NodeEvent::SnapshotReceived { group, from, term, snapshot });
                 self.discard_unwanted(group, received);
             }
-            RaftInput::Event(event) => {
-                if let (Some(riders), NodeEvent::Peer { message, .. }) = (&mut self.riders, &event)
-                {
-                    riders.hear(message);
-                }
-                self.step(now, event);
-            }
+            RaftInput::Event(event) => self.step(now, event),
             RaftInput::Read(group, waiter) => {
                 self.new_reads.entry(group).or_default().push(waiter);
             }
@@ -456,11 +442,6 @@ impl RaftLoop {
         if let Some(echoes) = &mut self.echoes {
             effects.send.retain(|(to, message)| !echoes.is_echo(now, *to, message));
         }
-        if let Some(riders) = &mut self.riders
-            && self.host.screen().is_none()
-        {
-            riders.sort(&self.node, self.end_at.is_some(), &mut effects.send);
-        }
         if !effects.send.is_empty() {
             self.unsent.extend(self.host.send_all(&mut effects.send));
         }
@@ -572,6 +553,42 @@ impl RaftLoop {
                 self.host.observer.observe(Observed::ReadFailed);
             }
             waiter.give(read.result.map_err(Error::from), batch);
+        }
+    }
+
+    fn report(&mut self, now: Mono, effects: &mut NodeEffects) {
+        for change in effects.roles.drain(..) {
+            let Some(replica) = self.replicas.get(&change.group) else { continue };
+            if change.leader.is_some() && change.leader != replica.status.leader() {
+                self.host.observer.observe(Observed::LeaderChanged);
+            }
+            replica.status.set_role(now, &change);
+            let leader = change.leader.map(|leader| format!("{:x}", leader.0));
+            let (group, term) = (change.group.0, change.term.0);
+            tracing::info!(group, role = ?change.role, term, leader, "role");
+            replica.apply.put(ApplyInput::Role(change));
+        }
+        for (group, notice) in effects.notices.drain(..) {
+            let replica = self.replicas.get(&group);
+            if let (Notice::AcknowledgedLost { member, acknowledged, last }, Some(replica)) =
+                (notice, replica)
+            {
+                replica.losses.note(member, acknowledged, last);
+                if member == replica.id {
+                    self.host.observer.lost_acknowledged(group);
+                }
+            } else {
+                self.notices.log(&*self.host.observer, now, group, notice);
+            }
+        }
+        self.report_faults(effects);
+        for refused in effects.refused.drain(..) {
+            if let Some(replica) = self.replicas.get(&refused.group) {
+                replica.refusals.note(now, refused);
+            }
+        }
+        for (from, refusal) in effects.unreadable.drain(..) {
+            self.notices.log_unreadable(&self.host, now, from, refusal);
         }
     }
 }

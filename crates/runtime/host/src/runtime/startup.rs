@@ -391,7 +391,6 @@ impl HostBuilder {
         }
         directory.settle()?;
         log_start(&host, &starts);
-        let spaces_batches = config.batch_spacing_ns_max > 0;
         let now = host.clock.now();
         let mut node = Node::recover(config, [], now, seed)?;
         for start in starts {
@@ -403,8 +402,7 @@ impl HostBuilder {
             host.replicas.insert(replica);
         }
         host.report_command_version();
-        let mut raft = RaftLoop::new(Arc::clone(&host), node, log, replicas, seed);
-        raft.spaces_batches = spaces_batches;
+        let raft = RaftLoop::new(Arc::clone(&host), node, log, replicas, seed);
         Ok((raft, log_loop(host)))
     }
 

@@ -43,7 +43,7 @@ use crate::{
     host::{Host, InlineDriver, InlineWork, RaftInput},
     log::{LogJob, LogLoop},
     queue,
-    raft::{Echoes, RaftLoop, Riders},
+    raft::{Echoes, RaftLoop},
 };
 
 /// The standby thread ticks this many times in a heartbeat interval.
@@ -88,7 +88,6 @@ impl RaftThreads {
     pub fn new(mut raft: RaftLoop, log: LogLoop, heartbeat_interval: Duration) -> Arc<Self> {
         let tick = heartbeat_interval / TICKS_PER_HEARTBEAT;
         raft.echoes = Some(Echoes::new(nanoseconds(tick)));
-        raft.riders = raft.spaces_batches.then(Riders::default);
         let threads = Arc::new(Self {
             host: Arc::clone(&raft.host),
             driver: Mutex::new(Driver { raft: Some(Box::new(raft)), alarm: AWAKE, ended: None }),

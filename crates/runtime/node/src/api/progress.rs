@@ -17,6 +17,4 @@ pub struct Progress {
     pub reads: usize,
     /// Proposals of other nodes that wait to be appended, and their content in bytes.
     pub forwarded: (usize, u64),
-    /// Whether this leader holds its next batch back, to space its appends.
-    pub holds_batch: bool,
 }

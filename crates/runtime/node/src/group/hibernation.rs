@@ -168,7 +168,6 @@ impl GroupSlot {
                 proposals: group.proposals.len(),
                 reads: group.reads.len(),
                 forwarded: group.forwarded_queue.held(),
-                holds_batch: group.batch_due.is_some(),
             },
             Self::Hibernated(hibernated) => Progress {
                 committed: hibernated.applied,
