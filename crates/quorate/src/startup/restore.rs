@@ -302,13 +302,15 @@ mod tests {
     }
 
     #[test]
-    fn state_that_applied_nothing_gets_a_term() {
+    fn copy_gets_a_term_and_loses_its_old_members() {
         let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("snapshot");
         let draft = Draft::create(&vfs, &path, Pace::Full, Arc::default()).unwrap();
-        let (file, _name) = draft.finish(Head::default(), true).unwrap();
+        let installed = Some(quorate_raft::Membership::of_voters([quorate_raft::NodeId(1)]));
+        let (file, _name) = draft.finish(Head { installed, ..Head::default() }, true).unwrap();
         assert_eq!(copy(&vfs, (file, &path), &path, Index(9)).unwrap().term, Term(1));
+        assert_eq!(open(&path).unwrap().head.installed, None);
     }
 
     #[test]

@@ -262,3 +262,39 @@ async fn member_that_missed_a_removal_sets_all_its_commands_aside() {
         has(&replica(&third, group + 2).await, 5).await;
     }
 }
+
+#[tokio::test]
+async fn replica_that_slept_through_a_move_is_neither_saved_nor_forced() {
+    let cluster = Cluster::new(28548, 5);
+    let mut members = cluster.start_with(Cluster::config).await;
+    members[0].create_group(7, &[3, 4, 5]).await.unwrap();
+    members[0].group_moved(7).await.unwrap();
+    add(&replica(&members[4], 7).await, 0..2).await;
+    members.pop();
+    shift(&members[0], 7, &[2, 3, 4, 5]).await;
+    members.truncate(2);
+    until(async || members[1].group_status(7).unwrap().leader.is_none()).await;
+    let fifth = start(cluster.config(5)).await;
+    has(&fifth, 0).await;
+    refuses(replica(&fifth, 7).await.backup_stale(cluster.path("stale")).await, "outdated");
+    drop((fifth, members));
+    let forced = cluster.config(5).open(Start::Force, sound()).await.unwrap();
+    assert_eq!(forced.replica::<Faulty>(7).await.unwrap_err(), Error::GroupLost);
+}
+
+#[tokio::test]
+async fn directory_remembers_a_deleted_replica_until_its_group_is_removed() {
+    let cluster = Cluster::new(28549, 2);
+    let members = cluster.start_with(Cluster::config).await;
+    let size_after_rebuild = async |group| {
+        members[1].create_group(group, &[1, 2]).await.unwrap();
+        rebuild(&members[1], group).await;
+        fs::metadata(cluster.path("2/library")).unwrap().len()
+    };
+    let of_one = size_after_rebuild(7).await;
+    shift(&members[1], 7, &[1]).await;
+    members[1].discard_group(7).await.unwrap();
+    let of_two = size_after_rebuild(8).await;
+    members[1].remove_group(7).await.unwrap();
+    assert!(of_one < of_two && size_after_rebuild(9).await == of_two);
+}
