@@ -141,13 +141,28 @@ impl<M: StateMachine> Member<M> {
         {
             return Err(Error::Invalid("only a voter can lead"));
         }
-        let leader = process.leader_of(group).ok_or(Error::NoLeader)?;
-        process.choose_leader(group, node);
-        if leader != node {
-            let question = Question::Transfer(process.replica_on(group, node));
-            process.ask(leader, group.replica.group, question).await;
+        let (status, clock) = (&group.replica.status, &process.host.clock);
+        let (began, timeout) = (clock.now(), process.config.election_timeout.saturating_mul(3));
+        // A hand-over for balance may be under way, so each new leader is asked.
+        let mut asked = None;
+        loop {
+            let newer = || {
+                let known = status.leadership();
+                Some((known.term, known.leader?)).filter(|it| Some(*it) != asked)
+            };
+            let (term, leader) =
+                match process.until(timeout.saturating_sub(clock.elapsed(began)), newer).await {
+                    Err(Error::Timeout) if asked.is_none() => return Err(Error::NoLeader),
+                    found => found?,
+                };
+            asked = Some((term, leader));
+            process.choose_leader(group, node);
+            let successor = process.replica_on(group, node);
+            if leader == successor {
+                return Ok(());
+            }
+            let leader = process.node_with(group, leader);
+            process.ask(leader, group.replica.group, Question::Transfer(successor)).await;
         }
-        let timeout = process.config.election_timeout.saturating_mul(2);
-        process.until(timeout, || (process.leader_of(group) == Some(node)).then_some(())).await
     }
 }

@@ -24,7 +24,7 @@ fn swap(one: &Path, other: &Path) {
 
 #[tokio::test]
 async fn old_copy_elects_no_leader_after_all_members_restart() {
-    let cluster = Cluster::new(28711, 2);
+    let cluster = Cluster::new(28561, 2);
     let (dir, aside) = (cluster.dir(2), cluster.root.path().join("copy"));
     add(&cluster.start_all()[0], 0..2).await;
     copy(&dir, &aside);
@@ -46,7 +46,7 @@ async fn old_copy_elects_no_leader_after_all_members_restart() {
 
 #[tokio::test]
 async fn leader_of_a_further_group_notices_a_shortened_log() {
-    let cluster = Cluster::new(28712, 1);
+    let cluster = Cluster::new(28562, 1);
     let config = |id| cluster.config(id).snapshot_count(1_000);
     let (dir, aside) = (cluster.dir(2), cluster.root.path().join("copy"));
     let first = started(config(1));
@@ -77,7 +77,7 @@ async fn leader_of_a_further_group_notices_a_shortened_log() {
 
 #[tokio::test]
 async fn copy_of_a_running_member_is_noticed() {
-    let cluster = Cluster::new(28713, 2);
+    let cluster = Cluster::new(28563, 2);
     let (mut members, path) = (cluster.start_all(), cluster.dir(2).join("generation"));
     add(&members[0], 0..1).await;
     let mut seen = vec![fs::read(&path).unwrap()];

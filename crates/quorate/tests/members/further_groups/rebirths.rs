@@ -194,12 +194,13 @@ async fn restore_refuses_files_that_do_not_belong_together() {
     let restore =
         |options| cluster.config(1).open(Start::Restore(cluster.path("new"), options), sound());
     for (file, name, why) in [
+        ("old/group-7", "new/group-8", "not of group 8"),
         ("old/group-8", "new/group-8", "last restore"),
         ("old/group-7", "new/group-7", "different backups"),
         ("forced", "new/group-7", "different clusters"),
     ] {
         fs::copy(cluster.path(file), cluster.path(name)).unwrap();
-        refuses(restore(RestoreOptions::default()).await, why);
+        refuses(restore(RestoreOptions::default().allow_missing_groups()).await, why);
     }
     let restored = restore(RestoreOptions::default().allow_mixed_files()).await.unwrap();
     has(&replica(&restored, 8).await, 2).await;
