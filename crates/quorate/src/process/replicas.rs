@@ -162,7 +162,7 @@ impl Process {
                 group.replica.inspect(Waiter::Call(Box::new(
                     move |seen: Result<Inspection, _>| {
                         if let Ok(seen) = seen {
-                            closed.last_backup.get_or_init(|| (log, seen.durable));
+                            closed.last_backup.get_or_init(|| (log, seen.last.index));
                             closed.close(pending);
                         }
                     },

@@ -234,7 +234,7 @@ impl Records {
         if !self.placements.values().all(|group| others().any(|it| group.members.contains(&it.id)))
         {
             return Err(Error::Invalid(
-                "the member is the last voter of a group: move or remove that group first",
+                "the member is the last voter of a group: move, recover or remove that group first",
             ));
         }
         Ok(())
