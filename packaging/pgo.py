@@ -9,10 +9,14 @@ from pathlib import Path
 
 # By the scheme of `quorate bench`. Code that no load runs is optimised for size.
 LOADS = {
-    "": ("put,clients=1/100", "get,clients=1/100", "mixed,tls=1", "get,span=100", "swap", "watch", "keep-alive", "kubernetes,size=50"),
+    "": ("put", "get", "mixed,tls=1", "get,span=100", "swap", "watch", "keep-alive", "kubernetes,size=50"),
     "tikv://": ("mixed",),
     "tikv+txn://": ("mixed",),
 }
+# Real clusters mostly run at low rates. These loads make few requests, so they run longer to weigh in the profile.
+LIGHT_LOADS = ("put,clients=1", "get,clients=1", "swap,clients=1", "kubernetes,nodes=5000,size=5")
+# By LLVM's defaults a few loops fill the hot share of the counts, and what runs once for a batch is left out of it.
+WIDE_HOT_SHARE = ["-Cllvm-args=-profile-summary-cutoff-hot=999000", "-Cllvm-args=-pgso-cold-code-only"]
 # Value profiles are written only at exit, and llvm-profdata refuses a killed process's file that lacks them.
 COUNTERS_ONLY = "-Cllvm-args=-disable-vp"
 
@@ -47,10 +51,10 @@ def train(build: Callable[..., Path], home: Path) -> list[str]:
     pattern = shlex.quote(str(recorded / "%p%c.profraw"))
     member.write_text(f'#!/bin/sh\nexport LLVM_PROFILE_FILE={pattern}\nexec {shlex.quote(str(binary))} server "$@"\n')
     member.chmod(0o755)
-    for scheme, loads in LOADS.items():
-        output(binary, "bench", f"training={scheme}{member}", "--rounds=1", "--seconds=3", *(f"--load={load}" for load in loads))
+    for scheme, loads, seconds in [*((scheme, loads, 3) for scheme, loads in LOADS.items()), ("", LIGHT_LOADS, 15)]:
+        output(binary, "bench", f"training={scheme}{member}", "--rounds=1", f"--seconds={seconds}", *(f"--load={load}" for load in loads))
     profiles = sorted(recorded.iterdir())
     if not profiles:
         sys.exit("the members recorded no profile; make the release without --pgo")
     output(profdata, "merge", f"--output={merged}", *profiles)
-    return [f"-Cprofile-use={merged}", COUNTERS_ONLY]
+    return [f"-Cprofile-use={merged}", COUNTERS_ONLY, *WIDE_HOT_SHARE]
