@@ -56,7 +56,7 @@ fn main() -> Result<(), std::num::ParseIntError> {
         ("office hours, synthetic", office(SplitMix64::new(seed))),
         ("bursts, synthetic", bursty(SplitMix64::new(!seed))),
     ];
-    println!("| trace | model | MASE | against seasonal-naive | in the 90 % band | result |");
+    println!("| trace | model | MASE | against the best baseline | in the 90 % band | result |");
     println!("|---|---|---|---|---|---|");
     for (name, trace) in traces {
         let tests = quorate_advice::lstm::backtest_all(&trace, BAND_DAYS + SCORED_DAYS);

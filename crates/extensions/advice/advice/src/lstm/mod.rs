@@ -8,7 +8,7 @@
 
 mod network;
 
-use crate::tune::{Backtest, DAY, EtsFit, Forecaster, SeasonalEts, SeasonalNaive};
+use crate::tune::{Backtest, DAY, EtsFit, FlatMedian, Forecaster, SeasonalEts, SeasonalNaive};
 use quorate_random::SplitMix64;
 
 use self::network::LstmNetwork;
@@ -68,9 +68,10 @@ impl Forecaster for RemainderLstm {
 /// Back-tests the members' models and the LSTM on up to `origins` days. Empty if the series is too
 /// short.
 pub fn backtest_all(series: &[f64], origins: usize) -> Vec<Backtest> {
-    let models: [&mut dyn Forecaster; 4] = [
+    let models: [&mut dyn Forecaster; 5] = [
         &mut SeasonalNaive::Daily,
         &mut SeasonalNaive::Weekly,
+        &mut FlatMedian,
         &mut SeasonalEts,
         &mut RemainderLstm::default(),
     ];
@@ -80,6 +81,13 @@ pub fn backtest_all(series: &[f64], origins: usize) -> Vec<Backtest> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flat_median_wins_on_bursts_without_a_season() {
+        let load = |hour: u32| if [7, 33, 40, 62, 75, 94].contains(&hour) { 900.0 } else { 100.0 };
+        let tests = backtest_all(&(0..96).map(load).collect::<Vec<_>>(), 2);
+        assert_eq!(Backtest::choose(&tests, 0..2).unwrap().name, "flat median");
+    }
 
     /// A cycle of 17 hours is in no seasonal profile, and the remainder shows it.
     #[test]

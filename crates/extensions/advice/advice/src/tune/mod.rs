@@ -18,8 +18,8 @@ mod timing;
 mod tuning;
 
 pub use forecast::{
-    BAND_DAYS, Backtest, BandPoint, DAY, EtsFit, ForecastFamily, Forecaster, HORIZON, HOURS_LEAST,
-    SeasonalEts, SeasonalNaive, WEEK,
+    BAND_DAYS, Backtest, BandPoint, DAY, EtsFit, FlatMedian, ForecastFamily, Forecaster, HORIZON,
+    HOURS_LEAST, SeasonalEts, SeasonalNaive, WEEK,
 };
 pub use timing::{ElectionTiming, TimingFamily};
 pub use tuning::{KnobSetting, TuningExperiment, TuningFamily, TuningObjective, TuningPlan};

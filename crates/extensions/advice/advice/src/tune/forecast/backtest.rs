@@ -124,7 +124,7 @@ impl Backtest {
                 if test.name == chosen { "chosen" } else { "not chosen" }.to_owned(),
             ]
         };
-        let columns = ["model", "MASE", "against seasonal-naive", "in the 90 % band", "result"];
+        let columns = ["model", "MASE", "against the best baseline", "in the 90 % band", "result"];
         let title = format!("Back-test on {} days", origins.len());
         ReportTable::new(&title, &columns, tests.iter().map(row).collect())
     }

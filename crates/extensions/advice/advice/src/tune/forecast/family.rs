@@ -12,7 +12,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 
 use super::backtest::{BAND_DAYS, Backtest, BandPoint, HOURS_LEAST};
-use super::models::{DAY, Forecaster, HORIZON, SeasonalEts, SeasonalNaive, WEEK};
+use super::models::{DAY, FlatMedian, Forecaster, HORIZON, SeasonalEts, SeasonalNaive, WEEK};
 use super::outlook::{capacity, first_trough, steps_to_full};
 use crate::tune::knobs::TROUGH_IN;
 use crate::tune::statistics::mean;
@@ -135,8 +135,12 @@ impl ForecastFamily {
     fn backtest(&mut self, history: &SeriesHistory, now_ms: u64) {
         let load = hourly_load(history, now_ms);
         let series = without_gaps(&load);
-        let models: [&mut dyn Forecaster; 3] =
-            [&mut SeasonalNaive::Daily, &mut SeasonalNaive::Weekly, &mut SeasonalEts];
+        let models: [&mut dyn Forecaster; 4] = [
+            &mut SeasonalNaive::Daily,
+            &mut SeasonalNaive::Weekly,
+            &mut FlatMedian,
+            &mut SeasonalEts,
+        ];
         let tests = models.into_iter().filter_map(|model| Backtest::run(&series, model, BAND_DAYS));
         (self.tests, self.known_hours) = (tests.collect(), series.len());
         let [cpu, latency] = [Series::CpuShare, Series::WriteP99]

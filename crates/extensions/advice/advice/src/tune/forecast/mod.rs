@@ -2,7 +2,7 @@
 //!
 //! | File | Topic |
 //! |---|---|
-//! | `models` | seasonal-naive, and ETS with seasonal decomposition |
+//! | `models` | seasonal-naive, the flat median, and ETS with seasonal decomposition |
 //! | `backtest` | rolling origins, bands, the choice of a model |
 //! | `outlook` | troughs, saturation, the quota |
 //! | `family` | the family `forecast` of a member |
@@ -16,4 +16,4 @@ mod outlook;
 
 pub use backtest::{BAND_DAYS, Backtest, BandPoint, HOURS_LEAST};
 pub use family::ForecastFamily;
-pub use models::{DAY, EtsFit, Forecaster, HORIZON, SeasonalEts, SeasonalNaive, WEEK};
+pub use models::{DAY, EtsFit, FlatMedian, Forecaster, HORIZON, SeasonalEts, SeasonalNaive, WEEK};

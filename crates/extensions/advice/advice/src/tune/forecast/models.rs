@@ -1,12 +1,12 @@
-//! The models that a member runs: seasonal-naive, and ETS on a seasonally adjusted series.
+//! The models that a member runs: seasonal-naive, a flat median, and ETS without the seasons.
 //!
-//! Both read hourly values and forecast the next [`HORIZON`] hours. The second works on
+//! All read hourly values and forecast the next [`HORIZON`] hours. ETS works on
 //! `ln(value + offset)`, so a season scales with the level and an idle hour has no undue weight.
 //!
 //! Source: Hyndman and Athanasopoulos, "Forecasting: Principles and Practice", on seasonal-naive,
 //! classical decomposition and the damped trend method.
 
-use crate::tune::statistics::{mean, trimmed_mean};
+use crate::tune::statistics::{mean, quantile, trimmed_mean};
 
 /// The hours of a day.
 pub const DAY: usize = 24;
@@ -66,6 +66,24 @@ impl Forecaster for SeasonalNaive {
     fn forecast(&mut self, past: &[f64]) -> Vec<f64> {
         let period = if matches!(self, Self::Weekly) && past.len() >= WEEK { WEEK } else { DAY };
         last(past, period).iter().take(HORIZON).copied().collect()
+    }
+}
+
+/// Repeats the median of the last day. It is hard to beat on bursts without a season.
+#[derive(Clone, Copy, Debug)]
+pub struct FlatMedian;
+
+impl Forecaster for FlatMedian {
+    fn name(&self) -> &'static str {
+        "flat median"
+    }
+
+    fn is_baseline(&self) -> bool {
+        true
+    }
+
+    fn forecast(&mut self, past: &[f64]) -> Vec<f64> {
+        vec![quantile(last(past, DAY), 0.5); HORIZON]
     }
 }
 
