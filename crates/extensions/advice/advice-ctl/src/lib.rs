@@ -1,8 +1,9 @@
-//! The tools of the adviser: `ctl advice`, `tune`, `forecast`, `recovery` and `place`.
+//! The adviser's tools: `ctl advice`, `tune`, `forecast`, `prediction`, `recovery` and `place`.
 
 mod advice;
 mod forecast;
 mod place;
+mod prediction;
 mod tune;
 
 use clap::Subcommand;
@@ -34,6 +35,9 @@ enum Verb {
     /// Show and back-test the load forecast
     #[command(subcommand)]
     Forecast(forecast::ForecastVerb),
+    /// Back-test the prediction of failures
+    #[command(subcommand)]
+    Prediction(prediction::PredictionVerb),
     /// Show, explain and approve recoveries
     #[command(subcommand)]
     Recovery(advice::RecoveryVerb),
@@ -51,6 +55,7 @@ fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
         Verb::Advice(verb) => Box::pin(advice::run(session, verb)),
         Verb::Tune(verb) => Box::pin(tune::run(session, verb)),
         Verb::Forecast(verb) => Box::pin(forecast::run(session, verb)),
+        Verb::Prediction(verb) => Box::pin(std::future::ready(prediction::run(session, verb))),
         Verb::Recovery(verb) => Box::pin(advice::recovery(session, verb)),
     }
 }

@@ -1,6 +1,9 @@
 //! The features of a member: means over windows of about 10 s and 10 min, and ratios to its peers.
 
-use crate::{MemberView, ObservedCluster, Series, observe::median};
+use crate::{
+    MemberView, ObservedCluster, Series,
+    observe::{duration_text, median},
+};
 
 pub(super) const FEATURE_NAMES: [&str; 8] = [
     "sync time against peers",
@@ -12,6 +15,11 @@ pub(super) const FEATURE_NAMES: [&str; 8] = [
     "failed calls",
     "CPU against peers",
 ];
+
+/// The threshold of the recent mean sync time, in seconds.
+const SYNC_THRESHOLD: f64 = 0.05;
+/// A disk stands out if it is this many times as slow as the median of its peers'.
+const PEERS_RATIO: f64 = 1.5;
 
 /// Each is the logarithm of a ratio, and near 0 on a healthy member.
 pub(super) type Features = [f32; FEATURE_NAMES.len()];
@@ -83,6 +91,14 @@ impl Windows {
 
     /// The plain rule that the model has to beat: syncs of 50 ms, or round trips of 300 ms.
     pub(super) fn exceeds_threshold(&self) -> bool {
-        self.sync.short() >= 0.05 || self.round_trip.short() >= 0.3
+        self.sync.short() >= SYNC_THRESHOLD || self.round_trip.short() >= 0.3
+    }
+
+    /// The model's prior, which needs no training: the evidence that the disk exceeds the threshold
+    /// and stands out. Load slows all disks alike, and is no sign that one fails.
+    pub(super) fn degraded_disk(&self) -> Option<String> {
+        let own = self.sync.short();
+        (own >= SYNC_THRESHOLD && own >= PEERS_RATIO * self.peers_sync.short())
+            .then(|| format!("its recent syncs took {}", duration_text(own)))
     }
 }

@@ -4,13 +4,15 @@
 //! second for three ticks. Three predictors are scored alike: the comparison of peers, a plain
 //! threshold, and a model that is trained on this cluster's own failures. The model is scored on
 //! each failure before it learns from it, and stays in shadow until its F1 is better than the
-//! threshold's over at least five failures. No prediction leads to an action.
+//! threshold's over at least five failures. Its prior speaks from the first day: a disk that
+//! exceeds the threshold while its peers are much faster. No prediction leads to an action.
 
 mod features;
 mod model;
 mod score;
 #[cfg(test)]
 mod tests;
+mod trace;
 
 use std::collections::VecDeque;
 
@@ -18,6 +20,7 @@ use quorate_random::SplitMix64;
 use quorate_sorted::{SharedSort, SortedMap};
 use serde::{Deserialize, Serialize};
 
+pub use self::trace::replay;
 use self::{
     features::{FEATURE_NAMES, Features, Windows},
     model::Model,
@@ -25,7 +28,7 @@ use self::{
 };
 use crate::{
     AdviceMode, Family, FamilyContext, FamilyReport, HealthFinding, MemberView, ObservedCluster,
-    ReportTable, Series, Severity, SymptomKind, codes, observe::duration_text,
+    ReportTable, Series, Severity, Symptom, SymptomKind, codes, observe::duration_text,
 };
 
 /// The time span that a prediction covers.
@@ -94,13 +97,27 @@ impl FailurePrediction {
         Self { learned, watched, random: SplitMix64::new(seed), now_ms: 0, fit_at_ms: 0 }
     }
 
-    fn watch(&mut self, cx: &FamilyContext<'_>, member: &MemberView) {
+    fn observe(&mut self, now_ms: u64, cluster: &ObservedCluster, symptoms: &[Symptom]) {
+        // After a pause, nothing is known of the time between.
+        let is_continuous = now_ms < self.now_ms + WELL_FOR_MS;
+        self.watched.retain(|id, _| is_continuous && cluster.member(*id).is_some());
+        self.now_ms = now_ms;
+        for member in &cluster.members {
+            self.watch(cluster, symptoms, member);
+        }
+        if now_ms >= self.fit_at_ms {
+            self.learned.model.fit();
+            self.fit_at_ms = now_ms + 3_600_000;
+        }
+    }
+
+    fn watch(&mut self, cluster: &ObservedCluster, symptoms: &[Symptom], member: &MemberView) {
         let Self { learned, random, now_ms, .. } = self;
         let (now_ms, watched) = (*now_ms, self.watched.entry(member.id).or_default());
         let has = |kinds: &[SymptomKind]| {
-            cx.symptoms.iter().find(|it| it.member == member.id && kinds.contains(&it.kind))
+            symptoms.iter().find(|it| it.member == member.id && kinds.contains(&it.kind))
         };
-        watched.windows.add(cx.cluster, member);
+        watched.windows.add(cluster, member);
         let is_stalled = member.value(Series::FsyncMean) >= 1.0;
         watched.stalled_ticks =
             if is_stalled { watched.stalled_ticks.saturating_add(1) } else { 0 };
@@ -108,7 +125,7 @@ impl FailurePrediction {
         let failure = failure.map(|it| it.kind.name());
         let is_watched = watched.well_since_ms.is_some_and(|since| now_ms >= since + WELL_FOR_MS);
         let prediction = |predictor, features| {
-            let name = format!("{:.64}", cx.cluster.name(member.id));
+            let name = format!("{:.64}", cluster.name(member.id));
             Prediction { predictor, name, at_ms: now_ms, features }
         };
         if let Some(failure) = failure.or((watched.stalled_ticks >= 3).then_some("stalled disk")) {
@@ -159,7 +176,8 @@ impl FailurePrediction {
                     watched.windows.exceeds_threshold().then(|| leading(&features, &features))
                 }
                 Predictor::Model => (learned.model.score(&features) >= Some(0.5))
-                    .then(|| leading(&features, &learned.model.contributions(&features))),
+                    .then(|| leading(&features, &learned.model.contributions(&features)))
+                    .or_else(|| watched.windows.degraded_disk()),
             };
             watched.open.extend(alarm.map(|features| prediction(predictor, features)));
         }
@@ -197,24 +215,16 @@ impl Family for FailurePrediction {
     }
 
     fn tick(&mut self, cx: &mut FamilyContext<'_>) {
-        // After a pause, nothing is known of the time between.
-        let is_continuous = cx.now_ms < self.now_ms + WELL_FOR_MS;
-        self.watched.retain(|id, _| is_continuous && cx.cluster.member(*id).is_some());
-        self.now_ms = cx.now_ms;
-        for member in &cx.cluster.members {
-            self.watch(cx, member);
-        }
-        if cx.now_ms >= self.fit_at_ms {
-            self.learned.model.fit();
-            self.fit_at_ms = cx.now_ms + 3_600_000;
-        }
+        self.observe(cx.now_ms, cx.cluster, cx.symptoms);
     }
 
     fn report(&self, _: &ObservedCluster) -> FamilyReport {
         let (learned, trusts_model) = (&self.learned, self.learned.trusts_model());
         let open = self.watched.values().flat_map(|watched| &watched.open);
         // The doctor already reports the symptoms.
-        let warnings = open.clone().filter(|it| trusts_model && it.predictor == Predictor::Model);
+        let speaks = |it: &&Watched| trusts_model || it.windows.degraded_disk().is_some();
+        let warnings = self.watched.values().filter(speaks).flat_map(|watched| &watched.open);
+        let warnings = warnings.filter(|it| it.predictor == Predictor::Model);
         let findings = warnings.map(|it| HealthFinding {
             code: codes::members::FAILURE_PREDICTED.name.to_owned(),
             severity: Severity::Warning,
@@ -230,7 +240,10 @@ impl Family for FailurePrediction {
         let (failing, healthy) = learned.model.examples();
         let model = if trusts_model { "has beaten" } else { "is in shadow until it beats" };
         FamilyReport {
-            state: format!("open predictions: {}; the model {model} the threshold", open.count()),
+            state: format!(
+                "open predictions: {}; the trained model {model} the threshold",
+                open.count()
+            ),
             evidence: vec![(
                 "examples".into(),
                 format!("{failing} before failures, {healthy} healthy"),

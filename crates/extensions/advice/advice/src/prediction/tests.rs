@@ -71,3 +71,13 @@ fn model_stays_in_shadow_when_failures_have_no_signs() {
         assert!(scene.crash().state.contains("is in shadow"));
     }
 }
+
+#[test]
+fn doctor_warns_on_the_first_day_for_as_long_as_a_disk_is_degraded() {
+    let mut scene = Scene::new();
+    let healthy = ObservedCluster::healthy(3);
+    scene.run(70, &healthy);
+    let report = scene.run(3, &healthy.clone().with(3, Series::FsyncMean, 0.2));
+    assert!(report.findings[0].what.contains("m3 to fail within ten minutes: its recent syncs"));
+    assert!(scene.run(5, &healthy).findings.is_empty());
+}
