@@ -3,7 +3,8 @@
 //! Members do the same work, so one that is far from *all* the others is at fault, while a busy
 //! machine or a heavy load slows them alike and is no symptom of any. Each tick gives a verdict for
 //! each member and kind, or none for lack of data. A symptom begins when 8 of the last 10 verdicts
-//! are bad and ends when at most 2 are.
+//! are bad and ends when at most 2 are. A slow leader that holds up most members' clients needs
+//! only 3 in a row, since each second of doubt fails calls.
 
 use std::collections::VecDeque;
 
@@ -14,6 +15,10 @@ use crate::history::Series;
 
 const WINDOW_MASK: u16 = (1 << 10) - 1;
 const BEGINS_AT: u32 = 8;
+/// The newest verdicts that must all be bad for an urgent symptom.
+const URGENT_MASK: u16 = 0b111;
+/// Clients are held up from this mean time of a write on, in seconds.
+const URGENT_WRITE: f64 = 0.1;
 const ENDS_AT: u32 = 2;
 /// Verdicts are forgotten after this long without a new one: an idle disk yields no measurements.
 const FORGET_AFTER_MS: u64 = 60_000;
@@ -76,7 +81,9 @@ impl PeerComparison {
                 if let Some(evidence) = evidence {
                     seen.evidence = evidence;
                 }
-                if seen.bits.count_ones() >= BEGINS_AT {
+                let is_early =
+                    seen.bits & URGENT_MASK == URGENT_MASK && is_urgent(cluster, member.id, kind);
+                if is_early || seen.bits.count_ones() >= BEGINS_AT {
                     seen.since_ms.get_or_insert(now_ms);
                 } else if seen.bits.count_ones() <= ENDS_AT {
                     seen.since_ms = None;
@@ -182,6 +189,13 @@ impl PeerComparison {
     }
 }
 
+/// Whether the member leads, and its slowness would explain why most members' writes are slow.
+fn is_urgent(cluster: &ObservedCluster, id: u64, kind: SymptomKind) -> bool {
+    matches!(kind, SymptomKind::SlowDisk | SymptomKind::SlowLink)
+        && cluster.leader == Some(id)
+        && median(cluster.members.iter().map(|it| it.value(Series::WriteMean))) >= URGENT_WRITE
+}
+
 fn is_overloaded(cluster: &ObservedCluster) -> bool {
     let behind = cluster.voters().filter(|voter| voter.value(Series::ApplyLag) >= 2500.0);
     2 * behind.count() > cluster.voters().count()
@@ -218,6 +232,16 @@ mod tests {
         assert_eq!(after(&[(&one, 8), (&healthy, 7)]), [(SymptomKind::SlowDisk, 2)]);
         assert_eq!(after(&[(&one, 10), (&healthy, 8)]), []);
         assert_eq!(after(&[(&two, 20)]), []);
+    }
+
+    #[test]
+    fn only_a_leader_that_holds_up_clients_is_judged_early() {
+        let slow = |id| ObservedCluster::healthy(3).with(id, Series::FsyncMean, 0.2);
+        let hurting = |id| slow(id).with(3, Series::WriteMean, 0.2);
+        assert_eq!(after(&[(&hurting(1), 2)]), []);
+        assert_eq!(after(&[(&hurting(1), 3)]), [(SymptomKind::SlowDisk, 1)]);
+        assert_eq!(after(&[(&hurting(2), 7)]), []);
+        assert_eq!(after(&[(&slow(1), 7)]), []);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Something that has been wrong with a member for most of the last ten seconds.
+/// Something that has been wrong with a member for several of the last ten seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Symptom {
     /// The member; for an overload, the leader.

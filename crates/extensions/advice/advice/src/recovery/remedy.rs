@@ -139,7 +139,8 @@ impl AutomaticRemedies {
 
 impl Default for AutomaticRemedies {
     fn default() -> Self {
-        Self(vec![(Some(SymptomKind::SlowDisk), Remedy::MoveLeader)])
+        let kinds = [SymptomKind::SlowDisk, SymptomKind::SlowLink];
+        Self(kinds.map(|kind| (Some(kind), Remedy::MoveLeader)).into())
     }
 }
 
