@@ -64,7 +64,7 @@ def incidents(program: Path, policy: str, seed: int) -> dict[str, float]:
     failed: list[bool] = []
     seconds = {}
     ended = threading.Event()
-    with cluster.running(f"--advice=recovery={'act' if policy == 'recovery' else 'off'}"):
+    with cluster.running(f"--advice=recovery={'act' if policy == 'recovery' else 'off'}", "--recovery-auto=slow-disk:move-leader,slow-link:move-leader"):
         time.sleep(draw.random())
         load(cluster, failed, CALM_SECONDS)
         seconds[NO_FAULT] = round(sum(failed) / CALLS_PER_SECOND, 1)

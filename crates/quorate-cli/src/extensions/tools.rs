@@ -62,7 +62,7 @@ static ALL: [(Option<&Extension>, Footprint); 8] = [
         built!("advice", quorate_advice_ctl),
         Footprint {
             name: "advice",
-            verbs: &["advice", "tune", "forecast", "recovery", "place"],
+            verbs: &["advice", "tune", "forecast", "prediction", "recovery", "place"],
             ..NONE
         },
     ),
@@ -125,7 +125,7 @@ const HEADINGS: &[Group<'static>] = &[
     ("Sites and placement", &["site", "device", "place"]),
     ("Advice", &["advice", "recovery"]),
     ("Other", &["version", "completion", "options"]),
-    ("Experimental", &["audit", "tune", "forecast"]),
+    ("Experimental", &["audit", "tune", "forecast", "prediction"]),
 ];
 
 /// Adds this build's extensions to the tools.

@@ -41,7 +41,7 @@ fn replay(path: &Path) -> anyhow::Result<FamilyReport> {
     File::open(path)?.take(SYNC_TRACE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     ensure!(
         bytes.len() as u64 <= SYNC_TRACE_BYTES_MAX,
-        "it is larger than {SYNC_TRACE_BYTES_MAX} bytes"
+        "it is larger than {SYNC_TRACE_BYTES_MAX} bytes: split it, and replay each part"
     );
     prediction::replay(quorate_text::decode(&bytes)?.lines()).map_err(anyhow::Error::msg)
 }

@@ -21,7 +21,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     text(
         "recovery-auto",
         "ACTIONS",
-        "'slow-disk:move-leader,slow-link:move-leader'",
+        "'slow-disk:move-leader'",
         Modes::RAFT_MEMBERS,
         Protects::Nothing,
         recovery_auto,

@@ -27,7 +27,7 @@ impl Default for AdviceFlags {
     fn default() -> Self {
         Self {
             advice: String::new(),
-            recovery_auto: "slow-disk:move-leader,slow-link:move-leader".into(),
+            recovery_auto: "slow-disk:move-leader".into(),
             leader_preference: "allow".into(),
             leader_hold_time: Duration::from_mins(5),
         }

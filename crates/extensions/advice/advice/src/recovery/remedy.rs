@@ -139,8 +139,7 @@ impl AutomaticRemedies {
 
 impl Default for AutomaticRemedies {
     fn default() -> Self {
-        let kinds = [SymptomKind::SlowDisk, SymptomKind::SlowLink];
-        Self(kinds.map(|kind| (Some(kind), Remedy::MoveLeader)).into())
+        Self(vec![(Some(SymptomKind::SlowDisk), Remedy::MoveLeader)])
     }
 }
 

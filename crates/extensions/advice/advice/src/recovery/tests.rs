@@ -49,19 +49,7 @@ impl Scene {
     }
 }
 
-const DEFAULT: &str = "slow-disk:move-leader,slow-link:move-leader";
-
-#[test]
-fn leader_leaves_a_slow_link_by_default() {
-    assert_eq!(AutomaticRemedies::default().text(), DEFAULT);
-    let mut scene = Scene::new(DEFAULT, 3, 1);
-    scene.cluster = ObservedCluster::healthy(3);
-    assert_eq!(scene.run(10), []);
-    for id in [2, 3] {
-        scene.cluster.vitals_mut(id).links[0].round_trip = 0.3;
-    }
-    assert_eq!(scene.run(10), [MoveLeader { to: 2 }]);
-}
+const DEFAULT: &str = "slow-disk:move-leader";
 
 #[test]
 fn leader_leaves_a_slow_disk_for_the_fastest_and_its_peers_learn_of_it() {

@@ -38,11 +38,6 @@ pub(super) struct BanditArm {
 }
 
 impl BanditArm {
-    /// Whether it changes only one knob, and that has a plateau.
-    fn climbs(&self) -> bool {
-        has_plateau(self.knob) && self.setting.values().filter(|it| it.1.is_some()).count() == 1
-    }
-
     /// The posterior mean and standard deviation of the gain in a context.
     pub(super) fn estimate(&self, context: f64, noise: f64) -> (f64, f64) {
         let weight = noise.powi(-2);
@@ -122,14 +117,13 @@ impl Bandit {
         (parent_gain + gain - tried.parent_gain, (deviation + GAIN_LEAST).min(PRIOR.0))
     }
 
-    fn is_open(&self, arm: &BanditArm) -> bool {
-        !arm.is_retired && !arm.setting.values().any(|value| self.harmful.contains(&value))
-    }
-
     /// The open arm with the highest bound, which is `deviations` from its mean, among those with
     /// at least `pairs` pairs.
     fn highest(&self, context: f64, noise: f64, deviations: f64, pairs: usize) -> Option<usize> {
-        let open = self.arms.iter().enumerate().filter(|(_, arm)| self.is_open(arm));
+        let is_open = |arm: &BanditArm| {
+            !arm.is_retired && !arm.setting.values().any(|value| self.harmful.contains(&value))
+        };
+        let open = self.arms.iter().enumerate().filter(|(_, arm)| is_open(arm));
         let bounds = open.filter(|(_, arm)| arm.pairs.len() >= pairs).map(|(nth, arm)| {
             let (mean, deviation) = arm.estimate(context, noise);
             (nth, mean + deviations * deviation)
@@ -137,11 +131,9 @@ impl Bandit {
         bounds.rev().max_by(|one, other| one.1.total_cmp(&other.1)).map(|(nth, _)| nth)
     }
 
-    /// The arm to try at this load. Ladders with a plateau are climbed first: their first rungs
-    /// promise nothing, so the bound alone would spend a short budget elsewhere.
+    /// The arm to try at this load.
     pub(super) fn next(&self, context: f64, noise: f64) -> Option<usize> {
-        let is_due = |arm: &BanditArm| arm.climbs() && arm.pairs.is_empty() && self.is_open(arm);
-        self.arms.iter().position(is_due).or_else(|| self.highest(context, noise, 1.5, 0))
+        self.highest(context, noise, 1.5, 0)
     }
 
     /// The tried arm that is most surely good at the usual load, if it promises a gain.
@@ -170,8 +162,6 @@ impl Bandit {
         arm.pairs.push((context, gain));
         let (mean, deviation) = arm.estimate(0.0, facts.noise);
         let (parent, knob, step) = (arm.setting, arm.knob, mean - arm.parent_gain);
-        // A rung that was lucky once must not hide those beyond the next.
-        let step = if arm.climbs() { step.max(mean) } else { step };
         let bar = -HARM.max(facts.noise);
         let is_twice =
             matches!(arm.pairs[..], [.., (_, before), _] if before.max(gain).max(mean) < bar);
@@ -186,19 +176,16 @@ impl Bandit {
         if is_twice || is_far {
             return self.retire(nth);
         }
-        // On a plateau, only a loss beyond the noise ends a ladder.
-        if step > if has_plateau(knob) { -HARM / 2.0 - deviation } else { GAIN_LEAST } {
+        // These two have no effect until they reach the disk's or the link's limit, so only a loss
+        // beyond the noise ends their ladders.
+        let has_plateau = knob == LOG_SYNC_INTERVAL || knob == INFLIGHT_APPENDS;
+        if step > if has_plateau { -HARM / 2.0 - deviation } else { GAIN_LEAST } {
             self.open(parent, mean, facts, |other| other == knob);
         }
         if mean - 2.0 * deviation > GAIN_LEAST && self.best(facts.noise) == Some(nth) {
             self.open(parent, mean, facts, |_| true);
         }
     }
-}
-
-/// Whether a knob has no effect until it reaches the disk's or the link's limit.
-fn has_plateau(knob: &str) -> bool {
-    knob == LOG_SYNC_INTERVAL || knob == INFLIGHT_APPENDS
 }
 
 #[cfg(test)]
@@ -213,20 +200,6 @@ mod tests {
             bandit.reward(0, 0.0, *gain, facts);
         }
         bandit
-    }
-
-    #[test]
-    fn plateaus_are_crossed_first_even_after_a_lucky_rung() {
-        let mut bandit = Bandit::default();
-        let facts = BaselineFacts { noise: 0.1, latency_ms: 50.0 };
-        bandit.open(KnobSetting::default(), 0.0, facts, |_| true);
-        let mut interval_ms = None;
-        for _ in 0..9 {
-            let nth = bandit.next(0.0, facts.noise).unwrap();
-            interval_ms = bandit.arms[nth].setting.value(LOG_SYNC_INTERVAL);
-            bandit.reward(nth, 0.0, if interval_ms == Some(4.0) { 0.5 } else { 0.0 }, facts);
-        }
-        assert_eq!(interval_ms, Some(9.0));
     }
 
     #[test]

@@ -184,7 +184,7 @@ impl TuningExperiment {
         };
         if !is_trial {
             self.idle_blocks = 0;
-            let (latency, p99) = (objective.latency(&block), block.quantile(0.99));
+            let (latency, p99) = (block.quantile(objective.share()), block.quantile(0.99));
             self.baseline.push(BaselineBlock {
                 log_cost,
                 log_load: (block.count() / seconds).ln(),
@@ -297,11 +297,7 @@ impl TuningExperiment {
     pub(super) fn record(&self) -> Vec<(String, String)> {
         let (seconds, budget) = (self.seconds, self.plan.budget_seconds);
         let latency = format!("{:.2} ms", self.facts().latency_ms);
-        let watched = if self.plan.objective == TuningObjective::Throughput {
-            "baseline's mean".to_owned()
-        } else {
-            format!("baseline's {}", self.plan.objective.name())
-        };
+        let watched = format!("baseline's p{}", self.plan.objective.share() * 100.0);
         let mut record = vec![
             ("time".to_owned(), format!("{seconds} of {budget} s")),
             (

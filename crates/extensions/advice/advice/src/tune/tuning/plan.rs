@@ -40,15 +40,6 @@ impl TuningObjective {
         }
     }
 
-    /// The latency beside which an added delay must be small, in seconds. Waiting clients'
-    /// throughput follows the mean, which a disk that stalls puts far above the median.
-    pub(super) fn latency(self, writes: &LatencyBuckets) -> f64 {
-        if self != Self::Throughput {
-            return writes.quantile(self.share());
-        }
-        (0..20).map(|nth| writes.quantile((f64::from(nth) + 0.5) / 20.0)).sum::<f64>() / 20.0
-    }
-
     /// The fewest writes that a block needs.
     pub(super) fn writes_least(self) -> f64 {
         (1.0 / (1.0 - self.share())).round().max(20.0)
@@ -97,17 +88,5 @@ impl TuningPlan {
             ));
         }
         Ok(Self { objective, budget_seconds, block_seconds })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stalls_count_in_the_latency_behind_throughput() {
-        let writes = LatencyBuckets(vec![(0.002, 70.0), (0.099, 0.0), (0.1, 30.0)]);
-        assert!(TuningObjective::P50.latency(&writes) <= 0.002);
-        assert!((TuningObjective::Throughput.latency(&writes) - 0.03).abs() < 0.002);
     }
 }
