@@ -43,10 +43,25 @@ def contents(objects: list[Any]) -> dict[str, Any]:
 
 
 def watch(api: Api, version: str) -> Iterator[Any]:
-    """One watch, which is never opened again."""
-    url = f"{SERVER}/api/v1/namespaces/{NAMESPACE}/configmaps?watch=true&resourceVersion={version}"
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {api.token}"})
-    return map(json.loads, urllib.request.urlopen(request, timeout=WAIT_SECONDS, context=api.tls))
+    """The events after `version`, without another list.
+
+    On a busy machine, kube-apiserver closes a watch whose small buffer a burst has filled. It is then resumed before the
+    last revision, of which it may have only a part. That gives an error if kube-apiserver's own watch has had a gap.
+    """
+    last, names = version, set[str]()
+    while True:
+        url = f"{SERVER}/api/v1/namespaces/{NAMESPACE}/configmaps?watch=true&resourceVersion={version}"
+        request = urllib.request.Request(url, headers={"Authorization": f"Bearer {api.token}"})
+        repeated = {(last, name) for name in names}
+        for event in map(json.loads, urllib.request.urlopen(request, timeout=WAIT_SECONDS, context=api.tls)):
+            assert event["type"] != "ERROR", event
+            revision, name = (event["object"]["metadata"][field] for field in ("resourceVersion", "name"))
+            if revision != last:
+                version, last, names = last, revision, set()
+            names.add(name)
+            if (revision, name) not in repeated:
+                yield event
+        print("kube-apiserver has closed the watch", flush=True)
 
 
 def reported(events: Iterator[Any], kind: str) -> dict[str, Any]:
