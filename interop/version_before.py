@@ -16,7 +16,8 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quor
 def binaries(wanted, seed, home, shared):
     """The name and the `quorate` of each release or binary that is wanted. Without any, `seed` picks one release: a build takes minutes."""
     commits = (HERE / "version-before.txt").read_text().split()
-    for name in wanted or [commits[seed % len(commits)][:8]]:
+    # CI upgrades only with even seeds.
+    for name in wanted or [commits[seed // 2 % len(commits)][:8]]:
         commit = next((commit for commit in commits if commit.startswith(name)), None)
         if not commit and not Path(name).is_file():
             raise SystemExit(f"--before {name} is no file, and no commit of version-before.txt")

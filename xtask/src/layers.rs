@@ -51,6 +51,8 @@ const BETWEEN_EXTENSIONS: &Pairs = &[
     ("setup", "backups", "`init` makes the backups' key, and checks their target"),
     ("sites", "advice", "the demo's topology file is the one that `place` reads"),
     ("sites", "console", "it shows sites and their grants"),
+    ("stories", "sites", "some run on the simulated links of the demo's topology"),
+    ("stories", "tikv", "the bank uses TiKV's API"),
     ("tikv", "advice", "the adviser counts the store's requests as load"),
     ("tikv", "backups", "the regions' backups are encrypted and stored as all others"),
     ("tikv", "console", "it shows stores and regions"),

@@ -111,6 +111,9 @@ mod settings;
 #[path = "../../extensions/sites/sites-daemon/tests/programs/sites.rs"]
 mod sites;
 #[cfg(test)]
+#[path = "../../extensions/stories/stories/tests/programs/stories.rs"]
+mod stories;
+#[cfg(test)]
 #[path = "programs/terminal.rs"]
 mod terminal;
 #[cfg(test)]

@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 
 use crate::{
     demo_signals::Signals,
+    demo_story::Story,
     event::ProcessEvent,
     flags::{
         Settings,
@@ -102,6 +103,11 @@ pub trait DaemonExtension: Extension {
         None
     }
 
+    /// The function that runs `quorate demo --show STORY`, if it has one.
+    fn story_demo(&self) -> Option<StoryDemo> {
+        None
+    }
+
     /// Fails while a demo's node does not yet serve its part, for a demo with this many stores.
     fn probe_demo(&self, _: Channel, _stores: usize) -> BoxFuture<anyhow::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
@@ -115,6 +121,9 @@ pub trait DaemonExtension: Extension {
 
 /// Runs the demo of a topology: takes its file, the first port, and the directory.
 pub type TopologyDemo = fn(&Path, u16, &Path, Signals) -> anyhow::Result<()>;
+
+/// Plays a story, with the first port and the directory.
+pub type StoryDemo = fn(Story, u16, &Path, Signals) -> anyhow::Result<()>;
 
 /// A member whose log and state are open, and whose loops do not run yet.
 #[derive(Debug)]

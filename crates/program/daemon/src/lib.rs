@@ -10,6 +10,7 @@ pub mod check_config;
 pub mod consensus;
 pub mod demo;
 mod demo_signals;
+mod demo_story;
 mod discovery;
 mod event;
 mod extension;
@@ -21,9 +22,10 @@ pub mod tls;
 pub mod traces;
 pub mod version;
 
-use std::ffi::OsString;
+use std::{ffi::OsString, sync::Arc};
 
 use quorate_cli_common::{CliError, discovery::DiscoveryConnector, error_code, logging, output};
+use quorate_vfs::Vfs;
 
 pub use extension::{
     AbsentExtension, Command, DaemonExtension, Extensions, OpenedMember, OtherMember,
@@ -59,6 +61,21 @@ pub fn run_server(
         tracing::error!(error, code, help, "the server stopped");
         CliError::Silent(1)
     })
+}
+
+/// Runs the node `plan` of a demo in this process, on `disk`. It reads no variable of a server.
+pub fn run_demo_node(
+    plan: &demo::Plan,
+    all: &[demo::Plan],
+    disk: Arc<dyn Vfs>,
+) -> anyhow::Result<()> {
+    let arguments = plan.arguments(all).into_iter().map(OsString::from).collect();
+    let asked = flags::read("quorate demo", arguments, Vec::new()).map_err(anyhow::Error::msg)?;
+    let flags::Action::Serve(mut settings) = asked else { return Ok(()) };
+    settings.demo_disk = Some(disk);
+    logging::start(&settings.log)?;
+    demo::stop_with_parent()?;
+    run_mode(&settings)
 }
 
 /// Runs a server of the configured mode until it stops.

@@ -27,6 +27,8 @@ const PRESENT: &[&dyn DaemonExtension] = &[
     &quorate_proxy_daemon::Proxy,
     #[cfg(feature = "setup")]
     &quorate_setup::Setup,
+    #[cfg(feature = "stories")]
+    &quorate_stories::Stories,
 ];
 
 /// What a build refuses by name if it lacks an extension.
@@ -126,6 +128,7 @@ const CLAIMS: &[AbsentExtension] = &[
     },
     AbsentExtension { name: "proxy", commands: &["grpc-proxy", "gateway"], flags: &[], files: &[] },
     AbsentExtension { name: "setup", commands: &["init", "pki"], flags: &[], files: &[] },
+    AbsentExtension { name: "stories", commands: &[], flags: &[], files: &[] },
 ];
 
 /// Installs the extensions of this build.

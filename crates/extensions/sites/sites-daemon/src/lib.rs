@@ -20,6 +20,9 @@ use quorate_etcd_server::ServerConfig;
 use quorate_sites_uplink::{GrpcLink, ParentLink, SiteDriver, UplinkConfig};
 use quorate_tls::Tls;
 
+pub use quorate_advice::locality::Topology;
+pub use topology::Network;
+
 /// A simulator's stand-in for a site's connections.
 pub trait ParentDialer: Send + Sync {
     /// A site's link to its parent.

@@ -14,6 +14,7 @@
 //! A dead node is reported, and restarted only on SIGUSR2, so that the user can watch how the
 //! others react. Each node holds a pipe from the demo, and exits when the demo ends for any reason.
 
+mod commands;
 mod keys;
 mod node;
 mod probe;
@@ -38,7 +39,12 @@ use crate::{
     consensus::ConsensusMode,
     extension::{absent_extensions, extensions},
 };
-pub use crate::{demo_signals::Signals, extension::TopologyDemo};
+pub use crate::{
+    demo_signals::Signals,
+    demo_story::Story,
+    extension::{StoryDemo, TopologyDemo},
+};
+pub use commands::{ctl, run_self};
 use node::Node;
 pub use node::Plan;
 
@@ -55,6 +61,7 @@ const TIED: &str = "QUORATE_STOP_WITH_PARENT";
 
 const EXAMPLES: &str = "Examples:
   quorate demo
+  quorate demo --show leader-dies
   quorate demo --nodes 5 --data-dir demo
   quorate demo --tikv --port 12379";
 
@@ -62,6 +69,9 @@ const EXAMPLES: &str = "Examples:
 #[derive(Debug, Parser)]
 #[command(name = "quorate demo", after_help = EXAMPLES)]
 struct Arguments {
+    /// Play one story on members under load, print its measured result, and stop
+    #[arg(long, value_enum, value_name = "STORY", conflicts_with_all = ["nodes", "consensus", "pq", "topology", "tikv", "stores"])]
+    show: Option<Story>,
     /// Number of members; the default is 4 with --consensus bft
     #[arg(long, default_value_t = 3, default_value_if("consensus", "bft", "4"), value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
@@ -124,6 +134,11 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 }
 
 fn run_in(home: &Path, arguments: &Arguments, signals: Signals) -> anyhow::Result<()> {
+    if let Some(story) = arguments.show {
+        let run = extensions().iter().find_map(|it| it.story_demo());
+        let run = run.with_context(|| lacks("--show", "stories"))?;
+        return run(story, arguments.port, home, signals);
+    }
     if let Some(path) = &arguments.topology {
         let run = extensions().iter().find_map(|it| it.topology_demo());
         return run.with_context(|| lacks("--topology", "sites"))?(
@@ -181,9 +196,14 @@ pub fn check_free(port: u16, name: &str) -> anyhow::Result<()> {
     })
 }
 
+/// Whether a demo has started this process.
+pub fn is_node() -> bool {
+    std::env::var_os(TIED).is_some()
+}
+
 /// In a demo's node: notifies the demo that this process has bound all its ports.
 pub fn notify_parent() {
-    if std::env::var_os(TIED).is_some() {
+    if is_node() {
         // `stop_with_parent` handles a demo that has exited.
         let _ = output::line(LISTENING);
     }
@@ -194,7 +214,7 @@ pub fn notify_parent() {
 /// # Errors
 /// The thread cannot be started.
 pub(crate) fn stop_with_parent() -> io::Result<()> {
-    if std::env::var_os(TIED).is_none() {
+    if !is_node() {
         return Ok(());
     }
     let wait = || {
@@ -251,7 +271,7 @@ impl Demo {
         while !self.is_stop_requested() {
             self.report_dead()?;
             if std::mem::take(&mut self.restarts) {
-                self.restart_dead(plans)?;
+                self.restart_dead(plans)?.into_iter().try_for_each(output::line)?;
             }
             if self.nodes.is_empty() {
                 bail!("no node is left");
@@ -269,9 +289,7 @@ impl Demo {
             if self.is_stop_requested() {
                 return Ok(false);
             }
-            if let Some(dead) = self.nodes.iter_mut().find_map(Node::ended) {
-                bail!("{dead}");
-            }
+            self.check_alive()?;
             let serves =
                 |node: &Node| node.listens() && probes.serves(node.endpoint(), node.serves_any_key);
             let waiting: Vec<&str> =
@@ -286,8 +304,21 @@ impl Demo {
         }
     }
 
+    /// Fails if a node has ended.
+    pub fn check_alive(&mut self) -> anyhow::Result<()> {
+        self.nodes.iter_mut().find_map(Node::ended).map_or(Ok(()), |dead| bail!("{dead}"))
+    }
+
+    /// Ends the node `name` with SIGKILL.
+    pub fn kill(&mut self, name: &str) {
+        for mut node in self.nodes.extract_if(.., |node| node.name == name) {
+            node.signal(Signal::KILL);
+            node.wait_stopped();
+        }
+    }
+
     /// Handles pending signals, and returns whether the demo must stop.
-    fn is_stop_requested(&mut self) -> bool {
+    pub fn is_stop_requested(&mut self) -> bool {
         for task in self.signals.take() {
             match task {
                 Task::Stop => return true,
@@ -333,15 +364,17 @@ impl Demo {
         dead.into_iter().try_for_each(output::line)
     }
 
-    fn restart_dead(&mut self, plans: &[Plan]) -> anyhow::Result<()> {
+    /// Starts the nodes that have ended, and returns a line for each.
+    pub fn restart_dead(&mut self, plans: &[Plan]) -> anyhow::Result<Vec<String>> {
+        let mut lines = Vec::new();
         for plan in plans {
             if self.nodes.iter().all(|node| node.endpoint() != plan.endpoint()) {
                 let node = Node::start(plan, plans)?;
-                output::line(format_args!("restarted {node}"))?;
+                lines.push(format!("restarted {node}"));
                 self.nodes.push(node);
             }
         }
-        Ok(())
+        Ok(lines)
     }
 }
 

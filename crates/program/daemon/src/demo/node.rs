@@ -31,28 +31,27 @@ pub(super) const CLUSTER_TOKEN: &str = "quorate-demo";
 pub struct Plan {
     /// The value of `--name`.
     pub name: String,
-    data_dir: PathBuf,
-    log: PathBuf,
+    /// Its data directory.
+    pub data_dir: PathBuf,
+    /// Its log file.
+    pub log: PathBuf,
     client_port: u16,
     peer_port: u16,
     /// It runs with `--tikv`.
-    pub(super) has_store: bool,
+    pub has_store: bool,
     /// Otherwise it is a store that joins the members.
     pub(super) is_member: bool,
     /// The site that it belongs to, which is a cluster of its own.
     pub site: Option<String>,
     /// Flags in addition to the common ones.
     pub more_arguments: Vec<String>,
+    /// The arguments of its process, if that is not `quorate server`.
+    pub command: Option<Vec<String>>,
 }
 
 impl Plan {
     /// Plans a node under `home` for each pair of client and peer port. The first are members.
-    pub(super) fn all(
-        home: &Path,
-        ports: &[(u16, u16)],
-        members: usize,
-        has_store: bool,
-    ) -> Vec<Self> {
+    pub fn all(home: &Path, ports: &[(u16, u16)], members: usize, has_store: bool) -> Vec<Self> {
         let plan = |(number, &(client_port, peer_port)): (usize, &(u16, u16))| {
             let is_member = number <= members;
             let name = format!("{}{number}", if is_member { "node" } else { "store" });
@@ -73,6 +72,7 @@ impl Plan {
             is_member: true,
             site: None,
             more_arguments: Vec::new(),
+            command: None,
         }
     }
 
@@ -117,7 +117,7 @@ impl Plan {
     }
 
     /// The flags of its server.
-    fn arguments(&self, all: &[Self]) -> Vec<String> {
+    pub(crate) fn arguments(&self, all: &[Self]) -> Vec<String> {
         let members = all.iter().filter(|plan| plan.is_member && plan.site == self.site);
         let (cluster_flag, members): (_, Vec<_>) = if self.is_member {
             (
@@ -147,7 +147,7 @@ impl Plan {
 /// A running node.
 #[derive(Debug)]
 pub(super) struct Node {
-    name: String,
+    pub(super) name: String,
     endpoint: String,
     log: PathBuf,
     child: Child,
@@ -168,7 +168,10 @@ impl Node {
         let log =
             OpenOptions::new().create(true).append(true).open(&plan.log).with_context(place)?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg("server").args(plan.arguments(all)).args(&plan.more_arguments);
+        match &plan.command {
+            Some(words) => command.args(words),
+            None => command.arg("server").args(plan.arguments(all)).args(&plan.more_arguments),
+        };
         for (name, _) in std::env::vars_os() {
             // The user's `ETCD_*` variables are not meant for the demo's nodes.
             if name.to_string_lossy().starts_with("ETCD_") {

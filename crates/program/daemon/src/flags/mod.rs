@@ -93,6 +93,8 @@ pub struct Settings {
     pub(crate) log: LogConfig,
     /// Trace export options that have no flag.
     pub(crate) traces: ExportOptions,
+    /// The disk of a story's member. No flag sets it.
+    pub(crate) demo_disk: Option<std::sync::Arc<dyn quorate_vfs::Vfs>>,
     /// Warnings about settings that have no effect.
     pub warnings: Vec<String>,
 }

@@ -313,6 +313,7 @@ impl Draft {
             server,
             join_urls: self.join_urls,
             listen_peer_urls: self.listen_peer_urls,
+            demo_disk: None,
             tls,
             tls_policy: self.tls_policy,
             consensus: self.consensus.mode,

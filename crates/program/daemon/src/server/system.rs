@@ -40,7 +40,7 @@ pub fn start(
     let exit = exit.clone();
     let ports = Ports {
         runtime: Runtime::system(),
-        data_vfs: disk(config),
+        data_vfs: settings.demo_disk.clone().unwrap_or_else(|| disk(config)),
         volumes: Arc::new(RealVfs),
         dialers: http::Extensions::new(),
         stores: Arc::clone(stores) as _,

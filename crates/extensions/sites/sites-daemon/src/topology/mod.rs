@@ -9,9 +9,9 @@ mod links;
 mod proxy;
 
 use std::{
+    fmt,
     io::{self, BufRead},
     path::Path,
-    process::Command,
     sync::Arc,
     thread,
 };
@@ -26,7 +26,7 @@ use self::{
     links::Links,
     proxy::{Origin, Target},
 };
-use quorate_daemon::demo::{Demo, Plan, Signals, check_free, other_ports, ports};
+use quorate_daemon::demo::{self, Demo, Plan, Signals, check_free, other_ports, ports};
 
 /// The maximum number of processes in a topology's demo.
 const TOPOLOGY_NODES_MAX: u16 = 32;
@@ -35,28 +35,64 @@ const UPLINK_OFFSET: u16 = 10;
 /// The marker file that records that the topology's grants were made in this directory.
 const GRANTED: &str = "granted";
 
+/// The simulated links of a topology. They carry bytes until this is dropped.
+pub struct Network {
+    topology: Topology,
+    links: Arc<Links>,
+    _proxies: Runtime,
+}
+
+impl fmt::Debug for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Network").finish_non_exhaustive()
+    }
+}
+
+impl Network {
+    /// Starts the proxies, and plans the members behind them.
+    pub fn start(topology: Topology, port: u16, home: &Path) -> anyhow::Result<(Self, Vec<Plan>)> {
+        let mut plans = plans(&topology, port, home)?;
+        for cluster in plans.chunk_by(|one, other| one.site == other.site) {
+            ensure!(
+                other_ports(cluster).is_none(),
+                "--data-dir {} holds a demo with another topology or --port",
+                home.display()
+            );
+        }
+        let links = Arc::new(Links::new(topology.clone()));
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        connect(&topology, &mut plans, &links, &runtime)?;
+        Ok((Self { topology, links, _proxies: runtime }, plans))
+    }
+
+    /// Starts the members, and grants the sites their prefixes. `None`: a signal has stopped it.
+    pub fn start_members(
+        &self,
+        plans: &[Plan],
+        home: &Path,
+        signals: Signals,
+    ) -> anyhow::Result<Option<Demo>> {
+        let mut demo = Demo::start(plans, home, signals)?;
+        if !demo.wait_ready(0)? {
+            return Ok(None);
+        }
+        if !home.join(GRANTED).exists() {
+            grant(&self.topology, &endpoints(plans, None))?;
+            std::fs::write(home.join(GRANTED), "")?;
+        }
+        Ok(Some(demo))
+    }
+
+    /// Executes `cut PLACE` or `heal`, and returns the reply.
+    pub fn execute(&self, line: &str) -> String {
+        self.links.execute(line)
+    }
+}
+
 pub(super) fn run(path: &Path, port: u16, home: &Path, signals: Signals) -> anyhow::Result<()> {
-    let topology = quorate_topology_file::read(path)?;
-    let mut plans = plans(&topology, port, home)?;
-    for cluster in plans.chunk_by(|one, other| one.site == other.site) {
-        ensure!(
-            other_ports(cluster).is_none(),
-            "--data-dir {} holds a demo with another topology or --port",
-            home.display()
-        );
-    }
-    let links = Arc::new(Links::new(topology.clone()));
-    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    connect(&topology, &mut plans, &links, &runtime)?;
-    let mut demo = Demo::start(&plans, home, signals)?;
-    if !demo.wait_ready(0)? {
-        return Ok(());
-    }
-    let parent = endpoints(&plans, None);
-    if !home.join(GRANTED).exists() {
-        grant(&topology, &parent)?;
-        std::fs::write(home.join(GRANTED), "")?;
-    }
+    let (network, plans) = Network::start(quorate_topology_file::read(path)?, port, home)?;
+    let Some(demo) = network.start_members(&plans, home, signals)? else { return Ok(()) };
+    let (topology, links) = (&network.topology, Arc::clone(&network.links));
     for site in topology.sites.iter().map(|site| topology.name(site.place)) {
         output::line(format_args!("site {site} endpoints={}", endpoints(&plans, Some(site))))?;
     }
@@ -140,12 +176,7 @@ fn endpoints(plans: &[Plan], site: Option<&str>) -> String {
 /// site its prefixes.
 fn grant(topology: &Topology, parent: &str) -> anyhow::Result<()> {
     let ctl = |verb: &str, flags: &[&str], words: &[&str]| {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.env_clear().args(["ctl", "--command-timeout=1m", "--endpoints", parent, "site"]);
-        let ran = command.arg(verb).args(flags).arg("--").args(words).output()?;
-        let error = String::from_utf8_lossy(&ran.stderr);
-        ensure!(ran.status.success(), "site {verb} {}: {}", words.join(" "), error.trim());
-        Ok(())
+        demo::ctl(parent, &[&["site", verb], flags, &["--"], words].concat()).map(drop)
     };
     for site in &topology.sites {
         let name = topology.name(site.place);

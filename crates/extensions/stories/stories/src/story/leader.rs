@@ -1,0 +1,92 @@
+//! Leaders that work, but badly: on a slow disk, far from the clients, or dishonestly.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use quorate_cli_common::output;
+use quorate_daemon::demo;
+
+use super::HEALTHY;
+use crate::{
+    cluster::{Setup, ms, result},
+    slow_member::{self, SYNC_DELAY},
+};
+
+/// The round trips of `docs/topologies/three-regions.yaml`.
+const THREE_REGIONS: &str = "
+places: [{name: frankfurt}, {name: washington}, {name: dallas}]
+parent: [frankfurt, washington, dallas]
+links:
+  - {between: [washington, dallas], round-trip-ms: 31}
+  - {between: [washington, frankfurt], round-trip-ms: 91}
+  - {between: [dallas, frankfurt], round-trip-ms: 123}
+";
+
+pub(crate) fn slow_disk(setup: Setup) -> Result<()> {
+    let switch = slow_member::switch(&setup.home);
+    let plans = slow_member::plans(setup.port, &setup.home)?;
+    let mut cluster = setup.start(plans)?;
+    cluster.elect("node3")?;
+    cluster.say("node3 leads. Clients write through node1 and node2.")?;
+    let load = cluster.load(HEALTHY)?;
+    let well = cluster.observe(&load)?;
+
+    cluster.elect("node3")?;
+    cluster.say(&format!(
+        "Each sync of node3 now takes {} longer. Its heartbeats stay punctual, so Raft\n\
+         holds no election, and every client waits for that disk.",
+        ms(SYNC_DELAY)
+    ))?;
+    std::fs::write(&switch, "").with_context(|| format!("write {}", switch.display()))?;
+    let slowed = Instant::now();
+    let (leader, _) = cluster.until(|it| it.leader_among(HEALTHY))?;
+    let slow = slowed..Instant::now();
+    cluster.say(&format!(
+        "{leader} leads. Members compare their syncs, and a leader with a slow disk hands over.\n\
+         The disk stays slow, but the two others are a majority."
+    ))?;
+    let after = cluster.observe(&load)?;
+
+    let (writes, lasted) = (load.so_far(), (slow.end - slow.start).as_secs_f64());
+    let [well, slow, after] = [well, slow, after].map(|span| writes.median(&span).map(ms));
+    let measured = format!(
+        "The median write took {}, then {} for {lasted:.0} s, and {} after the move.",
+        well?, slow?, after?
+    );
+    cluster.finish(load, &measured)
+}
+
+pub(crate) fn far_leader(setup: Setup) -> Result<()> {
+    let mut cluster = setup.start_topology(THREE_REGIONS, &["--leader-hold-time=8s"])?;
+    cluster.elect("dallas")?;
+    cluster.say(
+        "dallas leads, and all clients are in frankfurt. On the simulated links a write takes\n\
+         123 ms to dallas and back, and 31 ms for the second copy in washington.",
+    )?;
+    let load = cluster.load(&["frankfurt"; 4])?;
+    let far = cluster.observe(&load)?;
+    cluster.say(
+        "The leader predicts the latency under each member, from round trips and requests.\n\
+         A gain must last, or leadership would swing: 5 minutes by default, and 8 s here.",
+    )?;
+    cluster.until(|it| it.leader_among(&["frankfurt"]))?;
+    cluster.say("frankfurt leads. A write now takes one round trip to washington, of 91 ms.")?;
+    let near = cluster.observe(&load)?;
+    let writes = load.so_far();
+    let (far, near) = (ms(writes.median(&far)?), ms(writes.median(&near)?));
+    cluster.finish(load, &format!("The median write took {far}, and {near} after the move."))
+}
+
+pub(crate) fn leader_lies() -> Result<()> {
+    output::line(
+        "This story is simulated, and has no console: a real member cannot be told to lie.\n\
+         The server's own engines run on a simulated network, with simulated signatures.\n",
+    )?;
+    // That command fails unless each mode ends as the result says.
+    output::line(demo::run_self(&["equivocate"])?.trim_end())?;
+    result(
+        "Raft forks, since two majorities of three may share only the liar.\n\
+         Signatures prove afterwards who it was. Two quorums of three among four\n\
+         share an honest member, so the Byzantine-safe mode does not fork.",
+    )
+}

@@ -1,0 +1,24 @@
+//! The names of the demo's stories, which the extension `stories` plays.
+
+/// A value of `quorate demo --show`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Story {
+    /// The leader is killed, and another is elected
+    LeaderDies,
+    /// The leader is cut off, and the partition heals
+    Partition,
+    /// A member is replaced through a joint configuration, and gets a snapshot
+    ReplaceMember,
+    /// A lock's holder stands still, and its late write is refused
+    FencedLock,
+    /// A hot shard splits and spreads, while a bank's sums stay right
+    HotShard,
+    /// The leader's disk turns slow, and it hands over
+    SlowDisk,
+    /// A site loses its uplink, and goes on writing
+    SiteCutOff,
+    /// The leader moves near its clients
+    FarLeader,
+    /// A leader lies, in each consensus mode (simulated)
+    LeaderLies,
+}
