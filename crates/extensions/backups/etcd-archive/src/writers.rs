@@ -26,8 +26,13 @@ pub struct DirectoryBirth {
     pub id: u64,
     /// A number from the file system that a restart or a rename keeps, and a copy of files does not.
     pub birth: u64,
-    /// A number for the machine and the member's address, which a clone of its disk does not keep.
-    pub host: u64,
+    /// A number for the machine and the member's name, which a clone of its disk does not keep.
+    pub host: u32,
+    /// A number for the member's peer URLs.
+    pub address: u32,
+    /// Whether it is its cluster's only voter. Only then can a clone run at another address, since
+    /// members look for each other at the stored ones. Among several, the member has moved.
+    pub is_alone: bool,
 }
 
 /// The end of the part of a history that two clusters have in common.
@@ -93,8 +98,11 @@ impl Writers {
 
     /// Whether the history knows this directory only as another instance.
     pub(crate) fn is_copy(&self, directory: Option<DirectoryBirth>) -> bool {
-        self.facts(directory).any(|(_, known, own)| {
-            !known.contains(&own) && known.iter().any(|(id, _)| *id == own.0)
+        let may_move = directory.is_some_and(|it| !it.is_alone);
+        self.facts(directory).any(|(kind, known, (id, own))| {
+            let address_bits = if kind == "on" && may_move { u32::BITS } else { 0 };
+            let mut numbers = known.iter().filter(|it| it.0 == id).map(|it| it.1).peekable();
+            numbers.peek().is_some() && numbers.all(|it| it >> address_bits != own >> address_bits)
         })
     }
 
@@ -105,7 +113,8 @@ impl Writers {
     ) -> impl Iterator<Item = (&str, &Vec<(u64, u64)>, (u64, u64))> {
         let [births, hosts] = &self.directories;
         own.into_iter().flat_map(move |it| {
-            [("at", births, (it.id, it.birth)), ("on", hosts, (it.id, it.host))]
+            let place = (u64::from(it.host) << u32::BITS) | u64::from(it.address);
+            [("at", births, (it.id, it.birth)), ("on", hosts, (it.id, place))]
         })
     }
 
@@ -159,13 +168,19 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let target = quorate_archive_target::Directory::new(home.path().into());
         let read = || Writers::read(&target, "h", 0).unwrap();
-        let own = DirectoryBirth { id: 1, birth: 2, host: 3 };
+        let own = DirectoryBirth { id: 1, birth: 2, host: 3, address: 6, is_alone: false };
         let clone = Some(DirectoryBirth { host: 4, ..own });
         put(&target, "h", "at-1-2").unwrap();
         assert!(!read().is_copy(clone), "release 0.3.0 recorded no host");
         read().register(&target, "h", Some(own)).unwrap();
         read().register(&target, "h", clone).unwrap();
         assert!(read().is_copy(clone) && !read().is_copy(Some(own)));
-        assert!(!read().is_copy(Some(DirectoryBirth { id: 9, birth: 5, host: 4 })));
+        assert!(!read().is_copy(Some(DirectoryBirth { id: 9, birth: 5, host: 4, ..own })));
+
+        let moved = DirectoryBirth { address: 7, ..own };
+        assert!(!read().is_copy(Some(moved)), "one of several members may change its address");
+        assert!(read().is_copy(Some(DirectoryBirth { birth: 5, ..moved })));
+        assert!(read().is_copy(Some(DirectoryBirth { is_alone: true, ..moved })));
+        assert!(!read().is_copy(Some(DirectoryBirth { is_alone: true, ..own })));
     }
 }

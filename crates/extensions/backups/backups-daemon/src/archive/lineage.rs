@@ -36,6 +36,8 @@ impl DirectoryFacts {
                 id,
                 birth,
                 host: host(&process.config),
+                address: address(&process.config),
+                is_alone: true,
             }),
             token: process.config.initial_cluster_token.clone(),
             restored: note.and_then(|content| RestoreNote::from_file(&content)),
@@ -48,7 +50,9 @@ impl DirectoryFacts {
         // A state that cannot be read stops the member.
         let promise = Promise::read(&handle.reader()).unwrap_or_default();
         let promised = promise.history().map(str::to_owned);
-        Writer { leading_term: leads.then_some(raft_term), directory: self.birth, promised }
+        let is_alone = handle.members().iter().filter(|it| !it.is_learner).count() <= 1;
+        let directory = self.birth.map(|birth| DirectoryBirth { is_alone, ..birth });
+        Writer { leading_term: leads.then_some(raft_term), directory, promised }
     }
 
     pub(super) fn census(&self, handle: &Handle) -> Result<Census, Error> {
@@ -79,11 +83,14 @@ fn birth(dir: &Path) -> Option<u64> {
 
 /// A clone that is to run beside its original gets another machine id, name or address. A
 /// container's image may bring an id that says nothing of the machine.
-fn host(config: &ServerConfig) -> u64 {
+fn host(config: &ServerConfig) -> u32 {
     let machine = std::fs::read("/etc/machine-id").ok().filter(|_| !Mounts::read().is_container());
+    crc32c::crc32c_append(crc32c::crc32c(&machine.unwrap_or_default()), config.name.as_bytes())
+}
+
+fn address(config: &ServerConfig) -> u32 {
     let urls = config.initial_cluster.get(&config.name).map(|urls| urls.join(","));
-    let member = format!("{} {}", config.name, urls.unwrap_or_default());
-    crc32c::crc32c_append(crc32c::crc32c(&machine.unwrap_or_default()), member.as_bytes()).into()
+    crc32c::crc32c(urls.unwrap_or_default().as_bytes())
 }
 
 #[cfg(test)]

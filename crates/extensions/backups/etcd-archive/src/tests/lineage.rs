@@ -37,7 +37,8 @@ fn original() -> World {
 
 fn set_birth(world: &mut World, birth: u64) {
     for (id, (member, _)) in (0..).zip(&mut world.members) {
-        member.writer.directory = Some(DirectoryBirth { id, birth, host: 0 });
+        member.writer.directory =
+            Some(DirectoryBirth { id, birth, host: 0, address: 0, is_alone: false });
     }
 }
 
