@@ -34,7 +34,8 @@ pub(crate) fn slow_disk(setup: Setup) -> Result<()> {
     cluster.elect("node3")?;
     cluster.say(&format!(
         "Each sync of node3 now takes {} longer. Its heartbeats stay punctual, so Raft\n\
-         holds no election, and every client waits for that disk.",
+         holds no election. The two followers can commit without that disk,\n\
+         so the median hides the fault: look at the slowest writes.",
         ms(SYNC_DELAY)
     ))?;
     std::fs::write(&switch, "").with_context(|| format!("write {}", switch.display()))?;
@@ -48,9 +49,12 @@ pub(crate) fn slow_disk(setup: Setup) -> Result<()> {
     let after = cluster.observe(&load)?;
 
     let (writes, lasted) = (load.so_far(), (slow.end - slow.start).as_secs_f64());
-    let [well, slow, after] = [well, slow, after].map(|span| writes.median(&span).map(ms));
+    let [well, slow, after] = [well, slow, after].map(|span| {
+        let slowest = writes.latencies(&span).pop().unwrap_or_default();
+        writes.median(&span).map(|median| format!("median {}, slowest {}", ms(median), ms(slowest)))
+    });
     let measured = format!(
-        "The median write took {}, then {} for {lasted:.0} s, and {} after the move.",
+        "Writes at first: {}.\nUnder the slow leader, for {lasted:.0} s: {}.\nAfter the move: {}.",
         well?, slow?, after?
     );
     cluster.finish(load, &measured)

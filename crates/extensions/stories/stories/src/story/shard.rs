@@ -66,6 +66,7 @@ pub(crate) fn hot_shard(setup: Setup) -> Result<()> {
          and the auditor reads all groups at one timestamp.",
     )?;
     cluster.pause(HOT_TIME)?;
+    tell_plans(&mut cluster, &mut told)?;
     if let Some(ended) = tasks.try_join_next() {
         ended??;
     }
@@ -89,14 +90,14 @@ fn busiest_percent(cluster: &Cluster) -> Result<u64> {
     (100 * loads().max().unwrap_or(0)).checked_div(loads().sum()).context("the stores have no load")
 }
 
-/// Prints the plans for load that have ended since the last call. Returns whether any was a split.
+/// Prints the plans that have ended since the last call. Returns whether any was a split.
 fn tell_plans(cluster: &mut Cluster, told: &mut SortedSet<u64>) -> Result<bool> {
     let plans = cluster.until(|it| listed(it, &["region", "plan", "--all"], "plans"))?;
     let mut has_split = false;
     for plan in plans.iter().rev() {
         let text = |name| plan.get(name).and_then(Value::as_str).unwrap_or_default();
         let number = |name| plan.get(name).and_then(Value::as_u64).unwrap_or_default();
-        if text("cause") == "load" && text("state") == "done" {
+        if text("state") == "done" {
             has_split |= text("kind") == "split";
             if told.insert(number("id")) {
                 let (region, kind, reason) = (number("region"), text("kind"), text("reason"));
