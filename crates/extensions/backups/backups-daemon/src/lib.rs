@@ -64,6 +64,7 @@ impl DaemonExtension for Backups {
     }
 
     fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {
+        settings.server.extensions.set(archive::PeerAddress::of(&settings.effective));
         let schedule: &mut BackupSchedule = settings.server.extensions.edit();
         schedule.given_flags = settings.given.iter().copied().collect();
         schedule.check_keys()?;

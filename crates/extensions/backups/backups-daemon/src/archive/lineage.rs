@@ -3,12 +3,13 @@
 use std::{os::unix::fs::MetadataExt, path::Path, time::UNIX_EPOCH};
 
 use quorate_cli_common::datadir::RESTORED_FROM;
+use quorate_daemon::flags::EffectiveSetting;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{
     Census, ClusterLabel, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise,
 };
 use quorate_etcd_disk::backup::MemberHome;
-use quorate_etcd_server::{Handle, ServerConfig};
+use quorate_etcd_server::{ExtensionConfig, Handle, ServerConfig};
 use quorate_sorted::SharedSort;
 
 use quorate_assembly::Process;
@@ -36,7 +37,7 @@ impl DirectoryFacts {
                 id,
                 birth,
                 host: host(&process.config),
-                address: address(&process.config),
+                address: process.config.extensions.of::<PeerAddress>().0,
                 is_alone: true,
             }),
             token: process.config.initial_cluster_token.clone(),
@@ -88,14 +89,38 @@ fn host(config: &ServerConfig) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&machine.unwrap_or_default()), config.name.as_bytes())
 }
 
-fn address(config: &ServerConfig) -> u32 {
-    let urls = config.initial_cluster.get(&config.name).map(|urls| urls.join(","));
-    crc32c::crc32c(urls.unwrap_or_default().as_bytes())
+/// A number for `--initial-advertise-peer-urls`. The member's entry in `--initial-cluster` would not
+/// do, since nothing checks that after the first start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PeerAddress(u32);
+
+impl ExtensionConfig for PeerAddress {}
+
+impl PeerAddress {
+    pub(crate) fn of(settings: &[EffectiveSetting]) -> Self {
+        let urls = settings.iter().find(|it| it.name == "initial-advertise-peer-urls");
+        Self(crc32c::crc32c(urls.and_then(|it| it.value.as_deref()).unwrap_or_default().as_bytes()))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn address_is_the_advertised_one() {
+        let address = |advertised: &str, listed: &str| {
+            let flags = [("initial-cluster", listed), ("initial-advertise-peer-urls", advertised)];
+            PeerAddress::of(&flags.map(|(name, value)| EffectiveSetting {
+                name,
+                value: Some(value.into()),
+                origin: None,
+                help: String::new(),
+            }))
+        };
+        assert_ne!(address("http://a:1", "m=http://a:1"), address("http://b:1", "m=http://a:1"));
+        assert_eq!(address("http://a:1", "m=http://a:1"), address("http://a:1", ""));
+    }
 
     #[test]
     fn birth_survives_writes_and_a_rename() {

@@ -26,11 +26,11 @@ use quorate_etcd_server::Handle;
 use quorate_tasks::{Moment, Runtime, Task};
 use tokio::sync::oneshot;
 
-pub(super) use self::promise::keep_promise;
 use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member, stop::Stop};
 pub(crate) use self::{
     health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics,
 };
+pub(super) use self::{lineage::PeerAddress, promise::keep_promise};
 use quorate_assembly::{Ports, Process};
 
 /// How often the task looks at the member's role and at its feed.
