@@ -9,6 +9,8 @@ from .programs import PACKAGING, need, run, run_block
 
 # In tenths, on systemd's scale from 0 to 10.
 EXPOSURE_MAX = 15
+# It downloads crates and compresses the program twice, in CI beside compilers.
+RELEASE_SECONDS_MAX = 900
 
 
 def block(name):
@@ -17,7 +19,7 @@ def block(name):
 
 
 def release(binary, out, *flags, **options):
-    run(sys.executable, PACKAGING / "release.py", out, "--binary", binary, *flags, **options)
+    run(sys.executable, PACKAGING / "release.py", out, "--binary", binary, *flags, timeout=RELEASE_SECONDS_MAX, **options)
 
 
 def check_bill(path, program):
