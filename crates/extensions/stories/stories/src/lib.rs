@@ -55,9 +55,14 @@ fn run(story: Story, port: u16, home: &Path, signals: Signals) -> Result<()> {
         Story::LeaderLies => return story::leader::leader_lies(),
     };
     match play(Setup { port, home: home.to_owned(), signals }) {
-        Err(error) if error.is::<Stopped>() => Ok(()),
+        Err(error) if error.is::<Stopped>() || is_unread(&error) => Ok(()),
         outcome => outcome,
     }
+}
+
+/// Whether the output's reader has left, as `head` does. That is no failure whose logs are needed.
+fn is_unread(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<std::io::Error>().is_some_and(|it| it.kind() == ErrorKind::BrokenPipe)
 }
 
 /// A story kills members and deletes their data, so it takes none that it has not made.

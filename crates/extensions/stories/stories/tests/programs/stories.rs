@@ -31,3 +31,14 @@ fn interrupted_story_stops_its_members() {
         wait_closed(port + step);
     }
 }
+
+#[test]
+fn story_whose_reader_has_left_keeps_no_data() {
+    let home = tempfile::tempdir().unwrap();
+    let mut command = quorate();
+    command.args(["demo", "--show", "leader-dies", "--port", &free_ports().to_string()]);
+    let mut story = command.env("TMPDIR", home.path()).spawn().unwrap();
+    drop(story.stdout.take());
+    assert!(story.wait().unwrap().success());
+    assert_eq!(std::fs::read_dir(home.path()).unwrap().count(), 0);
+}
