@@ -37,8 +37,9 @@ from raw_grpc import PATIENCE_SECONDS, Connection, field, fields
 KEYS, WAVE = 1200, 32
 # The requests of a wave, and the waves. In this order, since the watches of the swaps stay.
 LOADS = {"get": (WAVE, 48), "lone-get": (1, 150), "lone-put": (1, 150), "put": (WAVE, 48), "lone-swap": (1, 150), "swap": (WAVE, 24)}
-# A thread is known by a function that it has run, and a job by its outermost function.
-SERVES = re.compile(r"RaftLoop::round|ApplyLoop<M>::finish_round|LogLoop::run|http2::Driver|net::reader::Reader")
+# A thread is known by a function that it has run, and a job by its outermost function. PGO inlines most of the first line.
+SERVES = re.compile(r"RaftLoop::round|ApplyLoop<M>::finish_round|LogLoop::run|http2::Driver|net::reader::Reader"
+                    r"|node::Node::step|StateMachine>::apply|LogStore>::append|connection::Server::serve")
 JOBS = re.compile(r"quorate_lsm::store::Store(::flush|>::compact)$")
 CROSS_CHECKS = re.compile(r"quorate_etcd_kv::.*(point::check|invariants::check_command|::check_replaced)$")
 # Valgrind counts each byte of a `rep movsb` as an instruction.
@@ -220,6 +221,8 @@ def sample(cluster: Cluster, clients: Clients, name: str, top: int, keep: Path |
         clients.watch()
     dumps, cores = cluster.profile(clients, {"get": clients.get, "put": clients.put, "swap": clients.swap}[kind], wave, waves)
     profiles = [serving_instructions(of_member) for of_member in dumps]
+    if not all(any("quorate_rpc::" in function for function in profile) for profile in profiles):
+        sys.exit("no thread is known to serve clients: use a build with symbols, or add one of that thread's functions to SERVES")
     leader, *followers = [profile.total() / (wave * waves) for profile in profiles]
     is_disturbed = cores < UNDISTURBED_CORES_MIN
     note = f"{cores:>7.1f}" + "  disturbed" * is_disturbed
