@@ -84,6 +84,9 @@ def build(crates, *flags):
     if flags:
         settings["CARGO_PROFILE_RELEASE_LTO"] = "thin"
     command = ["cargo", "build", "--locked", "--release", "--package", sbom.PROGRAM, "--target-dir", target]
+    # LTO runs at the level of the last crate, and at "s" it unrolls and vectorises nothing, not even in the hot crates.
+    if any(flag.startswith("-Cprofile-use") for flag in flags):
+        command += ["--config", f"profile.release.package.{sbom.PROGRAM}.opt-level=3"]
     subprocess.run(command, cwd=ROOT, env=inherited | settings, check=True)
     return target / "release" / "quorate"
 
