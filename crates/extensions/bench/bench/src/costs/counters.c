@@ -58,8 +58,14 @@ void *memcpy(void *, const void *, size_t) __attribute__((alias("memmove")));
 
 // The functions that Rust's allocator calls. None has more than three arguments, all in registers.
 typedef void *allocator(uintptr_t, uintptr_t, uintptr_t);
-enum { MALLOC, ZALLOC, REALLOC, ALLOCATORS };
-static const char *const names[] = {"mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"};
+#define EACH_ALLOCATOR(X)                                                      \
+    X(mi_malloc_aligned) X(mi_malloc) X(mi_wmalloc_small) X(mi_zalloc_aligned) \
+    X(mi_zalloc) X(mi_wzalloc_small) X(mi_realloc_aligned) X(mi_realloc)
+#define NUMBER(kind) kind,
+#define NAME(kind) #kind,
+#define COUNTED(kind) counted_##kind,
+enum { EACH_ALLOCATOR(NUMBER) ALLOCATORS };
+static const char *const names[] = {EACH_ALLOCATOR(NAME)};
 static allocator *real[ALLOCATORS];
 
 #define WRAPPER(kind)                                                    \
@@ -67,10 +73,8 @@ static allocator *real[ALLOCATORS];
         ADD(shard()->allocations, 1);                                    \
         return real[kind](a, b, c);                                      \
     }
-WRAPPER(MALLOC)
-WRAPPER(ZALLOC)
-WRAPPER(REALLOC)
-static allocator *const wrappers[] = {counted_MALLOC, counted_ZALLOC, counted_REALLOC};
+EACH_ALLOCATOR(WRAPPER)
+static allocator *const wrappers[] = {EACH_ALLOCATOR(COUNTED)};
 
 // The first object is the program.
 static int note_base(struct dl_phdr_info *object, size_t size, void *base) {
@@ -133,7 +137,7 @@ __attribute__((constructor)) static void begin(void) {
     const Elf64_Shdr *first = sections(program), *end = first + count;
     for (const Elf64_Shdr *section = first; section < end; section++)
         if (section->sh_type == SHT_SYMTAB) find_allocators(program, section, base);
-    if (real[MALLOC]) open_shards();
+    if (real[mi_malloc_aligned]) open_shards();
     for (const Elf64_Shdr *section = first; shards && section < end; section++)
         if (section->sh_type == SHT_RELA) redirect_allocators(program, section, base);
     munmap((void *)program, bytes);
