@@ -127,9 +127,20 @@ impl Writers {
     ) -> Result<(), Error> {
         let mut new =
             self.facts(directory).filter(|(_, known, own)| known.iter().all(|it| it.0 != own.0));
-        new.try_for_each(|(kind, _, (id, number))| {
-            put(target, history, &format!("{kind}-{id:016x}-{number:016x}"))
-        })
+        new.try_for_each(|(kind, _, own)| put_fact(target, history, kind, own))
+    }
+
+    /// The same for a leader, and its new address. Its election shows that the cluster has accepted
+    /// that address, whereas a follower may be a clone that no member talks to.
+    pub(crate) fn register_leader(
+        &self,
+        target: &dyn Target,
+        history: &str,
+        directory: Option<DirectoryBirth>,
+    ) -> Result<(), Error> {
+        let original = directory.filter(|_| !self.is_copy(directory));
+        let mut new = self.facts(original).filter(|(_, known, own)| !known.contains(own));
+        new.try_for_each(|(kind, _, own)| put_fact(target, history, kind, own))
     }
 }
 
@@ -153,6 +164,11 @@ impl Claim {
 
 fn folder(history: &str) -> String {
     format!("{history}/writers/")
+}
+
+fn put_fact(target: &dyn Target, history: &str, kind: &str, fact: (u64, u64)) -> Result<(), Error> {
+    let (id, number) = fact;
+    put(target, history, &format!("{kind}-{id:016x}-{number:016x}"))
 }
 
 fn put(target: &dyn Target, history: &str, name: &str) -> Result<(), Error> {
@@ -182,5 +198,12 @@ mod tests {
         assert!(read().is_copy(Some(DirectoryBirth { birth: 5, ..moved })));
         assert!(read().is_copy(Some(DirectoryBirth { is_alone: true, ..moved })));
         assert!(!read().is_copy(Some(DirectoryBirth { is_alone: true, ..own })));
+
+        let left_alone = Some(DirectoryBirth { is_alone: true, ..moved });
+        read().register(&target, "h", Some(moved)).unwrap();
+        read().register_leader(&target, "h", left_alone).unwrap();
+        assert!(read().is_copy(left_alone));
+        read().register_leader(&target, "h", Some(moved)).unwrap();
+        assert!(!read().is_copy(left_alone), "it has led others at that address");
     }
 }

@@ -29,7 +29,7 @@ impl Archiver {
             let is_claimed = has_claimed || !own.is_empty();
             if rivals.is_empty() && writers.fork.is_none() {
                 if is_claimed {
-                    writers.register(target, history, writer.directory)?;
+                    writers.register_leader(target, history, writer.directory)?;
                     break;
                 }
                 // Of two leaders that claim at once, at least one sees the other in its next listing.

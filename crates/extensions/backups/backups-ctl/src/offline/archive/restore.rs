@@ -179,7 +179,9 @@ pub(in crate::offline) fn choose<'a>(
     let problem = match (catalogs.iter().filter(is_meant).collect::<Vec<_>>().as_slice(), name) {
         ([only], _) => return Ok(only),
         (_, Some(name)) => format!("the target has no history {name:?}"),
-        (_, None) => "the target has several histories: choose one with --history".to_owned(),
+        (_, None) => "the target has several histories: choose one with --history; `quorate \
+                      backup list` shows where each comes from"
+            .to_owned(),
     };
     bail!("{problem}\n{}", Listing::of(catalogs))
 }

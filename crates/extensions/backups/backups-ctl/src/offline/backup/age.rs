@@ -7,6 +7,7 @@ use quorate_cli_common::go;
 use super::{
     clusters::{Backup, backups},
     report::{Outcome, Report},
+    rivals::may_be_rival,
     source::Source,
 };
 use crate::offline::archive::shown_time;
@@ -27,7 +28,7 @@ pub(super) fn check(
     all.retain(|it| named.is_none_or(|name| it.name == name || is_kept_as(it, name)));
     let is_newest = |own: &&Backup| {
         let is_later = |it: &&Backup| (it.end_ms(), &it.name) > (own.end_ms(), &own.name);
-        !all.iter().filter(is_later).any(|it| it.continues(own))
+        !all.iter().filter(is_later).any(|it| it.continues(own) && !may_be_rival(&all, own, it))
     };
     for newest in all.iter().filter(is_newest) {
         let Some(end_ms) = newest.end_ms() else {
@@ -86,6 +87,17 @@ mod tests {
         assert_eq!(outcomes(('h', 2, "- a B", 90, 6), false), "failed ok");
         assert_eq!(outcomes(('h', 1, "- b A", 90, 6), false), "failed ok");
         assert_eq!(outcomes(('c', 1, "- b B", 5, 4), false), "failed");
+    }
+
+    #[test]
+    fn clone_does_not_cover_for_its_original() {
+        let mut source = source(&[('c', 1, "- - -", 10, 5), ('c', 1, "- - -", 100, 6)]);
+        for (copy, address) in source.copies.iter_mut().zip(1..) {
+            copy.homes = vec![quorate_etcd_disk::backup::MemberHome { directory: 1, address }];
+        }
+        let mut report = Report::default();
+        check(&source, None, Duration::from_secs(10), 100_000, &mut report);
+        assert_eq!(serde_json::to_value(report).unwrap()["checks"][0]["outcome"], "failed");
     }
 
     #[test]

@@ -47,6 +47,17 @@ pub(super) fn doubt(all: &[Backup], name: &str, own_address: Option<u32>) -> Opt
             other.name
         ));
     }
+    let may_be_original = |it: &&Backup| {
+        it.homes.is_empty() && is_alike(chosen, it) && chosen.may_be_restored_from(it)
+    };
+    let is_elsewhere = own_address.is_some() && !homes.is_empty() && !is_at_own_address;
+    if is_elsewhere && let Some(other) = all.iter().filter(is_older).rfind(may_be_original) {
+        return Some(format!(
+            "{name} is of a restored cluster at other client addresses than this member's, so it \
+             may be a drill's, and {} the original's",
+            other.name
+        ));
+    }
     let before = apart.last()?;
     let [_, ended] = before.span?;
     let begun = own.iter().filter_map(|it| Some(it.span?[0])).min_by_key(|it| it.time_ms)?;
@@ -69,6 +80,27 @@ pub(super) fn doubt(all: &[Backup], name: &str, own_address: Option<u32>) -> Opt
         return None;
     };
     Some(format!("{} and {name} are of two clusters that {why}", before.name))
+}
+
+/// Whether `later` may be of a clone or a drill of the cluster of `own`, or the reverse, although
+/// their labels agree.
+pub(super) fn may_be_rival(all: &[Backup], own: &Backup, later: &Backup) -> bool {
+    let ran_beside = |other: &Backup| {
+        let spans = own.span.zip(other.span).filter(|_| own.is_history() && other.is_history());
+        let overlaps = spans.is_some_and(|([begun, ended], [first, last])| {
+            first.time_ms < ended.time_ms && begun.time_ms < last.time_ms
+        });
+        overlaps && other.name != own.name && other.cluster_id == later.cluster_id
+    };
+    let has_directory = |it: &MemberHome| own.homes.iter().any(|own| own.directory == it.directory);
+    let is_clone = || {
+        !later.homes.iter().any(|it| own.homes.contains(it))
+            && later.homes.iter().any(has_directory)
+            && Line::of(all, &own.name).apart.iter().any(|it| it.name == later.name)
+    };
+    // A copy does not say to which of two histories it belongs.
+    let is_beside = if later.is_history() { ran_beside(later) } else { all.iter().any(ran_beside) };
+    is_beside || is_clone()
 }
 
 /// Whether one configuration could mean both.
@@ -180,6 +212,33 @@ mod tests {
             for unknown in [None, Some(9)] {
                 assert!(doubt(&all, &drill.name, unknown).unwrap().starts_with(&all[0].name));
             }
+        }
+    }
+
+    #[test]
+    fn configured_address_shows_a_drill_of_a_backup_without_homes() {
+        let is_doubted = |revision, address, text| {
+            let mut all = of(&[('h', 5, 1, 1), ('h', revision, 2, 7)]);
+            (all[0].homes, all[0].label) = (Vec::new(), label(text));
+            doubt(&all, &all[1].name, address).is_some()
+        };
+        assert!(is_doubted(1_000_000_005, Some(1), "- - -"));
+        assert!(!is_doubted(1_000_000_005, Some(7), "- - -"));
+        assert!(!is_doubted(1_000_000_005, None, "- - -"));
+        assert!(!is_doubted(1_000_000_005, Some(1), "other b B"));
+        assert!(!is_doubted(9, Some(1), "- - -"), "it was only upgraded");
+    }
+
+    #[test]
+    fn rival_has_the_same_directory_elsewhere_or_ran_at_the_same_time() {
+        for (directory, address, is_rival) in [(1, 1, false), (1, 2, true), (2, 2, false)] {
+            let all = of(&[('c', 5, 1, 1), ('c', 9, directory, address)]);
+            assert_eq!(may_be_rival(&all, &all[0], &all[1]), is_rival);
+        }
+        let mut all = of(&[('h', 5, 1, 1), ('h', 9, 1, 1), ('c', 9, 1, 1)]);
+        for (ended_ms, is_rival) in [(2000, false), (2001, true)] {
+            all[0].span.as_mut().unwrap()[1].time_ms = ended_ms;
+            assert!(all[1..].iter().all(|it| may_be_rival(&all, &all[0], it) == is_rival));
         }
     }
 

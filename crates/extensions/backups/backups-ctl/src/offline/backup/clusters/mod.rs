@@ -164,7 +164,7 @@ impl Backup {
     }
 
     /// Whether its revision is raised above that of `parent`, as by one restore or several.
-    fn may_be_restored_from(&self, parent: &Self) -> bool {
+    pub(super) fn may_be_restored_from(&self, parent: &Self) -> bool {
         self.span.zip(parent.span).is_some_and(|([first, _], [_, last])| {
             first.revision >= last.revision.saturating_add_unsigned(REVISION_STEP / 2)
         })
