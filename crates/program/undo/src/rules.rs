@@ -180,7 +180,7 @@ impl Compared<'_> {
 
     /// etcd's locks and elections name a key after its lease. Kubernetes' are `Lease` objects.
     fn is_lock(&self) -> bool {
-        let names = |lease: i64| lease != 0 && self.key.ends_with(format!("/{lease:x}").as_bytes());
+        let names = |lease: i64| is_lock_key(self.key, lease);
         // An encrypted one shows only by its key, which ends with `leases/NAMESPACE/NAME`.
         let resource = self.key.rsplit(|byte| *byte == b'/').nth(2).unwrap_or_default();
         let is_lease = |object: &Object| {
@@ -188,4 +188,9 @@ impl Compared<'_> {
         };
         self.leases().into_iter().any(names) || self.objects().into_iter().flatten().any(is_lease)
     }
+}
+
+/// Whether `key` is named after its `lease`, as those of etcd's locks and elections are.
+pub fn is_lock_key(key: &[u8], lease: i64) -> bool {
+    lease != 0 && key.ends_with(format!("/{lease:x}").as_bytes())
 }

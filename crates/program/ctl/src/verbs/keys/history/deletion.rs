@@ -5,7 +5,7 @@
 
 use quorate_etcd_proto::inspect::KeyChange;
 use quorate_sorted::{SortedMap, SortedSet};
-use quorate_undo::kubernetes::is_terminating;
+use quorate_undo::{kubernetes::is_terminating, rules::is_lock_key};
 
 /// The prefix of all of Kubernetes' keys.
 pub(super) const REGISTRY: &str = "/registry/";
@@ -31,11 +31,15 @@ pub(super) fn latest<'a>(
     for change in namespaces {
         versions.entry(namespace_of(&change.key)).or_default().push(change);
     }
+    let changes: Vec<_> = changes.collect();
+    let locks: SortedSet<_> =
+        changes.iter().filter(|it| is_lock_key(&it.key, it.lease)).map(|it| &it.key).collect();
     let mut seen = SortedSet::new();
     let mut plain = None;
     for change in changes {
         let has_expired = change.author.as_ref().is_some_and(|it| it.is_expiry);
-        if !seen.insert(&change.key) || !change.is_deletion || has_expired {
+        let is_meant = has_expired || locks.contains(&&change.key);
+        if !seen.insert(&change.key) || !change.is_deletion || is_meant {
             continue;
         }
         let namespace = namespace_of(&change.key);
@@ -67,9 +71,11 @@ mod tests {
     }
 
     #[test]
-    fn expired_and_recreated_keys_get_no_undo() {
+    fn locks_and_expired_and_recreated_keys_get_no_undo() {
         let expiry = Some(Author { is_expiry: true, ..Author::default() });
         let changes = [
+            deleted("lock/2a", 11),
+            KeyChange { is_deletion: false, lease: 0x2a, ..deleted("lock/2a", 10) },
             KeyChange { author: expiry, ..deleted("lock", 9) },
             KeyChange { is_deletion: false, ..deleted("a", 8) },
             deleted("a", 7),
