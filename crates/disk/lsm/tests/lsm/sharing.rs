@@ -101,3 +101,21 @@ fn cache_grows_for_repeated_lists_within_its_limit_and_shrinks_again() {
         assert!(engine.cached_bytes() < cache_bytes * 9 / 8);
     }
 }
+
+#[test]
+fn earlier_lists_are_forgotten_gradually() {
+    let cache_bytes = 32 << 10;
+    for (flushes, grows) in [(1, true), (40, false)] {
+        let config = LsmConfig { cache_bytes, grown_cache_bytes: 1 << 20, ..LsmConfig::default() };
+        let mut engine = filled(3000, config);
+        for flushes in [1, flushes] {
+            for key in KEYS..KEYS + flushes {
+                let mut batch = Batch::new();
+                batch.put(DATA, number(key), value(key, 1));
+                engine.commit(batch, Durability::Durable).unwrap();
+            }
+            (0..3).for_each(|_| drop(look_up(&engine, 1)));
+        }
+        assert_eq!(engine.cached_bytes() > 2 * cache_bytes, grows);
+    }
+}

@@ -159,3 +159,16 @@ fn long_scans_read_ahead_and_spare_the_cache() {
         assert!(vfs.counts().reads < 250 && engine.cached_bytes() < 120_000, "{:?}", vfs.counts());
     }
 }
+
+#[test]
+fn small_commits_count_towards_the_flush_before_they_are_sorted() {
+    let config = LsmConfig { memtable_bytes: 8 << 10, ..LsmConfig::default() };
+    let mut engine = Lsm::open(Arc::new(MemoryVfs::new()), dir(), config).unwrap();
+    let wanted = [1, 2, 3].map(|key| {
+        let mut batch = Batch::new();
+        batch.put(DATA, number(key), [7; 3000]);
+        engine.commit(batch, Durability::Relaxed).unwrap();
+        engine.wants_flush()
+    });
+    assert_eq!(wanted, [false, false, true]);
+}

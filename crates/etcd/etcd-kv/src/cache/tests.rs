@@ -119,3 +119,23 @@ fn writer_gets_back_only_the_small_value_that_it_replaces() {
     assert_eq!(replace(4, 3, 1), None);
     assert_eq!(replace(5, 3, 1), None, "the cached value is that of revision 4");
 }
+
+#[test]
+fn long_key_counts_against_the_bound() {
+    let [short, long] = [1, KEY_BYTES_MAX].map(|length| {
+        let cache = cache_of(1 << 20, 0);
+        cache.set(&vec![b'k'; length], put_at(2), None);
+        held_bytes(&cache)
+    });
+    assert_eq!(long - short, KEY_BYTES_MAX);
+}
+
+#[test]
+fn used_key_outlives_those_that_were_only_written() {
+    let (mut shard, key) = (Shard::new(1), u32::to_be_bytes);
+    for number in 0..200 {
+        shard.set(&key(number), number, put_at(2), None, 4 << 10);
+        assert!(shard.touch(&key(0), 0).is_some(), "{number}");
+    }
+    assert!(shard.touch(&key(1), 1).is_none());
+}
