@@ -4,8 +4,13 @@ import shlex
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable
+import tomllib
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+# Each crate's dependencies, by name and version.
+Needs = Mapping[tuple[str, str], Iterable[tuple[str, str]]]
 
 # By the scheme of `quorate bench`. Code that no load runs is optimised for size.
 LOADS = {
@@ -19,6 +24,8 @@ LIGHT_LOADS = ("put,clients=1", "get,clients=1", "swap,clients=1", "kubernetes,n
 WIDE_HOT_SHARE = ["-Cllvm-args=-profile-summary-cutoff-hot=999000", "-Cllvm-args=-pgso-cold-code-only"]
 # Value profiles are written only at exit, and llvm-profdata refuses a killed process's file that lacks them.
 COUNTERS_ONLY = "-Cllvm-args=-disable-vp"
+# An unoptimised load generator would make smaller batches than clients do.
+GENERATOR = "quorate-bench"
 
 
 def output(*command: str | Path) -> str:
@@ -40,12 +47,28 @@ def find_profdata() -> str:
     return program
 
 
-def train(build: Callable[..., Path], home: Path) -> list[str]:
-    """Runs the loads on an instrumented binary from `build(*flags)`, and returns rustc's flags for the final build."""
+def trained_crates(needs: Needs) -> list[str]:
+    """The hot crates, the load generator, and all that they depend on."""
+    hot = tomllib.loads((HERE.parent / "Cargo.toml").read_text())["profile"]["release"]["package"]
+    trained, pending = set(), [crate for crate in needs if crate[0] in {*hot, GENERATOR}]
+    while pending:
+        if (crate := pending.pop()) not in trained:
+            trained.add(crate)
+            pending.extend(needs[crate])
+    return sorted(name for name, _ in trained)
+
+
+def train(build: Callable[..., Path], needs: Needs, home: Path) -> list[str]:
+    """Runs the loads on an instrumented binary from `build(variables=...)`, and returns rustc's flags for the final build."""
     profdata, recorded, merged, member = find_profdata(), home / "members", home / "merged.profdata", home / "member"
     recorded.mkdir(parents=True)
-    # The profiles of build scripts and of the load generator go to a folder that is not read.
-    binary = build(f"-Cprofile-generate={home / 'others'}", "-Cllvm-args=-runtime-counter-relocation", COUNTERS_ONLY)
+    # The load generator's profile goes to a folder that is not read.
+    flags = [f"-Cprofile-generate={home / 'others'}", "-Cllvm-args=-runtime-counter-relocation", COUNTERS_ONLY]
+    binary = build(variables={
+        "RUSTC_WRAPPER": str(HERE / "training_rustc.py"),
+        "TRAINED_CRATES": " ".join(trained_crates(needs)),
+        "TRAINING_FLAGS": shlex.join(flags),
+    })
     # The benchmark clears its members' environment, and kills them. With %c and relocation, the
     # counters are a mapped file, so they survive that.
     pattern = shlex.quote(str(recorded / "%p%c.profraw"))

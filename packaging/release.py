@@ -66,7 +66,7 @@ def fixed_names(crates):
     return [f"{directory}={name}" for directory, name in sorted(names.items())]
 
 
-def build(crates, *flags):
+def build(crates, *flags, variables=None):
     """The profile `release`, from nothing: mimalloc holds the time of its compilation, and an object that was kept has another commit's."""
     if changed := output("git", "status", "--porcelain"):
         sys.exit(f"a release is made of a commit, and these files differ from it:\n{changed}")
@@ -80,14 +80,13 @@ def build(crates, *flags):
         "CC_SHELL_ESCAPED_FLAGS": "1",
         "CARGO_INCREMENTAL": "0",
     }
-    # A profile tells which calls between crates are worth inlining. Both of its builds need the setting, since it changes the symbols.
-    if flags:
-        settings["CARGO_PROFILE_RELEASE_LTO"] = "thin"
     command = ["cargo", "build", "--locked", "--release", "--package", sbom.PROGRAM, "--target-dir", target]
-    # LTO runs at the level of the last crate, and at "s" it unrolls and vectorises nothing, not even in the hot crates.
-    if any(flag.startswith("-Cprofile-use") for flag in flags):
+    # A profile tells which calls between crates are worth inlining. Both of its builds need the settings, since they change the symbols.
+    if flags or variables:
+        settings["CARGO_PROFILE_RELEASE_LTO"] = "thin"
+        # LTO runs at the level of the last crate, and at "s" it unrolls and vectorises nothing, not even in the hot crates.
         command += ["--config", f"profile.release.package.{sbom.PROGRAM}.opt-level=3"]
-    subprocess.run(command, cwd=ROOT, env=inherited | settings, check=True)
+    subprocess.run(command, cwd=ROOT, env=inherited | settings | (variables or {}), check=True)
     return target / "release" / "quorate"
 
 
@@ -167,7 +166,7 @@ def release(options, home):
     os.environ.setdefault("SOURCE_DATE_EPOCH", output("git", "log", "-1", "--format=%ct"))
     crates, out, prefix = sbom.Crates(ROOT), options.out.resolve(), home / "prefix"
     _, version = crates.program
-    flags = pgo.train(functools.partial(build, crates), home / "pgo") if options.pgo else []
+    flags = pgo.train(functools.partial(build, crates), crates.needs, home / "pgo") if options.pgo else []
     stage(options.binary or build(crates, *flags), crates, prefix)
     out.mkdir(parents=True, exist_ok=True)
     maintainer = options.maintainer or output("git", "log", "-1", "--format=%cn <%ce>")
@@ -188,7 +187,7 @@ def main():
     parser.add_argument("out", type=Path, help="an empty or new directory for the files")
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--binary", type=Path, help="a binary of this commit to package, instead of building one")
-    source.add_argument("--pgo", action="store_true", help="build twice with ThinLTO, the second time by a profile of `quorate bench`; not reproducible")
+    source.add_argument("--pgo", action="store_true", help="build twice, the second time with ThinLTO and a profile of `quorate bench`; not reproducible")
     parser.add_argument("--revision", default="1", help="the revision of the Debian package")
     parser.add_argument("--maintainer", help="'NAME <ADDRESS>' for the Debian package; by default the committer")
     options = parser.parse_args()
