@@ -1,6 +1,7 @@
 //! The Raft server's own metrics, and updates of those that belong to no other module.
 
 use std::{
+    ptr,
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
@@ -45,9 +46,11 @@ pub(crate) fn time_applied(
     metrics.backend_commit_seconds.observe(took);
     let each = took / u32::try_from(commands.max(1)).unwrap_or(u32::MAX);
     let mut labels = output.names.iter().zip(output.replies.iter().map(success)).peekable();
-    while let Some(label @ (name, outcome)) = labels.next() {
-        // Finding a series compares strings, and most runs have one kind of command.
-        let alike = 1 + std::iter::from_fn(|| labels.next_if_eq(&label)).count();
+    while let Some((name, outcome)) = labels.next() {
+        // Finding a series compares strings, and most runs have one kind of command. Equal labels
+        // at different addresses only cost another search.
+        let is_alike = |next: &(&&str, &str)| ptr::eq(*next.0, *name) && ptr::eq(next.1, outcome);
+        let alike = 1 + std::iter::from_fn(|| labels.next_if(is_alike)).count();
         let alike = u32::try_from(alike).unwrap_or(u32::MAX);
         let observe = |series: &Histogram| series.observe_times(each, alike);
         metrics.apply_seconds.feed(["v3", name, outcome], observe);

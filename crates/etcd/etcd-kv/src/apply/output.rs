@@ -122,9 +122,10 @@ impl RevisionEvents {
         let (first, later) = &mut self.predecessors;
         if self.events.is_empty() {
             // Most revisions have one event, and watches keep thousands of revisions in memory.
-            self.events.reserve_exact(1);
-            *first = predecessor;
-        } else if predecessor.is_some() {
+            (self.events, *first) = (vec![event], predecessor);
+            return;
+        }
+        if predecessor.is_some() {
             later.resize(self.events.len() - 1, None);
             later.push(predecessor);
         }

@@ -19,25 +19,31 @@ const SHARED_BYTES_MIN: usize = 64 << 10;
 pub(crate) struct EventBytes {
     /// The unused rest of the current chunk.
     chunk: BytesMut,
-    /// The size of the current command, if it was decoded in place.
+    /// The size of the current command, if the keys and values that it writes are slices of it.
     pub(crate) shared_command_bytes: Option<usize>,
 }
 
 impl EventBytes {
     /// The same bytes of the current command, in memory that an event may keep.
+    #[inline]
     pub(crate) fn keep(&mut self, bytes: Bytes) -> Bytes {
         let Some(command_bytes) = self.shared_command_bytes else { return bytes };
-        if bytes.len() >= SHARED_BYTES_MIN && bytes.len() >= command_bytes / 2 {
-            return bytes;
+        self.copy(&bytes, command_bytes).unwrap_or(bytes)
+    }
+
+    /// A copy of a part of a command; `None` if an event may keep the part itself.
+    pub(crate) fn copy(&mut self, part: &[u8], command_bytes: usize) -> Option<Bytes> {
+        if part.len() >= SHARED_BYTES_MIN && part.len() >= command_bytes / 2 {
+            return None;
         }
-        if bytes.is_empty() || bytes.len() > PACKED_BYTES_MAX {
-            return Bytes::copy_from_slice(&bytes);
+        if part.is_empty() || part.len() > PACKED_BYTES_MAX {
+            return Some(Bytes::copy_from_slice(part));
         }
-        if self.chunk.capacity() < bytes.len() {
+        if self.chunk.capacity() < part.len() {
             self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
         }
-        self.chunk.extend_from_slice(&bytes);
-        self.chunk.split().freeze()
+        self.chunk.extend_from_slice(part);
+        Some(self.chunk.split().freeze())
     }
 }
 

@@ -268,7 +268,11 @@ impl<M: StateMachine> ApplyLoop<M> {
             self.entries.iter().take(length).map(|(_, entry)| (self.replica.group, entry));
         let timed = self.replica.host.stopwatches.among(entries);
         timed.reach(Milestone::Applying);
-        let run = self.entries.drain(..length).collect();
+        let run = if length == self.entries.len() {
+            std::mem::take(&mut self.entries).into()
+        } else {
+            self.entries.drain(..length).collect()
+        };
         for entry in self.machine.apply(run)?.into_iter().rev() {
             self.entries.push_front(entry);
         }

@@ -184,8 +184,11 @@ impl ClientActivity {
 
     /// Records the user whom a call has proved to be.
     pub fn note_user(&self, user: &str) {
+        if user.is_empty() {
+            return;
+        }
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(user);
-        if self.user_hash.load(Relaxed) != hash && !user.is_empty() {
+        if self.user_hash.load(Relaxed) != hash {
             let mut record = self.record.lock();
             record.user = cut_name(user).into();
             self.user_hash.store(hash, Relaxed);
