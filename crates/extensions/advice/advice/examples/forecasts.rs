@@ -56,8 +56,9 @@ fn main() -> Result<(), std::num::ParseIntError> {
         ("office hours, synthetic", office(SplitMix64::new(seed))),
         ("bursts, synthetic", bursty(SplitMix64::new(!seed))),
     ];
-    println!("| trace | model | MASE | against the best baseline | in the 90 % band | result |");
-    println!("|---|---|---|---|---|---|");
+    let columns = "MASE | against seasonal-naive | in the 90 % band | result";
+    println!("| trace | model | {columns} | against the best baseline |");
+    println!("|---|---|---|---|---|---|---|");
     for (name, trace) in traces {
         let tests = quorate_advice::lstm::backtest_all(&trace, BAND_DAYS + SCORED_DAYS);
         let chosen = Backtest::choose(&tests, 0..BAND_DAYS).map_or("", |test| test.name);

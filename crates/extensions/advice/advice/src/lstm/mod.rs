@@ -87,6 +87,10 @@ mod tests {
         let load = |hour: u32| if [7, 33, 40, 62, 75, 94].contains(&hour) { 900.0 } else { 100.0 };
         let tests = backtest_all(&(0..96).map(load).collect::<Vec<_>>(), 2);
         assert_eq!(Backtest::choose(&tests, 0..2).unwrap().name, "flat median");
+        let table = Backtest::table(&tests, &(0..2), "flat median");
+        let row = table.rows.iter().find(|row| row[0] == "flat median").unwrap();
+        assert_eq!(table.columns[2], "against seasonal-naive");
+        assert!(row[2].starts_with('-') && row[5] == "+0 %", "{row:?}");
     }
 
     /// A cycle of 17 hours is in no seasonal profile, and the remainder shows it.

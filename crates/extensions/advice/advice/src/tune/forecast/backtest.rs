@@ -10,7 +10,7 @@ use std::ops::Range;
 use crate::ReportTable;
 use serde::{Deserialize, Serialize};
 
-use super::models::{DAY, Forecaster, HORIZON, PAST_LEAST, last, offset_of};
+use super::models::{DAY, Forecaster, HORIZON, PAST_LEAST, SeasonalNaive, last, offset_of};
 use crate::tune::statistics::{mean, quantile};
 
 /// A band rests on the errors of this many origins.
@@ -109,22 +109,36 @@ impl Backtest {
         Some(best.filter(|best| best.mase(origins) < bar).unwrap_or(baseline))
     }
 
-    /// Every model's scores at these origins, beside the best baseline there.
+    /// Every model's scores at these origins, beside those of seasonal-naive and the best baseline.
     pub fn table(tests: &[Self], origins: &Range<usize>, chosen: &str) -> ReportTable {
-        let bar = Self::best(tests, true, origins).map_or(0.0, |best| best.mase(origins.clone()));
+        let names = [SeasonalNaive::Daily.name(), SeasonalNaive::Weekly.name()];
+        let seasonal = tests.iter().filter(|test| names.contains(&test.name));
+        let seasonal = seasonal.map(|test| test.mase(origins.clone())).min_by(f64::total_cmp);
+        let baseline = Self::best(tests, true, origins).map(|best| best.mase(origins.clone()));
         let row = |test: &Self| {
             let (mase, coverage) = (test.mase(origins.clone()), test.coverage(origins.clone()));
-            let against = if bar > 0.0 { 100.0 * (mase / bar - 1.0) } else { 0.0 };
+            let against = |bar: Option<f64>| {
+                let ratio = bar.filter(|bar| *bar > 0.0).map_or(1.0, |bar| mase / bar);
+                format!("{:+.0} %", 100.0 * (ratio - 1.0))
+            };
             vec![
                 test.name.to_owned(),
                 format!("{mase:.3}"),
-                format!("{against:+.0} %"),
+                against(seasonal),
                 coverage
                     .map_or("no band yet".to_owned(), |share| format!("{:.1} %", 100.0 * share)),
                 if test.name == chosen { "chosen" } else { "not chosen" }.to_owned(),
+                against(baseline),
             ]
         };
-        let columns = ["model", "MASE", "against the best baseline", "in the 90 % band", "result"];
+        let columns = [
+            "model",
+            "MASE",
+            "against seasonal-naive",
+            "in the 90 % band",
+            "result",
+            "against the best baseline",
+        ];
         let title = format!("Back-test on {} days", origins.len());
         ReportTable::new(&title, &columns, tests.iter().map(row).collect())
     }
