@@ -29,7 +29,7 @@ def main() -> None:
     if any(argument.startswith("opt-level=") for argument in arguments):
         is_trained = os.environ.get("CARGO_PKG_NAME") in os.environ["TRAINED_CRATES"].split()
         flags = [] if is_trained else ["-Copt-level=0", "-Cdebug-assertions=off"]
-        # The program's own crate links the profiler's runtime.
+        # The program's own crate links the profiler's runtime. The final build warns that it drops this crate's counts.
         if is_trained or "CARGO_BIN_NAME" in os.environ:
             flags += shlex.split(os.environ["TRAINING_FLAGS"])
         arguments = [*without_lto(arguments), "-Cembed-bitcode=no", *flags]
