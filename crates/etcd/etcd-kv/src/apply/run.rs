@@ -83,10 +83,9 @@ impl<'s> Run<'s> {
             let (command, author) = crate::split_author(command);
             author.clone_into(&mut self.known.author);
             let Known { spare_txn, event_bytes, .. } = self.known;
-            event_bytes.shared_command_bytes = None;
-            let in_place = source
-                .buffer
-                .and_then(|it| Command::decode_in_place(command, it, spare_txn, event_bytes));
+            let in_place =
+                source.buffer.and_then(|it| Command::decode_in_place(command, it, spare_txn));
+            event_bytes.shared_command_bytes = in_place.is_some().then_some(command.len());
             let command = in_place.unwrap_or_else(|| Command::decode(command))?;
             self.output.names.push(command.name());
             self.reply = ReplyRoom::new(entry.reply_bytes_max);

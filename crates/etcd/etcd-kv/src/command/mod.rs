@@ -21,7 +21,6 @@ use crate::{
     FEATURE_LEVEL_STORES, MemberDirectories, MemberInfo, SettingChange, StoreCommand,
     auth::{AuthCommand, Caller},
     standby::StandbyCommand,
-    store::event_bytes::EventBytes,
     wire,
 };
 
@@ -381,24 +380,19 @@ impl Command {
 
     /// Decodes a write of keys that lies in `buffer` into slices of that, and a transaction into
     /// the lists of the empty `spare`. `None` for any other command: the store may keep its fields.
-    ///
-    /// The key and the value of a plain put go straight into `events`.
     pub(crate) fn decode_in_place(
         bytes: &[u8],
         buffer: &Bytes,
         spare: &mut pb::TxnRequest,
-        events: &mut EventBytes,
     ) -> Option<Result<Self, Error>> {
         let (version, record) = bytes.split_first()?;
         let (outer, inner) = (buffer.as_ptr_range(), record.as_ptr_range());
         let first = record.first().filter(|_| outer.start <= inner.start && inner.end <= outer.end);
-        let keep =
-            |part: &[u8]| events.copy(part, bytes.len()).unwrap_or_else(|| buffer.slice_ref(part));
         if let Some(put) = first.and_then(|_| plain_put(bytes)) {
-            return Some(Ok(Self::Put(put.request(keep))));
+            return Some(Ok(Self::Put(put.share(buffer))));
         }
         if let Some(swap) = first.and_then(|_| plain_swap(bytes)) {
-            swap.fill(spare, buffer, keep);
+            swap.share(buffer, spare);
             return Some(Ok(Self::Txn(std::mem::take(spare))));
         }
         let kind = match *first? {
@@ -406,7 +400,6 @@ impl Command {
             TXN_KEY => Some(Kind::Txn(std::mem::take(spare))),
             _ => return None,
         };
-        events.shared_command_bytes = Some(bytes.len());
         Some(Self::decode_from(Some(*version), buffer.slice_ref(record), kind))
     }
 
@@ -615,20 +608,17 @@ mod tests {
 
     /// Tries every value at every position of an encoded command.
     fn assert_shortcuts_agree(whole: &Bytes) {
-        let in_place = |bytes: &[u8], buffer: &Bytes| {
-            Command::decode_in_place(bytes, buffer, &mut <_>::default(), &mut <_>::default())
-        };
         for (at, byte) in (0..whole.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
             let mut bytes = whole.to_vec();
             bytes[at] = byte;
             let (decoded, bytes) = (Command::decode(&bytes).ok(), Bytes::from(bytes));
-            if let Some(in_place) = in_place(&bytes, &bytes) {
+            if let Some(in_place) = Command::decode_in_place(&bytes, &bytes, &mut <_>::default()) {
                 assert_eq!(in_place.ok(), decoded);
             }
             assert!(at == 0 || Command::version_of(&bytes) == decoded.map(|it| it.version()));
         }
         let elsewhere = Bytes::copy_from_slice(whole);
-        assert!(in_place(whole, &elsewhere).is_none());
+        assert!(Command::decode_in_place(whole, &elsewhere, &mut <_>::default()).is_none());
     }
 
     #[test]

@@ -51,10 +51,10 @@ impl<'a> PlainPut<'a> {
         put.is_empty().then_some(Self { key, value, lease })
     }
 
-    /// The request, with the key and the value that `keep` makes of those that were read.
+    /// The request, as slices of the `buffer` that it was read from.
     #[inline]
-    pub(super) fn request(&self, mut keep: impl FnMut(&[u8]) -> Bytes) -> PutRequest {
-        let (key, value) = (keep(self.key), keep(self.value));
+    pub(super) fn share(&self, buffer: &Bytes) -> PutRequest {
+        let (key, value) = (buffer.slice_ref(self.key), buffer.slice_ref(self.value));
         PutRequest { key, value, lease: self.lease, ..PutRequest::default() }
     }
 }
@@ -84,21 +84,15 @@ impl<'a> PlainSwap<'a> {
         Some(Self { compared, mod_revision, put, otherwise_gets })
     }
 
-    /// Fills the empty `txn` with slices of the `buffer` that it was read from. `keep` is for its
-    /// [put](PlainPut::request).
-    pub(super) fn fill(
-        &self,
-        txn: &mut TxnRequest,
-        buffer: &Bytes,
-        keep: impl FnMut(&[u8]) -> Bytes,
-    ) {
+    /// Fills the empty `txn` with slices of the `buffer` that it was read from.
+    pub(super) fn share(&self, buffer: &Bytes, txn: &mut TxnRequest) {
         txn.compare.push(Compare {
             target: CompareTarget::Mod.into(),
             key: buffer.slice_ref(self.compared),
             target_union: Some(TargetUnion::ModRevision(self.mod_revision)),
             ..Compare::default()
         });
-        txn.success.push(RequestOp { request: Some(Request::RequestPut(self.put.request(keep))) });
+        txn.success.push(RequestOp { request: Some(Request::RequestPut(self.put.share(buffer))) });
         if let Some(key) = self.otherwise_gets {
             let get = RangeRequest { key: buffer.slice_ref(key), ..RangeRequest::default() };
             txn.failure.push(RequestOp { request: Some(Request::RequestRange(get)) });

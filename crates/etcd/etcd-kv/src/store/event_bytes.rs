@@ -19,37 +19,70 @@ const SHARED_BYTES_MIN: usize = 64 << 10;
 pub(crate) struct EventBytes {
     /// The unused rest of the current chunk.
     chunk: BytesMut,
-    /// The size of the current command, if the keys and values that it writes are slices of it.
+    /// The size of the current command, if it was decoded in place.
     pub(crate) shared_command_bytes: Option<usize>,
 }
 
 impl EventBytes {
     /// The same bytes of the current command, in memory that an event may keep.
-    #[inline]
     pub(crate) fn keep(&mut self, bytes: Bytes) -> Bytes {
         let Some(command_bytes) = self.shared_command_bytes else { return bytes };
-        self.copy(&bytes, command_bytes).unwrap_or(bytes)
-    }
-
-    /// A copy of a part of a command; `None` if an event may keep the part itself.
-    pub(crate) fn copy(&mut self, part: &[u8], command_bytes: usize) -> Option<Bytes> {
-        if part.len() >= SHARED_BYTES_MIN && part.len() >= command_bytes / 2 {
-            return None;
+        if bytes.len() >= SHARED_BYTES_MIN && bytes.len() >= command_bytes / 2 {
+            return bytes;
         }
-        if part.is_empty() || part.len() > PACKED_BYTES_MAX {
-            return Some(Bytes::copy_from_slice(part));
+        if bytes.is_empty() || bytes.len() > PACKED_BYTES_MAX {
+            return Bytes::copy_from_slice(&bytes);
         }
-        if self.chunk.capacity() < part.len() {
+        if self.chunk.capacity() < bytes.len() {
             self.chunk = BytesMut::with_capacity(CHUNK_BYTES);
         }
-        self.chunk.extend_from_slice(part);
-        Some(self.chunk.split().freeze())
+        self.chunk.extend_from_slice(&bytes);
+        self.chunk.split().freeze()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_engine::{Durability, MemoryEngine};
+    use quorate_etcd_proto::etcdserverpb::{
+        Compare, PutRequest, RequestOp, TxnRequest,
+        compare::{CompareTarget, TargetUnion},
+        request_op::Request,
+    };
+
     use super::*;
+    use crate::{AccountRecords, Command, Committed, EntrySource, Store};
+
+    /// Otherwise each kept event could pin a chunk that is full of bytes that nothing counts.
+    #[test]
+    fn write_that_does_not_happen_takes_no_room_in_a_chunk() {
+        let put =
+            |lease| PutRequest { key: "k".into(), value: "v".into(), lease, ..<_>::default() };
+        let failed_swap = TxnRequest {
+            compare: vec![Compare {
+                target: CompareTarget::Mod.into(),
+                key: "k".into(),
+                target_union: Some(TargetUnion::ModRevision(99)),
+                ..<_>::default()
+            }],
+            success: vec![RequestOp { request: Some(Request::RequestPut(put(0))) }],
+            failure: Vec::new(),
+        };
+        let (written, refused) = (Command::Put(put(0)), Command::Put(put(7)));
+        let commands =
+            [&written, &Command::Txn(failed_swap), &refused, &written].map(Command::encode);
+        let run: Vec<_> = (1..)
+            .zip(&commands)
+            .map(|(index, it)| Committed { index, term: 1, command: Some(it), reply_bytes_max: 0 })
+            .collect();
+        let sources =
+            commands.each_ref().map(|it| EntrySource { buffer: Some(it), is_foreign: true });
+        let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        let account = |_, _: &_| Ok(AccountRecords::default());
+        let output = store.apply_accounted(&run, &sources, Durability::Relaxed, account).unwrap();
+        let key = |nth: usize| output.revisions[nth].events[0].kv.as_ref().unwrap().key.as_ptr();
+        assert_eq!(key(1).addr() - key(0).addr(), "kv".len());
+    }
 
     #[test]
     fn only_a_large_part_of_a_command_keeps_its_entry_alive() {

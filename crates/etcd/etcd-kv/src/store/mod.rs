@@ -1,6 +1,6 @@
 //! The single writer of the key space.
 
-pub(crate) mod event_bytes;
+mod event_bytes;
 pub(crate) mod known;
 pub(crate) mod writer;
 
