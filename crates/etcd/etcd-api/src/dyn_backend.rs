@@ -65,6 +65,7 @@ dyn_backend! {
     fn reader() -> Reader;
     fn makes(bug: HandlerBug) -> bool;
     fn raft_term() -> u64;
+    fn note_call() -> ();
     fn catching_up() -> Option<String>;
     fn receives_snapshot() -> bool;
     fn status() -> Status;

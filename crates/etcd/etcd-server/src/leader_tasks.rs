@@ -3,17 +3,20 @@
 //!
 //! Decisions take effect only through the log. Proposals are bound to the leadership that made
 //! them, so a deposed leader's view of a lease never reaches the log.
+//!
+//! These tasks also decide when the member is idle, and so when all periodic tasks rest. See
+//! `docs/decisions/0084-an-idle-member-rests.md`.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use quorate_duties::{ClusterSetting, DiskLevel, SettingOrigin};
+use quorate_duties::{ClusterSetting, DiskLevel, Feature, SettingOrigin};
 use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory, StorageSettings};
 use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
-use quorate_host::{Error, Inspection, Waiter, nanoseconds};
+use quorate_host::{Error, IDLE_PAUSE, Inspection, Waiter, nanoseconds};
 use quorate_node::Scope;
 use quorate_raft::Mono;
 
@@ -42,6 +45,9 @@ const HAND_OVER_PAUSE_MAX: Duration = Duration::from_hours(1);
 /// How long automatic compaction waits for a trough of the load, at most.
 const COMPACTION_WAIT: Duration = Duration::from_hours(2);
 
+/// A member is idle after this time without work. Most timers that work starts are over by then.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
+
 /// The side that runs the periodic tasks.
 #[derive(Debug)]
 pub struct LeaderTasks {
@@ -57,6 +63,8 @@ pub struct LeaderTasks {
     corruption_monitor: CorruptionMonitor,
     /// The disk was low at the last tick.
     was_disk_low: bool,
+    /// When the tasks last ran.
+    ran_at: Mono,
     /// The number of ticks as leader.
     ticks: usize,
     /// With known damage: what the log-structured engine remembered of it at the start.
@@ -84,14 +92,54 @@ impl LeaderTasks {
             disk_monitor,
             members_monitor,
             was_disk_low: false,
+            ran_at: Mono(0),
             ticks: 0,
             hands_over_at: Mono(0),
             hand_over_pause: HAND_OVER_PAUSE,
         }
     }
 
-    /// Runs the tasks once. Call it every [`TICK`](crate::TICK).
+    /// Runs the tasks that are due. Call it every [`TICK`](crate::TICK), or every [`IDLE_PAUSE`]
+    /// while the member [is idle](Self::is_idle).
     pub fn tick(&mut self) {
+        let host = Arc::clone(&self.shared.host);
+        let now = host.clock.now();
+        if self.is_idle() && now.since(self.ran_at) < nanoseconds(IDLE_PAUSE) {
+            return;
+        }
+        self.ran_at = now;
+        self.run();
+        if self.has_timers(now) {
+            host.idleness.note_work();
+        }
+        host.idleness.observe(now, IDLE_AFTER);
+    }
+
+    /// Whether the member has had no work for a while, and expects none.
+    pub fn is_idle(&self) -> bool {
+        self.shared.host.idleness.is_idle()
+    }
+
+    /// Whether something is under way that only the ticks advance.
+    fn has_timers(&self, now: Mono) -> bool {
+        let Shared { config, host, lessor, readiness, replica, state, .. } = &*self.shared;
+        let horizon = now.after(nanoseconds(IDLE_PAUSE * 2));
+        let has_leaders_timers = || {
+            let deadline_ns = lessor.lock().next_deadline_ns();
+            deadline_ns.is_some_and(|due| due <= horizon.0)
+                || !members::awaiting_vote(&self.shared).is_empty()
+        };
+        // The writes of a store of regions end no idleness, and fill the same disk.
+        config.features().has(Feature::Regions)
+            || replica.status.leader().is_none()
+            || !readiness.serves()
+            || host.log_busy_for().is_some()
+            || state.reader.load().is_out_of_space()
+            || self.corruption_monitor.is_comparing()
+            || (replica.status.leads().is_some() && has_leaders_timers())
+    }
+
+    fn run(&mut self) {
         self.disk_monitor.tick(&self.shared, self.shared.host.log_busy_for());
         self.leader_monitor.tick(&self.shared);
         self.shared.host.tick();

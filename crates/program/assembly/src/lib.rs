@@ -12,6 +12,8 @@
 //! | `disk` | the measurements of free space, and their alarm | time, the disk |
 //! | `names` | the log's names of members | time, the disk |
 //! | `directories` | the data that is set aside | time, the disk |
+//!
+//! These tasks [rest](Runtime::rest) while the member is idle.
 
 mod directories;
 mod engines;

@@ -70,6 +70,7 @@ impl Process {
         let metrics = Arc::clone(&self.metrics);
         let (started, groups) = start_with(config, identity, env, metrics, open)?;
         started.handle.wait_out_pauses();
+        self.ports.runtime.rest_with(Arc::clone(&started.handle.host().idleness));
         if let Some(feed) = started.handle.feed() {
             feed.date_by(Box::new(WallClock(self.ports.runtime.clone())));
         }

@@ -57,8 +57,8 @@ pub use datadir::{
     log_unopened, open_wal, owner,
 };
 pub use env::{
-    Activity, Clock, Env, Job, Jobs, NeverYield, NoObserver, Observed, Observer, PeerFault,
-    PeerScreen, Peers, Turns, WarningThrottle, nanoseconds,
+    Activity, Clock, Env, IDLE_PAUSE, Idleness, Job, Jobs, NeverYield, NoObserver, Observed,
+    Observer, PeerFault, PeerScreen, Peers, Turns, WarningThrottle, nanoseconds,
 };
 pub use error::Error;
 pub use host::{

@@ -37,6 +37,8 @@ pub(crate) struct RecordedPeers {
     sent: Mutex<Vec<(NodeId, PeerMessage)>>,
     /// Messages of this group are refused.
     pub(crate) refuses: Mutex<Option<GroupId>>,
+    /// How often the readers were relieved.
+    pub(crate) reliefs: Mutex<usize>,
 }
 
 impl Peers for RecordedPeers {
@@ -45,6 +47,10 @@ impl Peers for RecordedPeers {
         let is_taken = refused.is_none() || message.group() != refused;
         self.sent.lock().extend(is_taken.then_some((to, message)));
         is_taken
+    }
+
+    fn relieve_readers(&self, _: Duration) {
+        *self.reliefs.lock() += 1;
     }
 }
 

@@ -20,7 +20,8 @@ use std::{
     sync::Arc,
 };
 
-use quorate_host::Clock;
+use parking_lot::Mutex;
+use quorate_host::{Clock, Idleness};
 
 use crate::stepped::Simulation;
 pub use crate::{
@@ -37,13 +38,14 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 #[derive(Clone, Debug)]
 pub struct Runtime {
     clock: Clock,
+    idleness: Arc<Mutex<Arc<Idleness>>>,
     simulation: Option<Arc<Simulation>>,
 }
 
 impl Runtime {
     /// The system's clocks, randomness and threads.
     pub fn system() -> Self {
-        Self { clock: Clock::start(), simulation: None }
+        Self { clock: Clock::start(), idleness: Arc::default(), simulation: None }
     }
 
     /// Whether all tasks share a simulator's thread.

@@ -45,7 +45,7 @@ impl Runtime {
         Ok(Task { job, running })
     }
 
-    /// Calls `work` after each `pause`, on a thread of its own.
+    /// Calls `work` after each [rest](Self::rest) of `pause`, on a thread of its own.
     pub fn repeat(
         &self,
         name: &'static str,
@@ -55,7 +55,7 @@ impl Runtime {
         let runtime = self.clone();
         self.spawn(name, async move {
             loop {
-                runtime.sleep(pause).await;
+                runtime.rest(pause).await;
                 work();
             }
         })

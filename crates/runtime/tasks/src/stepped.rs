@@ -60,7 +60,8 @@ impl SteppedTasks {
             random: Mutex::new(SplitMix64::mixed(seed)),
             spawned: Arc::downgrade(&self.spawned),
         };
-        Runtime { clock: Clock::Simulated(clock), simulation: Some(Arc::new(simulation)) }
+        let (clock, simulation) = (Clock::Simulated(clock), Some(Arc::new(simulation)));
+        Runtime { clock, idleness: Arc::default(), simulation }
     }
 
     /// Whether a task was woken or spawned since the last step began. Timers do not count: they

@@ -28,6 +28,36 @@ fn stepped_task_follows_its_clock_until_it_is_dropped() {
 }
 
 #[test]
+fn rest_lasts_longer_in_an_idle_process_and_ends_with_work() {
+    let (mut tasks, clock) = (SteppedTasks::default(), Arc::new(AtomicU64::new(0)));
+    let (runtime, idleness) = (tasks.runtime(Arc::clone(&clock), 0, 1), Arc::<Idleness>::default());
+    runtime.rest_with(Arc::clone(&idleness));
+    let mut rest = |pause, longest, work_at| {
+        (0..2).for_each(|_| idleness.observe(runtime.clock().now(), Duration::ZERO));
+        let (own, begun) = (runtime.clone(), runtime.wall_ms());
+        let [pause, longest] = [pause, longest].map(Duration::from_secs);
+        let job = runtime.thread("rest").unwrap();
+        let job = job.spawn(async move { own.rest_at_most(pause, longest).await });
+        for second in 0..20 {
+            if Some(second) == work_at {
+                runtime.note_work();
+            }
+            tasks.step();
+            if job.is_finished() {
+                break;
+            }
+            clock.fetch_add(1_000_000_000, SeqCst);
+        }
+        (runtime.wall_ms() - begun) / 1000
+    };
+    assert_eq!(rest(1, 60, None), quorate_host::IDLE_PAUSE.as_secs());
+    assert_eq!(rest(1, 3, None), 3);
+    assert_eq!(rest(1, 60, Some(2)), 2);
+    assert_eq!(rest(1, 60, Some(0)), 1, "a busy process pauses as usual");
+    assert_eq!([rest(2, 0, None), rest(2, 2, Some(1)), rest(9, 60, Some(1))], [2, 2, 9]);
+}
+
+#[test]
 fn crash_frees_tasks_that_hold_their_runtime() {
     let tasks = SteppedTasks::default();
     let clock = Arc::default();

@@ -2,10 +2,11 @@
 
 use std::{
     ops::Add,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use quorate_host::{Clock, nanoseconds};
+use quorate_host::{Clock, IDLE_PAUSE, Idleness, nanoseconds};
 use quorate_raft::Mono;
 
 use crate::Runtime;
@@ -65,6 +66,32 @@ impl Runtime {
     pub async fn sleep(&self, pause: Duration) {
         // Simulated time stands still within a step, so a loop with no pause would never yield.
         self.sleep_until(self.now() + pause.max(Duration::from_nanos(1))).await;
+    }
+
+    /// Lets the tasks [rest](Self::rest) while a member is idle. Until then they never do.
+    pub fn rest_with(&self, idleness: Arc<Idleness>) {
+        *self.idleness.lock() = idleness;
+    }
+
+    /// Ends the rest of all tasks.
+    pub fn note_work(&self) {
+        self.idleness.lock().note_work();
+    }
+
+    /// The pause of a periodic task. In an idle process it lasts until there is work, or for
+    /// [`IDLE_PAUSE`].
+    pub async fn rest(&self, pause: Duration) {
+        self.rest_at_most(pause, IDLE_PAUSE).await;
+    }
+
+    /// As [`Runtime::rest`], for a task that has work of its own after `longest`.
+    pub async fn rest_at_most(&self, pause: Duration, longest: Duration) {
+        let (idleness, longest) = (Arc::clone(&self.idleness.lock()), longest.min(IDLE_PAUSE));
+        if idleness.is_idle() && pause < longest {
+            let _ = self.timeout(longest, idleness.ended()).await;
+        } else {
+            self.sleep(pause).await;
+        }
     }
 
     /// Returns at `moment`.

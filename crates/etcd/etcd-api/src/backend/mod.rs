@@ -56,6 +56,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
+    /// Notes that a client has called, so the member is not idle.
+    fn note_call(&self) {}
+
     /// The reason why this member does not serve clients yet; `None` once it does.
     fn catching_up(&self) -> Option<String> {
         None

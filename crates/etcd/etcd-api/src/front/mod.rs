@@ -230,6 +230,7 @@ impl Front {
     /// # Errors
     /// Those of [`Backend::ready`].
     pub async fn ready(&self) -> Result<(), ServerError> {
+        self.backend.note_call();
         // The common case needs no boxed future.
         if self.backend.catching_up().is_none() {
             return Ok(());

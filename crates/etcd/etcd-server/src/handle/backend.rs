@@ -79,7 +79,12 @@ impl Backend for Handle {
     }
 
     async fn ready(&self) -> Result<(), ServerError> {
+        self.note_call();
         readiness::wait(&self.0).await
+    }
+
+    fn note_call(&self) {
+        self.0.host.idleness.note_work();
     }
 
     fn catching_up(&self) -> Option<String> {

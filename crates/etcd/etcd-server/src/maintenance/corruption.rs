@@ -74,6 +74,10 @@ impl CorruptionMonitor {
         self.under_way.take_if(|check| check.as_mut().poll(&mut cx).is_ready());
     }
 
+    pub(crate) fn is_comparing(&self) -> bool {
+        self.under_way.is_some()
+    }
+
     fn due(&mut self, shared: &Shared) -> Option<(Occasion, i64)> {
         if !shared.readiness.has_caught_up() || shared.host.identity.me.is_witness() {
             return None;

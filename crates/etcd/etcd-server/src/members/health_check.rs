@@ -137,6 +137,7 @@ fn advance(shared: &Arc<Shared>, id: u64) {
     let mut hopeful: BTreeSet<NodeId> = check.healthy.keys().copied().collect();
     let age = shared.host.clock.elapsed(check.began);
     drop(checks);
+    shared.host.idleness.note_work();
     let outcome = if shared.replica.status.leads() == Some(term) {
         if age < shared.config.election_timeout.max(2 * TICK) {
             for node in &requirement.members() - &hopeful {

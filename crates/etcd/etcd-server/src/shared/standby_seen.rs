@@ -75,6 +75,7 @@ pub(crate) fn note(shared: &Shared) -> bool {
     let counts = shared.config.features().admit(Feature::StandbySource).is_ok();
     if counts {
         shared.standby_seen.until_ns.store(expiry_ns(&shared.host), Relaxed);
+        shared.host.idleness.note_work();
     }
     counts
 }

@@ -9,6 +9,7 @@ mod features;
 mod flight;
 mod hand_over;
 mod held;
+mod idle;
 mod install;
 mod install_crashes;
 mod install_files;

@@ -82,7 +82,7 @@ impl SiteDriver {
     /// Keeps the findings current, so that an examination reads no disk.
     pub(crate) async fn keep_report(self: Arc<Self>) {
         loop {
-            self.runtime.sleep(EXAMINATION_INTERVAL).await;
+            self.runtime.rest(EXAMINATION_INTERVAL).await;
             // A restored parent has no sites, and learns of them only from their calls.
             let is_called = {
                 let refusals = &mut self.observed.lock().refusals;

@@ -214,7 +214,11 @@ impl SiteDriver {
         let started = self.runtime.now();
         let (mut checked, mut leads_since) = (started, started);
         while self.parent.is_none() {
-            self.runtime.sleep(if self.handle.has_sites() { TICK } else { PAUSE * 4 }).await;
+            if self.handle.has_sites() {
+                self.runtime.sleep(TICK).await;
+            } else {
+                self.runtime.rest(PAUSE * 4).await;
+            }
             if !self.leads() {
                 leads_since = self.runtime.now();
             }
@@ -250,7 +254,7 @@ impl SiteDriver {
     /// count twice.
     pub(crate) async fn report_counts(self: Arc<Self>) {
         loop {
-            self.runtime.sleep(REPORT_INTERVAL).await;
+            self.runtime.rest(REPORT_INTERVAL).await;
             let taken = std::mem::take(&mut *self.counts.lock());
             if taken.is_empty() {
                 continue;

@@ -58,7 +58,7 @@ impl StandbyDriver {
     /// Keeps the findings current, so that an examination reads no disk.
     pub(crate) async fn keep_report(self: Arc<Self>, metrics: Arc<StandbyMetrics>) {
         loop {
-            self.runtime.sleep(EXAMINATION_INTERVAL).await;
+            self.runtime.rest(EXAMINATION_INTERVAL).await;
             let record = self.record();
             if let Some(record) = &record {
                 metrics.set(record);

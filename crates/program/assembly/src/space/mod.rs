@@ -13,7 +13,7 @@ mod report;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context;
-use quorate_duties::DiskUser;
+use quorate_duties::{DiskLevel, DiskUser};
 use quorate_etcd_server::ServerConfig;
 use quorate_storage::WalConfig;
 use quorate_tasks::Task;
@@ -30,6 +30,8 @@ use crate::{Process, Volumes};
 const SLOW_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval otherwise. A follower notices its leader's writes only by measuring.
 const FAST_INTERVAL: Duration = Duration::from_millis(10);
+/// The interval in an idle member, whose disk another program may fill.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk is far from its reserve with this many times the reserve to spare.
 const FAR_RESERVES: u64 = 8;
 
@@ -72,8 +74,12 @@ pub(super) fn watch(
     let watch = async move {
         loop {
             let is_far = room.spare_bytes() / FAR_RESERVES >= room.reserve_bytes();
-            runtime.sleep(if is_far { SLOW_INTERVAL } else { FAST_INTERVAL }).await;
+            let interval = if is_far { SLOW_INTERVAL } else { FAST_INTERVAL };
+            runtime.rest_at_most(interval, IDLE_INTERVAL).await;
             meter.measure();
+            if room.level() != DiskLevel::Ok {
+                runtime.note_work();
+            }
             alarm.tend(runtime.now(), &room);
         }
     };

@@ -65,7 +65,7 @@ pub fn watch_member(
                 let cut = retention.observe(&backend, &in_force, wall_clock_ms()).await;
                 let open = protections::of_initial_auth(&backend).filter(|_| has_initial_auth);
                 *latest.lock() = [skew.clone(), cut, open];
-                timer.sleep(CHECK_EVERY).await;
+                timer.rest(CHECK_EVERY).await;
             }
             skew = clock_skew(&read_clocks(&backend, &metrics).await);
         }

@@ -50,7 +50,7 @@ use quorate_host::{
     ApplyThread, JobThreads, NeverYield, RaftThreads, RecoveredIdentity, is_damage,
 };
 use quorate_net::PeerListener;
-use quorate_tasks::{Task, block_on};
+use quorate_tasks::{Runtime, Task, block_on};
 use quorate_vfs::RealVfs;
 use signal_hook::{
     consts::{SIGINT, SIGTERM, SIGUSR1},
@@ -236,10 +236,10 @@ impl Server {
         extensions().iter().try_for_each(|it| it.before_ports(&mut member, settings))?;
         let tickers = member.attachments.tickers.clone();
         let tasks_stop = Arc::new(AtomicBool::new(false));
-        let stop = Arc::clone(&tasks_stop);
+        let (stop, runtime) = (Arc::clone(&tasks_stop), member.process.ports.runtime.clone());
         let (sockets, counters) = (Arc::clone(&peers), Arc::clone(&metrics));
         let tasks = spawn(exit, "tasks", move || {
-            drive_tasks(tasks, &stop, &sockets, &counters, &tickers)
+            drive_tasks(tasks, &runtime, &stop, &sockets, &counters, &tickers)
                 .map_or(Ok(()), |removed| Err(removed.into()))
         })?;
         let store = member.store_inbox.clone();
@@ -260,6 +260,7 @@ impl Server {
     /// Stops the clients first, so that their calls can finish; then leadership; then the disk.
     /// Calls `step` with a description before each step.
     fn stop(mut self, step: &dyn Fn(&'static str)) {
+        self.handle.host().idleness.note_work();
         let mut stop_parts = |stage| block_on(self.member.stop(stage, step)).unwrap_or(false);
         let mut clean = stop_parts(StopStage::Serving);
         drop(self.checks);
@@ -268,6 +269,7 @@ impl Server {
         self.front.stop();
         clean &= stop_parts(StopStage::PortClosed);
         self.tasks_stop.store(true, Relaxed);
+        self.handle.host().idleness.note_work();
         step("transfer leadership and close the log");
         self.handle.stop_raft();
         clean &= self.raft.into_iter().all(|thread| thread.join().is_ok());
@@ -299,6 +301,7 @@ pub fn try_addresses(config: &ServerConfig) -> anyhow::Result<()> {
 /// Runs the timers until `stop` is set or the member is removed.
 fn drive_tasks(
     mut tasks: LeaderTasks,
+    runtime: &Runtime,
     stop: &AtomicBool,
     sockets: &PeerSockets,
     metrics: &Metrics,
@@ -306,7 +309,9 @@ fn drive_tasks(
 ) -> Option<Removed> {
     let mut counts = PeerCounts::default();
     while !stop.load(Relaxed) {
-        thread::park_timeout(TICK);
+        if !tasks.is_idle() || block_on(runtime.rest(TICK)).is_err() {
+            thread::park_timeout(TICK);
+        }
         sockets.count(&mut counts, metrics);
         tasks.tick();
         for tick in tickers {

@@ -5,6 +5,7 @@
 //! [`Observer`] receives the events that metrics count.
 
 mod clock;
+mod idleness;
 mod log_throttle;
 mod observer;
 mod screen;
@@ -22,6 +23,7 @@ use quorate_vfs::Vfs;
 
 pub use self::{
     clock::{Clock, nanoseconds},
+    idleness::{IDLE_PAUSE, Idleness},
     log_throttle::WarningThrottle,
     observer::{Activity, NoObserver, Observed, Observer},
     screen::{PeerFault, PeerScreen},

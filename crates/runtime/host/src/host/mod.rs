@@ -45,7 +45,7 @@ use crate::{
     Error,
     bugs::Bug,
     datadir::{DataDirError, Identity, OpenState, group_files, open_bare_state, open_state},
-    env::{Clock, Jobs, Observed, Observer, Peers, Turns},
+    env::{Clock, Idleness, Jobs, Observed, Observer, Peers, Turns},
     log::LogQueue,
     oneshot::WakeBatch,
     peers::PeerAdmission,
@@ -69,6 +69,8 @@ pub struct Host {
     pub jobs: Arc<dyn Jobs>,
     /// The yield points.
     pub turns: Arc<dyn Turns>,
+    /// Ended by each job of the log, apply, change of role, transfer and change of a connection.
+    pub idleness: Arc<Idleness>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) admission: PeerAdmission,
@@ -231,10 +233,11 @@ impl Host {
         self.raft.put(RaftInput::Failed(error));
     }
 
-    /// Runs the timers of snapshot transfers. Call it every 200 ms.
+    /// Runs the timers of snapshot transfers. Call it every 200 ms, unless the process is idle.
     pub fn tick(&self) {
         let groups = self.snapshot_env.transferring.lock().clone();
         for group in groups {
+            self.idleness.note_work();
             let replica = self.replica(group);
             if let Some(replica) = &replica {
                 Snapshots::tick(replica);

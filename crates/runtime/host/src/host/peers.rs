@@ -132,11 +132,13 @@ impl Host {
     /// A connection to a member was established.
     pub fn peer_connected(&self, peer: NodeId) {
         self.raft.put(RaftInput::Event(NodeEvent::PeerUp { node: peer }));
+        self.idleness.note_work();
     }
 
     /// A connection to a member was lost.
     pub fn peer_disconnected(&self, peer: NodeId) {
         self.raft.put(RaftInput::Event(NodeEvent::PeerDown { node: peer }));
+        self.idleness.note_work();
     }
 
     /// A member's process seems to have ended. Groups that it led elect a successor at once.
@@ -191,6 +193,7 @@ impl Host {
     /// no longer learn it from the log.
     pub fn is_removed(&self, by: NodeId) {
         self.admission.note_removed();
+        self.idleness.note_work();
         tracing::warn!(by = format!("{:x}", by.0), "this member was removed from its cluster");
     }
 

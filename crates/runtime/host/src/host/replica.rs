@@ -196,6 +196,7 @@ impl Replica {
         if self.status.set_applied(index) {
             self.host.raft.put(RaftInput::Applied);
         }
+        self.host.idleness.note_work();
     }
 
     /// Makes the apply loop call [`StateMachine::look`](crate::StateMachine::look).

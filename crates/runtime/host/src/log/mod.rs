@@ -23,7 +23,7 @@ pub(crate) use self::{
     writer::LogWriter,
 };
 use crate::{
-    env::{Clock, Observed, Observer},
+    env::{Clock, Idleness, Observed, Observer},
     requests::{Milestone, Stopwatches},
 };
 
@@ -31,6 +31,7 @@ use crate::{
 pub struct LogLoop {
     pub(crate) queue: Arc<LogQueue>,
     pub(crate) clock: Clock,
+    pub(crate) idleness: Arc<Idleness>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) stopwatches: Arc<Stopwatches>,
     /// Returns a completed job, and with it the log, to the Raft loop.
@@ -68,7 +69,8 @@ impl LogLoop {
 
     /// Runs a job, which has just `begun`. The caller must give the outcome to the Raft loop.
     pub(crate) fn run(&self, mut job: LogJob, begun: Mono) -> CompletedJob {
-        let Self { queue, clock, observer, stopwatches, .. } = self;
+        let Self { queue, clock, idleness, observer, stopwatches, .. } = self;
+        idleness.note_work();
         let timed = stopwatches.among(job.work.entries());
         timed.reach(Milestone::Writing);
         let appended = || {

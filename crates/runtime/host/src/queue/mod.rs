@@ -72,6 +72,8 @@ struct State<T> {
     is_standby_asleep: bool,
     /// The consumer's next wait returns at once.
     is_called: bool,
+    /// So does the standby's.
+    is_standby_called: bool,
     /// The consumer has ended.
     closed: bool,
 }
@@ -123,6 +125,7 @@ impl<T> Queue<T> {
             consumer: Consumer::Awake,
             is_standby_asleep: false,
             is_called: false,
+            is_standby_called: false,
             closed: false,
         };
         Self {
@@ -244,29 +247,33 @@ impl<T> Queue<T> {
         let mut state = self.state.lock();
         while state.items.is_empty() && !state.is_called && !state.closed {
             state.consumer = Consumer::Asleep;
-            match until {
-                None => self.filled.wait(&mut state),
-                Some(until) => {
-                    if self.filled.wait_until(&mut state, until).timed_out() {
-                        break;
-                    }
-                }
+            if sleep(&self.filled, &mut state, until) {
+                break;
             }
         }
         (state.consumer, state.is_called) = (Consumer::Awake, false);
     }
 
-    /// Blocks until there is an item while the consumer is away, the queue is closed, or `until`
-    /// has passed.
-    pub(crate) fn wait_as_standby(&self, until: Instant) {
+    /// Ends the standby's current or next wait.
+    pub(crate) fn call_standby(&self) {
+        self.state.lock().is_standby_called = true;
+        self.filled_for_standby.notify_one();
+    }
+
+    /// Blocks until there is an item while the consumer is away or a [call](Queue::call_standby),
+    /// the queue is closed, or `until` has passed (`None`: no deadline).
+    pub(crate) fn wait_as_standby(&self, until: Option<Instant>) {
         let mut state = self.state.lock();
-        while (state.consumer != Consumer::Away || state.items.is_empty()) && !state.closed {
+        while (state.consumer != Consumer::Away || state.items.is_empty())
+            && !state.is_standby_called
+            && !state.closed
+        {
             state.is_standby_asleep = true;
-            if self.filled_for_standby.wait_until(&mut state, until).timed_out() {
+            if sleep(&self.filled_for_standby, &mut state, until) {
                 break;
             }
         }
-        state.is_standby_asleep = false;
+        (state.is_standby_asleep, state.is_standby_called) = (false, false);
     }
 
     /// The consumer leaves the queue to the standby until [`Queue::resume`]. It must call
@@ -353,6 +360,15 @@ impl<T> Queue<T> {
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().items.is_empty()
     }
+}
+
+/// Waits for a notice. Returns whether `until` has passed instead.
+fn sleep<T>(notice: &Condvar, state: &mut MutexGuard<'_, T>, until: Option<Instant>) -> bool {
+    let Some(until) = until else {
+        notice.wait(state);
+        return false;
+    };
+    notice.wait_until(state, until).timed_out()
 }
 
 #[cfg(test)]

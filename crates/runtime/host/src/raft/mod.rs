@@ -563,6 +563,7 @@ impl RaftLoop {
                 self.host.observer.observe(Observed::LeaderChanged);
             }
             replica.status.set_role(now, &change);
+            self.host.idleness.note_work();
             let leader = change.leader.map(|leader| format!("{:x}", leader.0));
             let (group, term) = (change.group.0, change.term.0);
             tracing::info!(group, role = ?change.role, term, leader, "role");

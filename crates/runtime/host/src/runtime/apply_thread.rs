@@ -35,8 +35,8 @@ pub(super) trait InlineApply: fmt::Debug + Send + Sync {
     fn wake(&self);
 
     /// Applies the queued commands on this thread if that promises to be quick, or else wakes the
-    /// loop's thread.
-    fn apply_or_wake(&self);
+    /// loop's thread. Calls `may_block` before it applies.
+    fn apply_or_wake(&self, may_block: &dyn Fn());
 }
 
 /// An apply loop that its own thread shares with
@@ -102,11 +102,12 @@ impl<M: StateMachine> InlineApply for ApplyThread<M> {
         self.replica.apply.wake();
     }
 
-    fn apply_or_wake(&self) {
+    fn apply_or_wake(&self, may_block: &dyn Fn()) {
         let queue = &self.replica.apply;
         if !queue.has_unseen_items() {
             return;
         }
+        may_block();
         let leaves_work = self.driver.try_lock().is_some_and(|mut driver| driver.round_inline());
         if leaves_work { queue.call() } else { queue.wake() }
     }
@@ -181,7 +182,7 @@ mod tests {
             let entries = vec![Entry { meta, payload: vec![0; bytes as usize].into() }; count];
             let apply = Apply { group: replica.group, first: Index(1), entries };
             replica.apply.put_without_wake(ApplyInput::Entries(apply));
-            shared.apply_or_wake();
+            shared.apply_or_wake(&|| {});
             ran_on.recv_timeout(PATIENCE).unwrap()
         });
         replica.stop_apply();

@@ -122,6 +122,7 @@ impl HostBuilder {
         let admission =
             PeerAdmission::new(Arc::clone(&vfs), config.data_dir.clone(), roster, admits_any);
         let stopwatches = Arc::new(Stopwatches::new(identity.me, clock.clone()));
+        let idleness = Arc::default();
         let snapshot_env = SnapshotEnv {
             vfs: Arc::clone(&vfs),
             clock: clock.clone(),
@@ -133,6 +134,7 @@ impl HostBuilder {
             bytes_per_second: config.snapshot_bytes_per_second,
             kept_free_bytes: 0.into(),
             transferring: Mutex::default(),
+            idleness: Arc::clone(&idleness),
             buffered_bytes: Arc::default(),
             send_rate: Mutex::default(),
             failed_transfers: Mutex::default(),
@@ -144,6 +146,7 @@ impl HostBuilder {
             clock,
             jobs,
             turns,
+            idleness,
             observer,
             peers,
             admission,
@@ -428,6 +431,7 @@ fn log_loop(host: Arc<Host>) -> LogLoop {
     LogLoop {
         queue: Arc::clone(&host.log),
         clock: host.clock.clone(),
+        idleness: Arc::clone(&host.idleness),
         observer: Arc::clone(&host.observer),
         stopwatches: Arc::clone(&host.stopwatches),
         complete: Box::new(move |job| host.raft.put(RaftInput::LogDone(Box::new(job)))),

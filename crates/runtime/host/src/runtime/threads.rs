@@ -12,7 +12,8 @@
 //! | one that [runs I/O inline](crate::RaftWaker::run_inline_with) | for its input, and after a write | a quick write | a small run |
 //!
 //! So one of the first two is always free for Raft, whatever the disk or a state machine does. The
-//! standby thread also has the transport replace a reader that runs inline for too long.
+//! standby thread also has the transport replace a reader that runs inline for too long. It ticks
+//! only around the work that can block: a job of the log, or an inline apply.
 //!
 //! Proposals wait in the queue during a write, and form the next batch. All other input is served.
 //! See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
@@ -39,7 +40,7 @@ use quorate_raft::{GroupId, Mono};
 use super::apply_thread::{ApplyThread, InlineApply};
 use crate::{
     apply::StateMachine,
-    env::{Job, Jobs, nanoseconds},
+    env::{Idleness, Job, Jobs, nanoseconds},
     host::{Host, InlineDriver, InlineWork, RaftInput},
     log::{LogJob, LogLoop},
     queue,
@@ -48,6 +49,8 @@ use crate::{
 
 /// The standby thread ticks this many times in a heartbeat interval.
 const TICKS_PER_HEARTBEAT: u32 = 4;
+/// It stops ticking after this many times its patience with a reader, in which nothing could block.
+const PATIENCES_UNTIL_REST: u32 = 8;
 /// The most consecutive inline rounds: one for the thread's input, and one for what that round
 /// caused.
 const INLINE_ROUNDS_MAX: usize = 2;
@@ -63,6 +66,8 @@ pub struct RaftThreads {
     driver: Mutex<Driver>,
     log: LogLoop,
     tick: Duration,
+    /// Idle while no thread begins work that can block.
+    blocking_work: Idleness,
     was_write_quick: AtomicBool,
     /// Held by an inline thread while it has the log.
     inline_write: Mutex<()>,
@@ -93,6 +98,7 @@ impl RaftThreads {
             driver: Mutex::new(Driver { raft: Some(Box::new(raft)), alarm: AWAKE, ended: None }),
             log,
             tick,
+            blocking_work: Idleness::default(),
             was_write_quick: AtomicBool::new(false),
             inline_write: Mutex::new(()),
             apply: OnceLock::new(),
@@ -156,12 +162,19 @@ impl RaftThreads {
     /// Runs a job of the log, and queues its outcome without a wake-up, with the proposals that
     /// were held.
     fn write(&self, job: LogJob) {
+        self.alert_standby();
         let begun = self.host.clock.now();
         let is_small = job.work.entries().nth(INLINE_ENTRIES_MAX).is_none();
         let done = self.log.run(job, begun);
         let is_quick = self.host.clock.elapsed(begun) <= QUICK_WRITE_MAX;
         self.was_write_quick.store(is_small && is_quick, Relaxed);
         self.host.raft.resume(RaftInput::LogDone(Box::new(done)));
+    }
+
+    fn alert_standby(&self) {
+        if self.blocking_work.note_work() {
+            self.host.raft.call_standby();
+        }
     }
 
     /// The standby thread: drives the Raft loop while the main thread writes, until that loop ends.
@@ -174,12 +187,7 @@ impl RaftThreads {
         loop {
             if tick_at <= Instant::now() {
                 tick_at = Instant::now() + self.tick;
-                // With less patience, readers that only wait for a busy CPU would be replaced.
-                self.host.peers.relieve_readers(self.tick.max(QUICK_WRITE_MAX));
-                // Behind a slow disk, proposals must still be forwarded, refused and timed out.
-                if self.log.busy_for().is_some_and(|lasted| lasted >= self.tick) {
-                    queue.release();
-                }
+                self.watch_blocking_work();
             }
             let (mut driver, stands_in) = (self.driver.lock(), queue.is_consumer_away());
             if stands_in && driver.raft.as_ref().is_some_and(|raft| raft.is_ready()) {
@@ -190,8 +198,26 @@ impl RaftThreads {
             let due = stands_in.then(|| raft.sleep_deadline()).flatten();
             drop(driver);
             let due = due.and_then(|due| self.host.clock.instant(due));
-            queue.wait_as_standby(due.map_or(tick_at, |due| due.min(tick_at)));
+            let tick_at = (!self.blocking_work.is_idle()).then_some(tick_at);
+            queue.wait_as_standby(due.into_iter().chain(tick_at).min());
         }
+    }
+
+    fn watch_blocking_work(&self) {
+        // With less patience, readers that only wait for a busy CPU would be replaced.
+        let patience = self.tick.max(QUICK_WRITE_MAX);
+        // Read first, so that the last tick relieves every reader that is stuck by then.
+        let now = self.host.clock.now();
+        self.host.peers.relieve_readers(patience);
+        // A job counts as running from before its thread alerts this one.
+        if let Some(lasted) = self.log.busy_for() {
+            self.blocking_work.note_work();
+            // Behind a slow disk, proposals must still be forwarded, refused and timed out.
+            if lasted >= self.tick {
+                self.host.raft.release();
+            }
+        }
+        self.blocking_work.observe(now, patience * PATIENCES_UNTIL_REST);
     }
 
     /// Ends a thread's turn at the Raft loop, and makes sure that the next round comes in time.
@@ -272,7 +298,7 @@ impl InlineDriver for RaftThreads {
         self.pass_on_job();
         self.host.raft.wake();
         if let Some(apply) = apply {
-            apply.apply_or_wake();
+            apply.apply_or_wake(&|| self.alert_standby());
         }
     }
 }

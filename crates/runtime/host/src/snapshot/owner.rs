@@ -13,7 +13,7 @@ use quorate_vfs::Vfs;
 use super::{Snapshots, StateSource, rate_limit::SendRate};
 use crate::{
     bugs::Bug,
-    env::{Clock, Jobs, Observer, PeerScreen, Peers},
+    env::{Clock, Idleness, Jobs, Observer, PeerScreen, Peers},
 };
 
 /// The replica that owns a group's transfers. Jobs hold it while they read or write chunks.
@@ -59,6 +59,7 @@ pub(crate) struct SnapshotEnv {
     pub(crate) kept_free_bytes: AtomicU64,
     /// The groups with a transfer in either direction.
     pub(crate) transferring: Mutex<BTreeSet<GroupId>>,
+    pub(crate) idleness: Arc<Idleness>,
     /// Bytes of received chunks that are not written yet.
     pub(crate) buffered_bytes: Arc<AtomicU64>,
     pub(crate) send_rate: Mutex<SendRate>,

@@ -427,6 +427,7 @@ fn log_failure(replica: &Arc<impl Owner>, peer: NodeId, error: &anyhow::Error, w
 /// Registers the group for ticks.
 fn note_transfer(replica: &Arc<impl Owner>) {
     replica.env().transferring.lock().insert(replica.group());
+    replica.env().idleness.note_work();
 }
 
 fn report_sent(replica: &Arc<impl Owner>, to: NodeId, snapshot: Option<SnapshotMeta>) {

@@ -28,6 +28,10 @@ impl Audit {
         self.due.is_none()
     }
 
+    pub(super) fn due(&self) -> Option<Moment> {
+        self.due
+    }
+
     pub(super) fn is_due(&self, now: Moment) -> bool {
         self.due.is_some_and(|due| due <= now)
     }

@@ -202,7 +202,15 @@ impl Segments {
         let runtime = self.shared.runtime.clone();
         let (handle, interval) = (self.shared.handle.clone(), self.shared.settings.interval);
         let (mut known, mut leading, mut audit) = (None, None, None);
-        while runtime.timeout(TICK.min(interval), &mut stopping).await.is_err() {
+        loop {
+            let round = leading.as_ref().map(|it| self.next_round(it));
+            let due = round.or_else(|| audit.as_ref().and_then(Audit::due));
+            let longest = due.map_or(Duration::MAX, |due| due.since(runtime.now()));
+            tokio::select! {
+                biased;
+                _ = &mut stopping => break,
+                () = runtime.rest_at_most(TICK.min(interval), longest) => {}
+            }
             let Status { leader, raft_term, is_learner, commit_index, .. } = handle.status();
             let is_standby = self.shared.is_standby();
             self.shared.metrics.note_buffer(self.member.buffer_bytes());
@@ -262,12 +270,16 @@ impl Segments {
         let is_filling = || {
             self.archiver.history().is_some() && self.member.bytes_after(index) >= self.early_bytes
         };
+        self.next_round(leading) <= self.shared.runtime.now()
+            || (!leading.is_failing && is_filling())
+    }
+
+    fn next_round(&self, leading: &Leading) -> Moment {
         // A long interval must not delay the recovery from a failure or a gap.
         let is_recovering = leading.is_failing || self.archiver.base().is_none();
         let interval = self.shared.settings.interval;
         let pause = if is_recovering { interval.min(FILL_WAIT) } else { interval };
-        leading.round.is_none_or(|round| self.shared.runtime.elapsed(round) >= pause)
-            || (!leading.is_failing && is_filling())
+        leading.round.map_or(leading.since, |round| round + pause)
     }
 
     async fn fill(&mut self) {

@@ -122,8 +122,11 @@ impl Regions {
                 Box::pin(self.lead(&history, &mut bases)).await;
                 self.health.change_role(false);
             }
-            let tick = if self.shared.has_stores() { TICK } else { IDLE_TICK };
-            self.shared.runtime.sleep(tick).await;
+            if self.shared.has_stores() {
+                self.shared.runtime.sleep(TICK).await;
+            } else {
+                self.shared.runtime.rest(IDLE_TICK).await;
+            }
         }
     }
 

@@ -74,6 +74,7 @@ pub(super) async fn archive_last_moment(shared: &Arc<Archiving>, cluster: Option
     shared.stop.is_over.store(true, SeqCst);
     if shared.history().is_some() {
         shared.stop.wants_segment.store(true, SeqCst);
+        shared.runtime.note_work();
         let deadline = shared.runtime.now() + CONFIRM_WAIT + TICK;
         while shared.stop.wants_segment.load(SeqCst) && shared.runtime.now() < deadline {
             shared.runtime.sleep(POLL).await;

@@ -12,6 +12,7 @@ use quorate_test_support::{PATIENCE, wait_until};
 use super::*;
 use crate::{
     ApplyLoop, Observed, Observer, Waiter,
+    host::ApplyInput,
     queue::Source,
     testing::{CallingMachine, SteppedProcess, TestEnv, TestGroup},
 };
@@ -48,6 +49,7 @@ impl Observer for Gate {
 /// The only voter of its group, on threads.
 struct Leader {
     host: Arc<Host>,
+    main: Arc<RaftThreads>,
     group: TestGroup,
     env: TestEnv,
     /// The last index before the test's own proposals.
@@ -72,14 +74,14 @@ impl Leader {
         let applier = ApplyThread::new(ApplyLoop::new(Arc::clone(&group.replica), machine));
         let main = RaftThreads::new(raft, log, heartbeat_interval);
         main.apply_inline(Arc::clone(&applier));
-        let standby = Arc::clone(&main);
+        let [driver, standby] = [&main; 2].map(Arc::clone);
         let threads = [
-            thread::spawn(move || main.drive()),
+            thread::spawn(move || driver.drive()),
             thread::spawn(move || standby.stand_by()),
             thread::spawn(move || applier.drive()),
         ];
         let base = group.replica.status.commit() + 1;
-        let leader = Self { host, group, env, base, sync, apply, threads };
+        let leader = Self { host, main, group, env, base, sync, apply, threads };
         // The first write shows that the disk is quick.
         leader.group.propose();
         let status = &leader.group.replica.status;
@@ -98,6 +100,24 @@ impl Leader {
         let sleep =
             || raft.is_consumer_asleep() && raft.is_standby_asleep() && apply.is_consumer_asleep();
         wait_until("the threads sleep", sleep);
+    }
+
+    /// Lets time pass until the standby thread has stopped ticking.
+    fn let_standby_rest(&self) {
+        wait_until("the standby thread rests", || {
+            self.env.pass(Duration::from_millis(1));
+            self.main.blocking_work.is_idle()
+        });
+        self.settle();
+    }
+
+    /// Waits for `count` more ticks of the standby thread, with a millisecond for each.
+    fn await_ticks(&self, count: u32) {
+        for _ in 0..count {
+            let before = *self.env.wire.reliefs.lock();
+            self.env.pass(Duration::from_millis(1));
+            wait_until("the standby thread ticks", || *self.env.wire.reliefs.lock() > before);
+        }
     }
 
     /// Begins a linearizable read. The receiver gets the thread that answers it.
@@ -216,6 +236,31 @@ fn slow_sync_holds_proposals_only_for_a_tick() {
     leader.env.pass(Duration::from_millis(1));
     wait_until("the proposal is taken", || leader.host.inputs() == 0);
     drop(bar);
+    assert_eq!(leader.stop(), [""; 0]);
+}
+
+#[test]
+fn resting_standby_watches_a_sync_for_as_long_as_it_lasts() {
+    let leader = Leader::start(Duration::from_millis(4));
+    leader.let_standby_rest();
+    let bar = leader.sync.bar.lock();
+    leader.group.propose();
+    leader.sync.next_caller();
+    leader.await_ticks(100);
+    drop(bar);
+    leader.let_standby_rest();
+    assert_eq!(leader.stop(), [""; 0]);
+}
+
+#[test]
+fn resting_standby_watches_an_inline_apply() {
+    let leader = Leader::start(Duration::from_millis(4));
+    leader.let_standby_rest();
+    leader.main.run_inline_with(InlineWork::Apply);
+    assert!(leader.main.blocking_work.is_idle(), "there was nothing to apply");
+    leader.group.replica.apply.put_without_wake(ApplyInput::Look);
+    leader.main.run_inline_with(InlineWork::Apply);
+    leader.await_ticks(1);
     assert_eq!(leader.stop(), [""; 0]);
 }
 

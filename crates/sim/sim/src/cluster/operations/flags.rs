@@ -37,7 +37,7 @@ pub(super) struct Flags {
     pub(super) role: Role,
     pub(super) forces_new_cluster: bool,
     /// The seed of the lowered limits.
-    limits: Option<u64>,
+    pub(super) limits: Option<u64>,
     /// The retention of an archive with short intervals.
     brisk_retention: Option<Duration>,
     pub(super) mutant: u16,

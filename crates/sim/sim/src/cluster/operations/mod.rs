@@ -20,6 +20,8 @@ mod datacenter;
 mod disasters;
 mod faulty_target;
 mod flags;
+#[cfg(test)]
+mod idle_tests;
 mod invariants;
 mod node;
 mod offers;

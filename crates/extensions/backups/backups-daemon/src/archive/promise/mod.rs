@@ -156,7 +156,9 @@ impl Keeper {
         let mut is_settled = false;
         loop {
             let is_idle = self.shared.is_none() || is_settled;
-            self.runtime.sleep(if is_idle { IDLE_TICK } else { TICK }).await;
+            let upkeep = self.leading.as_ref().and_then(|it| it.upkeep.as_ref());
+            let longest = upkeep.map_or(Duration::MAX, Upkeep::time_until_scrub);
+            self.runtime.rest_at_most(if is_idle { IDLE_TICK } else { TICK }, longest).await;
             let has_leader = self.handle.status().leader.is_some();
             // A proposal fails during an election, and the next turn repeats it.
             let turn = Box::pin(self.turn()).await;

@@ -97,10 +97,14 @@ impl Scrub {
         self.verdicts.insert(object, false);
     }
 
+    /// When the next step is due; `None` while it waits for a scan.
+    pub(super) fn next_step(&self) -> Option<Moment> {
+        (!self.is_halted && self.verdicts.len() < SCRUB_VERDICTS_MAX).then_some(self.not_before)
+    }
+
     /// Reads a few objects, if that is due.
     pub(super) fn step(&mut self, promise: &Promise, runtime: &Runtime) {
-        let is_full = self.verdicts.len() >= SCRUB_VERDICTS_MAX;
-        if self.is_halted || is_full || runtime.now() < self.not_before {
+        if self.next_step().is_none_or(|due| runtime.now() < due) {
             return;
         }
         let mut pause = self.interval.min(Duration::from_secs(1));

@@ -66,6 +66,10 @@ impl Upkeep {
         }
     }
 
+    pub(super) fn time_until_scrub(&self) -> Duration {
+        self.scrub.next_step().map_or(Duration::MAX, |due| due.since(self.shared.runtime.now()))
+    }
+
     /// Does what is due. `recipients` is the fingerprint of this member's keys.
     pub(super) async fn tend(
         &mut self,
