@@ -5,7 +5,7 @@
 //! them, so a deposed leader's view of a lease never reaches the log.
 //!
 //! These tasks also decide when the member is idle, and so when all periodic tasks rest. See
-//! `docs/decisions/0084-an-idle-member-rests.md`.
+//! `docs/decisions/0085-an-idle-member-rests.md`.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
