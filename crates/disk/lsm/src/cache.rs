@@ -302,6 +302,23 @@ mod tests {
     }
 
     #[test]
+    fn indexes_alone_keep_the_bound_and_leave_room_for_data() {
+        let (cache, block) = (BlockCache::new(10_000), Bytes::from(vec![0; 840]));
+        for offset in 0..20 {
+            (0..2).for_each(|_| cache.insert((1, offset), BlockKind::Meta, &block));
+            assert!(cache.held_bytes() <= 10_000);
+            assert_eq!(cache.has_among_many((1, offset)), offset >= 7);
+            assert!(!cache.has_among_many((2, offset)));
+        }
+        (0..2).for_each(|_| cache.insert((2, 0), BlockKind::Data, &block));
+        assert_eq!(
+            [(2, 0), (1, 0), (1, 1)].map(|id| cache.get(id).is_some()),
+            [true, false, false]
+        );
+        assert_eq!(cache.hits_and_misses(), (1, 2));
+    }
+
+    #[test]
     fn data_blocks_do_not_evict_indexes() {
         let (cache, block) = (BlockCache::new(10_000), Bytes::from(vec![0; 840]));
         for offset in 0..5 {

@@ -53,6 +53,9 @@ use crate::{
 
 /// The approximate bytes of events prepared at a time.
 const BATCH_BYTES: usize = 64 * 1024;
+/// The same on a reader, while the streams hold little. Each such poll costs two hand-overs and a
+/// few waits for the disk, however many events it has.
+const READER_BATCH_BYTES: usize = 512 * 1024;
 
 /// The shortest interval of periodic progress. Source: etcd `server/etcdserver/api/v3rpc/watch.go`.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -349,7 +352,12 @@ where
             self.permitted_at = reader.auth().revision();
         }
         let is_full = watches.shares().is_full(&self.share);
-        let batch_bytes = if is_full { 1 } else { BATCH_BYTES };
+        let permit = self.reader.take();
+        let batch_bytes = match permit {
+            _ if is_full => 1,
+            Some(_) if watches.shares().hold_little() => READER_BATCH_BYTES,
+            Some(_) | None => BATCH_BYTES,
+        };
         let poll = move |front: &Front, stream: &mut WatchStream| {
             let history = front.backend.watches().history(&reader);
             let polled = stream.poll_until_error(&history, batch_bytes);
@@ -358,7 +366,7 @@ where
             }
             polled
         };
-        if let Some(permit) = self.reader.take() {
+        if let Some(permit) = permit {
             let mut lent =
                 LentStream { front: Arc::clone(&self.front), stream: self.stream.take() };
             let job = move || (lent.stream.as_mut().map(|it| poll(&lent.front, it)), lent);

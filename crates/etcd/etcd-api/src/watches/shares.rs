@@ -18,6 +18,8 @@ use quorate_rpc::admission::ClientId;
 
 /// One client may hold the total limit divided by this.
 const PART_OF_CLIENT: u64 = 4;
+/// The clients hold little below the total limit divided by this.
+const LITTLE_PART: u64 = 8;
 
 /// The approximate bytes that all clients hold.
 #[derive(Debug)]
@@ -76,6 +78,11 @@ impl Shares {
     /// The bytes that all clients hold.
     pub(crate) fn held_bytes(&self) -> u64 {
         self.held_bytes.load(Relaxed)
+    }
+
+    /// Whether all clients together hold so little that a stream may take more than usual.
+    pub(crate) fn hold_little(&self) -> bool {
+        self.held_bytes() < self.bytes_max / LITTLE_PART
     }
 
     /// Whether a client should hold less.
@@ -157,6 +164,15 @@ mod tests {
         (0..10).for_each(|client| shares.close(client));
         assert_eq!((shares.held_bytes(), shares.counted_bytes.load(Relaxed)), (0, 0));
         assert!(shares.clients.lock().is_empty() && shares.holders.load(Relaxed) == 0);
+    }
+
+    #[test]
+    fn little_is_an_eighth_for_all_clients_together() {
+        let shares = Shares::new(4_000, 100);
+        shares.hold(&shares.open(1), 0, 499);
+        assert!(shares.hold_little());
+        shares.hold(&shares.open(2), 0, 1);
+        assert!(!shares.hold_little());
     }
 
     #[test]

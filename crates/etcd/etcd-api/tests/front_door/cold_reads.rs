@@ -339,6 +339,25 @@ fn watch_reads_history_and_previous_values_on_a_reader() {
 }
 
 #[test]
+fn reader_prepares_more_events_at_once_unless_slow_clients_hold_much() {
+    let (front, disk, server) = front(limits());
+    let first_batch = || {
+        let mut next = watch(&front, "cold", 1);
+        std::iter::repeat_with(|| disk.until(&mut next).len()).find(|events| *events > 0).unwrap()
+    };
+    assert!((40..60).contains(&first_batch()));
+    // Each has taken a megabyte of new revisions, and sent only their beginning.
+    let mut slow: Vec<_> = (0..12).map(|_| watch(&front, "new", 0)).collect();
+    assert!(slow.iter_mut().all(|next| next() == Some(Vec::new())));
+    for number in 0..100 {
+        let (key, value) = (format!("new/{number}").into(), vec![0; VALUE_BYTES].into());
+        server.apply(&Command::Put(PutRequest { key, value, ..Default::default() })).unwrap();
+    }
+    assert!(slow.iter_mut().all(|next| next().is_some_and(|events| events.len() < 10)));
+    assert!(first_batch() < 10);
+}
+
+#[test]
 fn watch_that_ends_while_a_reader_has_it_is_closed() {
     let (front, disk, _) = front(limits());
     let mut next = watch(&front, "cold", 1);
