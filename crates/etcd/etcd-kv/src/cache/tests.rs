@@ -128,6 +128,15 @@ fn long_key_counts_against_the_bound() {
         held_bytes(&cache)
     });
     assert_eq!(long - short, KEY_BYTES_MAX);
+    assert!(short > size_of::<shard::Entry>(), "its share of the index counts too");
+}
+
+#[test]
+fn cache_with_room_takes_every_offer() {
+    let (cache, keys) = (cache_of(1 << 20, 0), || (0..500_u16).map(u16::to_be_bytes));
+    keys().for_each(|key| cache.offer(&key, put_at(1), 1));
+    // A full set of the index evicts a few in any case.
+    assert!(keys().filter(|key| cache.newest(key).is_some()).count() > 490);
 }
 
 #[test]

@@ -11,11 +11,12 @@ use quorate_engine::{
     Batch, Direction, Durability, Engine, Error, KeyBounds, MemoryEngine, SizeBytes, Table, View,
     Visitor,
 };
-use quorate_etcd_kv::{Store, WatchHub, watch::WatchLimits};
+use quorate_etcd_kv::{RevisionEvents, Store, WatchHub, watch::WatchLimits};
 use quorate_etcd_proto::etcdserverpb::{
     Compare, TxnRequest, WatchCreateRequest,
     compare::{CompareTarget, TargetUnion},
 };
+use quorate_etcd_proto::mvccpb::Event;
 
 use crate::world::{World, bytes, op_put};
 
@@ -143,4 +144,13 @@ fn lagging_watch_overlaps_its_searches_and_its_reads() {
     let world = world.reopen();
     let waits = waits(&world, &disk, WatchHub::new(world.revision(), <_>::default()), start);
     assert!((1..=KEYS / 20).contains(&waits), "{waits}");
+}
+
+/// Many tests compare revisions.
+#[test]
+fn revisions_differ_by_their_number_and_by_their_events() {
+    let revision = |number, events| RevisionEvents::new(number, vec![Event::default(); events]);
+    assert_eq!(revision(2, 1), revision(2, 1));
+    assert_ne!(revision(2, 1), revision(3, 1));
+    assert_ne!(revision(2, 1), revision(2, 2));
 }
