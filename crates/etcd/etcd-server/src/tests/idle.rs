@@ -86,12 +86,15 @@ fn calls_and_the_transports_events_end_idleness() {
 #[test]
 fn lease_expires_on_time_after_a_rest() {
     let (mut cluster, leader) = idle_cluster(&ServerConfig::default());
-    cluster.propose(leader, &Command::LeaseGrant(LeaseGrantRequest { id: 7, ttl: 22 })).unwrap();
-    let (granted_ms, handle) = (cluster.now_ms(), cluster.handle(leader));
-    cluster.run_until(all_idle);
-    cluster.run_until(|_| handle.reader().lease(7).unwrap().is_none());
-    let lasted_ms = cluster.now_ms() - granted_ms;
-    assert!((21_900..22_300).contains(&lasted_ms), "{lasted_ms}");
+    // They end at different points between two runs of the resting tasks.
+    for ttl in [19, 22] {
+        cluster.propose(leader, &Command::LeaseGrant(LeaseGrantRequest { id: 7, ttl })).unwrap();
+        let (granted_ms, handle) = (cluster.now_ms(), cluster.handle(leader));
+        cluster.run_until(all_idle);
+        cluster.run_until(|_| handle.reader().lease(7).unwrap().is_none());
+        let lasted_ms = cluster.now_ms() - granted_ms;
+        assert!(lasted_ms.abs_diff(ttl.cast_unsigned() * 1000) < 300, "{ttl} s: {lasted_ms} ms");
+    }
 }
 
 #[test]
