@@ -260,7 +260,8 @@ fn resting_standby_watches_an_inline_apply() {
     assert!(leader.main.blocking_work.is_idle(), "there was nothing to apply");
     leader.group.replica.apply.put_without_wake(ApplyInput::Look);
     leader.main.run_inline_with(InlineWork::Apply);
-    leader.await_ticks(1);
+    // That is several times the patience after which the reader is replaced.
+    leader.await_ticks(30);
     assert_eq!(leader.stop(), [""; 0]);
 }
 
