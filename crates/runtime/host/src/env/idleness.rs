@@ -97,7 +97,8 @@ mod tests {
     fn work_ends_the_wait_of_every_task() {
         let (idleness, mut cx) = (Idleness::default(), Context::from_waker(Waker::noop()));
         assert!(pin!(idleness.ended()).poll(&mut cx).is_ready());
-        [0, 10].into_iter().for_each(|now| idleness.observe(Mono(now), PATIENCE));
+        idleness.observe(Mono(0), PATIENCE);
+        idleness.observe(Mono(10), PATIENCE);
         let mut waits = [Box::pin(idleness.ended()), Box::pin(idleness.ended())];
         assert!(waits.iter_mut().all(|wait| wait.as_mut().poll(&mut cx).is_pending()));
         idleness.note_work();
