@@ -191,7 +191,8 @@ pub fn start_with<T, E: From<ServerStartError>>(
         }
         None => (None, None),
     };
-    let shared = Arc::new(share(config, metrics, &replica, pending, state, account)?);
+    let calls = Calls::new(node.incarnation);
+    let shared = Arc::new(share(config, metrics, &replica, pending, calls, state, account)?);
     if let Some(chain) = &mut chain {
         shared.publish_chain(&mut **chain);
     }
@@ -320,6 +321,7 @@ fn share(
     metrics: Arc<Metrics>,
     replica: &Arc<Replica>,
     pending: Arc<Pending<crate::shared::Answered, quorate_etcd_api::backend::Admitted>>,
+    calls: Calls,
     state: Arc<Published>,
     account: Option<Arc<dyn Account>>,
 ) -> Result<Shared, ServerStartError> {
@@ -350,7 +352,7 @@ fn share(
         pending,
         state,
         machine: Mutex::default(),
-        calls: Calls::default(),
+        calls,
         has_source: config.features().has(quorate_duties::Feature::Standby),
         advice: crate::shared::advice::AdviceHooks::default(),
         respondent: std::sync::OnceLock::new(),

@@ -190,7 +190,8 @@ fn start_among(
     peers: Arc<dyn Peers>,
     jobs: Arc<dyn Jobs>,
 ) -> anyhow::Result<Started> {
-    let mut drawn = identity.me.0;
+    // A later start draws other numbers.
+    let mut drawn = identity.me.0.wrapping_add(now.load(SeqCst) / MS);
     let env = Env {
         vfs,
         clock: Clock::Simulated(Arc::clone(now)),

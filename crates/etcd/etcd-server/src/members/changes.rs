@@ -18,7 +18,7 @@ use std::{
 };
 
 use quorate_etcd_api::backend::{MembersChange, MembersError};
-use quorate_etcd_kv::{Command, MemberInfo};
+use quorate_etcd_kv::{Command, MemberAttributes, MemberInfo};
 use quorate_etcd_member::Bug;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::{Error, Inspection, Waiter};
@@ -351,8 +351,17 @@ fn plan(
             infos.push(MemberInfo { peer_urls, votes_when_ready, ..info });
         }
     }
+    infos.extend(removed.and_then(|old| proof_of_membership(list, old)));
     let target = Some(target).filter(|target| target != membership);
     Ok(Plan { infos, target, gone, removed, requirement })
+}
+
+/// The record that a member needs before its removal, if it may never have published its
+/// attributes. Peers tell a former member by them, should this leader fail before the tombstone.
+fn proof_of_membership(list: &[Member], old: NodeId) -> Option<MemberInfo> {
+    let listed = list.iter().find(|one| one.id == old.0 && one.client_ur_ls.is_empty())?;
+    let attributes = MemberAttributes { name: listed.name.clone(), client_urls: Vec::new() };
+    Some(MemberInfo { id: old.0, attributes: Some(attributes), ..MemberInfo::default() })
 }
 
 /// Whether most voters would still have data with one more witness. Two members that need each

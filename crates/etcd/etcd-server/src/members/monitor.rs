@@ -111,8 +111,8 @@ impl MembersMonitor {
     }
 }
 
-/// The former members: non-members that have a tombstone or published attributes, which only
-/// members do. Ids are never reused, so this holds for any state, however old.
+/// The former members: non-members that have a tombstone or attributes, which only
+/// members get. Ids are never reused, so this holds for any state, however old.
 fn removed(shared: &Shared) -> BTreeSet<NodeId> {
     let infos = shared.state.reader.load().member_infos().unwrap_or_default();
     // Read after the state, so that it includes every member that the state knows.

@@ -18,7 +18,7 @@ use super::Shared;
 use crate::messages::{Answer, Call};
 
 /// The calls to other members that await an answer.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Calls {
     next: AtomicU64,
     pub(crate) served_bytes: Arc<AtomicUsize>,
@@ -29,6 +29,13 @@ pub(crate) struct Calls {
 type Waiting = (NodeId, Arc<Slot<Answer>>);
 
 impl Calls {
+    /// The ids begin at a number taken from `incarnation`, which is random, so that a late answer
+    /// to an earlier process matches no call. The upper half of the ids stays free for notices.
+    pub(crate) fn new(incarnation: u64) -> Self {
+        let next = AtomicU64::new(incarnation >> 2);
+        Self { next, served_bytes: Arc::default(), waiting: Mutex::default() }
+    }
+
     /// Sends a call to `to`; an answer fills `slot`. `asked` records the attempt and removes it
     /// when dropped.
     pub(crate) fn ask(

@@ -9,8 +9,12 @@ use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
 };
+use quorate_host::oneshot::Slot;
+use quorate_node::PeerMessage;
 
 use crate::SYSTEM_GROUP;
+use crate::messages::{Answer, Call};
+use crate::shared::CallGuard;
 use crate::testing::Cluster;
 
 const LEASE: i64 = 7;
@@ -30,6 +34,30 @@ fn seconds_left(cluster: &mut Cluster, member: usize) -> Option<i64> {
     let handle = cluster.handle(member);
     let lease = cluster.wait(handle.lease_time_to_live(LEASE)).unwrap();
     lease.map(|lease| lease.remaining_ttl)
+}
+
+#[test]
+fn late_answer_to_an_earlier_process_is_dropped() {
+    let mut cluster = cluster();
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    grant(&mut cluster, follower, 100);
+    let leader = cluster.handle(leader).membership().me;
+    let (shared, mut late) = (Arc::clone(&cluster.handle(follower).0), Vec::new());
+    let used = shared.calls.next_id();
+    for id in used.saturating_sub(100)..used + 100 {
+        late.push(PeerMessage::ServiceReply { id, body: Answer::TryAgain.encode() });
+    }
+    drop(shared);
+    cluster.crash(follower);
+
+    let handle = cluster.handle(follower);
+    let (slot, mut asked) = (Slot::anywhere(), CallGuard::new(&handle.0));
+    handle.0.calls.ask(&handle.0, leader, &Call::TimeToLive { id: LEASE }, &slot, &mut asked);
+    for reply in late {
+        handle.take_peer_message(leader, reply);
+    }
+    assert_eq!(handle.0.calls.len(), 1);
 }
 
 /// A renewal that resets a checkpoint is acknowledged when the leader has applied it. The next

@@ -1,5 +1,7 @@
 //! Members come and go, and the others know it.
 
+use std::task::{Context, Waker};
+
 use bytes::Bytes;
 use quorate_etcd_api::backend::{Backend, MembersChange, MembersError, ServerError};
 use quorate_etcd_kv::Command;
@@ -9,6 +11,7 @@ use quorate_host::RecoveredIdentity;
 use quorate_node::{Admission, DirectoryId};
 use quorate_raft::{Membership, NodeId};
 
+use crate::SYSTEM_GROUP;
 use crate::members::{ReplacementStatus, fate};
 use crate::testing::Cluster;
 
@@ -82,6 +85,32 @@ fn a_new_member_gets_its_vote_and_the_leader_may_leave() {
         change(&mut cluster, new, MembersChange::Remove(leaves)),
         Err(MembersError::NotFound)
     );
+}
+
+/// A former member that no peer knows as one is never told, and runs for ever.
+#[test]
+fn member_that_published_nothing_is_known_as_removed_without_its_tombstone() {
+    let mut cluster = Cluster::new(3, &ServerConfig::default());
+    let old = cluster.leader();
+    let follower = (old + 1) % 3;
+    let silent = add(&mut cluster, old, "m3", true).unwrap();
+    let handle = cluster.handle(old);
+    let mut removal = Box::pin(handle.change_members(MembersChange::Remove(silent)));
+    let mut cx = Context::from_waker(Waker::noop());
+    // The leader commits the removal, and never gets to propose the tombstone.
+    while cluster.members[old].raft.view(SYSTEM_GROUP).unwrap().membership.contains(NodeId(silent))
+    {
+        assert!(removal.as_mut().poll(&mut cx).is_pending());
+        cluster.step();
+    }
+    cluster.hung.insert(old);
+    cluster.step();
+    cluster.cut.insert(old);
+
+    cluster.run_until(|cluster| {
+        let infos = cluster.handle(follower).reader().member_infos().unwrap();
+        infos.iter().any(|info| info.id == silent && info.is_gone)
+    });
 }
 
 /// It lost its votes and entries, but not its identity.

@@ -131,7 +131,7 @@ fn health_checks_are_bounded_and_end() {
     let (mut cluster, [leader, dead, alive]) = three(&ServerConfig::default());
     cluster.cut.insert(dead);
     let (handle, dead, alive) = (cluster.handle(leader), id(&cluster, dead), id(&cluster, alive));
-    let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+    let mut cx = Context::from_waker(Waker::noop());
     let mut running: Vec<_> = (0..64).map(|_| Box::pin(handle.move_leader(dead))).collect();
     for _ in 0..2 {
         assert!(running.iter_mut().all(|call| call.as_mut().poll(&mut cx).is_pending()));

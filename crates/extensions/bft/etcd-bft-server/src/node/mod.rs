@@ -206,6 +206,8 @@ impl BftNode {
         let mut effects = Vec::new();
         let engine = start_engine(&shared, &certified, &mut log, &mut effects)?;
         let status = engine.status();
+        // A late answer to an earlier process must match no question.
+        shared.next_question.store(status.incarnation.rotate_left(32), Relaxed);
         Ok(Self {
             engine,
             effects,
