@@ -21,6 +21,9 @@ pub(crate) struct ActiveGroups {
     /// A list, since a round goes through it several times. Between rounds it is ordered by group.
     groups: Vec<ActiveGroup>,
     ids: BTreeSet<GroupId>,
+    /// When the oldest proposal was made that the last round left unanswered. A later one is in the
+    /// loop's queue, and so causes a round.
+    oldest_proposal: Option<Mono>,
 }
 
 #[derive(Debug)]
@@ -34,7 +37,7 @@ struct ActiveGroup {
 impl ActiveGroups {
     /// All groups are active at the start.
     pub(crate) fn new<'a>(replicas: impl Iterator<Item = &'a Arc<Replica>>, node: &Node) -> Self {
-        let mut active = Self { groups: Vec::new(), ids: BTreeSet::new() };
+        let mut active = Self { groups: Vec::new(), ids: BTreeSet::new(), oldest_proposal: None };
         replicas.for_each(|replica| active.note(replica, node));
         active.sort();
         active
@@ -87,14 +90,15 @@ impl ActiveGroups {
         must_hear
     }
 
-    /// When the oldest unanswered proposal was made.
+    /// When the oldest unanswered proposal was made, as of the last round.
     pub(crate) fn oldest_proposal(&self) -> Option<Mono> {
-        self.groups.iter().filter_map(|watched| watched.replica.unanswered.oldest()).min()
+        self.oldest_proposal
     }
 
     /// Times out proposals made at or before `limit`, in case their state machine is stalled.
     pub(crate) fn end_waits(&self, limit: Option<Mono>) {
-        let Some(limit) = limit else { return };
+        let is_reached = |limit: &Mono| self.oldest_proposal.is_some_and(|at| at <= *limit);
+        let Some(limit) = limit.filter(is_reached) else { return };
         for watched in &self.groups {
             let unanswered = &watched.replica.unanswered;
             if unanswered.oldest().is_some_and(|at| at <= limit) {
@@ -114,11 +118,14 @@ impl ActiveGroups {
 
     /// Ends a round, and drops the idle groups.
     pub(crate) fn rest(&mut self, node: &Node) {
+        self.oldest_proposal = None;
         self.groups.retain(|watched| {
             let is_active = node.progress(watched.group).is_some_and(|progress| {
                 let Progress { committed, applied, proposals, reads, .. } = progress;
                 let is_at_rest = committed == applied && proposals == 0 && reads == 0;
-                !is_at_rest || watched.replica.unanswered.oldest().is_some()
+                let oldest = watched.replica.unanswered.oldest();
+                self.oldest_proposal = self.oldest_proposal.into_iter().chain(oldest).min();
+                !is_at_rest || oldest.is_some()
             });
             if !is_active {
                 self.ids.remove(&watched.group);
