@@ -10,6 +10,7 @@
 //! | [`datadir`] | the layout of a data directory, and the import of etcd's |
 //! | [`discovery`], [`dns`] | the client interface of a discovery service; SRV lookups |
 //! | [`flags`] | flag values in Go's syntax, and which of them are secret |
+//! | [`hangup`] | whether `SIGHUP` may be caught |
 //! | [`logging`] | the log in etcd's format |
 //! | [`output`], [`terminal`], [`progress`], [`go`], [`help`] | printing |
 //! | [`error_code`] | error codes and their pages |
@@ -22,6 +23,7 @@ mod error;
 pub mod error_code;
 pub mod flags;
 pub mod go;
+pub mod hangup;
 pub mod help;
 pub mod logging;
 pub mod output;

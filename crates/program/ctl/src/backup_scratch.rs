@@ -161,7 +161,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Runs `work` with a private directory below `parent`, which is also removed at `SIGINT` and `SIGTERM`.
+/// Runs `work` with a private directory below `parent`, which is also removed at [`StopSignals`].
 pub fn with_scratch(
     parent: &Path,
     work: impl FnOnce(&Path) -> Result<(), CliError> + Send + 'static,

@@ -112,7 +112,7 @@ impl SourceArgs {
         self.scratch_dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
-    /// Restores the backup, if one is given. The caller must catch `SIGINT` and `SIGTERM`, since
+    /// Restores the backup, if one is given. The caller must catch the signals that stop it, since
     /// the scratch space holds plaintext.
     pub(crate) async fn open(&self, reach: Reach) -> Result<Option<OpenBackup>, CliError> {
         Ok(self.restore(reach, (), |(), _| Ok(())).await?.1)

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorate_cli_common::hangup;
 use signal_hook::{
     consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2},
     iterator,
@@ -28,7 +29,7 @@ impl Signals {
     /// # Errors
     /// A handler cannot be installed.
     pub(crate) fn listen() -> io::Result<Self> {
-        let hangup = (!is_ignored(SIGHUP)).then_some(SIGHUP);
+        let hangup = (!hangup::is_ignored()).then_some(SIGHUP);
         let all = [SIGINT, SIGTERM, SIGUSR1, SIGUSR2].into_iter().chain(hangup);
         iterator::Signals::new(all).map(Self)
     }
@@ -42,13 +43,4 @@ impl Signals {
         };
         self.0.pending().map(task).collect()
     }
-}
-
-/// Whether this process was started with `signal` ignored; `false` without Linux's `/proc`.
-fn is_ignored(signal: i32) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
-    u32::try_from(signal - 1)
-        .is_ok_and(|bit| mask.checked_shr(bit).is_some_and(|rest| rest & 1 == 1))
 }

@@ -26,7 +26,13 @@ pub struct Quota {
 
 impl Quota {
     /// Refuses writes that do not fit. Returns a warning if they leave little room.
-    pub fn check(self, needed_bytes: u64) -> Result<Option<String>, String> {
+    ///
+    /// A deletion takes room too. Once writes have stopped, deletions alone pass: they can do no
+    /// further harm, and make room at the next compaction.
+    pub fn check(self, needed_bytes: u64, has_puts: bool) -> Result<Option<String>, String> {
+        if needed_bytes == 0 || (self.has_alarm && !has_puts) {
+            return Ok(None);
+        }
         if self.has_alarm {
             return Err("the alarm NOSPACE is raised, since the quota or a disk is full: `ctl \
                         doctor` says how to make room"

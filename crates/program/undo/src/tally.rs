@@ -109,7 +109,7 @@ impl Tally {
         *count
     }
 
-    /// Whether a key is put. Deletions alone are never refused for the quota.
+    /// Whether a key is put.
     pub fn has_puts(&self) -> bool {
         self.bring_back > 0 || self.change_back > 0
     }

@@ -265,9 +265,18 @@ fn only_writes_need_room() {
 #[test]
 fn quota_warns_when_tight_and_refuses_beyond() {
     let quota = Quota { used_bytes: 500, limit_bytes: 1000, has_alarm: false };
-    let warns = [299, 300, 500, 501].map(|bytes| quota.check(bytes).ok().map(|it| it.is_some()));
+    let warns =
+        [299, 300, 500, 501].map(|bytes| quota.check(bytes, true).ok().map(|it| it.is_some()));
     assert_eq!(warns, [Some(false), Some(true), Some(true), None]);
-    assert!(Quota { has_alarm: true, ..quota }.check(1).is_err());
+    assert!(Quota { has_alarm: true, ..quota }.check(1, true).is_err());
+}
+
+#[test]
+fn deletions_must_fit_unless_writes_have_stopped() {
+    let quota = Quota { used_bytes: 900, limit_bytes: 1000, has_alarm: false };
+    assert!(quota.check(101, false).is_err());
+    assert_eq!(Quota { has_alarm: true, ..quota }.check(101, false), Ok(None));
+    assert_eq!(quota.check(0, false), Ok(None));
 }
 
 #[test]

@@ -222,6 +222,18 @@ fn a_write_whose_fate_is_unknown_is_not_sent_again() {
 
 #[test]
 fn interrupted_lock_waiter_revokes_its_lease() {
+    lock_waiter_revokes_its_lease_at(Signal::INT);
+}
+
+#[test]
+fn hang_up_lets_a_command_clean_up() {
+    // A handler is not inherited, unlike the signal that nohup ignores.
+    let acts_as_default = std::sync::Arc::new(true.into());
+    signal_hook::flag::register_conditional_default(Signal::HUP.as_raw(), acts_as_default).unwrap();
+    lock_waiter_revokes_its_lease_at(Signal::HUP);
+}
+
+fn lock_waiter_revokes_its_lease_at(signal: Signal) {
     let (done, silent) = (|| Script::done(&[()]), || Script::hanging(&[(); 0]));
     let server = FakeEtcd::start([done(), silent(), silent(), done()]);
     let program = Program::start(&[
@@ -234,7 +246,7 @@ fn interrupted_lock_waiter_revokes_its_lease() {
     ]);
     // The grant; then the lock and the first renewal, in any order.
     (0..3).for_each(|_| drop(server.called::<()>()));
-    program.signal(Signal::INT);
+    program.signal(signal);
     assert_eq!(server.called::<()>().0, "/etcdserverpb.Lease/LeaseRevoke");
     assert_eq!(program.ended().1, "Error: context canceled\n");
 }

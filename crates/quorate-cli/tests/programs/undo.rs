@@ -251,6 +251,18 @@ fn undo_beyond_the_quota_writes_nothing_and_keeps_its_plan() {
 }
 
 #[test]
+fn undo_that_only_deletes_keeps_within_the_quota() {
+    let member = Member::start("--quota-backend-bytes=1000000");
+    member.ctl("put /q 1");
+    for key in ["a", "b", "c"] {
+        member.ctl_with(&format!("put /p/{}", key.repeat(100_000)), "v");
+    }
+    let shown = member.ctl("undo --prefix /p/ --to 2 --limit 0");
+    assert_has(&member.refusal(command_of(&shown)), &["would stop all writes"]);
+    assert_eq!(member.revision(), 5);
+}
+
+#[test]
 fn kubernetes_namespace_returns_as_before_its_deletion_began() {
     let member = Member::start("--max-txn-ops=1 --archive-to=archive --archive-interval=200ms");
     let lists = |text| member.call("backup list archive", "").1.contains(text);
@@ -359,6 +371,7 @@ fn undo_attaches_living_leases_and_obeys_permissions() {
     let shown = member.ctl("undo --prefix /p/ --to 4");
     assert_has(&shown, &["Skip leased: 3,"]);
     assert_has(&member.ctl(command_of(&shown)), &["Written: 0. Already done: 0. Left out: 1."]);
+    assert_eq!(member.temporary_files().len(), 1, "the plan has the value that was left out");
     let shown = member.ctl("undo --prefix /p/ --to 4 --only-deleted --live-leases");
     assert_has(&shown, &["Bring back: 2\nLeave out: 1,", &format!("{gone} (gone)")]);
     member.ctl(&format!("lease revoke {ending}"));

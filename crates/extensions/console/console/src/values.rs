@@ -77,8 +77,7 @@ impl ValuesCall {
             Self::PlanUndo { choices, mut tally, keys } => {
                 let steps = limited(keys)?.into_iter().map(|it| it.step(choices, &mut tally));
                 let steps = steps.collect::<Result<Value, _>>()?;
-                let room =
-                    if tally.has_puts() { quota.check(tally.needed_bytes) } else { Ok(None) };
+                let room = quota.check(tally.needed_bytes, tally.has_puts());
                 let mut warnings = tally.warnings();
                 let refusal = room.map(|warning| warnings.extend(warning)).err();
                 Ok(json!({

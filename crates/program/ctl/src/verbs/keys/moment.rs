@@ -87,6 +87,9 @@ impl HistoryReach {
         let mut lines = vec![reach];
         let mut flags = vec![flag("from", target)];
         flags.extend(history.iter().map(|it| flag("history", it)));
+        if history.is_some() {
+            lines.push("For changes from before a restore, `quorate backup list` shows the earlier --history.".to_owned());
+        }
         if target.contains("://") {
             lines.push("If the members' --archive-to has settings after a ?, add them.".to_owned());
         } else if !target.starts_with('/') {

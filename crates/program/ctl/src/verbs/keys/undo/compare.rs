@@ -134,10 +134,9 @@ pub(super) async fn find(
         warnings.extend(Owners::of(channel, plan).await?.warning());
     }
     // The plan is kept even without room, since making room may compact the old values away.
-    if difference.tally.has_puts() {
-        let room = room::check(session, channel, difference.tally.needed_bytes).await;
-        warnings.extend(room.unwrap_or_else(Some));
-    }
+    let tally = &difference.tally;
+    let room = room::check(session, channel, tally.needed_bytes, tally.has_puts()).await;
+    warnings.extend(room.unwrap_or_else(Some));
     difference.finish(warnings);
     Ok((difference, file))
 }

@@ -134,6 +134,15 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
         );
         return Err(coded(1, text));
     }
+    // After a compaction, the plan may have the last copy of those values.
+    if outcome.left_out > 0 {
+        output::complain(format_args!(
+            "{} still has the keys that were left out: remove it, or write them with\n  {}",
+            path.display(),
+            apply_command(session, &path, true)
+        ));
+        return Ok(());
+    }
     Ok(std::fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?)
 }
 

@@ -11,7 +11,15 @@ type Verdict = Result<Option<String>, String>;
 
 /// As [`Quota::check`]. It only warns if the quota is unknown: etcd tells it from 3.6 on, and only
 /// to some users. The figures are not signed, so a signing client asks every endpoint.
-pub(super) async fn check(session: &Session, channel: &Channel, needed_bytes: u64) -> Verdict {
+pub(super) async fn check(
+    session: &Session,
+    channel: &Channel,
+    needed_bytes: u64,
+    has_puts: bool,
+) -> Verdict {
+    if needed_bytes == 0 {
+        return Ok(None);
+    }
     let mut answers = Vec::new();
     if session.global.has_signing_key() {
         for endpoint in session.endpoints() {
@@ -23,7 +31,7 @@ pub(super) async fn check(session: &Session, channel: &Channel, needed_bytes: u6
     } else {
         answers.push(ask(channel).await);
     }
-    median(&answers, needed_bytes)
+    median(&answers, needed_bytes, has_puts)
 }
 
 async fn ask(channel: &Channel) -> Result<Quota, String> {
@@ -40,8 +48,9 @@ async fn ask(channel: &Channel) -> Result<Quota, String> {
 }
 
 /// The verdict that no minority of the members can turn.
-fn median(answers: &[Result<Quota, String>], needed_bytes: u64) -> Verdict {
-    let mut verdicts: Vec<_> = answers.iter().flatten().map(|it| it.check(needed_bytes)).collect();
+fn median(answers: &[Result<Quota, String>], needed_bytes: u64, has_puts: bool) -> Verdict {
+    let mut verdicts: Vec<_> =
+        answers.iter().flatten().map(|it| it.check(needed_bytes, has_puts)).collect();
     verdicts.shared_sort_by_key(Clone::clone);
     verdicts.get(verdicts.len() / 2).cloned().unwrap_or_else(|| {
         let why = answers.iter().find_map(|it| it.as_ref().err());
@@ -57,8 +66,8 @@ mod tests {
     fn one_member_neither_blocks_an_undo_nor_hides_a_full_quota() {
         let used = |used_bytes| Ok(Quota { used_bytes, limit_bytes: 100, has_alarm: false });
         let down = || Err("no answer".to_owned());
-        assert_eq!(median(&[0, 0, 100, 0].map(used), 1), Ok(None));
-        assert!(median(&[used(100), used(0), down(), used(100)], 1).is_err());
-        assert!(median(&[down()], 1).unwrap().unwrap().ends_with("not known: no answer"));
+        assert_eq!(median(&[0, 0, 100, 0].map(used), 1, true), Ok(None));
+        assert!(median(&[used(100), used(0), down(), used(100)], 1, true).is_err());
+        assert!(median(&[down()], 1, true).unwrap().unwrap().ends_with("not known: no answer"));
     }
 }

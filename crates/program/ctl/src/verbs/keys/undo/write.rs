@@ -57,7 +57,7 @@ pub(super) struct Outcome {
     written: u64,
     /// Written by an earlier run, or given the same value by another client.
     already_done: u64,
-    left_out: u64,
+    pub(super) left_out: u64,
     pub(super) refused: u64,
     /// The cluster's revision at the last response.
     revision: i64,
@@ -166,11 +166,8 @@ impl<'s> Writer<'s> {
                 has_puts |= !step.is_deletion;
             }
         }
-        if has_puts {
-            room::check(self.session, &self.channel, needed_bytes)
-                .await
-                .map_err(|why| coded(1, why))?;
-        }
+        let room = room::check(self.session, &self.channel, needed_bytes, has_puts).await;
+        room.map_err(|why| coded(1, why))?;
         Ok(ranks)
     }
 
