@@ -19,7 +19,7 @@ const PROBE_BYTES: usize = 8 << 10;
 /// The time for one call of a directory, whose share may hang.
 const CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Lists each target, writes a small object there, and removes it.
+/// Lists each target, writes a small object there, reads it, and removes it.
 pub(crate) fn run(backups: &BackupSchedule) -> Result<(), CliError> {
     if let Some(path) = &backups.encrypt_to {
         BackupRecipients::read(path).context("use --backup-encrypt-to")?;
@@ -43,11 +43,14 @@ fn attempt(url: &TargetUrl, target: &dyn Target) -> anyhow::Result<()> {
     }
     let name = format!("checked-{:016x}", RealVfs.random()?);
     target.put(&name, Bytes::from_static(&[0; PROBE_BYTES]))?;
+    let read = target.get(&name);
     match target.delete(&name) {
         // Members need not be allowed to delete.
-        Err(Error::Denied { .. }) => Ok(()),
-        removed => Ok(removed?),
+        Err(Error::Denied { .. }) => {}
+        removed => removed?,
     }
+    anyhow::ensure!(read?.is_some(), "the object {name} was written, and cannot be found");
+    Ok(())
 }
 
 /// Creates nothing, since the directory would hide that a share is not mounted.
@@ -59,9 +62,35 @@ fn may_create(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{fs, sync::Arc};
+
+    use quorate_archive_target::Page;
 
     use super::*;
+
+    #[test]
+    fn target_that_cannot_be_read_fails() {
+        #[derive(Debug)]
+        struct WriteOnly(Arc<dyn Target>);
+        impl Target for WriteOnly {
+            fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
+                self.0.put(name, content)
+            }
+            fn get(&self, _: &str) -> Result<Option<Bytes>, Error> {
+                Ok(None)
+            }
+            fn list(&self, prefix: &str, after: &str) -> Result<Page, Error> {
+                self.0.list(prefix, after)
+            }
+            fn delete(&self, name: &str) -> Result<(), Error> {
+                self.0.delete(name)
+            }
+        }
+        let home = tempfile::tempdir().unwrap();
+        let url = TargetUrl::Directory(home.path().to_owned());
+        let refusal = attempt(&url, &WriteOnly(url.open().unwrap())).unwrap_err();
+        assert!(refusal.to_string().contains("cannot be found"), "{refusal}");
+    }
 
     #[test]
     fn target_is_tried_and_left_as_it_was() {

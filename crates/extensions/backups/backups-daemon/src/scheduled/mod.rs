@@ -58,6 +58,11 @@ trait SavedMember: Backend {
     /// Delays a due backup until a period of low load, if the member can predict one.
     fn await_trough(&self, _interval: Duration) {}
 
+    /// Whether the state records the members' directories.
+    fn records_homes(&self, _config: &ServerConfig) -> bool {
+        false
+    }
+
     /// Warns if a backup of the keys alone leaves data out.
     fn warn_of_regions(&self) {}
 
@@ -80,6 +85,10 @@ impl SavedMember for Handle {
 
     fn await_trough(&self, interval: Duration) {
         await_trough(self, interval);
+    }
+
+    fn records_homes(&self, config: &ServerConfig) -> bool {
+        !config.is_accountable
     }
 
     fn warn_of_regions(&self) {

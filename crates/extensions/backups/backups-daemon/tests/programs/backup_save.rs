@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path, process::Output};
 
+use quorate_archive_target::TargetUrl;
+use quorate_etcd_archive::copies::{self, FullCopy};
 use quorate_test_support::{wait_for, wait_until};
 use serde_json::Value;
 
@@ -192,6 +194,32 @@ fn site_is_saved_to_a_repository_by_hand_and_on_a_schedule() {
     ctl_at_last(&endpoint, &["site", "add", "shop"]);
     let copy = save_both_ways(home.path(), &["shop"], |_| format!("--site-parent=shop={endpoint}"));
     run(home.path(), &format!("backup verify all --copy {copy}")).unwrap();
+}
+
+#[test]
+fn first_scheduled_copy_has_its_home_and_no_plain_one_follows_it() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, all) = (home.path(), home.path().join("all"));
+    run(home, "backup keygen a").unwrap();
+    let plain = format!("--data-dir=m --backup-dir=file://{}", text(&all));
+    let (member, _) = cluster(home, &["m"], |_| format!("{plain} --backup-encrypt-to=a.pub"));
+    wait_logged(&home.join("m.log"), COPIED);
+    drop(member);
+    let names = names_in(&all.join("copies"));
+    let target = TargetUrl::Directory(all.clone()).open().unwrap();
+    let first = copies::names(&*target).unwrap().remove(0);
+    assert_eq!(FullCopy::read(&*target, &first).unwrap().homes.len(), 1);
+
+    // Once as the same member, and once as a new one.
+    for (name, data) in [("m", "m"), ("n", "n")] {
+        let _member = cluster(home, &[name], |_| plain.replace("dir=m", &format!("dir={data}")));
+        wait_logged(&home.join(format!("{name}.log")), "and this one would not be");
+    }
+    assert_eq!(names_in(&all.join("copies")), names);
+    run(home, "backup keygen b").unwrap();
+    let mut verify = quorate();
+    verify.current_dir(home).args(["backup", "verify", "all", "--decrypt-with", "b.key"]);
+    assert_eq!(verify.output().unwrap().status.code(), Some(7));
 }
 
 #[test]

@@ -429,6 +429,11 @@ impl Archiver {
         let last = origin.head();
         // A restore that lists the history must find the members that it awaits.
         let lineage = Lineage { parent, ..Lineage::default() }.updated(origin.census()?);
+        if let Some(parent) = &lineage.parent
+            && self.would_expose(&parent.history)?
+        {
+            return Err(Error::WouldExpose(parent.history.clone()));
+        }
         lineage.put(&*self.target, &history)?;
         self.put_marker(origin, &history, last)?;
         let (parent, revision) = (lineage.parent.as_ref(), last.revision);
@@ -445,6 +450,13 @@ impl Archiver {
             tracing::info!(history, revision, "began a new history in the archive");
         }
         Ok(Cursor { lineage: Some(lineage), ..Cursor::at(history, last, None) })
+    }
+
+    /// Whether a child of `parent` would put in plaintext what this target has encrypted.
+    fn would_expose(&self, parent: &str) -> Result<bool, Error> {
+        Ok(self.recipients.is_none()
+            && histories(&*self.target)?.iter().any(|it| it == parent)
+            && self.end_of(parent.to_owned())?.is_some_and(|(_, head)| head.is_encrypted))
     }
 
     fn put_marker(

@@ -364,6 +364,21 @@ fn member_without_the_public_key_adds_nothing_to_an_encrypted_history() {
 }
 
 #[test]
+fn restored_cluster_begins_no_plain_history_beside_its_encrypted_source() {
+    let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).unwrap();
+    let mut source =
+        World::new(Arc::default(), Some(BackupRecipients::parse(&pair.public).unwrap()), 0);
+    source.base().unwrap();
+    let history = histories(&*source.target).unwrap().remove(0);
+    for (target, is_refused) in [(Arc::clone(&source.target), true), (Arc::default(), false)] {
+        let mut world = World::new(target, None, 100);
+        let note = crate::RestoreNote { history: history.clone(), ..<_>::default() };
+        world.members[0].0.census.restored = Some(note);
+        assert_eq!(matches!(world.lead(0), Err(Error::WouldExpose(_))), is_refused);
+    }
+}
+
+#[test]
 fn follower_that_encrypts_does_not_count_a_plain_end() {
     let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).unwrap();
     let (mut world, recipients) = (World::begun(), BackupRecipients::parse(&pair.public).unwrap());

@@ -51,6 +51,7 @@ impl Outcome {
         let is_circumstance = |cause: &(dyn std::error::Error + 'static)| {
             let kind = cause.downcast_ref().map(io::Error::kind);
             cause.is::<NoRoom>()
+                || matches!(cause.downcast_ref(), Some(quorate_age::Error::WrongKey))
                 || matches!(kind, Some(ErrorKind::StorageFull | ErrorKind::PermissionDenied))
                 || matches!(
                     cause.downcast_ref(),

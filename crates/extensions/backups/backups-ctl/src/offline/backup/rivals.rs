@@ -98,9 +98,14 @@ pub(super) fn may_be_rival(all: &[Backup], own: &Backup, later: &Backup) -> bool
             && later.homes.iter().any(has_directory)
             && Line::of(all, &own.name).apart.iter().any(|it| it.name == later.name)
     };
+    let alternates = || {
+        let Line { own: theirs, apart, .. } = Line::of(all, &later.name);
+        apart.iter().any(|it| it.name == own.name)
+            && theirs.iter().any(|it| it.end_ms().is_some() && it.end_ms() < own.end_ms())
+    };
     // A copy does not say to which of two histories it belongs.
     let is_beside = if later.is_history() { ran_beside(later) } else { all.iter().any(ran_beside) };
-    is_beside || is_clone()
+    is_beside || is_clone() || alternates()
 }
 
 /// Whether one configuration could mean both.
@@ -235,6 +240,8 @@ mod tests {
             let all = of(&[('c', 5, 1, 1), ('c', 9, directory, address)]);
             assert_eq!(may_be_rival(&all, &all[0], &all[1]), is_rival);
         }
+        let all = of(&[('c', 5, 1, 1), ('c', 9, 2, 2), ('c', 6, 1, 1), ('c', 10, 2, 2)]);
+        assert!(may_be_rival(&all, &all[2], &all[3]) && !may_be_rival(&all, &all[1], &all[3]));
         let mut all = of(&[('h', 5, 1, 1), ('h', 9, 1, 1), ('c', 9, 1, 1)]);
         for (ended_ms, is_rival) in [(2000, false), (2001, true)] {
             all[0].span.as_mut().unwrap()[1].time_ms = ended_ms;
