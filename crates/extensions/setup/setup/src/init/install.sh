@@ -221,7 +221,7 @@ update() {
     done
     cmp -s backups.conf /etc/systemd/system/quorate.service.d/backups.conf || touch $restart_due
     # Open connections would outlast their authority.
-    [ "$(grep -c BEGIN ca.crt)" -ge "$(grep -c BEGIN /etc/quorate/ca.crt)" ] || touch $restart_due
+    ! grep -qvxFf ca.crt /etc/quorate/ca.crt || touch $restart_due
     sync $next
     if cmp -s $next /etc/quorate/quorate.yaml; then rm $next; else mv -b $next /etc/quorate/quorate.yaml; fi
     remember quorate.yaml

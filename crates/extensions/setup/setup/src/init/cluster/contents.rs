@@ -25,21 +25,21 @@ const BUCKET_ENV: &str = "# The bucket's keys, unless the hosts have an identity
 # AWS_SECRET_ACCESS_KEY=
 ";
 
-/// `home` is the directory's absolute path, and `before` is `None` for a new one. `leavers` are
-/// the retired hosts that are still members.
+/// `home` is the directory's absolute path, and `before` is `None` for a new one. `members` are
+/// the hosts of the cluster's members, retired or not.
 pub(super) fn write(
     editor: &mut Editor<'_>,
     home: &str,
     before: Option<&Written>,
     next: &Written,
     act: &Act,
-    leavers: &[&Host],
+    members: &[&Host],
 ) -> Result<()> {
     let (wanted, backups) = (&next.wanted, Backups::new(&next.wanted.backup_to, next.is_in_place));
     let backups = backups.map_err(|why| anyhow!(why))?;
     // All are made before one is written, since any may be refused.
     let configurations = wanted.hosts.iter().map(|host| match before {
-        Some(before) => changed(editor, (before, next), (act, leavers), &backups, host),
+        Some(before) => changed(editor, (before, next), (act, members), &backups, host),
         None => Configuration::first(home, next, &backups, host),
     });
     let configurations = configurations.collect::<Result<Vec<_>>>()?;
@@ -92,7 +92,7 @@ pub(super) fn write(
 fn changed(
     editor: &Editor<'_>,
     (before, next): (&Written, &Written),
-    (act, leavers): (&Act, &[&Host]),
+    (act, members): (&Act, &[&Host]),
     backups: &Backups<'_>,
     host: &Host,
 ) -> Result<Configuration> {
@@ -101,8 +101,14 @@ fn changed(
         Configuration::read(&editor.root.join(format!("hosts/{}/quorate.yaml", host.name)))
     };
     let is_known = was.hosts.contains(host);
+    // A host whose retirement is taken back before its steps has never left.
+    let kept = (!is_known && members.contains(&host)).then(|| read(host).ok()).flatten();
+    let kept = kept.filter(|it| it.text("initial-advertise-peer-urls") == Some(&host.peer_url()));
+    let is_back = kept.is_some();
     let mut configuration = if is_known {
         read(host)?
+    } else if let Some(kept) = kept {
+        kept
     } else {
         let own = was.hosts.iter().find(|it| it.name == host.name);
         let model =
@@ -117,9 +123,10 @@ fn changed(
     // A Byzantine-safe member joins by the whole list, which on a host `install.sh` is given.
     let is_restore = matches!(act, Act::Restore { .. });
     let lists_all = next.is_in_place && wanted.mode == Mode::Bft && !is_restore;
-    let listed = wanted.hosts.iter().chain(leavers.iter().copied().filter(|_| lists_all));
+    let leavers = next.retired_hosts.iter().filter(|it| lists_all && members.contains(it));
+    let listed = wanted.hosts.iter().chain(leavers);
     configuration.set("initial-cluster", initial_cluster(listed))?;
-    if wanted.backup_to != was.backup_to {
+    if wanted.backup_to != was.backup_to || is_back {
         let (key, target) = if wanted.mode.signs() {
             ("backup-dir", backups.url())
         } else {

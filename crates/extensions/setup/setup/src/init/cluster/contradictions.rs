@@ -206,11 +206,22 @@ fn check_role(User { name, prefix }: &User, cluster: &Cluster) -> Result<(), Str
     let name_word = shell(name);
     let other = if let Some(other) = permissions.find(|it| !covers(it, prefix)) {
         let key = String::from_utf8_lossy(&other.key);
+        let end = match &other.range_end[..] {
+            [] => String::new(),
+            [0] => " --from-key".to_owned(),
+            end => format!(" {}", shell(&String::from_utf8_lossy(end))),
+        };
+        let command = format!("role revoke-permission {name_word} {}{end}", shell(&key));
         format!(
-            "a right at {key:?}: take it away with `quorate ctl role revoke-permission {name_word}`"
+            "a right at {key:?}: take it away with `quorate ctl {}`",
+            command.replace(char::is_control, "?")
         )
     } else if let Some(role) = roles.find(|it| *it != name) {
-        format!("the role {role:?}: take it away with `quorate ctl user revoke-role {name_word}`")
+        let command = format!("user revoke-role {name_word} {}", shell(role));
+        format!(
+            "the role {role:?}: take it away with `quorate ctl {}`",
+            command.replace(char::is_control, "?")
+        )
     } else {
         return Ok(());
     };

@@ -151,8 +151,9 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
     if !described.exists() {
         editor.write(DESCRIPTION, &next.wanted.to_yaml())?;
     }
-    let leavers = seen.cluster.iter().flat_map(|it| situation.leavers(it)).map(|it| it.0);
-    contents::write(&mut editor, &home, Some(&before), &next, act, &leavers.collect::<Vec<_>>())?;
+    let members = seen.cluster.iter().flat_map(|it| &it.members);
+    let members: Vec<_> = members.filter_map(|it| situation.host_of(it)).collect();
+    contents::write(&mut editor, &home, Some(&before), &next, act, &members)?;
     // Last, so that an interrupted run is made again.
     editor.write(WRITTEN, &next.to_yaml())?;
     Ok(report(directory, &situation, &editor.changed))

@@ -127,6 +127,17 @@ fn assert_has(text: &str, words: &str) {
 }
 
 #[test]
+fn host_that_never_left_keeps_its_own_settings() {
+    for (members, quota) in [("a b c d", "9GiB"), ("a b c", "8GiB")] {
+        let prod = Directory::new("a b c d", Mode::Raft);
+        prod.replace("hosts/d/quorate.yaml", "8GiB", "9GiB");
+        prod.with_hosts("a b c").steps("a b c d");
+        prod.with_hosts("a b c d").steps(members);
+        assert_has(&prod.read("hosts/d/quorate.yaml"), quota);
+    }
+}
+
+#[test]
 fn new_host_joins_with_the_operators_settings_and_a_repeat_goes_on_where_the_cluster_is() {
     let prod = Directory::new("a b c", Mode::Raft);
     prod.replace(
@@ -333,9 +344,9 @@ fn users_get_what_they_lack_and_retired_ones_are_deleted() {
         with(&["app"], &[("/app/", "/app0", 0)]),
         "; role grant-permission app --prefix readwrite /app/"
     );
-    assert_has(&with(&["app"], &[("/app/", "/b", 2)]), "revoke-permission");
+    assert_has(&with(&["app"], &[("/app/", "/b", 2)]), "revoke-permission app /app/ /b`");
     assert_has(&with(&["app"], &[("/", "/app0", 2)]), "revoke-permission");
-    assert_has(&with(&["app", "root"], &[]), "revoke-role");
+    assert_has(&with(&["app", "root"], &[]), "revoke-role app root`");
     prod.edit(|it| it.users.clear());
     assert_eq!([with(&[], &[]), with(&[], &[])], ["; user delete app"; 2]);
     let mut open = running("a");
