@@ -25,8 +25,7 @@ pub(super) fn of_cluster(
 ) -> Vec<HealthFinding> {
     let mut findings: Vec<_> =
         symptoms.iter().filter_map(|symptom| explain(now_ms, cluster, symptom)).collect();
-    let rates = last(history, Series::Elections, now_ms, HOUR_MS).into_iter();
-    let elections = (rates.filter(|rate| rate.is_finite()).sum::<f64>() * 5.0).round();
+    let elections = count_events(&last(history, Series::Elections, now_ms, HOUR_MS));
     if elections >= 5.0 {
         let what = format!("The leader changed {elections} times in the last hour.");
         findings.push(FREQUENT_ELECTIONS.finding(Warning, what));
@@ -79,10 +78,38 @@ fn last(history: &SeriesHistory, series: Series, now_ms: u64, span_ms: u64) -> V
     history.series(series, Resolution::Seconds5, now_ms.saturating_sub(span_ms), now_ms)
 }
 
+/// The events behind the mean rates of steps of 5 s. A step at the edge of the samples may hold a
+/// single second, so it counts as one event at most.
+fn count_events(rates: &[f64]) -> f64 {
+    let has_samples =
+        |step: Option<usize>| step.and_then(|it| rates.get(it)).is_some_and(|it| it.is_finite());
+    let steps = rates.iter().enumerate().filter(|(_, rate)| rate.is_finite());
+    let events = steps.map(|(step, rate)| {
+        let is_whole = has_samples(step.checked_sub(1)) && has_samples(Some(step + 1));
+        if is_whole { rate * 5.0 } else { (rate * 5.0).min(1.0) }
+    });
+    events.sum::<f64>().round()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::history::SeriesSample;
+
+    #[test]
+    fn one_election_in_a_partial_step_counts_once() {
+        let count = |seconds: std::ops::RangeInclusive<u64>, elections: &[u64]| {
+            let (mut history, now_ms) = (SeriesHistory::default(), seconds.end() * 1000);
+            for second in seconds {
+                let rate = f64::from(u8::from(elections.contains(&second)));
+                history
+                    .record(second * 1000, &SeriesSample::default().with(Series::Elections, rate));
+            }
+            count_events(&last(&history, Series::Elections, now_ms, HOUR_MS)) as u64
+        };
+        assert_eq!([count(104..=130, &[104]), count(100..=130, &[130])], [1, 1]);
+        assert_eq!(count(100..=130, &[110, 111, 112, 113, 114]), 5);
+    }
 
     #[test]
     fn steady_fall_of_free_space_is_reported() {

@@ -76,8 +76,13 @@ fn parse(line: &str) -> Result<ObservedCluster, String> {
         let mut sample = SeriesSample::default();
         if text != "-" {
             let millis = text.parse::<f64>().ok().filter(|it| (0.0..=1e9).contains(it));
-            let millis = millis
-                .ok_or_else(|| format!("column {id} is neither - nor a number from 0 to 1e9"))?;
+            let millis = millis.ok_or_else(|| {
+                let shown: String = text.chars().take(24).collect();
+                format!(
+                    "column {id} is neither - nor a number from 0 to 1e9, but {shown:?}: give sync \
+                     times in ms, separated by commas, without a header or a column of times"
+                )
+            })?;
             sample.set(Series::FsyncMean, millis / 1e3);
         }
         let vitals = Some(Vitals { sample, ..Vitals::default() });

@@ -146,6 +146,11 @@ fn listed(names: impl IntoIterator<Item = impl Display>) -> Option<String> {
     examples.text()
 }
 
+/// Whether the loss of one zone leaves no majority of the voters, of which each is in `zones`.
+fn needs_one_zone(zones: &[&str]) -> bool {
+    zones.iter().any(|zone| 2 * zones.iter().filter(|it| *it == zone).count() >= zones.len())
+}
+
 fn seconds(time: Duration) -> String {
     duration_text(time.as_secs().saturating_mul(1_000))
 }
@@ -226,12 +231,11 @@ impl PdAgent {
         let mut judge = |region: &RegionDescriptor| {
             let voters = region.voter_stores().into_iter().filter_map(|it| stores.get(&it));
             let zones: Vec<_> = voters.map(|it| it.location.zone()).collect();
-            let is_needed = |zone| 2 * zones.iter().filter(|it| *it == zone).count() > zones.len();
             let can_spread = zones.len().min(all.len()) >= REDUNDANT_MIN;
             let rules = ZoneRule::covering(rules, region);
             if rules.iter().any(|rule| zones.iter().any(|zone| !rule.permits(zone))) {
                 forbidden.add(region.id);
-            } else if rules.is_empty() && can_spread && zones.iter().any(is_needed) {
+            } else if rules.is_empty() && can_spread && needs_one_zone(&zones) {
                 bunched.add(region.id);
             }
             ControlFlow::Continue(())
@@ -243,10 +247,10 @@ impl PdAgent {
             codes::ZONE_RULE_BROKEN.finding(Warning, what)
         });
         let bunched = bunched.text().map(|regions| {
-            let what = format!("These regions have their majority in one zone: {regions}.");
+            let what = format!("These regions need one zone for their majority: {regions}.");
             NO_REDUNDANCY.finding(Warning, what).with_remedy(
                 "See whether `quorate ctl region plan` is spreading them. If not, check `quorate \
-                 ctl region scheduler`, and the free space in the other zones.",
+                 ctl region scheduler`, and the free space in the other zones. Four replicas need four zones.",
             )
         });
         forbidden.into_iter().chain(bunched).collect()
@@ -442,5 +446,19 @@ impl Core {
             process::CLOCK_SKEW.finding(Note, what).with_remedy(remedy)
         });
         skews.into_iter().chain(ahead).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn half_of_the_voters_in_one_zone_are_needed() {
+        let needs = |zones: &str| needs_one_zone(&zones.split(' ').collect::<Vec<_>>());
+        assert_eq!(
+            ["a a b", "a a b c", "a b c", "a a b b c"].map(needs),
+            [true, true, false, false]
+        );
     }
 }
