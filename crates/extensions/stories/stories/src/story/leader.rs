@@ -65,7 +65,8 @@ pub(crate) fn far_leader(setup: Setup) -> Result<()> {
     cluster.elect("dallas")?;
     cluster.say(
         "dallas leads, and all clients are in frankfurt. On the simulated links a write takes\n\
-         123 ms to dallas and back, and 31 ms for the second copy in washington.",
+         123 ms to dallas and back, 31 ms for the second copy in washington,\n\
+         and a wait for the message that tells frankfurt of the commit.",
     )?;
     let load = cluster.load(&["frankfurt"; 4])?;
     let far = cluster.observe(&load)?;
@@ -76,6 +77,9 @@ pub(crate) fn far_leader(setup: Setup) -> Result<()> {
     cluster.until(|it| it.leader_among(&["frankfurt"]))?;
     cluster.say("frankfurt leads. A write now takes one round trip to washington, of 91 ms.")?;
     let near = cluster.observe(&load)?;
+    // The console's chart needs whole steps after the move to show the gain.
+    let near = near.start..cluster.observe(&load)?.end;
+    cluster.observe(&load)?;
     let writes = load.so_far();
     let (far, near) = (ms(writes.median(&far)?), ms(writes.median(&near)?));
     cluster.finish(load, &format!("The median write took {far}, and {near} after the move."))

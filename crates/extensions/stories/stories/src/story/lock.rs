@@ -26,6 +26,7 @@ pub(crate) fn fenced_lock(setup: Setup) -> Result<()> {
     let load = cluster.load(HEALTHY)?;
     cluster.say(&format!(
         "Beside the load, the clients A and B each deposit {DEPOSIT} under one lock.\n\
+         The console shows holders and waiters under Key space, Locks.\n\
          At first they trust the lock alone."
     ))?;
     let (accepted, balance) = deposit_twice(&cluster, "unfenced", false)?;
@@ -37,6 +38,7 @@ pub(crate) fn fenced_lock(setup: Setup) -> Result<()> {
     )?;
     let (accepted, balance) = deposit_twice(&cluster, "fenced", true)?;
     ensure!(accepted == balance, "deposits of {accepted} have left a balance of {balance}");
+    cluster.observe(&load)?;
     let fenced = format!("With fencing: {accepted} accepted, and a balance of {balance}.");
     cluster.finish(load, &format!("{unfenced}\n{fenced}"))
 }

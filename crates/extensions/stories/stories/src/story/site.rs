@@ -27,6 +27,8 @@ pub(crate) fn site_cut_off(setup: Setup) -> Result<()> {
         "The shop is a cluster of its own, 40 ms from hq on a simulated link. It owns {PREFIX},\n\
          so its clients' writes do not wait for that link. hq owns /prices/."
     ))?;
+    let shop = cluster.plan(SITE)?.endpoint();
+    cluster.say(&format!("The shop's own console shows its backlog: http://{shop}/ui"))?;
     let load = cluster.load(&[SITE; 2])?;
     let linked = cluster.observe(&load)?;
 
