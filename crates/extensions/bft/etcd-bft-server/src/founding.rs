@@ -391,8 +391,8 @@ impl BftFounding {
         );
         ensure!(
             hello.restored == self.restored,
-            "it begins with other data: restore the same backup with the same --bump-revision on all \
-             founders, or on none"
+            "it begins with other data: restore the same backup with the same --bump-revision and \
+             --enable-auth on all founders, or on none"
         );
         Ok(())
     }

@@ -221,7 +221,14 @@ async fn call(session: &Session, channel: &Channel, request: Value) -> anyhow::R
         bail!("this endpoint serves no console (HTTP status {status}), which `ctl audit` needs");
     };
     if status != StatusCode::OK {
-        bail!("{}", answer.get("message").and_then(Value::as_str).unwrap_or("the call failed"));
+        let message = answer.get("message").and_then(Value::as_str).unwrap_or("the call failed");
+        if message.contains("user name is empty") {
+            bail!(
+                "`ctl audit` needs --user, since a certificate names no user at the console. If \
+                 root has no password, run `ctl user add NAME` and `ctl user grant-role NAME root`"
+            );
+        }
+        bail!("{message}");
     }
     Ok(answer)
 }

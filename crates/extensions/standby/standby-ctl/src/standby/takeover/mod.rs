@@ -215,6 +215,11 @@ impl<'a> Command<'a> {
                 }
                 break;
             }
+            if self.stage() == Phase::Following && self.is_overtaken().await {
+                let state = "Another take-over may have begun or ended: see `standby status` \
+                             before you start or stop any member";
+                return Err(coded(1, format!("{error:#}. {state}")));
+            }
             if self.has_joined
                 && self.stage() == Phase::Following
                 && let Err(error) = self.leave().await
@@ -253,6 +258,13 @@ impl<'a> Command<'a> {
             return Err(coded(code, format!("{error:#}. {state}")));
         }
         Ok(())
+    }
+
+    /// Whether the standby has left the stage that this command last saw.
+    async fn is_overtaken(&self) -> bool {
+        let stage =
+            self.look().await.map(|(record, _)| record.takeover.unwrap_or_default().stage());
+        stage.is_ok_and(|stage| stage != self.stage())
     }
 
     async fn act(&mut self, step: Step) -> anyhow::Result<()> {
@@ -318,6 +330,14 @@ impl<'a> Command<'a> {
                     async || self.source.alarm(&members, AlarmAction::Deactivate, fence).await;
                 until(timeout, clear).await?;
                 say("the source accepts writes");
+                for member in &members {
+                    if self.source.identify(member).await.is_err() {
+                        let name = &member.name;
+                        output::complain(format_args!(
+                            "the source's member {name:?} does not answer yet: check that it starts"
+                        ));
+                    }
+                }
             }
         }
         Ok(())
