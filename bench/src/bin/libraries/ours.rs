@@ -14,6 +14,8 @@ use tokio::task::JoinSet;
 
 const COMMAND_BYTES: usize = 256;
 const WARM_UP: Duration = Duration::from_secs(1);
+/// Longer than the pause between two rounds in which the members spread their leaders.
+const SETTLED: Duration = Duration::from_secs(4);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
@@ -99,7 +101,7 @@ async fn leader<M: Machine<Command = Vec<u8>>>(
     Err("no leader was elected".into())
 }
 
-/// The leaders of `groups` new groups on all members.
+/// The leaders of `groups` new groups on all members, once they have stopped moving.
 async fn create<M: Machine<Command = Vec<u8>>>(
     members: &[Replica<M>],
     groups: u64,
@@ -114,10 +116,26 @@ async fn create<M: Machine<Command = Vec<u8>>>(
                 member.read(|_| ()).await?;
                 replicas.push(member.replica(group).await?);
             }
-            leader(&replicas).await
+            Ok::<_, BoxError>(replicas)
         });
     }
-    calls.join_all().await.into_iter().collect()
+    let groups = calls.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let began = Instant::now();
+    while began.elapsed() < TIMEOUT {
+        let mut calls = JoinSet::new();
+        for replicas in groups.iter().cloned() {
+            calls.spawn(async move { leader(&replicas).await });
+        }
+        let leaders = calls.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        tokio::time::sleep(SETTLED).await;
+        let moved = leaders.iter().filter(|it| it.leader() != Some(it.id())).count();
+        let led = [1, 2, 3].map(|id| leaders.iter().filter(|it| it.id() == id).count());
+        eprintln!("the members lead {led:?} groups, of which {moved} have moved since");
+        if moved == 0 {
+            return Ok(leaders);
+        }
+    }
+    Err("the leaders keep moving".into())
 }
 
 /// Prints the rate, µs of CPU per command, and p50 and p99 in ms.
