@@ -251,6 +251,20 @@ fn undo_beyond_the_quota_writes_nothing_and_keeps_its_plan() {
 }
 
 #[test]
+fn resumed_undo_saves_the_values_that_are_gone_again() {
+    let member = Member::start("");
+    member.all("put /p/a 1; put /p/b 1; put /p/c 1; del /p/ --prefix");
+    let shown = member.ctl("undo --prefix /p/ --to 4");
+    member.ctl("put /p/c 2");
+    assert_has(&member.refusal(command_of(&shown)), &["Written: 2."]);
+    member.all("del /p/a; put /p/c 1; compaction 9");
+    let (exit, _, note) = member.call(&format!("ctl {}", command_of(&shown)), "");
+    assert_eq!((exit, member.pairs("/p/").as_str()), (Some(0), "/p/b 1 /p/c 1"), "{note}");
+    assert_has(&member.ctl(command_of(&note)), &["Written: 1."]);
+    assert_eq!((member.pairs("/p/a").as_str(), member.temporary_files().len()), ("/p/a 1", 0));
+}
+
+#[test]
 fn undo_that_only_deletes_keeps_within_the_quota() {
     let member = Member::start("--quota-backend-bytes=1000000");
     member.ctl("put /q 1");

@@ -238,9 +238,26 @@ pub fn disk() -> Arc<dyn Vfs> {
     Arc::new(RealVfs)
 }
 
-/// Creates an empty engine in a temporary directory below `dir`.
+/// Creates an empty engine in a temporary directory below `dir`. Its open file has no name, so no
+/// signal leaves the unencrypted values behind.
 pub fn scratch(dir: &Path) -> anyhow::Result<(TempDir, Box<dyn Engine>)> {
     let home = TempDir::with_prefix_in(".quorate-", dir).context("make a temporary directory")?;
     let engine = RedbEngine::open(disk(), home.path(), EngineConfig::default())?;
+    for entry in std::fs::read_dir(&home).context("list a temporary directory")? {
+        std::fs::remove_file(entry?.path()).context("unlink a temporary file")?;
+    }
     Ok((home, Box::new(engine)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scratch_engine_has_no_file_to_leave_behind() {
+        let parent = tempfile::tempdir().unwrap();
+        let (home, engine) = scratch(parent.path()).unwrap();
+        engine.view().unwrap();
+        assert_eq!(std::fs::read_dir(&home).unwrap().count(), 0);
+    }
 }

@@ -36,6 +36,7 @@ use super::{
 };
 use crate::{
     args::coded,
+    backup_file,
     backup_source::SourceArgs,
     client::{credentials::input_line, session::Session},
     exit,
@@ -112,12 +113,22 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
         },
     };
     let plan = Plan::open(&path)?;
-    let writer = write::Writer::connect(session, plan, args.without_lease).await?;
+    let directory = backup_file::directory_of(&path);
+    let writer = write::Writer::connect(session, plan, directory, args.without_lease).await?;
     let command = apply_command(session, &path, args.without_lease);
     let outcome = stop.cancels(writer.run()).await.inspect_err(|_| {
         output::complain(format_args!("The undo is not complete. To resume it, run\n  {command}"));
     })?;
     session.show(&outcome)?;
+    if let Some(file) = outcome.reverted {
+        let new = file.into_temp_path().keep().context("keep the plan")?;
+        output::complain(format_args!(
+            "Some keys that an earlier run wrote are again as before it, as after a restore. {} \
+             has their old values: remove it, or write them with\n  {}",
+            new.display(),
+            apply_command(session, &new, args.without_lease)
+        ));
+    }
     if outcome.refused > 0 {
         let text = format!(
             "some keys were refused, and the others are written. For a new difference, run undo \

@@ -3,7 +3,7 @@
 //! A step whose comparison fails is done if its key has the planned value, as after an unknown
 //! outcome. Otherwise it is refused, and the rest of its batch is sent again.
 
-use std::time::Instant;
+use std::{path::Path, time::Instant};
 
 use bytes::Bytes;
 use quorate_cli_common::{
@@ -26,6 +26,7 @@ use quorate_undo::{
     rules::{Choices, Compared},
 };
 use serde::Serialize;
+use tempfile::NamedTempFile;
 use tonic::Code;
 
 use super::{
@@ -33,7 +34,7 @@ use super::{
     difference::base64,
     kubernetes::{Namespaces, erases_volume},
     owners::{OWNERLESS, Owners},
-    plan::{Entry, Plan, Step},
+    plan::{Entry, Plan, PlanWriter, Step},
     room,
 };
 use crate::{
@@ -63,6 +64,10 @@ pub(super) struct Outcome {
     revision: i64,
     #[serde(skip)]
     pub(super) has_ended_deletion: bool,
+    /// A new plan of the steps that an earlier run wrote, and whose keys are again as they were
+    /// shown, as after a restore. It is removed unless it is kept.
+    #[serde(skip)]
+    pub(super) reverted: Option<NamedTempFile>,
 }
 
 #[derive(Debug, Serialize)]
@@ -83,6 +88,8 @@ pub(super) struct Writer<'s> {
     /// without its dependents in a small undo.
     batch: (Vec<Entry>, usize),
     outcome: Outcome,
+    /// The plan's directory, and the draft of [`Outcome::reverted`] in it.
+    reverted: (&'s Path, Option<PlanWriter>),
 }
 
 impl<'s> Writer<'s> {
@@ -90,6 +97,7 @@ impl<'s> Writer<'s> {
     pub(super) async fn connect(
         session: &'s Session,
         mut plan: Plan,
+        directory: &'s Path,
         without_lease: bool,
     ) -> Result<Self, CliError> {
         // Another endpoint may be a proxy with another namespace.
@@ -136,7 +144,18 @@ impl<'s> Writer<'s> {
         };
         let (batch_keys_max, batch) = (UNDO_BATCH_KEYS_MAX, (Vec::new(), 0));
         let owners = Owners::of(&channel, &mut plan).await?;
-        Ok(Self { session, channel, plan, owners, without_lease, batch_keys_max, batch, outcome })
+        let reverted = (directory, None);
+        Ok(Self {
+            session,
+            channel,
+            plan,
+            owners,
+            without_lease,
+            batch_keys_max,
+            batch,
+            outcome,
+            reverted,
+        })
     }
 
     pub(super) async fn run(mut self) -> Result<Outcome, CliError> {
@@ -148,6 +167,7 @@ impl<'s> Writer<'s> {
         }
         self.flush().await?;
         progress.finish();
+        self.outcome.reverted = self.reverted.1.map(PlanWriter::finish).transpose()?;
         Ok(self.outcome)
     }
 
@@ -181,6 +201,7 @@ impl<'s> Writer<'s> {
             progress.add(1);
             if entry.is_done {
                 self.outcome.already_done += 1;
+                self.save_if_reverted(&entry.step).await?;
                 continue;
             }
             if !entry.is_due(self.without_lease) {
@@ -218,6 +239,21 @@ impl<'s> Writer<'s> {
             }
             self.batch.0.push(entry);
             self.batch.1 += bytes;
+        }
+        Ok(())
+    }
+
+    /// A client may have meant the change, so the step is not written again unasked.
+    async fn save_if_reverted(&mut self, step: &Step) -> Result<(), CliError> {
+        let read = RangeRequest { key: step.key.clone(), keys_only: true, ..<_>::default() };
+        let now = self.channel.unary(&read).await?.kvs.pop();
+        if now.map_or(0, |it| it.mod_revision) == step.mod_revision {
+            let (directory, draft) = &mut self.reverted;
+            match draft {
+                Some(draft) => draft,
+                None => draft.insert(PlanWriter::create(directory, &self.plan.head)?),
+            }
+            .add(step)?;
         }
         Ok(())
     }
