@@ -11,7 +11,7 @@ use quorate_etcd_disk::backup::MemberHome;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    ClusterLabel, Error,
+    ClusterLabel, Error, Lineage,
     catalog::{histories, listed},
     names::{HISTORIES, cluster_of, marker, new_history},
     object::{self, Head, Object},
@@ -145,6 +145,50 @@ pub fn is_encrypted(target: &dyn Target) -> Result<bool, Error> {
         }
     }
     Ok(!known.is_empty() && !known.contains(&false))
+}
+
+/// As [`is_encrypted`] for one cluster: the backups with its id, or with one of its peer URLs.
+/// Returns the name of an encrypted one.
+pub fn encrypted_of(
+    target: &dyn Target,
+    cluster_id: u64,
+    label: &ClusterLabel,
+) -> Result<Option<String>, Error> {
+    let is_own = |name: &str, theirs: &ClusterLabel| {
+        let is_alike =
+            label.shares_peer(theirs) == Some(true) && label.shares_token(theirs) != Some(false);
+        is_alike || cluster_of(name) == Some(cluster_id)
+    };
+    let history = newest_known(histories(target)?, |name| {
+        let theirs = Lineage::read(target, name)?.map(|it| it.label()).unwrap_or_default();
+        let is_encrypted = || Ok(Object::get(target, &marker(name))?.head.is_encrypted);
+        is_own(name, &theirs).then(is_encrypted).transpose()
+    })?;
+    let copy = newest_known(names(target)?, |name| {
+        let copy = FullCopy::read(target, name)?;
+        Ok(is_own(name, &copy.label).then_some(copy.is_encrypted))
+    })?;
+    let all: Option<Vec<_>> = history
+        .into_iter()
+        .chain(copy)
+        .map(|(name, is_encrypted)| is_encrypted.then_some(name))
+        .collect();
+    Ok(all.and_then(|mut names| names.pop()))
+}
+
+/// The last of `names` for which `ask` has an answer. Unreadable ones are passed over.
+fn newest_known(
+    names: Vec<String>,
+    ask: impl Fn(&str) -> Result<Option<bool>, Error>,
+) -> Result<Option<(String, bool)>, Error> {
+    for name in names.into_iter().rev() {
+        match ask(&name) {
+            Ok(Some(answer)) => return Ok(Some((name, answer))),
+            Err(error) if !error.is_of_one_object() => return Err(error),
+            Ok(None) | Err(_) => {}
+        }
+    }
+    Ok(None)
 }
 
 /// The names of the finished copies, ascending.

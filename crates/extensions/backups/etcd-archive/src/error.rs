@@ -29,9 +29,9 @@ pub enum Error {
     /// An object is encrypted, and no key was given.
     #[error("the object {0} is encrypted: give its private key with --decrypt-with FILE")]
     Encrypted(String),
-    /// The member would add plaintext to an encrypted history.
+    /// The member would add plaintext to encrypted backups.
     #[error(
-        "the history {0} is encrypted: give this member --backup-encrypt-to, or give all members a new --archive-to"
+        "the backup {0} is encrypted: give this member --backup-encrypt-to, or give all members a new --archive-to"
     )]
     WouldExpose(String),
     /// An object cannot be encrypted or decrypted.

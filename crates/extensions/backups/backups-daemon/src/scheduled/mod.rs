@@ -8,6 +8,7 @@
 
 mod cipher;
 mod health;
+mod plain_directory;
 mod read_back;
 mod regions;
 mod repository;
@@ -30,7 +31,7 @@ use quorate_age::BackupRecipients;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_bft_server::BftHandle;
-use quorate_etcd_disk::backup::{BackupDir, BackupSource, Provenance};
+use quorate_etcd_disk::backup::{BackupDir, BackupSource, MemberHome, Provenance};
 use quorate_etcd_kv::Reader;
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
@@ -38,7 +39,7 @@ use quorate_host::RecoveredIdentity;
 use quorate_tikv_backup::RegionBackupSeries;
 use quorate_vfs::{RealVfs, Vfs};
 
-use self::{cipher::AgeCipher, health::BackupHealth};
+use self::{cipher::AgeCipher, health::BackupHealth, plain_directory::PlainDirectory};
 
 /// The longest delay before a failed backup is retried.
 const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
@@ -50,6 +51,10 @@ const BACKUP_FINISH_FACTOR: u64 = 10;
 /// The longest wait for a period of low load. It is also at most three quarters of the interval.
 const BACKUP_WAIT: Duration = Duration::from_hours(18);
 
+/// The longest wait of a backup for its member's home, and the pause between two looks.
+const HOME_WAIT_MAX: Duration = Duration::from_secs(10);
+const HOME_PAUSE: Duration = Duration::from_millis(50);
+
 /// A member whose keys are saved, in any mode of consensus.
 trait SavedMember: Backend {
     /// The backup's record of the cluster.
@@ -57,11 +62,6 @@ trait SavedMember: Backend {
 
     /// Delays a due backup until a period of low load, if the member can predict one.
     fn await_trough(&self, _interval: Duration) {}
-
-    /// Whether the state records the members' directories.
-    fn records_homes(&self, _config: &ServerConfig) -> bool {
-        false
-    }
 
     /// Warns if a backup of the keys alone leaves data out.
     fn warn_of_regions(&self) {}
@@ -85,10 +85,6 @@ impl SavedMember for Handle {
 
     fn await_trough(&self, interval: Duration) {
         await_trough(self, interval);
-    }
-
-    fn records_homes(&self, config: &ServerConfig) -> bool {
-        !config.is_accountable
     }
 
     fn warn_of_regions(&self) {
@@ -129,6 +125,11 @@ pub(super) fn begin(
         handle: handle.clone(),
         health,
         saves_regions: regions_keep.is_some() && url.is_none(),
+        home: (!config.is_accountable).then(|| MemberHome {
+            directory: series,
+            address: MemberHome::address_of(&config.name, &config.advertise_client_urls),
+        }),
+        plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
     if let Some(url) = url {
@@ -161,6 +162,8 @@ pub(super) fn begin_bft(
         handle: handle.clone(),
         health,
         saves_regions: false,
+        home: None,
+        plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
     if let Some(url) = url {
@@ -168,6 +171,12 @@ pub(super) fn begin_bft(
     }
     let dir = BackupDir { vfs: Arc::new(RealVfs), dir, series, keep: crate::schedule(config).keep };
     begin_keys(config, dir, recipients(config)?, freshness)
+}
+
+fn plain_directory(config: &ServerConfig, series: u64) -> Option<PlainDirectory> {
+    let schedule = crate::schedule(config);
+    let dir = schedule.dir.clone().filter(|_| schedule.encrypt_to.is_none())?;
+    Some(PlainDirectory::new(dir, series))
 }
 
 fn recipients(config: &ServerConfig) -> anyhow::Result<Option<Arc<BackupRecipients>>> {
@@ -205,6 +214,9 @@ struct Freshness<M = Handle> {
     health: Arc<BackupHealth>,
     /// The regions have a schedule of their own.
     saves_regions: bool,
+    /// This member's home, in the modes that record it.
+    home: Option<MemberHome>,
+    plain_directory: Option<PlainDirectory>,
     newest: Mutex<Newest>,
 }
 
@@ -230,7 +242,8 @@ impl<M: SavedMember> Freshness<M> {
             }
             let (seconds, begun) = (now_seconds(), Instant::now());
             pause = interval;
-            if let Err(error) = take(seconds) {
+            let checked = self.plain_directory.as_ref().map_or(Ok(()), PlainDirectory::check);
+            if let Err(error) = checked.and_then(|()| take(seconds)) {
                 let error = format!("{error:#}");
                 self.fail(part, error.clone());
                 match part {
@@ -243,6 +256,16 @@ impl<M: SavedMember> Freshness<M> {
                 self.health.succeeded(part, begun.elapsed());
                 self.metrics.backups.increment();
             }
+        }
+    }
+
+    /// The state records a member's home shortly after its start. Without it, a restore cannot
+    /// tell the first backup of a drill or a clone from the original's.
+    fn await_home(&self) {
+        let began = Instant::now();
+        let is_recorded = |home| MemberHome::all(&self.handle.reader()).contains(&home);
+        while !self.home.is_none_or(is_recorded) && began.elapsed() < HOME_WAIT_MAX {
+            thread::sleep(HOME_PAUSE);
         }
     }
 
@@ -298,6 +321,7 @@ impl<M: SavedMember> Backups<M> {
         let (begun, Freshness { handle, metrics, .. }) = (Instant::now(), &*self.freshness);
         // A partitioned member must not save stale state as a new backup.
         self.runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
+        self.freshness.await_home();
         let reader = handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         handle.check_complete(&reader)?;

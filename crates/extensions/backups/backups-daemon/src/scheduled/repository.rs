@@ -35,9 +35,6 @@ const COPY_CALL_TIME_MAX: Duration = Duration::from_mins(1);
 /// The longest delay of the first copy of a member with a store. A cluster that was just restored
 /// looks as if it had no regions until their loading has begun.
 const FIRST_COPY_DELAY: Duration = Duration::from_mins(1);
-/// The longest wait of a copy for its member's home, and the pause between two looks.
-const HOME_WAIT_MAX: Duration = Duration::from_secs(10);
-const HOME_PAUSE: Duration = Duration::from_millis(50);
 
 const LACKS_SETTINGS: &str = "a scheduled copy lacks the regions' settings and zone rules";
 
@@ -65,10 +62,6 @@ pub(super) fn begin(
         target: Bounded::new(url.open()?, COPY_CALL_TIME_MAX),
         url,
         series,
-        home: freshness.handle.records_homes(config).then(|| MemberHome {
-            directory,
-            address: MemberHome::address_of(&config.name, &config.advertise_client_urls),
-        }),
         recipients: recipients(config)?,
         regions,
         config: config.clone(),
@@ -91,8 +84,6 @@ struct CopySchedule<M> {
     url: TargetUrl,
     target: Bounded,
     series: CopySeries,
-    /// This member's home, in the modes that record it.
-    home: Option<MemberHome>,
     recipients: Option<Arc<BackupRecipients>>,
     regions: Option<OwnCluster>,
     config: ServerConfig,
@@ -122,7 +113,7 @@ impl<M: SavedMember> CopySchedule<M> {
         let handle = &self.freshness.handle;
         runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
         self.check_encryption()?;
-        self.await_home();
+        self.freshness.await_home();
         let has_stores = self.config.data_dir.join(PENDING_REGIONS).exists()
             || !matches!(handle.reader().store_table(), Ok(None));
         let (mut out, mut facts) = (self.begin_copy()?, FullCopy::default());
@@ -158,9 +149,12 @@ impl<M: SavedMember> CopySchedule<M> {
     /// Refuses a plain copy that follows encrypted ones, and would age them out.
     fn check_encryption(&self) -> Result<()> {
         if self.recipients.is_none() {
-            let is_encrypted = match self.series.newest(&self.target)? {
-                Some(own) => own.is_encrypted,
-                None => copies::is_encrypted(&self.target)?,
+            let is_encrypted = if let Some(own) = self.series.newest(&self.target)? {
+                own.is_encrypted
+            } else {
+                let members = self.freshness.handle.provenance()?.members;
+                let label = ClusterLabel::new(&self.config.initial_cluster_token, &members);
+                copies::encrypted_of(&self.target, self.series.cluster_id, &label)?.is_some()
             };
             ensure!(
                 !is_encrypted,
@@ -170,16 +164,6 @@ impl<M: SavedMember> CopySchedule<M> {
             );
         }
         Ok(())
-    }
-
-    /// The state records a member's home shortly after its start. Without it, a restore cannot
-    /// tell the first copy of a drill or a clone from the original's.
-    fn await_home(&self) {
-        let began = Instant::now();
-        let is_recorded = |home| MemberHome::all(&self.freshness.handle.reader()).contains(&home);
-        while !self.home.is_none_or(is_recorded) && began.elapsed() < HOME_WAIT_MAX {
-            thread::sleep(HOME_PAUSE);
-        }
     }
 
     fn fingerprint(&self) -> String {

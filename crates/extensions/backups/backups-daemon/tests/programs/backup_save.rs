@@ -210,16 +210,17 @@ fn first_scheduled_copy_has_its_home_and_no_plain_one_follows_it() {
     let first = copies::names(&*target).unwrap().remove(0);
     assert_eq!(FullCopy::read(&*target, &first).unwrap().homes.len(), 1);
 
-    // Once as the same member, and once as a new one.
-    for (name, data) in [("m", "m"), ("n", "n")] {
-        let _member = cluster(home, &[name], |_| plain.replace("dir=m", &format!("dir={data}")));
-        wait_logged(&home.join(format!("{name}.log")), "and this one would not be");
-    }
+    let member = cluster(home, &["m"], |_| plain.clone());
+    wait_logged(&home.join("m.log"), "and this one would not be");
+    drop(member);
     assert_eq!(names_in(&all.join("copies")), names);
     run(home, "backup keygen b").unwrap();
     let mut verify = quorate();
     verify.current_dir(home).args(["backup", "verify", "all", "--decrypt-with", "b.key"]);
     assert_eq!(verify.output().unwrap().status.code(), Some(7));
+
+    let _stranger = cluster(home, &["n"], |_| plain.replace("dir=m", "dir=n"));
+    wait_logged(&home.join("n.log"), COPIED);
 }
 
 #[test]

@@ -429,10 +429,8 @@ impl Archiver {
         let last = origin.head();
         // A restore that lists the history must find the members that it awaits.
         let lineage = Lineage { parent, ..Lineage::default() }.updated(origin.census()?);
-        if let Some(parent) = &lineage.parent
-            && self.would_expose(&parent.history)?
-        {
-            return Err(Error::WouldExpose(parent.history.clone()));
+        if let Some(backup) = self.exposed(origin.cluster_id(), &lineage)? {
+            return Err(Error::WouldExpose(backup));
         }
         lineage.put(&*self.target, &history)?;
         self.put_marker(origin, &history, last)?;
@@ -452,11 +450,18 @@ impl Archiver {
         Ok(Cursor { lineage: Some(lineage), ..Cursor::at(history, last, None) })
     }
 
-    /// Whether a child of `parent` would put in plaintext what this target has encrypted.
-    fn would_expose(&self, parent: &str) -> Result<bool, Error> {
-        Ok(self.recipients.is_none()
-            && histories(&*self.target)?.iter().any(|it| it == parent)
-            && self.end_of(parent.to_owned())?.is_some_and(|(_, head)| head.is_encrypted))
+    /// An encrypted backup in this target whose data a new history would put in plaintext.
+    fn exposed(&self, cluster_id: u64, lineage: &Lineage) -> Result<Option<String>, Error> {
+        if self.recipients.is_some() {
+            return Ok(None);
+        }
+        if let Some(Parent { history, .. }) = &lineage.parent
+            && histories(&*self.target)?.contains(history)
+            && self.end_of(history.clone())?.is_some_and(|(_, head)| head.is_encrypted)
+        {
+            return Ok(Some(history.clone()));
+        }
+        crate::copies::encrypted_of(&*self.target, cluster_id, &lineage.label())
     }
 
     fn put_marker(

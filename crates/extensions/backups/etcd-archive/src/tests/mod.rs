@@ -370,10 +370,18 @@ fn restored_cluster_begins_no_plain_history_beside_its_encrypted_source() {
         World::new(Arc::default(), Some(BackupRecipients::parse(&pair.public).unwrap()), 0);
     source.base().unwrap();
     let history = histories(&*source.target).unwrap().remove(0);
-    for (target, is_refused) in [(Arc::clone(&source.target), true), (Arc::default(), false)] {
+    let own = || Arc::clone(&source.target);
+    // The same cluster founded anew, a restored one, one elsewhere, and a stranger.
+    for (target, cluster_id, is_restored, is_refused) in [
+        (own(), 7, false, true),
+        (own(), 8, true, true),
+        (Arc::default(), 8, true, false),
+        (own(), 9, false, false),
+    ] {
         let mut world = World::new(target, None, 100);
+        (world.members[0].0.cluster_id, world.members[0].0.directory) = (cluster_id, 2);
         let note = crate::RestoreNote { history: history.clone(), ..<_>::default() };
-        world.members[0].0.census.restored = Some(note);
+        world.members[0].0.census.restored = is_restored.then_some(note);
         assert_eq!(matches!(world.lead(0), Err(Error::WouldExpose(_))), is_refused);
     }
 }

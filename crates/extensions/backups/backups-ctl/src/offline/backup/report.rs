@@ -57,7 +57,13 @@ impl Outcome {
                     cause.downcast_ref(),
                     Some(KeysError::Encrypted(_) | KeysError::Target(_))
                 )
-                || matches!(cause.downcast_ref(), Some(RegionsError::Target(_)))
+                || matches!(
+                    cause.downcast_ref(),
+                    Some(
+                        RegionsError::Target(_)
+                            | RegionsError::Encryption(quorate_age::Error::WrongKey)
+                    )
+                )
         };
         if error.chain().any(is_circumstance) { Self::Unchecked } else { Self::Failed }
     }

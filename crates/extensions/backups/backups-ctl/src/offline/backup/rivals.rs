@@ -58,6 +58,17 @@ pub(super) fn doubt(all: &[Backup], name: &str, own_address: Option<u32>) -> Opt
             other.name
         ));
     }
+    let has_homes = |it: &&Backup| !it.homes.is_empty() && is_alike(chosen, it);
+    if chosen.homes.is_empty()
+        && let Some(other) = all.iter().filter(is_older).rfind(has_homes)
+        && (chosen.is_restored() || chosen.may_be_restored_from(other))
+    {
+        return Some(format!(
+            "{name} is of a restored cluster, and does not say where that ran, so it may be a \
+             drill's, and {} the original's",
+            other.name
+        ));
+    }
     let before = apart.last()?;
     let [_, ended] = before.span?;
     let begun = own.iter().filter_map(|it| Some(it.span?[0])).min_by_key(|it| it.time_ms)?;
@@ -232,6 +243,17 @@ mod tests {
         assert!(!is_doubted(1_000_000_005, None, "- - -"));
         assert!(!is_doubted(1_000_000_005, Some(1), "other b B"));
         assert!(!is_doubted(9, Some(1), "- - -"), "it was only upgraded");
+    }
+
+    #[test]
+    fn restored_backup_without_homes_needs_a_choice() {
+        for (revision, verdict) in [(1_000_000_005, "may be a drill's"), (9, TAKEN)] {
+            let mut all = of(&[('c', 5, 1, 1), ('c', revision, 2, 7)]);
+            all[1].homes.clear();
+            check(&all, &[TAKEN, verdict]);
+            all[0].homes.clear();
+            check(&all, &[TAKEN, TAKEN]);
+        }
     }
 
     #[test]
