@@ -81,6 +81,7 @@ impl<M: StateMachine> Member<M> {
     /// As [`backup`](Self::backup), without a majority: of the state here, and the commands that
     /// follow it in this member's log. It lacks those that never reached this member, and may have
     /// some that were never committed. It is for [`recover_group`](Self::recover_group).
+    /// It waits, without a timeout, for a state machine that is stalled.
     ///
     /// # Errors
     /// This replica is empty, has left its group, or is still to be filled; the state machine

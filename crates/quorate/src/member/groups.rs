@@ -40,11 +40,17 @@ impl<M: StateMachine> Member<M> {
             };
             Some(Err(refusal))
         };
-        // The group may just have been created or moved here, by a call at another member.
-        if matches!(look(), Some(Err(error)) if error != Error::GroupFailed) {
-            process.first.barrier().await?;
+        let timeout = process.config.call_timeout();
+        let outcome = process.until(timeout, look).await?;
+        if matches!(outcome, Ok(_) | Err(Error::GroupFailed)) {
+            return outcome;
         }
-        process.until(process.config.call_timeout(), look).await?
+        // The records may lag: another member has just created or moved the group, or this one is
+        // still replaying them after its start.
+        match process.first.barrier().await {
+            Ok(()) => process.until(timeout, look).await?,
+            Err(error) => look().filter(Result::is_ok).unwrap_or(Err(error)),
+        }
     }
 
     pub(super) fn check_factory(&self) -> Result<(), Error> {

@@ -50,7 +50,8 @@ impl<M: StateMachine> Member<M> {
     /// [`Error::Invalid`]: the state is nested too deeply, and the log is kept.
     ///
     /// # Cancel safety
-    /// After the first poll the snapshot is written, even if the future is dropped.
+    /// After the first poll the snapshot is written, even if the future is dropped. It has no
+    /// timeout of its own, and waits for a state machine that is stalled.
     pub async fn take_snapshot(&self) -> Result<u64, Error> {
         let (group, wanted) = (&self.0.state.group, self.applied());
         group.snapshot_wanted.fetch_max(wanted, SeqCst);

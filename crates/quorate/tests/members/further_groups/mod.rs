@@ -168,3 +168,19 @@ async fn roles(member: &Node, wanted: &[(u64, MemberRole)]) {
 fn metric(member: &Node, name: &str) -> String {
     member.metrics().into_iter().find(|it| it.name == name).unwrap().value.to_string()
 }
+
+#[tokio::test]
+async fn group_is_not_denied_while_its_records_are_replayed() {
+    const GROUPS: u64 = 40;
+    let cluster = Cluster::new(28550, 1);
+    let config = || cluster.config(1).snapshot_count(10_000);
+    let mut member = start(config()).await;
+    for group in 1..=GROUPS {
+        member.create_group(group, &[1]).await.unwrap();
+    }
+    for _ in 0..6 {
+        member.stop().unwrap();
+        member = start(config()).await;
+        assert_eq!(replica(&member, GROUPS).await.group(), GROUPS);
+    }
+}
