@@ -200,6 +200,7 @@ class Site(setup.Site):
 
             self.machines["db3"].sh("systemctl stop quorate")
             assert "would cost the majority" in self.machines["db1"].sh("/root/db1/install.sh --finish", check=False)
+            assert "nothing shows that it has taken over" in self.machines["db3"].sh("/root/db3/install.sh --finish", check=False)
             self.machines["db3"].sh("systemctl start quorate")
             self.follow(self.finish)
             metrics = "exec 3<>/dev/tcp/127.0.0.1/2381; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3"

@@ -48,6 +48,10 @@ install_own_certificate() {
 install_certificates() {
     if [ -e tls.key ]; then
         install_own_certificate
+        # Open connections would outlast their authority. A sole one that changes was only extended.
+        if [ -e /etc/quorate/ca.crt ] && [ "$(grep -c BEGIN /etc/quorate/ca.crt)" -gt 1 ]; then
+            ! grep -qvxFf ca.crt /etc/quorate/ca.crt || touch $restart_due
+        fi
         put 644 ca.crt
         remember ca.crt
         remember_changes
@@ -220,8 +224,6 @@ update() {
         [ ! -e $file ] || ! differs $file /etc/quorate/$file || touch $restart_due
     done
     cmp -s backups.conf /etc/systemd/system/quorate.service.d/backups.conf || touch $restart_due
-    # Open connections would outlast their authority.
-    ! grep -qvxFf ca.crt /etc/quorate/ca.crt || touch $restart_due
     sync $next
     if cmp -s $next /etc/quorate/quorate.yaml; then rm $next; else mv -b $next /etc/quorate/quorate.yaml; fi
     remember quorate.yaml
@@ -328,9 +330,11 @@ finish() {
     [ -e settings ] || fail "--finish is for a move from etcd"
     check_host
     ./etcd is-stopped ||
-        fail "the hook has not stopped this host's etcd: take over first, or run /etc/quorate/etcd stop"
+        fail "the hook has not stopped this host's etcd: take over first. If that is done, run /etc/quorate/etcd stop"
     ./member may-stop
     if grep -q -e '^standby-' -e '^listen-takeover-urls:' /etc/quorate/quorate.yaml; then
+        # A standby serves at etcd's address only after the take-over, which may-stop has checked.
+        [ -n "$(./member running)" ] || fail "the member does not run, so nothing shows that it has taken over: start it, and repeat"
         install_finished
     else
         check_configuration /etc/quorate/quorate.yaml in-pod

@@ -101,8 +101,10 @@ fn changed(
         Configuration::read(&editor.root.join(format!("hosts/{}/quorate.yaml", host.name)))
     };
     let is_known = was.hosts.contains(host);
-    // A host whose retirement is taken back before its steps has never left.
-    let kept = (!is_known && members.contains(&host)).then(|| read(host).ok()).flatten();
+    // A host whose retirement is taken back before its steps has never left. Without a majority's
+    // word, that cannot be ruled out.
+    let may_be_member = members.contains(&host) || members.is_empty();
+    let kept = (!is_known && may_be_member).then(|| read(host).ok()).flatten();
     let kept = kept.filter(|it| it.text("initial-advertise-peer-urls") == Some(&host.peer_url()));
     let is_back = kept.is_some();
     let mut configuration = if is_known {

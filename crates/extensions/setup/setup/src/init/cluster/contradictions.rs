@@ -26,14 +26,15 @@ pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
     }
 }
 
-fn check_past(
-    Situation { before, next, act, is_founded, .. }: &Situation<'_>,
-) -> Result<(), String> {
+fn check_past(situation: &Situation<'_>) -> Result<(), String> {
+    let Situation { before, next, act, is_founded, seen } = situation;
     let (was, wanted) = (&before.wanted, &next.wanted);
     let (old, new) = (&was.authorities, &wanted.authorities);
     let (first, last) = (*old.start(), *old.end());
     let is_restore = matches!(act, Act::Restore { .. });
-    let returning = wanted.hosts.iter().filter(|it| !was.hosts.contains(it));
+    let is_member =
+        |host| seen.cluster.as_ref().is_some_and(|it| situation.member_of(host, it).is_some());
+    let returning = wanted.hosts.iter().filter(|it| !was.hosts.contains(it) && !is_member(it));
     let mut returning = returning.filter(|host| {
         next.retired_hosts.iter().chain(&before.retired_hosts).any(|it| it.name == host.name)
     });
@@ -174,7 +175,18 @@ fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(),
     let Situation { before, next, seen, .. } = situation;
     let (old, new) = (&before.wanted.authorities, &next.wanted.authorities);
     if old == new {
-        return Ok(());
+        // A restore may skip rounds, and its steps may never be taken.
+        let has_skipped = |host: &&Host| {
+            matches!(seen.answer(host), Some(Answer::Member { shows, accepts, .. })
+                if accepts < new.start() || *shows + 1 < *new.end())
+        };
+        return next.wanted.hosts.iter().find(has_skipped).map_or(Ok(()), |Host { name, .. }| {
+            Err(format!(
+                "{name} still has an authority that an earlier --restore has replaced, and one \
+                 member at a time cannot follow: give --restore again, or keep the data by stopping \
+                 all members with `on NAME --stop`, and run init again"
+            ))
+        });
     }
     let is_ready = |host: &&Host| match seen.answer(host) {
         Some(Answer::Member { shows, accepts, .. }) => {
@@ -211,7 +223,9 @@ fn check_role(User { name, prefix }: &User, cluster: &Cluster) -> Result<(), Str
             [0] => " --from-key".to_owned(),
             end => format!(" {}", shell(&String::from_utf8_lossy(end))),
         };
-        let command = format!("role revoke-permission {name_word} {}{end}", shell(&key));
+        let is_all = other.key[..] == [0] && other.range_end[..] == [0];
+        let range = if is_all { "'' --prefix".to_owned() } else { shell(&key) + &end };
+        let command = format!("role revoke-permission {name_word} {range}");
         format!(
             "a right at {key:?}: take it away with `quorate ctl {}`",
             command.replace(char::is_control, "?")

@@ -45,7 +45,7 @@ impl<'a> Situation<'a> {
         self.next.wanted.hosts.iter().chain(&self.next.retired_hosts).find(is_own)
     }
 
-    fn member_of<'c>(&self, host: &Host, cluster: &'c Cluster) -> Option<&'c Member> {
+    pub(super) fn member_of<'c>(&self, host: &Host, cluster: &'c Cluster) -> Option<&'c Member> {
         cluster.members.iter().find(|it| self.host_of(it) == Some(host))
     }
 

@@ -45,8 +45,10 @@ check_settings() {
 
 # Otherwise kubeadm's next upgrade or join would start etcd's own image, or leave the backups out.
 check_cluster_configuration() {
-    stored=$(./member ctl get /registry/configmaps/kube-system/kubeadm-config --print-value-only | tr -d '\0')
+    unread='the read has failed'
+    stored=$({ ./member ctl get /registry/configmaps/kube-system/kubeadm-config --print-value-only || echo "$unread"; } | tr -d '\0')
     case $stored in
+    *"$unread") fail "kubeadm's configuration cannot be read: correct the cause above, such as a missing file of credentials, and repeat" ;;
     *'kind: ClusterConfiguration'*) ;;
     *) echo "warning: kubeadm's configuration is absent or encrypted: see that it has the plan's kubeadm.yaml" >&2 && return ;;
     esac
