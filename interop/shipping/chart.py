@@ -42,8 +42,9 @@ def validate(api, kubeconform, home):
                    f"{PLAIN},tikv=null,backup=null,restore=null,serviceAccount=null,serviceMonitor=null,networkPolicy=null,extraLabels=null"):
         run("helm", "lint", "--strict", CHART, "--set", values)
         manifests += run("helm", "template", "db", CHART, "--set", values) + "\n"
-    forced = run("helm", "template", "db", CHART, "--set", f"{PLAIN},extraArgs={{--force-new-cluster}}", check=False)
-    assert "a cluster of its own" in forced, "every pod would force a new cluster"
+    for extra in ("extraArgs={--force-new-cluster}", "tikv.extraArgs={--force-new-cluster}", "extraEnv[0].name=ETCD_FORCE_NEW_CLUSTER"):
+        forced = run("helm", "template", "db", CHART, "--set", f"{PLAIN},{extra}", check=False)
+        assert "a cluster of its own" in forced, "every pod would force a new cluster"
     renamed = run("helm", "template", "db", CHART, "--set", f"{EXTRAS},serviceMonitor.enabled=true,tls.clientIssuer.name=a,tls.peerIssuer.name=b")
     assert not re.search(r"\bdb[-.]", renamed), "an object has kept the release's name"
     assert (renamed.count("\nkind: Certificate\n"), renamed.count("\nkind: ServiceMonitor\n")) == (2, 1)

@@ -52,7 +52,7 @@ spec:
             - name: STORES
               value: {{ (.Values.tikv).stores | default 0 | quote }}
             - name: REGION_REPLICAS
-              {{- $flags := concat ((.Values.tikv).extraArgs | default list) .Values.extraArgs | join " " }}
+              {{- $flags := concat ((.Values.tikv).extraArgs | default list) (.Values.extraArgs | default list) | join " " }}
               value: {{ regexFindAll "-tikv-replicas[= ][0-9]+" $flags -1 | last | default "3" | regexFind "[0-9]+" | quote }}
             - name: STORES_DOMAIN
               value: {{ include "quorate.storesDomain" . }}

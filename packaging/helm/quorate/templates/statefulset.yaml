@@ -79,10 +79,11 @@ spec:
             {{- if (.Values.backup).publicKeySecret }}
             - --backup-encrypt-to=/etc/quorate/backup/backup.pub
             {{- end }}
-            {{- range .Values.extraArgs }}
-            {{- if and (contains "force-new-cluster" .) (gt (int $.Values.replicas) 1) }}
-            {{- fail "--force-new-cluster in extraArgs would make each pod a cluster of its own" }}
+            {{- $extras := list .Values.extraArgs (.Values.tikv).extraArgs .Values.extraEnv | toJson | lower }}
+            {{- if and (regexMatch "force[-_]new[-_]cluster" $extras) (gt (int .Values.replicas) 1) }}
+            {{- fail "--force-new-cluster in extraArgs or extraEnv would make each pod a cluster of its own" }}
             {{- end }}
+            {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
           env:
