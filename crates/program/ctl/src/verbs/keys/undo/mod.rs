@@ -123,7 +123,7 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
     if let Some(file) = outcome.reverted {
         let new = file.into_temp_path().keep().context("keep the plan")?;
         output::complain(format_args!(
-            "Some keys that an earlier run wrote are again as before it, as after a restore. {} \
+            "Some keys that an earlier run wrote have lost that write, as after a restore. {} \
              has their old values: remove it, or write them with\n  {}",
             new.display(),
             apply_command(session, &new, args.without_lease)

@@ -70,6 +70,14 @@ pub(super) struct Step {
 }
 
 impl Step {
+    /// The step that would repeat this one, which is done, if its write is gone: the key is absent,
+    /// or unchanged since the preview's revision. A key with a living lease is meant to go.
+    pub(super) fn again(&self, now: Option<&KeyValue>, preview_revision: i64) -> Option<Self> {
+        let is_meant_to_stay = !self.is_deletion && (self.lease == 0 || self.is_lease_gone);
+        let is_gone = now.map_or(is_meant_to_stay, |now| now.mod_revision <= preview_revision);
+        is_gone.then(|| Self { mod_revision: now.map_or(0, |it| it.mod_revision), ..self.clone() })
+    }
+
     /// Whether the key is already as planned.
     pub(super) fn is_reached(&self, now: Option<&KeyValue>, without_lease: bool) -> bool {
         now.map_or(self.is_deletion, |now| {
@@ -251,6 +259,21 @@ mod tests {
         let deletion = Step { is_deletion: true, ..Step::default() };
         assert!(deletion.is_reached(None, false) && !put.is_reached(None, false));
         assert!(!deletion.is_reached(Some(&KeyValue::default()), false));
+    }
+
+    #[test]
+    fn done_step_is_offered_again_only_if_its_write_is_gone() {
+        let again = |step: &Step| {
+            [None, Some(3), Some(9), Some(10)].map(|revision| {
+                let now = revision.map(|mod_revision| KeyValue { mod_revision, ..<_>::default() });
+                step.again(now.as_ref(), 9).map(|it| it.mod_revision)
+            })
+        };
+        let put = Step { mod_revision: 7, ..Step::default() };
+        assert_eq!(again(&put), [Some(0), Some(3), Some(9), None]);
+        assert_eq!(again(&Step { is_deletion: true, ..put.clone() })[..2], [None, Some(3)]);
+        assert_eq!(again(&Step { lease: 1, ..put.clone() })[0], None);
+        assert_eq!(again(&Step { lease: 1, is_lease_gone: true, ..put })[0], Some(0));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use std::{path::Path, time::Instant};
 
+use anyhow::Context;
 use bytes::Bytes;
 use quorate_cli_common::{
     CliError,
@@ -64,8 +65,8 @@ pub(super) struct Outcome {
     revision: i64,
     #[serde(skip)]
     pub(super) has_ended_deletion: bool,
-    /// A new plan of the steps that an earlier run wrote, and whose keys are again as they were
-    /// shown, as after a restore. It is removed unless it is kept.
+    /// A new plan of the steps that an earlier run wrote, and whose writes are gone again, as
+    /// after a restore. It is removed unless it is kept.
     #[serde(skip)]
     pub(super) reverted: Option<NamedTempFile>,
 }
@@ -247,15 +248,14 @@ impl<'s> Writer<'s> {
     async fn save_if_reverted(&mut self, step: &Step) -> Result<(), CliError> {
         let read = RangeRequest { key: step.key.clone(), keys_only: true, ..<_>::default() };
         let now = self.channel.unary(&read).await?.kvs.pop();
-        if now.map_or(0, |it| it.mod_revision) == step.mod_revision {
-            let (directory, draft) = &mut self.reverted;
-            match draft {
-                Some(draft) => draft,
-                None => draft.insert(PlanWriter::create(directory, &self.plan.head)?),
-            }
-            .add(step)?;
-        }
-        Ok(())
+        let Some(again) = step.again(now.as_ref(), self.plan.head.revision) else { return Ok(()) };
+        let (directory, draft) = &mut self.reverted;
+        let way_out = "copy the plan to a directory that has room, and apply it there";
+        let draft = match draft {
+            Some(draft) => draft,
+            None => draft.insert(PlanWriter::create(directory, &self.plan.head).context(way_out)?),
+        };
+        Ok(draft.add(&again).context(way_out)?)
     }
 
     async fn flush(&mut self) -> Result<(), CliError> {
