@@ -13,6 +13,7 @@ use crate::init::{hosts::Host, texts::shell};
 pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
     check_past(situation)?;
     check_answers(situation)?;
+    check_skipped_rounds(situation)?;
     match (situation.act, &situation.seen.cluster) {
         (Act::Renew { .. }, _) | (Act::Restore { .. }, None) => Ok(()),
         (Act::Restore { .. }, Some(cluster)) => check_known(situation, cluster),
@@ -32,9 +33,9 @@ fn check_past(situation: &Situation<'_>) -> Result<(), String> {
     let (old, new) = (&was.authorities, &wanted.authorities);
     let (first, last) = (*old.start(), *old.end());
     let is_restore = matches!(act, Act::Restore { .. });
-    let is_member =
-        |host| seen.cluster.as_ref().is_some_and(|it| situation.member_of(host, it).is_some());
-    let returning = wanted.hosts.iter().filter(|it| !was.hosts.contains(it) && !is_member(it));
+    let has_left =
+        |host| seen.cluster.as_ref().is_some_and(|it| situation.member_of(host, it).is_none());
+    let returning = wanted.hosts.iter().filter(|it| !was.hosts.contains(it) && has_left(it));
     let mut returning = returning.filter(|host| {
         next.retired_hosts.iter().chain(&before.retired_hosts).any(|it| it.name == host.name)
     });
@@ -97,6 +98,26 @@ fn check_answers(Situation { next, seen, .. }: &Situation<'_>) -> Result<(), Str
         }
     }
     Ok(())
+}
+
+/// A restore may skip the rounds of a new authority, and its steps may never be taken. No other
+/// steps may then give that authority to a member that runs: they would not restart it.
+fn check_skipped_rounds(
+    Situation { before, next, act, seen, .. }: &Situation<'_>,
+) -> Result<(), String> {
+    let written = &before.wanted.authorities;
+    let has_skipped = |host: &&Host| {
+        matches!(seen.answer(host), Some(Answer::Member { shows, accepts, .. })
+            if accepts < written.start() || *shows + 1 < *written.end())
+    };
+    match next.wanted.hosts.iter().find(has_skipped) {
+        Some(Host { name, .. }) if !matches!(act, Act::Restore { .. }) => Err(format!(
+            "{name} still has an authority that an earlier --restore has replaced, and one member \
+             at a time cannot follow: give --restore again, or keep the data by stopping all \
+             members with `on NAME --stop`, and run init again"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Without a majority's word, a missing host cannot be told from a member.
@@ -175,18 +196,7 @@ fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(),
     let Situation { before, next, seen, .. } = situation;
     let (old, new) = (&before.wanted.authorities, &next.wanted.authorities);
     if old == new {
-        // A restore may skip rounds, and its steps may never be taken.
-        let has_skipped = |host: &&Host| {
-            matches!(seen.answer(host), Some(Answer::Member { shows, accepts, .. })
-                if accepts < new.start() || *shows + 1 < *new.end())
-        };
-        return next.wanted.hosts.iter().find(has_skipped).map_or(Ok(()), |Host { name, .. }| {
-            Err(format!(
-                "{name} still has an authority that an earlier --restore has replaced, and one \
-                 member at a time cannot follow: give --restore again, or keep the data by stopping \
-                 all members with `on NAME --stop`, and run init again"
-            ))
-        });
+        return Ok(());
     }
     let is_ready = |host: &&Host| match seen.answer(host) {
         Some(Answer::Member { shows, accepts, .. }) => {

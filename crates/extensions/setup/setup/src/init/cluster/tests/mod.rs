@@ -153,6 +153,9 @@ fn abandoned_restore_skips_no_round_of_a_new_authority() {
     let restore = Act::Restore { source: String::new(), goal: Vec::new(), mark: "mark".into() };
     prod.edit(|it| it.authorities = 2..=2).script(&restore, running("a b c")).unwrap();
     assert_has(&prod.steps("a b c"), "stopping all members");
+    assert_has(&prod.run(&Act::Renew { days: None }, running("a b c")), "stopping all members");
+    let minority = Observation { cluster: None, ..running("a- b- c") };
+    assert_has(&prod.run(&Act::Update, minority), "stopping all members");
     assert_has(&prod.run(&Act::Update, Observation::default()), "on a --update --no-restart");
 }
 
