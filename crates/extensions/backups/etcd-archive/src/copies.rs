@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     ClusterLabel, Error, Lineage,
-    catalog::{histories, listed},
+    catalog::{Catalog, histories, listed},
     names::{HISTORIES, cluster_of, marker, new_history},
     object::{self, Head, Object},
 };
@@ -147,33 +147,34 @@ pub fn is_encrypted(target: &dyn Target) -> Result<bool, Error> {
     Ok(!known.is_empty() && !known.contains(&false))
 }
 
-/// As [`is_encrypted`] for one cluster: the backups with its id, or with one of its peer URLs.
-/// Returns the name of an encrypted one.
+/// An encrypted backup that shows that a cluster encrypts: its newest history's end, or its newest
+/// copy, where a scheduled one counts before any other. Its backups are those with its id, or with
+/// one of its peer URLs.
 pub fn encrypted_of(
     target: &dyn Target,
     cluster_id: u64,
     label: &ClusterLabel,
 ) -> Result<Option<String>, Error> {
     let is_own = |name: &str, theirs: &ClusterLabel| {
-        let is_alike =
-            label.shares_peer(theirs) == Some(true) && label.shares_token(theirs) != Some(false);
-        is_alike || cluster_of(name) == Some(cluster_id)
+        label.shares_peer(theirs) == Some(true) || cluster_of(name) == Some(cluster_id)
     };
     let history = newest_known(histories(target)?, |name| {
-        let theirs = Lineage::read(target, name)?.map(|it| it.label()).unwrap_or_default();
-        let is_encrypted = || Ok(Object::get(target, &marker(name))?.head.is_encrypted);
-        is_own(name, &theirs).then(is_encrypted).transpose()
+        if !is_own(name, &Lineage::read(target, name)?.map(|it| it.label()).unwrap_or_default()) {
+            return Ok(None);
+        }
+        let catalog = Catalog::read_end(target, name)?;
+        let end = catalog.segments.last().map_or_else(|| marker(name), |last| last.object(name));
+        Ok(Some(Object::get(target, &end)?.head.is_encrypted))
     })?;
-    let copy = newest_known(names(target)?, |name| {
-        let copy = FullCopy::read(target, name)?;
-        Ok(is_own(name, &copy.label).then_some(copy.is_encrypted))
-    })?;
-    let all: Option<Vec<_>> = history
-        .into_iter()
-        .chain(copy)
-        .map(|(name, is_encrypted)| is_encrypted.then_some(name))
-        .collect();
-    Ok(all.and_then(|mut names| names.pop()))
+    let newest_copy = |is_scheduled: bool| {
+        newest_known(names(target)?, |name| {
+            let copy = FullCopy::read(target, name)?;
+            let counts = copy.is_scheduled == is_scheduled && is_own(name, &copy.label);
+            Ok(counts.then_some(copy.is_encrypted))
+        })
+    };
+    let copy = newest_copy(true)?.map_or_else(|| newest_copy(false), |it| Ok(Some(it)))?;
+    Ok(history.into_iter().chain(copy).find(|(_, is_encrypted)| *is_encrypted).map(|it| it.0))
 }
 
 /// The last of `names` for which `ask` has an answer. Unreadable ones are passed over.

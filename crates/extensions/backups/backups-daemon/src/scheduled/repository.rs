@@ -149,13 +149,10 @@ impl<M: SavedMember> CopySchedule<M> {
     /// Refuses a plain copy that follows encrypted ones, and would age them out.
     fn check_encryption(&self) -> Result<()> {
         if self.recipients.is_none() {
-            let is_encrypted = if let Some(own) = self.series.newest(&self.target)? {
-                own.is_encrypted
-            } else {
-                let members = self.freshness.handle.provenance()?.members;
-                let label = ClusterLabel::new(&self.config.initial_cluster_token, &members);
-                copies::encrypted_of(&self.target, self.series.cluster_id, &label)?.is_some()
-            };
+            let members = self.freshness.handle.provenance()?.members;
+            let label = ClusterLabel::new(&self.config.initial_cluster_token, &members);
+            let is_encrypted = self.series.newest(&self.target)?.is_some_and(|it| it.is_encrypted)
+                || copies::encrypted_of(&self.target, self.series.cluster_id, &label)?.is_some();
             ensure!(
                 !is_encrypted,
                 "the backups in {} are encrypted, and this one would not be: give this member \

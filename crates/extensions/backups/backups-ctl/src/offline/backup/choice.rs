@@ -8,7 +8,7 @@ use std::{cmp::Ordering, sync::Arc};
 use anyhow::{Result, anyhow, bail, ensure};
 use quorate_archive_target::Target;
 use quorate_duties::BackupPart;
-use quorate_etcd_archive::{Catalog, Goal, Point};
+use quorate_etcd_archive::{Catalog, Goal, Point, REVISION_STEP};
 
 use super::{clusters::backups, copy::SavedCopy, rivals, source::Source};
 use crate::offline::archive::shown_time;
@@ -248,6 +248,19 @@ fn newest(source: &Source) -> Result<&SavedCopy> {
             newest.name
         );
     }
+    let is_source = |it: &&SavedCopy| {
+        let raised =
+            newest.revision.zip(it.revision).map(|(own, theirs)| own.saturating_sub(theirs));
+        it.homes.is_empty() && raised >= Some((REVISION_STEP / 2).cast_signed())
+    };
+    if let Some(other) = others().rfind(is_source).filter(|_| newest.homes.is_empty()) {
+        bail!(
+            "the newest copy, {}, is of a restored cluster, and may be a drill's: neither it nor \
+             the earlier {} shows where it ran: {WAY_OUT}",
+            newest.name,
+            other.name
+        );
+    }
     // Regions, users and leases change without the revision, so an equal one proves nothing.
     let is_alone = source.histories.is_empty() && others().next().is_none();
     ensure!(
@@ -443,6 +456,14 @@ mod tests {
         assert!(latest(&source).contains("several clusters"));
         source.copies[0].keep = Some("kept".to_owned());
         assert_eq!(chosen(&source, None, Some("kept")), "c0");
+    }
+
+    #[test]
+    fn restored_copy_is_named_if_no_backup_shows_where_it_ran() {
+        let latest = |revisions: &[i64]| chosen(&source(revisions), Some(Goal::Latest), None);
+        assert_eq!(latest(&[5, 500_000_004]), "c1");
+        assert!(latest(&[5, 500_000_005, 500_000_006]).contains("may be a drill's"));
+        assert_eq!(latest(&[500_000_005, 500_000_006]), "c1");
     }
 
     #[test]
