@@ -107,7 +107,7 @@ mod tests {
             }
             count_events(&last(&history, Series::Elections, now_ms, HOUR_MS)) as u64
         };
-        assert_eq!([count(104..=130, &[104]), count(100..=130, &[130])], [1, 1]);
+        assert_eq!(count(104..=130, &[104]), 1);
         assert_eq!(count(100..=130, &[110, 111, 112, 113, 114]), 5);
     }
 

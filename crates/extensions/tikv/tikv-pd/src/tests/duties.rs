@@ -327,5 +327,8 @@ fn majority_in_one_zone_and_replica_in_a_forbidden_one_are_reported() {
     cluster.pass(65);
     let (codes, text) = examine(&cluster, 1);
     assert_eq!(codes, ["zone-rule-broken", "no-redundancy"]);
-    assert!(text.contains("forbidden zone: 2.") && text.contains("one zone: 1, 3."), "{text}");
+    assert!(
+        text.contains("forbidden zone: 2.") && text.contains("their majority: 1, 3."),
+        "{text}"
+    );
 }
