@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_archive_target::TargetUrl;
+use quorate_archive_target::{Directory, TargetUrl};
 use quorate_cli_common::{
     go,
     progress::{ProgressReporter, ProgressUnit, files},
@@ -27,7 +27,7 @@ use serde::Serialize;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{fetch::Counted, manifest::WholeBackup};
+use crate::{fetch::Counted, manifest::WholeBackup, scheduled_file::ScheduledFile};
 
 /// The longest name of a kept copy.
 const KEEP_NAME_BYTES_MAX: usize = 64;
@@ -53,6 +53,18 @@ pub(crate) fn location(given: &Path) -> Result<TargetUrl> {
     TargetUrl::parse(text).map_err(|why| anyhow!(why))
 }
 
+/// Whether the older commands take `given` for a repository. Loose files beside other backups would
+/// escape the rules on encryption and the retention, and show no time.
+pub(crate) fn names_repository(given: &Path) -> bool {
+    TargetUrl::local_path(given).is_err() || holds_backups(given)
+}
+
+/// A directory that cannot be read is reported when the backup is written to it.
+fn holds_backups(dir: &Path) -> bool {
+    copies::is_repository(&Directory::new(dir.to_owned())).unwrap_or(false)
+        || ScheduledFile::all_in(dir).is_ok_and(|it| !it.is_empty())
+}
+
 /// A directory for the backup until it is stored.
 pub(crate) fn staging_dir() -> Result<TempDir> {
     TempDir::with_prefix("quorate-backup-").context("make a temporary directory (set TMPDIR)")
@@ -73,17 +85,20 @@ impl CopyUpload {
         if let TargetUrl::Directory(dir) = url {
             ensure!(!dir.is_file(), "{url} is a file: give a directory or a bucket");
             ensure!(
-                !WholeBackup::is_in(dir),
+                !WholeBackup::is_in(dir) || holds_backups(dir),
                 "{url} holds a single backup, and is no repository: give another directory"
             );
+            let newest =
+                ScheduledFile::all_in(dir).into_iter().flatten().max_by_key(|it| it.time_ms);
+            if !is_encrypted && newest.is_some_and(|it| it.is_encrypted) {
+                return Err(plain_refusal(url));
+            }
         }
         let (target, listing) = (url.open()?, || format!("list {url}"));
         copies::is_repository(&*target).with_context(listing)?;
-        ensure!(
-            is_encrypted || !copies::is_encrypted(&*target).with_context(listing)?,
-            "the backups in {url} are encrypted, and this one would not be: give their public key \
-             with --encrypt-to FILE, or save to another repository"
-        );
+        if !is_encrypted && copies::is_encrypted(&*target).with_context(listing)? {
+            return Err(plain_refusal(url));
+        }
         let Some(keep) = &self.keep else { return Ok(()) };
         let copies = usable_copies(&*target).with_context(listing)?;
         if let Some(copy) = copies.iter().find(|copy| copy.keep == *keep) {
@@ -101,6 +116,11 @@ impl CopyUpload {
     pub(crate) fn store(self, backup: &WholeBackup, facts: FullCopy) -> Result<SavedCopy> {
         let Self { url, keep } = self;
         let (target, manifest) = (url.open()?, &backup.manifest);
+        // Only the backup tells which of the repository's clusters it is of.
+        let encrypted = || copies::encrypted_of(&*target, facts.cluster_id, &facts.label);
+        if !manifest.is_encrypted && encrypted().with_context(|| format!("list {url}"))?.is_some() {
+            return Err(plain_refusal(&url));
+        }
         let random = u32::try_from(RandomState::new().hash_one(0) >> u32::BITS)?;
         let name = copies::new_name(facts.ended_ms, facts.cluster_id, random);
         let paths = [
@@ -123,6 +143,13 @@ impl CopyUpload {
         let copy = progress.end(out.finish(facts)).with_context(writing)?;
         Ok(SavedCopy { url, copy })
     }
+}
+
+fn plain_refusal(url: &TargetUrl) -> anyhow::Error {
+    anyhow!(
+        "the backups in {url} are encrypted, and this one would not be: give their public key with \
+         --encrypt-to FILE, or save to another repository"
+    )
 }
 
 /// A copy that is stored and was read back.
@@ -182,6 +209,19 @@ impl Answer for SavedCopy {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn directory_of_scheduled_files_is_a_repository_and_keeps_its_encryption() {
+        let home = tempfile::tempdir().unwrap();
+        let upload = CopyUpload { url: location(home.path()).unwrap(), keep: None };
+        let add =
+            |rest| std::fs::write(home.path().join(format!("{:016x}-{rest}", 1)), "").unwrap();
+        assert!(!names_repository(home.path()));
+        add("5-2.db");
+        assert!(names_repository(home.path()) && upload.check(false).is_ok());
+        add("6-2.db.age");
+        assert!(upload.check(false).is_err() && upload.check(true).is_ok());
+    }
 
     #[test]
     fn name_of_a_kept_copy_is_short_and_plain() {

@@ -148,8 +148,8 @@ pub fn is_encrypted(target: &dyn Target) -> Result<bool, Error> {
 }
 
 /// An encrypted backup that shows that a cluster encrypts: its newest history's end, or its newest
-/// copy, where a scheduled one counts before any other. Its backups are those with its id, or with
-/// one of its peer URLs.
+/// scheduled copy; without either, its newest copy. Its backups are those with its id, or with one
+/// of its peer URLs.
 pub fn encrypted_of(
     target: &dyn Target,
     cluster_id: u64,
@@ -173,7 +173,10 @@ pub fn encrypted_of(
             Ok(counts.then_some(copy.is_encrypted))
         })
     };
-    let copy = newest_copy(true)?.map_or_else(|| newest_copy(false), |it| Ok(Some(it)))?;
+    let copy = match newest_copy(true)? {
+        None if history.is_none() => newest_copy(false)?,
+        scheduled => scheduled,
+    };
     Ok(history.into_iter().chain(copy).find(|(_, is_encrypted)| *is_encrypted).map(|it| it.0))
 }
 

@@ -10,7 +10,6 @@ use std::{
 use anyhow::{Context, anyhow, bail};
 use clap::Subcommand;
 use quorate_age::{AgeFile, BackupRecipients, DecryptingVfs, ReadBackKey};
-use quorate_archive_target::TargetUrl;
 use quorate_cli_common::CliError;
 use quorate_ctl::{
     Program,
@@ -39,7 +38,7 @@ use crate::{
     manifest::{WholeBackup, WholeBackupDraft},
     region_settings::RegionSettings,
     regions,
-    upload::{CopyUpload, location, now_ms, staging_dir},
+    upload::{CopyUpload, location, names_repository, now_ms, staging_dir},
 };
 
 /// `backup`
@@ -47,7 +46,7 @@ use crate::{
 pub(crate) enum WholeBackupVerb {
     /// Save etcd's keys and any regions to a directory; `quorate backup restore` restores them
     Save {
-        /// The directory to write; it must not hold a backup
+        /// A new directory for the files, or a repository
         directory: PathBuf,
         #[command(flatten)]
         encryption: EncryptionArgs,
@@ -56,11 +55,11 @@ pub(crate) enum WholeBackupVerb {
     },
 }
 
-/// Runs `ctl backup save`, which ignores `--command-timeout`. A URL names a repository.
+/// Runs `ctl backup save`, which ignores `--command-timeout`.
 pub(crate) async fn run(session: &Session, verb: WholeBackupVerb) -> Result<(), CliError> {
     let WholeBackupVerb::Save { directory, encryption, pace } = verb;
     let recipients = encryption.recipients()?;
-    if TargetUrl::local_path(&directory).is_err() {
+    if names_repository(&directory) {
         let upload = CopyUpload { url: location(&directory)?, keep: None };
         return Box::pin(save_copy(session, upload, recipients, pace)).await;
     }

@@ -45,15 +45,15 @@ impl PlainDirectory {
     }
 }
 
-/// Whether the newest backup of `series` is encrypted; without one, whether all others are. Names
-/// begin with the series and the time.
+/// Whether the newest backup of `series` is encrypted. Without one, whether any other is: a restored
+/// member begins a new series. Names begin with the series and the time.
 fn are_encrypted(names: &[String], series: u64) -> bool {
     let is_encrypted = |name: &String| name.strip_suffix(".db.age").is_some();
     let is_backup = |name: &&String| is_encrypted(name) || name.strip_suffix(".db").is_some();
     let (backups, prefix) = (|| names.iter().filter(is_backup), format!("{series:016x}-"));
     match backups().filter(|name| name.starts_with(&prefix)).max() {
         Some(newest) => is_encrypted(newest),
-        None => backups().next().is_some() && backups().all(is_encrypted),
+        None => backups().any(is_encrypted),
     }
 }
 
@@ -62,13 +62,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_newest_backup_decides_and_else_all_others() {
+    fn own_newest_backup_decides_and_else_any_other() {
         for (files, is_refused) in [
             ("", false),
             ("1-5-2.db 1-6-2.db.age 2-7-2.db", true),
             ("1-5-2.db.age 1-6-2.db 2-7-2.db.age", false),
             ("2-5-2.db.age notes", true),
-            ("2-5-2.db.age 3-4-2.db", false),
+            ("2-5-2.db.age 2-4-2.db", true),
+            ("2-5-2.db", false),
         ] {
             let home = tempfile::tempdir().unwrap();
             for name in files.split_whitespace() {

@@ -7,7 +7,10 @@ use quorate_etcd_archive::copies::{self, FullCopy};
 use quorate_test_support::{wait_for, wait_until};
 use serde_json::Value;
 
-use crate::process::{cluster, ctl, ctl_at_last, quorate, signing_flags, text, wait_logged};
+use crate::process::{
+    Program, cluster, cluster_flag, ctl, ctl_at_last, free_ports, local_url, quorate,
+    signing_flags, text, wait_logged,
+};
 
 const COPIED: &str = "saved a copy and read it back";
 
@@ -54,7 +57,7 @@ fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     assert!(save("all --keep first --encrypt-to a.pub").unwrap().contains("revision 2, kept as"));
     assert!(save("all --keep first").unwrap_err().contains("already kept as first"));
     ctl_at_last(&endpoint, &["put", "key", "second-value"]);
-    let old_way = format!("ctl --endpoints {endpoint} backup save file://{}/all", text(home));
+    let old_way = format!("ctl --endpoints {endpoint} backup save all");
     assert!(run(home, &old_way).unwrap().contains("revision 3"));
     let history = names_in(&home.join("all/histories")).remove(0);
     let refusal = run(home, &format!("backup expire all --remove {history}")).unwrap_err();
@@ -74,6 +77,12 @@ fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     assert_eq!(names_in(&home.join("one")), ["keys.db", "manifest.json"]);
     assert!(save("one --data-dir m").unwrap_err().contains("no backup is overwritten"));
     assert!(save("one --data-dir m --keep k").unwrap_err().contains("holds a single backup"));
+    let loose = ["keys.db", "manifest.json"].map(|it| (format!("one/{it}"), format!("all/{it}")));
+    loose.iter().for_each(|(from, to)| fs::rename(home.join(from), home.join(to)).unwrap());
+    let refusal = run(home, "backup restore all --to-latest --data-dir r3").unwrap_err();
+    assert!(refusal.contains("show no time and may be the newest"), "{refusal}");
+    assert!(save("all --data-dir m --keep first").unwrap_err().contains("already kept"));
+    loose.iter().for_each(|(from, to)| fs::rename(home.join(to), home.join(from)).unwrap());
     let both = save(&format!("all --data-dir m --endpoints {endpoint}"));
     assert!(both.unwrap_err().contains("leave out either"));
 
@@ -221,6 +230,30 @@ fn first_scheduled_copy_has_its_home_and_no_plain_one_follows_it() {
 
     let _stranger = cluster(home, &["n"], |_| plain.replace("dir=m", "dir=n"));
     wait_logged(&home.join("n.log"), COPIED);
+}
+
+#[test]
+fn no_plain_copy_joins_an_archive_whose_encryption_began_later() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, port) = (home.path(), free_ports());
+    run(home, "backup keygen a").unwrap();
+    let plain = format!("{} --data-dir=m --archive-to=all", cluster_flag([("m", port)]));
+    let save = |rest| run(home, &format!("backup save all --endpoints {} {rest}", local_url(port)));
+    let start = |flags: &str| {
+        let member = Program::server(home, "m", port, flags);
+        wait_logged(&home.join("m.log"), "archived a full copy");
+        member
+    };
+    let member = start(&plain);
+    save("").unwrap();
+    drop(member);
+    let member = start(&format!("{plain} --backup-encrypt-to=a.pub"));
+    ctl_at_last(&local_url(port), &["put", "key", "secret"]);
+    assert!(save("").unwrap_err().contains("this one would not be"));
+    drop(member);
+    let stopped = run(home, "backup save all --data-dir m").unwrap_err();
+    assert!(stopped.contains("this one would not be"), "{stopped}");
+    assert_eq!(names_in(&home.join("all/copies")).len(), 1);
 }
 
 #[test]

@@ -82,6 +82,11 @@ fn find<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
             ),
         };
     };
+    ensure!(
+        !source.has_undated || goal != Goal::Latest || wanted.history.is_some(),
+        "{shown} also has a whole backup's loose files, which show no time and may be the newest: \
+         move them into a directory of their own, or {WAY_OUT}"
+    );
     let archive = source.target.as_ref().filter(|_| !histories.is_empty());
     if let Some(target) =
         archive.filter(|_| wanted.history.is_some() || is_in_histories(source, goal))

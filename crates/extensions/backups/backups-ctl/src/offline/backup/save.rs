@@ -3,20 +3,18 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
-use quorate_archive_target::TargetUrl;
 use quorate_cli_common::CliError;
 use quorate_ctl::{
     args::{Global, bad_arguments},
     backup_keys::EncryptionArgs,
     print::{self, Format},
 };
-use quorate_etcd_archive::copies;
 
 use crate::{
     encryption::Encrypt,
     offline::whole_backup::save::StoppedSave,
     regions::PaceArgs,
-    upload::{CopyUpload, keep_name, location, staging_dir},
+    upload::{CopyUpload, keep_name, location, names_repository, staging_dir},
     verbs::whole_backup::save_running,
 };
 
@@ -26,7 +24,7 @@ const EXAMPLES: &str = "Examples:
   quorate backup save file:///mnt/backups --data-dir n1,n2
 
 The copy is first written below TMPDIR. With --data-dir and without --keep, a plain path that holds
-no repository gets a single backup, as files.";
+no backups gets a single backup, as files.";
 
 #[derive(Debug, Args)]
 #[command(
@@ -110,8 +108,7 @@ pub(super) fn run(args: SaveArgs, format: Format) -> Result<(), CliError> {
         recipients: recipients.as_ref(),
     };
     // Scripts for 0.2.0 expect the files of a whole backup here.
-    let is_plain = keep.is_none() && TargetUrl::local_path(&target).is_ok();
-    if is_plain && !holds_repository(target.clone()) {
+    if keep.is_none() && !names_repository(&target) {
         return print::show(format, false, &stopped.write_to(&target)?.0);
     }
     let upload = CopyUpload { url: location(&target)?, keep };
@@ -119,9 +116,4 @@ pub(super) fn run(args: SaveArgs, format: Format) -> Result<(), CliError> {
     let staging = staging_dir()?;
     let (backup, facts) = stopped.write_to(&staging.path().join("backup"))?;
     print::show(format, false, &upload.store(&backup, facts)?)
-}
-
-/// A directory that cannot be read is reported when the backup is written to it.
-fn holds_repository(dir: PathBuf) -> bool {
-    copies::is_repository(&quorate_archive_target::Directory::new(dir)).unwrap_or(false)
 }

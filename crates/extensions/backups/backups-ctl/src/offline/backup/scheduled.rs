@@ -4,7 +4,7 @@
 //! backup of regions of its series, unless another backup of keys lies between them.
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
@@ -12,44 +12,10 @@ use quorate_cli_common::progress::files;
 use quorate_sorted::SharedSort;
 
 use super::copy::{Place, SavedCopy, parts};
-use crate::offline::whole_backup::restore::BackupFiles;
-
-/// `SERIES-SECONDS-REVISION.db` or `SERIES-SECONDS.regions`, with or without `.age`.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct ScheduledFile {
-    series: u64,
-    time_ms: u64,
-    /// `None` for regions.
-    revision: Option<i64>,
-    is_encrypted: bool,
-    name: String,
-}
-
-impl ScheduledFile {
-    fn parse(name: &str) -> Option<Self> {
-        let plain = name.strip_suffix(".age").unwrap_or(name);
-        let (series, rest) = plain.split_once('-').filter(|(series, _)| series.len() == 16)?;
-        let (seconds, revision) = if let Some(seconds) = rest.strip_suffix(".regions") {
-            (seconds, None)
-        } else {
-            let (seconds, revision) = rest.strip_suffix(".db")?.split_once('-')?;
-            (seconds, Some(revision.parse().ok()?))
-        };
-        Some(Self {
-            series: u64::from_str_radix(series, 16).ok()?,
-            time_ms: seconds.parse::<u64>().ok()?.checked_mul(1000)?,
-            revision,
-            is_encrypted: plain != name,
-            name: name.to_owned(),
-        })
-    }
-}
+use crate::{offline::whole_backup::restore::BackupFiles, scheduled_file::ScheduledFile};
 
 pub(super) fn list(dir: &Path) -> io::Result<Vec<SavedCopy>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        found.extend(entry?.file_name().to_str().and_then(ScheduledFile::parse));
-    }
+    let mut found = ScheduledFile::all_in(dir)?;
     found.shared_sort();
     let series = found.chunk_by(|one, other| one.series == other.series);
     Ok(series.flat_map(|series| copies(dir, series)).collect())
@@ -110,7 +76,7 @@ mod tests {
         let names = own.map(|rest| format!("{:016x}-{rest}", 1));
         let others = [format!("{:016x}-41-4.db.age", 2), format!(".{:016x}.part", 1)];
         for name in names.iter().chain(&others) {
-            fs::write(home.path().join(name), "").unwrap();
+            std::fs::write(home.path().join(name), "").unwrap();
         }
         let seconds = |time_ms: Option<u64>| time_ms.map_or(0, |it| it / 1000);
         let row = |it: &SavedCopy| (seconds(it.keys_ms), seconds(it.regions_ms), it.lacks_regions);

@@ -41,6 +41,8 @@ pub(super) struct Source {
     pub(super) histories: Vec<Catalog>,
     /// Oldest first.
     pub(super) copies: Vec<SavedCopy>,
+    /// It has a whole backup's loose files beside other backups. Those show no time.
+    pub(super) has_undated: bool,
     /// The histories' records, by name. Some have none.
     pub(super) lineages: SortedMap<String, Lineage>,
     /// The histories and the copies that cannot be read, each with the reason.
@@ -75,6 +77,8 @@ impl Source {
         }
         source.read_repository(url.open()?).with_context(|| format!("list {url}"))?;
         source.copies.shared_sort_by_key(|copy| copy.time_ms);
+        source.has_undated = path.is_some_and(|it| WholeBackup::is_in(it))
+            && source.copies.len() + source.histories.len() > 1;
         if source.histories.is_empty() && source.copies.is_empty() && source.unreadable.is_empty() {
             match path {
                 Some(dir) => bail!("{url} {}", instead_of_backups(dir)),
