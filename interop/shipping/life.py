@@ -249,9 +249,18 @@ class Life(setup.Site):
             line = ("--endpoints", f"https://{host}:2379", "--cacert", "app/ca.crt", "--cert", "leaked/tls.crt", "--key", "leaked/tls.key")
             assert "value" not in run("quorate", "ctl", *line, "get", "/app/", "--prefix", cwd=self.home, check=False), "the old authority is trusted"
 
+    def late_steps_restart_nothing(self) -> None:
+        """A member stops between `init` and its steps."""
+        for host in (self.hosts[0], self.hosts[-1]):
+            run("bash", "-ec", f"quorate init prod >steps; prod/on {host} --stop", cwd=self.home)
+            said = run("sh", "steps", cwd=self.home, check=False)
+            assert "no other may restart" in said and f"== {self.hosts[1]}: install.sh --update" not in said, said
+            run("prod/on", host, "--start", cwd=self.home)
+
     def rotate_backup_key(self) -> None:
         shutil.copytree(self.home / "prod", self.home / "older")
         self.edit("backup-key", 2)
+        self.late_steps_restart_nothing()
         self.apply()
         self.older_copy_is_refused()
         (self.home / "newest.key").write_text((self.home / "prod/backup.key").read_text().splitlines()[0])

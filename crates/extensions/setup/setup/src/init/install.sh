@@ -6,6 +6,7 @@
 #   --stop                      stops it, also for later boots
 #   --check [SOURCE [FLAGS]]    finds what would fail a restore; with a source, restores into scratch space
 #   --update [--no-restart]     it is a member already, and restarts if the new files need that
+#   --is-serving                fails unless the member serves, before another one restarts
 #   --renew                     installs only the certificates, which the running member takes
 #   --keep-trust                installs only its own certificate
 #   --restore SOURCE [FLAGS]    it is stopped or new, and gets the data of a backup; needs backup.key here
@@ -23,6 +24,7 @@ fail() {
 # The files as they were installed, by which later edits are known.
 installed=/etc/quorate/installed
 restart_due=/run/quorate-restart-due
+not_serving="the member does not serve, so no other may restart: start it with --start, or run init again"
 no_program="/usr/bin/quorate is missing: put the package into init's directory as quorate.deb, or install it here"
 
 # usage: put MODE FILE. Replaces a file whole, and only if it differs.
@@ -233,6 +235,7 @@ update() {
     install_unit
     install_certificates
     if [ "$was" != active ]; then
+        [ -n "$1" ] || fail "the files are installed, but $not_serving"
         echo "the member does not serve, and is left as it is: see systemctl status quorate" >&2
     elif [ -z "$1" ]; then
         # A start also waits for a restart that the package has begun.
@@ -368,7 +371,7 @@ if [ -e /etc/quorate/before-kubeadm/quorate.json ] && [ "$*" != --to-kubeadm ]; 
 fi
 usage() {
     echo "usage: install.sh [--join [MEMBERS] | --start [--no-block] | --stop | --update [--no-restart] | --renew | --keep-trust |
-    --check [SOURCE [FLAGS]] | --restore SOURCE [FLAGS] | --finish | --to-kubeadm]" >&2
+    --is-serving | --check [SOURCE [FLAGS]] | --restore SOURCE [FLAGS] | --finish | --to-kubeadm]" >&2
     exit 2
 }
 
@@ -414,6 +417,10 @@ case "$*" in
     ;;
 --update | "--update --no-restart")
     update "${2:-}"
+    exit
+    ;;
+--is-serving)
+    systemctl is-active --quiet quorate || fail "$not_serving"
     exit
     ;;
 --keep-trust)

@@ -18,7 +18,7 @@ for argument; do
 done
 
 case "${1:-}" in
---start | --stop | --renew | --keep-trust) set -- ;;
+--start | --stop | --is-serving | --renew | --keep-trust) set -- ;;
 --check | --restore) set -- backup.key quorate.deb ;;
 *) set -- quorate.deb ;;
 esac

@@ -167,6 +167,8 @@ async fn ask(host: &Host, ways: &[Way]) -> (Answer, Option<Channel>) {
                     channel.ok(),
                 );
             }
+            // A host's refusal of the other authority's certificate says nothing about its state.
+            Err(_) if matches!(&failure, Answer::Silent(why) if !why.contains("fatal alert")) => {}
             Err(error) => failure = Answer::Silent(format!("{error:#}")),
         }
     }

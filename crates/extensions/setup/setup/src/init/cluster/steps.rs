@@ -282,8 +282,7 @@ impl<'a> Writer<'a> {
         self.heading("Stop all members, and with them the archive.");
         let is_left = |old: &&Host| next.wanted.hosts.iter().all(|it| it.address != old.address);
         for host in next.retired_hosts.iter().filter(is_left) {
-            // Its name may stand for another address by now.
-            let old = Host { name: format!("{}@{}", host.name, host.address), ..host.clone() };
+            let old = at_address(host);
             if seen.serves(host) {
                 self.on(&old, "--stop");
             } else if seen
@@ -433,6 +432,9 @@ impl<'a> Writer<'a> {
                 self.on(host, "--keep-trust");
             }
         }
+        if may_restart {
+            self.check_serving(hosts.first().copied());
+        }
         self.heading(if may_restart {
             "Update the hosts. A member restarts if it must, and the next waits for it."
         } else {
@@ -444,6 +446,19 @@ impl<'a> Writer<'a> {
         if self.situation.before.wanted.authorities != next.wanted.authorities {
             self.comment("A member looks at its authorities once a second.");
             self.lines.push("sleep 1".to_owned());
+        }
+    }
+
+    /// A member may have stopped since this run, as by an earlier run of its steps. The update of
+    /// `first` checks that one.
+    fn check_serving(&mut self, first: Option<&Host>) {
+        let others: Vec<_> = self.serving.iter().copied().filter(|it| Some(*it) != first).collect();
+        if !others.is_empty() {
+            self.heading("The other members still serve.");
+        }
+        for host in others {
+            let is_wanted = self.hosts().contains(host);
+            self.on(&if is_wanted { host.clone() } else { at_address(host) }, "--is-serving");
         }
     }
 
@@ -531,6 +546,11 @@ impl<'a> Writer<'a> {
             }
         }
     }
+}
+
+/// A retired host for `on`. Its name may stand for another address by now.
+fn at_address(host: &Host) -> Host {
+    Host { name: format!("{}@{}", host.name, host.address), ..host.clone() }
 }
 
 /// The verbs of `ctl` that make a user as it is described.

@@ -93,13 +93,14 @@ impl Directory {
         script.map_err(|error| format!("{error:?}"))
     }
 
-    /// The commands in short, or the refusal.
+    /// The commands in short and without the checks of other members, or the refusal.
     fn run(&self, act: &Act, seen: Observation) -> String {
         let script = match self.script(act, seen) {
             Ok(script) => script.replace(&format!("{}/", self.path.display()), ""),
             Err(refusal) => return refusal,
         };
         let lines = script.lines().filter(|it| !it.is_empty() && !it.starts_with('#')).skip(3);
+        let lines = lines.filter(|it| !it.ends_with("--is-serving"));
         let short = |line: &str| {
             let noise = [
                 "retry ",

@@ -34,3 +34,11 @@ fn abandoned_restore_skips_no_round_of_a_new_authority() {
     assert_has(&prod.run(&Act::Update, minority), "stopping all members");
     assert_has(&prod.run(&Act::Update, Observation::default()), "on a --update --no-restart");
 }
+
+#[test]
+fn no_member_restarts_before_the_others_are_seen_to_serve() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    let script = prod.with_hosts("a b d").script(&Act::Update, running("a b c")).unwrap();
+    let calls: Vec<_> = script.lines().filter_map(|it| Some(it.split_once("/on ")?.1)).collect();
+    assert_eq!(calls[..3], ["b --is-serving", "c@10.0.0.3 --is-serving", "a --update"]);
+}
