@@ -60,6 +60,14 @@ def rehearsal(both: Clusters, _: Load) -> None:
     await_agreement(both)
 
     take_over()
+    # A finished member would not leave etcd's address.
+    both.kill([standby])
+    both.start([standby], *STRICT, f"--listen-client-urls={both.url(standby)},{secure}")
+    until(lambda: "has no --listen-takeover-urls" in both.ctl(*tls, "standby", "go-back", "--start-hook=false", "--timeout=1s"), "the refusal")
+    assert "Returning" not in both.ctl("standby", "status")
+    both.kill([standby])
+    start_standby(*STRICT)
+    says("serving at the source's client addresses")
     with ThreadPoolExecutor() as pool:
         going_back = pool.submit(both.ctl, *tls, "standby", "go-back", f"--start-hook=touch {both.home}/start")
         until((both.home / "start").exists, "the start hook")

@@ -130,6 +130,9 @@ pub(crate) async fn go_back(session: &Session, args: GoBackArgs) -> Result<(), C
     } else if plan.includes(Step::Start) {
         return Err(bad_arguments("give --start-hook, which starts a member of the source"));
     }
+    if plan.includes(Step::AwaitRelease) {
+        command.check_release().await?;
+    }
     command.run(plan).await?;
     Ok(command.leave().await?)
 }

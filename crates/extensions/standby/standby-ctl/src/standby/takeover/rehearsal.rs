@@ -40,6 +40,25 @@ impl Command<'_> {
         Ok(learner_urls)
     }
 
+    /// Refuses to go back while a member holds an address of the source that it would not leave.
+    pub(super) async fn check_release(&self) -> anyhow::Result<()> {
+        for url in self.takeover.members.iter().flat_map(|member| &member.client_urls) {
+            if !matches!(self.source.status(url).await, Ok((_, false))) {
+                continue;
+            }
+            let call = Some(StandbyCall::Status(StatusCall { compare: false }));
+            let channel = self.session.connect_to(url).await.map_err(failed)?;
+            let status = channel.unary(&StandbyRequest { call }).await.map_err(failed)?;
+            ensure!(
+                !status.takeover_urls.is_empty(),
+                "the member at {url} has no --listen-takeover-urls, and would not leave that address \
+                 to the source: restart it as a standby, and repeat. After `install.sh --finish`, \
+                 /etc/quorate/quorate.yaml~ has that configuration"
+            );
+        }
+        Ok(())
+    }
+
     /// With `--own-addresses`, no member must listen anywhere, so some may be out of reach.
     async fn standby_members(&self) -> anyhow::Result<Vec<StandbyMember>> {
         let endpoint = self.session.connect().await.map_err(failed)?;
