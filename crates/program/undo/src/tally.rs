@@ -30,6 +30,7 @@ pub struct Tally {
     controlled_objects: u64,
     older_definitions: u64,
     allocations: u64,
+    rights: u64,
     dropped_claims: u64,
     dropped_objects: u64,
     ended_deletions: u64,
@@ -64,6 +65,7 @@ impl Tally {
         let dropped = now.filter(|now| then.is_none_or(|it| it.uid != now.uid)).map(|it| it.kind);
         for (count, applies) in [
             (&mut self.allocations, then.or(now).is_some() && holds_allocation(key.key)),
+            (&mut self.rights, then.is_some() && gives_rights(key.key)),
             (&mut self.with_lease, lease_then != 0 && !key.is_lease_gone),
             (&mut self.without_lease, key.is_lease_gone),
             (&mut self.before_deletion, key.is_before_deletion),
@@ -212,7 +214,14 @@ impl Tally {
             (
                 self.unreadable_objects,
                 "encrypted or damaged objects",
-                "Kubernetes deletes those again that were terminating then",
+                "Kubernetes deletes those again that were terminating then. If their key has left \
+                 its EncryptionConfiguration, kube-apiserver DOES NOT START until they are deleted",
+            ),
+            (
+                self.rights,
+                "roles, their bindings and service accounts",
+                "RIGHTS AND TOKENS RETURN that were revoked since, also on purpose: check these \
+                 objects, or undo a narrower range",
             ),
             (
                 self.deleted_volumes,
@@ -272,11 +281,22 @@ impl Tally {
     }
 }
 
-/// Judges by the key, since the value may be encrypted.
-fn holds_allocation(key: &[u8]) -> bool {
-    let parts: Vec<_> = key.rsplit(|byte| *byte == b'/').skip(1).take(3).collect();
+/// The last folders of a key, innermost first. They tell a kind whose value is encrypted.
+fn folders(key: &[u8]) -> Vec<&[u8]> {
+    key.rsplit(|byte| *byte == b'/').skip(1).take(3).collect()
+}
+
+fn gives_rights(key: &[u8]) -> bool {
     matches!(
-        parts[..],
+        folders(key)[..],
+        [b"clusterroles" | b"clusterrolebindings", ..]
+            | [_, b"roles" | b"rolebindings" | b"serviceaccounts", ..]
+    )
+}
+
+fn holds_allocation(key: &[u8]) -> bool {
+    matches!(
+        folders(key)[..],
         [b"minions" | b"ranges" | b"ipaddresses" | b"servicecidrs", ..]
             | [_, b"resourceclaims", ..]
             | [_, b"specs", b"services"]

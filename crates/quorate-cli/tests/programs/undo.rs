@@ -13,12 +13,12 @@ use tempfile::TempDir;
 
 use crate::{
     command_line::called,
-    process::{Program, cluster, ctl_at_last, free_ports, lines_until, quorate},
+    process::{Program, cluster, cluster_flag, ctl_at_last, free_ports, lines_until, quorate},
 };
 
 /// One member. Commands run in its `home`, and keep their temporary files in `home/tmp`.
 struct Member {
-    _process: Vec<Program>,
+    process: Vec<Program>,
     endpoint: String,
     home: TempDir,
 }
@@ -32,7 +32,16 @@ impl Member {
         fs::create_dir(home.path().join("tmp")).unwrap();
         let (process, endpoint) = cluster(home.path(), &["a"], |_| flags.to_owned());
         ctl_at_last(&endpoint, &["get", "any"]);
-        Self { _process: process, endpoint, home }
+        Self { process, endpoint, home }
+    }
+
+    /// Starts the member again without its data. It has the same ids and URLs.
+    fn begin_again(&mut self) {
+        self.process.clear();
+        let port = self.endpoint.rsplit(':').next().unwrap().parse().unwrap();
+        let flags = format!("{} --data-dir=again", cluster_flag([("a", port)]));
+        self.process.push(Program::server(self.home.path(), "a", port, &flags));
+        ctl_at_last(&self.endpoint, &["get", "any"]);
     }
 
     /// The exit code, the output and the errors of `quorate LINE`.
@@ -260,8 +269,39 @@ fn resumed_undo_saves_the_values_that_are_gone_again() {
     member.all("del /p/a; put /p/c 1; compaction 9");
     let (exit, _, note) = member.call(&format!("ctl {}", command_of(&shown)), "");
     assert_eq!((exit, member.pairs("/p/").as_str()), (Some(0), "/p/b 1 /p/c 1"), "{note}");
+    assert_has(&note, &["steps:\n  bring back /p/a\nRemove"]);
     assert_has(&member.ctl(command_of(&note)), &["Written: 1."]);
     assert_eq!((member.pairs("/p/a").as_str(), member.temporary_files().len()), ("/p/a 1", 0));
+}
+
+#[test]
+fn plan_overwrites_no_value_that_has_only_the_revision_of_the_shown_one() {
+    let mut member = Member::start("");
+    member.all("put /p/a old; put /p/b old; put /p/a shown; put /p/b shown; put /p/c shown");
+    let shown = member.ctl("undo --prefix /p/ --to 3");
+    member.begin_again();
+    member.all("put /p/a old; put /p/b old; put /p/a unseen; put /p/b shown; put /p/c unseen");
+    assert_has(&member.refusal(command_of(&shown)), &["another value", "Refused: 2."]);
+    assert_eq!(member.pairs("/p/"), "/p/a unseen /p/b old /p/c unseen");
+}
+
+#[test]
+fn object_returns_only_with_a_provider_that_its_resource_still_uses() {
+    let member = Member::start("");
+    let put = |key: &str, value: &str| member.ctl_with(&format!("put /registry/{key}"), value);
+    put("secrets/n/old", "k8s:enc:aescbc:v1:k1:x");
+    put("secrets/n/new", "k8s:enc:aescbc:v1:k2:x");
+    put("secrets/n/plain", r#"{"apiVersion":"v1","kind":"Secret","metadata":{}}"#);
+    put("rolebindings/n/only", "k8s:enc:aescbc:v1:k1:x");
+    member.ctl("del /registry/ --prefix");
+    put("secrets/m/kept", "k8s:enc:aescbc:v1:k2:y:z");
+    let shown = member.ctl("undo --prefix /registry/ --only-deleted --to 5");
+    assert_has(&shown, &["refused: 1. For each, it is unencrypted", "service accounts: 1."]);
+    let refused =
+        ["n/old: it is encrypted by k8s:enc:aescbc:v1:k1:,", "Written: 2.", "Refused: 2."];
+    assert_has(&member.refusal(command_of(&shown)), &refused);
+    put("secrets/m/probe", "k8s:enc:aescbc:v1:k1:y");
+    assert_has(&member.refusal(command_of(&shown)), &["Written: 1.", "Refused: 1."]);
 }
 
 #[test]

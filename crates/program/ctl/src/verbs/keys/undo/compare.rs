@@ -29,6 +29,7 @@ use super::{
     owners::Owners,
     past::Past,
     plan::{Head, Plan, PlanWriter, Step},
+    providers::RetiredProviders,
     room,
     scan::Scan,
     scope::Scope,
@@ -111,15 +112,16 @@ pub(super) async fn find(
         // `--apply` may still be given `--without-lease`.
         if action.is_write() || action == Action::LeaveOut {
             has_steps = true;
-            plan.add(&Step {
+            let step = Step {
                 key: key.clone(),
-                mod_revision: now.map_or(0, |it| it.mod_revision),
                 is_deletion: action == Action::Delete,
                 value,
                 lease,
                 is_lease_gone: compared.is_lease_gone,
                 rank: compared.rank(),
-            })?;
+                ..Step::default()
+            };
+            plan.add(&step.over(now.as_ref()))?;
         }
     }
     progress.finish();
@@ -132,6 +134,7 @@ pub(super) async fn find(
         let plan = &mut Plan::open(file.path())?;
         warnings.extend(Namespaces::of(channel, plan).await?.refusal);
         warnings.extend(Owners::of(channel, plan).await?.warning());
+        warnings.extend(RetiredProviders::of(channel, plan).await?.warnings());
     }
     // The plan is kept even without room, since making room may compact the old values away.
     let tally = &difference.tally;

@@ -13,6 +13,7 @@ mod kubernetes;
 mod owners;
 mod past;
 mod plan;
+mod providers;
 mod room;
 mod scan;
 mod scope;
@@ -28,6 +29,7 @@ use anyhow::Context;
 use clap::Args;
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, inspect::HistoryRequest};
+use quorate_undo::rules::Action;
 
 use self::{plan::Plan, scope::Scope};
 use super::{
@@ -40,7 +42,7 @@ use crate::{
     backup_source::SourceArgs,
     client::{credentials::input_line, session::Session},
     exit,
-    print::Format,
+    print::{Format, shown_text},
     signals::StopSignals,
 };
 
@@ -123,8 +125,9 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
     if let Some(file) = outcome.reverted {
         let new = file.into_temp_path().keep().context("keep the plan")?;
         output::complain(format_args!(
-            "Some keys that an earlier run wrote have lost that write, as after a restore. {} \
-             has their old values: remove it, or write them with\n  {}",
+            "Keys that an earlier run wrote have lost that write, by a restore or by a deletion \
+             that may be meant. A new plan has these steps:\n{}Remove {}, or write it with\n  {}",
+            listed_steps(&mut Plan::open(&new)?)?,
             new.display(),
             apply_command(session, &new, args.without_lease)
         ));
@@ -154,7 +157,27 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
         ));
         return Ok(());
     }
-    Ok(std::fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?)
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => Ok(removed.with_context(|| format!("remove {}", path.display()))?),
+    }
+}
+
+/// A line for each step of a plan that had no preview.
+fn listed_steps(plan: &mut Plan) -> anyhow::Result<String> {
+    let listed = plan.steps.min(difference::UNDO_LISTED_KEYS_MAX.into());
+    let mut lines = Vec::new();
+    for _ in 0..listed {
+        let step = plan.next()?.step;
+        let action = match (step.is_deletion, step.mod_revision) {
+            (false, 0) => Action::BringBack.label().to_owned(),
+            (false, revision) => format!("OVERWRITE revision {revision} of"),
+            (true, revision) => format!("DELETE revision {revision} of"),
+        };
+        lines.push(format!("  {action} {}\n", shown_text(&step.key)));
+    }
+    lines.extend((listed < plan.steps).then(|| format!("  and {} more\n", plan.steps - listed)));
+    Ok(lines.concat())
 }
 
 /// Shows the difference. Returns its plan if the user has confirmed it on a terminal.

@@ -67,15 +67,40 @@ pub(super) struct Step {
     /// Lower ranks are written first. Release 0.3.0 wrote none.
     #[prost(uint32, tag = "7")]
     pub(super) rank: u32,
+    /// The hash of the value that was shown; empty if there was none. Release 0.3.0 wrote none.
+    #[prost(bytes = "vec", tag = "8")]
+    pub(super) shown_hash: Vec<u8>,
+    /// The size of that value.
+    #[prost(uint64, tag = "9")]
+    pub(super) shown_bytes: u64,
 }
 
 impl Step {
+    /// This step, for a key that is now as given.
+    pub(super) fn over(self, now: Option<&KeyValue>) -> Self {
+        let shown_hash = now.map_or_else(Vec::new, |it| Sha256::digest(&it.value).to_vec());
+        let (mod_revision, shown_bytes) =
+            now.map_or((0, 0), |it| (it.mod_revision, it.value.len() as u64));
+        Self { mod_revision, shown_hash, shown_bytes, ..self }
+    }
+
+    /// The bytes that it adds to a batch. The key is in the comparison and in both branches, and
+    /// the value that was shown is read first.
+    pub(super) fn batch_bytes(&self) -> u64 {
+        ((3 * self.key.len() + self.value.len()) as u64).saturating_add(self.shown_bytes)
+    }
+
+    /// Whether the revision that was shown stands for another value now.
+    pub(super) fn is_revision_reused(&self, now: &KeyValue) -> bool {
+        now.mod_revision == self.mod_revision && Sha256::digest(&now.value)[..] != self.shown_hash
+    }
+
     /// The step that would repeat this one, which is done, if its write is gone: the key is absent,
     /// or unchanged since the preview's revision. A key with a living lease is meant to go.
     pub(super) fn again(&self, now: Option<&KeyValue>, preview_revision: i64) -> Option<Self> {
         let is_meant_to_stay = !self.is_deletion && (self.lease == 0 || self.is_lease_gone);
         let is_gone = now.map_or(is_meant_to_stay, |now| now.mod_revision <= preview_revision);
-        is_gone.then(|| Self { mod_revision: now.map_or(0, |it| it.mod_revision), ..self.clone() })
+        is_gone.then(|| self.clone().over(now))
     }
 
     /// Whether the key is already as planned.
@@ -274,6 +299,13 @@ mod tests {
         assert_eq!(again(&Step { is_deletion: true, ..put.clone() })[..2], [None, Some(3)]);
         assert_eq!(again(&Step { lease: 1, ..put.clone() })[0], None);
         assert_eq!(again(&Step { lease: 1, is_lease_gone: true, ..put })[0], Some(0));
+    }
+
+    #[test]
+    fn value_that_is_overwritten_counts_for_the_batch() {
+        let now = KeyValue { value: vec![0; 100].into(), ..KeyValue::default() };
+        let step = Step { key: "ab".into(), value: "v".into(), ..Step::default() };
+        assert_eq!([step.batch_bytes(), step.over(Some(&now)).batch_bytes()], [7, 107]);
     }
 
     #[test]

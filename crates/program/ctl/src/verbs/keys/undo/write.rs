@@ -7,6 +7,7 @@ use std::{path::Path, time::Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
@@ -36,6 +37,7 @@ use super::{
     kubernetes::{Namespaces, erases_volume},
     owners::{OWNERLESS, Owners},
     plan::{Entry, Plan, PlanWriter, Step},
+    providers::RetiredProviders,
     room,
 };
 use crate::{
@@ -51,7 +53,7 @@ use crate::{
 /// refuses a batch for its size.
 const UNDO_BATCH_KEYS_MAX: usize = 64;
 /// The most bytes of keys and values in a transaction of more than one key.
-const UNDO_BATCH_BYTES_MAX: usize = 256 << 10;
+const UNDO_BATCH_BYTES_MAX: u64 = 256 << 10;
 
 /// The counts of a run's steps.
 #[derive(Debug, Default, Serialize)]
@@ -83,11 +85,12 @@ pub(super) struct Writer<'s> {
     channel: Channel,
     plan: Plan,
     owners: Owners,
+    retired: RetiredProviders,
     without_lease: bool,
     batch_keys_max: usize,
     /// The next transaction, and its bytes. It spans ranks, so that no controller sees an owner
     /// without its dependents in a small undo.
-    batch: (Vec<Entry>, usize),
+    batch: (Vec<Entry>, u64),
     outcome: Outcome,
     /// The plan's directory, and the draft of [`Outcome::reverted`] in it.
     reverted: (&'s Path, Option<PlanWriter>),
@@ -145,12 +148,14 @@ impl<'s> Writer<'s> {
         };
         let (batch_keys_max, batch) = (UNDO_BATCH_KEYS_MAX, (Vec::new(), 0));
         let owners = Owners::of(&channel, &mut plan).await?;
+        let retired = RetiredProviders::of(&channel, &mut plan).await?;
         let reverted = (directory, None);
         Ok(Self {
             session,
             channel,
             plan,
             owners,
+            retired,
             without_lease,
             batch_keys_max,
             batch,
@@ -220,6 +225,10 @@ impl<'s> Writer<'s> {
                 self.refuse(&entry.step, OWNERLESS.to_owned())?;
                 continue;
             }
+            if let Some(why) = self.retired.refusal(&entry.step) {
+                self.refuse(&entry.step, why)?;
+                continue;
+            }
             let step = &entry.step;
             if Object::of(&step.value).is_some_and(|it| it.vital_claim(&step.key).is_some()) {
                 self.flush().await?;
@@ -232,8 +241,7 @@ impl<'s> Writer<'s> {
             if entry.step.is_lease_gone {
                 entry.step.lease = 0;
             }
-            // The key is in the comparison, and in both branches.
-            let bytes = 3 * entry.step.key.len() + entry.step.value.len();
+            let bytes = entry.step.batch_bytes().min(UNDO_BATCH_BYTES_MAX);
             let (batch, batch_bytes) = &self.batch;
             if batch.len() >= self.batch_keys_max || batch_bytes + bytes > UNDO_BATCH_BYTES_MAX {
                 self.flush().await?;
@@ -246,8 +254,7 @@ impl<'s> Writer<'s> {
 
     /// A client may have meant the change, so the step is not written again unasked.
     async fn save_if_reverted(&mut self, step: &Step) -> Result<(), CliError> {
-        let read = RangeRequest { key: step.key.clone(), keys_only: true, ..<_>::default() };
-        let now = self.channel.unary(&read).await?.kvs.pop();
+        let now = self.read(step).await?;
         let Some(again) = step.again(now.as_ref(), self.plan.head.revision) else { return Ok(()) };
         let (directory, draft) = &mut self.reverted;
         let way_out = "copy the plan to a directory that has room, and apply it there";
@@ -260,17 +267,39 @@ impl<'s> Writer<'s> {
 
     async fn flush(&mut self) -> Result<(), CliError> {
         let (batch, _) = std::mem::take(&mut self.batch);
-        self.write(batch).await
+        let reused = try_join_all(batch.iter().map(|it| self.has_unseen_value(&it.step))).await?;
+        let mut rest = Vec::new();
+        for (entry, is_reused) in batch.into_iter().zip(reused) {
+            if is_reused {
+                let why = "it has another value than was shown, as after a restore";
+                self.refuse(&entry.step, why.to_owned())?;
+            } else {
+                rest.push(entry);
+            }
+        }
+        self.write(rest).await
+    }
+
+    async fn read(&self, step: &Step) -> Result<Option<KeyValue>, CliError> {
+        let read = RangeRequest { key: step.key.clone(), ..RangeRequest::default() };
+        Ok(self.channel.unary(&read).await?.kvs.pop())
+    }
+
+    /// A restored or forced cluster may give out revisions again, so that a comparison holds for
+    /// a value that nobody has seen.
+    async fn has_unseen_value(&self, step: &Step) -> Result<bool, CliError> {
+        let now = if step.shown_hash.is_empty() { None } else { self.read(step).await? };
+        Ok(now.is_some_and(|now| step.is_revision_reused(&now)))
     }
 
     /// Judges a step of a plan whose preview did not.
     async fn is_harmful(&self, step: &Step) -> Result<bool, CliError> {
-        let read = RangeRequest { key: step.key.clone(), ..RangeRequest::default() };
+        let now = self.read(step).await?;
         let then = KeyValue { value: step.value.clone(), lease: step.lease, ..KeyValue::default() };
         let compared = Compared {
             key: &step.key,
             then: (!step.is_deletion).then(|| version(&then)),
-            now: self.channel.unary(&read).await?.kvs.first().map(version),
+            now: now.as_ref().map(version),
             is_lease_gone: step.is_lease_gone,
             ..Compared::default()
         };
@@ -347,14 +376,15 @@ impl<'s> Writer<'s> {
                 continue;
             }
             // One value at a time: together they may be large.
-            let read = RangeRequest { key: entry.step.key.clone(), ..RangeRequest::default() };
-            let now = self.channel.unary(&read).await?.kvs.pop();
+            let now = self.read(&entry.step).await?;
             if entry.step.is_reached(now.as_ref(), self.without_lease) {
                 self.outcome.already_done += 1;
                 self.plan.mark_done(&entry)?;
             } else {
                 let how = now.map_or("deleted".to_owned(), |it| {
-                    format!("written at revision {},", it.mod_revision)
+                    let is_older = it.mod_revision <= self.plan.head.revision;
+                    let how = if is_older { "restored to" } else { "written at" };
+                    format!("{how} revision {},", it.mod_revision)
                 });
                 self.refuse(&entry.step, format!("it was {how} after the difference was shown"))?;
             }
