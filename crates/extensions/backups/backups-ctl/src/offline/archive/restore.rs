@@ -21,7 +21,7 @@ use quorate_etcd_kv::Store;
 use super::{
     lineage::Descent,
     list::Listing,
-    regions::{RegionRestore, explain_time, keys_time},
+    regions::{RegionRestore, explain_time, keys_time, refuse_unloaded_regions},
     shown_time,
     unnamed::UnnamedFile,
 };
@@ -107,7 +107,10 @@ pub(in crate::offline) fn restore(
         }
         load(&mut restore, &data_dir, engine, confirm)
     };
-    let plan = || RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older);
+    let plan = || {
+        refuse_unloaded_regions(&target, history)?;
+        RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older)
+    };
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
         args.restore.make_member(url, member, load)?;
         return Ok(quorate_cli_common::output::line(format_args!("{keys_time}"))?);

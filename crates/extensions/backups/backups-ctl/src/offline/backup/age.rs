@@ -30,7 +30,15 @@ pub(super) fn check(
         let is_later = |it: &&Backup| (it.end_ms(), &it.name) > (own.end_ms(), &own.name);
         !all.iter().filter(is_later).any(|it| it.continues(own) && !may_be_rival(&all, own, it))
     };
-    for newest in all.iter().filter(is_newest) {
+    let is_complete = |backup: &&Backup| {
+        let mut copies = source.copies.iter().filter(|it| it.name == backup.name);
+        copies.all(|it| it.gaps.is_empty() && !it.lacks_regions)
+    };
+    for last in all.iter().filter(is_newest) {
+        // Copies of etcd's keys alone do not cover for the regions.
+        let complete = all.iter().filter(is_complete).filter(|it| last.continues(it));
+        let earlier = complete.max_by_key(|it| it.end_ms()).filter(|_| !is_complete(&last));
+        let newest = earlier.unwrap_or(last);
         let Some(end_ms) = newest.end_ms() else {
             report.add(&newest.name, Outcome::Unchecked, "its age is not known".to_owned());
             continue;
@@ -95,6 +103,15 @@ mod tests {
         for (copy, address) in source.copies.iter_mut().zip(1..) {
             copy.homes = vec![quorate_etcd_disk::backup::MemberHome { directory: 1, address }];
         }
+        let mut report = Report::default();
+        check(&source, None, Duration::from_secs(10), 100_000, &mut report);
+        assert_eq!(serde_json::to_value(report).unwrap()["checks"][0]["outcome"], "failed");
+    }
+
+    #[test]
+    fn incomplete_copy_does_not_cover_for_a_complete_one() {
+        let mut source = source(&[('c', 1, "- - -", 10, 5), ('c', 1, "- - -", 100, 6)]);
+        source.copies[1].gaps.push("the regions are missing".to_owned());
         let mut report = Report::default();
         check(&source, None, Duration::from_secs(10), 100_000, &mut report);
         assert_eq!(serde_json::to_value(report).unwrap()["checks"][0]["outcome"], "failed");

@@ -24,7 +24,7 @@ use super::{
     encrypted::run,
     populate,
 };
-use crate::process::text;
+use crate::process::{Program, cluster_flag, free_ports, local_url, text, wait_logged};
 
 fn snapshot(client: &Client, timestamp: Option<u64>) -> Vec<(Bytes, Bytes)> {
     let read = read_snapshot(&client.inner, false, Range::default(), timestamp, usize::MAX);
@@ -177,6 +177,8 @@ fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
     assert_eq!(target.ctl_at_last("get last"), "last\n1\n");
     assert_eq!(target.client().raw_get(DataSpace::RawV1, "last").unwrap().0, "2");
 
+    refuses_the_history_of_a_cluster_that_loaded_no_regions(home);
+
     // The keys' archive goes on without the regions. A restore reads no empty segment.
     let stopped_ms =
         archived_until(home, "stretches").unwrap().max(archived_until(home, "regions").unwrap());
@@ -190,6 +192,25 @@ fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
     let error = run(home, &restore).unwrap_err();
     assert!(error.contains("--accept-older") && error.contains("that have both:\n"), "{error}");
     run(home, &format!("{restore} --accept-older")).unwrap();
+}
+
+fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
+    let copied =
+        std::process::Command::new("cp").args(["-a", "archive", "copy"]).current_dir(home).status();
+    assert!(copied.unwrap().success());
+    let port = free_ports();
+    let (peers, peer) = (cluster_flag([("m", port)]), local_url(port + 1));
+    let member = format!("--name m {peers} --initial-advertise-peer-urls {peer}");
+    run(home, &format!("backup restore copy --to-latest {member} --data-dir m")).unwrap();
+    let server =
+        Program::server(home, "m", port, &format!("{peers} --data-dir=m --archive-to=copy"));
+    wait_logged(&home.join("m.log"), "archived a full copy");
+    drop(server);
+    let listing = super::json(&run(home, "archive list copy -w json").unwrap());
+    let history = listing["histories"][1]["name"].as_str().unwrap();
+    let again = format!("backup restore copy --to-latest --history {history} --data-dir again");
+    assert!(run(home, &again).unwrap_err().contains("may never have been loaded"));
+    run(home, &format!("{again} --skip-regions")).unwrap();
 }
 
 /// An archive that only the test writes to.
