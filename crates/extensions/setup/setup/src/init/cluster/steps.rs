@@ -413,7 +413,7 @@ impl<'a> Writer<'a> {
         self.note_silence(
             host,
             &format!(
-                " It is left out. Run {at}/on {name} with --update and then with --start, and init again; if its machine is lost, {if_lost}"
+                " It is left out. Run {at}/on {name} with --update --no-restart and then with --start, and init again; if its machine is lost, {if_lost}"
             ),
         );
     }

@@ -470,3 +470,25 @@ fn names_and_paths_stay_text() {
     let complaint = String::from_utf8(shell(&files["hook"]).stderr).unwrap();
     assert!(complaint.contains("lacks etcd's member $(exit 3) *:"), "{complaint}");
 }
+
+#[test]
+fn missing_file_keeps_back_no_other_and_a_finished_member_needs_no_password() {
+    let home = tempfile::tempdir().unwrap();
+    let script =
+        include_str!("copy-keys.sh").replace("/etc/quorate", ".").replace("-g quorate", "");
+    let copies = "copy password standby-credentials-file; copy ca trusted-ca-file";
+    let script = script.replace("copy /etc/etcd/server.crt cert-file", copies);
+    let at = |name| home.path().join(name);
+    let passes = || {
+        // The script runs itself again after a change.
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script.replace("exec \"$0\"", ":")]).current_dir(&home);
+        shell.output().unwrap().status.success()
+    };
+    fs::write(at("quorate.yaml"), "standby-credentials-file: keys/x\n").unwrap();
+    fs::write(at("ca"), "new").unwrap();
+    assert!(!passes() && at("keys/trusted-ca-file").exists());
+    fs::write(at("keys/standby-credentials-file"), "root:secret").unwrap();
+    fs::write(at("quorate.yaml"), "name: a\n").unwrap();
+    assert!(passes() && !at("keys/standby-credentials-file").exists());
+}
