@@ -30,6 +30,8 @@ def main(program: str, arguments: list[str]) -> None:
     address = flags["--listen-client-urls"].split("://")[1]
     flags["--listen-client-urls"] = hidden = f"http://127.0.0.1:{int(address.rsplit(':', 1)[1]) + 1000}"
     tls = [f"{name}={flags.pop(name)}" for name in TLS_FLAGS if name in flags]
+    # The proxy demands a certificate whenever it trusts an authority, and the hidden port has no TLS.
+    flags.pop("--client-cert-auth", None)
     proxy = [program, "grpc-proxy", "start", f"--listen-addr={address}", f"--endpoints={hidden}", "--namespace=suite/",
              "--advertise-client-url=", f"--data-dir={tempfile.mkdtemp()}", *tls]
     subprocess.Popen(proxy, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, preexec_fn=end_with_parent)  # noqa: PLW1509 (no threads)
