@@ -294,14 +294,19 @@ fn object_returns_only_with_a_provider_that_its_resource_still_uses() {
     put("secrets/n/plain", r#"{"apiVersion":"v1","kind":"Secret","metadata":{}}"#);
     put("rolebindings/n/only", "k8s:enc:aescbc:v1:k1:x");
     member.ctl("del /registry/ --prefix");
+    let preview = || member.ctl("undo --prefix /registry/ --only-deleted --to 5");
+    assert_has(
+        &preview(),
+        &["secrets/ that are unencrypted: 1.", "rolebindings/ that are encrypted"],
+    );
     put("secrets/m/kept", "k8s:enc:aescbc:v1:k2:y:z");
-    let shown = member.ctl("undo --prefix /registry/ --only-deleted --to 5");
+    let shown = preview();
     assert_has(&shown, &["refused: 1. For each, it is unencrypted", "service accounts: 1."]);
     let refused =
-        ["n/old: it is encrypted by k8s:enc:aescbc:v1:k1:,", "Written: 2.", "Refused: 2."];
+        ["n/only: it is encrypted by k8s:enc:aescbc:v1:k1:,", "Written: 1.", "Refused: 3."];
     assert_has(&member.refusal(command_of(&shown)), &refused);
     put("secrets/m/probe", "k8s:enc:aescbc:v1:k1:y");
-    assert_has(&member.refusal(command_of(&shown)), &["Written: 1.", "Refused: 1."]);
+    assert_has(&member.refusal(command_of(&shown)), &["Written: 2.", "Refused: 1."]);
 }
 
 #[test]

@@ -13,12 +13,14 @@ pub(super) const REGISTRY: &str = "/registry/";
 pub(super) const NAMESPACES: &str = "/registry/namespaces/";
 
 /// A deletion whose keys are still absent.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Deletion<'a> {
     /// The revision at which it began.
     pub(super) revision: i64,
     /// The Kubernetes namespace that it has deleted.
     pub(super) namespace: Option<&'a str>,
+    /// That namespace is encrypted, so the deletion may have begun at any earlier revision.
+    pub(super) is_start_hidden: bool,
 }
 
 /// The latest deletion of a namespace that `changes` took part in, or else their latest deletion.
@@ -44,11 +46,16 @@ pub(super) fn latest<'a>(
         }
         let namespace = namespace_of(&change.key);
         let before = versions.get(&namespace).into_iter().flatten();
-        let before = before.skip_while(|it| it.revision >= change.revision);
-        if let Some(mark) = before.take_while(|it| is_terminating(&it.value)).last() {
-            return Some(Deletion { revision: mark.revision, namespace });
+        let mut before = before.skip_while(|it| it.revision >= change.revision).peekable();
+        if change.key.starts_with(NAMESPACES.as_bytes())
+            && before.peek().is_some_and(|it| it.value.starts_with(b"k8s:enc:"))
+        {
+            return Some(Deletion { revision: change.revision, namespace, is_start_hidden: true });
         }
-        plain = plain.or(Some(Deletion { revision: change.revision, namespace: None }));
+        if let Some(mark) = before.take_while(|it| is_terminating(&it.value)).last() {
+            return Some(Deletion { revision: mark.revision, namespace, ..Deletion::default() });
+        }
+        plain = plain.or(Some(Deletion { revision: change.revision, ..Deletion::default() }));
     }
     plain
 }
@@ -83,7 +90,7 @@ mod tests {
             deleted("c", 5),
         ];
         let found = latest(changes.iter(), [].iter());
-        assert_eq!(found, Some(Deletion { revision: 6, namespace: None }));
+        assert_eq!(found, Some(Deletion { revision: 6, ..Deletion::default() }));
     }
 
     #[test]
@@ -105,7 +112,11 @@ mod tests {
         ] {
             let changes = [deleted(key, at)];
             let found = latest(changes.iter(), shop.iter());
-            assert_eq!(found, Some(Deletion { revision, namespace }), "{key} at {at}");
+            let expected = Deletion { revision, namespace, is_start_hidden: false };
+            assert_eq!(found, Some(expected), "{key} at {at}");
         }
+        let encrypted = KeyChange { value: "k8s:enc:x".into(), ..version(8, "{}") };
+        let shop = [deleted(SHOP, 9), encrypted];
+        assert!(latest(shop.iter(), shop.iter()).unwrap().is_start_hidden);
     }
 }

@@ -202,11 +202,12 @@ impl HistoryArgs {
     }
 
     fn note_of_undo(&self, session: &Session, deletion: &Deletion<'_>) -> String {
-        let Deletion { revision, namespace } = *deletion;
+        let Deletion { revision, namespace, is_start_hidden } = *deletion;
         let name = self.name.as_encoded_bytes();
         let mut words = vec![command::program(session), "undo".to_owned()];
         words.extend(command::source_flags(&self.source));
-        words.push(format!("--to {} --only-deleted", revision - 1));
+        let to = if is_start_hidden { "TIME".to_owned() } else { (revision - 1).to_string() };
+        words.push(format!("--to {to} --only-deleted"));
         words.push(match namespace {
             Some(namespace) => flag("kubernetes-namespace", namespace),
             None if !self.prefix => operand(name),
@@ -214,12 +215,16 @@ impl HistoryArgs {
             None => flag("prefix", name),
         });
         let what = match namespace {
-            Some(namespace) => format!(
-                "the namespace {}, whose deletion began at revision {revision}",
+            Some(namespace) if is_start_hidden => format!(
+                "the encrypted namespace {}, choose a TIME from before it was deleted, and",
                 shown_text(namespace.as_bytes())
             ),
-            None => format!("what revision {revision} deleted"),
+            Some(namespace) => format!(
+                "the namespace {}, whose deletion began at revision {revision},",
+                shown_text(namespace.as_bytes())
+            ),
+            None => format!("what revision {revision} deleted,"),
         };
-        format!("to bring back {what}, preview the undo with\n  {}", words.join(" "))
+        format!("to bring back {what} preview the undo with\n  {}", words.join(" "))
     }
 }

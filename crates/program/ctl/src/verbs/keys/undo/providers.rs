@@ -16,14 +16,24 @@ use super::{
 use crate::{args::prefix_range, client::channel::Channel, print::shown_text};
 
 const WAY_OUT: &str = "kube-apiserver may fail to read it, and then to start. Put that provider or \
-    key first in its EncryptionConfiguration, create one such object, and apply the plan again";
+    key first in its EncryptionConfiguration, create one such object, and apply the plan again. \
+    Then put the present one first, and REWRITE ALL OBJECTS of the resource before you remove the other";
 
 /// The prefix of an object's resource or of a wider range, and the provider of its value.
 type Storage = (Vec<u8>, Vec<u8>);
 
-/// The numbers of a plan's objects that are stored like none of their resource's present ones.
-#[derive(Debug, Default)]
-pub(super) struct RetiredProviders(SortedMap<Storage, u64>);
+/// What a resource's present objects show of a provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Evidence {
+    InUse,
+    Retired,
+    /// The resource has no objects, or may not be read.
+    None,
+}
+
+/// The numbers of a plan's objects by the way they are stored, and what is known of each way.
+#[derive(Debug)]
+pub(super) struct RetiredProviders(SortedMap<Storage, (u64, Evidence)>);
 
 impl RetiredProviders {
     pub(super) async fn of(channel: &Channel, plan: &mut Plan) -> Result<Self, CliError> {
@@ -35,25 +45,45 @@ impl RetiredProviders {
                 *planned.entry(storage).or_default() += 1;
             }
         }
-        let mut retired = SortedMap::new();
+        let mut found = SortedMap::new();
         for (storage, count) in planned {
-            if is_retired(channel, &storage).await? {
-                retired.insert(storage, count);
-            }
+            let evidence = look_for(channel, &storage).await?;
+            found.insert(storage, (count, evidence));
         }
-        Ok(Self(retired))
+        Ok(Self(found))
+    }
+
+    /// A key that is retired for one resource counts as retired for those that show nothing.
+    fn evidence(&self, storage: &Storage) -> Evidence {
+        let own = self.0.get(storage).map_or(Evidence::InUse, |it| it.1);
+        let mut alike = self.0.iter().filter(|(other, _)| other.1 == storage.1);
+        let is_retired = !storage.1.is_empty() && alike.any(|(_, it)| it.1 == Evidence::Retired);
+        if own == Evidence::None && is_retired { Evidence::Retired } else { own }
     }
 
     /// The preview's warnings.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|(storage, count)| {
-            format!("objects that will be refused: {count}. For each, {}", reason(storage))
+        self.0.iter().filter_map(|(storage, (count, _))| match self.evidence(storage) {
+            Evidence::Retired => {
+                Some(format!("objects that will be refused: {count}. For each, {}", reason(storage)))
+            }
+            // Few clusters encrypt anything but Secrets.
+            Evidence::None if !storage.1.is_empty() || storage.0.ends_with(b"/secrets/") => {
+                Some(format!(
+                    "objects of {} that are {}: {count}. No other one shows that kube-apiserver can \
+                     read them, and if it cannot, it DOES NOT START until they are deleted: check \
+                     its EncryptionConfiguration",
+                    shown_text(&storage.0),
+                    described(&storage.1)
+                ))
+            }
+            Evidence::None | Evidence::InUse => None,
         })
     }
 
-    /// Why `step` is not written, if it is one of those objects.
+    /// Why `step` is not written, if its provider seems retired.
     pub(super) fn refusal(&self, step: &Step) -> Option<String> {
-        storage_of(step).filter(|it| self.0.contains_key(it)).as_ref().map(reason)
+        storage_of(step).filter(|it| self.evidence(it) == Evidence::Retired).as_ref().map(reason)
     }
 }
 
@@ -70,29 +100,33 @@ fn provider_of(value: &[u8]) -> Option<&[u8]> {
     value.get(..value.split_inclusive(|byte| *byte == b':').take(5).map(<[u8]>::len).sum())
 }
 
-/// A resource that has no objects, or may not be read, shows nothing.
-async fn is_retired(channel: &Channel, (resource, provider): &Storage) -> Result<bool, CliError> {
+async fn look_for(channel: &Channel, (resource, provider): &Storage) -> Result<Evidence, CliError> {
     let (key, range_end) = prefix_range(resource);
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
     match channel.unary(&RangeRequest { limit: 1, keys_only: true, ..range.clone() }).await {
-        Err(error) if error.cause == Cause::Etcd(EtcdError::PermissionDenied) => return Ok(false),
+        Err(error) if error.cause == Cause::Etcd(EtcdError::PermissionDenied) => {
+            return Ok(Evidence::None);
+        }
         response => drop(response?),
     }
     let (mut objects, mut has_others) = (Scan::of_present(channel.clone(), range), false);
     while objects.peek().await?.is_some() {
         match provider_of(&objects.take().unwrap_or_default().value) {
-            Some(own) if own == provider => return Ok(false),
+            Some(own) if own == provider => return Ok(Evidence::InUse),
             other => has_others |= other.is_some(),
         }
     }
-    Ok(has_others)
+    Ok(if has_others { Evidence::Retired } else { Evidence::None })
 }
 
-fn reason((resource, provider): &Storage) -> String {
-    let how = if provider.is_empty() {
+fn described(provider: &[u8]) -> String {
+    if provider.is_empty() {
         "unencrypted".to_owned()
     } else {
         format!("encrypted by {}", shown_text(provider))
-    };
-    format!("it is {how}, unlike all that {} has now, so {WAY_OUT}", shown_text(resource))
+    }
+}
+
+fn reason((_, provider): &Storage) -> String {
+    format!("it is {}, unlike the present objects, so {WAY_OUT}", described(provider))
 }
