@@ -58,6 +58,8 @@ def hidden_url(peer_url: str) -> str:
 def start_proxy(program: Path, pki: Path, flags: dict[str, str], peer_urls: list[str]) -> None:
     """Moves the TLS flags for clients from `flags` to the proxy."""
     tls = [f"{name}={flags.pop(name)}" for name in TLS_FLAGS if name in flags]
+    # The proxy demands a certificate whenever it trusts an authority, and the hidden port has no TLS.
+    flags.pop("--client-cert-auth", None)
     start([str(program), "grpc-proxy", "start", f"--listen-addr={flags['--listen-client-urls'].split('://')[1]}",
            f"--endpoints={','.join(map(hidden_url, peer_urls))}", "--advertise-client-url=", f"--data-dir={pki / flags['--name']}",
            f"--trusted-root-file={pki / 'root.pub'}", f"--signing-key-file={pki / 'users/app/signing.key'}", *tls])
