@@ -310,6 +310,18 @@ fn object_returns_only_with_a_provider_that_its_resource_still_uses() {
 }
 
 #[test]
+fn encrypted_namespace_returns_with_a_warning_of_its_unencrypted_object() {
+    let member = Member::start("");
+    let quota = r#"{"apiVersion":"v1","kind":"ResourceQuota","metadata":{}}"#;
+    member.ctl_with("put /registry/resourcequotas/shop/q", quota);
+    member.all("put /registry/namespaces/other k8s:enc:a:v1:k:1; put /registry/namespaces/shop k8s:enc:a:v1:k:2");
+    member.all("del /registry/resourcequotas/shop/q; del /registry/namespaces/shop");
+    let shown = member.ctl("undo --kubernetes-namespace shop --to 4");
+    assert_has(&shown, &["resourcequotas/ that are unencrypted: 1."]);
+    assert_has(&member.ctl(command_of(&shown)), &["Written: 2."]);
+}
+
+#[test]
 fn undo_that_only_deletes_keeps_within_the_quota() {
     let member = Member::start("--quota-backend-bytes=1000000");
     member.ctl("put /q 1");

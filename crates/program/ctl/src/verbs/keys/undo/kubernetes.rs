@@ -28,7 +28,8 @@ impl Namespaces {
             let entry = plan.next()?;
             let Step { key, value, mod_revision, .. } = entry.step;
             match Object::of(&value).filter(|_| !entry.is_done) {
-                Some(object) if object.is_namespace() => {
+                // An encrypted one shows only by its key.
+                Some(object) if object.is_namespace() || key == plan.head.kubernetes_namespace => {
                     needed.insert(key.to_vec());
                     written.insert((key.to_vec(), mod_revision));
                 }

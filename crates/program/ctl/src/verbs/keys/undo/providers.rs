@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{args::prefix_range, client::channel::Channel, print::shown_text};
 
+const ENCRYPTED: &[u8] = b"k8s:enc:";
 const WAY_OUT: &str = "kube-apiserver may fail to read it, and then to start. Put that provider or \
     key first in its EncryptionConfiguration, create one such object, and apply the plan again. \
     Then put the present one first, and REWRITE ALL OBJECTS of the resource before you remove the other";
@@ -33,7 +34,11 @@ enum Evidence {
 
 /// The numbers of a plan's objects by the way they are stored, and what is known of each way.
 #[derive(Debug)]
-pub(super) struct RetiredProviders(SortedMap<Storage, (u64, Evidence)>);
+pub(super) struct RetiredProviders {
+    planned: SortedMap<Storage, (u64, Evidence)>,
+    /// The first of all of Kubernetes' objects is encrypted, as with the resource `*.*`.
+    is_all_encrypted: bool,
+}
 
 impl RetiredProviders {
     pub(super) async fn of(channel: &Channel, plan: &mut Plan) -> Result<Self, CliError> {
@@ -50,33 +55,43 @@ impl RetiredProviders {
             let evidence = look_for(channel, &storage).await?;
             found.insert(storage, (count, evidence));
         }
-        Ok(Self(found))
+        let is_all_encrypted = match found.iter().find(|(_, it)| it.1 == Evidence::None) {
+            Some(((resource, _), _)) => is_first_encrypted(channel, resource).await?,
+            None => false,
+        };
+        Ok(Self { planned: found, is_all_encrypted })
+    }
+
+    /// Whether kube-apiserver may encrypt the resource. Most encrypt nothing, or only Secrets.
+    fn may_be_encrypted(&self, (resource, provider): &Storage) -> bool {
+        !provider.is_empty()
+            || resource.ends_with(b"/secrets/")
+            || self.is_all_encrypted
+            || self.planned.values().any(|it| it.1 == Evidence::Retired)
     }
 
     /// A key that is retired for one resource counts as retired for those that show nothing.
     fn evidence(&self, storage: &Storage) -> Evidence {
-        let own = self.0.get(storage).map_or(Evidence::InUse, |it| it.1);
-        let mut alike = self.0.iter().filter(|(other, _)| other.1 == storage.1);
+        let own = self.planned.get(storage).map_or(Evidence::InUse, |it| it.1);
+        let mut alike = self.planned.iter().filter(|(other, _)| other.1 == storage.1);
         let is_retired = !storage.1.is_empty() && alike.any(|(_, it)| it.1 == Evidence::Retired);
         if own == Evidence::None && is_retired { Evidence::Retired } else { own }
     }
 
     /// The preview's warnings.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.0.iter().filter_map(|(storage, (count, _))| match self.evidence(storage) {
-            Evidence::Retired => {
-                Some(format!("objects that will be refused: {count}. For each, {}", reason(storage)))
-            }
-            // Few clusters encrypt anything but Secrets.
-            Evidence::None if !storage.1.is_empty() || storage.0.ends_with(b"/secrets/") => {
-                Some(format!(
-                    "objects of {} that are {}: {count}. No other one shows that kube-apiserver can \
+        self.planned.iter().filter_map(|(storage, (count, _))| match self.evidence(storage) {
+            Evidence::Retired => Some(format!(
+                "objects that will be refused: {count}. For each, {}",
+                reason(storage)
+            )),
+            Evidence::None if self.may_be_encrypted(storage) => Some(format!(
+                "objects of {} that are {}: {count}. No other one shows that kube-apiserver can \
                      read them, and if it cannot, it DOES NOT START until they are deleted: check \
                      its EncryptionConfiguration",
-                    shown_text(&storage.0),
-                    described(&storage.1)
-                ))
-            }
+                shown_text(&storage.0),
+                described(&storage.1)
+            )),
             Evidence::None | Evidence::InUse => None,
         })
     }
@@ -94,7 +109,7 @@ fn storage_of(step: &Step) -> Option<Storage> {
 
 /// `k8s:enc:PROVIDER:VERSION:NAME:`, or nothing for an unencrypted object.
 fn provider_of(value: &[u8]) -> Option<&[u8]> {
-    if !value.starts_with(b"k8s:enc:") {
+    if !value.starts_with(ENCRYPTED) {
         return Object::of(value).map(|_| &[][..]);
     }
     value.get(..value.split_inclusive(|byte| *byte == b':').take(5).map(<[u8]>::len).sum())
@@ -117,6 +132,15 @@ async fn look_for(channel: &Channel, (resource, provider): &Storage) -> Result<E
         }
     }
     Ok(if has_others { Evidence::Retired } else { Evidence::None })
+}
+
+async fn is_first_encrypted(channel: &Channel, resource: &[u8]) -> Result<bool, CliError> {
+    let root: Vec<_> = resource.split_inclusive(|byte| *byte == b'/').take(2).collect();
+    let (key, range_end) = prefix_range(&root.concat());
+    match channel.unary(&RangeRequest { key, range_end, limit: 1, ..<_>::default() }).await {
+        Err(error) if error.cause == Cause::Etcd(EtcdError::PermissionDenied) => Ok(false),
+        response => Ok(response?.kvs.first().is_some_and(|it| it.value.starts_with(ENCRYPTED))),
+    }
 }
 
 fn described(provider: &[u8]) -> String {
