@@ -13,6 +13,7 @@
 
 mod encryption;
 mod fetch;
+mod loader;
 mod manifest;
 mod offline;
 mod region_settings;

@@ -3,6 +3,7 @@
 //! [`member_dir`] keeps Quorate's files in `DIR/member`. [`etcd_dir`] recognizes a member of etcd
 //! in the same place and imports it.
 
+pub mod awaited_regions;
 pub mod etcd_dir;
 pub mod member_dir;
 

@@ -63,6 +63,7 @@ pub(super) fn begin(
     let regions = Arc::new(Regions {
         cluster: Arc::clone(&cluster),
         pending: config.data_dir.join(PENDING_REGIONS),
+        is_restored: config.data_dir.join(PENDING_REGIONS).exists(),
         increments_target: shared.bounded_target(),
         bases_target: shared.bounded_target(),
         shared: Arc::clone(shared),
@@ -82,6 +83,8 @@ struct Regions {
     cluster: Arc<OwnCluster>,
     /// The file of a restored member's regions, which exists until they are loaded.
     pending: PathBuf,
+    /// That file existed at the start.
+    is_restored: bool,
     increments_target: Arc<dyn Target>,
     bases_target: Arc<dyn Target>,
     metrics: Arc<RegionArchiveMetrics>,
@@ -122,7 +125,7 @@ impl Regions {
                 Box::pin(self.lead(&history, &mut bases)).await;
                 self.health.change_role(false);
             }
-            if self.shared.has_stores() {
+            if self.has_regions() {
                 self.shared.runtime.sleep(TICK).await;
             } else {
                 self.shared.runtime.rest(IDLE_TICK).await;
@@ -130,9 +133,14 @@ impl Regions {
         }
     }
 
-    /// The history, while this member leads a cluster with stores.
+    /// Those of a restore count, so that a history which lacks them does not pass for whole.
+    fn has_regions(&self) -> bool {
+        self.shared.has_stores() || (self.is_restored && self.pending.exists())
+    }
+
+    /// The history, while this member leads a cluster with regions.
     fn history(&self) -> Option<String> {
-        self.shared.history().filter(|_| self.shared.has_stores() && !self.shared.stop.is_over())
+        self.shared.history().filter(|_| self.has_regions() && !self.shared.stop.is_over())
     }
 
     /// Waits for the next round. A stop ends the wait, unless the last round has failed.

@@ -6,6 +6,7 @@
 //! If `--backup-dir` is a URL, one thread writes both as full copies into a [`repository`].
 //! [`health`] reports their failures, and [`restore`] loads the regions of a restored backup.
 
+mod awaited;
 mod cipher;
 mod health;
 mod plain_directory;
@@ -109,10 +110,11 @@ pub(super) fn begin(
     let url =
         crate::schedule(config).dir.as_deref().map(repository::named_by).transpose()?.flatten();
     let health = Arc::new(BackupHealth::new(url.is_some()));
-    metrics.subsystems.register(Arc::clone(&health) as _);
     if restore::is_pending(config) {
         restore::begin(config, handle, Arc::clone(&health))?;
     }
+    // Only now, since the other members take a report without the restore for its end.
+    metrics.subsystems.register(Arc::clone(&health) as _);
     let has_data = !handle.membership().me.is_witness();
     let Some(dir) = crate::schedule(config).dir.clone().filter(|_| has_data) else { return Ok(()) };
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);

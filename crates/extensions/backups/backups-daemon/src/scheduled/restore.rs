@@ -20,7 +20,7 @@ use std::{
 
 use crate::OwnCluster;
 use anyhow::{Context, anyhow, ensure};
-use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS};
+use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS, awaited_regions};
 use quorate_duties::{Severity, codes::backups::RESTORE_UNFINISHED};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES};
@@ -29,7 +29,7 @@ use quorate_tikv_backup::{CheckedBackup, ClusterClient, Error};
 use quorate_vfs::{RealVfs, Vfs};
 use serde_json::{Value, json};
 
-use super::health::BackupHealth;
+use super::{awaited::AwaitedRestore, health::BackupHealth};
 
 /// The pause before another try.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -52,8 +52,12 @@ pub(super) fn begin(
     handle: &Handle,
     health: Arc<BackupHealth>,
 ) -> anyhow::Result<()> {
+    let path = config.data_dir.join(PENDING_REGIONS);
+    if let Some(loader) = awaited_regions::loader(&path) {
+        return AwaitedRestore { note: path, loader, handle: handle.clone(), health }.begin();
+    }
     let restore = PendingRestore {
-        path: config.data_dir.join(PENDING_REGIONS),
+        path,
         has_store: config.features().has(quorate_duties::Feature::Regions),
         given_flags: crate::schedule(config).given_flags.clone(),
         level: config.new_cluster_level.max(FEATURE_LEVEL_STORES),

@@ -9,9 +9,7 @@ use quorate_cli_common::{
     datadir::PENDING_REGIONS,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_etcd_archive::{
-    Catalog, Error, Goal, Lineage, Moment, Offer, Point, Restore, Timeline,
-};
+use quorate_etcd_archive::{Catalog, Error, Goal, Moment, Offer, Point, Restore, Timeline};
 use quorate_tikv_backup::{
     RegionArchive, RegionCatalog, RegionGoal, RegionGoalKind, RegionMiss, RegionPlan,
     RegionTimeline,
@@ -66,32 +64,6 @@ pub(in crate::offline) fn offers(
         plan.is_ok_and(|plan| !plan.is_older())
     };
     Ok(timeline.offers_within(&regions.times(), reaches))
-}
-
-/// Refuses a history without regions that descends from one with them. Its cluster may never have
-/// loaded them, and only the member that was to do so knew of them.
-pub(super) fn refuse_unloaded_regions(
-    target: &Arc<dyn Target>,
-    history: &str,
-) -> anyhow::Result<()> {
-    let mut line = vec![history.to_owned()];
-    while let Some(name) = line.last() {
-        let catalog = RegionArchive::new(Arc::clone(target), name, None).catalog();
-        if catalog.context("list the archive of regions")?.has_regions() {
-            anyhow::ensure!(
-                name == history,
-                "the history {history} has no regions, but descends from {name}, which has: they may \
-                 never have been loaded. Restore that one with --history {name}, or only etcd's keys \
-                 of this one with --skip-regions"
-            );
-            break;
-        }
-        // Without its record, a history restores all the same.
-        let parent = Lineage::read(&**target, name).ok().flatten().and_then(|it| it.parent);
-        let Some(parent) = parent.filter(|it| !line.contains(&it.history)) else { break };
-        line.push(parent.history);
-    }
-    Ok(())
 }
 
 /// `None` if the history has no regions.

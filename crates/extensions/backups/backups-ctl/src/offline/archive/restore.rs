@@ -21,11 +21,12 @@ use quorate_etcd_kv::Store;
 use super::{
     lineage::Descent,
     list::Listing,
-    regions::{RegionRestore, explain_time, keys_time, refuse_unloaded_regions},
+    regions::{RegionRestore, explain_time, keys_time},
     shown_time,
     unnamed::UnnamedFile,
 };
 use crate::encryption::Decrypt;
+use crate::loader::Loader;
 
 #[derive(Debug, Args)]
 #[command(
@@ -107,10 +108,7 @@ pub(in crate::offline) fn restore(
         }
         load(&mut restore, &data_dir, engine, confirm)
     };
-    let plan = || {
-        refuse_unloaded_regions(&target, history)?;
-        RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older)
-    };
+    let plan = || RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
         args.restore.make_member(url, member, load)?;
         return Ok(quorate_cli_common::output::line(format_args!("{keys_time}"))?);
@@ -121,16 +119,15 @@ pub(in crate::offline) fn restore(
         ));
     }
     args.restore.check_level_for_regions()?;
-    let loader = member.identity.members.values().find(|it| !it.id.is_witness());
-    let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));
-    let (loader, is_loader) = loader.context("--initial-cluster has no member with data")?;
+    let loader = Loader::of(&member)?;
     args.restore.make_member(url, member, |engine| {
-        if is_loader {
-            regions.write(identities.as_ref(), &data_dir)?;
-        }
+        loader.prepare(&data_dir, || regions.write(identities.as_ref(), &data_dir))?;
         load(engine)
     })?;
-    Ok(quorate_cli_common::output::line(format_args!("{keys_time}\n{}", regions.summary(&loader)))?)
+    Ok(quorate_cli_common::output::line(format_args!(
+        "{keys_time}\n{}",
+        regions.summary(&loader.name)
+    ))?)
 }
 
 /// The base is copied to the data directory, where its plaintext belongs.

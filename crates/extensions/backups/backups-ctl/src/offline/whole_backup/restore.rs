@@ -3,14 +3,8 @@
 //! One member's directory also gets a copy of the regions, which its server writes into the new
 //! cluster. Every host picks the same member, so the command is the same on all.
 
-use std::{
-    fs::File,
-    io::{self, Read},
-    os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use quorate_cli_common::{
     CliError,
     datadir::{PENDING_REGIONS, PENDING_SETTINGS},
@@ -23,10 +17,12 @@ use quorate_ctl::{
 use quorate_duties::BackupPart;
 use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_kv::Store;
-use quorate_vfs::{RealVfs, Vfs};
 
 use crate::{
-    manifest::WholeBackup, offline::archive::lineage::Descent, region_settings::RegionSettings,
+    loader::{Loader, leave_file},
+    manifest::WholeBackup,
+    offline::archive::lineage::Descent,
+    region_settings::RegionSettings,
     regions,
 };
 
@@ -77,21 +73,16 @@ pub(in crate::offline) fn restore(
     let settings = files.settings.as_ref().filter(|_| regions.is_some());
     let settings =
         settings.map(|it| RegionSettings::read(it, &args.member.decryption)).transpose()?;
-    let loader = member.identity.members.values().find(|it| !it.id.is_witness());
-    let loader = loader.map(|it| (it.name.clone(), it.id == member.identity.me));
-    let (loader, is_loader) = loader.context("--initial-cluster has no member with data")?;
+    let loader = Loader::of(&member)?;
     let has_regions = regions.is_some();
     args.make_member(name, member, |engine| {
         descent.map_or(Ok(()), |descent| descent.write(&data_dir))?;
-        if let Some(regions) = regions.filter(|_| is_loader) {
-            let path = data_dir.join(PENDING_REGIONS);
-            let copied = copy(&mut regions.into_plaintext()?, &path, &data_dir);
-            copied.with_context(|| format!("write {}", path.display()))?;
-            if let Some(settings) = &settings {
-                let path = data_dir.join(PENDING_SETTINGS);
-                let copied = copy(&mut settings.to_json()?.as_slice(), &path, &data_dir);
-                copied.with_context(|| format!("write {}", path.display()))?;
-            }
+        if let Some(regions) = regions {
+            loader.prepare(&data_dir, || {
+                leave_file(&mut regions.into_plaintext()?, &data_dir, PENDING_REGIONS)?;
+                let Some(settings) = &settings else { return Ok(()) };
+                leave_file(&mut settings.to_json()?.as_slice(), &data_dir, PENDING_SETTINGS)
+            })?;
         }
         match &database {
             Some(database) => load(database, engine),
@@ -101,8 +92,9 @@ pub(in crate::offline) fn restore(
     output::line(format_args!("Restored {} into {}", name.display(), data_dir.display()))?;
     if has_regions {
         output::line(format_args!(
-            "Start all members with --tikv. Member {loader} then loads the regions, and `quorate ctl \
-             doctor` reports restore-unfinished until they are verified."
+            "Start all members with --tikv. Member {} then loads the regions, and `quorate ctl \
+             doctor` reports restore-unfinished until they are verified.",
+            loader.name
         ))?;
     }
     if settings.is_some_and(|settings| settings.has_rules()) {
@@ -112,12 +104,4 @@ pub(in crate::offline) fn restore(
         ))?;
     }
     Ok(())
-}
-
-/// The copy need not be atomic: no server starts on a directory with an unfinished restore.
-fn copy(from: &mut dyn Read, path: &Path, data_dir: &Path) -> io::Result<()> {
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    io::copy(from, &mut file)?;
-    file.sync_all()?;
-    RealVfs.sync_dir(data_dir)
 }

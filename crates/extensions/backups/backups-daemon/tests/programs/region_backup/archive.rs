@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use quorate_archive_target::Directory;
-use quorate_test_support::wait_until;
+use quorate_test_support::{wait_for, wait_until};
 use quorate_tikv_backup::{DataSpace, IncrementWriter, RegionArchive, RoundOutcome, read_snapshot};
 use quorate_tikv_client::physical_ms;
 use quorate_tikv_proto::{kvrpcpb as pb, pdpb};
@@ -24,7 +24,7 @@ use super::{
     encrypted::run,
     populate,
 };
-use crate::process::{Program, cluster_flag, free_ports, local_url, text, wait_logged};
+use crate::process::{Program, cluster_flag, ctl_at_last, free_ports, local_url, text};
 
 fn snapshot(client: &Client, timestamp: Option<u64>) -> Vec<(Bytes, Bytes)> {
     let read = read_snapshot(&client.inner, false, Range::default(), timestamp, usize::MAX);
@@ -198,18 +198,41 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     let copied =
         std::process::Command::new("cp").args(["-a", "archive", "copy"]).current_dir(home).status();
     assert!(copied.unwrap().success());
-    let port = free_ports();
-    let (peers, peer) = (cluster_flag([("m", port)]), local_url(port + 1));
-    let member = format!("--name m {peers} --initial-advertise-peer-urls {peer}");
-    run(home, &format!("backup restore copy --to-latest {member} --data-dir m")).unwrap();
-    let server =
-        Program::server(home, "m", port, &format!("{peers} --data-dir=m --archive-to=copy"));
-    wait_logged(&home.join("m.log"), "archived a full copy");
-    drop(server);
-    let listing = super::json(&run(home, "archive list copy -w json").unwrap());
-    let history = listing["histories"][1]["name"].as_str().unwrap();
+    let ports = ["a", "b", "c"].map(|name| (name, free_ports()));
+    let peers = cluster_flag(ports);
+    let mut running = Vec::new();
+    let mut loader = 0;
+    for (name, port) in ports {
+        let peer = local_url(port + 1);
+        let member = format!("--name {name} {peers} --initial-advertise-peer-urls {peer}");
+        run(home, &format!("backup restore copy --to-latest {member} --data-dir {name}")).unwrap();
+    }
+    for (name, port) in ports {
+        let note = fs::read(home.join(name).join("member/quorate/restore.regions")).unwrap();
+        let note = String::from_utf8_lossy(&note);
+        // The loader never starts.
+        let Some(id) = note.strip_prefix("awaited from member ") else { continue };
+        loader = u64::from_str_radix(id.trim(), 16).unwrap();
+        let flags = format!("{peers} --data-dir={name} --archive-to=copy");
+        running.push((Program::server(home, name, port, &flags), local_url(port)));
+    }
+    ctl_at_last(&running[0].1, &["member", "remove", &format!("{loader:x}")]);
+    let doctor =
+        || crate::process::quorate().args(["ctl", "doctor", "--endpoints", &running[0].1]).output();
+    wait_until("the loss is reported", || {
+        String::from_utf8_lossy(&doctor().unwrap().stdout).contains("has left before it was seen")
+    });
+    let history = wait_for(|| {
+        let listing = super::json(&run(home, "archive list copy -w json")?);
+        let own = &listing["histories"][1];
+        let name = own["name"].as_str().unwrap_or_default();
+        let is_marked = home.join(format!("copy/{name}/regions/expected")).exists();
+        let has_base = own["stretches"].as_array().is_some_and(|it| !it.is_empty());
+        if is_marked && has_base { Ok(name.to_owned()) } else { Err(listing.to_string()) }
+    });
+    drop(running);
     let again = format!("backup restore copy --to-latest --history {history} --data-dir again");
-    assert!(run(home, &again).unwrap_err().contains("may never have been loaded"));
+    assert!(run(home, &again).unwrap_err().contains("--skip-regions"));
     run(home, &format!("{again} --skip-regions")).unwrap();
 }
 

@@ -1,0 +1,74 @@
+//! Waits for another member to load the regions of a restore.
+//!
+//! Until then this member has a note in the place of the regions' file, and so saves no backup that
+//! passes for whole. The note outlasts the other member, whose loss would otherwise hide that the
+//! regions are missing.
+
+use std::{fs, path::PathBuf, sync::Arc, thread, time::Duration};
+
+use anyhow::Context;
+use quorate_duties::{ProcessHealth, Severity, Subsystem, codes::backups::RESTORE_UNFINISHED};
+use quorate_etcd_api::{backend::Backend, examination::REPORT_QUESTION};
+use quorate_etcd_server::Handle;
+
+use super::health::BackupHealth;
+
+/// The pause between two questions to the loading member.
+const ASK_PAUSE: Duration = Duration::from_millis(250);
+const LOST_REMEDY: &str = "Keep clients away, and restore all members again. To go on without the \
+    regions, or after `quorate ctl region backup restore` by hand, delete that file on each member.";
+
+/// A restore whose regions another member has.
+pub(super) struct AwaitedRestore {
+    pub(super) note: PathBuf,
+    pub(super) loader: u64,
+    pub(super) handle: Handle,
+    pub(super) health: Arc<BackupHealth>,
+}
+
+impl AwaitedRestore {
+    pub(super) fn begin(self) -> anyhow::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        self.report();
+        let run = move || {
+            while !matches!(self.note.try_exists(), Ok(false)) {
+                // The first answer shows that the loader had begun before it gave the second.
+                let is_loaded = (0..2).all(|_| runtime.block_on(self.seems_loaded()));
+                if is_loaded && fs::remove_file(&self.note).is_ok() {
+                    break;
+                }
+                self.report();
+                thread::sleep(ASK_PAUSE);
+            }
+            *self.health.restore.lock() = None;
+        };
+        thread::Builder::new().name("restore".into()).spawn(run).context("start a thread")?;
+        Ok(())
+    }
+
+    async fn seems_loaded(&self) -> bool {
+        let answer = self.handle.examine_peer(self.loader, REPORT_QUESTION).await;
+        let report = answer.and_then(|json| serde_json::from_slice::<ProcessHealth>(&json).ok());
+        report.is_some_and(|report| {
+            report.files.contains_key(self.health.name())
+                && report.health.findings.iter().all(|it| it.code != RESTORE_UNFINISHED.name)
+        })
+    }
+
+    fn report(&self) {
+        let members = self.handle.members();
+        let (loader, note) = (self.loader, self.note.display());
+        let finding = |what| RESTORE_UNFINISHED.finding(Severity::Critical, what);
+        // The list is empty until the member has opened its state.
+        let finding = if members.is_empty() || members.iter().any(|it| it.id == loader) {
+            finding(format!("The regions are not restored yet: member {loader:x} is to load them."))
+                .with_remedy("Start that member with `--tikv`, keep clients away, and wait. If it is lost, restore all members again.")
+        } else {
+            finding(format!(
+                "Member {loader:x} has left before it was seen to load the regions, as {note} notes."
+            ))
+            .with_remedy(LOST_REMEDY)
+        };
+        *self.health.restore.lock() = Some(finding);
+    }
+}
