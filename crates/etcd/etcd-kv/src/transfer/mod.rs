@@ -366,6 +366,19 @@ impl Loader {
         Ok(Ok(()))
     }
 
+    /// Deletes the user `name`, if there is one.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`]. The inner error is the refusal to delete `root`.
+    pub fn drop_user(&mut self, name: &str) -> Result<Result<(), crate::auth::AuthError>, Error> {
+        let mut auth = AuthStore::load(&self.staged)?;
+        let change = crate::auth::AuthChange::UserDelete(name.to_owned());
+        Ok(match auth.apply(&mut self.staged, change) {
+            Ok(_) | Err(crate::auth::AuthError::UserNotFound) => Ok(()),
+            Err(refusal) => Err(refusal),
+        })
+    }
+
     /// Clears the NOSPACE alarms, and returns how many there were.
     ///
     /// # Errors

@@ -70,6 +70,9 @@ pub struct RestoreArgs {
     /// signing modes, whose members have no --initial-auth
     #[arg(long)]
     enable_auth: bool,
+    /// Leave out this user, such as one that was deleted after the backup; may be repeated
+    #[arg(long, value_name = "NAME")]
+    drop_user: Vec<String>,
     /// Implied whenever --bump-revision is above 0
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
@@ -189,14 +192,22 @@ impl RestoreArgs {
     }
 
     fn with_chosen_auth(&self, loaded: Store) -> anyhow::Result<Store> {
-        if !self.enable_auth {
+        if !self.enable_auth && self.drop_user.is_empty() {
             return Ok(loaded);
         }
         let applied = loaded.applied();
         let mut loader = Loader::open(loaded.into_engine())?;
-        loader
-            .enable_auth()?
-            .context("the user root cannot be added: restore without --enable-auth")?;
+        if self.enable_auth {
+            loader
+                .enable_auth()?
+                .context("the user root cannot be added: restore without --enable-auth")?;
+        }
+        for name in &self.drop_user {
+            let dropped = loader.drop_user(name)?;
+            dropped.with_context(|| {
+                format!("the user {name:?} must stay: leave out its --drop-user")
+            })?;
+        }
         Ok(loader.finish(applied)?)
     }
 

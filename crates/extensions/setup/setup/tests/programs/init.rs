@@ -132,18 +132,26 @@ fn signing_modes_are_restored_with_authentication() {
         run(home, &format!("init prod --in-place {flags}")).unwrap();
         let members = start(home, names);
         wait_for(|| ctl(home, "put greeting hello"));
-        // That member may not have applied the put yet.
+        for user in ["kept", "retired"] {
+            ctl(home, &format!("user add {user} --no-password")).unwrap();
+        }
+        // That member may not have applied those yet.
         wait_for(|| ctl(home, &format!("--endpoints={first} get greeting")));
         ctl(home, &format!("--endpoints={first} snapshot save open.db")).unwrap();
         drop(members);
         for name in names {
             fs::remove_dir_all(home.join(format!("prod/hosts/{name}/data"))).unwrap();
             let file = format!("--config-file=prod/hosts/{name}/quorate.yaml");
-            run(home, &format!("backup restore open.db --enable-auth {file}")).unwrap();
+            let line = format!("backup restore open.db --enable-auth {file} --drop-user=absent");
+            assert!(
+                run(home, &format!("{line} --drop-user=root")).unwrap_err().contains("must stay")
+            );
+            run(home, &format!("{line} --drop-user=retired")).unwrap();
         }
         let _members = start(home, names);
         assert!(wait_for(|| ctl(home, "auth status")).contains("Status: true"), "{mode}");
         assert_eq!(wait_for(|| ctl(home, "get greeting")), "greeting\nhello\n");
+        assert_eq!(wait_for(|| ctl(home, "user list")), "kept\nroot\n");
     }
 }
 

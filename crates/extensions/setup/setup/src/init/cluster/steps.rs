@@ -266,6 +266,11 @@ impl<'a> Writer<'a> {
             goal.iter().any(|it| it.starts_with("--to-") || it.starts_with("--copy"));
         let latest = (!names_moment && source == own).then_some("--to-latest");
         let added = latest.into_iter().chain(self.mode().signs().then_some("--enable-auth"));
+        // The backup may have them, and their certificates still count.
+        let retired =
+            self.situation.next.retired_users.iter().map(|it| format!("--drop-user={it}"));
+        let retired: Vec<_> = retired.collect();
+        let added = added.chain(retired.iter().map(String::as_str));
         let words = [source].into_iter().chain(added).chain(goal.iter().map(String::as_str));
         words.map(shell).collect::<Vec<_>>().join(" ")
     }
@@ -330,14 +335,6 @@ impl<'a> Writer<'a> {
         if self.mode() == Mode::Tikv {
             self.heading("Keep TiKV's clients away until the regions are loaded.");
             self.ctl("while ", "doctor 2>&1 | grep restore-unfinished; do sleep 2; done");
-        }
-        for user in &next.retired_users {
-            self.heading(&format!("The backup may have the retired user {user}."));
-            let user = shell(user);
-            self.lines.push("users=$(quorate ctl user list)".to_owned());
-            self.lines.push(format!(
-                r#"! echo "$users" | grep -qxF {user} || quorate ctl user delete {user}"#
-            ));
         }
         let users = next.wanted.users.iter().filter(|it| it.name != ROOT);
         let confine =

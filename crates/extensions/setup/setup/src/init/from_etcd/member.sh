@@ -34,7 +34,7 @@ ctl() {
     endpoint=$1
     shift
     # shellcheck disable=SC2016 # The inner shell reads the password, so that no command line has it.
-    set -- sh -c '[ -z "$0" ] || export ETCDCTL_USER="$(cat "$0")"; exec quorate ctl "$@"' "$credentials" \
+    set -- sh -c '[ ! -e "$0" ] || export ETCDCTL_USER="$(cat "$0")"; exec quorate ctl "$@"' "$credentials" \
         --endpoints "$endpoint" --dial-timeout 10s --command-timeout 10s \
         ${cacert:+"--cacert=$cacert"} ${cert:+"--cert=$cert"} ${key:+"--key=$key"} "$@"
     if [ -z "$container" ]; then

@@ -448,11 +448,8 @@ fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored(
     let steps = prod
         .edit(|it| (it.hosts, it.users) = (hosts("a b"), Vec::new()))
         .run(&restore("", &[]), running("a b c"));
-    let words = "/mnt/b --to-latest --enable-auth";
-    assert!(
-        steps.starts_with("grep -qs M .restore ||") && steps.ends_with("user delete old"),
-        "{steps}"
-    );
+    let words = "/mnt/b --to-latest --enable-auth --drop-user=old";
+    assert!(steps.starts_with("grep -qs M .restore ||"), "{steps}");
     assert_has(
         &steps,
         &format!(
@@ -467,10 +464,16 @@ fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored(
     let unseen = |source, goal| prod.run(&restore(source, goal), Observation::default());
     assert_has(
         &unseen("", &["--copy", "x"]),
-        "on b --check; on c@10.0.0.3 --stop || true; on a --stop; on b --stop; on a --restore /mnt/b --enable-auth --copy x;",
+        "on b --check; on c@10.0.0.3 --stop || true; on a --stop; on b --stop; on a --restore /mnt/b --enable-auth --drop-user=old --copy x;",
     );
-    assert_has(&unseen("", &["--history", "h"]), "--to-latest --enable-auth --history h;");
-    assert_has(&unseen("/srv/x.db", &[]), "on a --restore /srv/x.db --enable-auth;");
+    assert_has(
+        &unseen("", &["--history", "h"]),
+        "--to-latest --enable-auth --drop-user=old --history h;",
+    );
+    assert_has(
+        &unseen("/srv/x.db", &[]),
+        "on a --restore /srv/x.db --enable-auth --drop-user=old;",
+    );
     assert_has(&prod.run(&restore("", &[]), running("a b x")), "no such name");
     let moved = prod.with_hosts("a b=10.0.0.9").run(&restore("", &[]), running("a b"));
     assert_has(&moved, "on b@10.0.0.2 --stop; on a --stop; on b --stop");
