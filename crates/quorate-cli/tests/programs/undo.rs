@@ -317,7 +317,7 @@ fn encrypted_namespace_returns_with_a_warning_of_its_unencrypted_object() {
     member.all("put /registry/namespaces/other k8s:enc:a:v1:k:1; put /registry/namespaces/shop k8s:enc:a:v1:k:2");
     member.all("del /registry/resourcequotas/shop/q; del /registry/namespaces/shop");
     let shown = member.ctl("undo --kubernetes-namespace shop --to 4");
-    assert_has(&shown, &["resourcequotas/ that are unencrypted: 1."]);
+    assert_has(&shown, &["resourcequotas/ that are unencrypted: 1.", "the namespace is encrypted"]);
     assert_has(&member.ctl(command_of(&shown)), &["Written: 2."]);
 }
 

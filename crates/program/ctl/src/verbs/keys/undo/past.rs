@@ -25,6 +25,11 @@ use crate::{
     verbs::keys::moment::{Dating, Moment},
 };
 
+const ENCRYPTED_NAMESPACE: &str = "the namespace is encrypted, so nothing shows whether it is \
+    terminating. If it was at --to, or is now and --only-deleted leaves it so, Kubernetes DELETES ALL \
+    OF IT AGAIN: check `kubectl get namespace` before and after. Its encrypted volumes are not \
+    included: undo those by their keys";
+
 /// The keys as they were, and the cluster that they are compared with.
 pub(super) struct Past {
     pub(super) channel: Channel,
@@ -91,6 +96,9 @@ impl Past {
             let text = "the namespace is still terminating, so its objects would be deleted \
                         again: leave out --only-deleted, which also ends its deletion";
             return Err(coded(1, text));
+        }
+        if then.value.starts_with(b"k8s:enc:") {
+            past.warnings.push(ENCRYPTED_NAMESPACE.to_owned());
         }
         past.is_rewound = past.revision != given;
         past.rewinds_objects =
