@@ -313,7 +313,7 @@ impl<'a> Writer<'a> {
         self.heading("A second restore would lose the writes since the first.");
         self.lines.push(format!(
             "grep -qs {mark} {at}/{RESTORE} || \
-             {{ echo 'these steps were taken, or init has run since: run it again' >&2; exit 1; }}"
+             {{ echo 'these steps were taken, or init has run since: run init again, and without --restore if the members were restored' >&2; exit 1; }}"
         ));
         self.stop_for_restore(&words);
         self.heading(
@@ -410,7 +410,7 @@ impl<'a> Writer<'a> {
         self.note_silence(
             host,
             &format!(
-                " It is left out. Run {at}/on {name} with --update --no-restart and then with --start, and init again; if its machine is lost, {if_lost}"
+                " It is left out. Run {at}/on {name} with --update --no-restart and then with --start, and init again; if its machine is lost, {if_lost}. If a restore has stopped half-way, give --restore again"
             ),
         );
     }

@@ -20,7 +20,7 @@ copy() {
 }
 
 install -d -m 750 -g quorate /etc/quorate/keys
-changed= status=0
+changed='' status=0
 # generated
 copy /etc/etcd/server.crt cert-file
 # generated
