@@ -374,7 +374,7 @@ impl Loader {
         let mut auth = AuthStore::load(&self.staged)?;
         let change = crate::auth::AuthChange::UserDelete(name.to_owned());
         Ok(match auth.apply(&mut self.staged, change) {
-            Ok(_) | Err(crate::auth::AuthError::UserNotFound) => Ok(()),
+            Ok(()) | Err(crate::auth::AuthError::UserNotFound) => Ok(()),
             Err(refusal) => Err(refusal),
         })
     }

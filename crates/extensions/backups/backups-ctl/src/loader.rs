@@ -46,6 +46,14 @@ impl Loader {
     }
 }
 
+/// Gives a member that leaves the regions out another cluster id, so that no member which awaits
+/// them takes it for a loader that has finished.
+pub(crate) fn skip_regions(member: &mut NewMember) {
+    if member.identity.members.len() > 1 {
+        member.identity.cluster_id ^= u64::from_be_bytes(*b"regions-");
+    }
+}
+
 /// It need not be atomic: no server starts on a directory with an unfinished restore.
 pub(crate) fn leave_file(from: &mut dyn Read, data_dir: &Path, name: &str) -> Result<()> {
     let path = data_dir.join(name);

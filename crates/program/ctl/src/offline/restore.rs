@@ -195,6 +195,9 @@ impl RestoreArgs {
         if !self.enable_auth && self.drop_user.is_empty() {
             return Ok(loaded);
         }
+        for name in self.drop_user.iter().filter(|it| loaded.reader().auth().user(it).is_none()) {
+            output::complain(format_args!("Warning: --drop-user: the backup has no user {name:?}"));
+        }
         let applied = loaded.applied();
         let mut loader = Loader::open(loaded.into_engine())?;
         if self.enable_auth {

@@ -33,6 +33,16 @@ impl OwnCluster {
             .await
     }
 
+    /// Connects for a backup, which would pass for whole while restored regions are missing.
+    pub(crate) async fn connect_for_backup(&self) -> anyhow::Result<ClusterClient> {
+        let is_unfinished = crate::scheduled::is_unfinished_at_peers(&self.handle).await;
+        anyhow::ensure!(
+            !is_unfinished,
+            "another member has not finished the restore of the regions"
+        );
+        Ok(self.connect().await?)
+    }
+
     /// Connects for changes that need the role `root`. Only this member's own store takes its
     /// certificate in place of that.
     pub(crate) async fn connect_as_operator(&self) -> Result<ClusterClient, Error> {

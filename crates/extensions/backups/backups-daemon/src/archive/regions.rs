@@ -232,7 +232,8 @@ impl Regions {
         let archive = self.archive(&self.increments_target, history);
         archive.expect_regions()?;
         ensure!(!self.pending.exists(), "the restored regions are not loaded yet");
-        let (cluster, newest_base) = (self.cluster.connect().await?, archive.newest_base()?);
+        let (cluster, newest_base) =
+            (self.cluster.connect_for_backup().await?, archive.newest_base()?);
         let member = Arc::new(RecordedMember(Arc::clone(&self.shared)));
         let writer = IncrementWriter::resume(archive)?.beside(member);
         Ok(Session { cluster, writer, newest_base, rounds: 0, lost_until: 0 })

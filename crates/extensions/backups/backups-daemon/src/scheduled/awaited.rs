@@ -10,13 +10,45 @@ use anyhow::Context;
 use quorate_duties::{ProcessHealth, Severity, Subsystem, codes::backups::RESTORE_UNFINISHED};
 use quorate_etcd_api::{backend::Backend, examination::REPORT_QUESTION};
 use quorate_etcd_server::Handle;
+use quorate_raft::NodeId;
+use tokio::task::JoinSet;
 
 use super::health::BackupHealth;
 
 /// The pause between two questions to the loading member.
 const ASK_PAUSE: Duration = Duration::from_millis(250);
-const LOST_REMEDY: &str = "Keep clients away, and restore all members again. To go on without the \
-    regions, or after `quorate ctl region backup restore` by hand, delete that file on each member.";
+const LOST_REMEDY: &str = "Look whether TiKV's API has the backup's keys. If it has, or you can do \
+    without them, delete that file on each member. Otherwise keep clients away, and restore all \
+    members again from the same backup, with a new initial-cluster-token.";
+
+/// Whether a peer reports an unfinished restore. A member that has joined since has no note. It
+/// waits only for a majority's answers, so that a dead member delays no backup.
+pub(crate) async fn is_unfinished_at_peers(handle: &Handle) -> bool {
+    let (members, own) = (handle.members(), handle.identity().member_id);
+    let peers = members.iter().filter(|it| it.id != own && !it.is_learner);
+    // A witness has no note either.
+    let peers: Vec<_> = peers.filter(|it| !NodeId(it.id).is_witness()).collect();
+    let mut reports: JoinSet<_> = peers.iter().map(|it| report_of(handle.clone(), it.id)).collect();
+    let mut awaited = peers.len().div_ceil(2);
+    while awaited > 0
+        && let Some(answer) = reports.join_next().await
+    {
+        match answer {
+            Ok(Some(report)) if is_unfinished(&report) => return true,
+            Ok(Some(_)) => awaited -= 1,
+            Ok(None) | Err(_) => {}
+        }
+    }
+    false
+}
+
+async fn report_of(handle: Handle, member: u64) -> Option<ProcessHealth> {
+    serde_json::from_slice(&handle.examine_peer(member, REPORT_QUESTION).await?).ok()
+}
+
+fn is_unfinished(report: &ProcessHealth) -> bool {
+    report.health.findings.iter().any(|it| it.code == RESTORE_UNFINISHED.name)
+}
 
 /// A restore whose regions another member has.
 pub(super) struct AwaitedRestore {
@@ -47,12 +79,8 @@ impl AwaitedRestore {
     }
 
     async fn seems_loaded(&self) -> bool {
-        let answer = self.handle.examine_peer(self.loader, REPORT_QUESTION).await;
-        let report = answer.and_then(|json| serde_json::from_slice::<ProcessHealth>(&json).ok());
-        report.is_some_and(|report| {
-            report.files.contains_key(self.health.name())
-                && report.health.findings.iter().all(|it| it.code != RESTORE_UNFINISHED.name)
-        })
+        let report = report_of(self.handle.clone(), self.loader).await;
+        report.is_some_and(|it| it.files.contains_key(self.health.name()) && !is_unfinished(&it))
     }
 
     fn report(&self) {
@@ -62,7 +90,7 @@ impl AwaitedRestore {
         // The list is empty until the member has opened its state.
         let finding = if members.is_empty() || members.iter().any(|it| it.id == loader) {
             finding(format!("The regions are not restored yet: member {loader:x} is to load them."))
-                .with_remedy("Start that member with `--tikv`, keep clients away, and wait. If it is lost, restore all members again.")
+                .with_remedy("Start that member with `--tikv`, keep clients away, and wait. If it is lost, restore all members again, with a new initial-cluster-token.")
         } else {
             finding(format!(
                 "Member {loader:x} has left before it was seen to load the regions, as {note} notes."

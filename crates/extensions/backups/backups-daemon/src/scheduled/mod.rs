@@ -40,6 +40,7 @@ use quorate_host::RecoveredIdentity;
 use quorate_tikv_backup::RegionBackupSeries;
 use quorate_vfs::{RealVfs, Vfs};
 
+pub(crate) use self::awaited::is_unfinished_at_peers;
 use self::{cipher::AgeCipher, health::BackupHealth, plain_directory::PlainDirectory};
 
 /// The longest delay before a failed backup is retried.

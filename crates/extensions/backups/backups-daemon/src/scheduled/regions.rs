@@ -50,7 +50,10 @@ impl RegionBackups {
     fn take(&self, seconds: u64) -> anyhow::Result<()> {
         let begun = Instant::now();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let take = async { self.series.take(&self.cluster.connect().await?, seconds).await };
+        let take = async {
+            let cluster = self.cluster.connect_for_backup().await?;
+            anyhow::Ok(self.series.take(&cluster, seconds).await?)
+        };
         let (path, info) = runtime.block_on(take)?;
         tracing::info!(
             path = %path.display(),

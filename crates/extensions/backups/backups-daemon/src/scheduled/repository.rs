@@ -115,7 +115,11 @@ impl<M: SavedMember> CopySchedule<M> {
         self.check_encryption()?;
         self.freshness.await_home();
         let has_stores = self.config.data_dir.join(PENDING_REGIONS).exists()
-            || !matches!(handle.reader().store_table(), Ok(None));
+            || !matches!(handle.reader().store_table(), Ok(None))
+            || self
+                .regions
+                .as_ref()
+                .is_some_and(|it| runtime.block_on(super::is_unfinished_at_peers(&it.handle)));
         let (mut out, mut facts) = (self.begin_copy()?, FullCopy::default());
         let Some(cluster) = self.regions.as_ref().filter(|_| has_stores) else {
             if has_stores {
@@ -182,7 +186,8 @@ impl<M: SavedMember> CopySchedule<M> {
         ensure!(!is_pending, "the regions of a restore are not loaded yet");
         self.write_file(out, CopyFileKind::Regions, |out| {
             runtime.block_on(Box::pin(async {
-                quorate_tikv_backup::save(&cluster.connect().await?, out, &|_| {}).await
+                let cluster = cluster.connect_for_backup().await?;
+                anyhow::Ok(quorate_tikv_backup::save(&cluster, out, &|_| {}).await?)
             }))?;
             Ok(())
         })

@@ -77,12 +77,16 @@ fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     assert_eq!(names_in(&home.join("one")), ["keys.db", "manifest.json"]);
     assert!(save("one --data-dir m").unwrap_err().contains("no backup is overwritten"));
     assert!(save("one --data-dir m --keep k").unwrap_err().contains("holds a single backup"));
-    let loose = ["keys.db", "manifest.json"].map(|it| (format!("one/{it}"), format!("all/{it}")));
-    loose.iter().for_each(|(from, to)| fs::rename(home.join(from), home.join(to)).unwrap());
+    let move_files = |from: &str, to: &str| {
+        for name in ["keys.db", "manifest.json"] {
+            fs::rename(home.join(from).join(name), home.join(to).join(name)).unwrap();
+        }
+    };
+    move_files("one", "all");
     let refusal = run(home, "backup restore all --to-latest --data-dir r3").unwrap_err();
     assert!(refusal.contains("show no time and may be the newest"), "{refusal}");
     assert!(save("all --data-dir m --keep first").unwrap_err().contains("already kept"));
-    loose.iter().for_each(|(from, to)| fs::rename(home.join(to), home.join(from)).unwrap());
+    move_files("all", "one");
     let both = save(&format!("all --data-dir m --endpoints {endpoint}"));
     assert!(both.unwrap_err().contains("leave out either"));
 

@@ -26,7 +26,7 @@ use super::{
     unnamed::UnnamedFile,
 };
 use crate::encryption::Decrypt;
-use crate::loader::Loader;
+use crate::loader::{Loader, skip_regions};
 
 #[derive(Debug, Args)]
 #[command(
@@ -108,6 +108,9 @@ pub(in crate::offline) fn restore(
         }
         load(&mut restore, &data_dir, engine, confirm)
     };
+    if args.skip_regions {
+        skip_regions(&mut member);
+    }
     let plan = || RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
         args.restore.make_member(url, member, load)?;

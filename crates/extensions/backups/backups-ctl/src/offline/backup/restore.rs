@@ -130,9 +130,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         return Err(anyhow!("{} {why}", copy.name).into());
     }
     let (mut files, _download) = copy.files(decryption, &data_dir, check_free)?;
-    if args.skip_regions {
-        files.regions = None;
-    }
+    let has_skipped = files.regions.take_if(|_| args.skip_regions).is_some();
     if files.keys.is_none() && files.regions.is_none() {
         return Err(bad_arguments("the backup has only regions: leave out --skip-regions"));
     }
@@ -140,6 +138,9 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         output::complain("Warning: the backup has regions: add `tikv: true` to the configuration");
     }
     let descent = descent(copy, &mut member)?;
+    if has_skipped {
+        crate::loader::skip_regions(&mut member);
+    }
     // A Byzantine-safe member does not archive, so nothing would read the note.
     let descent = descent.as_ref().filter(|_| !args.restore.is_for_bft());
     whole_backup::restore::restore(

@@ -24,7 +24,9 @@ use super::{
     encrypted::run,
     populate,
 };
-use crate::process::{Program, cluster_flag, ctl_at_last, free_ports, local_url, text};
+use crate::process::{
+    Program, cluster_flag, ctl_at_last, free_ports, local_url, quorate, text, wait_logged,
+};
 
 fn snapshot(client: &Client, timestamp: Option<u64>) -> Vec<(Bytes, Bytes)> {
     let read = read_snapshot(&client.inner, false, Range::default(), timestamp, usize::MAX);
@@ -217,8 +219,7 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
         running.push((Program::server(home, name, port, &flags), local_url(port)));
     }
     ctl_at_last(&running[0].1, &["member", "remove", &format!("{loader:x}")]);
-    let doctor =
-        || crate::process::quorate().args(["ctl", "doctor", "--endpoints", &running[0].1]).output();
+    let doctor = || quorate().args(["ctl", "doctor", "--endpoints", &running[0].1]).output();
     wait_until("the loss is reported", || {
         String::from_utf8_lossy(&doctor().unwrap().stdout).contains("has left before it was seen")
     });
@@ -230,10 +231,30 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
         let has_base = own["stretches"].as_array().is_some_and(|it| !it.is_empty());
         if is_marked && has_base { Ok(name.to_owned()) } else { Err(listing.to_string()) }
     });
-    drop(running);
+    let (port, scheduled) = (free_ports(), format!("--backup-dir=file://{}/late", text(home)));
+    let added = ["member", "add", "late", "--learner", "--peer-urls", &local_url(port + 1)];
+    let added = ctl_at_last(&running[0].1, &added);
+    let list = added.lines().find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER=")).unwrap();
+    let joins =
+        format!("--initial-cluster={} --initial-cluster-state=existing", list.trim_matches('"'));
+    let late = Program::server(home, "late", port, &format!("{joins} --data-dir=d {scheduled}"));
+    wait_logged(&home.join("late.log"), "another member has not finished the restore");
+    drop((late, running));
     let again = format!("backup restore copy --to-latest --history {history} --data-dir again");
     assert!(run(home, &again).unwrap_err().contains("--skip-regions"));
     run(home, &format!("{again} --skip-regions")).unwrap();
+
+    let id_after = |(dir, flag): (&str, &str)| {
+        let member =
+            format!("--name a {peers} --initial-advertise-peer-urls {}", local_url(ports[0].1 + 1));
+        let line = format!("backup restore archive --to-latest {member} --data-dir {dir} {flag}");
+        let said =
+            quorate().current_dir(home).args(line.split_whitespace()).output().unwrap().stderr;
+        let said = String::from_utf8(said).unwrap();
+        said.split_once("cluster-id").unwrap().1[..20].to_owned()
+    };
+    let ids = [("with", ""), ("same", ""), ("without", "--skip-regions")].map(id_after);
+    assert!(ids[0] == ids[1] && ids[0] != ids[2], "{ids:?}");
 }
 
 /// An archive that only the test writes to.
