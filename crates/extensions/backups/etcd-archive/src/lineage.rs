@@ -107,6 +107,9 @@ pub struct Raise {
     pub highest: i64,
     /// The history of the new cluster, if its other members run already.
     pub joins: Option<String>,
+    /// The history of an earlier, equal restore that still awaits other hosts. They would join it,
+    /// and so take another number than this host.
+    pub splits_from: Option<String>,
 }
 
 impl Lineage {
@@ -215,14 +218,20 @@ impl RestoreNote {
             highest = highest.max(note.revision.saturating_add_unsigned(note.bump));
             let bump = note.bump;
             if (Self { bump: self.bump, ..note }) == *self {
-                repeats.push((bump, !lineage.awaited.contains(&member), history));
+                let has_started = !lineage.awaited.contains(&member);
+                repeats.push((bump, has_started, lineage.awaited.is_empty(), history));
             }
         }
         // The last such restore has the highest bump. Any of its histories may know the member.
-        if let Some((bump, false, history)) = repeats.into_iter().max() {
-            return Ok(Raise { bump, highest, joins: Some(history) });
-        }
-        Ok(self.above(highest))
+        Ok(match repeats.into_iter().max() {
+            Some((bump, false, _, history)) => {
+                Raise { bump, highest, joins: Some(history), splits_from: None }
+            }
+            Some((_, true, false, history)) => {
+                Raise { splits_from: Some(history), ..self.above(highest) }
+            }
+            Some((_, true, true, _)) | None => self.above(highest),
+        })
     }
 
     /// The raise above the target's full copies, if this note's `bump` stays below one of them.
@@ -238,7 +247,7 @@ impl RestoreNote {
 
     fn above(&self, highest: i64) -> Raise {
         let steps = (highest.abs_diff(self.revision) + REVISION_STEP / 2) / REVISION_STEP + 1;
-        Raise { bump: steps.saturating_mul(REVISION_STEP), highest, joins: None }
+        Raise { bump: steps.saturating_mul(REVISION_STEP), highest, joins: None, splits_from: None }
     }
 }
 

@@ -251,6 +251,8 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
         cluster.base().unwrap();
         assert!(lineage(&cluster).to_string().contains("; restored from "));
         assert_eq!([1, 3].map(|member| bump(&note, member)), [expected + REVISION_STEP, expected]);
+        let splits_from = |member| note.raise(&*source.target, member).unwrap().splits_from;
+        assert_eq!([1, 3].map(splits_from), [Some(history(&cluster)), None]);
         for other in [
             RestoreNote { revision: 1, ..note.clone() },
             RestoreNote { founding_id: 8, ..note.clone() },
@@ -259,6 +261,7 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
         }
         cluster.members[0].0.census.awaited.clear();
         cluster.round().unwrap();
+        assert_eq!([1, 3].map(splits_from), [None, None]);
     }
 }
 

@@ -30,7 +30,8 @@ impl Descent {
             return Ok(Self(note));
         }
         let raise = note.raise(target, member.identity.me.0);
-        let Raise { bump, highest, joins } = raise.context("find the highest archived revision")?;
+        let Raise { bump, highest, joins, splits_from } =
+            raise.context("find the highest archived revision")?;
         if note.bump != REVISION_STEP {
             if note.revision.saturating_add_unsigned(note.bump) <= highest && joins.is_none() {
                 tracing::warn!(
@@ -40,11 +41,20 @@ impl Descent {
             }
             return Ok(Self(note));
         }
+        if let Some(history) = splits_from {
+            bail!(
+                "this moment was restored before, as history {history}, and a member of that \
+                 restore never started. It would take another revision than this one, and be \
+                 refused: restore all hosts with --bump-revision {bump}. To bring back only this \
+                 member, use `quorate ctl member replace`"
+            );
+        }
         if let Some(history) = &joins {
             tracing::info!(
                 history,
                 "the other members were restored already, and this one takes their revision; \
-                 if that cluster was given up, restore all hosts with a new --initial-cluster-token"
+                 if that cluster was given up, restore all hosts with the same --bump-revision, \
+                 above {bump}"
             );
         } else if bump > REVISION_STEP {
             tracing::info!(highest, "raising the revision above that of another history");
