@@ -196,6 +196,18 @@ fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
     run(home, &format!("{restore} --accept-older")).unwrap();
 }
 
+fn refuses_to_repeat_a_restore_that_awaits_a_member(home: &Path, member: &str) {
+    let listing = super::json(&run(home, "archive list archive -w json").unwrap());
+    let first = listing["histories"][0]["name"].as_str().unwrap();
+    let line = format!("backup restore copy --to-latest --history {first} {member} --data-dir new");
+    let refusal = wait_for(|| {
+        let _ = fs::remove_dir_all(home.join("new"));
+        run(home, &line).err().ok_or("the archive does not know the member yet")
+    });
+    assert!(refusal.contains("all hosts with --bump-revision 2000000000"), "{refusal}");
+    run(home, &format!("{line} --bump-revision 2000000000")).unwrap();
+}
+
 fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     let copied =
         std::process::Command::new("cp").args(["-a", "archive", "copy"]).current_dir(home).status();
@@ -203,7 +215,7 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     let ports = ["a", "b", "c"].map(|name| (name, free_ports()));
     let peers = cluster_flag(ports);
     let mut running = Vec::new();
-    let mut loader = 0;
+    let (mut loader, mut started) = (0, String::new());
     for (name, port) in ports {
         let peer = local_url(port + 1);
         let member = format!("--name {name} {peers} --initial-advertise-peer-urls {peer}");
@@ -217,7 +229,10 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
         loader = u64::from_str_radix(id.trim(), 16).unwrap();
         let flags = format!("{peers} --data-dir={name} --archive-to=copy");
         running.push((Program::server(home, name, port, &flags), local_url(port)));
+        let peer = local_url(port + 1);
+        started = format!("--name {name} {peers} --initial-advertise-peer-urls {peer}");
     }
+    refuses_to_repeat_a_restore_that_awaits_a_member(home, &started);
     ctl_at_last(&running[0].1, &["member", "remove", &format!("{loader:x}")]);
     let doctor = || quorate().args(["ctl", "doctor", "--endpoints", &running[0].1]).output();
     wait_until("the loss is reported", || {
