@@ -35,7 +35,7 @@ pub struct Lineage {
     /// The history from whose data it began.
     #[prost(message, optional, tag = "3")]
     pub parent: Option<Parent>,
-    /// The ids of the members that have never started.
+    /// The ids of its first members that have never started.
     #[prost(fixed64, repeated, tag = "4")]
     pub awaited: Vec<u64>,
     /// The restore that made its cluster.
@@ -69,7 +69,7 @@ pub struct Parent {
 pub struct Census {
     /// The members' names.
     pub members: Vec<String>,
-    /// The ids of the members whose data directory the cluster has not recorded.
+    /// The ids of the members whose data directory this member does not know.
     pub awaited: Vec<u64>,
     /// The number of keys, once they are counted.
     pub keys: Option<u64>,
@@ -99,7 +99,7 @@ pub struct RestoreNote {
 }
 
 /// The amount by which a restore raises the revision.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Raise {
     /// A multiple of [`REVISION_STEP`], or the number that the other hosts were given.
     pub bump: u64,
@@ -110,6 +110,9 @@ pub struct Raise {
     /// The history of an earlier, equal restore that still awaits other hosts. They would join it,
     /// and so take another number than this host.
     pub splits_from: Option<String>,
+    /// The history of an earlier, equal restore with the note's own bump, in which this member ran.
+    /// With that bump it would return to that cluster without what it has acknowledged.
+    pub ran_in: Option<String>,
 }
 
 impl Lineage {
@@ -150,7 +153,11 @@ impl Lineage {
 
     /// The record with the cluster's present facts.
     pub(crate) fn updated(&self, census: Census) -> Self {
-        let Census { members, awaited, keys, restored, mut label, homes: present } = census;
+        let Census { members, mut awaited, keys, restored, mut label, homes: present } = census;
+        // A later leader may not have met a member that ran before.
+        if !self.members.is_empty() {
+            awaited.retain(|id| self.awaited.contains(id));
+        }
         let mut homes = self.homes.clone();
         homes.retain(|it| !present.contains(it));
         homes.extend(present);
@@ -200,7 +207,7 @@ impl RestoreNote {
         Self::decode(message).ok().filter(|note| is_intact && !note.history.is_empty())
     }
 
-    /// Chooses this restore's bump on the host of `member`; its own `bump` is not read.
+    /// Chooses this restore's bump on the host of `member`, whatever its own `bump` is.
     ///
     /// The new revision is half a step above every history of the target, since those of release
     /// 0.2.0 name no parent, and since a cluster's last changes may not be archived. Whole steps
@@ -222,15 +229,14 @@ impl RestoreNote {
                 repeats.push((bump, has_started, lineage.awaited.is_empty(), history));
             }
         }
+        let own = repeats.iter().find(|(bump, has_started, ..)| *bump == self.bump && *has_started);
+        let ran_in = own.map(|(.., history)| history.clone());
+        let above = Raise { ran_in, ..self.above(highest) };
         // The last such restore has the highest bump. Any of its histories may know the member.
         Ok(match repeats.into_iter().max() {
-            Some((bump, false, _, history)) => {
-                Raise { bump, highest, joins: Some(history), splits_from: None }
-            }
-            Some((_, true, false, history)) => {
-                Raise { splits_from: Some(history), ..self.above(highest) }
-            }
-            Some((_, true, true, _)) | None => self.above(highest),
+            Some((bump, false, _, history)) => Raise { bump, joins: Some(history), ..above },
+            Some((_, true, false, history)) => Raise { splits_from: Some(history), ..above },
+            Some((_, true, true, _)) | None => above,
         })
     }
 
@@ -247,7 +253,7 @@ impl RestoreNote {
 
     fn above(&self, highest: i64) -> Raise {
         let steps = (highest.abs_diff(self.revision) + REVISION_STEP / 2) / REVISION_STEP + 1;
-        Raise { bump: steps.saturating_mul(REVISION_STEP), highest, joins: None, splits_from: None }
+        Raise { bump: steps.saturating_mul(REVISION_STEP), highest, ..Raise::default() }
     }
 }
 
@@ -277,6 +283,16 @@ fn unless_denied<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn member_that_has_started_or_was_added_is_not_awaited() {
+        let update = |known: &Lineage, awaited: &[u64]| {
+            let members = vec!["a".into()];
+            known.updated(Census { members, awaited: awaited.to_vec(), ..Census::default() })
+        };
+        let first = update(&Lineage::default(), &[2, 3]);
+        assert_eq!(update(&first, &[1, 3, 4]).awaited, [3]);
+    }
 
     #[test]
     fn lineage_remembers_the_newest_homes() {

@@ -6,10 +6,11 @@ use quorate_cli_common::datadir::RESTORED_FROM;
 use quorate_daemon::flags::EffectiveSetting;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{
-    Census, ClusterLabel, DirectoryBirth, Error, RestoreNote, Writer, promise::Promise,
+    Census, ClusterLabel, DirectoryBirth, RestoreNote, Writer, promise::Promise,
 };
 use quorate_etcd_disk::backup::MemberHome;
 use quorate_etcd_server::{ExtensionConfig, Handle, ServerConfig};
+use quorate_raft::NodeId;
 use quorate_sorted::SharedSort;
 
 use quorate_assembly::Process;
@@ -56,10 +57,10 @@ impl DirectoryFacts {
         Writer { leading_term: leads.then_some(raft_term), directory, promised }
     }
 
-    pub(super) fn census(&self, handle: &Handle) -> Result<Census, Error> {
-        let (members, recorded) = (handle.members(), handle.reader().member_directories()?);
-        let me = handle.identity().member_id;
-        let has_started = |id: u64| id == me || recorded.iter().any(|it| it.member == id);
+    pub(super) fn census(&self, handle: &Handle) -> Census {
+        let members = handle.members();
+        // The state alone would not do: it records no directory until every founder has started.
+        let has_started = |id: u64| handle.host().knows_any_directory(NodeId(id));
         let awaited = members.iter().map(|it| it.id).filter(|id| !has_started(*id)).collect();
         let label = ClusterLabel::new(&self.token, &members);
         let mut members: Vec<String> = members
@@ -69,7 +70,7 @@ impl DirectoryFacts {
         members.shared_sort();
         let keys = handle.key_count().map(i64::unsigned_abs);
         let homes = MemberHome::all(&handle.reader());
-        Ok(Census { members, awaited, keys, restored: self.restored.clone(), label, homes })
+        Census { members, awaited, keys, restored: self.restored.clone(), label, homes }
     }
 }
 

@@ -66,7 +66,7 @@ impl Origin for Member {
     }
 
     fn census(&self) -> Result<Census, Error> {
-        self.facts.census(&self.handle)
+        Ok(self.facts.census(&self.handle))
     }
 
     async fn catch_up(&self) -> Result<(), Error> {

@@ -253,6 +253,11 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
         assert_eq!([1, 3].map(|member| bump(&note, member)), [expected + REVISION_STEP, expected]);
         let splits_from = |member| note.raise(&*source.target, member).unwrap().splits_from;
         assert_eq!([1, 3].map(splits_from), [Some(history(&cluster)), None]);
+        let ran_in = |bump, member| {
+            RestoreNote { bump, ..note.clone() }.raise(&*source.target, member).unwrap().ran_in
+        };
+        assert_eq!(ran_in(expected, 1), Some(history(&cluster)));
+        assert_eq!([ran_in(expected, 3), ran_in(expected + 1, 1)], [None, None]);
         for other in [
             RestoreNote { revision: 1, ..note.clone() },
             RestoreNote { founding_id: 8, ..note.clone() },

@@ -30,9 +30,16 @@ impl Descent {
             return Ok(Self(note));
         }
         let raise = note.raise(target, member.identity.me.0);
-        let Raise { bump, highest, joins, splits_from } =
+        let Raise { bump, highest, joins, splits_from, ran_in } =
             raise.context("find the highest archived revision")?;
         if note.bump != REVISION_STEP {
+            if let Some(history) = ran_in {
+                bail!(
+                    "this member has run after the same restore, in history {history}, and would \
+                     return to that cluster without its later writes: {}",
+                    ways_out(bump)
+                );
+            }
             if note.revision.saturating_add_unsigned(note.bump) <= highest && joins.is_none() {
                 tracing::warn!(
                     "the archive has revision {highest}, so clients may see revisions twice: \
@@ -45,16 +52,16 @@ impl Descent {
             bail!(
                 "this moment was restored before, as history {history}, and a member of that \
                  restore never started. It would take another revision than this one, and be \
-                 refused: restore all hosts with --bump-revision {bump}. To bring back only this \
-                 member, use `quorate ctl member replace`"
+                 refused: {}",
+                ways_out(bump)
             );
         }
         if let Some(history) = &joins {
             tracing::info!(
                 history,
                 "the other members were restored already, and this one takes their revision; \
-                 if that cluster was given up, restore all hosts with the same --bump-revision, \
-                 above {bump}"
+                 if that cluster was given up, restore all hosts anew with --bump-revision {}",
+                bump.saturating_add(REVISION_STEP)
             );
         } else if bump > REVISION_STEP {
             tracing::info!(highest, "raising the revision above that of another history");
@@ -86,4 +93,13 @@ impl Descent {
         };
         write().with_context(|| format!("write {}", path.display()))
     }
+}
+
+fn ways_out(bump: u64) -> String {
+    // One step is the default, and would be refused again.
+    let bump = bump.max(2 * REVISION_STEP);
+    format!(
+        "restore all hosts with --bump-revision {bump}, also those that are restored already. To \
+         keep that cluster instead, start the members that have their data, and replace the others"
+    )
 }

@@ -205,6 +205,8 @@ fn refuses_to_repeat_a_restore_that_awaits_a_member(home: &Path, member: &str) {
         run(home, &line).err().ok_or("the archive does not know the member yet")
     });
     assert!(refusal.contains("all hosts with --bump-revision 2000000000"), "{refusal}");
+    let refusal = run(home, &format!("{line} --bump-revision 5000")).unwrap_err();
+    assert!(refusal.contains("without its later writes"), "{refusal}");
     run(home, &format!("{line} --bump-revision 2000000000")).unwrap();
 }
 
@@ -215,11 +217,12 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     let ports = ["a", "b", "c"].map(|name| (name, free_ports()));
     let peers = cluster_flag(ports);
     let mut running = Vec::new();
-    let (mut loader, mut started) = (0, String::new());
+    let (mut loader, mut started) = (0, Vec::new());
     for (name, port) in ports {
         let peer = local_url(port + 1);
         let member = format!("--name {name} {peers} --initial-advertise-peer-urls {peer}");
-        run(home, &format!("backup restore copy --to-latest {member} --data-dir {name}")).unwrap();
+        let line = format!("backup restore copy --to-latest {member} --bump-revision 5000");
+        run(home, &format!("{line} --data-dir {name}")).unwrap();
     }
     for (name, port) in ports {
         let note = fs::read(home.join(name).join("member/quorate/restore.regions")).unwrap();
@@ -230,9 +233,12 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
         let flags = format!("{peers} --data-dir={name} --archive-to=copy");
         running.push((Program::server(home, name, port, &flags), local_url(port)));
         let peer = local_url(port + 1);
-        started = format!("--name {name} {peers} --initial-advertise-peer-urls {peer}");
+        started.push(format!("--name {name} {peers} --initial-advertise-peer-urls {peer}"));
     }
-    refuses_to_repeat_a_restore_that_awaits_a_member(home, &started);
+    // One leads, and one follows.
+    for member in &started {
+        refuses_to_repeat_a_restore_that_awaits_a_member(home, member);
+    }
     ctl_at_last(&running[0].1, &["member", "remove", &format!("{loader:x}")]);
     let doctor = || quorate().args(["ctl", "doctor", "--endpoints", &running[0].1]).output();
     wait_until("the loss is reported", || {
