@@ -214,7 +214,7 @@ impl RestoreNote {
     /// keep the number equal on all hosts while an old cluster still writes. A host that the new
     /// cluster's own history still awaits takes the number from there.
     pub fn raise(&self, target: &dyn Target, member: u64) -> Result<Raise, Error> {
-        let (mut highest, mut repeats) = (self.revision, Vec::new());
+        let (mut highest, mut repeats, mut ran_in) = (self.revision, Vec::new(), None);
         for history in unless_denied(histories(target))?.unwrap_or_default() {
             let read =
                 || Ok((Catalog::read_end(target, &history)?, Lineage::read(target, &history)?));
@@ -223,14 +223,15 @@ impl RestoreNote {
             let lineage = lineage.unwrap_or_default();
             let Some(note) = lineage.restored else { continue };
             highest = highest.max(note.revision.saturating_add_unsigned(note.bump));
-            let bump = note.bump;
+            let (bump, has_started) = (note.bump, !lineage.awaited.contains(&member));
+            // One state may be restored under several names, and gives one cluster id under all.
+            if has_started && (Self { history: self.history.clone(), ..note }) == *self {
+                ran_in = Some(history.clone());
+            }
             if (Self { bump: self.bump, ..note }) == *self {
-                let has_started = !lineage.awaited.contains(&member);
                 repeats.push((bump, has_started, lineage.awaited.is_empty(), history));
             }
         }
-        let own = repeats.iter().find(|(bump, has_started, ..)| *bump == self.bump && *has_started);
-        let ran_in = own.map(|(.., history)| history.clone());
         let above = Raise { ran_in, ..self.above(highest) };
         // The last such restore has the highest bump. Any of its histories may know the member.
         Ok(match repeats.into_iter().max() {

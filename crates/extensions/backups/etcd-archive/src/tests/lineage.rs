@@ -254,7 +254,8 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
         let splits_from = |member| note.raise(&*source.target, member).unwrap().splits_from;
         assert_eq!([1, 3].map(splits_from), [Some(history(&cluster)), None]);
         let ran_in = |bump, member| {
-            RestoreNote { bump, ..note.clone() }.raise(&*source.target, member).unwrap().ran_in
+            let renamed = RestoreNote { bump, history: "a copy".into(), ..note.clone() };
+            renamed.raise(&*source.target, member).unwrap().ran_in
         };
         assert_eq!(ran_in(expected, 1), Some(history(&cluster)));
         assert_eq!([ran_in(expected, 3), ran_in(expected + 1, 1)], [None, None]);

@@ -100,6 +100,6 @@ fn ways_out(bump: u64) -> String {
     let bump = bump.max(2 * REVISION_STEP);
     format!(
         "restore all hosts with --bump-revision {bump}, also those that are restored already. To \
-         keep that cluster instead, start the members that have their data, and replace the others"
+         keep that cluster instead, start the members that have their data, and ask the doctor"
     )
 }
