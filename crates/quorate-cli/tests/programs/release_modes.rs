@@ -26,14 +26,17 @@ struct Release {
 }
 
 /// 0.1.4 is named by its commit.
-const RELEASES: [Release; 3] =
-    [Release { folder: "8b1d4e8c", feature_level: 4 }, RELEASE_0_2_0, RELEASE_0_3_0];
-const SINCE_0_2_0: [Release; 2] = [RELEASE_0_2_0, RELEASE_0_3_0];
+const RELEASES: [Release; 4] =
+    [Release { folder: "8b1d4e8c", feature_level: 4 }, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0];
+const SINCE_0_2_0: [Release; 3] = [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0];
+const SINCE_0_3_0: [Release; 2] = [RELEASE_0_3_0, RELEASE_0_4_0];
 
 /// The first release with archives, whole backups, standbys and signed requests.
 const RELEASE_0_2_0: Release = Release { folder: "0.2.0", feature_level: 5 };
 /// The first release with authors of changes, stored settings and repositories of backups.
 const RELEASE_0_3_0: Release = Release { folder: "0.3.0", feature_level: 6 };
+/// The first release with labels in its backups.
+const RELEASE_0_4_0: Release = Release { folder: "0.4.0", feature_level: 6 };
 
 /// The unpacked archive of one mode, and the servers that run in it.
 struct ModeFixture {
@@ -402,18 +405,22 @@ fn signed_cluster_still_refuses_unsigned_requests_and_a_revoked_key() {
 
 #[test]
 fn authors_and_settings_are_kept() {
-    let fixture = ModeFixture::serve(RELEASE_0_3_0, "settings");
-    for key in ["early", "late"] {
-        fixture.ctl("m0", &format!("history /{key}"), &fixture.read(&format!("{key}.txt")));
+    for release in SINCE_0_3_0 {
+        let fixture = ModeFixture::serve(release, "settings");
+        for key in ["early", "late"] {
+            fixture.ctl("m0", &format!("history /{key}"), &fixture.read(&format!("{key}.txt")));
+        }
+        fixture.ctl("m0", "settings", &fixture.read("settings.txt"));
+        fixture.assert_nothing_was_repaired();
     }
-    fixture.ctl("m0", "settings", &fixture.read("settings.txt"));
-    fixture.assert_nothing_was_repaired();
 }
 
 #[test]
 fn full_copies_in_a_repository_are_restored() {
-    let mut fixture = ModeFixture::unpack(RELEASE_0_3_0, "settings");
-    fixture.expect(&format!("backup restore copies {}", lone_member_flags("a")), "");
-    fixture.start_alone("a", "");
-    fixture.assert_keys(&["a"]);
+    for release in SINCE_0_3_0 {
+        let mut fixture = ModeFixture::unpack(release, "settings");
+        fixture.expect(&format!("backup restore copies {}", lone_member_flags("a")), "");
+        fixture.start_alone("a", "");
+        fixture.assert_keys(&["a"]);
+    }
 }

@@ -6,8 +6,8 @@
 //! `testdata/8b1d4e8c` is the lone member 1 of `Numbers`. Its snapshot file holds the numbers 0 to
 //! 9, and the session of the request in the file `request`, which brought 0. 10 is in its log only.
 //!
-//! `testdata/710ba911` and `testdata/0.3.0` are the same, and also have group 7 with the numbers 0
-//! to 2 in its snapshot file and 3 in the log. Their folder `backup` is a backup of both groups.
+//! `testdata/710ba911` and the later ones are the same, and also have group 7 with the numbers 0 to
+//! 2 in its snapshot file and 3 in the log. Their folder `backup` is a backup of both groups.
 
 use std::fs;
 
@@ -58,7 +58,7 @@ async fn a_directory_of_a_release_takes_a_new_member() {
 
 #[tokio::test]
 async fn snapshot_file_and_session_of_a_release_are_served() {
-    for release in ["testdata/8b1d4e8c", "testdata/710ba911", "testdata/0.3.0"] {
+    for release in ["testdata/8b1d4e8c", "testdata/710ba911", "testdata/0.3.0", "testdata/0.4.0"] {
         let home = tempfile::tempdir().unwrap();
         unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
         let request = fs::read_to_string(home.path().join("request")).unwrap();
@@ -74,7 +74,7 @@ async fn snapshot_file_and_session_of_a_release_are_served() {
 
 #[tokio::test]
 async fn groups_of_a_release_are_served_from_its_directory_and_its_backup() {
-    for release in ["testdata/710ba911", "testdata/0.3.0"] {
+    for release in ["testdata/710ba911", "testdata/0.3.0", "testdata/0.4.0"] {
         let home = tempfile::tempdir().unwrap();
         unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
         let config = |dir: &str| Config::founder(home.path().join(dir), 1, [(1, address(195))]);
