@@ -25,7 +25,7 @@ const PREFETCHED_EVENTS: usize = 256;
 const PREFETCHING_WATCHERS_MAX: usize = 64;
 
 impl WatchStream {
-    /// Takes this stream's revisions from the hub, within [`WatchLimits::pull_bytes_max`]. Fast: it
+    /// Takes this stream's revisions from the hub, within `WatchLimits::pull_bytes_max`. Fast: it
     /// only updates reference counts.
     pub fn pull(&mut self, hub: &mut WatchHub) {
         self.unregister(hub);

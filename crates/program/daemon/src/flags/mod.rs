@@ -6,7 +6,7 @@
 //! file and key) and the value, unless that is secret. Sources: `etcd --help` of 3.7.2 and its
 //! behaviour.
 //!
-//! Each row also declares its [`modes`] and what it protects, which [`unused`] enforces.
+//! Each row also declares its `modes` and what it protects, which `unused` enforces.
 //!
 //! This module turns text into [`Settings`]; it starts nothing.
 

@@ -1,6 +1,6 @@
 //! Sends spans to a collector by OTLP over gRPC, from a thread of its own. No call waits for it.
 //!
-//! [`environment`] reads the `OTEL_*` variables, and [`otlp`] defines the messages. A batch whose
+//! `environment` reads the `OTEL_*` variables, and `otlp` defines the messages. A batch whose
 //! export fails for a transient reason is sent again after a growing pause; meanwhile new spans
 //! wait in the tracer's bounded queue.
 

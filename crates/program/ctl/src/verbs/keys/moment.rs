@@ -37,7 +37,7 @@ impl Moment {
     }
 }
 
-/// As [`Moment::parse`] reads it.
+/// As `Moment::parse` reads it.
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {

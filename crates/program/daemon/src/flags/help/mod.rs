@@ -1,5 +1,5 @@
 //! The server's help, rendered from the flag table: `-h`, `--help`, and the grammar for
-//! completions and the manual page. [`reference`] is the book's page, `docs/book/flags.md`.
+//! completions and the manual page. [`reference()`] is the book's page, `docs/book/flags.md`.
 
 mod reference;
 
