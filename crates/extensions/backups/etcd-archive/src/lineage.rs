@@ -286,6 +286,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn raise_leaves_half_a_step_above_the_highest_revision() {
+        let note = RestoreNote { revision: 10, ..RestoreNote::default() };
+        for (highest, steps) in [(10, 1), (500_000_009, 1), (500_000_010, 2)] {
+            let raise = note.above(highest);
+            assert_eq!((raise.bump, raise.highest), (steps * REVISION_STEP, highest));
+        }
+    }
+
+    #[test]
+    fn record_without_a_label_is_labelled_by_its_members() {
+        let lineage = Lineage { members: vec!["a".into()], ..Lineage::default() };
+        assert_eq!(lineage.label().names, ["a"]);
+    }
+
+    #[test]
     fn member_that_has_started_or_was_added_is_not_awaited() {
         let update = |known: &Lineage, awaited: &[u64]| {
             let members = vec!["a".into()];

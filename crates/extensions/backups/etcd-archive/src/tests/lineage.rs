@@ -253,6 +253,8 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
         assert_eq!([1, 3].map(|member| bump(&note, member)), [expected + REVISION_STEP, expected]);
         let splits_from = |member| note.raise(&*source.target, member).unwrap().splits_from;
         assert_eq!([1, 3].map(splits_from), [Some(history(&cluster)), None]);
+        let joins = |member| note.raise(&*source.target, member).unwrap().joins;
+        assert_eq!([1, 3].map(joins), [None, Some(history(&cluster))]);
         let ran_in = |bump, member| {
             let renamed = RestoreNote { bump, history: "a copy".into(), ..note.clone() };
             renamed.raise(&*source.target, member).unwrap().ran_in
