@@ -19,7 +19,7 @@ use super::health::BackupHealth;
 const ASK_PAUSE: Duration = Duration::from_millis(250);
 const LOST_REMEDY: &str = "Look whether TiKV's API has the backup's keys. If it has, or you can do \
     without them, delete that file on each member. Otherwise keep clients away, and restore all \
-    members again from the same backup.";
+    members again from the same backup, with a new initial-cluster-token.";
 
 /// Whether a peer reports an unfinished restore. A member that has joined since has no note. It
 /// waits only for a majority's answers, so that a dead member delays no backup.
@@ -90,7 +90,7 @@ impl AwaitedRestore {
         // The list is empty until the member has opened its state.
         let finding = if members.is_empty() || members.iter().any(|it| it.id == loader) {
             finding(format!("The regions are not restored yet: member {loader:x} is to load them."))
-                .with_remedy("Start that member with `--tikv`, keep clients away, and wait. If it is lost, restore all members again.")
+                .with_remedy("Start that member with `--tikv`, keep clients away, and wait. If it is lost, restore all members again, with a new initial-cluster-token.")
         } else {
             finding(format!(
                 "Member {loader:x} has left before it was seen to load the regions, as {note} notes."
