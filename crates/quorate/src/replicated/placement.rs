@@ -117,8 +117,15 @@ impl Records {
     pub(crate) fn was_outside(&self, group: u64, id: u64) -> bool {
         // A move lists all earlier members as leaving, and a removal only the removed one.
         let stays = |id: &u64| self.members.iter().all(|it| it.id != *id || it.is_live());
+        let founded = |node| self.groups.get(&group).is_some_and(|it| it.contains(&node));
+        let is_founder =
+            self.members.iter().any(|it| it.id == id && it.is_live() && founded(it.node));
         let is_new = |it: &Placement| {
-            it.epoch > 1 && !it.leaving.contains(&id) && it.leaving.iter().any(stays)
+            let (staying, removed): (Vec<_>, Vec<_>) = it.leaving.iter().copied().partition(stays);
+            // The first epoch lists all other members as leaving, and a removal may begin the next
+            // before it has ended. A founder has left only if removals do not explain the epochs.
+            let removals = if is_founder { removed.len() as u64 } else { 0 };
+            it.epoch > 1 + removals && !it.leaving.contains(&id) && !staying.is_empty()
         };
         self.has_left(group, id) || self.placements.get(&group).is_some_and(is_new)
     }
@@ -414,6 +421,25 @@ mod tests {
                 let found = (records.has_filled(7, id, NodeId(id)), records.was_outside(7, id));
                 assert_eq!(found, (filled.contains(&id), outside.contains(&id)), "{change:?} {id}");
             }
+        }
+    }
+
+    #[test]
+    fn removal_during_the_first_epoch_leaves_a_founder_inside() {
+        let place = |members: &[u64]| Change::PlaceGroup(7, members.iter().copied().collect());
+        let settle = |epoch| Change::Group(7, Settle(epoch));
+        // The founders, what follows the count, and whether 1 was outside once 3 is removed.
+        for (founders, changes, is_outside) in [
+            ([1, 3], vec![], false),
+            ([2, 3], vec![settle(1), place(&[1])], true),
+            ([1, 3], vec![settle(1), place(&[2, 3]), settle(2), place(&[1])], true),
+        ] {
+            let mut records = three_members();
+            let begin = [Change::CreateGroup(7, founders.into()), Change::Group(7, Count)];
+            for change in begin.into_iter().chain(changes).chain([Change::Remove(NodeId(3))]) {
+                assert!(apply(&mut records, change));
+            }
+            assert_eq!(records.was_outside(7, 1), is_outside, "{:?}", records.placements);
         }
     }
 
