@@ -1,14 +1,17 @@
-//! Counts the passed tests, and names the failed ones.
+//! Counts the passed tests, and names the failed ones with their panics.
 
 use std::fmt;
 
 const NO_RESULT: &str = "(the program ended without a result)";
+/// How much of a panic is repeated: its place, and the message of a failed comparison.
+const PANIC_LINES_MAX: usize = 4;
+const PANIC_COLUMNS_MAX: usize = 300;
 
 /// The results of the programs that have ended.
 #[derive(Default)]
 pub(super) struct Summary {
     passed: usize,
-    /// Each failed test, after cargo's options that select its program.
+    /// Each failed test, after cargo's options that select its program, and before its panic.
     failed: Vec<String>,
     /// The indented lines since the last `failures:`, which at a program's end are test names.
     listed: Vec<String>,
@@ -45,7 +48,8 @@ impl Summary {
         self.listed.clear();
         output.lines().for_each(|line| self.read(line));
         let names = self.failed_in_program.drain(..);
-        self.failed.extend(names.map(|name| format!("{program} {name}")));
+        self.failed
+            .extend(names.map(|name| format!("{program} {name}{}", panic_of(&name, output))));
         if !has_succeeded && self.failed.len() == failed_before {
             self.failed.push(format!("{program} {NO_RESULT}"));
         }
@@ -54,6 +58,16 @@ impl Summary {
     pub(super) fn has_failures(&self) -> bool {
         !self.failed.is_empty()
     }
+}
+
+/// The start of the last panic of the test `name`, indented. The end of a cut log then has it.
+fn panic_of(name: &str, output: &str) -> String {
+    let Some(start) = output.rfind(&format!("thread '{name}' ")) else { return String::new() };
+    let lines = output[start..].lines().take(PANIC_LINES_MAX);
+    lines
+        .take_while(|line| !line.is_empty() && !line.starts_with("note: "))
+        .flat_map(|line| "\n    ".chars().chain(line.chars().take(PANIC_COLUMNS_MAX)))
+        .collect()
 }
 
 impl fmt::Display for Summary {
@@ -81,6 +95,17 @@ mod tests {
         summary.add("-p c --lib", "test result: ok. 40 passed; 0 failed; 0 ignored", true);
         let expected = "\nFAILED -p a --lib log::cut\n\
             FAILED -p b --test it (the program ended without a result)\n42 passed, 2 failed";
+        assert_eq!(summary.to_string(), expected);
+    }
+
+    #[test]
+    fn failed_test_is_followed_by_its_last_panic() {
+        let panic = |name, why| format!("thread '{name}' (7) panicked at log.rs:1:2:\n{why}\n\n");
+        let panics = [panic("log::cut", "caught"), panic("log::cut", "no"), panic("log::cuts", "")];
+        let mut summary = Summary::default();
+        summary.add("-p a --lib", &(panics.concat() + ONE_FAILED), false);
+        let expected = "\nFAILED -p a --lib log::cut\n    \
+            thread 'log::cut' (7) panicked at log.rs:1:2:\n    no\n2 passed, 1 failed";
         assert_eq!(summary.to_string(), expected);
     }
 
