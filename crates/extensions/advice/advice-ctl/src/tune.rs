@@ -13,6 +13,8 @@ use super::advice::{self, AdviceVerb, command_at, render};
 
 const FAMILY: &str = "tuning";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The most polls that may fail in a row. A trial can fill the link that carries them.
+const FAILED_POLLS_MAX: usize = 5;
 
 /// `tune`
 #[derive(Debug, Subcommand)]
@@ -50,7 +52,7 @@ pub(crate) async fn run(session: &Session, verb: TuneVerb) -> Result<(), CliErro
             command(session, &["start", &objective, &budget.to_string(), &block.to_string()])
                 .await?;
             tokio::select! {
-                report = follow(session) => report?,
+                report = follow(|| command(session, &["poll"])) => report?,
                 () = signals.asked() => command(session, &["stop"]).await?,
             }
         }
@@ -69,18 +71,44 @@ fn phase(report: &FamilyReport) -> &str {
 }
 
 /// Polls until the run is over, and shows each new state on standard error.
-async fn follow(session: &Session) -> Result<FamilyReport, CliError> {
-    let mut shown = String::new();
+async fn follow<F: Future<Output = Result<FamilyReport, CliError>>>(
+    mut poll: impl FnMut() -> F,
+) -> Result<FamilyReport, CliError> {
+    let (mut shown, mut failed) = (String::new(), 0);
     loop {
-        let report = command(session, &["poll"]).await?;
-        if phase(&report) != "under way" {
-            return Ok(report);
-        }
-        if report.state != shown {
-            shown = report.state;
-            // Progress that cannot be shown is no reason to end the run.
-            let _ = writeln!(std::io::stderr(), "{}", quorate_ctl::print::plain(&shown));
+        match poll().await {
+            Ok(report) if phase(&report) != "under way" => return Ok(report),
+            Ok(report) => {
+                failed = 0;
+                if report.state != shown {
+                    shown = report.state;
+                    // Progress that cannot be shown is no reason to end the run.
+                    let _ = writeln!(std::io::stderr(), "{}", quorate_ctl::print::plain(&shown));
+                }
+            }
+            Err(error) if failed == FAILED_POLLS_MAX => return Err(error),
+            Err(_) => failed += 1,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn run_is_followed_until_too_many_polls_fail_in_a_row() {
+        let answer = |phase: &str| {
+            let evidence = vec![("run".to_owned(), phase.to_owned())];
+            Ok(FamilyReport { evidence, ..FamilyReport::default() })
+        };
+        let failures = |count| (0..count).map(|_| Err(coded(1, "timed out")));
+        for (count, is_followed) in [(FAILED_POLLS_MAX, true), (FAILED_POLLS_MAX + 1, false)] {
+            let first = failures(FAILED_POLLS_MAX).chain([answer("under way")]);
+            let mut polls = first.chain(failures(count)).chain([answer("over")]);
+            let report = follow(|| std::future::ready(polls.next().unwrap())).await;
+            assert_eq!(report.is_ok_and(|it| phase(&it) == "over"), is_followed);
+        }
     }
 }
