@@ -15,8 +15,9 @@ from pathlib import Path
 from .builds import BUILD, OUTER_NETWORK
 
 JOB_SECONDS_MAX = 3600
-# Before a release, `kubeadm` runs its three parts, and `differential` ten times the requests against three releases.
-LONGER_SECONDS_MAX = {"kubeadm": 3 * JOB_SECONDS_MAX, "differential": 3 * JOB_SECONDS_MAX}
+# Before a release, `kubeadm` runs its three parts, `differential` ten times the requests against three releases, and `upgrade`
+# builds every earlier release.
+LONGER_SECONDS_MAX = dict.fromkeys(("kubeadm", "differential", "upgrade"), 3 * JOB_SECONDS_MAX)
 ISOLATED = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
 Results = list[tuple[str, bool]]
