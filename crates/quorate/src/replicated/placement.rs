@@ -121,11 +121,10 @@ impl Records {
         let is_founder =
             self.members.iter().any(|it| it.id == id && it.is_live() && founded(it.node));
         let is_new = |it: &Placement| {
-            let (staying, removed): (Vec<_>, Vec<_>) = it.leaving.iter().copied().partition(stays);
             // The first epoch lists all other members as leaving, and a removal may begin the next
-            // before it has ended. A founder has left only if removals do not explain the epochs.
-            let removals = if is_founder { removed.len() as u64 } else { 0 };
-            it.epoch > 1 + removals && !it.leaving.contains(&id) && !staying.is_empty()
+            // before it has ended. In any later epoch, a founder may have left and returned.
+            let is_removal = is_founder && it.epoch == 2 && !it.leaving.iter().all(stays);
+            it.epoch > 1 && !is_removal && !it.leaving.contains(&id) && it.leaving.iter().any(stays)
         };
         self.has_left(group, id) || self.placements.get(&group).is_some_and(is_new)
     }
@@ -441,6 +440,24 @@ mod tests {
             }
             assert_eq!(records.was_outside(7, 1), is_outside, "{:?}", records.placements);
         }
+    }
+
+    #[test]
+    fn removals_do_not_hide_that_a_founder_has_left_and_returned() {
+        let mut records = three_members();
+        records.members.push(Record { node: NodeId(4), id: 4, ..records.members[0].clone() });
+        for change in [
+            Change::CreateGroup(7, [1, 3, 4].into()),
+            Change::Group(7, Count),
+            Change::PlaceGroup(7, [2, 3, 4].into()),
+            Change::Group(7, Settle(2)),
+            Change::PlaceGroup(7, [1].into()),
+            Change::Remove(NodeId(3)),
+            Change::Remove(NodeId(4)),
+        ] {
+            assert!(apply(&mut records, change));
+        }
+        assert!(records.was_outside(7, 1));
     }
 
     #[test]
