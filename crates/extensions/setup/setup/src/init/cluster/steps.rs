@@ -258,6 +258,12 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// The names and prefixes of the users that have one.
+    fn confined_users(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+        let users = self.situation.next.wanted.users.iter().filter(|it| it.name != ROOT);
+        users.filter_map(|it| Some((it.name.as_str(), it.prefix.as_deref()?)))
+    }
+
     /// The source and the flags of `backup restore`.
     fn restore_arguments(&self, source: &str, goal: &[String]) -> String {
         let own = &self.situation.next.wanted.backup_to;
@@ -266,11 +272,12 @@ impl<'a> Writer<'a> {
             goal.iter().any(|it| it.starts_with("--to-") || it.starts_with("--copy"));
         let latest = (!names_moment && source == own).then_some("--to-latest");
         let added = latest.into_iter().chain(self.mode().signs().then_some("--enable-auth"));
-        // The backup may have them, and their certificates still count.
-        let retired =
-            self.situation.next.retired_users.iter().map(|it| format!("--drop-user={it}"));
-        let retired: Vec<_> = retired.collect();
-        let added = added.chain(retired.iter().map(String::as_str));
+        // The backup may give them rights that were taken away since, and their certificates still
+        // count. The steps add the confined users again.
+        let dropped = self.situation.next.retired_users.iter().map(String::as_str);
+        let dropped = dropped.chain(self.confined_users().map(|(name, _)| name));
+        let dropped: Vec<_> = dropped.map(|it| format!("--drop-user={it}")).collect();
+        let added = added.chain(dropped.iter().map(String::as_str));
         let words = [source].into_iter().chain(added).chain(goal.iter().map(String::as_str));
         words.map(shell).collect::<Vec<_>>().join(" ")
     }
@@ -336,12 +343,10 @@ impl<'a> Writer<'a> {
             self.heading("Keep TiKV's clients away until the regions are loaded.");
             self.ctl("while ", "doctor 2>&1 | grep restore-unfinished; do sleep 2; done");
         }
-        let users = next.wanted.users.iter().filter(|it| it.name != ROOT);
-        let confine =
-            |it: &User| Some(format!("confine {} {}", shell(&it.name), shell(it.prefix.as_ref()?)));
-        let confined: Vec<_> = users.filter_map(confine).collect();
+        let confine = |(name, prefix)| format!("confine {} {}", shell(name), shell(prefix));
+        let confined: Vec<_> = self.confined_users().map(confine).collect();
         if !confined.is_empty() {
-            self.heading("The backup may have rights that were taken away since.");
+            self.heading("Add the users that have a prefix, which the restore left out.");
             self.lines.extend(CONFINE.lines().skip(1).map(str::to_owned).chain(confined));
         }
         self.heading("Then run init again without --restore, for users that the backup lacks.");

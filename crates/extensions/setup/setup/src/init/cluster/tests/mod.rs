@@ -433,6 +433,7 @@ fn restore_confines_the_users_that_have_a_prefix() {
     let restore = Act::Restore { source: String::new(), goal: Vec::new(), mark: "M".into() };
     let users = ["app=/app/", "free"].map(|it| User::parse(it).unwrap());
     let steps = prod.edit(|it| it.users = users.to_vec()).run(&restore, running("a b c"));
+    assert_has(&steps, "on a --restore /mnt/b --to-latest --drop-user=app;");
     assert!(steps.ends_with("}; confine app /app/"), "{steps}");
 }
 
