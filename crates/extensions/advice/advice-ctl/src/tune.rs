@@ -5,7 +5,7 @@ use std::{io::Write, time::Duration};
 
 use clap::Subcommand;
 use quorate_advice::FamilyReport;
-use quorate_advice::tune::{TuningObjective, TuningPlan};
+use quorate_advice::tune::{TuningFamily, TuningObjective, TuningPlan};
 use quorate_cli_common::{CliError, flags};
 use quorate_ctl::{args::coded, client::session::Session, print::Shown, signals::StopSignals};
 
@@ -70,6 +70,11 @@ fn phase(report: &FamilyReport) -> &str {
     report.evidence.iter().find(|(name, _)| name == "run").map_or("", |(_, phase)| phase)
 }
 
+/// A further poll could only meet somebody else's run.
+fn is_reverted(error: &CliError) -> bool {
+    matches!(error, CliError::Coded(_, why) if why.ends_with(TuningFamily::REVERTED))
+}
+
 /// Polls until the run is over, and shows each new state on standard error.
 async fn follow<F: Future<Output = Result<FamilyReport, CliError>>>(
     mut poll: impl FnMut() -> F,
@@ -86,7 +91,7 @@ async fn follow<F: Future<Output = Result<FamilyReport, CliError>>>(
                     let _ = writeln!(std::io::stderr(), "{}", quorate_ctl::print::plain(&shown));
                 }
             }
-            Err(error) if failed == FAILED_POLLS_MAX => return Err(error),
+            Err(error) if failed == FAILED_POLLS_MAX || is_reverted(&error) => return Err(error),
             Err(_) => failed += 1,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -110,5 +115,11 @@ mod tests {
             let report = follow(|| std::future::ready(polls.next().unwrap())).await;
             assert_eq!(report.is_ok_and(|it| phase(&it) == "over"), is_followed);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reverted_run_is_not_polled_again() {
+        let mut polls = [Err(coded(1, TuningFamily::REVERTED))].into_iter();
+        assert!(follow(|| std::future::ready(polls.next().unwrap())).await.is_err());
     }
 }

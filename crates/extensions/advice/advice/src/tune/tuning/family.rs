@@ -61,6 +61,9 @@ pub struct TuningFamily {
 }
 
 impl TuningFamily {
+    /// The refusal of a poll whose run is gone.
+    pub const REVERTED: &str = "the run is reverted: it was reset, or the leader has changed";
+
     fn running(&self) -> Option<&TuningExperiment> {
         self.run.as_ref().filter(|run| !run.is_over())
     }
@@ -213,11 +216,7 @@ impl Family for TuningFamily {
     ) -> Result<FamilyReport, String> {
         match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["start", objective, budget, block] => self.start(cx, [objective, budget, block])?,
-            ["poll"] if self.run.is_none() => {
-                return Err(
-                    "the run is reverted: it was reset, or the leader has changed".to_owned()
-                );
-            }
+            ["poll"] if self.run.is_none() => return Err(Self::REVERTED.to_owned()),
             ["poll"] => {}
             ["stop"] => self.stop("an operator asked"),
             ["reset"] => {
