@@ -21,7 +21,7 @@ pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
             check_known(situation, cluster)?;
             check_hosts(situation, cluster)?;
             check_authorities(situation, cluster)?;
-            situation.next.wanted.users.iter().try_for_each(|user| check_role(user, cluster))
+            check_rights(&situation.next.wanted.users, cluster)
         }
         (_, None) => check_unseen(situation),
     }
@@ -219,37 +219,42 @@ fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(),
 
 /// Rights that were given by hand are neither taken away unasked, nor left beside a prefix that
 /// claims to be all.
-fn check_role(User { name, prefix }: &User, cluster: &Cluster) -> Result<(), String> {
-    let Some(prefix) = prefix else { return Ok(()) };
-    let (mut permissions, mut roles) = (
-        cluster.access.roles.get(name).into_iter().flatten(),
-        cluster.access.users.get(name).into_iter().flatten(),
-    );
-    let name_word = shell(name);
-    let other = if let Some(other) = permissions.find(|it| !covers(it, prefix)) {
-        let key = String::from_utf8_lossy(&other.key);
-        let end = match &other.range_end[..] {
-            [] => String::new(),
-            [0] => " --from-key".to_owned(),
-            end => format!(" {}", shell(&String::from_utf8_lossy(end))),
-        };
-        let is_all = other.key[..] == [0] && other.range_end[..] == [0];
-        let range = if is_all { "'' --prefix".to_owned() } else { shell(&key) + &end };
-        let command = format!("role revoke-permission {name_word} {range}");
-        format!(
-            "a right at {key:?}: take it away with `quorate ctl {}`",
-            command.replace(char::is_control, "?")
-        )
-    } else if let Some(role) = roles.find(|it| *it != name) {
-        let command = format!("user revoke-role {name_word} {}", shell(role));
-        format!(
-            "the role {role:?}: take it away with `quorate ctl {}`",
-            command.replace(char::is_control, "?")
-        )
-    } else {
+fn check_rights(users: &[User], cluster: &Cluster) -> Result<(), String> {
+    let commands: Vec<_> = users.iter().flat_map(|it| revocations(it, cluster)).collect();
+    if commands.is_empty() {
         return Ok(());
-    };
-    Err(format!("besides {prefix:?}, {name} has {other}, or list the user without a prefix"))
+    }
+    let line = |it: &String| format!("\n  quorate ctl {}", it.replace(char::is_control, "?"));
+    Err(format!(
+        "users have rights besides their prefixes: list those users without a prefix, or take the \
+         rights away with{}",
+        commands.iter().map(line).collect::<String>()
+    ))
+}
+
+/// The verbs of `ctl` that leave a user only its prefix.
+fn revocations(User { name, prefix }: &User, cluster: &Cluster) -> Vec<String> {
+    let Some(prefix) = prefix else { return Vec::new() };
+    let permissions = cluster.access.roles.get(name).into_iter().flatten();
+    let roles = cluster.access.users.get(name).into_iter().flatten();
+    let name_word = shell(name);
+    let permissions = permissions.filter(|it| !covers(it, prefix));
+    let permissions =
+        permissions.map(|it| format!("role revoke-permission {name_word} {}", range_words(it)));
+    let roles = roles.filter(|it| *it != name);
+    permissions
+        .chain(roles.map(|it| format!("user revoke-role {name_word} {}", shell(it))))
+        .collect()
+}
+
+fn range_words(Permission { key, range_end, .. }: &Permission) -> String {
+    let word = |bytes| shell(&String::from_utf8_lossy(bytes));
+    match (&key[..], &range_end[..]) {
+        ([0], [0]) => "'' --prefix".to_owned(),
+        (key, []) => word(key),
+        (key, [0]) => word(key) + " --from-key",
+        (key, end) => format!("{} {}", word(key), word(end)),
+    }
 }
 
 /// Whether it is for exactly this prefix.
