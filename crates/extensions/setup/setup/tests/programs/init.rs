@@ -120,6 +120,36 @@ fn init_asks_the_members_and_refuses_those_of_another_authority() {
 }
 
 #[test]
+fn last_steps_of_a_restore_leave_a_role_its_prefix_and_its_holders() {
+    let scratch = tempfile::tempdir().unwrap();
+    let home = init(scratch.path(), &["a"]);
+    let _members = start(&home, &["a"]);
+    let path = home.join("prod/cluster.yaml");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("[app]", "[app=/app/]")).unwrap();
+    wait_for(|| ctl(&home, "put greeting hello"));
+    let steps = run(&home, "init prod --restore").unwrap();
+    let (from, last) = (steps.find("confine() {").unwrap(), steps.find("\nconfine app").unwrap());
+    let script = format!(
+        r#"set -e; . ./prod/ctl.env; quorate() {{ "$0" "$@"; }}
+        export ETCDCTL_COMMAND_TIMEOUT=30s
+        quorate ctl role add app; quorate ctl role add 'x app y'
+        quorate ctl role grant-permission app readwrite '/a (prefix /app/)' /z
+        quorate ctl user add holder --no-password; quorate ctl user grant-role holder app
+        quorate ctl user add other --no-password; quorate ctl user grant-role other 'x app y'
+        {}
+        confine app /app/"#,
+        &steps[from..last]
+    );
+    let program = env!("CARGO_BIN_EXE_quorate");
+    outcome(Command::new("sh").current_dir(&home).args(["-c", &script, program])).unwrap();
+    let app = "--cert=prod/clients/app/tls.crt --key=prod/clients/app/tls.key";
+    ctl(&home, &format!("{app} put /app/a b")).unwrap();
+    assert!(ctl(&home, &format!("{app} get /secret")).unwrap_err().contains("permission denied"));
+    assert!(ctl(&home, "user get holder").unwrap().ends_with("Roles: app\n"));
+    assert!(ctl(&home, "user get other").unwrap().ends_with("Roles: x app y\n"));
+}
+
+#[test]
 fn signing_modes_are_restored_with_authentication() {
     for (mode, count) in [("accountable", 1), ("bft", 4)] {
         let scratch = tempfile::tempdir().unwrap();

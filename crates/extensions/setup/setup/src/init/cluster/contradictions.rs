@@ -227,7 +227,8 @@ fn check_rights(users: &[User], cluster: &Cluster) -> Result<(), String> {
     let line = |it: &String| format!("\n  quorate ctl {}", it.replace(char::is_control, "?"));
     Err(format!(
         "users have rights besides their prefixes: list those users without a prefix, or take the \
-         rights away with{}",
+         rights away with{}\nIf a key cannot be typed, delete its role instead. init adds that again, \
+         for the user of its name alone",
         commands.iter().map(line).collect::<String>()
     ))
 }
@@ -237,24 +238,21 @@ fn revocations(User { name, prefix }: &User, cluster: &Cluster) -> Vec<String> {
     let Some(prefix) = prefix else { return Vec::new() };
     let permissions = cluster.access.roles.get(name).into_iter().flatten();
     let roles = cluster.access.users.get(name).into_iter().flatten();
-    let name_word = shell(name);
-    let permissions = permissions.filter(|it| !covers(it, prefix));
-    let permissions =
-        permissions.map(|it| format!("role revoke-permission {name_word} {}", range_words(it)));
+    let word = shell(name);
+    let permissions = permissions.filter(|it| !covers(it, prefix)).map(|it| revocation(&word, it));
     let roles = roles.filter(|it| *it != name);
-    permissions
-        .chain(roles.map(|it| format!("user revoke-role {name_word} {}", shell(it))))
-        .collect()
+    permissions.chain(roles.map(|it| format!("user revoke-role -- {word} {}", shell(it)))).collect()
 }
 
-fn range_words(Permission { key, range_end, .. }: &Permission) -> String {
+fn revocation(role: &str, Permission { key, range_end, .. }: &Permission) -> String {
     let word = |bytes| shell(&String::from_utf8_lossy(bytes));
-    match (&key[..], &range_end[..]) {
-        ([0], [0]) => "'' --prefix".to_owned(),
-        (key, []) => word(key),
-        (key, [0]) => word(key) + " --from-key",
-        (key, end) => format!("{} {}", word(key), word(end)),
-    }
+    let range = match (&key[..], &range_end[..]) {
+        ([0], [0]) => format!("--prefix -- {role} ''"),
+        (key, []) => format!("-- {role} {}", word(key)),
+        (key, [0]) => format!("--from-key -- {role} {}", word(key)),
+        (key, end) => format!("-- {role} {} {}", word(key), word(end)),
+    };
+    format!("role revoke-permission {range}")
 }
 
 /// Whether it is for exactly this prefix.

@@ -20,7 +20,8 @@ use crate::init::{hosts::Host, texts::shell};
 /// A cluster refuses changes for a few seconds after each.
 const RETRY: &str =
     r#"retry() { for _ in $(seq 60); do "$@" 2>/dev/null && return; sleep 1; done; "$@"; }"#;
-/// `confine USER PREFIX` gives a user that prefix, and no other right.
+/// `confine USER PREFIX` adds a user whose role has that prefix, and no other right. It reads JSON,
+/// in which no key or name can pass for another.
 const CONFINE: &str = include_str!("confine.sh");
 /// The stores that a drain needs beside its own, with the default number of replicas.
 const DRAIN_HOSTS_MIN: usize = 3;

@@ -338,11 +338,17 @@ fn users_get_what_they_lack_and_retired_ones_are_deleted() {
     let others =
         [("/app/", "/b", 2), ("/", "/app0", 2), ("k", "", 0), ("k", "\0", 0), ("\0", "\0", 0)];
     let refusal = with(&["app", "root"], &others);
-    for range in ["/app/ /b", "/ /app0", "k", "k --from-key", "'' --prefix"] {
-        assert_has(&refusal, &format!("quorate ctl role revoke-permission app {range}\n"));
+    for range in [
+        "-- app /app/ /b",
+        "-- app / /app0",
+        "-- app k",
+        "--from-key -- app k",
+        "--prefix -- app ''",
+    ] {
+        assert_has(&refusal, &format!("quorate ctl role revoke-permission {range}\n"));
     }
-    assert_has(&refusal, "quorate ctl user revoke-role app root");
-    assert_has(&with(&["app", "root"], &[]), "revoke-role app root");
+    assert_has(&refusal, "quorate ctl user revoke-role -- app root");
+    assert_has(&with(&["app", "root"], &[]), "revoke-role -- app root");
     prod.edit(|it| it.users.clear());
     assert_eq!([with(&[], &[]), with(&[], &[])], ["; user delete app"; 2]);
     let mut open = running("a");
