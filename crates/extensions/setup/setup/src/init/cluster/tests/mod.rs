@@ -449,6 +449,25 @@ fn restore_confines_the_users_that_have_a_prefix() {
 }
 
 #[test]
+fn founding_steps_turn_authentication_on_where_no_flag_does() {
+    for mode in [Mode::Raft, Mode::Accountable] {
+        let prod = Directory::new("a b c", mode);
+        fs::remove_file(prod.path.join(FOUNDED)).unwrap();
+        let steps = prod.script(&Act::Update, Observation::default()).unwrap();
+        assert_eq!(steps.contains("auth enable"), mode.signs(), "{steps}");
+    }
+}
+
+#[test]
+fn restore_waits_for_the_regions_only_with_tikv() {
+    let restore = Act::Restore { source: String::new(), goal: Vec::new(), mark: "M".into() };
+    for mode in [Mode::Raft, Mode::Tikv] {
+        let steps = Directory::new("a b c", mode).script(&restore, running("a b c")).unwrap();
+        assert_eq!(steps.contains("grep restore-unfinished"), mode == Mode::Tikv, "{steps}");
+    }
+}
+
+#[test]
 fn restore_stops_all_before_it_restores_and_starts_none_before_all_are_restored() {
     let prod = Directory::new("a b c", Mode::Accountable);
     let restore = |source: &str, goal: &[&str]| Act::Restore {
