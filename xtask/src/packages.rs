@@ -179,7 +179,8 @@ impl Outside<'_> {
         output(self.cargo(&install).args(source))?;
         let program = self.directory.join("installed/bin/quorate");
         let printed = output(Command::new(program).arg("--version"))?;
-        ensure!(printed.contains(env!("CARGO_PKG_VERSION")), "the program printed:\n{printed}");
+        let is_printed = |it: &Package| it.name == "quorate-cli" && printed.contains(&it.version);
+        ensure!(self.workspace.packages.iter().any(is_printed), "the program printed:\n{printed}");
         println!("the program installs: {}", source.join(" "));
         Ok(())
     }
