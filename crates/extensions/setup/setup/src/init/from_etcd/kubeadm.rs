@@ -68,12 +68,10 @@ impl<'a> Slot<'a> {
         let is_in_place = |path: &str| pod::on_host(mounts, path).is_some_and(|it| it.0 == path);
         let (data, key) = (flag("--data-dir=")?, flag("--peer-key-file=")?);
         let recipients = Path::new(key).with_file_name("backup.pub").to_str()?.to_owned();
-        let user = |scope: &str| manifest.pointer(&format!("{scope}/securityContext/runAsUser"));
-        let user = user(&format!("/spec/containers/{at}")).or_else(|| user("/spec"));
         let is_kubeadms = !prepares_data(manifest, at, data)
             && (&**container, &**namespace) == ("etcd", "kube-system")
             && flag("--listen-peer-urls=").is_some()
-            && user.is_none_or(|user| user == 0)
+            && pod::runs_as_root(manifest)
             && flag("--config-file").is_none()
             && [data, &recipients].into_iter().all(is_in_place)
             && member.towards_etcd.values().all(|path| is_in_place(path));

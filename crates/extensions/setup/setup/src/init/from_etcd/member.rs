@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::{
     Options, pod,
+    pod_fields::PodFields,
     source::{Source, Supervisor},
 };
 use quorate_daemon::flags::of_etcd::EtcdSettings;
@@ -48,6 +49,8 @@ pub(super) struct Member {
     pub(super) copies: SortedMap<String, String>,
     /// For a pod: the paths of the host that hold its keys.
     pub(super) mounted: SortedSet<String>,
+    /// For a pod: the rest of its manifest.
+    pub(super) fields: PodFields,
     pub(super) notes: Vec<String>,
 }
 
@@ -62,6 +65,8 @@ impl Member {
                 "the name {name:?} has more than letters, digits and ._-: rename it"
             ));
         }
+        let data = ["data-dir", "wal-dir"].into_iter().filter_map(|flag| settings.value(flag));
+        let data: Vec<_> = data.map(str::to_owned).collect();
         leave_out(&mut settings);
         let mut member = Self {
             name,
@@ -71,6 +76,7 @@ impl Member {
             towards_etcd: SortedMap::new(),
             copies: SortedMap::new(),
             mounted: SortedSet::new(),
+            fields: PodFields::default(),
             notes: std::mem::take(&mut settings.notes),
         };
         // A start would look for it in the list of members, which is written anew.
@@ -89,7 +95,37 @@ impl Member {
             member.carried.insert(flag, value);
         }
         member.reach_etcd(&settings, options)?;
+        member.sort_supervisor(&data);
         Ok(member)
+    }
+
+    /// Notes what the unit or the pod has beyond etcd's settings, and Quorate's will lack.
+    fn sort_supervisor(&mut self, data: &[String]) {
+        let (left_out, whose, way_out) = match &self.supervisor {
+            Supervisor::Unit { directives, .. } => {
+                (&directives.left_out, "unit", "a drop-in of quorate.service")
+            }
+            Supervisor::Pod { manifest, .. } => {
+                self.fields = PodFields::of(manifest, &self.mounted, data);
+                let resources = self.fields.container.get("resources");
+                let resources = resources.or_else(|| manifest.pointer("/spec/resources"));
+                if resources.is_some_and(|it| *it != pod::default_resources()) {
+                    self.notes.push(
+                        "the standby has the resources of etcd's pod: until the take-over, each \
+                         host needs room for both"
+                            .to_owned(),
+                    );
+                }
+                (&self.fields.left_out, "pod", "each host's quorate.json")
+            }
+        };
+        if !left_out.is_empty() {
+            self.notes.push(format!(
+                "Quorate's own {whose} lacks these settings of etcd's: {}. Add those that it needs \
+                 to {way_out}",
+                left_out.join(", ").escape_debug()
+            ));
+        }
     }
 
     /// The path at which this member reads the file that etcd has at `path`.

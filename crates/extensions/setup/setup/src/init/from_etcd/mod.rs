@@ -1,17 +1,21 @@
 //! `quorate init --from-etcd`: the files of a standby that takes the place of a running etcd.
 //!
-//! [`unit`] and [`pod`] read how each member of etcd is started, [`member`] decides what carries
-//! over, and [`texts`] writes the files. The standby uses etcd's hosts and certificates, and each of
-//! etcd's ports plus an offset. [`kubeadm`] gives a pod back to kubeadm in the end.
+//! [`unit`] and [`pod`] read how each member of etcd is started. [`member`], [`directives`] and
+//! [`pod_fields`] decide what carries over, and [`texts`] writes the files. The standby uses etcd's
+//! hosts and certificates, and each of etcd's ports plus an offset. [`kubeadm`] gives a pod back to
+//! kubeadm in the end.
 
+mod directives;
 mod kubeadm;
 mod member;
 mod pod;
+mod pod_fields;
 mod source;
 #[cfg(test)]
 mod tests;
 mod texts;
 mod unit;
+mod variables;
 
 use std::path::{Path, PathBuf};
 
@@ -20,6 +24,7 @@ use quorate_cli_common::{flags::values, output::listed};
 use quorate_sorted::SortedSet;
 
 use self::{
+    directives::UnitSettings,
     member::{CLIENT_LISTENERS, Member, shifted},
     source::{Source, Supervisor},
 };
@@ -136,8 +141,17 @@ fn read(file: &Path, options: &Options) -> Result<Source, String> {
         [pod] if pod.get("kind").is_some() => pod::read(file, pod),
         _ => {
             let unit = unit::unit_name(options.etcd_unit.as_deref().unwrap_or("etcd"))?;
-            let supervisor = Supervisor::Unit { name: unit, drop_ins: Vec::new() };
-            Ok(Source { settings: EtcdSettings::of_file(&text, &name)?, supervisor })
+            let mut settings = EtcdSettings::of_file(&text, &name)?;
+            settings.notes.push(format!(
+                "{unit} was not read, so its limits and other directives are left out: to carry \
+                 them over, plan from the output of `systemctl cat`"
+            ));
+            let supervisor = Supervisor::Unit {
+                name: unit,
+                drop_ins: Vec::new(),
+                directives: UnitSettings::default(),
+            };
+            Ok(Source { settings, supervisor })
         }
     }
 }

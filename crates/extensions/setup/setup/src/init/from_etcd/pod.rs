@@ -3,9 +3,12 @@
 use std::path::Path;
 
 use quorate_sorted::{SortedMap, SortedSet};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::source::{Source, Supervisor, arguments_of_etcd, beside};
+use super::{
+    pod_fields::PodFields,
+    source::{Source, Supervisor, arguments_of_etcd, beside},
+};
 use quorate_daemon::flags::of_etcd::EtcdSettings;
 
 fn text<'v>(value: &'v Value, pointer: &str) -> Option<&'v str> {
@@ -20,6 +23,22 @@ pub(super) fn list<'v>(value: &'v Value, pointer: &str) -> &'v [Value] {
 pub(super) fn etcd_container(pod: &Value) -> Option<usize> {
     let containers = list(pod, "/spec/containers");
     containers.iter().position(|it| containers.len() == 1 || text(it, "/name") == Some("etcd"))
+}
+
+/// Whether etcd's container runs as root, which is the user of etcd's image.
+pub(super) fn runs_as_root(pod: &Value) -> bool {
+    let user = |scope: &str| pod.pointer(&format!("{scope}/securityContext/runAsUser"));
+    let own = etcd_container(pod).and_then(|at| user(&format!("/spec/containers/{at}")));
+    own.or_else(|| user("/spec")).is_none_or(|user| user == 0)
+}
+
+/// The host's path behind a mount, if its volume is a `hostPath`.
+pub(super) fn host_path(pod: &Value, mount: &Value) -> Option<String> {
+    let volume =
+        list(pod, "/spec/volumes").iter().find(|it| it.get("name") == mount.get("name"))?;
+    let host = Path::new(text(volume, "/hostPath/path")?);
+    let host = text(mount, "/subPath").map_or(host.to_owned(), |part| host.join(part));
+    Some(host.to_str()?.to_owned())
 }
 
 /// Reads etcd's manifest.
@@ -64,13 +83,8 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
         let note = "the pod's other containers stop with etcd, and only kubeadm's own pod has them";
         settings.notes.push(note.to_owned());
     }
-    let mount = |mount: &Value| {
-        let volumes = list(pod, "/spec/volumes");
-        let volume = volumes.iter().find(|it| it.get("name") == mount.get("name"))?;
-        let host = Path::new(text(volume, "/hostPath/path")?);
-        let host = text(mount, "/subPath").map_or(host.to_owned(), |part| host.join(part));
-        Some((text(mount, "/mountPath")?.to_owned(), host.to_str()?.to_owned()))
-    };
+    let mount =
+        |mount: &Value| Some((text(mount, "/mountPath")?.to_owned(), host_path(pod, mount)?));
     let supervisor = Supervisor::Pod {
         container: text(container, "/name").ok_or("the container has no name")?.to_owned(),
         namespace: text(pod, "/metadata/namespace").unwrap_or("default").to_owned(),
@@ -95,11 +109,16 @@ pub(super) fn on_host<'m>(
 
 /// Quorate's manifest. Each path is mounted at its own place, so that one configuration is right
 /// on the host and in the pod. It runs as root, like etcd, whose keys it reads.
-pub(super) fn manifest(image: &str, keys: &SortedSet<String>, backups: Option<&str>) -> String {
+pub(super) fn manifest(
+    image: &str,
+    keys: &SortedSet<String>,
+    backups: Option<&str>,
+    carried: &PodFields,
+) -> String {
     let read = keys.iter().map(|it| (&**it, true, "")).chain([("/etc/quorate", true, "Directory")]);
     let written = backups.into_iter().chain(["/var/lib/quorate"]);
     let paths = read.chain(written.map(|it| (it, false, "DirectoryOrCreate")));
-    let (mounts, volumes): (Vec<_>, Vec<_>) = (paths.enumerate())
+    let (mut mounts, mut volumes): (Vec<_>, Vec<_>) = (paths.enumerate())
         .map(|(number, (path, is_read_only, kind))| {
             let name = format!("host-{number}");
             (
@@ -108,7 +127,31 @@ pub(super) fn manifest(image: &str, keys: &SortedSet<String>, backups: Option<&s
             )
         })
         .unzip();
-    let pod = json!({
+    for (mount, volume) in &carried.mounts {
+        let name = Map::from_iter([("name".to_owned(), format!("host-{}", mounts.len()).into())]);
+        mounts.push(merged(mount.clone(), &name));
+        volumes.push(merged(volume.clone(), &name));
+    }
+    // The image's own value would contradict the file.
+    let mut variables = vec![json!({"name": "ETCD_DATA_DIR", "value": ""})];
+    variables.extend(carried.variables.iter().cloned());
+    let mut container = json!({
+        "name": "quorate",
+        "image": image,
+        // The store must start while the registry is away, whatever the image's tag.
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["/usr/bin/quorate", "server", "--config-file", "/etc/quorate/quorate.yaml"],
+        "env": variables,
+        "securityContext": {"allowPrivilegeEscalation": false},
+        "volumeMounts": mounts,
+    });
+    // A default beside etcd's own values could contradict them: a request may exceed a limit.
+    let has = |key: &str| carried.pod.get("spec").is_some_and(|spec| spec.get(key).is_some());
+    if !has("resources") && !carried.container.contains_key("resources") {
+        container =
+            merged(container, &Map::from_iter([("resources".to_owned(), default_resources())]));
+    }
+    let mut pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": {
@@ -118,23 +161,32 @@ pub(super) fn manifest(image: &str, keys: &SortedSet<String>, backups: Option<&s
         },
         "spec": {
             "hostNetwork": true,
-            "priority": 2_000_001_000,
-            "priorityClassName": "system-node-critical",
             "securityContext": {"runAsUser": 0, "seccompProfile": {"type": "RuntimeDefault"}},
-            "containers": [{
-                "name": "quorate",
-                "image": image,
-                // The store must start while the registry is away, whatever the image's tag.
-                "imagePullPolicy": "IfNotPresent",
-                "command": ["/usr/bin/quorate", "server", "--config-file", "/etc/quorate/quorate.yaml"],
-                // The image's own value would contradict the file.
-                "env": [{"name": "ETCD_DATA_DIR", "value": ""}],
-                "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}},
-                "securityContext": {"allowPrivilegeEscalation": false},
-                "volumeMounts": mounts,
-            }],
+            "containers": [merged(container, &carried.container)],
             "volumes": volumes,
         },
     });
-    format!("{pod:#}\n")
+    if !has("priority") && !has("priorityClassName") {
+        let critical =
+            json!({"priority": 2_000_001_000, "priorityClassName": "system-node-critical"});
+        pod = merged(pod, &Map::from_iter([("spec".to_owned(), critical)]));
+    }
+    format!("{:#}\n", merged(pod, &carried.pod))
+}
+
+/// The resources that kubeadm requests for etcd.
+pub(super) fn default_resources() -> Value {
+    json!({"requests": {"cpu": "100m", "memory": "100Mi"}})
+}
+
+/// `base` with the fields of `patch`. Objects are merged, and other values replaced.
+fn merged(mut base: Value, patch: &Map<String, Value>) -> Value {
+    if let Value::Object(fields) = &mut base {
+        for (key, value) in patch {
+            let own = fields.entry(key).or_insert(Value::Null);
+            let inner = value.as_object().filter(|_| own.is_object());
+            *own = inner.map_or_else(|| value.clone(), |inner| merged(own.take(), inner));
+        }
+    }
+    base
 }

@@ -6,11 +6,14 @@ use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
 use quorate_sorted::SortedMap;
 use serde_json::Value;
 
+use super::directives::UnitSettings;
+
 /// The program that keeps a member of etcd running.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Supervisor {
-    /// systemd, with the unit's name and the names of the drop-ins that were read.
-    Unit { name: String, drop_ins: Vec<String> },
+    /// systemd, with the unit's name, the names of the drop-ins that were read, and the rest of
+    /// the unit.
+    Unit { name: String, drop_ins: Vec<String>, directives: UnitSettings },
     /// The kubelet, with the container's name and namespace, each mount's path on the host, and
     /// the whole manifest.
     Pod { container: String, namespace: String, mounts: SortedMap<String, String>, manifest: Value },

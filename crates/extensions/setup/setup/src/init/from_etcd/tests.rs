@@ -92,7 +92,8 @@ fn plan(
     let plan = Move::plan(&options, "/prod", "token".to_owned(), backups)?;
     let files = plan.hosts().next().unwrap().1;
     let kubeadm = plan.cluster_configuration().map(|it| ("kubeadm.yaml", it));
-    Ok(files.into_iter().chain([("hook", plan.hook())]).chain(kubeadm).collect())
+    let own = [("hook", plan.hook()), ("report", plan.report("prod"))];
+    Ok(files.into_iter().chain(own).chain(kubeadm).collect())
 }
 
 fn of_debian(unit: &str, variables: &str) -> Result<SortedMap<&'static str, String>, String> {
@@ -260,6 +261,106 @@ fn mount_that_the_pod_has_is_not_added_again() {
     let files = plan(&[("etcd.yaml", &pod)], Some("r/quorate:1.2.3")).unwrap();
     assert!(!files["etcd.yaml"].contains("quorate-backups"));
     assert!(!files.contains_key("etcd-quorate+strategic.json"));
+}
+
+/// Quorate's own pod and the report, for kubeadm's pod with more fields.
+fn of_patched_pod(of_pod: &str, of_container: &str) -> (serde_json::Value, String) {
+    let pod = kubeadms_pod()
+        .replace("  containers:", &format!("  {of_pod}\n  containers:"))
+        .replace("    command:", &format!("    {of_container}\n    command:"));
+    let files = plan(&[("etcd.yaml", &pod)], Some("r/quorate:1.2.3")).unwrap();
+    (serde_json::from_str(&files["quorate.json"]).unwrap(), files["report"].clone())
+}
+
+#[test]
+fn fields_of_a_pod_carry_over() {
+    let (pod, report) = of_patched_pod(
+        "hostAliases: [{ip: 10.0.0.9}]\n  priorityClassName: own\n  securityContext: {fsGroup: 7}",
+        "resources: {limits: {cpu: 50m}}\n    env: [{name: TZ, value: UTC}]\n    \
+         securityContext: {capabilities: {drop: [ALL]}}",
+    );
+    let spec = &pod["spec"];
+    let container = &spec["containers"][0];
+    assert_eq!(spec["hostAliases"][0]["ip"], "10.0.0.9");
+    assert!(spec["priorityClassName"] == "own" && spec["priority"].is_null());
+    assert!(spec["securityContext"]["fsGroup"] == 7 && spec["securityContext"]["runAsUser"] == 0);
+    assert_eq!(container["resources"], serde_json::json!({"limits": {"cpu": "50m"}}));
+    assert_eq!(container["env"][1]["name"], "TZ");
+    assert_eq!(container["securityContext"]["capabilities"]["drop"][0], "ALL");
+    assert_eq!(container["securityContext"]["allowPrivilegeEscalation"], false);
+    assert!(report.contains("room for both") && !report.contains("lacks"), "{report}");
+
+    let (pod, report) = of_patched_pod("", "");
+    assert_eq!(pod["spec"]["priorityClassName"], "system-node-critical");
+    assert_eq!(pod["spec"]["containers"][0]["resources"], pod::default_resources());
+    assert!(!report.contains("note:"), "{report}");
+}
+
+#[test]
+fn other_fields_of_a_pod_are_named() {
+    for (of_pod, of_container, name) in [
+        ("fieldOfTomorrow: false", "", "spec.fieldOfTomorrow"),
+        ("", "fieldOfTomorrow: 1", "container.fieldOfTomorrow"),
+        ("securityContext: {runAsUser: 999}", "", "spec.securityContext.runAsUser"),
+        (
+            "securityContext: {runAsUser: 9}",
+            "securityContext: {capabilities: {drop: [ALL]}}",
+            "capabilities",
+        ),
+        ("", "securityContext: {seccompProfile: {type: Localhost}}", "seccompProfile"),
+        ("", "livenessProbe: {httpGet: {port: 2381}}", "container.livenessProbe"),
+        ("", "imagePullPolicy: Always", "container.imagePullPolicy"),
+        ("", "env: [{name: GOMAXPROCS, value: '4'}]", "container.env[GOMAXPROCS]"),
+        ("", "env: [{name: SSL_CERT_FILE, value: /secret}]", "container.env[SSL_CERT_FILE]"),
+        ("initContainers: [{name: prepare}]", "", "spec.initContainers[prepare]"),
+    ] {
+        let (pod, report) = of_patched_pod(of_pod, of_container);
+        assert!(report.contains(name) && !report.contains("secret"), "{name}: {report}");
+        assert_eq!(pod["spec"], of_patched_pod("", "").0["spec"], "{name}");
+    }
+}
+
+#[test]
+fn further_mounts_carry_over_or_are_named() {
+    for (path, source, is_carried) in [
+        ("/etc/localtime", "hostPath: {path: /etc/localtime}", true),
+        ("/etc/localtime", "emptyDir: {}", false),
+        ("/etc", "hostPath: {path: /etc}", false),
+        ("/usr/bin", "hostPath: {path: /opt}", false),
+    ] {
+        let pod = kubeadms_pod()
+            .replace("volumeMounts: [", &format!("volumeMounts: [{{name: x, mountPath: {path}}}, "))
+            .replace("volumes: [", &format!("volumes: [{{name: x, {source}}}, "));
+        let files = plan(&[("etcd.yaml", &pod)], Some("image")).unwrap();
+        assert_eq!(
+            files["quorate.json"].contains(&format!(r#""mountPath": "{path}""#)),
+            is_carried
+        );
+        assert_eq!(files["report"].contains(&format!("volumeMounts[{path}]")), !is_carried);
+    }
+}
+
+#[test]
+fn directives_of_a_unit_carry_over_or_are_named() {
+    let more = "Nice=-5\nCPUQuota=200%\nLimitNOFILE=65536\nProtectHome=yes\nUser=etcd\n\
+                ExecStartPre=/bin/prepare\nDirectiveOfTomorrow=1\nSlice=%p.slice\n\
+                Environment=GOGC=50 'NO_PROXY=a \"b\" 1%%'\n\
+                [Unit]\nAfter=data.mount\nBindsTo=data.mount\n[Install]\nWantedBy=multi-user.target\n";
+    let files =
+        of_debian(&format!("{DEBIAN}{more}"), &format!("{VARIABLES}TOKEN=secret\n")).unwrap();
+    assert_eq!(
+        files["etcd.conf"],
+        "# From etcd's unit.\n[Service]\nCPUQuota=200%\nNice=-5\n\
+         Environment=\"NO_PROXY=a \\\"b\\\" 1%%\"\n[Unit]\nAfter=data.mount\n"
+    );
+    let named = "etcd's: DirectiveOfTomorrow=, ExecStartPre=, Slice=, BindsTo=, the variable \
+                 ETCDCTL_CERT, the variable GOGC, the variable TOKEN. ";
+    assert!(files["report"].contains(named), "{}", files["report"]);
+    assert!(files.values().all(|text| !text.contains("TOKEN=secret")));
+
+    let higher = of_debian(&format!("{DEBIAN}LimitNOFILE=1000000\n"), VARIABLES).unwrap();
+    assert_has(&higher["etcd.conf"], &["LimitNOFILE=1000000"]);
+    assert!(!of_debian(DEBIAN, VARIABLES).unwrap().contains_key("etcd.conf"));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::{
     pod, ports,
     source::Supervisor,
 };
-use crate::init::texts::{CLIENT_FILES, INSTALL, UNIT, profile, shell, yaml};
+use crate::init::texts::{CLIENT_FILES, UNIT, profile, shell, yaml};
 
 const KEYS_SERVICE: &str = "[Unit]
 Description=Copy etcd's certificates for Quorate
@@ -34,11 +34,11 @@ impl Move<'_> {
                 ("quorate.yaml", standby),
                 ("finished.yaml", finished),
                 ("settings", script(include_str!("settings.sh"), &planned)),
-                ("install.sh", INSTALL.to_owned()),
+                ("install.sh", include_str!("install.sh").to_owned()),
                 ("member", member_script(member, urls)),
             ];
             match &member.supervisor {
-                Supervisor::Unit { name, drop_ins } => {
+                Supervisor::Unit { name, drop_ins, directives } => {
                     let read = drop_ins.join("/");
                     let values = [("unit", &**name), ("drop_ins", &read)];
                     files.extend([
@@ -46,13 +46,17 @@ impl Move<'_> {
                         ("quorate.service", UNIT.to_owned()),
                         ("backups.conf", self.backups.drop_in()),
                     ]);
+                    files.extend(directives.drop_in().map(|it| ("etcd.conf", it)));
                 }
                 Supervisor::Pod { container, namespace, .. } => {
                     let values = [("container", &**container), ("namespace", namespace)];
                     let backups = self.backups.directory.as_deref();
                     files.extend([
                         ("etcd", script(include_str!("etcd-pod.sh"), &assignments(&values))),
-                        ("quorate.json", pod::manifest(self.image, &member.mounted, backups)),
+                        (
+                            "quorate.json",
+                            pod::manifest(self.image, &member.mounted, backups, &member.fields),
+                        ),
                     ]);
                 }
             }

@@ -4,11 +4,14 @@
 
 use std::{fs, path::Path};
 
-use super::source::{Source, Supervisor, arguments_of_etcd, beside};
+use super::{
+    directives::{Directives, UnitSettings},
+    source::{Source, Supervisor, arguments_of_etcd, beside},
+};
 use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
 use quorate_sorted::{SharedSort, SortedMap};
 
-use crate::init::hosts::is_plain;
+use crate::init::{hosts::is_plain, texts::UNIT};
 
 /// These change which variables, files or callers etcd sees, and Quorate's unit would lack them.
 const NOT_CARRIED: [&str; 13] = [
@@ -64,7 +67,11 @@ pub(super) fn read(file: &Path, text: &str, name: Option<&str>) -> Result<Source
 
     let host = beside(file, "/etc/hostname").ok();
     let host = host.as_ref().map(|(_, text)| text.trim()).filter(|it| is_plain(it));
-    let (command, environment) = service.resolve(file, &|text| specify(text, &name, host))?;
+    let mut own = Service::default();
+    own.apply(UNIT)?;
+    let mut directives = UnitSettings::of(&service.0, &own.0);
+    let (command, environment) =
+        service.resolve(file, &|text| specify(text, &name, host), &mut directives)?;
     let arguments = arguments_of_etcd(&command).map_err(|it| format!("ExecStart: {it}"))?;
     let seen = environment.iter().filter(|(name, _)| name.starts_with("ETCD_"));
     let seen = seen.map(|(name, value)| (&**name, value));
@@ -72,7 +79,7 @@ pub(super) fn read(file: &Path, text: &str, name: Option<&str>) -> Result<Source
         resolved(place, value)?;
     }
     let settings = EtcdSettings::of_command(arguments, &environment, |path| beside(file, path))?;
-    Ok(Source { settings, supervisor: Supervisor::Unit { name, drop_ins } })
+    Ok(Source { settings, supervisor: Supervisor::Unit { name, drop_ins, directives } })
 }
 
 /// The full name of a service, which needs no quoting.
@@ -85,13 +92,14 @@ pub(super) fn unit_name(name: &str) -> Result<String, String> {
     }
 }
 
-/// The values of each key of `[Service]`. An empty assignment resets its key.
+/// A unit with its drop-ins. An empty assignment resets its key.
 #[derive(Default)]
-struct Service(SortedMap<String, Vec<String>>);
+struct Service(Directives);
 
 impl Service {
     fn apply(&mut self, text: &str) -> Result<(), String> {
-        let (mut is_service, mut whole) = (false, String::new());
+        let mut section = String::new();
+        let mut whole = String::new();
         let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
         for line in lines.chain([""]) {
             whole.push_str(line);
@@ -101,15 +109,21 @@ impl Service {
                 continue;
             }
             match std::mem::take(&mut whole).trim() {
-                section if section.starts_with('[') => is_service = section == "[Service]",
-                line if line.is_empty() || !is_service => {}
+                line if line.starts_with('[') => {
+                    line.trim_matches(['[', ']']).clone_into(&mut section)
+                }
+                line if line.is_empty() || section.is_empty() => {}
                 line => {
                     let pair = line.split_once('=').filter(|(key, _)| is_plain(key.trim_end()));
+                    if pair.is_none() && section != "Service" {
+                        continue;
+                    }
                     let (key, value) = pair.ok_or_else(|| {
                         let word = quorate_cli_common::flags::secrets::name_only(line);
                         format!("systemd ignores the line `{word}`: join it to its setting, or remove it")
                     })?;
-                    let values = self.0.entry(key.trim_end().to_owned()).or_default();
+                    let values =
+                        self.0.entry((section.clone(), key.trim_end().to_owned())).or_default();
                     match value.trim_start() {
                         "" => values.clear(),
                         value => values.push(value.to_owned()),
@@ -120,15 +134,18 @@ impl Service {
         Ok(())
     }
 
+    /// The values of a key of `[Service]`.
     fn all(&self, key: &str) -> &[String] {
-        self.0.get(key).map_or(&[], Vec::as_slice)
+        self.0.get(&("Service".to_owned(), key.to_owned())).map_or(&[], Vec::as_slice)
     }
 
-    /// The command and the environment that systemd would give the process.
+    /// The command and the environment that systemd would give the process. The variables that
+    /// the command does not use are added to `directives`.
     fn resolve(
         &self,
         file: &Path,
         specify: &dyn Fn(&str) -> String,
+        directives: &mut UnitSettings,
     ) -> Result<(Vec<String>, SortedMap<String, String>), String> {
         let is_on = |it: &String| !["no", "false", "off", "0"].contains(&&**it);
         if let Some(key) = NOT_CARRIED.iter().find(|key| self.all(key).last().is_some_and(is_on)) {
@@ -155,6 +172,7 @@ impl Service {
                 environment.insert(name.to_owned(), value.to_owned());
             }
         }
+        let public = environment.clone();
         let mut copies = Vec::new();
         for path in self.all("EnvironmentFile") {
             let path = specify(path.trim_start_matches('-'));
@@ -180,6 +198,12 @@ impl Service {
         }
         if line.starts_with(['@', ':', '|']) {
             return Err(named("in the copy, write the command without its prefix".to_owned()));
+        }
+        let used = line.split('$').skip(1).filter_map(|rest| {
+            rest.trim_start_matches('{').split(|it: char| !it.is_alphanumeric() && it != '_').next()
+        });
+        for (name, value) in environment.iter().filter(|it| !used.clone().any(|own| own == it.0)) {
+            directives.add_variable(name, value, public.get(name) == Some(value));
         }
         Ok((command, environment))
     }
