@@ -127,7 +127,12 @@ const CLAIMS: &[AbsentExtension] = &[
         files: &[],
     },
     AbsentExtension { name: "proxy", commands: &["grpc-proxy", "gateway"], flags: &[], files: &[] },
-    AbsentExtension { name: "setup", commands: &["init", "pki"], flags: &[], files: &[] },
+    AbsentExtension {
+        name: "setup",
+        commands: &["init", "install-host", "pki"],
+        flags: &[],
+        files: &[],
+    },
     AbsentExtension { name: "stories", commands: &[], flags: &[], files: &[] },
 ];
 

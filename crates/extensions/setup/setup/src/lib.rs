@@ -27,6 +27,12 @@ impl DaemonExtension for Setup {
                 run: |_, arguments| init::run(arguments),
             },
             Command {
+                name: "install-host",
+                is_in_etcd: false,
+                grammar: init::install::grammar,
+                run: |_, arguments| init::install::run(arguments),
+            },
+            Command {
                 name: "pki",
                 is_in_etcd: false,
                 grammar: pki::grammar,

@@ -16,6 +16,7 @@ mod cluster;
 mod files;
 mod from_etcd;
 mod hosts;
+pub(crate) mod install;
 mod target;
 mod texts;
 

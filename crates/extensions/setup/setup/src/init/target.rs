@@ -65,6 +65,11 @@ impl<'a> Backups<'a> {
     }
 }
 
+/// The backups' directory that a [`Backups::drop_in`] names.
+pub(super) fn directory_of_drop_in(text: &str) -> Option<&str> {
+    text.lines().find_map(|line| line.strip_prefix("# Backups: "))
+}
+
 /// The directory, if the target is one.
 fn backup_directory(target: &str, is_in_place: bool) -> Result<Option<String>, String> {
     let TargetUrl::Directory(path) = TargetUrl::parse(target)? else { return Ok(None) };

@@ -15,10 +15,10 @@ use crate::init::{
     texts::yaml,
 };
 
-pub(super) struct Configuration {
+pub(in crate::init) struct Configuration {
     /// The file, for errors.
     name: String,
-    pub(super) content: String,
+    pub(in crate::init) content: String,
     keys: Map<String, Value>,
 }
 
@@ -27,7 +27,7 @@ impl Configuration {
         Self::parse(path.display().to_string(), read_text(path).map_err(|why| anyhow!(why))?)
     }
 
-    fn parse(name: String, content: String) -> Result<Self> {
+    pub(in crate::init) fn parse(name: String, content: String) -> Result<Self> {
         match yaml_documents(&content, &name).map_err(|why| anyhow!(why))?.into_iter().next() {
             Some(Value::Object(keys)) => Ok(Self { name, content, keys }),
             _ => bail!("{name} is not a configuration: put it back"),
@@ -38,12 +38,24 @@ impl Configuration {
         self.keys.get(key)?.as_str()
     }
 
+    /// The value of a key as on a command line. The server ignores the case of keys.
+    pub(in crate::init) fn setting(&self, key: &str) -> Result<Option<String>> {
+        let is_given =
+            |(name, value): &(&String, &Value)| name.to_lowercase() == key && !value.is_null();
+        let mut values = self.keys.iter().filter(is_given).map(|(_, value)| value);
+        let plain = |it: &Value| it.as_str().map_or_else(|| it.to_string(), str::to_owned);
+        let value = values.next();
+        ensure!(values.next().is_none(), "{}: {key} has two spellings: remove one", self.name);
+        Ok(value
+            .map(|it| it.as_array().map_or_else(|| plain(it), |all| listed(all.iter().map(plain)))))
+    }
+
     pub(super) fn is_on(&self, key: &str) -> bool {
         self.keys.get(key).is_some_and(|it| *it == true)
     }
 
     /// Replaces or adds the line of one key, and makes sure that the server reads nothing else anew.
-    pub(super) fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<()> {
+    pub(in crate::init) fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<()> {
         let (value, mut expected) = (value.into(), self.keys.clone());
         if expected.insert(key.to_owned(), value.clone()).as_ref() == Some(&value) {
             return Ok(());

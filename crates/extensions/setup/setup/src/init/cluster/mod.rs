@@ -22,6 +22,7 @@ use std::path::Path;
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
 
+pub(super) use self::configuration::Configuration;
 pub(super) use self::description::{DAYS, Description, Mode, User};
 use self::{description::Written, probe::Observation, steps::Situation};
 use super::{files, files::Editor, home_of, new_token};

@@ -4,7 +4,9 @@
 # The files stay in the host's memory, and only until the end. QUORATE_SSH replaces `ssh -l root`;
 # another user needs sudo without a password.
 set -eu
+program=$(command -v quorate) && programs=$(cd "$(dirname "$program")" && pwd) || programs=
 cd "$(dirname "$0")"
+[ ! -f quorate ] || programs=$PWD
 
 name=${1:?usage: on NAME [ARGUMENTS OF install.sh]}
 shift
@@ -17,19 +19,29 @@ for argument; do
     arguments="$arguments '$(printf '%s\n' "$argument" | sed "s/'/'\\\\''/g")'"
 done
 
+key='' package=''
+[ ! -e quorate.deb ] || package=quorate.deb
+sent=$package
 case "${1:-}" in
---start | --stop | --is-serving | --renew | --keep-trust) set -- ;;
---check | --restore) set -- backup.key quorate.deb ;;
-*) set -- quorate.deb ;;
+--start | --stop | --is-serving | --renew | --keep-trust) sent='' ;;
+--check | --resolve | --restore) [ ! -e backup.key ] || key=backup.key ;;
 esac
-for file; do
-    shift
-    [ ! -e "$file" ] || set -- "$@" "$file"
-done
 
-# shellcheck disable=SC2016
-there='home=$(mktemp -d -p /dev/shm) && trap "rm -rf $home" EXIT && trap "exit 1" HUP INT PIPE TERM &&
-    mkdir "$home/files" && tar -x -m --no-same-owner -C "$home/files" &&
-    $([ "$(id -u)" = 0 ] || echo sudo -n) sh "$home/files/install.sh"'
+# usage: send MARK [ARGUMENTS OF tar]. The host gets an empty file with the name MARK.
+send() {
+    # shellcheck disable=SC2016 # The host's shell expands these.
+    there='home=$(mktemp -d -p /dev/shm) && trap "rm -rf $home" EXIT && trap "exit 1" HUP INT PIPE TERM &&
+        mkdir "$home/files" && tar -x -m --no-same-owner -C "$home/files" && : >"$home/files/'$1'" &&
+        $([ "$(id -u)" = 0 ] || echo sudo -n) sh "$home/files/install.sh"'
+    shift
+    tar -c -h -f - ${key:+"$key"} ${sent:+"$sent"} -C "hosts/$name" . "$@" |
+        ${QUORATE_SSH:-ssh -l root} "$address" "$there$arguments"
+}
+
 echo "== $name: install.sh$arguments" >&2
-tar -c -h -f - "$@" -C "hosts/$name" . | ${QUORATE_SSH:-ssh -l root} "$address" "$there$arguments"
+status=0
+send .first-attempt || status=$?
+[ $status = 69 ] || exit $status
+# The host's program is missing or too old to run install.sh, which has changed nothing.
+sent=$package
+send .second-attempt ${programs:+-C "$programs" quorate}

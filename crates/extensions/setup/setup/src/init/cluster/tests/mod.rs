@@ -526,18 +526,3 @@ fn described_keys_reach_the_hosts_and_the_operators_lines_stay() {
     prod.replace("hosts/a/quorate.yaml", "initial-cluster: ", "initial-cluster:\n  ");
     assert_has(&prod.with_hosts("a b").steps("a"), "one line of its own");
 }
-
-#[test]
-fn bucket_file_of_another_form_is_refused_without_its_secret() {
-    let prod = Directory::new("a", Mode::Raft);
-    let install = |text: &str| {
-        fs::write(prod.path.join("hosts/a/bucket.env"), text).unwrap();
-        // The usage follows the check, and nothing is installed.
-        let said =
-            Command::new("sh").arg(prod.path.join("hosts/a/install.sh")).arg("--help").output();
-        String::from_utf8(said.unwrap().stderr).unwrap()
-    };
-    assert_has(&install("# keys\n\nA=secret+/=\nB='a secret'\nC=\"a secret\""), "usage");
-    let refusal = install("A=1\nexport B=secret\nC = secret\nD=secret\r\nE=\"secret\n");
-    assert!(refusal.ends_with(": 2 3 4 5\n") && !refusal.contains("secret"), "{refusal}");
-}
