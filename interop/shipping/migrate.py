@@ -28,8 +28,8 @@ Restart=on-abnormal
 [Install]
 WantedBy=multi-user.target
 """
-# The dry run refuses a standby that lacks these.
-DROP_IN = "[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES=4294967296 ETCD_MAX_TXN_OPS=256\n"
+# The dry run refuses a standby that lacks these variables.
+DROP_IN = "[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES=4294967296 ETCD_MAX_TXN_OPS=256\nOOMScoreAdjust=100\n"
 # Like an API server's unit, it must outlive etcd, and asks for it at every boot.
 DEPENDENT = "[Unit]\nRequires=etcd.service\n[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n"
 # A container is the unit of its name, which restarts while its manifest is there.
@@ -136,6 +136,9 @@ class Site(setup.Site):
         refusal = self.machines["db1"].sh(f"{added}; ! /root/db1/install.sh --to-kubeadm 2>&1; cp /root/quorate.yaml /etc/quorate")
         assert 'set the flag "--metrics=extensive"' in refusal, refusal
         self.machines["db1"].sh("echo kept >/var/lib/quorate/saved.db")
+        # A file in the place of a directory interrupts the step. Its repetition must install the manifest that was checked.
+        self.machines["db1"].sh("touch /etc/kubernetes/patches; /root/db1/install.sh --to-kubeadm && exit 1; rm /etc/kubernetes/patches; "
+                                "test -d /var/lib/etcd/member/quorate; echo unchecked >/root/db1/etcd.yaml")
         with ThreadPoolExecutor() as pool:
             handing_over = pool.submit(self.follow, self.hand_over)
             for host in HOSTS:
@@ -185,6 +188,7 @@ class Site(setup.Site):
         until(lambda: self.etcd_states() == {"active"}, "etcd")
         for block in (self.plan, self.start, self.certify):
             self.follow(block)
+        assert self.machines["db1"].unit("OOMScoreAdjust") == "100"
         assert "take over first" in self.machines["db1"].sh("/root/db1/install.sh --finish", check=False)
         unread = "/etc/systemd/system/etcd.service.d/unread.conf"
         line = f"echo '[Service]' >{unread}; systemctl daemon-reload; ! /etc/quorate/etcd check; rm {unread}; systemctl daemon-reload"

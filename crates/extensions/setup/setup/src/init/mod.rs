@@ -139,6 +139,9 @@ pub(crate) fn grammar() -> clap::Command {
 
 /// Writes the directory, and prints what to do with it.
 pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+    if arguments.first().is_some_and(|first| first == from_etcd::step::FLAG) {
+        return from_etcd::step::run(arguments);
+    }
     let program = OsString::from("quorate init");
     let arguments = match Arguments::try_parse_from([program].into_iter().chain(arguments)) {
         Ok(arguments) => arguments,

@@ -5,7 +5,7 @@ set -eu
 
 # A file that is missing must not keep back the others, such as a new authority.
 copy() {
-    if [ ! -e "$1" ] && [ "${2#standby-}" != "$2" ] && ! grep -qs '^standby-' /etc/quorate/quorate.yaml; then
+    if [ ! -e "$1" ] && [ "${2#standby-}" != "$2" ] && [ "$(quorate init --move-step stage /etc/quorate/quorate.yaml)" = finished ]; then
         # Only the standby needed it, and it may hold root's password.
         rm -f "/etc/quorate/keys/$2"
     elif [ ! -f "$1" ]; then

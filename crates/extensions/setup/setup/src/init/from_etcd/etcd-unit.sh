@@ -16,12 +16,8 @@ fail() {
 
 check() {
     systemctl is-active --quiet "$unit" || fail "$unit does not run: start it, or plan again with --etcd-unit"
-    for path in $(systemctl show --value --property DropInPaths "$unit"); do
-        case /$drop_ins/zz-quorate.conf/ in
-        */"${path##*/}"/*) ;;
-        *) fail "the plan has not read $path: plan again, from the output of systemctl cat $unit" ;;
-        esac
-    done
+    paths=$(systemctl show --value --property DropInPaths "$unit")
+    quorate init --move-step check-drop-ins -- "$unit" "$drop_ins" "$paths"
 }
 
 prepare() {

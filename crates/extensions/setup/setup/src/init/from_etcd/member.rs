@@ -116,7 +116,8 @@ impl Member {
                             .to_owned(),
                     );
                 }
-                (&self.fields.left_out, "pod", "each host's quorate.json")
+                let way_out = "each host's quorate.json, but none that use etcd's ports or data";
+                (&self.fields.left_out, "pod", way_out)
             }
         };
         if !left_out.is_empty() {

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Asks and restarts this host's member, for install.sh.
+# Asks and restarts this host's member, for install.sh. The member's own program makes the decisions.
 set -eu
 # generated
 name=example
@@ -29,56 +29,51 @@ running() {
     fi
 }
 
-# Runs `quorate ctl` at the URL $1, with the files that the standby showed to etcd.
-ctl() {
-    endpoint=$1
+instance() {
+    [ -z "$container" ] || running | head -n 1
+}
+
+# Runs a step in the member's container, or else with the host's program.
+step() {
+    id=$(instance)
+    ${id:+crictl exec "$id"} quorate init --move-step "$@"
+}
+
+# Runs a step that calls the member.
+ask() {
+    [ -z "$container" ] || [ -n "$(instance)" ] || fail "it does not run"
+    step "--name=$name" "--url=$url" "--cacert=$cacert" "--cert=$cert" "--key=$key" "--credentials=$credentials" "$@"
+}
+
+# usage: examine VERB [--OPTION=VALUE | FILE]... A container gets copies in the directory that it mounts.
+examine() {
+    verb=$1
     shift
-    # shellcheck disable=SC2016 # The inner shell reads the password, so that no command line has it.
-    set -- sh -c '[ ! -e "$0" ] || export ETCDCTL_USER="$(cat "$0")"; exec quorate ctl "$@"' "$credentials" \
-        --endpoints "$endpoint" --dial-timeout 10s --command-timeout 10s \
-        ${cacert:+"--cacert=$cacert"} ${cert:+"--cert=$cert"} ${key:+"--key=$key"} "$@"
-    if [ -z "$container" ]; then
-        env -i PATH="$PATH" "$@"
-    else
-        instance=$(running | head -n 1)
-        [ -n "$instance" ] && crictl exec "$instance" "$@"
+    if [ -n "$(instance)" ]; then
+        copies=$(mktemp -d /etc/quorate/.examined-XXXXXX)
+        trap 'rm -r "$copies"' EXIT
+        trap 'exit 1' HUP INT PIPE TERM
+        for word; do
+            shift
+            case $word in
+            --*) ;;
+            *) copy=$(mktemp -d "$copies/XXX")/${word##*/} && cp "$word" "$copy" && word=$copy || exit ;;
+            esac
+            set -- "$@" "$word"
+        done
     fi
+    step "$verb" "$@"
 }
 
-# A linearizable read. Unlike `endpoint health`, it passes under an alarm.
-members() {
-    ctl "$@" member list --consistency=l
-}
-
-# Whether the member with the id $1 serves at one of the URLs $2. A balancer's may lead to another.
-serves() {
-    for candidate in $(echo "$2" | tr , ' '); do
-        if members "$candidate" --write-out json 2>/dev/null | grep -q "\"member_id\":$(printf %u "0x$1")[,}]"; then return 0; fi
-    done
-    return 1
-}
-
-# Fails if a stop of this member would cost the majority. In a cluster of one or two, every stop does.
-may_stop() {
-    instances=$(running)
-    [ -n "$instances" ] || return 0
-    listed=$(members "$url") ||
-        fail "$name does not serve at $url, and was left as it is: see quorate ctl doctor and quorate ctl standby status"
-    others=$(echo "$listed" | awk -F ', ' -v name="$name" '$3 != name && $6 == "false" { print $1 "|" $3 "|" $5 }')
-    voters=1 up=0 down=
-    for other in $others; do
-        voters=$((voters + 1))
-        if serves "${other%%|*}" "${other##*|}"; then up=$((up + 1)); else down="$down $(echo "$other" | cut -d '|' -f 2)"; fi
-    done
-    [ -z "$down" ] || [ $((2 * up)) -gt $voters ] ||
-        fail "a restart of $name would cost the majority, since these do not serve:$down. Start or replace them, and repeat"
+check_program() {
+    step probe 2>/dev/null || fail "the member's program does not answer, or is older than the plan: use the release that has written it"
 }
 
 await() {
     end=$(($(date +%s) + patience_seconds))
-    until said=$(members "$url" 2>&1); do
+    until said=$(ask serves 2>&1); do
         [ "$(date +%s)" -lt $end ] ||
-            fail "$name does not serve after $patience_seconds s (${said:-it does not run}): read its log, and repeat here before you go to another host"
+            fail "$name does not serve after $patience_seconds s ($said): read its log, and repeat here before you go to another host"
         sleep 1
     done
 }
@@ -86,11 +81,15 @@ await() {
 # The kubelet restarts a stopped container at once. For a changed manifest it needs a minute.
 stop() {
     instances=$(running)
-    for instance in $instances; do crictl stop --timeout 60 "$instance" >/dev/null; done
+    for id in $instances; do crictl stop --timeout 60 "$id" >/dev/null; done
 }
 
-case "${1:-}" in
-may-stop) may_stop ;;
+verb=${1:-}
+case $verb in
+may-stop)
+    instances=$(running)
+    [ -z "$instances" ] || { check_program && ask may-stop; }
+    ;;
 running) running ;;
 stop) stop ;;
 await) await ;;
@@ -100,9 +99,11 @@ restart)
     ;;
 # A host with pods need not have the program. A member that does not run has nothing to lose.
 check-config)
-    instance=$(running | head -n 1)
-    [ -z "$instance" ] || crictl exec "$instance" quorate check-config "$2"
+    id=$(instance)
+    [ -z "$id" ] || crictl exec "$id" quorate check-config "$2"
     ;;
-ctl) shift && ctl "$url" "$@" ;;
+check-program) check_program ;;
+examine) shift && examine "$@" ;;
+ctl | announce | check-kubeadm) shift && ask "$verb" -- "$@" ;;
 *) echo "usage: member may-stop|running|stop|await|restart|check-config FILE|ctl ARGUMENT..." >&2 && exit 2 ;;
 esac

@@ -3,7 +3,7 @@
 //! [`unit`] and [`pod`] read how each member of etcd is started. [`member`], [`directives`] and
 //! [`pod_fields`] decide what carries over, and [`texts`] writes the files. The standby uses etcd's
 //! hosts and certificates, and each of etcd's ports plus an offset. [`kubeadm`] gives a pod back to
-//! kubeadm in the end.
+//! kubeadm in the end. On the hosts, the plan's scripts leave their decisions to [`step`].
 
 mod directives;
 mod kubeadm;
@@ -11,6 +11,7 @@ mod member;
 mod pod;
 mod pod_fields;
 mod source;
+pub(super) mod step;
 #[cfg(test)]
 mod tests;
 mod texts;

@@ -5,7 +5,7 @@ use quorate_sorted::SortedMap;
 use super::*;
 
 /// Debian's unit, as `systemctl cat` prints it with a drop-in.
-const DEBIAN: &str = "# /lib/systemd/system/etcd.service
+pub(super) const DEBIAN: &str = "# /lib/systemd/system/etcd.service
 [Unit]
 Description=etcd
 
@@ -23,7 +23,7 @@ Environment=\"ETCD_MAX_TXN_OPS=0x100\" ETCD_QUOTA_BACKEND_BYTES=1
 ";
 
 /// With the leftovers that kubespray's file has.
-const VARIABLES: &str = "# etcd's settings
+pub(super) const VARIABLES: &str = "# etcd's settings
 ETCD_LISTEN_CLIENT_URLS=\"https://10.0.0.1:2379,https://127.0.0.1:2379\"
 ETCD_ADVERTISE_CLIENT_URLS=https://10.0.0.1:2379
 ETCD_LISTEN_PEER_URLS=https://10.0.0.1:2380
@@ -69,7 +69,7 @@ spec:
 ";
 
 /// The first host's files and the hook, for `files`, of which the first is given to the command.
-fn plan(
+pub(super) fn plan(
     files: &[(&str, &str)],
     image: Option<&str>,
 ) -> Result<SortedMap<&'static str, String>, String> {
@@ -96,7 +96,10 @@ fn plan(
     Ok(files.into_iter().chain(own).chain(kubeadm).collect())
 }
 
-fn of_debian(unit: &str, variables: &str) -> Result<SortedMap<&'static str, String>, String> {
+pub(super) fn of_debian(
+    unit: &str,
+    variables: &str,
+) -> Result<SortedMap<&'static str, String>, String> {
     plan(&[("copy.txt", unit), ("etcd", variables), ("hostname", "db1\n")], None)
 }
 
@@ -220,7 +223,7 @@ fn kubeadms_pod_keeps_what_the_operator_has_patched() {
 }
 
 /// A pod with kubeadm's layout, in which each path lies at its own place.
-fn kubeadms_pod() -> String {
+pub(super) fn kubeadms_pod() -> String {
     let rest = "    - --data-dir=/var/lib/etcd
     volumeMounts: [{name: certs, mountPath: /pki}, {name: data, mountPath: /var/lib/etcd}]
   volumes: [{name: certs, hostPath: {path: /pki}}, {name: data, hostPath: {path: /var/lib/etcd}}]
@@ -380,128 +383,51 @@ fn file_of_rke2_needs_no_initial_url() {
     }
 }
 
-/// Runs the plan's script `settings` on a configuration, and on the plan's manifest if it has one.
-fn settings(files: &SortedMap<&str, String>, command: &str, configuration: &str) -> String {
-    let home = tempfile::tempdir().unwrap();
-    fs::write(home.path().join("file"), configuration).unwrap();
-    fs::write(home.path().join("pod"), files.get("etcd.yaml").map_or("", |it| it)).unwrap();
-    let mut shell = Command::new("sh");
-    shell.args(["-c", &files["settings"], "settings", command, "file", "pod"]);
-    let ended = shell.current_dir(&home).output().unwrap();
-    assert!(ended.status.success(), "{ended:?}");
-    String::from_utf8(ended.stdout).unwrap().trim_end().to_owned()
-}
-
-#[test]
-fn hand_over_names_what_the_manifest_lacks() {
-    let mut files = plan(&[("etcd.yaml", &kubeadms_pod())], Some("r/quorate:1.2.3")).unwrap();
-    let planned = files["finished.yaml"].clone();
-    for (installed, lacking) in [
-        (planned.clone(), ""),
-        (format!("{planned}metrics: extensive\n"), r#"set the flag "--metrics=extensive""#),
-        (format!("{planned}cors: \"a b,c\"\r\n"), r#"set the flag "--cors=a b,c""#),
-        (
-            planned.replace("\narchive-to", "\n#archive-to"),
-            r#"remove the flag "--archive-to=/mnt/b", with its value"#,
-        ),
-        (planned.replace('"', ""), ""),
-    ] {
-        assert_eq!(settings(&files, "lacking", &installed), lacking);
-    }
-    for unclear in
-        ["no", "a # it's why", "[a, b]", "\n  - a", "\n  inner: a", ">-\n  a", r#""a\tb""#]
-    {
-        let lacking = settings(&files, "lacking", &format!("{planned}cors: {unclear}\n"));
-        assert!(lacking.contains("first write cors"), "{unclear}: {lacking}");
-    }
-    let manifest = files["etcd.yaml"].clone();
-    let without = planned.replace("\nenable-console", "\n#");
-    for (spelling, lacking) in [
-        (r#""--enable-console","#, r#"remove the flag "--enable-console", with its value"#),
-        (r#""ETCD_ENABLE_CONSOLE","#, "remove the variable ETCD_ENABLE_CONSOLE"),
-        (r#"# "--enable-console=false""#, ""),
-    ] {
-        files.insert("etcd.yaml", manifest.replace(r#""--enable-console=false""#, spelling));
-        assert_eq!(settings(&files, "lacking", &without), lacking);
-    }
-    for (flag, path, lacking) in [
-        ("/pki/crl", "/pki/crl", ""),
-        ("/pki/crl2", "/pki/crl", r#"set the flag "--client-crl-file=/pki/crl""#),
-        ("/other/crl", "/other/crl", "mount /other/crl"),
-        ("a,key=/other/crl", "a,key=/other/crl", "mount /other/crl"),
-    ] {
-        let added = format!(r#""--client-crl-file={flag}", "--name="#);
-        files.insert("etcd.yaml", manifest.replace(r#""--name="#, &added));
-        let installed = format!("{planned}client-crl-file: {path}\n");
-        assert_eq!(settings(&files, "lacking", &installed), lacking);
-    }
-}
-
-#[test]
-fn finish_keeps_what_the_operator_has_changed() {
-    let files = of_debian(DEBIAN, VARIABLES).unwrap();
-    let planned = &files["quorate.yaml"];
-    let lists = "cors:\n  - a.example\nhost-whitelist:\n- a.example\n- b.example";
-    for (installed, changed) in [
-        (planned.clone(), ""),
-        (planned.replace('\n', "\r\n"), ""),
-        (format!("\u{feff}---\n{}... # end\n", planned.replace('"', "'")), ""),
-        (format!("{planned}standby-other:\n  - item\n"), ""),
-        (format!("{planned}{lists}"), "cors host-whitelist"),
-        (planned.replace("\"256\"", "999"), "max-txn-ops"),
-        (planned.replace("\nenable-console", "\n#enable-console"), "enable-console"),
-    ] {
-        assert_eq!(settings(&files, "changed-addresses", &installed), "");
-        let finished = settings(&files, "finish", &installed);
-        let beside_plan = [("settings", files["settings"].clone()), ("etcd.yaml", planned.clone())];
-        assert_eq!(settings(&beside_plan.into(), "compare", &finished), changed);
-        assert_eq!(settings(&files, "changed", &finished), changed, "{finished}");
-        assert_has(&finished, &["initial-cluster-state: existing"]);
-        assert!(!finished.contains("\n..."), "it would end the document");
-        assert_eq!(finished.matches("initial-cluster-state").count(), 1);
-        assert_eq!(finished.contains(lists), installed.contains(lists));
-    }
-}
-
-#[test]
-fn changed_address_is_left_to_the_operator() {
-    let files = of_debian(DEBIAN, VARIABLES).unwrap();
-    for key in ["listen-client-urls", "listen-takeover-urls", "advertise-client-urls"] {
-        let line = format!("\n{key}: \"");
-        let installed = files["quorate.yaml"].replace(&line, &format!("{line}https://other:1,"));
-        assert_eq!(settings(&files, "changed-addresses", &installed), key);
-        let planned = files["quorate.yaml"].clone();
-        let beside_plan = [("settings", files["settings"].clone()), ("etcd.yaml", planned)];
-        assert_eq!(settings(&beside_plan.into(), "compare", &installed), key);
-    }
-}
-
-#[test]
-fn member_may_stop_only_while_the_others_are_a_majority() {
+/// Runs the plan's script `settings` on a host that has no program, and whose pod does not run.
+fn without_program(verb: &str, configurations: &[&str]) -> Result<String, String> {
     let files = plan(&[("etcd.yaml", POD)], Some("image")).unwrap();
-    // Member N has the id aN and the URL uN. Only the URLs in $UP answer, and `balancer` as db1.
-    let crictl = r#"crictl() {
-        [ $1 != ps ] || { echo container; return; }
-        case "$*" in
-        *json*) for n in $UP; do case "$*" in *" u$n "*) echo "{\"member_id\":$((0xa$n)),}"; return ;; esac; done
-            case "$*" in *balancer*) echo '{"member_id":161,}' ;; *) return 1 ;; esac ;;
-        *) for n in $(seq $COUNT); do echo "a$n, started, db$n, p$n, balancer,u$n, false"; done ;;
-        esac
-    }"#;
-    for (count, up, may_stop) in [
-        ("3", "2 3", true),
-        ("3", "2", false),
-        ("5", "2 3 4", true),
-        ("5", "2 3", false),
-        ("2", "2", true),
-        ("1", "", true),
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = Command::new("sh");
+    // The script `member` is missing, so it finds no program.
+    shell.args(["-c", &files["settings"], "settings", verb]).current_dir(&home);
+    for (number, text) in configurations.iter().enumerate() {
+        fs::write(home.path().join(number.to_string()), text).unwrap();
+        shell.arg(number.to_string());
+    }
+    let ended = shell.output().unwrap();
+    let said = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+    if ended.status.success() { Ok(said) } else { Err(said) }
+}
+
+#[test]
+fn host_without_program_takes_only_the_planned_addresses() {
+    let files = plan(&[("etcd.yaml", POD)], Some("image")).unwrap();
+    let standby = &files["quorate.yaml"];
+    let finished = &files["finished.yaml"];
+    let edited = |text: &str| format!("{text}metrics: extensive\n");
+    assert_eq!(without_program("finish", &[&edited(standby)]), Ok(edited(finished)));
+    for unclear in [
+        standby.replace(":2479", ":3479"),
+        format!("{standby}listen-client-urls: http://other:1\n"),
+        "name: db1\n".to_owned(),
     ] {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("{crictl}\n{}", files["member"]), "member", "may-stop"]);
-        let ended = shell.envs([("COUNT", count), ("UP", up)]).output().unwrap();
-        let complaint = String::from_utf8(ended.stderr).unwrap();
-        assert_eq!(ended.status.success(), may_stop, "{up} of {count}: {complaint}");
-        assert_eq!(complaint.contains("would cost the majority"), !may_stop);
+        for verb in ["finish", "changed-addresses"] {
+            assert!(without_program(verb, &[&unclear]).unwrap_err().contains("copy quorate"));
+        }
+    }
+    for (verb, configurations, answer) in [
+        ("changed-addresses", &[&*edited(standby)][..], ""),
+        ("changed", &[finished], ""),
+        ("changed", &[&edited(finished)], "its text\n"),
+        ("compare", &[finished, standby], ""),
+        ("compare", &[&edited(finished), standby], "its text\n"),
+        ("identity", &[finished, standby], ""),
+        ("identity", &[&finished.replace("db1", "db2"), standby], "name\n"),
+        ("stage", &[standby], "standby\n"),
+        ("stage", &[finished], "finished\n"),
+        ("data-dir", &[standby], "/var/lib/quorate\n"),
+    ] {
+        assert_eq!(without_program(verb, configurations).unwrap(), answer, "{verb}");
     }
 }
 
@@ -579,6 +505,7 @@ fn missing_file_keeps_back_no_other_and_a_finished_member_needs_no_password() {
         include_str!("copy-keys.sh").replace("/etc/quorate", ".").replace("-g quorate", "");
     let copies = "copy password standby-credentials-file; copy ca trusted-ca-file";
     let script = script.replace("copy /etc/etcd/server.crt cert-file", copies);
+    let script = format!("quorate() {{ cat stage; }}\n{script}");
     let at = |name| home.path().join(name);
     let passes = || {
         // The script runs itself again after a change.
@@ -586,10 +513,12 @@ fn missing_file_keeps_back_no_other_and_a_finished_member_needs_no_password() {
         shell.args(["-c", &script.replace("exec \"$0\"", ":")]).current_dir(&home);
         shell.output().unwrap().status.success()
     };
-    fs::write(at("quorate.yaml"), "standby-credentials-file: keys/x\n").unwrap();
+    fs::write(at("stage"), "standby").unwrap();
     fs::write(at("ca"), "new").unwrap();
     assert!(!passes() && at("keys/trusted-ca-file").exists());
     fs::write(at("keys/standby-credentials-file"), "root:secret").unwrap();
-    fs::write(at("quorate.yaml"), "name: a\n").unwrap();
+    fs::remove_file(at("stage")).unwrap();
+    assert!(!passes() && at("keys/standby-credentials-file").exists(), "the program has failed");
+    fs::write(at("stage"), "finished").unwrap();
     assert!(passes() && !at("keys/standby-credentials-file").exists());
 }

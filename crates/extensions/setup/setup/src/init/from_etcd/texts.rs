@@ -27,9 +27,16 @@ impl Move<'_> {
         &self,
     ) -> impl Iterator<Item = (&str, Vec<(&'static str, String)>)> {
         self.members.iter().map(|(member, urls)| {
-            let standby = self.configuration(member, &self.as_standby(member, urls));
-            let finished = self.configuration(member, &as_finished(member, urls));
-            let planned = assignments(&[("as_standby", &standby), ("as_finished", &finished)]);
+            let standby_urls = self.as_standby(member, urls);
+            let finished_urls = as_finished(member, urls);
+            let standby = self.configuration(member, "new", &standby_urls);
+            let finished = self.configuration(member, "existing", &finished_urls);
+            let planned = assignments(&[
+                ("as_standby", &standby),
+                ("as_finished", &finished),
+                ("standby_urls", &standby_urls),
+                ("finished_urls", &finished_urls),
+            ]);
             let mut files = vec![
                 ("quorate.yaml", standby),
                 ("finished.yaml", finished),
@@ -106,7 +113,7 @@ impl Move<'_> {
     }
 
     /// The whole configuration, around the lines of its `stage`.
-    fn configuration(&self, member: &Member, stage: &str) -> String {
+    fn configuration(&self, member: &Member, state: &str, stage: &str) -> String {
         let members = self.members.iter().map(|(it, urls)| format!("{}={}", it.name, urls.peer));
         format!(
             "# Keys are the flags of `quorate server --help`. After a change: quorate check-config FILE
@@ -115,6 +122,8 @@ name: {name}
 data-dir: /var/lib/quorate
 initial-cluster: {members}
 initial-cluster-token: {token}
+initial-cluster-state: {state}
+
 {stage}
 # etcd's settings.
 {carried}
@@ -142,7 +151,7 @@ enable-console: false
             ("standby-listen-peer-url", urls.learner.1.clone()),
         ];
         format!(
-            "initial-cluster-state: new\n\n{}\n# Until `install.sh --finish`.\n{}",
+            "{}\n# Until `install.sh --finish`.\n{}",
             settings(own),
             settings(standby.into_iter().chain(member.towards_etcd.clone()))
         )
@@ -245,7 +254,7 @@ fn as_finished(member: &Member, urls: &Urls) -> String {
     let both = |(flag, own)| (flag, listed(member.urls(flag).iter().chain(own)));
     let all = CLIENT_LISTENERS.into_iter().zip(&urls.listen_clients).map(both);
     let all = all.chain([("advertise-client-urls", listed(member.urls("advertise-client-urls")))]);
-    format!("initial-cluster-state: existing\n\n{}", settings(all.chain(peers(urls))))
+    settings(all.chain(peers(urls)))
 }
 
 fn peers(urls: &Urls) -> [(&'static str, String); 2] {

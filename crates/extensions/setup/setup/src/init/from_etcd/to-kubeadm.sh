@@ -19,50 +19,6 @@ fail() {
     exit 1
 }
 
-check_manifest() {
-    lacking=$(./settings lacking $installed etcd.yaml)
-    [ -z "$lacking" ] || fail "$installed has changes that the new manifest lacks. In etcd.yaml here:
-$lacking
-Do likewise in kubeadm's extraArgs and patches, and repeat"
-}
-
-# A setting that was changed after the planning is not in the plan's manifest.
-check_settings() {
-    ! grep -q '^standby-of-etcd:' /etc/quorate/quorate.yaml || fail "the member is still a standby: run install.sh --finish first"
-    for key in $(./settings changed /etc/quorate/quorate.yaml); do
-        case $key in
-        data-dir | listen-peer-urls) fail "the hand-over needs the planned $key: undo your change in /etc/quorate/quorate.yaml" ;;
-        esac
-    done
-    ./member check-config $installed
-    check_manifest
-    variables=$(grep -o '"[A-Z][A-Z0-9_]*_[A-Z0-9_]*"' $manifests/quorate.json | grep -vx '"ETCD_DATA_DIR"' || true)
-    for variable in $variables; do
-        grep -qF "$variable" etcd.yaml ||
-            fail "the plan lacks the variable $variable of quorate.json: add it to etcd.yaml here and to kubeadm's extraEnvs, and repeat"
-    done
-}
-
-# Otherwise kubeadm's next upgrade or join would start etcd's own image, or leave the backups out.
-check_cluster_configuration() {
-    unread='the read has failed'
-    stored=$({ ./member ctl get /registry/configmaps/kube-system/kubeadm-config --print-value-only || echo "$unread"; } | tr -d '\0')
-    case $stored in
-    *"$unread") fail "kubeadm's configuration cannot be read: correct the cause above, such as a missing file of credentials, and repeat" ;;
-    *'kind: ClusterConfiguration'*) ;;
-    *) echo "warning: kubeadm's configuration is absent or encrypted: see that it has the plan's kubeadm.yaml" >&2 && return ;;
-    esac
-    for text in "$repository" "$tag" archive-to backup-encrypt-to; do
-        case $stored in
-        *"$text"*) ;;
-        *) fail "kubeadm's configuration lacks $text: merge the plan's kubeadm.yaml into it, by kubectl -n kube-system edit configmap kubeadm-config" ;;
-        esac
-    done
-    case $stored in
-    *'  external:'*) fail "kubeadm's configuration has etcd as external: replace that by the plan's kubeadm.yaml" ;;
-    esac
-}
-
 # A link crosses mounts no more than a rename does. mv would copy, and could be cut short.
 can_rename() {
     ln -f $source/member/snap "$data/.probe" 2>/dev/null && rm "$data/.probe"
@@ -93,26 +49,26 @@ move_data() {
     sync "$data" $source
 }
 
-# Also when the step is repeated: it ends by changing the peer URL of the member of this name.
-installed=/etc/quorate/quorate.yaml
-[ -e $installed ] || installed=$retired/quorate.yaml
-[ -e $installed ] || fail "this host has no member of a move from etcd"
-for key in $(./settings changed $installed); do
-    case $key in
-    name | initial-advertise-peer-urls) fail "$installed has another $key: copy this host's own directory" ;;
-    esac
-done
 if [ -e $manifests/quorate.json ]; then
-    check_settings
-    check_host
+    [ -e /etc/quorate/quorate.yaml ] || fail "this host has no member of a move from etcd"
     [ -n "$(./member running)" ] || fail "the member does not run: start it first"
+    ./member check-config /etc/quorate/quorate.yaml
+    ./member check-program
+    ./settings check-hand-over /etc/quorate/quorate.yaml etcd.yaml $manifests/quorate.json
+    check_host
     ./member may-stop
-    check_cluster_configuration
+    ./member check-kubeadm "$repository" "$tag"
+    # No program can check a manifest while the member is down, so a repetition takes this copy.
     install -d $retired
+    install -m 600 etcd.yaml $retired/
+    printf '%s\n' "$name $peer_url" >$retired/member
+    sync $retired/etcd.yaml $retired/member $retired
     mv $manifests/quorate.json $retired/
     sync $retired /etc/quorate $manifests
 fi
 [ -e $retired/quorate.json ] || fail "this host has no pod of a move from etcd"
+# The step ends by changing the peer URL of the member of this name.
+[ "$(cat $retired/member)" = "$name $peer_url" ] || fail "another member's hand-over has begun here: copy this host's own directory"
 # A container that the kubelet still restarts finds no configuration, and the hook no longer reaches the pod etcd.
 for file in /etc/quorate/quorate.yaml /etc/quorate/etcd /etc/kubernetes/etcd.yaml.stopped-by-quorate; do
     [ ! -e $file ] || mv $file $retired/
@@ -120,13 +76,12 @@ done
 ./member stop
 [ -e "$data/member/quorate" ] || move_data
 if [ ! -e $manifests/etcd.yaml ]; then
-    # Again, since this directory may have been copied anew after an interruption.
-    installed=$retired/quorate.yaml
-    (check_manifest) || fail "The member is down until then"
+    cmp -s etcd.yaml $retired/etcd.yaml ||
+        echo "warning: etcd.yaml has changed since the step began, and is not used: make your changes in $manifests/etcd.yaml" >&2
     install -m 644 /etc/quorate/backup.pub "$recipients"
     [ ! -e etcd-quorate+strategic.json ] || install -D -m 644 -t /etc/kubernetes/patches etcd-quorate+strategic.json
     # The kubelet skips names that begin with a dot.
-    install -m 600 etcd.yaml $manifests/.etcd.yaml
+    install -m 600 $retired/etcd.yaml $manifests/.etcd.yaml
     sync -f $manifests
     mv $manifests/.etcd.yaml $manifests/etcd.yaml
     sync $manifests
@@ -135,8 +90,7 @@ fi
 # The manifest listens at both peer ports, so the member is reached before and after the update.
 export MEMBER_CONTAINER=etcd
 ./member await || fail "its manifest is now $manifests/etcd.yaml: correct it there"
-id=$(./member ctl member list | awk -F ', ' -v name="$name" '$3 == name { print $1 }')
-./member ctl member update "$id" --peer-urls "$peer_url"
+./member announce "$peer_url"
 ./member await
 # Only what has moved. The pod could write nowhere else, so a saved backup may lie here.
 rm -rf $source/member $source/member.token
