@@ -123,8 +123,8 @@ pub(super) fn dropped_fields(manifest: &Value, own: &Value) -> Option<String> {
     }
     (!dropped.is_empty()).then(|| {
         format!(
-            "warning: etcd.yaml lacks these settings of quorate.json: {}. Add those that the member \
-             needs to its manifest and to kubeadm's patches",
+            "warning: etcd.yaml lacks these settings of quorate.json: {}. Add those that the \
+             member needs to its manifest and to kubeadm's patches",
             dropped.join(", ")
         )
     })
