@@ -130,7 +130,7 @@ fn head_of(source: &Path) -> Option<Vec<u8>> {
     Some(head)
 }
 
-/// Whether a source with this head needs the key. A plain file, such as etcd's snapshot, takes none.
+/// Whether a source with this head needs the key. A plain file, such as a snapshot, takes none.
 pub(super) fn takes_key(head: Option<&[u8]>) -> bool {
     let has = |head: &[u8], mark: &[u8]| head.windows(mark.len()).any(|it| it == mark);
     head.is_none_or(|head| head.starts_with(b"age-encryption.org/") || has(head, b"BEGIN AGE"))
