@@ -2,7 +2,7 @@
 
 use prost::Message;
 use quorate_etcd_kv::{
-    SETTING_PATH, Setting, SettingRequest,
+    SETTING_PATH, Setting, SettingRequest, TIMELINE_PATH, TimelineReply, TimelineRequest,
     feed::{FEED_READ_PATH, FeedReply, FeedRequest},
     standby::{STANDBY_PATH, StandbyRequest, StandbyStatus},
 };
@@ -116,6 +116,11 @@ impl Unary for FeedRequest {
 impl Unary for SettingRequest {
     const PATH: &'static str = SETTING_PATH;
     type Response = Setting;
+}
+
+impl Unary for TimelineRequest {
+    const PATH: &'static str = TIMELINE_PATH;
+    type Response = TimelineReply;
 }
 
 impl Unary for StandbyRequest {

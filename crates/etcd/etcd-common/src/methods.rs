@@ -179,6 +179,9 @@ methods! {
     "quorate.Settings" {
         SettingsCall "Call" unary [Root Changes Believes NotProxied Refuses Local];
     }
+    "quorate.Timeline" {
+        TimelineCall "Call" unary [Root Changes Believes NotProxied Refuses Local];
+    }
 }
 
 impl Method {

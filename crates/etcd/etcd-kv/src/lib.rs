@@ -79,6 +79,9 @@ pub use cluster::store_table::{
     JOINED_STORES_MAX, JoinedStore, StoreAdoption, StoreChange, StoreCommand, StoreFounding,
     StoreRow, StoreStart, StoreTable,
 };
+pub use cluster::timeline::{
+    TIMELINE_PATH, TIMELINE_SETTING, Timeline, TimelineId, TimelineReply, TimelineRequest,
+};
 pub use command::author::{AUTHOR_FIELD_BYTES_MAX, Requester, author_of, split_author};
 pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command};
 pub use cost::work::{CommandWork, WorkKind};

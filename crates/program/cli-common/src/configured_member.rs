@@ -32,4 +32,6 @@ pub struct ConfiguredMember {
     pub consensus: &'static str,
     /// Whether the member runs a store of regions.
     pub has_store: bool,
+    /// The values of `archive-to` and `backup-dir`, each with its key.
+    pub backup_places: Vec<(&'static str, String)>,
 }

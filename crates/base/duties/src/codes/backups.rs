@@ -10,6 +10,9 @@ codes! {
     BACKUP_KEY_CHANGED = "backup-key-changed",
         "The file of `--backup-encrypt-to` has changed since the member read it. Backups are still encrypted to the former keys.",
         "Restart the members one at a time, or put the former file back. Keep the former private key for the earlier backups.";
+    BACKUP_RIVAL = "backup-rival",
+        "Another cluster with this token or this origin has written to the same repository: an old cluster that has returned, a clone, or one that was bootstrapped anew. A restore cannot tell which of them is production.",
+        "Find out which cluster has the data that you want. Run `quorate ctl archive claim` on that one, and stop the other or give it another repository. If it is lost, restore it by name.";
     ARCHIVE_FAILING = "archive-failing",
         "The leader cannot write to `--archive-to`, so the newest changes cannot be restored. They wait in `--feed-buffer-bytes`; once that is full, the archive gets a gap.",
         "Remove the cause that the finding names; archiving resumes automatically.";

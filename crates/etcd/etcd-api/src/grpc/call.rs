@@ -35,7 +35,7 @@ use crate::{
         lease::{self, KeepAlives},
         lock, maintenance, questions, range_stream,
         reflection::Reflection,
-        settings, sites, snapshot, standby, tikv_clients, upgrade,
+        settings, sites, snapshot, standby, tikv_clients, timeline, upgrade,
         watch::WatchSession,
     },
     sites::LevelMetadata,
@@ -235,6 +235,7 @@ impl EtcdCall<'_, '_> {
                 done(&upgrade::finalize(front, self.message().await?).await?)
             }
             Method::StandbyCall => done(&standby::call(front, self.message().await?).await?),
+            Method::TimelineCall => done(&timeline::call(front, self.message().await?).await?),
             Method::SettingsCall => done(&settings::call(front, self.message().await?).await?),
             Method::SitesAdmin => sites::admin(front, self.message().await?).await?,
             Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),

@@ -25,6 +25,7 @@ pub mod snapshot;
 pub mod stall;
 pub mod standby;
 pub(crate) mod tikv_clients;
+pub mod timeline;
 pub mod upgrade;
 mod wait_queue;
 pub mod watch;

@@ -76,6 +76,7 @@ impl Settings {
     /// | [`dyn AdviceService`](crate::handle::advice::AdviceService) | the adviser's calls | they are refused |
     /// | [`dyn TikvSide`](TikvSide) | the calls of TiKV's clients | they are plain calls |
     /// | [`dyn SiteLayer`](SiteLayer) | consistency levels | they are refused |
+    /// | [`dyn TimelineLayer`](crate::handle::timeline::TimelineLayer) | `quorate.Timeline` | it is refused |
     /// | [`dyn StandbyLayer`](crate::standby::StandbyLayer) | `quorate.Standby` | it is refused |
     #[must_use]
     pub fn with_layer<T: ?Sized + Send + Sync + 'static>(mut self, layer: Option<Arc<T>>) -> Self {

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use prost::Message;
 use quorate_engine::Engine;
 use quorate_etcd_kv::{
-    Applied, Store,
+    Applied, Store, Timeline,
     transfer::{Bucket, Loader, parse_revision},
 };
 use quorate_etcd_proto::mvccpb::KeyValue;
@@ -57,6 +57,7 @@ pub(crate) struct Head {
     pub(crate) members: Vec<MemberRow>,
     pub(crate) has_auth: bool,
     homes: Vec<MemberHome>,
+    timeline: Option<Timeline>,
     compacted: Option<i64>,
     version: String,
     has_meta: bool,
@@ -144,7 +145,12 @@ impl Database {
     /// The cluster that it comes from.
     pub fn provenance(&self) -> Provenance {
         let members = self.head.members.iter().cloned().map(Into::into).collect();
-        Provenance { members, version: self.head.version.clone(), ..Provenance::default() }
+        Provenance {
+            members,
+            version: self.head.version.clone(),
+            timeline: self.head.timeline.clone(),
+            ..Provenance::default()
+        }
     }
 
     /// Reads all of it. Holds 32 bytes for each key that is alive.
@@ -221,6 +227,22 @@ impl Database {
     /// Its compacted revision, if it has one.
     pub fn compact_revision(&self) -> Option<i64> {
         self.head.compacted
+    }
+
+    /// The revision that it restores to. It reads all changes.
+    ///
+    /// # Errors
+    /// It is damaged.
+    pub fn revision(&self) -> Result<i64, Error> {
+        if matches!(self.content, Content::Stream(_)) {
+            return Ok(self.status()?.revision);
+        }
+        let mut revision = self.head.compacted.unwrap_or(0).max(1);
+        self.rows(&[Bucket::Key], |_, change, _| {
+            revision = revision.max(parse_revision(change)?.0);
+            Ok(())
+        })?;
+        Ok(revision)
     }
 
     /// Visits the rows of these buckets, those of each by ascending key.
@@ -306,6 +328,7 @@ impl Head {
             schema::HOMES => {
                 self.homes = MemberHome::of_row(value).take(DATABASE_MEMBERS_MAX).collect();
             }
+            schema::TIMELINE => self.timeline = Timeline::decode(value).ok(),
             schema::STORAGE_VERSION => self.version = value.escape_ascii().to_string(),
             _ => {}
         }

@@ -8,8 +8,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_etcd_kv::{
-    Budget, Error, Reader,
+    Budget, Error, Reader, Timeline,
     transfer::{Bucket, Dump, revision_bytes},
 };
 use quorate_etcd_proto::etcdserverpb::Member;
@@ -39,6 +40,8 @@ pub struct Provenance {
     pub version: String,
     /// The protections that its mode keeps outside the key space.
     pub protections: quorate_engine::RowMap,
+    /// Its timeline. An export takes the one that the state records, if this is `None`.
+    pub timeline: Option<Timeline>,
 }
 
 /// The database of one state, without the trailing hash. Chunks are empty during the measuring
@@ -140,7 +143,8 @@ impl Iterator for Export {
     }
 }
 
-fn cluster_rows(reader: &Reader, Provenance { members, version, protections }: Provenance) -> Rows {
+fn cluster_rows(reader: &Reader, provenance: Provenance) -> Rows {
+    let Provenance { members, version, protections, timeline } = provenance;
     let mut rows = Rows::new();
     let mut put = |bucket, key: &[u8], value: &[u8]| {
         rows.insert((bucket, key.to_vec()), value.to_vec());
@@ -152,6 +156,9 @@ fn cluster_rows(reader: &Reader, Provenance { members, version, protections }: P
     let homes = MemberHome::all(reader);
     if !homes.is_empty() {
         put(META, schema::HOMES, &MemberHome::to_row(&homes));
+    }
+    if let Some(timeline) = timeline.or_else(|| reader.timeline().ok()?) {
+        put(META, schema::TIMELINE, &timeline.encode_to_vec());
     }
     let known = schema::minor_version(&version).filter(|it| *it <= schema::VERSION_NEWEST);
     let (major, minor) = known.unwrap_or(schema::VERSION_NEWEST);

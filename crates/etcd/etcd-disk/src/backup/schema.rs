@@ -17,6 +17,7 @@ pub(crate) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub(crate) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 pub(crate) const HOMES: &[u8] = b"quorate/homes";
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
+pub(crate) const TIMELINE: &[u8] = b"quorate/timeline";
 pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub(crate) const TERM: &[u8] = b"term";
 

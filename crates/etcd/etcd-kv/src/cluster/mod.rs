@@ -1,5 +1,5 @@
 //! The cluster's own records beside the keys: members, stores, alarms, settings, the feature
-//! level, and the protections that a backup carries.
+//! level, and the timeline and the protections that a backup carries.
 
 pub(crate) mod account;
 pub(crate) mod alarm;
@@ -10,3 +10,4 @@ pub(crate) mod protections;
 pub(crate) mod settings;
 pub(crate) mod storage_settings;
 pub(crate) mod store_table;
+pub(crate) mod timeline;

@@ -393,6 +393,17 @@ impl Loader {
         Ok(raised.len())
     }
 
+    /// Leaves the timeline that the new cluster is to begin.
+    ///
+    /// # Errors
+    /// [`Error::Engine`].
+    pub fn leave_timeline(&mut self, timeline: &crate::Timeline) -> Result<(), Error> {
+        let name = crate::cluster::timeline::RESTORED_SETTING.to_owned();
+        let value = timeline.encode_to_vec().into();
+        let change = crate::SettingChange { name, version: 0, value };
+        crate::cluster::settings::apply(&mut self.staged, &change)
+    }
+
     /// Raises the feature level of the loaded state.
     ///
     /// # Errors

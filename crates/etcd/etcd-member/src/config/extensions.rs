@@ -10,6 +10,11 @@ pub trait ExtensionConfig: Any + Clone + Debug + Send + Sync {
     fn features(&self) -> Features {
         Features::default()
     }
+
+    /// The places to which these settings send backups, each with its flag. A restore reads them.
+    fn backup_places(&self) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
 }
 
 /// At most one value of each type of [`ExtensionConfig`].
@@ -47,6 +52,11 @@ impl ExtensionConfigs {
     pub fn features(&self) -> Features {
         self.0.iter().fold(Features::default(), |all, entry| all.union(entry.enabled()))
     }
+
+    /// The [places of backups](ExtensionConfig::backup_places) that all values name.
+    pub fn backup_places(&self) -> Vec<(&'static str, String)> {
+        self.0.iter().flat_map(|entry| entry.places()).collect()
+    }
 }
 
 impl Clone for ExtensionConfigs {
@@ -60,6 +70,8 @@ trait Entry: Any + Debug + Send + Sync {
     fn copy(&self) -> Box<dyn Entry>;
 
     fn enabled(&self) -> Features;
+
+    fn places(&self) -> Vec<(&'static str, String)>;
 }
 
 impl<T: ExtensionConfig> Entry for T {
@@ -69,6 +81,10 @@ impl<T: ExtensionConfig> Entry for T {
 
     fn enabled(&self) -> Features {
         self.features()
+    }
+
+    fn places(&self) -> Vec<(&'static str, String)> {
+        self.backup_places()
     }
 }
 

@@ -12,9 +12,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_archive_target::{Directory, TargetUrl};
+use quorate_archive_target::{Directory, Target, TargetUrl};
 use quorate_cli_common::{
-    go,
+    go, output,
     progress::{ProgressReporter, ProgressUnit, files},
 };
 use quorate_ctl::print::{Answer, Lines};
@@ -22,7 +22,9 @@ use quorate_duties::BackupPart;
 use quorate_etcd_archive::{
     copies::{self, CopyFileKind, CopyWriter, FullCopy},
     copy_expiry::usable_copies,
+    lineage::{Ledger, Record, Standing},
 };
+use quorate_etcd_kv::Timeline;
 use serde::Serialize;
 use serde_json::json;
 use tempfile::TempDir;
@@ -117,7 +119,9 @@ impl CopyUpload {
         let Self { url, keep } = self;
         let (target, manifest) = (url.open()?, &backup.manifest);
         // Only the backup tells which of the repository's clusters it is of.
-        let encrypted = || copies::encrypted_of(&*target, facts.cluster_id, &facts.label);
+        let encrypted = || {
+            copies::encrypted_of(&*target, facts.cluster_id, &facts.label, facts.timeline.as_ref())
+        };
         if !manifest.is_encrypted && encrypted().with_context(|| format!("list {url}"))?.is_some() {
             return Err(plain_refusal(&url));
         }
@@ -141,8 +145,30 @@ impl CopyUpload {
         let facts = FullCopy { keep: keep.unwrap_or_default(), gaps, warnings, ..facts };
         let progress = ProgressReporter::begin("read backup back", ProgressUnit::Bytes, None);
         let copy = progress.end(out.finish(facts)).with_context(writing)?;
+        if let Some(timeline) =
+            copy.timeline.as_ref().filter(|it| copy.knows_token() && !it.is_drill)
+        {
+            record_timeline(&*target, timeline, !copy.is_of_stopped).with_context(writing)?;
+        }
         Ok(SavedCopy { url, copy })
     }
+}
+
+/// Does for a cluster what its members do in their own repositories, and warns of a rival.
+fn record_timeline(target: &dyn Target, timeline: &Timeline, is_serving: bool) -> Result<()> {
+    let mut ledger = Ledger::read(target)?;
+    ledger.put(target, Record::of(timeline.clone()))?;
+    for dispute in ledger.disputes(timeline).into_iter().filter(|_| is_serving) {
+        ledger.put(target, dispute)?;
+    }
+    if ledger.standing(timeline.id) != Standing::Production {
+        output::complain(
+            "Warning: another cluster with this token or this origin has backups here, so a restore \
+             does not take this copy unless you name it. If this cluster is production, run \
+             `quorate ctl archive claim REPOSITORY`",
+        );
+    }
+    Ok(())
 }
 
 fn plain_refusal(url: &TargetUrl) -> anyhow::Error {

@@ -1,6 +1,6 @@
 //! Adds backups to a server: the flags `--backup-*` and `--archive-*`, scheduled backups (the
-//! threads `backups` and `restore`), the continuous backup (the tasks `archive*`), their findings
-//! and metrics, and their part of the checklist.
+//! threads `backups` and `restore`), the continuous backup (the tasks `archive*`), the
+//! cluster's timeline (the task `timeline`), their findings and metrics, and their part of the checklist.
 
 mod archive;
 mod checklist;
@@ -11,8 +11,9 @@ mod mounts;
 mod scheduled;
 mod settings;
 mod target_check;
+mod timeline;
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use anyhow::Context;
 use quorate_assembly::{Extension, Member, MemberPart, Process, Runtime, StopStage, Stopping};
@@ -23,6 +24,7 @@ use quorate_daemon::{
 };
 use quorate_duties::HealthReport;
 use quorate_etcd_api::metrics::Metrics;
+use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::ServerConfig;
 
@@ -31,8 +33,9 @@ pub use crate::{
     settings::{ArchiveSettings, BackupSchedule},
 };
 use crate::{
-    archive::{ArchiveMetrics, ArchiveTask, OwnCluster, RegionArchiveMetrics},
+    archive::{ArchiveMetrics, ArchiveTask, DirectoryFacts, OwnCluster, RegionArchiveMetrics},
     mounts::Mounts,
+    timeline::{Cluster, RaftCluster},
 };
 
 /// The extension `backups`.
@@ -45,12 +48,25 @@ impl Extension for Backups {
     }
 
     fn start_member(&self, member: &mut Member) -> anyhow::Result<()> {
-        let Member { process, handle, .. } = member;
-        let archive = archive::begin(process, handle).context("use --archive-to")?;
+        let Member { process, handle, attachments, .. } = member;
+        let runtime = process.ports.runtime.clone();
+        let directory = Arc::new(DirectoryFacts::read(process)?);
+        let cluster = Arc::new(Cluster::Raft(RaftCluster {
+            handle: handle.clone(),
+            runtime: runtime.clone(),
+            directory: Arc::clone(&directory),
+            token: process.config.initial_cluster_token.clone(),
+        }));
+        let mut archive = None;
+        if !handle.membership().me.is_witness() {
+            archive =
+                archive::begin(process, handle, &cluster, directory).context("use --archive-to")?;
+            let keeper = timeline::begin(process, &cluster, attachments);
+            process.observers.push(keeper.context("use --backup-dir")?);
+        }
         let promise = archive::keep_promise(process, handle, archive.as_ref())?;
         process.observers.extend(promise);
-        let runtime = process.ports.runtime.clone();
-        member.add_part(Box::new(ArchivePart { archive, runtime }));
+        member.add_part(Box::new(ArchivePart { archive, cluster, runtime }));
         Ok(())
     }
 }
@@ -94,14 +110,20 @@ impl DaemonExtension for Backups {
     fn before_ports(&self, member: &mut Member, _: &Settings) -> anyhow::Result<()> {
         let Process { config, metrics, .. } = &member.process;
         watch(config, metrics)?;
-        scheduled::begin(config, &member.handle, metrics).context("use --backup-dir")
+        let cluster = &member.part::<ArchivePart>().context("start the member")?.cluster;
+        scheduled::begin(config, &member.handle, cluster, metrics).context("use --backup-dir")
     }
 
     fn join_other_mode(&self, member: &mut OtherMember<'_>) -> anyhow::Result<()> {
         let Process { config, metrics, .. } = member.process;
-        let handle = member.handle.downcast_ref().context("this mode takes no backups")?;
+        let handle: &BftHandle =
+            member.handle.downcast_ref().context("this mode takes no backups")?;
         watch(config, metrics)?;
-        scheduled::begin_bft(config, handle, metrics).context("use --backup-dir")
+        let cluster = Arc::new(Cluster::Bft(handle.clone()));
+        let keeper = timeline::begin(member.process, &cluster, &mut member.attachments);
+        // The task runs for as long as the client port has this layer.
+        member.attachments.layers.insert(Arc::new(keeper.context("use --backup-dir")?));
+        scheduled::begin_bft(config, handle, &cluster, metrics).context("use --backup-dir")
     }
 }
 
@@ -116,6 +138,7 @@ fn watch(config: &ServerConfig, metrics: &Metrics) -> anyhow::Result<()> {
 #[derive(Debug)]
 struct ArchivePart {
     archive: Option<ArchiveTask>,
+    cluster: Arc<Cluster>,
     runtime: Runtime,
 }
 

@@ -47,9 +47,13 @@ impl Default for BackupSchedule {
 impl BackupSchedule {
     /// The places of the backups, each with its flag.
     pub(crate) fn targets(&self) -> impl Iterator<Item = (&'static str, TargetUrl)> {
+        self.places().filter_map(|(flag, text)| Some((flag, TargetUrl::parse(text).ok()?)))
+    }
+
+    fn places(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let scheduled = self.dir.as_deref().and_then(Path::to_str);
         let named = [("archive-to", self.archive.to.as_deref()), ("backup-dir", scheduled)];
-        named.into_iter().filter_map(|(flag, text)| Some((flag, TargetUrl::parse(text?).ok()?)))
+        named.into_iter().filter_map(|(flag, text)| Some((flag, text?)))
     }
 
     /// Those that are no buckets.
@@ -66,6 +70,10 @@ impl ExtensionConfig for BackupSchedule {
         Features::default()
             .set(Feature::Archive, self.archive.to.is_some())
             .set(Feature::Backups, self.dir.is_some())
+    }
+
+    fn backup_places(&self) -> Vec<(&'static str, String)> {
+        self.places().map(|(flag, text)| (flag, text.to_owned())).collect()
     }
 }
 

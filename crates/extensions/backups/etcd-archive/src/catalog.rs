@@ -24,7 +24,7 @@ pub struct Catalog {
 }
 
 /// One end of a [`Stretch`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Point {
     /// The log index.
     pub index: u64,

@@ -8,11 +8,13 @@ use std::io::{self, Write};
 use prost::Message;
 use quorate_archive_target::{Target, list_all};
 use quorate_etcd_disk::backup::MemberHome;
+use quorate_etcd_kv::Timeline;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    ClusterLabel, Error, Lineage,
+    ClusterLabel, Error, HistoryRecord,
     catalog::{Catalog, histories, listed},
+    lineage::timeline_of,
     names::{HISTORIES, cluster_of, marker, new_history},
     object::{self, Head, Object},
 };
@@ -67,7 +69,7 @@ pub struct FullCopy {
     /// Other facts that an operator should know before relying on it.
     #[prost(string, repeated, tag = "13")]
     pub warnings: Vec<String>,
-    /// They tell its cluster from others with the same id; none if they are unknown.
+    /// They tell its cluster's copies without a timeline from others with the same id.
     #[prost(message, repeated, tag = "14")]
     pub homes: Vec<MemberHome>,
     /// Its cluster, as far as its writer knew it.
@@ -76,6 +78,12 @@ pub struct FullCopy {
     /// The fingerprint of the keys that a scheduled copy is encrypted to.
     #[prost(string, tag = "16")]
     pub recipients: String,
+    /// `None` up to release 0.4.0, and below feature level 6.
+    #[prost(message, optional, tag = "17")]
+    pub timeline: Option<Timeline>,
+    /// The last log index that etcd's keys hold; 0 if that is unknown.
+    #[prost(uint64, tag = "18")]
+    pub index: u64,
 }
 
 /// One file of a [`FullCopy`].
@@ -148,18 +156,24 @@ pub fn is_encrypted(target: &dyn Target) -> Result<bool, Error> {
 }
 
 /// An encrypted backup that shows that a cluster encrypts: its newest history's end, or its newest
-/// scheduled copy; without either, its newest copy. Its backups are those with its id, or with one
-/// of its peer URLs.
+/// scheduled copy; without either, its newest copy. Its backups are those of its lineage or with
+/// its id. Where a timeline is missing, a common peer URL counts too.
 pub fn encrypted_of(
     target: &dyn Target,
     cluster_id: u64,
     label: &ClusterLabel,
+    timeline: Option<&Timeline>,
 ) -> Result<Option<String>, Error> {
-    let is_own = |name: &str, theirs: &ClusterLabel| {
-        label.shares_peer(theirs) == Some(true) || cluster_of(name) == Some(cluster_id)
+    let is_own = |name: &str, their_label: &ClusterLabel, theirs: Option<&Timeline>| {
+        cluster_of(name) == Some(cluster_id)
+            || match timeline.zip(theirs) {
+                Some((own, theirs)) => own.id.lineage == theirs.id.lineage,
+                None => label.shares_peer(their_label) == Some(true),
+            }
     };
     let history = newest_known(histories(target)?, |name| {
-        if !is_own(name, &Lineage::read(target, name)?.map(|it| it.label()).unwrap_or_default()) {
+        let theirs = HistoryRecord::read(target, name)?.map(|it| it.label()).unwrap_or_default();
+        if !is_own(name, &theirs, timeline_of(target, name)?.as_ref()) {
             return Ok(None);
         }
         let catalog = Catalog::read_end(target, name)?;
@@ -169,7 +183,8 @@ pub fn encrypted_of(
     let newest_copy = |is_scheduled: bool| {
         newest_known(names(target)?, |name| {
             let copy = FullCopy::read(target, name)?;
-            let counts = copy.is_scheduled == is_scheduled && is_own(name, &copy.label);
+            let counts = copy.is_scheduled == is_scheduled
+                && is_own(name, &copy.label, copy.timeline.as_ref());
             Ok(counts.then_some(copy.is_encrypted))
         })
     };
@@ -263,6 +278,11 @@ impl FullCopy {
     pub fn file(&self, kind: CopyFileKind) -> Option<&CopyFile> {
         let name = kind.file_name(self.is_encrypted);
         self.files.iter().find(|file| file.name == name)
+    }
+
+    /// Whether its timeline's token is its cluster's. A stopped Byzantine-safe member stores none.
+    pub fn knows_token(&self) -> bool {
+        !self.is_of_stopped || self.timeline.as_ref().is_some_and(|it| !it.token.is_empty())
     }
 
     /// Whether it holds regions.

@@ -1,12 +1,13 @@
 //! Removes old [full copies](crate::copies): by a schedule's count, or by age.
 //!
-//! A copy goes only if a newer one of its cluster replaces it, and was just read back. A kept copy
+//! A copy goes only if a newer one of its timeline replaces it, and was just read back. A kept copy
 //! never goes, and neither does one whose manifest has a later format.
 
 use std::num::NonZeroUsize;
 
 use quorate_archive_target::Target;
-use quorate_sorted::{SharedSort, SortedSet};
+use quorate_etcd_kv::TimelineId;
+use quorate_sorted::{SharedSort, SortedMap};
 
 use crate::{
     Error,
@@ -29,9 +30,15 @@ fn replaces(newer: &FullCopy, older: &FullCopy) -> bool {
     older.keep.is_empty()
         && older.cluster_id != 0
         && newer.cluster_id == older.cluster_id
+        && (older.timeline.is_none() || timeline_id(newer) == timeline_id(older))
         && newer.revision >= older.revision
+        && (newer.index == 0 || newer.index >= older.index)
         && (has_regions || !older.has_regions())
         && (newer.gaps.is_empty() || !older.gaps.is_empty())
+}
+
+fn timeline_id(copy: &FullCopy) -> Option<TimelineId> {
+    copy.timeline.as_ref().map(|it| it.id)
 }
 
 /// A manifest, or `None` if it is missing, unreadable, damaged or of a later format.
@@ -48,30 +55,20 @@ pub fn usable_copies(target: &dyn Target) -> Result<Vec<FullCopy>, Error> {
     names.iter().filter_map(|name| read_usable(target, name).transpose()).collect()
 }
 
-/// Sorts copies into their clusters. Several may have one id, so copies belong together only if a
-/// chain of common [homes](FullCopy::homes) links them. Without homes their peer URLs do, and
-/// those that have neither belong together.
-pub(crate) fn by_cluster(copies: Vec<FullCopy>) -> Vec<Vec<FullCopy>> {
-    let mut clusters: Vec<(SortedSet<_>, Vec<FullCopy>)> = Vec::new();
+/// Groups copies by their timeline. Several clusters may have one id, so a copy without a timeline
+/// goes only with those that have exactly its members: by their homes, or else their peer URLs.
+pub(crate) fn by_timeline(copies: &[FullCopy]) -> Vec<Vec<&FullCopy>> {
+    let members = |copy: &FullCopy| {
+        let urls = if copy.homes.is_empty() { copy.label.peer_urls.clone() } else { Vec::new() };
+        (copy.cluster_id, copy.homes.clone(), urls)
+    };
+    let mut groups = SortedMap::<_, Vec<_>>::new();
     for copy in copies {
-        let mut homes: Vec<_> = copy.homes.iter().map(|it| (it.directory, it.address)).collect();
-        if homes.is_empty() {
-            homes
-                .extend(copy.label.peer_urls.iter().map(|url| (0, crc32c::crc32c(url.as_bytes()))));
-        }
-        let homes = homes.iter().copied().map(Some).chain(homes.is_empty().then_some(None));
-        let own: SortedSet<_> = homes.map(|home| (copy.cluster_id, home)).collect();
-        let mut linked = clusters.extract_if(.., |(known, _)| !known.is_disjoint(&own));
-        let (mut known, mut all) = linked.next().unwrap_or_default();
-        for (more, copies) in linked {
-            known.extend(more);
-            all.extend(copies);
-        }
-        known.extend(own);
-        all.push(copy);
-        clusters.push((known, all));
+        let mut alike = copies.iter().filter(|it| members(it) == members(copy));
+        let timeline = timeline_id(copy).or_else(|| alike.find_map(timeline_id));
+        groups.entry(timeline.ok_or_else(|| members(copy))).or_default().push(copy);
     }
-    clusters.into_iter().map(|(_, copies)| copies).collect()
+    groups.into_iter().map(|(_, group)| group).collect()
 }
 
 /// Turns the outcome of reading objects back into whether they are intact.
@@ -173,10 +170,10 @@ impl Jumps {
     }
 }
 
-/// The copies that no moment of the retention needs. Each cluster keeps its copies of the last
+/// The copies that no moment of the retention needs. Each timeline keeps its copies of the last
 /// `retention_ms`, and the newest intact one before them.
 ///
-/// The retention is counted back from the cluster's newest complete copy, or from `now_ms` if that
+/// The retention is counted back from the timeline's newest complete copy, or from `now_ms` if that
 /// is earlier. So a clock that is ahead removes nothing, and neither does the end of backups. A few
 /// unusually long pauses between copies count as usual ones.
 pub fn expired_copies(
@@ -184,10 +181,21 @@ pub fn expired_copies(
     retention_ms: u64,
     now_ms: u64,
 ) -> Result<Vec<String>, Error> {
+    let is_intact = |copy: &FullCopy| is_intact(copy.check(target));
+    expired_among(&usable_copies(target)?, retention_ms, now_ms, is_intact)
+}
+
+/// The decision of [`expired_copies`].
+pub(crate) fn expired_among(
+    copies: &[FullCopy],
+    retention_ms: u64,
+    now_ms: u64,
+    is_intact: impl Fn(&FullCopy) -> Result<bool, Error>,
+) -> Result<Vec<String>, Error> {
     let mut expired = Vec::new();
-    for mut copies in by_cluster(usable_copies(target)?) {
-        copies.shared_sort_by_key(FullCopy::time_ms);
-        let complete = || copies.iter().rev().filter(|copy| copy.gaps.is_empty());
+    for mut copies in by_timeline(copies) {
+        copies.shared_sort_by_key(|copy| copy.time_ms());
+        let complete = || copies.iter().copied().rev().filter(|copy| copy.gaps.is_empty());
         let end_ms = complete().next().map_or(0, FullCopy::time_ms).min(now_ms);
         let times: Vec<_> = complete().rev().map(|copy| copy.time_ms().min(end_ms)).collect();
         let jumps = Jumps::among(&times);
@@ -196,7 +204,7 @@ pub fn expired_copies(
         for kept in complete().filter(is_old) {
             let older = copies.iter().filter(|it| it.time_ms() < kept.time_ms());
             let older: Vec<_> = older.filter(|it| replaces(kept, it)).collect();
-            if !older.is_empty() && is_intact(kept.check(target))? {
+            if !older.is_empty() && is_intact(kept)? {
                 expired.extend(older.into_iter().map(|copy| copy.name.clone()));
                 break;
             }
@@ -266,8 +274,8 @@ mod tests {
             let label = crate::ClusterLabel { peer_urls, ..Default::default() };
             FullCopy { cluster_id: 1, label, ..FullCopy::default() }
         };
-        let copies = [&["a", "b"][..], &["c"], &["b", "d"], &[]].map(copy);
-        assert_eq!(by_cluster(copies.into()).iter().map(Vec::len).collect::<Vec<_>>(), [1, 2, 1]);
+        let copies = [&["a", "b"][..], &["b"], &["a", "b"], &[]].map(copy);
+        assert_eq!(by_timeline(&copies).iter().map(Vec::len).collect::<Vec<_>>(), [1, 2, 1]);
     }
 
     #[test]

@@ -1,16 +1,12 @@
-//! The label by which a backup names its cluster.
-//!
-//! A cluster's id cannot: a restore changes it, and a configuration gives it only while it lists
-//! the founders.
+//! The label by which an operator recognizes a backup's cluster. A restore relies on it only for
+//! backups that record no timeline.
 
 use std::fmt;
 
 use prost::Message;
+use quorate_etcd_kv::Timeline;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_sorted::SharedSort;
-
-/// The token that many clusters have, and that a member which has joined may have been left with.
-const DEFAULT_TOKEN: &str = "etcd-cluster";
 
 /// What a backup's writer knew of its cluster. Each field is empty if it is unknown.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -34,8 +30,7 @@ impl ClusterLabel {
         let mut peer_urls: Vec<_> = members.iter().flat_map(|it| it.peer_ur_ls.clone()).collect();
         names.shared_sort();
         peer_urls.shared_sort();
-        let token = if token == DEFAULT_TOKEN { "" } else { token };
-        Self { token: token.to_owned(), names, peer_urls }
+        Self { token: Timeline::recorded_token(token).to_owned(), names, peer_urls }
     }
 
     /// Whether the tokens are equal, if both are known.
@@ -45,17 +40,9 @@ impl ClusterLabel {
 
     /// Whether a peer URL is in both, if both have any.
     pub fn shares_peer(&self, other: &Self) -> Option<bool> {
-        overlap(&self.peer_urls, &other.peer_urls)
+        let is_known = !self.peer_urls.is_empty() && !other.peer_urls.is_empty();
+        is_known.then(|| self.peer_urls.iter().any(|url| other.peer_urls.contains(url)))
     }
-
-    /// Whether a member's name is in both, if both have any.
-    pub fn shares_name(&self, other: &Self) -> Option<bool> {
-        overlap(&self.names, &other.names)
-    }
-}
-
-fn overlap(one: &[String], other: &[String]) -> Option<bool> {
-    (!one.is_empty() && !other.is_empty()).then(|| one.iter().any(|it| other.contains(it)))
 }
 
 impl fmt::Display for ClusterLabel {

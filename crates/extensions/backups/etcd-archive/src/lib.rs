@@ -8,7 +8,9 @@
 //! |---|---|
 //! | `archiver` | finds a member's history, appends segments, and inspects them |
 //! | `writers` | the claims of leaders, which tell a cluster from its copies |
-//! | `lineage` | a history's members and parent, and a restored cluster's first revision |
+//! | [`lineage`] | timelines: whose backup is whose, and which one a restore takes |
+//! | `history_record` | a history's members, size and parent |
+//! | `raise` | a restored cluster's first revision |
 //! | `label` | the token and the members by which a backup names its cluster |
 //! | `base` | writes and reads a base, in parts |
 //! | `restore` | finds a moment, and replays up to it |
@@ -19,7 +21,7 @@
 //! | [`copy_expiry`], [`removal`] | removes old copies; removes a history or a copy by its name |
 //! | `clock` | times from clocks that differ and are set |
 //! | `dating` | records the times at which a member does not know the state |
-//! | `timeline` | the times on offer |
+//! | `times` | the times on offer |
 //! | `names`, `object` | the format: `docs/formats/archive.md` |
 //!
 //! Segments may overlap, since the log's committed entries are the same on every member. So the
@@ -34,17 +36,19 @@ pub mod copies;
 pub mod copy_expiry;
 mod dating;
 mod error;
+mod history_record;
 mod label;
-mod lineage;
+pub mod lineage;
 mod names;
 mod object;
 pub mod promise;
+mod raise;
 pub mod removal;
 mod restore;
 mod retention;
 #[cfg(test)]
 mod tests;
-mod timeline;
+mod times;
 mod writers;
 
 pub use crate::{
@@ -53,11 +57,12 @@ pub use crate::{
     catalog::{Catalog, Point, Stretch, histories},
     dating::{Dating, DatingReading},
     error::Error,
+    history_record::{Census, HistoryRecord, Parent},
     label::ClusterLabel,
-    lineage::{Census, Lineage, Parent, REVISION_STEP, Raise, RestoreNote},
-    names::BaseName,
+    names::{BaseName, cluster_of},
+    raise::{REVISION_STEP, Raise, RestoreNote},
     restore::{Goal, Leg, Moment, Restore},
     retention::{Expiry, expire},
-    timeline::{Offer, Timeline},
+    times::{Offer, RestorableTimes},
     writers::{DirectoryBirth, Writer},
 };

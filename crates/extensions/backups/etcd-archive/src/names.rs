@@ -13,8 +13,8 @@ pub(crate) fn new_history(now_ms: u64, cluster_id: u64, random: u32) -> String {
     format!("{:010}-{cluster_id:016x}-{random:08x}", now_ms / 1000)
 }
 
-/// The id of the cluster that wrote a history; `None` if the text is not a history's name.
-pub(crate) fn cluster_of(history: &str) -> Option<u64> {
+/// The id of the cluster that wrote a history or a copy; `None` if the text is no such name.
+pub fn cluster_of(history: &str) -> Option<u64> {
     let [seconds, cluster, random] = *history.split('-').collect::<Vec<_>>() else { return None };
     seconds.parse::<u64>().ok().zip(u32::from_str_radix(random, 16).ok())?;
     u64::from_str_radix(cluster, 16).ok()

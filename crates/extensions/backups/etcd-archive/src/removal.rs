@@ -7,7 +7,8 @@ use crate::{
     Catalog, Error, base,
     catalog::{histories, listed},
     copies::{self, FullCopy, seconds_of},
-    copy_expiry::{ABANDONED_AFTER_MS, by_cluster, is_intact, usable_copies},
+    copy_expiry::{ABANDONED_AFTER_MS, by_timeline, is_intact, usable_copies},
+    lineage::{Backup, Inventory},
     names::{self, SegmentName},
     object::Object,
 };
@@ -51,8 +52,12 @@ pub fn remove_named(
     now_ms: u64,
     is_forced: bool,
 ) -> Result<String, RemovalError> {
-    let contents =
-        Contents { target, histories: histories(target)?, copies: usable_copies(target)? };
+    let contents = Contents {
+        target,
+        histories: histories(target)?,
+        copies: usable_copies(target)?,
+        inventory: if is_forced { Inventory::default() } else { Inventory::read(target)? },
+    };
     let has = |names: &[String]| names.iter().any(|it| it == name);
     if has(&contents.histories) {
         if !is_forced {
@@ -83,6 +88,7 @@ struct Contents<'t> {
     target: &'t dyn Target,
     histories: Vec<String>,
     copies: Vec<FullCopy>,
+    inventory: Inventory,
 }
 
 impl Contents<'_> {
@@ -95,8 +101,15 @@ impl Contents<'_> {
         }
     }
 
-    /// The clock may be ahead, so another history or a copy must also show that time has passed.
+    /// A history has ended once another timeline is production, or once it is silent. The clock may
+    /// be ahead, so another history or a copy must also show that time has passed.
     fn require_ended(&self, history: &str, now_ms: u64) -> Result<(), RemovalError> {
+        let own = self.inventory.get(history).filter(|it| it.timeline.is_some());
+        if own.is_some_and(|it| {
+            self.inventory.production_of(it).is_some_and(|id| Some(id) != it.timeline)
+        }) {
+            return Ok(());
+        }
         let mut others_ms = self.copies.iter().map(FullCopy::time_ms).max().unwrap_or(0);
         for other in self.histories.iter().filter(|other| *other != history) {
             others_ms = others_ms.max(last_write(self.target, other)?.0);
@@ -109,42 +122,53 @@ impl Contents<'_> {
         Ok(())
     }
 
-    /// Finds a complete and intact backup of the same cluster.
+    /// Finds a complete and intact backup that stands in for the one called `name`.
     fn require_other(&self, name: &str, needs_regions: bool) -> Result<(), RemovalError> {
-        let Self { target, histories, copies } = self;
-        let is_other = |it: &str| it != name && names::cluster_of(it) == names::cluster_of(name);
-        let is_named = |copy: &FullCopy| copy.name == name;
-        let own = by_cluster(copies.clone()).into_iter().find(|all| all.iter().any(is_named));
-        let known = match &own {
-            Some(own) => own.iter().flat_map(directories_of_copy).collect(),
-            None => directories_of_history(*target, name)?,
-        };
-        // Another cluster may have the same id. Without the directories, only the id can tell.
-        let is_kin = |other: Vec<u64>| {
-            known.is_empty() || other.is_empty() || other.iter().any(|it| known.contains(it))
-        };
-        let copies = own.as_ref().filter(|_| !known.is_empty()).unwrap_or(copies).iter().rev();
-        let copies = copies.filter(|it| is_kin(directories_of_copy(it)));
-        for copy in copies.filter(|it| is_other(&it.name) && it.gaps.is_empty()) {
-            if (copy.has_regions() || !needs_regions) && is_intact(copy.check(*target))? {
-                return Ok(());
+        let Self { target, copies, inventory, .. } = self;
+        let unreadable = Backup { cluster_id: names::cluster_of(name), ..Backup::default() };
+        let own = inventory.get(name).unwrap_or(&unreadable);
+        let production = inventory.get(name).and_then(|it| inventory.production_of(it));
+        for other in inventory.backups.iter().rev().filter(|it| it.name != name && !it.has_gaps) {
+            let stands_in = match (own.timeline, other.timeline) {
+                (_, Some(theirs)) if [own.timeline, production].contains(&Some(theirs)) => true,
+                (None, _) => self.is_same_cluster(name, &other.name)?,
+                (Some(_), _) => false,
+            };
+            if !stands_in {
+                continue;
             }
-        }
-        for history in histories.iter().rev().filter(|it| is_other(it)) {
-            if let Some(&newest) = Catalog::read(*target, history)?.bases.last()
-                && is_kin(directories_of_history(*target, history)?)
-                && (has_regions(*target, history)? || !needs_regions)
-                && is_intact(base::check(*target, history, newest))?
-            {
+            let is_usable = if let Some(copy) = copies.iter().find(|it| it.name == other.name) {
+                (copy.has_regions() || !needs_regions) && is_intact(copy.check(*target))?
+            } else if let Some(&newest) = Catalog::read(*target, &other.name)?.bases.last() {
+                (has_regions(*target, &other.name)? || !needs_regions)
+                    && is_intact(base::check(*target, &other.name, newest))?
+            } else {
+                false
+            };
+            if is_usable {
                 return Ok(());
             }
         }
         Err(RemovalError::Last(name.to_owned()))
     }
-}
 
-fn directories_of_copy(copy: &FullCopy) -> Vec<u64> {
-    copy.homes.iter().map(|home| home.directory).collect()
+    /// For a backup without a timeline. Another cluster may have the same id, so the two must also
+    /// have a data directory in common, if both record any.
+    fn is_same_cluster(&self, name: &str, other: &str) -> Result<bool, Error> {
+        let copy = |name: &str| self.copies.iter().find(|it| it.name == name);
+        if copy(name).zip(copy(other)).is_some() {
+            let has = |group: &[&FullCopy], name| group.iter().any(|it| it.name == name);
+            return Ok(by_timeline(&self.copies).iter().any(|it| has(it, name) && has(it, other)));
+        }
+        let directories = |name: &str| match copy(name) {
+            Some(copy) => Ok(copy.homes.iter().map(|home| home.directory).collect()),
+            None => directories_of_history(self.target, name),
+        };
+        let own = directories(name)?;
+        let theirs = directories(other)?;
+        Ok(names::cluster_of(name) == names::cluster_of(other)
+            && (own.is_empty() || theirs.is_empty() || own.iter().any(|it| theirs.contains(it))))
+    }
 }
 
 /// The data directories that a history's marker and its last segment name, if they can be read.

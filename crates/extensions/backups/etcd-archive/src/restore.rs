@@ -20,7 +20,7 @@ use quorate_etcd_kv::{
 
 pub use self::verify::Leg;
 use crate::{
-    BaseName, Catalog, Error, Point, Timeline, base,
+    BaseName, Catalog, Error, Point, RestorableTimes, base,
     catalog::Step,
     names::SegmentName,
     object::{Head, Object},
@@ -97,7 +97,7 @@ impl<'a> Restore<'a> {
         }
         ranges.retain(|it| it.is_restorable);
         let archive = Segments { target, identities, catalog };
-        let timeline = Timeline::read(target, catalog)?;
+        let timeline = RestorableTimes::read(target, catalog)?;
         let point = match goal {
             Goal::Latest => ranges.last().ok_or(Error::NotCovered)?.to,
             Goal::Revision(revision) => {

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft as bft;
+use quorate_etcd_kv::{Reader, Timeline};
 use quorate_etcd_member::{ServerConfig, identity};
 use quorate_keys::signing::{KeyCertificate, KeyClaims, MemberKeys};
 
@@ -177,6 +178,13 @@ impl BftOrigin {
     /// The hash of the genesis.
     pub fn cluster_id(&self) -> u64 {
         self.genesis.cluster
+    }
+
+    /// The timeline of the cluster whose state `reader` reads. The founders' nonces make the
+    /// cluster's id random, so no member has to propose a number.
+    pub(crate) fn timeline(&self, reader: &Reader, token: &str) -> Option<Timeline> {
+        let restored = reader.restored_timeline().ok()?;
+        Some(Timeline::begin(restored, self.cluster_id(), token, self.cluster_id()))
     }
 
     /// Whether the cluster was founded to take only signed changes.

@@ -49,7 +49,8 @@ impl BftHandle {
         let mut protections = quorate_engine::protections(REPLICATED, &**self.reader().view())?;
         protections.extend(self.0.revocations.lock().protections());
         let version = self.0.config.reported_version.clone();
-        Ok(Provenance { members: self.members(), version, protections })
+        let timeline = self.0.origin.timeline(&self.reader(), &self.0.config.initial_cluster_token);
+        Ok(Provenance { members: self.members(), version, protections, timeline })
     }
 
     /// The revoked keys that this member knows of.

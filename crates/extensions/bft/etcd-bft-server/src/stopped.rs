@@ -124,7 +124,8 @@ impl StoppedBftMember {
                 ));
             }
         }
-        Ok(Provenance { protections, ..Provenance::default() })
+        let timeline = self.origin.timeline(&self.store.reader(), "");
+        Ok(Provenance { protections, timeline, ..Provenance::default() })
     }
 
     /// The height of that block.

@@ -27,7 +27,7 @@ use quorate_etcd_disk::{
 };
 use quorate_etcd_kv::{
     COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, Store,
-    transfer::Loader,
+    Timeline, transfer::Loader,
 };
 
 use crate::{
@@ -73,6 +73,9 @@ pub struct RestoreArgs {
     /// Leave out this user, such as one that was deleted after the backup; may be repeated
     #[arg(long, value_name = "NAME")]
     drop_user: Vec<String>,
+    /// Make a cluster for a restore drill: it begins a new lineage, and its members write no backups
+    #[arg(long)]
+    drill: bool,
     /// Implied whenever --bump-revision is above 0
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
@@ -121,7 +124,8 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     let member = args.new_member()?;
     tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), "restoring snapshot");
     let database = args.member.open(file)?;
-    Ok(args.make_member(file, member, |engine| super::load(&database, engine))?)
+    let timeline = Timeline::after(database.provenance().timeline.as_ref());
+    Ok(args.make_member(file, member, timeline, |engine| super::load(&database, engine))?)
 }
 
 impl RestoreArgs {
@@ -214,6 +218,14 @@ impl RestoreArgs {
         Ok(loader.finish(applied)?)
     }
 
+    fn with_timeline(&self, loaded: Store, timeline: Timeline) -> anyhow::Result<Store> {
+        let timeline = Timeline { parent_revision: loaded.revision(), ..timeline };
+        let applied = loaded.applied();
+        let mut loader = Loader::open(loaded.into_engine())?;
+        loader.leave_timeline(&if self.drill { timeline.into_drill() } else { timeline })?;
+        Ok(loader.finish(applied)?)
+    }
+
     fn with_chosen_protections(&self, loaded: Store) -> anyhow::Result<Store> {
         if loaded.reader().protections()?.is_empty() {
             return Ok(loaded);
@@ -246,14 +258,16 @@ impl RestoreArgs {
     }
 
     /// Creates the directory of `member`, with the data that `load` reads from the backup at
-    /// `path`.
+    /// `path`. The new cluster begins `timeline`.
     pub fn make_member(
         &self,
         path: &Path,
         member: NewMember,
+        timeline: Timeline,
         load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
     ) -> anyhow::Result<()> {
         let (data_dir, bump_revisions) = (self.member.data_dir(), member.bump_revisions);
+        let load = |engine| self.with_timeline(load(engine)?, timeline);
         let load = |engine| self.with_chosen_auth(self.with_chosen_protections(load(engine)?)?);
         if self.is_for_bft() {
             let revision =

@@ -35,6 +35,7 @@ pub fn configured_member(path: &Path) -> Result<ConfiguredMember, String> {
         initial_cluster_token: draft.initial_cluster_token,
         consensus: draft.consensus.mode.name(),
         has_store: draft.extensions.features().has(quorate_duties::Feature::Regions),
+        backup_places: draft.extensions.backup_places(),
         name: draft.name,
     })
 }

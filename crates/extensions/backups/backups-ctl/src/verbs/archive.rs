@@ -1,6 +1,6 @@
 //! `archive status` and `archive accept-loss`: the cluster's promise about its archive.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::anyhow;
 use clap::Subcommand;
@@ -28,10 +28,18 @@ pub(crate) enum ArchiveVerb {
     Status,
     /// Give up the lost moments and damaged objects, so that the doctor stops reporting them
     AcceptLoss,
+    /// Declare this cluster to be production, so that restores pass over its rivals' backups
+    Claim {
+        /// A repository of `quorate backup save` [default: those that the members write to]
+        repository: Option<PathBuf>,
+    },
 }
 
 /// Runs a verb of `archive`.
 pub(crate) async fn run(session: &Session, verb: ArchiveVerb) -> Result<(), CliError> {
+    if let ArchiveVerb::Claim { repository } = verb {
+        return Box::pin(super::claim::run(session, repository)).await;
+    }
     let client = session.connect().await?;
     let request = |replace| SettingRequest { name: PROMISE_SETTING.to_owned(), replace };
     let mut setting = client.unary(&request(None)).await?;

@@ -1,6 +1,7 @@
 //! `ctl backup` and `ctl archive`.
 
 pub(crate) mod archive;
+mod claim;
 pub(crate) mod whole_backup;
 
 use clap::Subcommand;
@@ -17,7 +18,7 @@ pub(crate) enum Verb {
     /// Save a backup of all data: etcd's keys and the regions
     #[command(subcommand)]
     Backup(whole_backup::WholeBackupVerb),
-    /// Show what the cluster has promised of its archive, and accept a loss
+    /// Show what the cluster has promised of its archive, accept a loss, or settle a conflict
     #[command(subcommand)]
     Archive(archive::ArchiveVerb),
 }

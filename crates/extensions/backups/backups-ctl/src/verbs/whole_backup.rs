@@ -26,9 +26,9 @@ use quorate_ctl::{
 };
 use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
 use quorate_etcd_archive::{ClusterLabel, copies::FullCopy};
-use quorate_etcd_disk::backup::Database;
-use quorate_etcd_kv::transfer::Bucket;
-use quorate_etcd_proto::etcdserverpb::MemberListRequest;
+use quorate_etcd_disk::backup::{Database, Provenance};
+use quorate_etcd_kv::TimelineRequest;
+use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_tikv_ctl::dialer;
 use quorate_vfs::RealVfs;
 use tokio::task::spawn_blocking;
@@ -99,7 +99,7 @@ async fn save_copy(
     session.show(&stop.cancels(async { Ok(stored.await.context("store the copy")??) }).await?)
 }
 
-/// Adds the revision and the members of a file of etcd's keys. A snapshot's stream states neither.
+/// Adds the facts in a file of etcd's keys. A snapshot's stream states none of them.
 fn with_facts_of(
     path: &Path,
     key: Option<&ReadBackKey>,
@@ -112,14 +112,16 @@ fn with_facts_of(
         }
         None => Database::open(&RealVfs, path)?,
     };
-    let mut revision = database.compact_revision().unwrap_or(0).max(1);
-    database.rows(&[Bucket::Key], |_, change, _| {
-        let main = change.first_chunk().context("a change has no revision")?;
-        revision = revision.max(i64::from_be_bytes(*main));
-        Ok(())
-    })?;
-    let label = ClusterLabel::new("", &database.provenance().members);
-    Ok(FullCopy { revision, homes: database.homes().to_vec(), label, ..facts })
+    let Provenance { members, timeline, .. } = database.provenance();
+    let token = timeline.as_ref().map(|it| it.token.as_str()).unwrap_or_default();
+    Ok(FullCopy {
+        revision: database.revision()?,
+        index: database.last().index,
+        homes: database.homes().to_vec(),
+        label: ClusterLabel::new(token, &members),
+        timeline,
+        ..facts
+    })
 }
 
 /// A whole backup that was just written.
@@ -140,6 +142,8 @@ async fn save(
     pace: regions::PaceArgs,
 ) -> Result<Saved, CliError> {
     let (cluster_id, endpoints) = all_endpoints(session).await?;
+    // A member that has just started records its timeline first. Earlier releases lack the call.
+    drop(session.unary(&TimelineRequest { claims: false }).await);
     // From here on a signal removes the draft.
     let mut stop = StopSignals::listen()?;
     let mut draft = WholeBackupDraft::begin(directory, recipients.is_some())?;
@@ -173,7 +177,7 @@ async fn save(
     Ok(Saved { backup: draft.publish()?, facts, keys_key, stop })
 }
 
-fn at(session: &Session, endpoints: Vec<String>) -> Session {
+pub(super) fn at(session: &Session, endpoints: Vec<String>) -> Session {
     let mut session = session.clone();
     session.global = Arc::new(Global { endpoints, ..Global::clone(&session.global) });
     session
@@ -184,15 +188,20 @@ fn at(session: &Session, endpoints: Vec<String>) -> Session {
 async fn all_endpoints(session: &Session) -> Result<(u64, Vec<String>), CliError> {
     let listed = session.unary(&MemberListRequest::default()).await?;
     let mut endpoints = session.endpoints();
-    // Keep the given scheme, so that a member cannot turn TLS off.
-    let scheme = endpoints.first().and_then(|first| first.split_once("://"));
-    let scheme = scheme.filter(|it| it.0.starts_with("http")).map(|it| format!("{}://", it.0));
-    for url in listed.members.iter().filter_map(|member| member.client_ur_ls.first()) {
-        let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-        let endpoint = address.map(|it| format!("{}{it}", scheme.as_deref().unwrap_or_default()));
-        endpoints.extend(endpoint.filter(|endpoint| !endpoints.contains(endpoint)));
+    for member in &listed.members {
+        endpoints.extend(endpoint_of(session, member).filter(|it| !endpoints.contains(it)));
     }
     Ok((listed.header.map_or(0, |header| header.cluster_id), endpoints))
+}
+
+/// A member's first client URL. It keeps the given scheme, so that a member cannot turn TLS off.
+pub(super) fn endpoint_of(session: &Session, member: &Member) -> Option<String> {
+    let given = session.endpoints();
+    let scheme = given.first().and_then(|first| first.split_once("://"));
+    let scheme = scheme.filter(|it| it.0.starts_with("http")).map(|it| format!("{}://", it.0));
+    let url = member.client_ur_ls.first()?;
+    let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
+    Some(format!("{}{address}", scheme.unwrap_or_default()))
 }
 
 /// Fails during a restore, since the backup would lack the regions that are not loaded yet.

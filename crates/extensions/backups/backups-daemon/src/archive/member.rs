@@ -2,21 +2,23 @@
 
 use std::sync::Arc;
 
-use anyhow::Context;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{Census, Dating, Error, Origin, Writer};
-use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
+use quorate_etcd_kv::{
+    Timeline, TimelineId,
+    feed::{FeedMiss, FeedPosition, FeedSlice},
+};
 use quorate_etcd_server::{Bug, Handle};
-use quorate_host::RecoveredIdentity;
 use quorate_tasks::Runtime;
 
-use super::{dating::FeedDating, lineage::DirectoryFacts};
+use super::{dating::FeedDating, directory_facts::DirectoryFacts};
+use crate::timeline::Cluster;
 use quorate_assembly::Process;
 
 pub(super) struct Member {
     handle: Handle,
-    directory: u64,
-    facts: DirectoryFacts,
+    pub(super) cluster: Arc<Cluster>,
+    facts: Arc<DirectoryFacts>,
     runtime: Runtime,
     pub(super) dating: FeedDating,
     /// An injected bug.
@@ -24,15 +26,16 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn new(process: &Process, handle: Handle) -> anyhow::Result<Self> {
-        let vfs = Arc::clone(&process.ports.volumes) as _;
-        let own = RecoveredIdentity::find(&vfs, &process.config.data_dir);
-        let directory = own.context("read the data directory's id")?.directory.0;
+    pub(super) fn new(
+        process: &Process,
+        handle: Handle,
+        cluster: Arc<Cluster>,
+        facts: Arc<DirectoryFacts>,
+    ) -> Self {
         let runtime = process.ports.runtime.clone();
-        let facts = DirectoryFacts::read(process, directory);
         let dating = FeedDating::new(&runtime, &handle);
         let infers_times = process.config.makes(Bug::ArchiveTimesInferred);
-        Ok(Self { handle, directory, facts, runtime, dating, infers_times })
+        Self { handle, cluster, facts, runtime, dating, infers_times }
     }
 
     pub(super) fn bytes_after(&self, index: u64) -> usize {
@@ -57,12 +60,23 @@ impl Origin for Member {
 
     fn directories(&self) -> Result<Vec<u64>, Error> {
         let recorded = self.handle.reader().member_directories()?;
-        let others = recorded.iter().map(|it| it.directory).filter(|it| *it != self.directory);
-        Ok(others.chain([self.directory]).collect())
+        let others = recorded.iter().map(|it| it.directory).filter(|it| *it != self.facts.id);
+        Ok(others.chain([self.facts.id]).collect())
     }
 
     fn writer(&self) -> Writer {
         self.facts.writer(&self.handle)
+    }
+
+    fn timeline(&self) -> Result<Option<Timeline>, Error> {
+        if self.cluster.is_drill() {
+            return Err(Error::Origin("this cluster is a restore drill".to_owned()));
+        }
+        self.cluster.current().map_err(|error| Error::Origin(format!("{error:#}")))
+    }
+
+    async fn fork(&self, of: TimelineId) -> Result<(), Error> {
+        self.cluster.fork(of).await.map_err(|error| Error::Origin(format!("{error:#}")))
     }
 
     fn census(&self) -> Result<Census, Error> {

@@ -4,8 +4,8 @@
 mod audit;
 mod base;
 mod dating;
+mod directory_facts;
 mod health;
-mod lineage;
 mod member;
 mod own_cluster;
 mod promise;
@@ -14,7 +14,7 @@ mod stop;
 
 use std::{sync::Arc, time::Duration};
 
-use crate::ArchiveSettings;
+use crate::{ArchiveSettings, timeline::Cluster};
 use anyhow::Context;
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
@@ -27,10 +27,13 @@ use quorate_tasks::{Moment, Runtime, Task};
 use tokio::sync::oneshot;
 
 use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member, stop::Stop};
+pub(super) use self::{
+    directory_facts::{DirectoryFacts, PeerAddress},
+    promise::keep_promise,
+};
 pub(crate) use self::{
     health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics,
 };
-pub(super) use self::{lineage::PeerAddress, promise::keep_promise};
 use quorate_assembly::{Ports, Process};
 
 /// How often the task looks at the member's role and at its feed.
@@ -70,13 +73,7 @@ struct Archiving {
 impl Archiving {
     /// The target, with a deadline for one call at a time.
     fn bounded_target(&self) -> Arc<dyn Target> {
-        let target = Arc::clone(&self.target);
-        // No simulated time passes within a call.
-        if self.runtime.is_simulated() {
-            target
-        } else {
-            Arc::new(Bounded::new(target, CALL_TIME_MAX))
-        }
+        bounded(&self.runtime, Arc::clone(&self.target))
     }
 
     /// The cluster's history, while this member leads and knows it.
@@ -125,10 +122,19 @@ impl ArchiveTask {
 }
 
 /// Starts archiving, if `config` asks for it. An unusable target does not stop the member.
-pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option<ArchiveTask>> {
+pub(super) fn begin(
+    process: &Process,
+    handle: &Handle,
+    timeline: &Arc<Cluster>,
+    facts: Arc<DirectoryFacts>,
+) -> anyhow::Result<Option<ArchiveTask>> {
     let Process { config, metrics, ports, .. } = process;
     let settings = crate::schedule(config).archive.clone();
-    let Some(url) = settings.to.as_ref().filter(|_| !handle.is_witness()) else { return Ok(None) };
+    let Some(url) = settings.to.as_ref() else { return Ok(None) };
+    if timeline.is_drill() {
+        tracing::info!("--archive-to has no effect, since this cluster is a restore drill");
+        return Ok(None);
+    }
     let target = open_target(ports, url)?;
     let recipients = crate::schedule(config).encrypt_to.as_deref().map(BackupRecipients::read);
     let health = Arc::new(ArchiveHealth::new(&ports.runtime, settings.interval));
@@ -155,7 +161,7 @@ pub(super) fn begin(process: &Process, handle: &Handle) -> anyhow::Result<Option
     let cluster = regions::begin(config, &shared, metrics)?;
     let segments = Segments {
         archiver: Archiver::new(shared.bounded_target(), shared.recipients.clone()),
-        member: Member::new(process, handle.clone())?,
+        member: Member::new(process, handle.clone(), Arc::clone(timeline), facts),
         bases: Bases::new(Arc::clone(&shared)),
         early_bytes: SEGMENT_BYTES.min(config.feed_buffer_bytes / 4),
         shared: Arc::clone(&shared),
@@ -171,7 +177,12 @@ pub trait ArchiveDialer: Send + Sync {
     fn archive(&self, url: &str) -> anyhow::Result<Arc<dyn Target>>;
 }
 
-fn open_target(ports: &Ports, url: &str) -> anyhow::Result<Arc<dyn Target>> {
+/// Gives each call of `target` a deadline. No simulated time passes within a call.
+pub(crate) fn bounded(runtime: &Runtime, target: Arc<dyn Target>) -> Arc<dyn Target> {
+    if runtime.is_simulated() { target } else { Arc::new(Bounded::new(target, CALL_TIME_MAX)) }
+}
+
+pub(crate) fn open_target(ports: &Ports, url: &str) -> anyhow::Result<Arc<dyn Target>> {
     match ports.dialers.get::<Arc<dyn ArchiveDialer>>() {
         Some(dialer) => dialer.archive(url),
         None => Ok(TargetUrl::parse(url).map_err(anyhow::Error::msg)?.open()?),
@@ -322,6 +333,7 @@ impl Segments {
     async fn round(&mut self, leading: &mut Leading) -> anyhow::Result<()> {
         self.shared.handle.check_feature(quorate_duties::Feature::Archive)?;
         promise::check_encryption(&self.shared).inspect_err(|_| self.archiver.forget())?;
+        self.member.cluster.for_backup().await?;
         let pause = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
         if self.shared.runtime.elapsed(leading.inspected) >= pause.min(INSPECT_PAUSE_MAX) {
             self.archiver.inspect(&self.member, self.shared.runtime.wall_ms()).await?;

@@ -25,22 +25,24 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use crate::OwnCluster;
+use crate::{OwnCluster, timeline::Cluster};
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
+use quorate_archive_target::Directory;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
+use quorate_etcd_archive::lineage::{LOOSE_FILES_FOLDER, Ledger, Record, Series};
 use quorate_etcd_bft_server::BftHandle;
-use quorate_etcd_disk::backup::{BackupDir, BackupSource, MemberHome, Provenance};
-use quorate_etcd_kv::Reader;
+use quorate_etcd_disk::backup::{BackupDir, BackupSource, Provenance};
+use quorate_etcd_kv::{Reader, Timeline};
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
 use quorate_host::RecoveredIdentity;
 use quorate_tikv_backup::RegionBackupSeries;
 use quorate_vfs::{RealVfs, Vfs};
 
-pub(crate) use self::awaited::is_unfinished_at_peers;
+pub(crate) use self::{awaited::is_unfinished_at_peers, repository::named_by as repository_at};
 use self::{cipher::AgeCipher, health::BackupHealth, plain_directory::PlainDirectory};
 
 /// The longest delay before a failed backup is retried.
@@ -52,10 +54,6 @@ const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
 const BACKUP_FINISH_FACTOR: u64 = 10;
 /// The longest wait for a period of low load. It is also at most three quarters of the interval.
 const BACKUP_WAIT: Duration = Duration::from_hours(18);
-
-/// The longest wait of a backup for its member's home, and the pause between two looks.
-const HOME_WAIT_MAX: Duration = Duration::from_secs(10);
-const HOME_PAUSE: Duration = Duration::from_millis(50);
 
 /// A member whose keys are saved, in any mode of consensus.
 trait SavedMember: Backend {
@@ -106,6 +104,7 @@ impl SavedMember for Handle {
 pub(super) fn begin(
     config: &ServerConfig,
     handle: &Handle,
+    cluster: &Arc<Cluster>,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
     let url =
@@ -116,8 +115,8 @@ pub(super) fn begin(
     }
     // Only now, since the other members take a report without the restore for its end.
     metrics.subsystems.register(Arc::clone(&health) as _);
-    let has_data = !handle.membership().me.is_witness();
-    let Some(dir) = crate::schedule(config).dir.clone().filter(|_| has_data) else { return Ok(()) };
+    let saves = !handle.membership().me.is_witness() && !cluster.is_drill();
+    let Some(dir) = crate::schedule(config).dir.clone().filter(|_| saves) else { return Ok(()) };
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     let own =
         RecoveredIdentity::find(&vfs, &config.data_dir).context("read the data directory's id")?;
@@ -128,10 +127,7 @@ pub(super) fn begin(
         handle: handle.clone(),
         health,
         saves_regions: regions_keep.is_some() && url.is_none(),
-        home: (!config.is_accountable).then(|| MemberHome {
-            directory: series,
-            address: MemberHome::address_of(&config.name, &config.advertise_client_urls),
-        }),
+        cluster: Arc::clone(cluster),
         plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
@@ -152,9 +148,11 @@ pub(super) fn begin(
 pub(super) fn begin_bft(
     config: &ServerConfig,
     handle: &BftHandle,
+    cluster: &Arc<Cluster>,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
-    let Some(dir) = crate::schedule(config).dir.clone() else { return Ok(()) };
+    let dir = crate::schedule(config).dir.clone().filter(|_| !cluster.is_drill());
+    let Some(dir) = dir else { return Ok(()) };
     let url = repository::named_by(&dir)?;
     let health = Arc::new(BackupHealth::new(url.is_some()));
     metrics.subsystems.register(Arc::clone(&health) as _);
@@ -165,7 +163,7 @@ pub(super) fn begin_bft(
         handle: handle.clone(),
         health,
         saves_regions: false,
-        home: None,
+        cluster: Arc::clone(cluster),
         plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
@@ -217,8 +215,7 @@ struct Freshness<M = Handle> {
     health: Arc<BackupHealth>,
     /// The regions have a schedule of their own.
     saves_regions: bool,
-    /// This member's home, in the modes that record it.
-    home: Option<MemberHome>,
+    cluster: Arc<Cluster>,
     plain_directory: Option<PlainDirectory>,
     newest: Mutex<Newest>,
 }
@@ -262,16 +259,6 @@ impl<M: SavedMember> Freshness<M> {
         }
     }
 
-    /// The state records a member's home shortly after its start. Without it, a restore cannot
-    /// tell the first backup of a drill or a clone from the original's.
-    fn await_home(&self) {
-        let began = Instant::now();
-        let is_recorded = |home| MemberHome::all(&self.handle.reader()).contains(&home);
-        while !self.home.is_none_or(is_recorded) && began.elapsed() < HOME_WAIT_MAX {
-            thread::sleep(HOME_PAUSE);
-        }
-    }
-
     fn fail(&self, part: BackupPart, why: String) {
         self.health.failed(part, why);
         self.metrics.backup_failures.increment();
@@ -302,8 +289,31 @@ struct Backups<M> {
 
 impl<M: SavedMember> Backups<M> {
     fn run(&self, interval: Duration) {
-        let newest = self.dir.newest_seconds().ok().flatten();
+        // A new timeline needs a backup at once, since a restore takes none of an earlier one.
+        let newest = self.dir.newest_seconds().ok().flatten().filter(|seconds| {
+            let Ok(Some(own)) = self.runtime.block_on(self.freshness.cluster.for_backup()) else {
+                return true;
+            };
+            let ledger = Ledger::read(&self.records()).unwrap_or_default();
+            ledger.timeline_of_file(self.dir.series, *seconds) == Some(own.id)
+        });
         self.freshness.keep(BackupPart::Keys, interval, newest, |seconds| self.take(seconds));
+    }
+
+    fn records(&self) -> Directory {
+        Directory::new(self.dir.dir.join(LOOSE_FILES_FOLDER))
+    }
+
+    /// Records that the next files of this series are of `timeline`, since their names cannot.
+    fn begin_series(&self, timeline: Timeline) -> anyhow::Result<()> {
+        let after_seconds = self.dir.newest_seconds()?.unwrap_or(0);
+        let records = self.records();
+        let mut ledger = Ledger::read(&records)?;
+        if ledger.timeline_of_file(self.dir.series, u64::MAX) != Some(timeline.id) {
+            let series = Some(Series { id: self.dir.series, after_seconds });
+            ledger.put(&records, Record { series, ..Record::of(timeline) })?;
+        }
+        Ok(())
     }
 
     /// Monitors a backup until it ends. A hung backup counts as failed at once, since it may never
@@ -324,7 +334,9 @@ impl<M: SavedMember> Backups<M> {
         let (begun, Freshness { handle, metrics, .. }) = (Instant::now(), &*self.freshness);
         // A partitioned member must not save stale state as a new backup.
         self.runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
-        self.freshness.await_home();
+        if let Some(timeline) = self.runtime.block_on(self.freshness.cluster.for_backup())? {
+            self.begin_series(timeline)?;
+        }
         let reader = handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         handle.check_complete(&reader)?;

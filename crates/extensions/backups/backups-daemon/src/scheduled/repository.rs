@@ -24,6 +24,7 @@ use quorate_etcd_archive::{
     copy_expiry::CopySeries,
 };
 use quorate_etcd_disk::backup::{Export, MemberHome};
+use quorate_etcd_kv::Timeline;
 use quorate_etcd_server::ServerConfig;
 use quorate_tikv_backup::RegionArchive;
 use tokio::runtime::Runtime;
@@ -39,7 +40,7 @@ const FIRST_COPY_DELAY: Duration = Duration::from_mins(1);
 const LACKS_SETTINGS: &str = "a scheduled copy lacks the regions' settings and zone rules";
 
 /// The repository that a value of `--backup-dir` names; `None` for a plain path.
-pub(super) fn named_by(dir: &Path) -> Result<Option<TargetUrl>> {
+pub(crate) fn named_by(dir: &Path) -> Result<Option<TargetUrl>> {
     let url = dir.to_str().filter(|_| TargetUrl::local_path(dir).is_err());
     url.map(TargetUrl::parse).transpose().map_err(|why| anyhow!(why))
 }
@@ -99,6 +100,7 @@ impl<M: SavedMember> CopySchedule<M> {
         let newest = self.series.newest(&self.target).ok().flatten();
         // New keys need a copy at once, since the former ones may be lost.
         let newest = newest.filter(|copy| copy.recipients == self.fingerprint());
+        let newest = newest.filter(|copy| self.is_of_present_timeline(copy));
         let newest = newest.filter(|copy| copy.gaps.is_empty()).map(|copy| copy.keys_ms / 1000);
         if newest.is_none() && self.config.features().has(quorate_duties::Feature::Regions) {
             thread::sleep(interval.min(FIRST_COPY_DELAY));
@@ -112,15 +114,16 @@ impl<M: SavedMember> CopySchedule<M> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = &self.freshness.handle;
         runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
-        self.check_encryption()?;
-        self.freshness.await_home();
+        let timeline = self.timeline(&runtime)?;
+        self.check_encryption(timeline.as_ref())?;
         let has_stores = self.config.data_dir.join(PENDING_REGIONS).exists()
             || !matches!(handle.reader().store_table(), Ok(None))
             || self
                 .regions
                 .as_ref()
                 .is_some_and(|it| runtime.block_on(super::is_unfinished_at_peers(&it.handle)));
-        let (mut out, mut facts) = (self.begin_copy()?, FullCopy::default());
+        let (mut out, mut facts) =
+            (self.begin_copy()?, FullCopy { timeline, ..FullCopy::default() });
         let Some(cluster) = self.regions.as_ref().filter(|_| has_stores) else {
             if has_stores {
                 facts.gaps.push("the regions are left out by --backup-regions-keep 0".to_owned());
@@ -150,13 +153,40 @@ impl<M: SavedMember> CopySchedule<M> {
         Err(anyhow!("only etcd's keys are saved, and not the regions: {why}"))
     }
 
+    /// A new timeline needs a copy at once, since a restore takes none of an earlier one.
+    fn is_of_present_timeline(&self, copy: &FullCopy) -> bool {
+        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
+            return true;
+        };
+        let present = runtime.block_on(self.freshness.cluster.catch_up());
+        let present = present.and_then(|()| self.timeline(&runtime));
+        let id = |timeline: &Option<Timeline>| timeline.as_ref().map(|it| it.id);
+        present.map_or(true, |present| id(&present) == id(&copy.timeline))
+    }
+
+    /// The timeline of the next copy. The member must have caught up.
+    fn timeline(&self, runtime: &Runtime) -> Result<Option<Timeline>> {
+        let Freshness { cluster, handle, .. } = &*self.freshness;
+        let Some(own) = runtime.block_on(cluster.for_backup())? else { return Ok(None) };
+        // A copy that is ahead of the log shows that the cluster's disks were set back.
+        let is_ahead = |copy: FullCopy| {
+            copy.timeline.is_some_and(|it| it.id == own.id)
+                && copy.index > handle.reader().applied().index
+        };
+        if self.series.newest(&self.target)?.is_some_and(is_ahead) {
+            runtime.block_on(cluster.fork(own.id))?;
+        }
+        cluster.current()
+    }
+
     /// Refuses a plain copy that follows encrypted ones, and would age them out.
-    fn check_encryption(&self) -> Result<()> {
+    fn check_encryption(&self, timeline: Option<&Timeline>) -> Result<()> {
         if self.recipients.is_none() {
             let members = self.freshness.handle.provenance()?.members;
             let label = ClusterLabel::new(&self.config.initial_cluster_token, &members);
             let is_encrypted = self.series.newest(&self.target)?.is_some_and(|it| it.is_encrypted)
-                || copies::encrypted_of(&self.target, self.series.cluster_id, &label)?.is_some();
+                || copies::encrypted_of(&self.target, self.series.cluster_id, &label, timeline)?
+                    .is_some();
             ensure!(
                 !is_encrypted,
                 "the backups in {} are encrypted, and this one would not be: give this member \
@@ -210,6 +240,7 @@ impl<M: SavedMember> CopySchedule<M> {
         let provenance = handle.provenance()?;
         let label = ClusterLabel::new(&self.config.initial_cluster_token, &provenance.members);
         let facts = FullCopy {
+            index: reader.applied().index,
             homes: MemberHome::all(&reader),
             label,
             recipients: self.fingerprint(),

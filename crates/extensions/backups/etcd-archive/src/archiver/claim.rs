@@ -7,7 +7,7 @@ use quorate_etcd_kv::feed::FeedMiss;
 
 use super::{Archiver, Cursor, Origin};
 use crate::{
-    Catalog, Error, Lineage, Parent,
+    Catalog, Error, HistoryRecord, Parent,
     writers::{Claim, ForkPoint, Writers},
 };
 
@@ -108,13 +108,15 @@ impl Archiver {
         Ok(())
     }
 
-    /// Brings the history's [`Lineage`] up to date. Unless it `is_exact`, the number of keys is
+    /// Brings the history's [`HistoryRecord`] up to date. Unless it `is_exact`, the number of keys is
     /// rewritten only once it has doubled, so that most rounds make no call.
     pub(super) fn describe(&mut self, origin: &impl Origin, is_exact: bool) -> Result<(), Error> {
         let Some(cursor) = &mut self.cursor else { return Ok(()) };
         let (known, is_exact) = match cursor.lineage.clone() {
             Some(known) => (known, is_exact),
-            None => (Lineage::read(&*self.target, &cursor.history)?.unwrap_or_default(), true),
+            None => {
+                (HistoryRecord::read(&*self.target, &cursor.history)?.unwrap_or_default(), true)
+            }
         };
         let mut lineage = known.updated(origin.census()?);
         if !is_exact && lineage.keys / 2 <= known.keys && known.keys > 0 {

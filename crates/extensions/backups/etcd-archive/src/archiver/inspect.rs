@@ -1,7 +1,7 @@
 //! The leader's check that its history is still restorable, and still its own.
 
 use super::{Archiver, Cursor, Origin};
-use crate::{Catalog, Error, base};
+use crate::{Catalog, Error, base, lineage::timeline_of};
 
 impl Archiver {
     /// Lists the history from its newest base on. If that base or a later segment is lost, there is
@@ -26,7 +26,9 @@ impl Archiver {
         let since_index = span.map_or(index, |span| span.after).max(cursor.since_index);
         let inspected = Cursor::at(history.clone(), cursor.position, base);
         let Cursor { until_ms, found, is_held, .. } = *cursor;
-        self.cursor = Some(Cursor { until_ms, since_index, found, is_held, ..inspected });
+        // The next round writes a record again that a bucket's rule of expiry has removed.
+        let timeline = timeline_of(target, &history)?.map(|it| it.id);
+        self.cursor = Some(Cursor { until_ms, since_index, found, is_held, timeline, ..inspected });
         if usable.is_some() && self.base().is_none() {
             tracing::error!(history, "the archive's target has lost objects; a full copy follows");
             self.progress.gaps += 1;

@@ -1,9 +1,9 @@
 //! Appends a member's feed to its cluster's history.
 //!
-//! A cluster's id does not identify a history: a restored cluster may have the same one. A member
-//! continues a history only if the last writer shared a data directory with the member's cluster,
-//! and if the member's feed passed through the position at which the history ends. A copy of the
-//! directories passes both tests; `claim` tells it from the original.
+//! A history belongs to one timeline. A member continues it only if it is on that timeline, if the
+//! last writer shared a data directory with the member's cluster, and if the member's feed passed
+//! through the position at which the history ends. A copy of a whole disk passes all three tests;
+//! `claim` tells it from the original.
 
 mod claim;
 mod inspect;
@@ -12,10 +12,14 @@ use std::{fmt, sync::Arc};
 
 use quorate_age::BackupRecipients;
 use quorate_archive_target::Target;
-use quorate_etcd_kv::feed::{FeedMiss, FeedPosition, FeedSlice};
+use quorate_etcd_kv::{
+    Timeline, TimelineId,
+    feed::{FeedMiss, FeedPosition, FeedSlice},
+};
 
 use crate::{
-    BaseName, Catalog, Census, Dating, Error, Lineage, Parent, Writer, clock, histories,
+    BaseName, Catalog, Census, Dating, Error, HistoryRecord, Parent, Writer, clock, histories,
+    lineage::{tag_history, timeline_of},
     names::{self, SegmentName},
     object::{self, Head, Object},
     writers::{Claim, ForkPoint, Writers},
@@ -36,6 +40,13 @@ pub trait Origin {
 
     /// Its role, and the instance of its data directory.
     fn writer(&self) -> Writer;
+
+    /// Its cluster's timeline; `None` below feature level 6. It fails while the member does not
+    /// know the timeline, as when it may be part of a clone.
+    fn timeline(&self) -> Result<Option<Timeline>, Error>;
+
+    /// Begins a rival of the timeline `of`, which another cluster is on too.
+    fn fork(&self, of: TimelineId) -> impl Future<Output = Result<(), Error>> + Send;
 
     /// Its cluster's members and size.
     fn census(&self) -> Result<Census, Error>;
@@ -105,8 +116,10 @@ struct Cursor {
     found: ForkPoint,
     /// This leader's claim is in the target.
     is_held: bool,
+    /// The timeline that the history names.
+    timeline: Option<TimelineId>,
     /// The target's record; `None` until it is read.
-    lineage: Option<Lineage>,
+    lineage: Option<HistoryRecord>,
 }
 
 impl Cursor {
@@ -123,6 +136,7 @@ impl Cursor {
             own,
             found: ForkPoint { index, time_ms: 0 },
             is_held: false,
+            timeline: None,
             lineage: None,
         }
     }
@@ -213,6 +227,8 @@ impl Archiver {
         idle_ms: u64,
         may_skip: bool,
     ) -> Result<(), Error> {
+        let timeline = origin.timeline()?;
+        self.cursor.take_if(|it| is_foreign(it.timeline, timeline.as_ref()));
         if self.cursor.is_none() {
             self.cursor = match self.find(origin, true).await? {
                 Found::End(cursor) => Some(cursor),
@@ -221,19 +237,38 @@ impl Archiver {
             };
         }
         let Some(cursor) = &self.cursor else { return Ok(()) };
-        let is_idle = cursor.is_held && cursor.position.index == origin.head().index;
+        let is_adopted = cursor.timeline.is_some() || timeline.is_none();
+        let is_idle = cursor.is_held && is_adopted && cursor.position.index == origin.head().index;
         if is_idle && now_ms.abs_diff(cursor.until_ms) < idle_ms {
             return self.describe(origin, false);
         }
         self.hold(origin, now_ms).await?;
+        self.adopt(origin)?;
         let caught_up = origin.catch_up().await;
         self.append(origin, caught_up.is_ok().then_some(now_ms))?;
         caught_up.and_then(|()| self.describe(origin, false))
     }
 
+    /// Puts a history that an earlier release has begun on the cluster's timeline.
+    fn adopt(&mut self, origin: &impl Origin) -> Result<(), Error> {
+        if let Some(cursor) = self.cursor.as_mut().filter(|it| it.timeline.is_none())
+            && let Some(timeline) = origin.timeline()?
+        {
+            tag_history(&*self.target, &cursor.history, &timeline)?;
+            cursor.timeline = Some(timeline.id);
+        }
+        Ok(())
+    }
+
     /// Any member's contribution after a change of leader and before it stops: archives what it has
     /// applied, if that continues the history. It needs no quorum.
     pub async fn fill(&mut self, origin: &impl Origin) -> Result<(), Error> {
+        // A member that may be part of a clone adds nothing, and leaves its changes to the leader.
+        let Ok(timeline) = origin.timeline() else {
+            self.forget();
+            return Ok(());
+        };
+        self.cursor.take_if(|it| is_foreign(it.timeline, timeline.as_ref()));
         if self.cursor.is_none()
             && let Found::End(cursor) = self.find(origin, false).await?
         {
@@ -353,13 +388,16 @@ impl Archiver {
                 Err(FeedMiss::Gone) if may_follow && matches!(found, Found::Nothing(_)) => true,
                 Err(_) => continue,
             };
-            let is_foreign = |claim: &Claim| {
+            let is_rival = |claim: &Claim| {
                 let is_own_term = Some(claim.term) == writer.leading_term;
                 Some(claim.token) != self.token && (claim.term > head.term || is_own_term)
             };
+            // On a timeline, the cluster itself decides whether a copied directory is a clone's.
+            let is_copy = cursor.timeline.is_none() && writers.is_copy(writer.directory);
             let is_taken = writers.fork.is_some()
-                || writers.is_copy(writer.directory)
-                || writers.claims.iter().any(is_foreign);
+                || is_copy
+                || is_foreign(cursor.timeline, origin.timeline()?.as_ref())
+                || writers.claims.iter().any(is_rival);
             // A child has its parent's keys, so it is as secret.
             let exposes = (theirs.is_encrypted && self.recipients.is_none()).then_some(history);
             if is_taken {
@@ -388,9 +426,10 @@ impl Archiver {
         let span = catalog.spans().pop();
         let (since_index, until_ms) =
             span.map_or((head.last.index, 0), |span| (span.after, span.end.time_ms));
+        let timeline = timeline_of(&*self.target, &history)?.map(|it| it.id);
         let cursor = Cursor::at(history, head.last, catalog.bases.last().copied());
         let found = ForkPoint { index: head.last.index, time_ms: until_ms };
-        Ok(Some((Cursor { until_ms, since_index, found, ..cursor }, head)))
+        Ok(Some((Cursor { until_ms, since_index, found, timeline, ..cursor }, head)))
     }
 
     /// `None` if the object is damaged or has a later format.
@@ -412,7 +451,8 @@ impl Archiver {
             "the archive has a gap; later changes become restorable with the next full copy"
         );
         self.progress.gaps += 1;
-        Cursor { found: cursor.found, ..Cursor::at(cursor.history, head, cursor.base) }
+        let Cursor { history, base, found, timeline, .. } = cursor;
+        Cursor { found, timeline, ..Cursor::at(history, head, base) }
     }
 
     async fn begin(
@@ -422,17 +462,28 @@ impl Archiver {
         parent: Option<Parent>,
     ) -> Result<Cursor, Error> {
         origin.catch_up().await?;
+        // An intact history of this timeline that the cluster cannot continue was written by
+        // another cluster on it, or by this one before its disks were set back.
+        if let Some(Parent { history, .. }) = &parent
+            && let Some(own) = origin.timeline()?
+            && self.end_of(history.clone())?.is_some_and(|(end, _)| end.timeline == Some(own.id))
+        {
+            origin.fork(own.id).await?;
+        }
+        let timeline = origin.timeline()?;
         // A child sorts after its parent, whatever the clocks show.
         let least_ms = parent.as_ref().map_or(0, |it| names::first_ms_after(&it.history));
         let history =
             names::new_history(now_ms.max(least_ms), origin.cluster_id(), origin.random());
         let last = origin.head();
         // A restore that lists the history must find the members that it awaits.
-        let lineage = Lineage { parent, ..Lineage::default() }.updated(origin.census()?);
-        if let Some(backup) = self.exposed(origin.cluster_id(), &lineage)? {
+        let lineage =
+            HistoryRecord { parent, ..HistoryRecord::default() }.updated(origin.census()?);
+        if let Some(backup) = self.exposed(origin.cluster_id(), &lineage, timeline.as_ref())? {
             return Err(Error::WouldExpose(backup));
         }
         lineage.put(&*self.target, &history)?;
+        timeline.iter().try_for_each(|it| tag_history(&*self.target, &history, it))?;
         self.put_marker(origin, &history, last)?;
         let (parent, revision) = (lineage.parent.as_ref(), last.revision);
         if let Some(Parent { history: parent, is_restore: false, .. }) = parent {
@@ -440,18 +491,23 @@ impl Archiver {
                 history,
                 parent,
                 revision,
-                "began a new history in the archive: the data directory is a copy, a copy of it \
-                 has written to the parent, or the parent's end is damaged. The parent stays \
-                 until `quorate backup expire --remove` removes it"
+                "began a new history in the archive: the cluster is on a new timeline, or the \
+                 parent's end is damaged. The parent stays until `quorate backup expire --remove` removes it"
             );
         } else {
             tracing::info!(history, revision, "began a new history in the archive");
         }
-        Ok(Cursor { lineage: Some(lineage), ..Cursor::at(history, last, None) })
+        let timeline = timeline.map(|it| it.id);
+        Ok(Cursor { lineage: Some(lineage), timeline, ..Cursor::at(history, last, None) })
     }
 
     /// An encrypted backup in this target whose data a new history would put in plaintext.
-    fn exposed(&self, cluster_id: u64, lineage: &Lineage) -> Result<Option<String>, Error> {
+    fn exposed(
+        &self,
+        cluster_id: u64,
+        lineage: &HistoryRecord,
+        timeline: Option<&Timeline>,
+    ) -> Result<Option<String>, Error> {
         if self.recipients.is_some() {
             return Ok(None);
         }
@@ -461,7 +517,7 @@ impl Archiver {
         {
             return Ok(Some(history.clone()));
         }
-        crate::copies::encrypted_of(&*self.target, cluster_id, &lineage.label())
+        crate::copies::encrypted_of(&*self.target, cluster_id, &lineage.label(), timeline)
     }
 
     fn put_marker(
@@ -474,6 +530,11 @@ impl Archiver {
         let marker = Head { name, last, directories, ..Head::default() };
         object::put(&*self.target, self.recipients.as_deref(), marker, &[]).map(drop)
     }
+}
+
+/// Whether a history that names the timeline `named` is closed to a cluster on `own`.
+fn is_foreign(named: Option<TimelineId>, own: Option<&Timeline>) -> bool {
+    named.is_some_and(|named| own.is_none_or(|own| own.id != named))
 }
 
 impl fmt::Debug for Archiver {

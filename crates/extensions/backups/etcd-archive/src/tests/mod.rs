@@ -2,9 +2,10 @@
 
 mod compression;
 mod copies;
+mod forks;
 mod inspect;
-mod lineage;
 mod moments;
+mod operator_model;
 mod removal;
 mod replay;
 mod seeded;
@@ -192,7 +193,7 @@ fn no_object_is_overwritten_when_the_description_changes() {
             member.census.label.token = if keys == 10 { "prod".into() } else { String::new() };
         }
         world.archive_puts(1);
-        let lineage = crate::Lineage::read(&*world.target, world.catalog().history());
+        let lineage = crate::HistoryRecord::read(&*world.target, world.catalog().history());
         let lineage = lineage.unwrap().unwrap();
         assert_eq!((lineage.keys, &*lineage.label().token), (keys, "prod"));
     }

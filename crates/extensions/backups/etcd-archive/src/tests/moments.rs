@@ -4,12 +4,12 @@ use quorate_random::SplitMix64;
 use quorate_test_support::cases;
 
 use super::world::{IDLE_MS, START_MS, World, at_once};
-use crate::{Error, Goal, Offer, Restore, Timeline, expire};
+use crate::{Error, Goal, Offer, RestorableTimes, Restore, expire};
 
 const HOUR_MS: u64 = 3_600_000;
 
 fn offers(world: &World) -> Vec<Offer> {
-    Timeline::read(&*world.target, &world.catalog()).unwrap().offers()
+    RestorableTimes::read(&*world.target, &world.catalog()).unwrap().offers()
 }
 
 fn planned(world: &World, time_ms: u64) -> Result<i64, Error> {
@@ -180,7 +180,7 @@ fn offer_beside_another_part_ends_before_the_revision_that_outlasts_it() {
     let mut world = World::begun();
     let from_ms = world.now_ms;
     world.archive_puts(3);
-    let timeline = Timeline::read(&*world.target, &world.catalog()).unwrap();
+    let timeline = RestorableTimes::read(&*world.target, &world.catalog()).unwrap();
     let within = |until_ms, reaches| timeline.offers_within(&[0..=until_ms], |_| reaches);
     let offer = |until_ms, last| Offer { times: from_ms..=until_ms, revisions: Some(1..=last) };
     assert_eq!(timeline.offers(), [offer(world.now_ms, 4)]);

@@ -13,7 +13,7 @@ use quorate_archive_target::{self as target, Page, Target};
 use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_disk::backup::{Database, Provenance};
 use quorate_etcd_kv::{
-    ApplyOutput, Budget, Command, Committed, Reader, Store,
+    ApplyOutput, Budget, Command, Committed, Reader, Store, Timeline, TimelineId,
     feed::{FeedBuffer, FeedMiss, FeedPosition, FeedSlice},
     transfer::Dump,
 };
@@ -112,6 +112,8 @@ pub(super) struct Member {
     /// Its term is the last in which it was elected.
     pub(super) writer: Writer,
     pub(super) census: Census,
+    /// Shared by the members of a world.
+    pub(super) timeline: Arc<Mutex<Option<Timeline>>>,
     pub(super) is_cut_off: bool,
     /// The most bytes that one read of the feed gives, and so the size of a segment.
     pub(super) segment_bytes: usize,
@@ -189,6 +191,17 @@ impl Origin for Member {
         self.writer.clone()
     }
 
+    fn timeline(&self) -> Result<Option<Timeline>, Error> {
+        Ok(self.timeline.lock().unwrap().clone())
+    }
+
+    fn fork(&self, of: TimelineId) -> impl Future<Output = Result<(), Error>> + Send {
+        if let Some(timeline) = self.timeline.lock().unwrap().as_mut().filter(|it| it.id == of) {
+            timeline.id.nonce = u64::from(self.random()) + 1000;
+        }
+        std::future::ready(Ok(()))
+    }
+
     fn census(&self) -> Result<Census, Error> {
         Ok(self.census.clone())
     }
@@ -255,6 +268,7 @@ impl World {
         let head = FeedPosition::of(&state);
         let log =
             Rc::new(RefCell::new(vec![Logged { command: None, id: 0, output, time_ms: 0, state }]));
+        let timeline = Arc::default();
         let member = |number: u32| {
             let (log, feed) = (Rc::clone(&log), RefCell::new(FeedBuffer::new(head, 1 << 20)));
             let random = Cell::new(twin * 1000 + number * 100);
@@ -265,6 +279,7 @@ impl World {
                 directory: 1,
                 writer: Writer { leading_term: (number == 0).then_some(1), ..Writer::default() },
                 census: Census::default(),
+                timeline: Arc::clone(&timeline),
                 is_cut_off: false,
                 segment_bytes: usize::MAX,
                 random,

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use anyhow::{Context, Result, ensure};
 use quorate_engine::MemoryEngine;
-use quorate_etcd_archive::{Catalog, Goal, Restore, Timeline, histories};
+use quorate_etcd_archive::{Catalog, Goal, RestorableTimes, Restore, histories};
 use quorate_etcd_kv::Reader;
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
 
@@ -179,7 +179,7 @@ impl Deployment {
                 own.iter().any(|it| it.contains(revision)) && self.rng.chance(restored_share)
             });
             revisions.extend(own.iter().flat_map(|it| [*it.start(), *it.end()]));
-            let offers = Timeline::read(&*target, &catalog)?.times();
+            let offers = RestorableTimes::read(&*target, &catalog)?.times();
             let mut times = self.told.telling_times();
             times.retain(|time_ms| offers.iter().any(|it| it.contains(time_ms)));
             times.extend(offers.iter().flat_map(|it| [*it.start(), *it.end()]));

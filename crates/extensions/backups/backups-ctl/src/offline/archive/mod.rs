@@ -1,9 +1,10 @@
 //! `quorate archive`: lists and restores a continuous backup.
 
-pub(super) mod lineage;
+pub(super) mod descent;
 mod list;
 pub(super) mod regions;
 pub(super) mod restore;
+pub(super) mod surroundings;
 mod unnamed;
 
 use std::sync::Arc;

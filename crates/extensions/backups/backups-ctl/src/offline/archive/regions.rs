@@ -9,7 +9,7 @@ use quorate_cli_common::{
     datadir::PENDING_REGIONS,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_etcd_archive::{Catalog, Error, Goal, Moment, Offer, Point, Restore, Timeline};
+use quorate_etcd_archive::{Catalog, Error, Goal, Moment, Offer, Point, RestorableTimes, Restore};
 use quorate_tikv_backup::{
     RegionArchive, RegionCatalog, RegionGoal, RegionGoalKind, RegionMiss, RegionPlan,
     RegionTimeline,
@@ -57,7 +57,7 @@ pub(in crate::offline) fn offers(
     target: &Arc<dyn Target>,
     keys: &Catalog,
 ) -> anyhow::Result<Vec<Offer>> {
-    let timeline = Timeline::read(&**target, keys)?;
+    let timeline = RestorableTimes::read(&**target, keys)?;
     let Some((_, regions)) = open(target, keys)? else { return Ok(timeline.offers()) };
     let reaches = |Point { index, time_ms, .. }| {
         let plan = regions.plan(RegionGoal { kind: RegionGoalKind::Revision, index, time_ms });

@@ -14,15 +14,19 @@ use quorate_ctl::{
     args::bad_arguments, backup_source::BeforeCompaction, offline::restore::RestoreArgs,
 };
 use quorate_engine::Engine;
-use quorate_etcd_archive::{Catalog, Error, Goal, Restore};
+use quorate_etcd_archive::{
+    Catalog, Error, Goal, Restore,
+    lineage::{Ledger, timeline_of},
+};
 use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_kv::Store;
 
 use super::{
-    lineage::Descent,
+    descent::Descent,
     list::Listing,
     regions::{RegionRestore, explain_time, keys_time},
     shown_time,
+    surroundings::Surroundings,
     unnamed::UnnamedFile,
 };
 use crate::encryption::Decrypt;
@@ -79,28 +83,63 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     };
     let member = args.restore.new_member()?;
     let (target, catalogs) = super::open(&url.to_string_lossy())?;
-    restore(args, member, (url, target), &catalogs, goal, &|_| Ok(()))
+    let mut surroundings = Surroundings::new(args.restore.member.token(), false);
+    surroundings.add_timelines(&Ledger::read(&*target).context("read the timelines")?);
+    surroundings.add_source(Arc::clone(&target));
+    let catalog = choose(&catalogs, args.goal.history.as_deref())?;
+    let point = RestorePoint { shown: url, target, catalog, goal };
+    restore(args, member, point, &surroundings, &|_| Ok(()))
 }
 
-/// Creates the directory of `member` from one of the histories of the target at `url`. `confirm`
-/// may refuse its base before that is loaded.
+/// A goal in one history.
+pub(in crate::offline) struct RestorePoint<'a> {
+    /// The repository, for messages.
+    pub(in crate::offline) shown: &'a Path,
+    pub(in crate::offline) target: Arc<dyn Target>,
+    pub(in crate::offline) catalog: &'a Catalog,
+    pub(in crate::offline) goal: Goal,
+}
+
+/// Makes all of a restore's decisions, and sets the bump of `member`. Returns the description of
+/// the state that it would restore.
+pub(in crate::offline) fn resolve(
+    args: &ArchiveRestoreArgs,
+    member: &mut NewMember,
+    point: &RestorePoint<'_>,
+    surroundings: &Surroundings,
+) -> anyhow::Result<String> {
+    let RestorePoint { target, catalog, goal, .. } = point;
+    let identities = args.restore.member.decryption.identities()?;
+    let restore = Restore::plan(&**target, identities.as_ref(), catalog, *goal);
+    let restore = restore.map_err(|error| explain(error, catalog))?;
+    let moment = restore.moment();
+    Descent::plan(surroundings, &moment.history, moment.revision, member)?;
+    if !args.skip_regions {
+        RegionRestore::plan(target, catalog, moment, *goal, args.accept_older)?;
+    }
+    Ok(keys_time(&restore))
+}
+
+/// Creates the directory of `member` from a history. `confirm` may refuse its base before that is
+/// loaded.
 pub(in crate::offline) fn restore(
     args: &ArchiveRestoreArgs,
     mut member: NewMember,
-    (url, target): (&Path, Arc<dyn Target>),
-    catalogs: &[Catalog],
-    goal: Goal,
+    point: RestorePoint<'_>,
+    surroundings: &Surroundings,
     confirm: &dyn Fn(&Database) -> anyhow::Result<()>,
 ) -> Result<(), CliError> {
+    let RestorePoint { shown: url, target, catalog, goal } = point;
     let identities = args.restore.member.decryption.identities()?;
-    let catalog = choose(catalogs, args.goal.history.as_deref())?;
     let restore = Restore::plan(&*target, identities.as_ref(), catalog, goal);
     let mut restore = restore.map_err(|error| explain(error, catalog))?;
     let moment = restore.moment().clone();
     let (history, revision, time) = (&moment.history, moment.revision, shown_time(moment.time_ms));
     tracing::info!(history, revision, time, "restoring from the archive");
     let (data_dir, keys_time) = (args.restore.member.data_dir(), keys_time(&restore));
-    let descent = Descent::plan(&*target, &moment, &mut member)?;
+    let descent = Descent::plan(surroundings, history, revision, &mut member)?;
+    let parent = timeline_of(&*target, history).context("read the history's timeline")?;
+    let timeline = surroundings.timeline(parent.as_ref(), history);
     let mut load = |engine| {
         // A Byzantine-safe member does not archive.
         if !args.restore.is_for_bft() {
@@ -113,7 +152,7 @@ pub(in crate::offline) fn restore(
     }
     let plan = || RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
-        args.restore.make_member(url, member, load)?;
+        args.restore.make_member(url, member, timeline, load)?;
         return Ok(quorate_cli_common::output::line(format_args!("{keys_time}"))?);
     };
     if args.restore.is_for_bft() {
@@ -123,7 +162,7 @@ pub(in crate::offline) fn restore(
     }
     args.restore.check_level_for_regions()?;
     let loader = Loader::of(&member)?;
-    args.restore.make_member(url, member, |engine| {
+    args.restore.make_member(url, member, timeline, |engine| {
         loader.prepare(&data_dir, || regions.write(identities.as_ref(), &data_dir))?;
         load(engine)
     })?;

@@ -5,9 +5,7 @@ use std::time::Duration;
 use quorate_cli_common::go;
 
 use super::{
-    clusters::{Backup, backups},
     report::{Outcome, Report},
-    rivals::may_be_rival,
     source::Source,
 };
 use crate::offline::archive::shown_time;
@@ -21,39 +19,38 @@ pub(super) fn check(
     now_ms: u64,
     report: &mut Report,
 ) {
-    let mut all = backups(source);
-    let is_kept_as = |it: &Backup, name| {
-        source.copies.iter().any(|copy| copy.name == it.name && copy.keep.as_deref() == Some(name))
+    let mut copies = source.copies.iter();
+    let kept = copies.find(|copy| copy.keep.is_some() && copy.keep.as_deref() == named);
+    let named = kept.map(|copy| copy.name.as_str()).or(named);
+    let undated = source.copies.iter().filter(|copy| copy.time_ms.is_none());
+    for copy in undated.filter(|copy| named.is_none_or(|name| name == copy.name)) {
+        report.add(&copy.name, Outcome::Unchecked, "its age is not known".to_owned());
+    }
+    let clusters = match named {
+        Some(name) => vec![Vec::from_iter(source.inventory.get(name))],
+        None => source.inventory.current(),
     };
-    all.retain(|it| named.is_none_or(|name| it.name == name || is_kept_as(it, name)));
-    let is_newest = |own: &&Backup| {
-        let is_later = |it: &&Backup| (it.end_ms(), &it.name) > (own.end_ms(), &own.name);
-        !all.iter().filter(is_later).any(|it| it.continues(own) && !may_be_rival(&all, own, it))
-    };
-    let is_complete = |backup: &&Backup| {
-        let mut copies = source.copies.iter().filter(|it| it.name == backup.name);
-        copies.all(|it| it.gaps.is_empty() && !it.lacks_regions)
-    };
-    for last in all.iter().filter(is_newest) {
-        // Copies of etcd's keys alone do not cover for the regions.
-        let complete = all.iter().filter(is_complete).filter(|it| last.continues(it));
-        let earlier = complete.max_by_key(|it| it.end_ms()).filter(|_| !is_complete(&last));
-        let newest = earlier.unwrap_or(last);
-        let Some(end_ms) = newest.end_ms() else {
-            report.add(&newest.name, Outcome::Unchecked, "its age is not known".to_owned());
+    // Copies of etcd's keys alone do not cover for the regions.
+    let newest = clusters.iter().filter_map(|all| {
+        all.iter().max_by_key(|it| (!it.has_gaps, !it.ranges.is_empty(), it.end.time_ms))
+    });
+    for backup in newest {
+        if backup.ranges.is_empty() {
+            report.add(&backup.name, Outcome::Unchecked, "its age is not known".to_owned());
             continue;
-        };
+        }
         // A time far ahead would hide the end of the backups for as long.
-        let is_recent = Duration::from_millis(now_ms.abs_diff(end_ms)) <= max_age;
-        let (time, max_age) = (shown_time(end_ms), go::duration(max_age));
+        let is_recent = Duration::from_millis(now_ms.abs_diff(backup.end.time_ms)) <= max_age;
+        let max_age = go::duration(max_age);
         let (outcome, verdict) = if is_recent {
             (Outcome::Ok, format!("within {max_age} of now"))
         } else {
             let way_out = "if that cluster has ended, remove its backups, or name a --history";
             (Outcome::Failed, format!("not within {max_age} of now; {way_out}"))
         };
+        let time = shown_time(backup.end.time_ms);
         report.add(
-            &newest.name,
+            &backup.name,
             outcome,
             format!("its cluster's newest moment is {time}, {verdict}"),
         );
@@ -62,69 +59,60 @@ pub(super) fn check(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::offline::backup::clusters::tests::source;
+    use quorate_etcd_archive::copies::FullCopy;
+    use quorate_etcd_kv::Timeline;
 
-    #[test]
-    fn each_cluster_needs_a_recent_backup_of_its_own() {
-        let outcomes = |other, named| {
-            let (source, mut report) =
-                (source(&[('h', 1, "- a A", 10, 5), other]), Report::default());
-            let name = source.histories[0].history().to_owned();
-            check(
-                &source,
-                Some(&*name).filter(|_| named),
-                Duration::from_secs(10),
-                100_000,
-                &mut report,
-            );
-            let report = serde_json::to_value(report).unwrap();
-            report["checks"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|it| it["outcome"].as_str().unwrap())
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
-        assert_eq!(outcomes(('c', 1, "- - -", 90, 6), false), "ok");
-        assert_eq!(outcomes(('c', 1, "- - -", 90, 6), true), "failed");
-        assert_eq!(outcomes(('c', 1, "- - -", 89, 6), false), "failed");
-        assert_eq!(outcomes(('c', 1, "- - -", 111, 6), false), "failed");
-        assert_eq!(outcomes(('h', 2, "- a A", 90, 6), false), "ok");
-        assert_eq!(outcomes(('h', 2, "- a B", 90, 6), false), "failed ok");
-        assert_eq!(outcomes(('h', 1, "- b A", 90, 6), false), "failed ok");
-        assert_eq!(outcomes(('c', 1, "- b B", 5, 4), false), "failed");
+    use super::*;
+    use crate::offline::backup::source::tests::source_of;
+
+    fn copy(second: u64, timeline: Timeline) -> FullCopy {
+        let name = second.to_string();
+        let timeline = Some(timeline);
+        FullCopy { name, revision: 5, ended_ms: second * 1000, timeline, ..FullCopy::default() }
+    }
+
+    fn bootstrapped(random: u64) -> Timeline {
+        Timeline::begin(None, 1, "prod", random)
+    }
+
+    /// At second 100, with an age of 10 seconds at most.
+    fn outcomes(copies: &[FullCopy], named: Option<&str>) -> String {
+        let mut report = Report::default();
+        check(&source_of(copies), named, Duration::from_secs(10), 100_000, &mut report);
+        let report = serde_json::to_value(report).unwrap();
+        let checks = report["checks"].as_array().unwrap().iter();
+        checks.map(|it| it["outcome"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn clone_does_not_cover_for_its_original() {
-        let mut source = source(&[('c', 1, "- - -", 10, 5), ('c', 1, "- - -", 100, 6)]);
-        for (copy, address) in source.copies.iter_mut().zip(1..) {
-            copy.homes = vec![quorate_etcd_disk::backup::MemberHome { directory: 1, address }];
-        }
-        let mut report = Report::default();
-        check(&source, None, Duration::from_secs(10), 100_000, &mut report);
-        assert_eq!(serde_json::to_value(report).unwrap()["checks"][0]["outcome"], "failed");
+    fn newest_backup_must_be_neither_old_nor_far_ahead() {
+        let of =
+            |second| outcomes(&[copy(1, bootstrapped(1)), copy(second, bootstrapped(1))], None);
+        assert_eq!([89, 90, 110, 111].map(of), ["failed", "ok", "ok", "failed"]);
+    }
+
+    #[test]
+    fn only_a_restored_cluster_covers_for_an_earlier_one() {
+        let restored = Timeline::begin(Some(Timeline::after(Some(&bootstrapped(1)))), 1, "prod", 2);
+        let mut clone = bootstrapped(1);
+        clone.id.nonce = 2;
+        let beside = |other| outcomes(&[copy(10, bootstrapped(1)), copy(100, other)], None);
+        assert_eq!(
+            [restored, bootstrapped(2), clone].map(beside),
+            ["ok", "failed ok", "failed ok"]
+        );
     }
 
     #[test]
     fn incomplete_copy_does_not_cover_for_a_complete_one() {
-        let mut source = source(&[('c', 1, "- - -", 10, 5), ('c', 1, "- - -", 100, 6)]);
-        source.copies[1].gaps.push("the regions are missing".to_owned());
-        let mut report = Report::default();
-        check(&source, None, Duration::from_secs(10), 100_000, &mut report);
-        assert_eq!(serde_json::to_value(report).unwrap()["checks"][0]["outcome"], "failed");
+        let gaps = vec!["the regions are missing".to_owned()];
+        let incomplete = FullCopy { gaps, ..copy(100, bootstrapped(1)) };
+        assert_eq!(outcomes(&[copy(10, bootstrapped(1)), incomplete], None), "failed");
     }
 
     #[test]
     fn name_of_a_kept_copy_selects_that_copy_alone() {
-        let mut source = source(&[('c', 1, "- - -", 10, 5), ('c', 1, "- - -", 100, 6)]);
-        source.copies[0].keep = Some("kept".to_owned());
-        let mut report = Report::default();
-        check(&source, Some("kept"), Duration::from_secs(10), 100_000, &mut report);
-        let report = serde_json::to_value(report).unwrap();
-        let [only] = &report["checks"].as_array().unwrap()[..] else { panic!("{report}") };
-        assert_eq!([&only["name"], &only["outcome"]], [source.copies[0].name.as_str(), "failed"]);
+        let kept = FullCopy { keep: "kept".to_owned(), ..copy(10, bootstrapped(1)) };
+        assert_eq!(outcomes(&[kept, copy(100, bootstrapped(1))], Some("kept")), "failed");
     }
 }

@@ -15,7 +15,7 @@ use quorate_ctl::{
 };
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{ClusterLabel, Error, copies::FullCopy};
-use quorate_etcd_disk::backup::MemberHome;
+use quorate_etcd_kv::TimelineId;
 use quorate_text::FileKind;
 use quorate_vfs::{RealVfs, Vfs};
 use tempfile::TempDir;
@@ -39,7 +39,7 @@ pub(super) struct SavedCopy {
     pub(super) revision: Option<i64>,
     pub(super) cluster_id: Option<u64>,
     pub(super) label: ClusterLabel,
-    pub(super) homes: Vec<MemberHome>,
+    pub(super) timeline: Option<TimelineId>,
     /// Empty for an encrypted file, which does not show its kind.
     pub(super) parts: Vec<BackupPart>,
     /// The cluster had regions, and no backup of them belongs to this one.
@@ -118,7 +118,7 @@ impl SavedCopy {
             revision: Some(copy.revision).filter(|revision| *revision > 0),
             cluster_id: Some(copy.cluster_id),
             label: copy.label.clone(),
-            homes: copy.homes.clone(),
+            timeline: copy.timeline.as_ref().map(|it| it.id),
             parts: parts(copy.keys_ms > 0, copy.has_regions()),
             lacks_regions: false,
             size_bytes: copy.size_bytes(),

@@ -61,15 +61,10 @@ pub(crate) fn restore_keys(
         ),
         (Reach::Changes(_), _) => Some(Goal::Latest),
     };
-    match choose(&source, Wanted { goal, history, copy })? {
-        Choice::History(target, _) => of_history(
-            args,
-            &**target,
-            archive::choose(&source.histories, history)?,
-            reach,
-            dir,
-            observe,
-        ),
+    match choose(&source, Wanted { goal, history, copy, owner: None })? {
+        Choice::History(target, catalog, _) => {
+            of_history(args, &**target, catalog, reach, dir, observe)
+        }
         Choice::Copy(copy) => {
             if let Reach::State(Some(Goal::Time(time_ms))) = reach {
                 ensure!(

@@ -8,11 +8,14 @@ use quorate_archive_target::Target;
 use quorate_cli_common::{go, output::listed};
 use quorate_ctl::print::{Answer, Lines, Table};
 use quorate_duties::BackupPart;
-use quorate_etcd_archive::{Catalog, ClusterLabel, Lineage, Offer, Stretch};
-use quorate_sorted::SortedSet;
+use quorate_etcd_archive::{
+    Catalog, ClusterLabel, HistoryRecord, Offer, Stretch,
+    lineage::{Ledger, Standing},
+};
+use quorate_etcd_kv::TimelineId;
 use serde::Serialize;
 
-use super::{clusters::backups, copy::SavedCopy, rivals, source::Source};
+use super::{copy::SavedCopy, source::Source};
 use crate::offline::archive::{regions, shown_time};
 
 const EXAMPLES: &str = "Examples:
@@ -38,6 +41,7 @@ pub(super) struct Listing {
 struct History {
     name: String,
     cluster: Option<Cluster>,
+    timeline: Option<TimelineRow>,
     /// `None` for a history of release 0.2.0.
     lineage: Option<LineageRow>,
     is_forked: bool,
@@ -89,6 +93,7 @@ struct CopyRow {
     revision: Option<i64>,
     cluster_id: Option<String>,
     cluster: Option<Cluster>,
+    timeline: Option<TimelineRow>,
     parts: Vec<BackupPart>,
     size_bytes: u64,
     is_encrypted: bool,
@@ -122,30 +127,56 @@ impl Cluster {
 }
 
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TimelineRow {
+    id: String,
+    parent: Option<String>,
+    /// Its role for a restore that names no backup.
+    standing: &'static str,
+}
+
+impl TimelineRow {
+    fn of(ledger: &Ledger, id: TimelineId) -> Option<Self> {
+        let timeline = ledger.timeline(id)?;
+        let standing = match ledger.standing(id) {
+            _ if timeline.is_drill => "drill",
+            Standing::Production => "production",
+            Standing::Overruled => "overruled",
+            Standing::Disputed(_) if ledger.is_contender(id) => "disputed",
+            Standing::Disputed(_) => "superseded",
+        };
+        Some(Self {
+            id: id.to_string(),
+            parent: timeline.parent.map(|it| it.to_string()),
+            standing,
+        })
+    }
+
+    fn simple(&self, out: &mut Lines) {
+        out.line(format_args!("  timeline {}: {}", self.id, self.standing));
+    }
+}
+
+#[derive(Serialize)]
 struct Unreadable {
     name: String,
     error: String,
 }
 
 pub(super) fn run(args: &ListArgs) -> Result<Listing> {
-    let mut source = Source::open(&args.source)?;
-    let all = backups(&source);
-    let mut judged = SortedSet::new();
-    // Each judgement reads all backups, so the newest copy stands for those with the same homes.
-    for copy in source.copies.iter_mut().rev().filter(|it| judged.insert(it.homes.clone())) {
-        copy.warnings.extend(rivals::doubt(&all, &copy.name, None));
-    }
-    let Source { target, histories, copies, mut lineages, mut unreadable, .. } = source;
+    let Source { target, histories, copies, mut records, mut unreadable, inventory, .. } =
+        Source::open(&args.source)?;
+    let timeline = |name: &str| TimelineRow::of(&inventory.ledger, inventory.get(name)?.timeline?);
     let mut rows = Vec::new();
     for (target, catalog) in target.iter().cycle().zip(&histories) {
-        match History::read(target, catalog, lineages.remove(catalog.history())) {
-            Ok(row) => rows.push(row),
+        match History::read(target, catalog, records.remove(catalog.history())) {
+            Ok(row) => rows.push(History { timeline: timeline(catalog.history()), ..row }),
             Err(error) => unreadable.push((catalog.history().to_owned(), format!("{error:#}"))),
         }
     }
     Ok(Listing {
         histories: rows,
-        copies: copies.into_iter().map(CopyRow::of).collect(),
+        copies: copies.into_iter().map(|copy| CopyRow::of(timeline(&copy.name), copy)).collect(),
         unreadable: unreadable
             .into_iter()
             .map(|(name, error)| Unreadable { name, error })
@@ -154,7 +185,11 @@ pub(super) fn run(args: &ListArgs) -> Result<Listing> {
 }
 
 impl History {
-    fn read(target: &Arc<dyn Target>, catalog: &Catalog, lineage: Option<Lineage>) -> Result<Self> {
+    fn read(
+        target: &Arc<dyn Target>,
+        catalog: &Catalog,
+        lineage: Option<HistoryRecord>,
+    ) -> Result<Self> {
         let name = catalog.history();
         let (keys, gaps): (Vec<_>, _) =
             catalog.stretches().into_iter().partition(|it| it.is_restorable);
@@ -162,9 +197,10 @@ impl History {
             name: name.to_owned(),
             cluster: Cluster::of(
                 catalog.cluster_id(),
-                lineage.as_ref().map(Lineage::label).unwrap_or_default(),
+                lineage.as_ref().map(HistoryRecord::label).unwrap_or_default(),
             ),
             lineage: lineage.map(LineageRow::of),
+            timeline: None,
             is_forked: catalog.is_forked(),
             has_regions: regions::stretches(target, name)?.is_some(),
             moments: regions::offers(target, catalog)?.iter().map(Range::of_offer).collect(),
@@ -190,6 +226,7 @@ impl History {
         if let Some(cluster) = &self.cluster {
             out.line(format_args!("  {}", cluster.text));
         }
+        self.timeline.iter().for_each(|timeline| timeline.simple(out));
         if self.keys.is_empty() {
             out.line("  nothing is restorable: its first full copy is not complete");
         }
@@ -206,7 +243,7 @@ impl History {
 }
 
 impl LineageRow {
-    fn of(lineage: Lineage) -> Self {
+    fn of(lineage: HistoryRecord) -> Self {
         let text = lineage.to_string();
         let parent = lineage.parent.map(|it| ParentRow {
             history: it.history,
@@ -242,7 +279,7 @@ impl Range {
 }
 
 impl CopyRow {
-    fn of(copy: SavedCopy) -> Self {
+    fn of(timeline: Option<TimelineRow>, copy: SavedCopy) -> Self {
         let mut gaps = copy.gaps;
         gaps.extend(
             copy.lacks_regions.then(|| "no backup of the regions was taken with it".into()),
@@ -257,6 +294,7 @@ impl CopyRow {
             revision: copy.revision,
             cluster_id: copy.cluster_id.map(|id| format!("{id:x}")),
             cluster: Cluster::of(copy.cluster_id, copy.label),
+            timeline,
             parts: copy.parts,
             size_bytes: copy.size_bytes,
             is_encrypted: copy.is_encrypted,
@@ -286,6 +324,7 @@ impl CopyRow {
         if let Some(cluster) = &self.cluster {
             out.line(format_args!("  {}", cluster.text));
         }
+        self.timeline.iter().for_each(|timeline| timeline.simple(out));
         for gap in &self.gaps {
             out.line(format_args!("  gap: {gap}"));
         }

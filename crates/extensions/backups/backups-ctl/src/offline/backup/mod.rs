@@ -2,19 +2,16 @@
 //!
 //! `source` recognizes a location and reduces it to histories and full copies (`copy`, and
 //! `scheduled` for a `--backup-dir`). `choice` finds the one that a goal means, for `restore`,
-//! `verify` and `keys`. Before a restore, `clusters` leaves out other clusters' backups.
-//! `rivals` refuses a choice that may be a clone's.
+//! `verify` and `keys`.
 
 mod age;
 mod choice;
-mod clusters;
 mod copy;
 mod expire;
 pub(super) mod keys;
 mod list;
 mod report;
 mod restore;
-mod rivals;
 mod save;
 mod scheduled;
 mod source;

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
 use quorate_cli_common::{
     CliError,
@@ -13,20 +13,31 @@ use quorate_cli_common::{
     output,
 };
 use quorate_ctl::{args::bad_arguments, backup_scratch::check_free};
-use quorate_etcd_archive::{ClusterLabel, Moment};
-use quorate_etcd_disk::backup::{Database, MemberHome, NewMember};
+use quorate_etcd_archive::{
+    ClusterLabel, Goal,
+    lineage::{Backup, Owner},
+};
+use quorate_etcd_disk::backup::{Database, NewMember};
 use quorate_etcd_proto::etcdserverpb::Member;
 
 use super::{
     choice::{Choice, Wanted, choose},
-    clusters::{self, Owner},
     copy::{Place, SavedCopy},
     source::Source,
 };
 use crate::offline::{
-    archive::{self, lineage::Descent, restore::ArchiveRestoreArgs, shown_time},
+    archive::{
+        self,
+        descent::Descent,
+        restore::{ArchiveRestoreArgs, RestorePoint},
+        shown_time,
+        surroundings::Surroundings,
+    },
     whole_backup,
 };
+
+/// The name of a backup outside any repository. Its path may differ between hosts.
+const FILE_SOURCE: &str = "a file";
 
 const EXAMPLES: &str =
     "Run it for every member of the new cluster, with the same source and moment.
@@ -54,6 +65,9 @@ pub(in crate::offline) struct BackupRestoreArgs {
     /// Restore this full copy, by its id or the name that it is kept under
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
     copy: Option<String>,
+    /// Change nothing, and print the flags that give all hosts this same restore point
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     archive: ArchiveRestoreArgs,
 }
@@ -65,93 +79,220 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         ));
     };
     let location = location.clone();
-    let (mut has_store, is_configured) = (true, args.config_file.is_some());
-    let mut own_address = None;
+    let mut configured = None;
     if let Some(path) = &args.config_file {
         let member = read_config(path).map_err(|why| anyhow!(why))?;
         check_peers(path, &member, args.archive.restore.member.initial_cluster.is_some())?;
-        has_store = member.has_store;
-        own_address = Some(MemberHome::address_of(&member.name, &member.client_urls));
-        args.archive.restore.configure(member);
+        args.archive.restore.configure(member.clone());
+        configured = Some(member);
     }
-    let (copy, mut args) = (args.copy.as_deref(), args.archive);
+    let BackupRestoreArgs { copy, dry_run: is_dry, archive: args, .. } = args;
     let mut member = args.restore.new_member()?;
-    let mut source = Source { own_address, ..Source::open(&location)? };
-    let wanted = Wanted { goal: args.goal.goal(), history: args.goal.history.as_deref(), copy };
+    let source = Source::open(&location)?;
     let label = label(&member, args.restore.member.token());
     // Flags without a token describe no cluster that has run.
-    let is_described = is_configured || !label.token.is_empty();
-    let founding_id = member.identity.cluster_id;
-    let owner = is_described.then_some(Owner { founding_id, label, member: member.identity.me.0 });
-    let is_named = wanted.history.or(copy).is_some();
-    if !is_named {
-        clusters::narrow(&mut source, owner.as_ref(), wanted.goal)?;
-    }
-    let choice = choose(&source, wanted)?;
-    let chosen = owner.as_ref().zip(choice.name(&source));
-    if let Some((owner, name)) = chosen.filter(|(_, name)| copy.is_some_and(|it| it != *name)) {
-        owner.confirm_kept(&clusters::backups(&source), name)?;
-    }
-    let chosen = chosen.filter(|_| !is_named);
-    let confirm = &|keys: &Database| {
-        let Some((owner, name)) = chosen else { return Ok(()) };
-        let held = ClusterLabel::new("", &keys.provenance().members);
-        owner.confirm(&clusters::backups(&source), name, &held)
+    let is_described = configured.is_some() || !label.token.is_empty();
+    let owner = is_described.then_some(Owner { label, cluster_id: member.identity.cluster_id });
+    let wanted = Wanted {
+        goal: args.goal.goal(),
+        history: args.goal.history.as_deref(),
+        copy: copy.as_deref(),
+        owner: owner.as_ref(),
     };
-    let copy = match choice {
-        Choice::Copy(copy) => copy,
-        Choice::History(target, goal) => {
-            let at = (Path::new(&source.shown), Arc::clone(target));
-            return archive::restore::restore(&args, member, at, &source.histories, goal, confirm);
+    let choice = choose(&source, wanted)?;
+    let is_named = wanted.history.or(wanted.copy).is_some();
+    let chosen = source.inventory.get(choice.name()).filter(|_| !is_named);
+    let confirm = &|keys: &Database| match owner.as_ref().zip(chosen) {
+        Some((owner, backup)) => confirm(owner, backup, keys),
+        None => Ok(()),
+    };
+    let surroundings = surroundings(&args, configured.as_ref(), &source, &choice);
+    let (target, catalog, goal) = match choice {
+        Choice::History(target, catalog, goal) => (Arc::clone(target), catalog, goal),
+        Choice::Copy(copy) => {
+            let has_store = configured.is_none_or(|it| it.has_store);
+            let restore = CopyRestore { copy, surroundings, has_store, is_dry };
+            return restore.run(args, member, confirm);
         }
     };
-    if copy.lacks_regions && !args.skip_regions {
-        return Err(anyhow!(
+    if !is_named && goal == Goal::Latest {
+        refuse_late_host(&source, catalog.history(), &member)?;
+    }
+    let point = RestorePoint { shown: Path::new(&source.shown), target, catalog, goal };
+    if !is_dry {
+        return archive::restore::restore(&args, member, point, &surroundings, confirm);
+    }
+    output::complain(archive::restore::resolve(&args, &mut member, &point, &surroundings)?);
+    let goal = match goal {
+        Goal::Latest => "--to-latest".to_owned(),
+        Goal::Revision(revision) => format!("--to-revision {revision}"),
+        Goal::Time(time_ms) => format!("--to-time {}", shown_time(time_ms)),
+    };
+    Ok(print_flags(&format!("--history {} {goal} ", catalog.history()), &member)?)
+}
+
+fn surroundings(
+    args: &ArchiveRestoreArgs,
+    configured: Option<&ConfiguredMember>,
+    source: &Source,
+    choice: &Choice<'_>,
+) -> Surroundings {
+    let is_for_bft = args.restore.is_for_bft();
+    let mut surroundings = Surroundings::new(args.restore.member.token(), configured.is_some());
+    let target = match choice {
+        Choice::History(target, ..) => Some(*target),
+        Choice::Copy(SavedCopy { place: Place::Repository(target, _), .. }) => Some(target),
+        Choice::Copy(_) => None,
+    };
+    if target.is_some() || !is_for_bft {
+        surroundings.add_timelines(&source.inventory.ledger);
+    }
+    target.into_iter().for_each(|target| surroundings.add_source(Arc::clone(target)));
+    for (key, place) in configured.iter().flat_map(|it| &it.backup_places) {
+        if target.is_none() || *place != source.shown {
+            surroundings.add_configured(key, place, is_for_bft);
+        }
+    }
+    surroundings
+}
+
+/// Judges a backup that shows nothing of its cluster until it is open.
+fn confirm(owner: &Owner, backup: &Backup, keys: &Database) -> Result<()> {
+    let is_known = backup.timeline.is_some()
+        || backup.label != ClusterLabel::default()
+        || backup.cluster_id == Some(owner.cluster_id);
+    let held = keys.provenance();
+    let token = held.timeline.map(|it| it.token).unwrap_or_default();
+    let held = ClusterLabel::new(&token, &held.members);
+    let is_alike = held.shares_token(&owner.label).or_else(|| held.shares_peer(&owner.label));
+    let flag = if backup.is_history { "--history" } else { "--copy" };
+    ensure!(
+        is_known || is_alike != Some(false),
+        "{name} is of another cluster{held}. If it is meant, name it with {flag} {name}",
+        name = backup.name
+    );
+    Ok(())
+}
+
+/// Refuses the history that the other hosts of this same restore have begun. Its data is not what
+/// they began with, so they would refuse this member.
+fn refuse_late_host(source: &Source, history: &str, member: &NewMember) -> Result<()> {
+    let record =
+        source.records.get(history).filter(|it| it.awaited.contains(&member.identity.me.0));
+    if let Some(note) = record.and_then(|it| it.restored.as_ref()) {
+        bail!(
+            "the other hosts were restored from {} at revision {}, and still wait for this member: \
+             name that backup with --history or --copy to join them. To restore all hosts from \
+             their later state, give --history {history}",
+            note.history,
+            note.revision
+        );
+    }
+    Ok(())
+}
+
+fn print_flags(point: &str, member: &NewMember) -> std::io::Result<()> {
+    output::line(format_args!("{point}--bump-revision {}", member.bump_revisions))
+}
+
+struct CopyRestore<'a> {
+    copy: &'a SavedCopy,
+    surroundings: Surroundings,
+    /// The member may run a store of regions.
+    has_store: bool,
+    is_dry: bool,
+}
+
+impl CopyRestore<'_> {
+    fn run(
+        &self,
+        mut args: ArchiveRestoreArgs,
+        mut member: NewMember,
+        confirm: &dyn Fn(&Database) -> Result<()>,
+    ) -> Result<(), CliError> {
+        let Self { copy, surroundings, .. } = self;
+        if copy.lacks_regions && !args.skip_regions {
+            return Err(anyhow!(
             "no backup of the regions was taken with {}: choose another with --copy, or restore \
              only etcd's keys with --skip-regions",
             copy.name
         )
         .into());
+        }
+        for note in copy.gaps.iter().chain(&copy.warnings) {
+            output::complain(format_args!("Warning: {note}"));
+        }
+        let is_in_repository = matches!(copy.place, Place::Repository(..));
+        let source = if is_in_repository { &copy.name } else { FILE_SOURCE };
+        if is_in_repository && self.is_dry {
+            Descent::plan(surroundings, source, copy.revision.unwrap_or(0), &mut member)?;
+            return self.describe(&member);
+        }
+        if is_in_repository {
+            args.restore.check_vacant()?;
+        }
+        // A repository or a schedule may have both kinds, and the operator has not named this file.
+        if copy.time_ms.is_some() && !copy.is_encrypted && args.restore.member.decryption.is_given()
+        {
+            output::complain(format_args!("Warning: {} is not encrypted", copy.name));
+            args.restore.member.decryption = args.restore.member.decryption.only_if(false);
+        }
+        let (decryption, data_dir) =
+            (&args.restore.member.decryption, args.restore.member.data_dir());
+        if copy.is_encrypted && !decryption.is_given() {
+            let why = "is encrypted: give its private key with --decrypt-with FILE";
+            return Err(anyhow!("{} {why}", copy.name).into());
+        }
+        let (mut files, _download) = copy.files(decryption, &data_dir, check_free)?;
+        let has_skipped = files.regions.take_if(|_| args.skip_regions).is_some();
+        if files.keys.is_none() && files.regions.is_none() {
+            return Err(bad_arguments("the backup has only regions: leave out --skip-regions"));
+        }
+        if files.regions.is_some() && !self.has_store {
+            output::complain(
+                "Warning: the backup has regions: add `tikv: true` to the configuration",
+            );
+        }
+        let database =
+            files.keys.as_ref().map(|file| args.restore.member.open(file)).transpose()?;
+        database.iter().try_for_each(confirm)?;
+        // Finding a file's revision takes a pass over it, which only a repository is worth.
+        let mut descent = None;
+        if !surroundings.is_empty() {
+            let read = || database.as_ref().map_or(Ok(0), Database::revision);
+            let revision = copy.revision.map_or_else(read, Ok).map_err(anyhow::Error::new)?;
+            descent = Some(Descent::plan(surroundings, source, revision, &mut member)?);
+        }
+        if self.is_dry {
+            return self.describe(&member);
+        }
+        if has_skipped {
+            crate::loader::skip_regions(&mut member);
+        }
+        let parent = database.as_ref().and_then(|it| it.provenance().timeline);
+        let timeline = surroundings.timeline(parent.as_ref(), source);
+        // A Byzantine-safe member does not archive, so nothing would read the note.
+        let descent = descent.as_ref().filter(|_| !args.restore.is_for_bft());
+        whole_backup::restore::restore(
+            &args.restore,
+            member,
+            Path::new(&copy.name),
+            &files,
+            database.as_ref(),
+            descent,
+            timeline,
+        )?;
+        Ok(times(copy, files.regions.is_some())
+            .iter()
+            .try_for_each(|line| output::line(format_args!("{line}")))?)
     }
-    for note in copy.gaps.iter().chain(&copy.warnings) {
-        output::complain(format_args!("Warning: {note}"));
+
+    fn describe(&self, member: &NewMember) -> Result<(), CliError> {
+        times(self.copy, true).into_iter().for_each(output::complain);
+        // A backup without a time was named by its path.
+        let point = self.copy.time_ms.map(|_| format!("--copy {} ", self.copy.name));
+        Ok(print_flags(&point.unwrap_or_default(), member)?)
     }
-    if matches!(copy.place, Place::Repository(..)) {
-        args.restore.check_vacant()?;
-    }
-    // A repository or a schedule may have both kinds, and the operator has not named this file.
-    if copy.time_ms.is_some() && !copy.is_encrypted && args.restore.member.decryption.is_given() {
-        output::complain(format_args!("Warning: {} is not encrypted", copy.name));
-        args.restore.member.decryption = args.restore.member.decryption.only_if(false);
-    }
-    let (decryption, data_dir) = (&args.restore.member.decryption, args.restore.member.data_dir());
-    if copy.is_encrypted && !decryption.is_given() {
-        let why = "is encrypted: give its private key with --decrypt-with FILE";
-        return Err(anyhow!("{} {why}", copy.name).into());
-    }
-    let (mut files, _download) = copy.files(decryption, &data_dir, check_free)?;
-    let has_skipped = files.regions.take_if(|_| args.skip_regions).is_some();
-    if files.keys.is_none() && files.regions.is_none() {
-        return Err(bad_arguments("the backup has only regions: leave out --skip-regions"));
-    }
-    if files.regions.is_some() && !has_store {
-        output::complain("Warning: the backup has regions: add `tikv: true` to the configuration");
-    }
-    let descent = descent(copy, &mut member)?;
-    if has_skipped {
-        crate::loader::skip_regions(&mut member);
-    }
-    // A Byzantine-safe member does not archive, so nothing would read the note.
-    let descent = descent.as_ref().filter(|_| !args.restore.is_for_bft());
-    whole_backup::restore::restore(
-        &args.restore,
-        member,
-        Path::new(&copy.name),
-        &files,
-        descent,
-        confirm,
-    )?;
-    Ok(print_times(copy, files.regions.is_some())?)
 }
 
 fn label(member: &NewMember, token: &str) -> ClusterLabel {
@@ -162,14 +303,6 @@ fn label(member: &NewMember, token: &str) -> ClusterLabel {
         ..Member::default()
     });
     ClusterLabel::new(token, &members.collect::<Vec<_>>())
-}
-
-/// Raises the revision of a repository's copy above those of the repository's histories.
-fn descent(copy: &SavedCopy, member: &mut NewMember) -> Result<Option<Descent>> {
-    let Place::Repository(target, copy) = &copy.place else { return Ok(None) };
-    let (history, time_ms) = (copy.name.clone(), copy.time_ms());
-    let moment = Moment { history, index: 0, revision: copy.revision, time_ms };
-    Descent::plan(&**target, &moment, member).map(Some)
 }
 
 /// Guards against members that each restore a cluster of their own.
@@ -183,17 +316,13 @@ fn check_peers(path: &Path, member: &ConfiguredMember, is_listed: bool) -> Resul
     Ok(())
 }
 
-fn print_times(copy: &SavedCopy, has_regions: bool) -> std::io::Result<()> {
+/// The sentences that give the true time of each part.
+fn times(copy: &SavedCopy, has_regions: bool) -> Vec<String> {
     let when = if copy.is_of_stopped { "the members' stop, before " } else { "" };
-    if let Some(time_ms) = copy.keys_ms {
-        let revision = copy.revision.map(|it| format!(", revision {it}")).unwrap_or_default();
-        output::line(format_args!(
-            "etcd's keys are those of {when}{}{revision}.",
-            shown_time(time_ms)
-        ))?;
-    }
-    if let Some(time_ms) = copy.regions_ms.filter(|_| has_regions) {
-        output::line(format_args!("The regions are those of {when}{}.", shown_time(time_ms)))?;
-    }
-    Ok(())
+    let revision = copy.revision.map(|it| format!(", revision {it}")).unwrap_or_default();
+    let keys = copy.keys_ms.map(shown_time);
+    let keys = keys.map(|time| format!("etcd's keys are those of {when}{time}{revision}."));
+    let regions = copy.regions_ms.filter(|_| has_regions).map(shown_time);
+    let regions = regions.map(|time| format!("The regions are those of {when}{time}."));
+    keys.into_iter().chain(regions).collect()
 }

@@ -9,19 +9,42 @@ use std::{
 };
 
 use quorate_cli_common::progress::files;
+use quorate_etcd_archive::{
+    Point,
+    lineage::{Backup, Ledger},
+};
 use quorate_sorted::SharedSort;
 
 use super::copy::{Place, SavedCopy, parts};
 use crate::{offline::whole_backup::restore::BackupFiles, scheduled_file::ScheduledFile};
 
-pub(super) fn list(dir: &Path) -> io::Result<Vec<SavedCopy>> {
+/// Members that begin a backup at about the same time read their states in any order.
+const SAME_ROUND_MS: u64 = 60_000;
+
+pub(super) fn list(dir: &Path, ledger: &Ledger) -> io::Result<Vec<SavedCopy>> {
     let mut found = ScheduledFile::all_in(dir)?;
     found.shared_sort();
     let series = found.chunk_by(|one, other| one.series == other.series);
-    Ok(series.flat_map(|series| copies(dir, series)).collect())
+    Ok(series.flat_map(|series| copies(dir, series, ledger)).collect())
 }
 
-fn copies(dir: &Path, series: &[ScheduledFile]) -> Vec<SavedCopy> {
+/// The facts by which a restore chooses among these files.
+pub(super) fn backup(copy: &SavedCopy) -> Backup {
+    let time_ms = copy.time_ms.unwrap_or(0);
+    let end = Point { index: 0, revision: copy.revision.unwrap_or(0), time_ms };
+    Backup {
+        name: copy.name.clone(),
+        timeline: copy.timeline,
+        ranges: vec![[end; 2]],
+        complete_until_ms: copy.keys_ms.unwrap_or(0).saturating_sub(SAME_ROUND_MS),
+        has_gaps: copy.lacks_regions,
+        end,
+        ..Backup::default()
+    }
+}
+
+fn copies(dir: &Path, series: &[ScheduledFile], ledger: &Ledger) -> Vec<SavedCopy> {
+    let timeline = |file: &ScheduledFile| ledger.timeline_of_file(file.series, file.time_ms / 1000);
     let (keys, regions): (Vec<_>, Vec<_>) = series.iter().partition(|it| it.revision.is_some());
     let partner = |own: &ScheduledFile| {
         let alike = regions.iter().filter(|it| it.is_encrypted == own.is_encrypted);
@@ -32,10 +55,18 @@ fn copies(dir: &Path, series: &[ScheduledFile]) -> Vec<SavedCopy> {
     let pairs: Vec<_> = keys.iter().map(|own| (*own, partner(own))).collect();
     let paired = pairs.iter().map(|&(own, partner)| SavedCopy {
         lacks_regions: partner.is_none() && !regions.is_empty(),
+        timeline: timeline(own),
         ..copy(dir, own, Some(own), partner)
     });
     let single = regions.iter().filter(|own| pairs.iter().all(|(_, it)| *it != Some(**own)));
-    paired.chain(single.map(|own| copy(dir, own, None, Some(own)))).collect()
+    paired
+        .chain(
+            single.map(|own| SavedCopy {
+                timeline: timeline(own),
+                ..copy(dir, own, None, Some(own))
+            }),
+        )
+        .collect()
 }
 
 fn copy(

@@ -14,16 +14,17 @@ use quorate_archive_target::{Error::Denied, Target, TargetUrl};
 use quorate_cli_common::datadir::{JOINED_STORE_DIR, etcd_dir::EtcdDir, holds_member};
 use quorate_ctl::{backup_file::MANIFEST, backup_keys::kind_of};
 use quorate_etcd_archive::{
-    Catalog, Error, Lineage,
+    Catalog, Error, HistoryRecord,
     copies::{self, FullCopy},
     histories,
+    lineage::{Inventory, Ledger},
 };
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_sorted::{SharedSort, SortedMap};
 use quorate_text::FileKind;
 
-use super::{clusters::Backup, copy::SavedCopy, scheduled};
-use crate::manifest::WholeBackup;
+use super::{copy::SavedCopy, scheduled};
+use crate::{manifest::WholeBackup, offline::archive::surroundings::loose_records};
 
 /// The entries of a directory without backups that are inspected for a hint.
 const HINT_ENTRIES_MAX: usize = 64;
@@ -44,15 +45,13 @@ pub(super) struct Source {
     /// It has a whole backup's loose files beside other backups. Those show no time.
     pub(super) has_undated: bool,
     /// The histories' records, by name. Some have none.
-    pub(super) lineages: SortedMap<String, Lineage>,
+    pub(super) records: SortedMap<String, HistoryRecord>,
     /// The histories and the copies that cannot be read, each with the reason.
     pub(super) unreadable: Vec<(String, String)>,
     /// Which of those are histories. Their ends are unknown.
     pub(super) unreadable_histories: Vec<String>,
-    /// The backups of all of the cluster's lives, once some were taken out of the other fields.
-    pub(super) lives: Option<Vec<Backup>>,
-    /// The address in the home of the member that is restored, if its configuration gives that.
-    pub(super) own_address: Option<u32>,
+    /// The facts of all backups that have a time, by which a goal chooses among them.
+    pub(super) inventory: Inventory,
 }
 
 impl Source {
@@ -73,7 +72,11 @@ impl Source {
             if WholeBackup::is_in(path) {
                 source.copies.push(SavedCopy::of_whole(path, WholeBackup::open(path)?));
             }
-            source.copies.extend(scheduled::list(path).with_context(|| format!("list {url}"))?);
+            let ledger = loose_records(path).with_context(|| format!("list {url}"))?;
+            let files = scheduled::list(path, &ledger).with_context(|| format!("list {url}"))?;
+            source.inventory =
+                Inventory { backups: files.iter().map(scheduled::backup).collect(), ledger };
+            source.copies.extend(files);
         }
         source.read_repository(url.open()?).with_context(|| format!("list {url}"))?;
         source.copies.shared_sort_by_key(|copy| copy.time_ms);
@@ -91,6 +94,12 @@ impl Source {
         Ok(source)
     }
 
+    /// Its only backup, if that was named by its path, and so has no time.
+    pub(super) fn single_backup(&self) -> Option<&SavedCopy> {
+        let is_alone = self.inventory.backups.is_empty() && self.unreadable.is_empty();
+        self.copies.first().filter(|_| is_alone)
+    }
+
     fn read_repository(&mut self, target: Arc<dyn Target>) -> Result<(), Error> {
         let mut failures = 0;
         let listed = histories(&*target).or_else(|error| {
@@ -101,25 +110,36 @@ impl Source {
             self.unreadable_histories.push("histories/".to_owned());
             self.note_unreadable("histories/", error, &mut failures).map(|()| Vec::new())
         });
-        for history in listed? {
-            match Catalog::read(&*target, &history) {
+        let listed = listed?;
+        match Ledger::read(&*target) {
+            Ok(ledger) => self.inventory.ledger.extend(ledger.records().iter().cloned()),
+            Err(error) => {
+                // Without the records a conflict may go unseen, so a backup must then be named.
+                self.unreadable_histories.push("timelines/".to_owned());
+                self.note_unreadable("timelines/", error, &mut failures)?;
+            }
+        }
+        for history in listed {
+            // Without its record, a history restores all the same.
+            let record = HistoryRecord::read(&*target, &history).ok().flatten();
+            let read = Catalog::read(&*target, &history).and_then(|catalog| {
+                self.inventory.add_history(&*target, &catalog, record.as_ref()).map(|()| catalog)
+            });
+            match read {
                 Ok(catalog) => self.histories.push(catalog),
                 Err(error) => {
                     self.note_unreadable(&history, error, &mut failures)?;
                     self.unreadable_histories.push(history.clone());
                 }
             }
-            // Without its record, a history restores all the same.
-            if let Ok(Some(lineage)) = Lineage::read(&*target, &history) {
-                self.lineages.insert(history, lineage);
-            }
+            self.records.extend(record.map(|record| (history, record)));
         }
         let names = copies::names(&*target);
         let unlisted =
             |error| self.note_unreadable("copies/", error, &mut failures).map(|()| Vec::new());
         for name in names.or_else(unlisted)? {
             match FullCopy::read(&*target, &name) {
-                Ok(copy) => self.copies.push(SavedCopy::of_repository(&target, copy)),
+                Ok(copy) => self.add_copy(&target, copy),
                 // It has expired since the listing.
                 Err(Error::Missing(_)) => {}
                 Err(error) => self.note_unreadable(&name, error, &mut failures)?,
@@ -127,6 +147,11 @@ impl Source {
         }
         self.target = Some(target);
         Ok(())
+    }
+
+    fn add_copy(&mut self, target: &Arc<dyn Target>, copy: FullCopy) {
+        self.inventory.add_copy(&copy);
+        self.copies.push(SavedCopy::of_repository(target, copy));
     }
 
     /// Fails once the target itself seems to, since each further call would take long.
@@ -198,8 +223,18 @@ fn is_repository(dir: &Path) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+
+    /// A repository with these manifests, whose objects cannot be read.
+    pub(in crate::offline::backup) fn source_of(copies: &[FullCopy]) -> Source {
+        let target = Arc::new(quorate_archive_target::Directory::new("absent".into())) as _;
+        let mut source = Source::default();
+        for copy in copies {
+            source.add_copy(&target, copy.clone());
+        }
+        source
+    }
 
     #[test]
     fn unreadable_copy_or_history_hides_no_other() {

@@ -31,7 +31,6 @@ use tempfile::TempDir;
 use super::{
     age,
     choice::{Choice, Wanted, choose},
-    clusters,
     copy::SavedCopy,
     report::{Outcome, Report},
     source::Source,
@@ -97,10 +96,8 @@ pub(super) fn run(args: VerifyArgs, format: Format) -> Result<(), CliError> {
     let parent = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
     with_scratch(&parent, move |scratch| {
         let verifier = Verifier { args: &args, identities: args.decryption.identities()?, scratch };
-        let (mut source, listed_ms) = (Source::open(&args.source)?, now_ms());
-        if args.goal.goal() == Some(Goal::Latest) && args.goal.history.is_none() {
-            clusters::keep_last_lives(&mut source);
-        }
+        let source = Source::open(&args.source)?;
+        let listed_ms = now_ms();
         let mut report = verifier.source(&source)?;
         if let Some(max_age) = args.max_age {
             let named = args.goal.history.as_deref().or(args.copy.as_deref());
@@ -117,10 +114,9 @@ impl Verifier<'_> {
         let (history, copy) = (goal.history.as_deref(), copy.as_deref());
         let (goal, mut report) = (goal.goal(), Report::default());
         if goal.is_some() || copy.is_some() {
-            match choose(source, Wanted { goal, history, copy })? {
+            match choose(source, Wanted { goal, history, copy, owner: None })? {
                 Choice::Copy(copy) => self.copy(copy, &mut report),
-                Choice::History(target, goal) => {
-                    let catalog = archive::choose(&source.histories, history)?;
+                Choice::History(target, catalog, goal) => {
                     report.record(catalog.history(), self.moment(target, catalog, goal));
                 }
             }

@@ -16,12 +16,12 @@ use quorate_ctl::{
 };
 use quorate_duties::BackupPart;
 use quorate_etcd_disk::backup::{Database, NewMember};
-use quorate_etcd_kv::Store;
+use quorate_etcd_kv::{Store, Timeline};
 
 use crate::{
     loader::{Loader, leave_file},
     manifest::WholeBackup,
-    offline::archive::lineage::Descent,
+    offline::archive::descent::Descent,
     region_settings::RegionSettings,
     regions,
 };
@@ -47,19 +47,18 @@ impl BackupFiles {
     }
 }
 
-/// Creates the directory of `member` from `files`, which messages call `name`. `confirm` may
-/// refuse etcd's keys before they are loaded.
+/// Creates the directory of `member` from `files`, which messages call `name`. `database` is the
+/// file of etcd's keys.
 pub(in crate::offline) fn restore(
     args: &RestoreArgs,
     member: NewMember,
     name: &Path,
     files: &BackupFiles,
+    database: Option<&Database>,
     descent: Option<&Descent>,
-    confirm: &dyn Fn(&Database) -> anyhow::Result<()>,
+    timeline: Timeline,
 ) -> Result<(), CliError> {
     let data_dir = args.member.data_dir();
-    let database = files.keys.as_ref().map(|file| args.member.open(file)).transpose()?;
-    database.iter().try_for_each(confirm)?;
     let regions = files.regions.as_ref();
     if regions.is_some() && args.is_for_bft() {
         return Err(bad_arguments(
@@ -75,7 +74,7 @@ pub(in crate::offline) fn restore(
         settings.map(|it| RegionSettings::read(it, &args.member.decryption)).transpose()?;
     let loader = Loader::of(&member)?;
     let has_regions = regions.is_some();
-    args.make_member(name, member, |engine| {
+    args.make_member(name, member, timeline, |engine| {
         descent.map_or(Ok(()), |descent| descent.write(&data_dir))?;
         if let Some(regions) = regions {
             loader.prepare(&data_dir, || {
@@ -84,7 +83,7 @@ pub(in crate::offline) fn restore(
                 leave_file(&mut settings.to_json()?.as_slice(), &data_dir, PENDING_SETTINGS)
             })?;
         }
-        match &database {
+        match database {
             Some(database) => load(database, engine),
             None => Ok(Store::open(engine)?),
         }

@@ -58,7 +58,7 @@ impl StoppedSave<'_> {
     }
 }
 
-/// Sets the revision and the homes in `facts` to those of etcd's keys, if they are saved.
+/// Sets the position and the timeline in `facts` to those of etcd's keys, if they are saved.
 fn write(
     args: &StoppedSave<'_>,
     cluster: StoppedCluster,
@@ -82,8 +82,10 @@ fn write(
         check_gaps(&draft.manifest, args.allows_incomplete, true)?;
         let path = draft.path_of(BackupPart::Keys);
         let provenance = newest.provenance(&cluster.bft_members, &mut draft.manifest.warnings)?;
+        facts.timeline.clone_from(&provenance.timeline);
         write_backup(newest.store(), provenance, &path, recipients)?;
         facts.revision = newest.store().reader().revision();
+        facts.index = newest.store().applied().index;
         return draft.publish();
     }
     let has_table = write_keys(cluster.members, is_damaged, recipients, &mut draft, facts);
@@ -146,6 +148,8 @@ fn write_keys(
             write_backup(&store, Provenance::default(), &path, recipients)?;
             let reader = store.reader();
             (facts.revision, facts.homes) = (reader.revision(), MemberHome::all(&reader));
+            facts.index = reader.applied().index;
+            facts.timeline = reader.timeline()?;
             Ok(has_table)
         });
         let has_table = match written {

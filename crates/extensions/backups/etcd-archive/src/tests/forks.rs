@@ -9,7 +9,7 @@ use super::{
     world::{IDLE_MS, World, at_once, restored},
 };
 use crate::{
-    Catalog, DirectoryBirth, Goal, Lineage, Parent, REVISION_STEP, RestoreNote,
+    Catalog, DirectoryBirth, Goal, HistoryRecord, Parent, REVISION_STEP, RestoreNote,
     copies::{self, CopyWriter, FullCopy},
     histories,
     promise::{Mark, Promise, Scan},
@@ -46,8 +46,8 @@ fn history(world: &World) -> String {
     world.catalog().history
 }
 
-fn lineage(world: &World) -> Lineage {
-    Lineage::read(&*world.target, &history(world)).unwrap().unwrap()
+fn lineage(world: &World) -> HistoryRecord {
+    HistoryRecord::read(&*world.target, &history(world)).unwrap().unwrap()
 }
 
 fn forked_from(history: &str, revision: i64) -> Parent {
@@ -132,7 +132,7 @@ fn restore_below_a_full_copy_is_told_the_bump_that_passes_it() {
     let target = &*original().target;
     let advice = |bump| {
         let note = RestoreNote { revision: 2, bump, ..RestoreNote::default() };
-        note.raise_above_copies(target).unwrap().map(|it| it.bump)
+        note.raise_above_copies(&[target]).unwrap().map(|it| it.bump)
     };
     assert_eq!(advice(REVISION_STEP), None);
     let facts = FullCopy { revision: 1_000_000_005, ..FullCopy::default() };
@@ -240,7 +240,7 @@ fn lineage_follows_the_members_at_once_and_the_keys_at_inspections() {
 fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
     let source = original();
     let note = RestoreNote { history: history(&source), revision: 2, founding_id: 9, bump: 0 };
-    let bump = |note: &RestoreNote, member| note.raise(&*source.target, member).unwrap().bump;
+    let bump = |note: &RestoreNote, member| note.raise(&[&*source.target], member).unwrap().bump;
     for (twin, expected) in [(1, REVISION_STEP), (2, 2 * REVISION_STEP)] {
         assert_eq!([1, 2, 3].map(|member| bump(&note, member)), [expected; 3]);
         let mut cluster = World::new(Arc::clone(&source.target), None, twin);
@@ -251,13 +251,13 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
         cluster.base().unwrap();
         assert!(lineage(&cluster).to_string().contains("; restored from "));
         assert_eq!([1, 3].map(|member| bump(&note, member)), [expected + REVISION_STEP, expected]);
-        let splits_from = |member| note.raise(&*source.target, member).unwrap().splits_from;
+        let splits_from = |member| note.raise(&[&*source.target], member).unwrap().splits_from;
         assert_eq!([1, 3].map(splits_from), [Some(history(&cluster)), None]);
-        let joins = |member| note.raise(&*source.target, member).unwrap().joins;
+        let joins = |member| note.raise(&[&*source.target], member).unwrap().joins;
         assert_eq!([1, 3].map(joins), [None, Some(history(&cluster))]);
         let ran_in = |bump, member| {
             let renamed = RestoreNote { bump, history: "a copy".into(), ..note.clone() };
-            renamed.raise(&*source.target, member).unwrap().ran_in
+            renamed.raise(&[&*source.target], member).unwrap().ran_in
         };
         assert_eq!(ran_in(expected, 1), Some(history(&cluster)));
         assert_eq!([ran_in(expected, 3), ran_in(expected + 1, 1)], [None, None]);

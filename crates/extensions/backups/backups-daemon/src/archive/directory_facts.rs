@@ -1,15 +1,16 @@
 //! The facts about this member that tell its history from those of its copies and ancestors.
 
-use std::{os::unix::fs::MetadataExt, path::Path, time::UNIX_EPOCH};
+use std::{os::unix::fs::MetadataExt, path::Path, sync::Arc, time::UNIX_EPOCH};
 
+use anyhow::Context;
 use quorate_cli_common::datadir::RESTORED_FROM;
 use quorate_daemon::flags::EffectiveSetting;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{
     Census, ClusterLabel, DirectoryBirth, RestoreNote, Writer, promise::Promise,
 };
-use quorate_etcd_disk::backup::MemberHome;
 use quorate_etcd_server::{ExtensionConfig, Handle, ServerConfig};
+use quorate_host::RecoveredIdentity;
 use quorate_raft::NodeId;
 use quorate_sorted::SharedSort;
 
@@ -18,8 +19,10 @@ use quorate_assembly::Process;
 use crate::mounts::Mounts;
 
 /// The facts that the data directory gives at the start.
-#[derive(Default)]
-pub(super) struct DirectoryFacts {
+#[derive(Debug, Default)]
+pub(crate) struct DirectoryFacts {
+    /// The directory's id.
+    pub(super) id: u64,
     birth: Option<DirectoryBirth>,
     restored: Option<RestoreNote>,
     token: String,
@@ -27,13 +30,16 @@ pub(super) struct DirectoryFacts {
 
 impl DirectoryFacts {
     /// A simulated disk has neither, so its copies are like those of a block device.
-    pub(super) fn read(process: &Process, id: u64) -> Self {
-        if process.ports.runtime.is_simulated() {
-            return Self::default();
-        }
+    pub(crate) fn read(process: &Process) -> anyhow::Result<Self> {
         let dir = &process.config.data_dir;
+        let own = RecoveredIdentity::find(&(Arc::clone(&process.ports.volumes) as _), dir);
+        let id = own.context("read the data directory's id")?.directory.0;
+        if process.ports.runtime.is_simulated() {
+            return Ok(Self { id, ..Self::default() });
+        }
         let note = std::fs::read(dir.join(RESTORED_FROM)).ok();
-        Self {
+        Ok(Self {
+            id,
             birth: birth(dir).map(|birth| DirectoryBirth {
                 id,
                 birth,
@@ -43,7 +49,12 @@ impl DirectoryFacts {
             }),
             token: process.config.initial_cluster_token.clone(),
             restored: note.and_then(|content| RestoreNote::from_file(&content)),
-        }
+        })
+    }
+
+    pub(crate) fn birth(&self, handle: &Handle) -> Option<DirectoryBirth> {
+        let is_alone = handle.members().iter().filter(|it| !it.is_learner).count() <= 1;
+        self.birth.map(|birth| DirectoryBirth { is_alone, ..birth })
     }
 
     pub(super) fn writer(&self, handle: &Handle) -> Writer {
@@ -52,8 +63,7 @@ impl DirectoryFacts {
         // A state that cannot be read stops the member.
         let promise = Promise::read(&handle.reader()).unwrap_or_default();
         let promised = promise.history().map(str::to_owned);
-        let is_alone = handle.members().iter().filter(|it| !it.is_learner).count() <= 1;
-        let directory = self.birth.map(|birth| DirectoryBirth { is_alone, ..birth });
+        let directory = self.birth(handle);
         Writer { leading_term: leads.then_some(raft_term), directory, promised }
     }
 
@@ -69,8 +79,7 @@ impl DirectoryFacts {
             .collect();
         members.shared_sort();
         let keys = handle.key_count().map(i64::unsigned_abs);
-        let homes = MemberHome::all(&handle.reader());
-        Census { members, awaited, keys, restored: self.restored.clone(), label, homes }
+        Census { members, awaited, keys, restored: self.restored.clone(), label }
     }
 }
 

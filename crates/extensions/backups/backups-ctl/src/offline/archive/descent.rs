@@ -3,33 +3,56 @@
 use std::{fs::File, io::Write, path::Path};
 
 use anyhow::{Context, bail};
-use quorate_archive_target::Target;
-use quorate_cli_common::datadir::RESTORED_FROM;
-use quorate_etcd_archive::{Moment, REVISION_STEP, Raise, RestoreNote};
+use quorate_cli_common::{datadir::RESTORED_FROM, output};
+use quorate_etcd_archive::{REVISION_STEP, Raise, RestoreNote};
 use quorate_etcd_disk::backup::NewMember;
 use quorate_vfs::{RealVfs, Vfs};
+
+use super::surroundings::Surroundings;
 
 /// The note of one restore.
 pub(in crate::offline) struct Descent(RestoreNote);
 
 impl Descent {
-    /// Raises the default bump of `member` above every history of the target. Any other is the
-    /// operator's choice, and is kept.
+    /// Raises the default bump of `member` above every backup in its surroundings. Any other is
+    /// the operator's choice, and is kept. The restored backup is `source`, at `revision`.
     pub(in crate::offline) fn plan(
-        target: &dyn Target,
-        moment: &Moment,
+        surroundings: &Surroundings,
+        source: &str,
+        revision: i64,
         member: &mut NewMember,
     ) -> anyhow::Result<Self> {
+        let descent = Self::raise(surroundings, source, revision, member)?;
+        let bump = member.bump_revisions;
+        let highest = surroundings.local_revision;
+        if bump > 0 && revision.saturating_add_unsigned(bump) <= highest {
+            // The other hosts may have other directories, and must take the same number.
+            output::complain(format_args!(
+                "Warning: backup-dir has revision {highest}, so clients may see revisions twice: \
+                 restore all hosts with --bump-revision {}",
+                descent.0.above(highest).bump
+            ));
+        }
+        Ok(descent)
+    }
+
+    fn raise(
+        surroundings: &Surroundings,
+        source: &str,
+        revision: i64,
+        member: &mut NewMember,
+    ) -> anyhow::Result<Self> {
+        let targets: Vec<_> = surroundings.shared.iter().map(|it| &**it).collect();
         let note = RestoreNote {
-            history: moment.history.clone(),
-            revision: moment.revision,
+            history: source.to_owned(),
+            revision,
             founding_id: member.identity.cluster_id,
             bump: member.bump_revisions,
         };
         if note.bump == 0 {
             return Ok(Self(note));
         }
-        let raise = note.raise(target, member.identity.me.0);
+        let raise = note.raise(&targets, member.identity.me.0);
         let Raise { bump, highest, joins, splits_from, ran_in } =
             raise.context("find the highest archived revision")?;
         if note.bump != REVISION_STEP {
@@ -70,7 +93,7 @@ impl Descent {
         let note = RestoreNote { bump, ..note };
         if joins.is_none()
             && let Some(Raise { bump, highest, .. }) =
-                note.raise_above_copies(target).context("read the full copies' revisions")?
+                note.raise_above_copies(&targets).context("read the full copies' revisions")?
         {
             // A higher number cannot be chosen here: a late host would not arrive at the others'.
             bail!(

@@ -18,7 +18,7 @@ pub struct Offer {
 
 /// The steps of a history's ranges, and the times within them that are unknown.
 #[derive(Debug)]
-pub struct Timeline {
+pub struct RestorableTimes {
     /// By ascending index, each with the end of its range.
     steps: Vec<(Step, Point)>,
     records: Vec<Undated>,
@@ -29,7 +29,7 @@ pub struct Timeline {
 /// Times without a hole, and the numbers of their first and last step.
 type Piece = (RangeInclusive<u64>, usize, usize);
 
-impl Timeline {
+impl RestorableTimes {
     /// Lists the history's records of unknown times.
     pub fn read(target: &dyn Target, catalog: &Catalog) -> Result<Self, Error> {
         let ranges = catalog.stretches().into_iter().filter(|it| it.is_restorable);

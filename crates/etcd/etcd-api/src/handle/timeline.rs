@@ -1,0 +1,32 @@
+//! Quorate's own request about the cluster's timeline.
+
+use std::fmt::Debug;
+
+use quorate_etcd_kv::{TimelineReply, TimelineRequest};
+
+use crate::{
+    backend::{ServerError, layers::LayerFuture},
+    front::Front,
+};
+
+/// The part of the extension `backups` that answers `quorate.Timeline`.
+pub trait TimelineLayer: Debug + Send + Sync {
+    /// Serves a call that is permitted.
+    fn answer(&self, request: TimelineRequest) -> LayerFuture<'_, TimelineReply>;
+}
+
+/// Serves the call of an operator with the `root` role.
+pub(crate) async fn call(
+    front: &Front,
+    request: TimelineRequest,
+) -> Result<TimelineReply, ServerError> {
+    front.confirm_root().await?;
+    let Some(layer) = front.settings.layer::<dyn TimelineLayer>() else {
+        let why = "this member was built without the extension `backups`";
+        return Err(ServerError::Refused(why.to_owned()));
+    };
+    if request.claims {
+        front.audit(format_args!("claim of the backups"));
+    }
+    layer.answer(request).await
+}

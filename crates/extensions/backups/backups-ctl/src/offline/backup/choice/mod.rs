@@ -1,0 +1,199 @@
+//! Decides which history or full copy of a source the flags mean.
+//!
+//! A name decides by itself. Otherwise the recorded timelines do, in [`Inventory::choose`], and
+//! this module only refuses what that cannot see: objects that are unreadable or have no time.
+//!
+//! [`Inventory::choose`]: quorate_etcd_archive::lineage::Inventory::choose
+
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use quorate_archive_target::Target;
+use quorate_etcd_archive::{
+    Catalog, Goal, cluster_of,
+    lineage::{Backup, Owner, Refusal},
+};
+
+use super::{copy::SavedCopy, source::Source};
+use crate::offline::archive::{restore as archive, shown_time};
+
+/// The end of each refusal that a name ends.
+pub(super) const WAY_OUT: &str =
+    "choose one with --copy or --history; `quorate backup list` shows them";
+
+/// The flags that select a restore point.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Wanted<'a> {
+    pub(super) goal: Option<Goal>,
+    pub(super) history: Option<&'a str>,
+    pub(super) copy: Option<&'a str>,
+    /// The cluster that is restored, if the flags describe one.
+    pub(super) owner: Option<&'a Owner>,
+}
+
+pub(super) enum Choice<'s> {
+    History(&'s Arc<dyn Target>, &'s Catalog, Goal),
+    Copy(&'s SavedCopy),
+}
+
+impl Choice<'_> {
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::History(_, catalog, _) => catalog.history(),
+            Self::Copy(copy) => &copy.name,
+        }
+    }
+}
+
+pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choice<'s>> {
+    let Source { shown, inventory, .. } = source;
+    if let Some(name) = wanted.copy {
+        return named_copy(source, name, wanted.owner).map(Choice::Copy);
+    }
+    let several = || {
+        anyhow!(
+            "{shown} offers several moments: choose one with --to-latest, --to-revision, \
+             --to-time or --copy; `quorate backup list` shows them"
+        )
+    };
+    if let Some(name) = wanted.history {
+        return named_history(source, name, wanted.goal.ok_or_else(several)?);
+    }
+    if let Some(only) = source.single_backup() {
+        ensure!(
+            wanted.goal.is_none_or(|goal| goal == Goal::Latest),
+            "{shown} holds one moment: leave out --to-revision and --to-time"
+        );
+        return Ok(Choice::Copy(only));
+    }
+    let unreadable = unreadable_of(source, wanted.owner);
+    if let Some((name, _)) =
+        unreadable.iter().rfind(|it| source.unreadable_histories.contains(&it.0))
+    {
+        bail!("the history {name} cannot be read, and may have that moment: {WAY_OUT}");
+    }
+    let own = inventory.of_cluster(wanted.owner);
+    let is_alone = own.len() + unreadable.len() + usize::from(source.has_undated) <= 1;
+    let goal =
+        wanted.goal.or((is_alone && own.iter().all(|it| !it.is_history)).then_some(Goal::Latest));
+    let goal = goal.ok_or_else(several)?;
+    let chosen = inventory.choose(wanted.owner, goal);
+    if goal == Goal::Latest {
+        refuse_unseen(source, &unreadable, chosen.as_ref().ok().copied())?;
+    }
+    let chosen = chosen.map_err(|refusal| explain(source, wanted.owner, &refusal))?;
+    if chosen.is_history {
+        return named_history(source, &chosen.name, goal);
+    }
+    let copy = named_copy(source, &chosen.name, None)?;
+    if let Some(gap) = copy.gaps.first().filter(|_| goal == Goal::Latest && !is_alone) {
+        bail!("the newest copy, {}, is incomplete ({gap}): {WAY_OUT}", copy.name);
+    }
+    Ok(Choice::Copy(copy))
+}
+
+/// The unreadable backups, without those whose names show another cluster's id.
+fn unreadable_of<'s>(source: &'s Source, owner: Option<&Owner>) -> Vec<&'s (String, String)> {
+    let own = source.inventory.of_cluster(owner);
+    let is_foreign = |name: &str| {
+        let has_id = |it: &Backup| it.cluster_id.is_some() && it.cluster_id == cluster_of(name);
+        source.inventory.backups.iter().any(has_id) && !own.iter().copied().any(has_id)
+    };
+    source.unreadable.iter().filter(|(name, _)| !is_foreign(name)).collect()
+}
+
+/// Refuses `newest` as the latest state if a backup whose facts are unknown may be newer.
+fn refuse_unseen(
+    source: &Source,
+    unreadable: &[&(String, String)],
+    newest: Option<&Backup>,
+) -> Result<()> {
+    ensure!(
+        !source.has_undated,
+        "{} also has a whole backup's loose files, which show no time and may be the newest: move \
+         them into a directory of their own, or {WAY_OUT}",
+        source.shown
+    );
+    // All that is known of an unreadable copy is the time in its name.
+    let may_be_newer = |(name, _): &&&(String, String)| {
+        let seconds = name.split('-').next().and_then(|it| it.parse::<u64>().ok());
+        seconds.zip(newest).is_none_or(|(seconds, newest)| seconds >= newest.end.time_ms / 1000)
+    };
+    match unreadable.iter().rfind(may_be_newer) {
+        Some((_, why)) => bail!("the newest copy cannot be used, since {why}: {WAY_OUT}"),
+        None => Ok(()),
+    }
+}
+
+fn explain(source: &Source, owner: Option<&Owner>, refusal: &Refusal) -> anyhow::Error {
+    let shown = &source.shown;
+    match refusal {
+        Refusal::NoBackup => {
+            let token = owner.map(|it| it.label.token.as_str()).filter(|it| !it.is_empty());
+            let token = token
+                .map_or_else(|| "the default token".to_owned(), |it| format!("the token {it:?}"));
+            anyhow!(
+                "{shown} has no backup of the cluster with {token}. If another cluster's is meant, \
+                 {WAY_OUT}"
+            )
+        }
+        Refusal::Rivals(_) => anyhow!(
+            "in {shown}, {refusal}. Run `quorate ctl archive claim` on the one that is, or {WAY_OUT}"
+        ),
+        Refusal::Unsaved(_) | Refusal::Unordered(..) => anyhow!("{refusal}: {WAY_OUT}"),
+        Refusal::NoSuchPoint(before) => {
+            match source.inventory.get(before.as_deref().unwrap_or_default()) {
+                Some(Backup { name, end, .. }) => anyhow!(
+                    "{shown} has no backup of exactly that moment. The newest before it is of {}, \
+                     at revision {}: choose it with --copy {name}",
+                    shown_time(end.time_ms),
+                    end.revision
+                ),
+                None => anyhow!(
+                    "{shown} has no backup that old; `quorate backup list` shows the copies"
+                ),
+            }
+        }
+    }
+}
+
+fn named_history<'s>(source: &'s Source, name: &str, goal: Goal) -> Result<Choice<'s>> {
+    if let Some((_, why)) = source.unreadable.iter().find(|(own, _)| own == name) {
+        bail!("{why}");
+    }
+    match source.target.as_ref().filter(|_| !source.histories.is_empty()) {
+        Some(target) => {
+            Ok(Choice::History(target, archive::choose(&source.histories, Some(name))?, goal))
+        }
+        None => bail!("{} has no history: leave out --history", source.shown),
+    }
+}
+
+fn named_copy<'s>(source: &'s Source, name: &str, owner: Option<&Owner>) -> Result<&'s SavedCopy> {
+    let has_name = |copy: &&SavedCopy| copy.name == name || copy.keep.as_deref() == Some(name);
+    match source.copies.iter().filter(has_name).collect::<Vec<_>>().as_slice() {
+        [only] => {
+            // Clusters that share a repository are apt to keep copies under the same name.
+            let own = owner.map(|it| source.inventory.of_cluster(Some(it))).unwrap_or_default();
+            ensure!(
+                only.name == name || own.is_empty() || own.iter().any(|it| it.name == only.name),
+                "the copy of that name is another cluster's. If it is meant, give --copy {}",
+                only.name
+            );
+            Ok(only)
+        }
+        [] => match source.unreadable.iter().find(|(own, _)| own == name) {
+            Some((_, why)) => bail!("{why}"),
+            None => {
+                bail!("{} has no copy {name:?}; `quorate backup list` shows them", source.shown)
+            }
+        },
+        several => {
+            let ids: Vec<_> = several.iter().map(|copy| copy.name.as_str()).collect();
+            bail!("several copies are kept as {name:?}: give --copy one of {}", ids.join(", "))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

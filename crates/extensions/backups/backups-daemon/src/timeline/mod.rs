@@ -1,0 +1,130 @@
+//! The task that keeps the cluster's timeline recorded, and looks for rivals in its repositories.
+//!
+//! | Module | Topic |
+//! |---|---|
+//! | `cluster` | reads the timeline, and proposes its changes |
+//! | `repository` | one repository's records, the finding `backup-rival`, and claims |
+
+mod cluster;
+mod repository;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Context;
+use quorate_assembly::{Attachments, Process};
+use quorate_duties::BackgroundTask;
+use quorate_etcd_api::{
+    backend::{ServerError, layers::LayerFuture},
+    handle::timeline::TimelineLayer,
+};
+use quorate_etcd_kv::{TimelineReply, TimelineRequest};
+use quorate_tasks::{Moment, Runtime};
+
+pub(crate) use self::cluster::{Cluster, RaftCluster};
+use self::repository::Repository;
+
+/// The pause between two looks at the replicated state, before and after the timeline is recorded.
+const START_TICK: Duration = Duration::from_millis(100);
+const TICK: Duration = Duration::from_secs(1);
+/// A member lists its repositories after so many archive intervals, or after one interval of its
+/// schedule; but within these bounds.
+const LOOK_INTERVALS: u32 = 5;
+const LOOK_PAUSE_MAX: Duration = Duration::from_mins(1);
+
+/// A member's timeline, and the repositories that it writes to.
+#[derive(Clone, Debug)]
+struct Keeper {
+    runtime: Runtime,
+    cluster: Arc<Cluster>,
+    repositories: Arc<[Repository]>,
+    /// The member's `--initial-cluster-token`.
+    token: String,
+}
+
+/// Starts the task, and serves `quorate.Timeline`. Returns the task.
+pub(crate) fn begin(
+    process: &Process,
+    cluster: &Arc<Cluster>,
+    attachments: &mut Attachments,
+) -> anyhow::Result<quorate_tasks::Task> {
+    let schedule = crate::schedule(&process.config);
+    let keeper = Keeper {
+        runtime: process.ports.runtime.clone(),
+        cluster: Arc::clone(cluster),
+        repositories: Repository::all(&process.ports, schedule)?.into(),
+        token: process.config.initial_cluster_token.clone(),
+    };
+    if !keeper.repositories.is_empty() {
+        let repositories = Arc::clone(&keeper.repositories);
+        process.metrics.subsystems.register(BackgroundTask::new("timeline", move |report| {
+            report.check(
+                "rivals in the backups",
+                repositories.iter().filter_map(Repository::finding),
+            );
+        }));
+    }
+    attachments.layers.insert::<Arc<dyn TimelineLayer>>(Arc::new(keeper.clone()));
+    let archive = schedule.archive.to.as_ref().map(|_| schedule.archive.interval);
+    let pause = archive.map_or(schedule.interval, |it| it.saturating_mul(LOOK_INTERVALS));
+    let work = keeper.run(pause.min(LOOK_PAUSE_MAX));
+    process.ports.runtime.spawn("timeline", work).context("start a thread")
+}
+
+impl Keeper {
+    async fn run(self, pause: Duration) {
+        let mut looked: Option<(_, Moment)> = None;
+        let mut has_served = false;
+        loop {
+            self.runtime.rest(if has_served { TICK } else { START_TICK }).await;
+            has_served = self.cluster.serves();
+            if !has_served {
+                continue;
+            }
+            // A proposal fails during an election, and the next turn repeats it.
+            let Ok(Some(timeline)) = self.cluster.record().await else { continue };
+            let is_due = looked
+                .is_none_or(|(id, at)| id != timeline.id || self.runtime.elapsed(at) >= pause);
+            if is_due && !timeline.is_drill {
+                self.look().await;
+                looked = Some((timeline.id, self.runtime.now()));
+            }
+        }
+    }
+
+    async fn look(&self) {
+        for repository in &*self.repositories {
+            // The archive and the schedule report a repository that fails.
+            if let Err(error) = repository.look(&self.cluster, &self.token).await {
+                tracing::debug!(error = format!("{error:#}"), "the timelines were not compared");
+            }
+        }
+    }
+
+    async fn claim(&self) -> anyhow::Result<TimelineReply> {
+        self.cluster.catch_up().await?;
+        let timeline = self.cluster.for_backup().await?.context(
+            "the cluster records its timeline from feature level 6 on: see `quorate ctl upgrade \
+             status`",
+        )?;
+        let own = timeline.clone();
+        let repositories = Arc::clone(&self.repositories);
+        let claim = move || repositories.iter().map(|it| it.claim(&own)).collect();
+        let job = self.runtime.spawn_blocking("claim", claim).context("start a thread")?;
+        let outcomes: Option<anyhow::Result<_>> = job.await;
+        Ok(TimelineReply { timeline: Some(timeline), outcomes: outcomes.context("a panic")?? })
+    }
+}
+
+impl TimelineLayer for Keeper {
+    fn answer(&self, request: TimelineRequest) -> LayerFuture<'_, TimelineReply> {
+        Box::pin(async move {
+            let reply = if request.claims {
+                self.claim().await
+            } else {
+                let timeline = self.cluster.record().await;
+                timeline.map(|timeline| TimelineReply { timeline, outcomes: Vec::new() })
+            };
+            reply.map_err(|error| ServerError::Refused(format!("{error:#}")))
+        })
+    }
+}

@@ -1,0 +1,167 @@
+//! One repository as a running member sees it: its own record there, rivals, and claims.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use anyhow::{Context, Result};
+use parking_lot::Mutex;
+use quorate_archive_target::{Directory, Target, TargetUrl};
+use quorate_assembly::Ports;
+use quorate_duties::{HealthFinding, Severity, codes::backups::BACKUP_RIVAL};
+use quorate_etcd_archive::lineage::{
+    Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing,
+};
+use quorate_etcd_kv::Timeline;
+
+use super::Cluster;
+use crate::{
+    BackupSchedule,
+    archive::{bounded, open_target},
+};
+
+/// The target of `--archive-to` or of `--backup-dir`.
+#[derive(Debug)]
+pub(super) struct Repository {
+    /// Its location, without a bucket's settings.
+    shown: String,
+    place: Place,
+    cache: Mutex<RecordCache>,
+    /// No backup without a timeline is a rival. That takes a long listing, so it is checked once.
+    is_clear_of_legacy: AtomicBool,
+    finding: Mutex<Option<HealthFinding>>,
+}
+
+#[derive(Debug)]
+enum Place {
+    Target(Arc<dyn Target>),
+    /// The folder of records beside loose files. The schedule creates its directory again if that
+    /// is removed, whereas a target that has vanished stays closed.
+    Loose(PathBuf),
+}
+
+impl Repository {
+    /// Those that a member writes to.
+    pub(super) fn all(ports: &Ports, schedule: &BackupSchedule) -> Result<Vec<Self>> {
+        let mut all = Vec::new();
+        if let Some(url) = &schedule.archive.to {
+            let shown = TargetUrl::parse(url).map_or_else(|_| url.clone(), |it| it.to_string());
+            all.push(Self::new(
+                shown,
+                Place::Target(bounded(&ports.runtime, open_target(ports, url)?)),
+            ));
+        }
+        if let Some(dir) = schedule.dir.as_ref().filter(|_| !ports.runtime.is_simulated()) {
+            match crate::scheduled::repository_at(dir)? {
+                Some(url) if all.iter().any(|it| it.shown == url.to_string()) => {}
+                Some(url) => {
+                    let target = bounded(&ports.runtime, url.open()?);
+                    all.push(Self::new(url.to_string(), Place::Target(target)));
+                }
+                None => {
+                    let place = Place::Loose(dir.join(LOOSE_FILES_FOLDER));
+                    all.push(Self::new(dir.display().to_string(), place));
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    fn new(shown: String, place: Place) -> Self {
+        let is_clear_of_legacy = AtomicBool::new(false);
+        Self {
+            shown,
+            place,
+            cache: Mutex::default(),
+            is_clear_of_legacy,
+            finding: Mutex::default(),
+        }
+    }
+
+    pub(super) fn finding(&self) -> Option<HealthFinding> {
+        self.finding.lock().clone()
+    }
+
+    /// Records the cluster's timeline, and compares it with the others.
+    pub(super) async fn look(&self, cluster: &Cluster, token: &str) -> Result<()> {
+        let target = &*self.target();
+        let mut rival = self.rival(target, cluster, token)?;
+        if rival.is_some() {
+            // A member that lags may know an earlier timeline, and one without a quorum serves no
+            // client, so neither is a reason to refuse a restore.
+            cluster.catch_up().await?;
+            rival = self.rival(target, cluster, token)?;
+        }
+        let what = rival.as_ref().map(|(what, _)| format!("In {}, {what}.", self.shown));
+        *self.finding.lock() = what.map(|what| BACKUP_RIVAL.finding(Severity::Critical, what));
+        if let Some(((_, mut ledger), own)) = rival.zip(cluster.current()?) {
+            for record in ledger.disputes(&own) {
+                ledger.put(target, record)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The description of a conflict, and the records that show it.
+    fn rival(
+        &self,
+        target: &dyn Target,
+        cluster: &Cluster,
+        token: &str,
+    ) -> Result<Option<(String, Ledger)>> {
+        let Some(own) = cluster.current()? else { return Ok(None) };
+        let mut ledger = self.cache.lock().read(target)?;
+        ledger.put(target, Record::of(own.clone()))?;
+        // A restore finds the cluster by the token in this member's configuration.
+        let token = Timeline::recorded_token(token).to_owned();
+        if !token.is_empty() {
+            ledger.put(target, Record::of(Timeline { token, ..own.clone() }))?;
+        }
+        let what = match ledger.standing(own.id) {
+            Standing::Overruled => format!(
+                "another cluster has claimed the backups, so a restore passes over those of this \
+                 one, whose timeline is {}",
+                own.id
+            ),
+            Standing::Disputed(rivals) => {
+                let rivals: Vec<_> = rivals.iter().map(ToString::to_string).collect();
+                format!(
+                    "this cluster's backups, of the timeline {}, have a rival in those of {}",
+                    own.id,
+                    rivals.join(" and ")
+                )
+            }
+            Standing::Production if self.is_clear_of_legacy.load(Relaxed) => return Ok(None),
+            Standing::Production => {
+                // A listing that fails is not repeated, since the restore checks the same.
+                self.is_clear_of_legacy.store(true, Relaxed);
+                let inventory = Inventory::read(target)?;
+                let Some(other) = inventory.legacy_rival(own.id, cluster.revision()) else {
+                    return Ok(None);
+                };
+                self.is_clear_of_legacy.store(false, Relaxed);
+                format!("{other} records no timeline, and is ahead of this cluster's backups")
+            }
+        };
+        Ok(Some((what, ledger)))
+    }
+
+    /// Makes `own` production here, and describes the result.
+    pub(super) fn claim(&self, own: &Timeline) -> Result<String> {
+        let claimed = Inventory::claim(&*self.target(), own);
+        let claimed = claimed.with_context(|| format!("record the claim in {}", self.shown))?;
+        *self.finding.lock() = None;
+        Ok(format!("{}: {claimed}", self.shown))
+    }
+
+    fn target(&self) -> Arc<dyn Target> {
+        match &self.place {
+            Place::Target(target) => Arc::clone(target),
+            Place::Loose(folder) => Arc::new(Directory::new(folder.clone())),
+        }
+    }
+}

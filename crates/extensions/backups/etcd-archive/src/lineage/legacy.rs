@@ -1,0 +1,88 @@
+//! The backups that record no timeline: those of releases up to 0.4.0, and of clusters below
+//! feature level 6.
+//!
+//! A restore takes them only if they form a single chain: one cluster and its restores, whose
+//! revisions rise with their times. Everything else is refused, so no rule here chooses by a guess.
+
+use quorate_sorted::SortedSet;
+
+use super::{Backup, Inventory, Owner, Refusal, choice::newest};
+use crate::names::cluster_of;
+
+/// Those that may be of the cluster of `owner`, whose lineages are `family`.
+pub(super) fn of_cluster<'b>(
+    inventory: &'b Inventory,
+    owner: Option<&Owner>,
+    family: &SortedSet<u64>,
+) -> Vec<&'b Backup> {
+    let Inventory { backups, ledger } = inventory;
+    let is_own = |backup: &&Backup| {
+        let Some(owner) = owner else { return true };
+        let id = backup.cluster_id;
+        // `backup save` knew no token. A cluster's id follows from its token, so others tell it.
+        let alike = backups.iter().filter(|it| id.is_some() && it.cluster_id == id);
+        let timelines = || ledger.timelines().filter(|it| Some(it.cluster_id) == id);
+        let tokens = [*backup].into_iter().chain(alike).map(|it| &it.label.token);
+        match tokens.chain(timelines().map(|it| &it.token)).find(|token| !token.is_empty()) {
+            Some(token) => *token == owner.label.token,
+            None => {
+                id == Some(owner.cluster_id)
+                    || timelines().any(|it| family.contains(&it.id.lineage))
+                    || backup.label.shares_peer(&owner.label) != Some(false)
+            }
+        }
+    };
+    backups.iter().filter(|it| it.timeline.is_none()).filter(is_own).collect()
+}
+
+/// The end of the chain.
+pub(super) fn latest<'b>(backups: &[&'b Backup]) -> Result<&'b Backup, Refusal> {
+    require_one_cluster(backups)?;
+    let newest = newest(backups)?.ok_or(Refusal::NoBackup)?;
+    // A cluster that was bootstrapped anew, or that went on beside a drill, is later and lower.
+    let is_later = |it: &&&Backup| {
+        !it.is_of_stopped
+            && it.end.revision < newest.end.revision
+            && it.complete_until_ms > newest.end.time_ms
+    };
+    match backups.iter().find(is_later) {
+        Some(later) => Err(Refusal::Unordered(later.to_string(), newest.to_string())),
+        None => Ok(newest),
+    }
+}
+
+/// Refuses several clusters, and a cluster with a history that no restore has begun beside its first.
+pub(super) fn require_one_cluster(backups: &[&Backup]) -> Result<(), Refusal> {
+    let is_restored = |it: &Backup| it.parent.as_ref().is_some_and(|it| it.is_restore);
+    let roots: Vec<_> = backups.iter().filter(|it| it.is_history && !is_restored(it)).collect();
+    let clusters = by_cluster(backups.to_vec());
+    let rivals: Vec<_> = if clusters.len() > 1 {
+        clusters.iter().filter_map(|all| all.iter().max_by_key(|it| it.end.revision)).collect()
+    } else {
+        roots
+    };
+    if rivals.len() > 1 {
+        return Err(Refusal::Rivals(rivals.iter().map(ToString::to_string).collect()));
+    }
+    Ok(())
+}
+
+/// Groups the backups that an id, a token or a recorded restore links.
+pub(super) fn by_cluster(backups: Vec<&Backup>) -> Vec<Vec<&Backup>> {
+    let parent_id = |it: &Backup| cluster_of(&it.parent.as_ref()?.history);
+    let is_linked = |one: &Backup, other: &Backup| {
+        let is_child = |child: &Backup, parent: &Backup| {
+            parent.cluster_id.is_some() && parent_id(child) == parent.cluster_id
+        };
+        one.label.shares_token(&other.label).unwrap_or_else(|| {
+            one.cluster_id == other.cluster_id || is_child(one, other) || is_child(other, one)
+        })
+    };
+    let mut clusters: Vec<Vec<&Backup>> = Vec::new();
+    for backup in backups {
+        let linked = clusters.extract_if(.., |all| all.iter().any(|it| is_linked(it, backup)));
+        let merged = linked.flatten().chain([backup]).collect();
+        clusters.push(merged);
+    }
+    clusters
+}
