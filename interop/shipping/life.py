@@ -23,7 +23,7 @@ from harness.processes import until
 from . import setup
 from .clean_root import Machine, bootstrap
 from .packages import release
-from .programs import ROOT, need, run, run_block
+from .programs import ROOT, need, run, run_block, running
 from .setup import HOSTS, NAMES
 
 FIRST_RELEASE = "0bc0d64cc6937fe34d9075ee7359794f79fc3d69"
@@ -65,6 +65,7 @@ class Life(setup.Site):
         self.handing_out = threading.Lock()
         self.first_day, self.doctor = blocks_of_job("setup.md", "life")
         self.apply_block, self.replace_block, self.upgrade_block, self.save_block, self.verify_block, self.restore_block = blocks_of_job("changes.md", "life")
+        self.drill_block, self.drill_check_block, self.drill_end_block = blocks_of_job("drill.md", "life")
 
     def prepare_operator(self) -> None:
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.home / "ssh.key")
@@ -184,6 +185,43 @@ class Life(setup.Site):
             return int(found[0]) >= revision
 
         until(restores, "a backup that restores", ignoring=(AssertionError,))
+
+    def users_and_description(self, *flags: str) -> list[str]:
+        users = self.ctl(*flags, "user", "list").split()
+        return [*(self.ctl(*flags, "user", "get", it) for it in users), *(self.ctl(*flags, "role", "get", it) for it in ("app", "quorate/description"))]
+
+    @contextlib.contextmanager
+    def restored_here(self) -> Iterator[tuple[str, ...]]:
+        """Restores with a host's configuration and no choice, and serves that on the operator's machine. Yields the flags of `ctl`."""
+        host = self.hosts[0]
+        files = self.home / "prod/hosts" / host
+        with tempfile.TemporaryDirectory(dir=self.home) as name:
+            path = Path(name) / "quorate.yaml"
+            text = (files / "quorate.yaml").read_text().replace("/etc/quorate", str(files)).replace("/var/lib/quorate", f"{name}/data")
+            path.write_text(text)
+            run("quorate", "backup", "restore", TARGET, "--to-latest", "--config-file", path, "--initial-cluster", f"{host}=https://{host}:2380",
+                "--decrypt-with", self.home / "prod/backup.key")
+            # Without a repository, this member is no rival of production.
+            path.write_text(re.sub(r"(?m)^(archive|backup)-.*\n", "", text))
+            flags = ("--endpoints", "https://[::1]:2379")
+            with running(self.home / "restored.log", "quorate", "server", "--config-file", path):
+                until(lambda: "is healthy" in self.ctl(*flags, "endpoint", "health", check=False), "the restored member")
+                yield flags
+
+    def assert_restorable(self, step: str) -> None:
+        """The bare restore gives production's newest data and users, or the doctor objects to the backups."""
+        keys, users = set(self.written), self.users_and_description()
+        try:
+            self.assert_backed_up()
+            with self.restored_here() as flags:
+                missing = keys - set(self.ctl(*flags, "get", "/app/", "--prefix", "--keys-only").split())
+                assert not missing, f"{step}: a restore lacks {sorted(missing)}"
+                assert (restored := self.users_and_description(*flags)) == users, f"{step}: a restore has {restored}, and production {users}"
+        except AssertionError as failure:
+            report = self.ctl("doctor", check=False)
+            if not (objection := re.search(r"^critical: .*\[(?:backup|archive)-.*", report, re.MULTILINE)):
+                raise
+            print(f"seed {self.seed}: {step}: {failure}\nThe doctor objects: {objection[0]}", flush=True)
 
     def survives_power_cut(self, step: str) -> None:
         for host in self.hosts:
@@ -316,7 +354,8 @@ class Life(setup.Site):
         """The writes up to the printed moment must stay, and in any case those up to `safe_until`."""
         shutil.copy(next(self.home.glob("quorate_*.deb")), self.home / "prod/quorate.deb")
         printed = self.apply(self.restore_block)
-        moments = set(re.findall(r"etcd's keys are those of revision \d+, at (?:an unknown time between )?(\S+Z)", printed))
+        # Earlier lines may be of the rehearsal.
+        moments = set(re.findall(r"etcd's keys are those of revision \d+, at (?:an unknown time between )?(\S+Z)", printed)[-len(self.hosts):])
         assert len(moments) == 1, printed
         moment = max(datetime.fromisoformat(moments.pop()).timestamp(), safe_until)
         with self.handing_out:
@@ -334,7 +373,35 @@ class Life(setup.Site):
 
     def older_copy_is_refused(self) -> None:
         said = run("bash", "-ec", self.apply_block.replace("prod", "older"), cwd=self.home, check=False)
+        assert "lacks the description in force" in said, said
+        said = run("older/on", self.hosts[0], "--update", cwd=self.home, check=False)
         assert "another copy of init's directory" in said, said
+
+    def drill(self) -> None:
+        """On one more machine. Production's members, files and backups stay as they are."""
+        def production() -> object:
+            files = {it: it.read_bytes() for it in (self.home / "prod").rglob("*") if it.is_file() and "drill" not in it.relative_to(self.home).parts}
+            histories = sorted(it.name for it in Path(TARGET).glob("histories/*"))
+            return [self.machines[it].unit("MainPID") for it in self.hosts], files, histories
+
+        def follow(block: str, hosts: str, check: bool = True) -> str:
+            return str(run("bash", "-ec", block.replace("t1,t2,t3", hosts).replace("t1 t2 t3", hosts), cwd=self.home, timeout=600, check=check))
+
+        self.upgrade()
+        host, keys = self.unused.pop(), set(self.written)
+        self.assert_backed_up()
+        before = production()
+        assert "a host of production" in follow(self.drill_block, f"other={self.address(self.hosts[0])}", check=False)
+        self.boot(host)
+        follow(self.drill_block, host)
+        assert not (missing := keys - set(follow(self.drill_check_block, host).split())), f"the drill lacks {sorted(missing)}"
+        for arguments in (["--stop"], ["--restore", TARGET, "--to-latest"]):
+            said = run("prod/drill/on", f"{host}@{self.hosts[0]}", *arguments, cwd=self.home, check=False)
+            assert "another initial-cluster-token" in said, said
+        self.await_writes()
+        follow(self.drill_end_block, host)
+        self.lose(host)
+        assert production() == before, "the drill has touched production"
 
     def begin(self) -> list[Callable[[], None]]:
         """Returns the acts that depend on how it began."""
@@ -351,7 +418,7 @@ class Life(setup.Site):
     def walk(self) -> None:
         self.prepare_operator()
         acts = [*self.begin(), self.grow, self.shrink, self.replace, self.add_and_retire_user, self.rotate_certificates, self.rotate_authority,
-                self.rotate_backup_key, self.save_as_root, self.reboot, self.break_target, self.lose_all_and_restore, self.restore_in_place]
+                self.rotate_backup_key, self.save_as_root, self.reboot, self.break_target, self.lose_all_and_restore, self.restore_in_place, self.drill]
         self.random.shuffle(acts)
         with self.load():
             for act in acts:
@@ -360,7 +427,7 @@ class Life(setup.Site):
                 self.await_writes()
                 self.assert_whole(act.__name__)
                 self.survives_power_cut(act.__name__)
-                self.assert_backed_up()
+                self.assert_restorable(act.__name__)
                 print(f"seed {self.seed}: {act.__name__}: {len(self.written)} keys on {', '.join(self.hosts)} ({time.monotonic() - began:.0f} s)", flush=True)
         self.assert_fit()
 

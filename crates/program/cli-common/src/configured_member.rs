@@ -28,6 +28,8 @@ pub struct ConfiguredMember {
     pub has_joined: bool,
     /// `initial-cluster-token`
     pub initial_cluster_token: String,
+    /// The member id that its peer certificate binds, if that file can be read and binds one.
+    pub certified_id: Option<u64>,
     /// `consensus`
     pub consensus: &'static str,
     /// Whether the member runs a store of regions.

@@ -17,8 +17,10 @@ pub use crate::{
     client::signer::OpenSigner,
     log::protojson::DescribeCommand,
     offline::{
-        FileInvocation, FileVerbs, bft::BftDirectories, import_export::Importer,
-        restore::CertifiesCommits,
+        FileInvocation, FileVerbs,
+        bft::BftDirectories,
+        import_export::Importer,
+        restore::{CertifiesCommits, ReconcileAuth},
     },
     slot::Footprint,
     verb_table::{Place, VerbTable},
@@ -74,6 +76,8 @@ pub enum Hook {
     SiteCommands(DescribeCommand),
     /// The check of a backup's key registry in a restore.
     KeyRegistry(CertifiesCommits),
+    /// `--description` of a restore.
+    Description(ReconcileAuth),
     /// `--signing-key-file` and its companions.
     Signer(OpenSigner),
     /// `get --verify`.
@@ -108,6 +112,7 @@ pub fn install(
                 Hook::SiteRules(it) => offline::SITE_RULES.fill(it),
                 Hook::SiteCommands(it) => log::protojson::SITE_COMMANDS.fill(it),
                 Hook::KeyRegistry(it) => offline::restore::KEY_REGISTRY.fill(it),
+                Hook::Description(it) => offline::restore::DESCRIPTION.fill(it),
                 Hook::Signer(it) => client::signer::SIGNER.fill(it),
                 Hook::VerifiedRange(it) => verbs::keys::kv::VERIFIED_RANGE.fill(it),
                 Hook::MemberSettings(it) => verbs::settings::MEMBER_SETTINGS.fill(it),

@@ -1,10 +1,13 @@
 //! `quorate check-config`: finds what would stop a start, without starting.
 
-use std::{ffi::OsString, path::PathBuf};
+use std::{ffi::OsString, path::PathBuf, sync::Arc};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Parser;
 use quorate_cli_common::{CliError, output};
+use quorate_host::RecoveredIdentity;
+use quorate_keys::pki::certified_hosts;
+use quorate_vfs::RealVfs;
 
 use crate::{extension::extensions, flags, server, tls::TlsPlan};
 
@@ -45,7 +48,31 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     check(&settings.tls.client).context("set up TLS for clients")?;
     check(&settings.tls.peer).context("set up TLS between members")?;
     server::check_data_dir(&settings.server.data_dir)?;
+    check_certified_id(&settings)?;
     settings.log.check_files()?;
     extensions().iter().try_for_each(|extension| extension.try_settings(&settings))?;
     Ok(output::line(format_args!("{} is valid", file.display()))?)
+}
+
+/// A restore or a replacement gives the member another id than its certificate may bind.
+fn check_certified_id(settings: &flags::Settings) -> anyhow::Result<()> {
+    let stored = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &settings.server.data_dir);
+    let (Some(stored), Some(plan)) = (stored, &settings.tls.peer) else { return Ok(()) };
+    let own = stored.identity.me.0;
+    for files in plan.config.identity.iter().chain(&plan.config.client_identity) {
+        let bound = certified_hosts(&files.cert_file).ok().and_then(|it| it.1);
+        let Some(bound) = bound.filter(|it| *it != own) else { continue };
+        let problem = format!(
+            "the certificate {} is for the member {bound:x}, but data-dir holds the member \
+             {own:x}, so its peers would refuse it. Issue another: quorate pki issue DIRECTORY \
+             --member NAME --renew --member-id {own:x}",
+            files.cert_file.display()
+        );
+        if stored.identity.members.len() > 1 {
+            bail!(problem);
+        }
+        // A sole member serves until it gets a peer.
+        output::complain(format_args!("warning: {problem}"));
+    }
+    Ok(())
 }

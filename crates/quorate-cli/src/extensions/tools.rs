@@ -29,7 +29,7 @@ const NONE: Footprint = Footprint {
 };
 
 /// Every extension. Verbs that share a place, and commands, are listed in this order.
-static ALL: [(Option<&Extension>, Footprint); 8] = [
+static ALL: [(Option<&Extension>, Footprint); 9] = [
     (
         built!("backups", quorate_backups_ctl),
         Footprint {
@@ -85,6 +85,10 @@ static ALL: [(Option<&Extension>, Footprint); 8] = [
             ..NONE
         },
     ),
+    (
+        built!("setup", quorate_setup_ctl),
+        Footprint { name: "setup", verbs: &["apply"], flags: &["--description"], ..NONE },
+    ),
     (built!("bench", quorate_bench_ctl), Footprint { name: "bench", commands: &["bench"], ..NONE }),
     (
         built!("accountable", quorate_accountable_ctl),
@@ -120,7 +124,7 @@ const HEADINGS: &[Group<'static>] = &[
     ("Cluster", &["member", "endpoint", "move-leader", "settings", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
-    ("Security", &["auth", "user", "role"]),
+    ("Security", &["auth", "user", "role", "apply"]),
     ("TiKV API", &["raw", "transaction", "region", "store"]),
     ("Sites and placement", &["site", "device", "place"]),
     ("Advice", &["advice", "recovery"]),

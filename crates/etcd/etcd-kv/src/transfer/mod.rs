@@ -366,6 +366,18 @@ impl Loader {
         Ok(Ok(()))
     }
 
+    /// Makes these changes to users and roles, in their order.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`]. The inner error is the first refusal.
+    pub fn change_auth(
+        &mut self,
+        changes: Vec<crate::auth::AuthChange>,
+    ) -> Result<Result<(), crate::auth::AuthError>, Error> {
+        let mut auth = AuthStore::load(&self.staged)?;
+        Ok(changes.into_iter().try_for_each(|change| auth.apply(&mut self.staged, change)))
+    }
+
     /// Deletes the user `name`, if there is one.
     ///
     /// # Errors

@@ -27,7 +27,9 @@ use quorate_etcd_disk::{
 };
 use quorate_etcd_kv::{
     COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, Store,
-    Timeline, transfer::Loader,
+    Timeline,
+    auth::{AuthChange, AuthStore},
+    transfer::Loader,
 };
 
 use crate::{
@@ -42,8 +44,17 @@ pub const BUMP_REVISIONS_DEFAULT: u64 = 1_000_000_000;
 /// The feature levels that this build runs.
 const FEATURE_LEVELS: RangeInclusive<i64> = FEATURE_LEVEL_FIRST as i64..=COMMAND_VERSION as i64;
 const ACCOUNTABLE_FLAG: &str = "--consensus accountable";
+/// A drill's configuration may have production's token with this ending, by which hosts tell the
+/// two clusters apart.
+const DRILL_TOKEN_SUFFIX: &str = "-drill";
+const DESCRIPTION_FLAG: &str = "--description";
 
 pub(crate) static KEY_REGISTRY: Slot<CertifiesCommits> = Slot::new();
+pub(crate) static DESCRIPTION: Slot<ReconcileAuth> = Slot::new();
+
+/// Returns the changes that give a backup's users and roles the rights of the description in a
+/// file, or refuses that description. The last argument is `--check-repository`.
+pub type ReconcileAuth = fn(&Path, &AuthStore, bool) -> anyhow::Result<Vec<AuthChange>>;
 
 /// Whether an encoded key registry says that its cluster certifies commits.
 pub type CertifiesCommits = fn(&[u8]) -> bool;
@@ -76,6 +87,11 @@ pub struct RestoreArgs {
     /// Make a cluster for a restore drill: it begins a new lineage, and its members write no backups
     #[arg(long)]
     drill: bool,
+    #[command(flatten)]
+    described: DescriptionArgs,
+    /// The member id that the configured peer certificate binds.
+    #[arg(skip)]
+    certified_id: Option<u64>,
     /// Implied whenever --bump-revision is above 0
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
@@ -87,6 +103,18 @@ pub struct RestoreArgs {
     /// No effect: nothing is memory-mapped
     #[arg(long = "initial-memory-map-size", hide = true)]
     _map_bytes: Option<u64>,
+}
+
+/// The flags by which the steps of `quorate init` bring their description into force.
+#[derive(Debug, Args)]
+struct DescriptionArgs {
+    /// Give the users the rights of this description.yaml of `quorate init`, and refuse a backup
+    /// of a later description
+    #[arg(long, value_name = "FILE")]
+    description: Option<PathBuf>,
+    /// Refuse a backup whose cluster wrote to another repository than the description names
+    #[arg(long, requires = "description")]
+    check_repository: bool,
 }
 
 /// The server's flags of the same names, and the flags for reading a backup.
@@ -104,6 +132,9 @@ pub struct MemberArgs {
     /// Token that distinguishes clusters with the same addresses
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
+    /// For a drill, the token of the cluster whose backups are meant.
+    #[arg(skip)]
+    source_token: Option<String>,
     /// This member's peer URLs
     #[arg(long, default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
@@ -132,6 +163,10 @@ impl RestoreArgs {
     /// Checks the flags, and returns the member that they name.
     pub fn new_member(&self) -> Result<NewMember, CliError> {
         slot::refuse_absent(&format!("--consensus {}", self.consensus))?;
+        if let Some(file) = &self.described.description {
+            // A file that cannot be used is refused before the backup is loaded.
+            DESCRIPTION.require(DESCRIPTION_FLAG)?(file, &AuthStore::default(), false)?;
+        }
         if self.mark_compacted == Some(true) && self.bump_revision == 0 {
             return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
         }
@@ -160,8 +195,11 @@ impl RestoreArgs {
         member.initial_cluster =
             member.initial_cluster.take().or((!peers.is_empty()).then_some(peers));
         member.initial_advertise_peer_urls = listed(&file.peer_urls);
+        let of_production = file.initial_cluster_token.strip_suffix(DRILL_TOKEN_SUFFIX);
+        member.source_token = of_production.filter(|_| self.drill).map(str::to_owned);
         member.initial_cluster_token = file.initial_cluster_token;
         (member.name, member.data_dir) = (file.name, Some(file.data_dir));
+        self.certified_id = file.certified_id;
         file.consensus.clone_into(&mut self.consensus);
         if let Some(dir) = file.wal_dir {
             self.wal_dir = dir.display().to_string();
@@ -226,6 +264,30 @@ impl RestoreArgs {
         Ok(loader.finish(applied)?)
     }
 
+    fn with_description(&self, loaded: Store) -> anyhow::Result<Store> {
+        let Some(file) = &self.described.description else { return Ok(loaded) };
+        let reconcile = DESCRIPTION.require(DESCRIPTION_FLAG)?;
+        let changes = reconcile(file, loaded.reader().auth(), self.described.check_repository)?;
+        let applied = loaded.applied();
+        let mut loader = Loader::open(loaded.into_engine())?;
+        loader.change_auth(changes)?.with_context(|| format!("apply {}", file.display()))?;
+        Ok(loader.finish(applied)?)
+    }
+
+    /// It is no refusal, since the new certificate may be installed after the restore.
+    fn warn_of_certificate(&self, restored: &Restored) {
+        let own = restored.identity.me.0;
+        if let Some(bound) = self.certified_id.filter(|it| *it != own) {
+            output::complain(format_args!(
+                "warning: the configured peer certificate is for the member {bound:x}, and the \
+                 restored member is {own:x}, so its peers would refuse it. Unless the steps of \
+                 `quorate init` replace it, issue another before the start: quorate pki issue \
+                 DIRECTORY --member {} --renew --member-id {own:x}",
+                self.member.name
+            ));
+        }
+    }
+
     fn with_chosen_protections(&self, loaded: Store) -> anyhow::Result<Store> {
         if loaded.reader().protections()?.is_empty() {
             return Ok(loaded);
@@ -269,6 +331,7 @@ impl RestoreArgs {
         let (data_dir, bump_revisions) = (self.member.data_dir(), member.bump_revisions);
         let load = |engine| self.with_timeline(load(engine)?, timeline);
         let load = |engine| self.with_chosen_auth(self.with_chosen_protections(load(engine)?)?);
+        let load = |engine| self.with_description(load(engine)?);
         if self.is_for_bft() {
             let revision =
                 (super::bft::directories()?.restore)(&data_dir, bump_revisions, Box::new(load))?;
@@ -288,6 +351,7 @@ impl RestoreArgs {
         }
         log_members(&restored);
         warn_of_other_owner(&data_dir);
+        self.warn_of_certificate(&restored);
         tracing::info!(path = %path.display(), "data-dir" = %data_dir.display(), revision, "restored snapshot");
         Ok(())
     }
@@ -336,9 +400,9 @@ impl MemberArgs {
         self.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", self.name).into())
     }
 
-    /// `--initial-cluster-token`, or its default.
+    /// The token that selects the backups: `--initial-cluster-token`, or production's for a drill.
     pub fn token(&self) -> &str {
-        &self.initial_cluster_token
+        self.source_token.as_ref().unwrap_or(&self.initial_cluster_token)
     }
 
     pub(super) fn feature_level(&self) -> u8 {

@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use quorate_cli_common::configured_member::ConfiguredMember;
+use quorate_keys::pki::certified_hosts;
 use quorate_sorted::SortedMap;
 
 use super::{apply_file, command_line::Given, settings::Draft};
@@ -33,6 +34,9 @@ pub fn configured_member(path: &Path) -> Result<ConfiguredMember, String> {
         initial_cluster: draft.initial_cluster,
         has_joined: draft.existing || discovers,
         initial_cluster_token: draft.initial_cluster_token,
+        certified_id: certified_hosts(Path::new(&draft.peer_tls.cert_file))
+            .ok()
+            .and_then(|it| it.1),
         consensus: draft.consensus.mode.name(),
         has_store: draft.extensions.features().has(quorate_duties::Feature::Regions),
         backup_places: draft.extensions.backup_places(),

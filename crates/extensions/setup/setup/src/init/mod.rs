@@ -3,6 +3,7 @@
 //! | File | Holds |
 //! |---|---|
 //! | `cluster.yaml` | what is wanted; the operator edits it, and runs the command again |
+//! | `description.yaml` | its users, CAs and repository, as the cluster records them |
 //! | `pki/` | the authority, as `quorate pki init` writes it |
 //! | `backup.key`, `backup.pub` | the key pair of the backups |
 //! | `ctl.env` | the variables with which `ctl` and etcdctl act as root |
@@ -48,6 +49,7 @@ Examples:
   quorate init prod > steps && sh steps
   quorate init prod --replace db3
   quorate init prod --restore -- --to-time '2026-12-28 14:05 +01:00'
+  quorate init prod --restore --drill t1,t2,t3
   quorate init prod --from-etcd db1/etcd.service db2/etcd.service db3/etcd.service --backup-to /mnt/nfs/prod";
 
 /// The flags that describe a new cluster.
@@ -97,11 +99,23 @@ struct Arguments {
     #[arg(long, group = "act", conflicts_with_all = NEW, value_name = "SOURCE")]
     #[arg(num_args = 0..=1, default_missing_value = "")]
     restore: Option<String>,
+    /// Restore onto these other hosts, as a cluster of its own that cannot touch production
+    #[arg(long, requires = "restore", value_delimiter = ',', value_name = "HOSTS")]
+    #[arg(value_parser = Host::parse, conflicts_with_all = NEW, conflicts_with_all = ["renew", "replace"])]
+    drill: Vec<Host>,
+    /// Let this copy of the directory follow a lost one, whose last change a refusal has named
+    #[arg(long, conflicts_with_all = NEW, conflicts_with = "drill", value_name = "CHANGE")]
+    #[arg(value_parser = parse_change)]
+    supersede: Option<String>,
     /// Flags of `quorate backup restore` that choose the moment [default: --to-latest]
     #[arg(last = true, requires = "restore", value_name = "GOAL")]
     goal: Vec<String>,
     #[command(flatten)]
     etcd: from_etcd::Options,
+}
+
+fn parse_change(text: &str) -> Result<String, &'static str> {
+    hosts::is_plain(text).then(|| text.to_owned()).ok_or("give the word that the refusal names")
 }
 
 impl Arguments {
@@ -117,8 +131,15 @@ impl Arguments {
         })
     }
 
-    fn act(self) -> Result<Act, CliError> {
-        Ok(match (self.replace, self.restore) {
+    fn act(&self) -> Result<Act, CliError> {
+        // The steps would stop production, and then restore nothing or write no backups.
+        let is_own = |word: &&String| word.starts_with("--drill") || word.starts_with("--dry-run");
+        if let Some(word) = self.goal.iter().find(is_own) {
+            return Err(CliError::Usage(format!(
+                "{word} cannot follow `--`: to try a restore, give --restore --drill HOSTS"
+            )));
+        }
+        Ok(match (self.replace.clone(), self.restore.clone()) {
             _ if self.renew => Act::Renew { days: self.days },
             _ if self.days.is_some() => {
                 return Err(CliError::Usage(
@@ -126,7 +147,9 @@ impl Arguments {
                 ));
             }
             (Some(name), _) => Act::Replace(name),
-            (_, Some(source)) => Act::Restore { source, goal: self.goal, mark: new_token()? },
+            (_, Some(source)) => {
+                Act::Restore { source, goal: self.goal.clone(), mark: new_token()? }
+            }
             (None, None) => Act::Update,
         })
     }
@@ -153,8 +176,10 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         plan_move(&arguments)?
     } else if let Some(wanted) = arguments.description() {
         cluster::create(&directory, wanted, arguments.in_place)?
+    } else if arguments.drill.is_empty() {
+        cluster::update(&directory, &arguments.act()?, arguments.supersede.as_deref())?
     } else {
-        cluster::update(&directory, &arguments.act()?)?
+        cluster::drill(&directory, &arguments.drill, &arguments.act()?)?
     };
     Ok(output::line(printed)?)
 }

@@ -103,7 +103,7 @@ fn init_asks_the_members_and_refuses_those_of_another_authority() {
     edit("users: [app]", "users: [app=/app/]");
     let steps = wait_for(|| {
         run(&home, "init prod")
-            .and_then(|it| if it.contains("role add") { Ok(it) } else { Err(it) })
+            .and_then(|it| if it.contains("# role add") { Ok(it) } else { Err(it) })
     });
     for verb in steps.lines().filter_map(|line| line.strip_prefix("quorate ctl ")) {
         ctl(&home, verb).unwrap();
@@ -119,34 +119,126 @@ fn init_asks_the_members_and_refuses_those_of_another_authority() {
     assert!(run(&home, "init other --renew").unwrap_err().contains("that this directory lacks"));
 }
 
+/// Runs `init`, and its steps but for the start of the members and all that follows it.
+fn take_steps(home: &Path, flags: &str) -> Result<String, String> {
+    let script = format!(
+        r#"quorate() {{ "$0" "$@"; }}; export ETCDCTL_COMMAND_TIMEOUT=30s
+        quorate init prod {flags} >all || exit; sed '/^quorate server/,$d' all >steps; . ./steps"#
+    );
+    outcome(Command::new("sh").current_dir(home).args([
+        "-c",
+        &script,
+        env!("CARGO_BIN_EXE_quorate"),
+    ]))
+}
+
+fn set_users(home: &Path, users: &str) {
+    let path = home.join("prod/cluster.yaml");
+    let text = fs::read_to_string(&path).unwrap();
+    let line = text.lines().find(|it| it.starts_with("users:")).unwrap();
+    fs::write(&path, text.replace(line, &format!("users: [{users}]"))).unwrap();
+}
+
+fn revision(home: &Path) -> u64 {
+    let answer = wait_for(|| ctl(home, "put greeting hello -w json"));
+    let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
+    answer["header"]["revision"].as_u64().unwrap()
+}
+
+fn await_archived(scratch: &Path, revision: u64) {
+    let listing = || run(scratch, "backup list backups").unwrap_or_default();
+    wait_until("the archive", || listing().contains(&format!(" to {revision}\n")));
+}
+
 #[test]
-fn last_steps_of_a_restore_leave_a_role_its_prefix_and_its_holders() {
+fn restore_brings_the_description_into_force_and_refuses_an_older_copy() {
+    let scratch = tempfile::tempdir().unwrap();
+    let home = init(scratch.path(), &["a"]);
+    let members = start(&home, &["a"]);
+    wait_for(|| ctl(&home, "user add app:secret"));
+    set_users(&home, "app=/old/, guest=/guest/");
+    take_steps(&home, "").unwrap();
+    let earlier = revision(&home);
+    await_archived(scratch.path(), earlier);
+    revision(&home);
+    let files = ["cluster.yaml", ".written.yaml", ".changes"].map(|it| home.join("prod").join(it));
+    let save = || files.clone().map(|it| fs::read(it).unwrap());
+    let put_back = |saved: &[Vec<u8>; 3]| {
+        files.iter().zip(saved).for_each(|(path, text)| fs::write(path, text).unwrap());
+    };
+    let older = save();
+    set_users(&home, "app=/app/");
+    assert!(take_steps(&home, "").unwrap().contains("warning: The steps delete the user guest"));
+    await_archived(scratch.path(), revision(&home));
+    let newer = save();
+    drop(members);
+    fs::remove_dir_all(home.join("prod/hosts/a/data")).unwrap();
+
+    put_back(&older);
+    let to_earlier = format!("--restore -- --to-revision {earlier}");
+    for flags in ["--restore", &to_earlier] {
+        let refusal = take_steps(&home, flags).unwrap_err();
+        assert!(refusal.contains("--supersede 3-"), "{refusal}");
+    }
+    put_back(&newer);
+    take_steps(&home, &to_earlier).unwrap();
+    let _members = start(&home, &["a"]);
+    assert_eq!(wait_for(|| ctl(&home, "user list")), "app\nroot\n");
+    ctl(&home, "--user=app:secret put /app/a b").unwrap();
+    assert!(ctl(&home, "--user=app:secret get /old/a").unwrap_err().contains("permission denied"));
+    assert!(!run(&home, "init prod").unwrap().contains("quorate ctl"));
+}
+
+#[test]
+fn drill_serves_productions_data_beside_it() {
     let scratch = tempfile::tempdir().unwrap();
     let home = init(scratch.path(), &["a"]);
     let _members = start(&home, &["a"]);
-    let path = home.join("prod/cluster.yaml");
-    fs::write(&path, fs::read_to_string(&path).unwrap().replace("[app]", "[app=/app/]")).unwrap();
-    wait_for(|| ctl(&home, "put greeting hello"));
-    let steps = run(&home, "init prod --restore").unwrap();
-    let (from, last) = (steps.find("confine() {").unwrap(), steps.find("\nconfine app").unwrap());
-    let script = format!(
-        r#"set -e; . ./prod/ctl.env; quorate() {{ "$0" "$@"; }}
-        export ETCDCTL_COMMAND_TIMEOUT=30s
-        quorate ctl role add app; quorate ctl role add 'x app y'
-        quorate ctl role grant-permission app readwrite '/a (prefix /app/)' /z
-        quorate ctl user add holder --no-password; quorate ctl user grant-role holder app
-        quorate ctl user add other --no-password; quorate ctl user grant-role other 'x app y'
-        {}
-        confine app /app/"#,
-        &steps[from..last]
-    );
-    let program = env!("CARGO_BIN_EXE_quorate");
-    outcome(Command::new("sh").current_dir(&home).args(["-c", &script, program])).unwrap();
-    let app = "--cert=prod/clients/app/tls.crt --key=prod/clients/app/tls.key";
-    ctl(&home, &format!("{app} put /app/a b")).unwrap();
-    assert!(ctl(&home, &format!("{app} get /secret")).unwrap_err().contains("permission denied"));
-    assert!(ctl(&home, "user get holder").unwrap().ends_with("Roles: app\n"));
-    assert!(ctl(&home, "user get other").unwrap().ends_with("Roles: x app y\n"));
+    await_archived(scratch.path(), revision(&home));
+    let profile = fs::read_to_string(home.join("prod/ctl.env")).unwrap();
+    let own = profile.lines().next().unwrap().split_once("//").unwrap().1;
+    let refusal = take_steps(&home, &format!("--restore --drill t={own}")).unwrap_err();
+    assert!(refusal.contains("a host of production"), "{refusal}");
+    let port = free_ports();
+    take_steps(&home, &format!("--restore --drill t=127.0.0.1:{port}")).unwrap();
+    let mut member =
+        Program::start_in(&home, "server --config-file=prod/drill/hosts/t/quorate.yaml");
+    lines_until(&mut member.stderr, "ready to serve client requests");
+    let files = "--cert=prod/drill/clients/root/tls.crt --key=prod/drill/clients/root/tls.key";
+    let at_drill =
+        format!("--endpoints=https://127.0.0.1:{port} --cacert=prod/drill/clients/root/ca.crt");
+    let read = wait_for(|| ctl(&home, &format!("{at_drill} {files} get greeting")));
+    assert_eq!(read, "greeting\nhello\n");
+    assert!(ctl(&home, &format!("{files} --command-timeout=2s get greeting")).is_err());
+    ctl(&home, "put greeting again").unwrap();
+}
+
+#[test]
+fn restore_and_check_name_a_certificate_of_the_former_member() {
+    let scratch = tempfile::tempdir().unwrap();
+    let home = init(scratch.path(), &["a"]);
+    let members = start(&home, &["a"]);
+    wait_for(|| ctl(&home, "snapshot save open.db"));
+    drop(members);
+    let host = home.join("prod/hosts/a");
+    fs::remove_dir_all(host.join("data")).unwrap();
+    let certify = |id: &str, serial: u8| {
+        run(&home, &format!("pki issue prod/pki --member a --renew --member-id {id}")).unwrap();
+        for kind in ["crt", "key"] {
+            let issued = home.join(format!("prod/pki/members/a/tls-{serial}.{kind}"));
+            fs::copy(issued, host.join(format!("tls.{kind}"))).unwrap();
+        }
+    };
+    certify("ff", 2);
+    let own = fs::read_to_string(host.join("quorate.yaml")).unwrap();
+    let two = own.replace("initial-cluster: \"", "initial-cluster: \"b=https://127.0.0.1:1,");
+    fs::write(host.join("quorate.yaml"), two).unwrap();
+    let said =
+        run(&home, "backup restore open.db --config-file=prod/hosts/a/quorate.yaml").unwrap();
+    let check = || run(&home, "check-config prod/hosts/a/quorate.yaml");
+    assert!(check().unwrap_err().contains("is for the member ff"));
+    certify(said.split_once("--member-id ").unwrap().1.lines().next().unwrap(), 3);
+    check().unwrap();
 }
 
 #[test]
@@ -182,6 +274,15 @@ fn signing_modes_are_restored_with_authentication() {
         assert!(wait_for(|| ctl(home, "auth status")).contains("Status: true"), "{mode}");
         assert_eq!(wait_for(|| ctl(home, "get greeting")), "greeting\nhello\n");
         assert_eq!(wait_for(|| ctl(home, "user list")), "kept\nroot\n");
+
+        set_users(home, "app=/app/");
+        fs::copy(home.join("prod/description.yaml"), home.join("older.yaml")).unwrap();
+        take_steps(home, "").unwrap();
+        wait_for(|| ctl(home, &format!("--endpoints={first} get greeting")));
+        ctl(home, &format!("--endpoints={first} snapshot save applied.db")).unwrap();
+        let line = format!("snapshot restore applied.db --consensus={mode} --description");
+        assert!(run(home, &format!("{line} older.yaml")).unwrap_err().contains("--supersede 2-"));
+        run(home, &format!("{line} prod/description.yaml")).unwrap();
     }
 }
 

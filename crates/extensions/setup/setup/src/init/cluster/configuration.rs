@@ -15,6 +15,7 @@ use crate::init::{
     texts::yaml,
 };
 
+#[derive(Clone)]
 pub(in crate::init) struct Configuration {
     /// The file, for errors.
     name: String,
@@ -36,6 +37,12 @@ impl Configuration {
 
     pub(super) fn text(&self, key: &str) -> Option<&str> {
         self.keys.get(key)?.as_str()
+    }
+
+    /// This file without the lines of these keys.
+    pub(super) fn without(self, keys: &[&str]) -> Result<Self> {
+        let is_kept = |line: &&str| line.split_once(':').is_none_or(|it| !keys.contains(&it.0));
+        Self::parse(self.name, self.content.split_inclusive('\n').filter(is_kept).collect())
     }
 
     /// The value of a key as on a command line. The server ignores the case of keys.

@@ -4,7 +4,8 @@ use anyhow::{Context, Result, anyhow};
 use quorate_cli_common::output::listed;
 
 use super::{
-    Act, FOUNDED, Mode, RESTORE,
+    Act, FOUNDED, Mode, REHEARSAL, RESTORE,
+    changes::Changes,
     configuration::{Configuration, initial_cluster},
     description::Written,
     keys,
@@ -12,13 +13,10 @@ use super::{
 use crate::init::{
     files::Editor,
     hosts::Host,
-    new_token,
     target::Backups,
     texts::{self, CLIENT_FILES},
 };
 
-/// A random word for each change. A host refuses a copy of the directory that lacks its last one.
-const CHANGES: &str = ".changes";
 const ON: &str = include_str!("on.sh");
 const BUCKET_ENV: &str = "# The bucket's keys, unless the hosts have an identity: NAME=VALUE on each line, without `export`.
 # AWS_ACCESS_KEY_ID=
@@ -34,6 +32,7 @@ pub(super) fn write(
     next: &Written,
     act: &Act,
     members: &[&Host],
+    changes: &Changes,
 ) -> Result<()> {
     let (wanted, backups) = (&next.wanted, Backups::new(&next.wanted.backup_to, next.is_in_place));
     let backups = backups.map_err(|why| anyhow!(why))?;
@@ -47,15 +46,17 @@ pub(super) fn write(
     write_profile(editor, home, &wanted.hosts)?;
     if let Act::Restore { mark, .. } = act {
         editor.write(RESTORE, mark)?;
+        if let Some(mut first) = configurations.first().filter(|_| next.is_in_place).cloned() {
+            first.set("data-dir", format!("{home}/{REHEARSAL}"))?;
+            editor.write(&format!("{REHEARSAL}.yaml"), &first.content)?;
+        }
     } else if editor.read(RESTORE)?.is_some() {
         editor.write(RESTORE, "")?;
     }
-    let (mut secrets, mut changes) = (None, editor.read(CHANGES)?.unwrap_or_default());
+    changes.write(editor)?;
+    let changes = changes.text();
+    let mut secrets = None;
     if !next.is_in_place {
-        if changes.is_empty() || before != Some(next) || matches!(act, Act::Renew { .. }) {
-            changes = format!("{changes}{}\n", new_token()?);
-            editor.write(CHANGES, &changes)?;
-        }
         editor.write("on", ON)?;
         if backups.directory.is_none() {
             let text = editor.read("bucket.env")?.unwrap_or_else(|| BUCKET_ENV.to_owned());
@@ -68,7 +69,8 @@ pub(super) fn write(
         let mut files = vec![("quorate.yaml", configuration.content)];
         if !next.is_in_place {
             files.push(("address", format!("{}\n", host.address)));
-            files.push(("changes", changes.clone()));
+            // A drill has none, so that its hosts take the files of the next drill.
+            files.extend((!changes.is_empty()).then(|| ("changes", changes.clone())));
             files.push(("quorate.service", texts::UNIT.to_owned()));
             files.push(("backups.conf", backups.drop_in()));
             files.push(("install.sh", texts::INSTALL.to_owned()));

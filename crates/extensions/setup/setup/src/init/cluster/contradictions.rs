@@ -1,18 +1,19 @@
 //! Refuses a description that contradicts the directory's past or the running cluster.
 
-use quorate_etcd_proto::authpb::{Permission, permission::Type};
+use quorate_description::reconcile;
 
 use super::{
-    Act, Mode, User,
+    Act, Mode,
     probe::{Answer, Cluster},
     steps::Situation,
 };
-use crate::init::{hosts::Host, texts::shell};
+use crate::init::hosts::Host;
 
 /// The error names the contradiction and a way out.
 pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
     check_past(situation)?;
     check_answers(situation)?;
+    check_record(situation)?;
     check_skipped_rounds(situation)?;
     match (situation.act, &situation.seen.cluster) {
         (Act::Renew { .. }, _) | (Act::Restore { .. }, None) => Ok(()),
@@ -20,15 +21,14 @@ pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
         (_, Some(cluster)) => {
             check_known(situation, cluster)?;
             check_hosts(situation, cluster)?;
-            check_authorities(situation, cluster)?;
-            check_rights(&situation.next.wanted.users, cluster)
+            check_authorities(situation, cluster)
         }
         (_, None) => check_unseen(situation),
     }
 }
 
 fn check_past(situation: &Situation<'_>) -> Result<(), String> {
-    let Situation { before, next, act, is_founded, seen } = situation;
+    let Situation { before, next, act, is_founded, seen, .. } = situation;
     let (was, wanted) = (&before.wanted, &next.wanted);
     let (old, new) = (&was.authorities, &wanted.authorities);
     let (first, last) = (*old.start(), *old.end());
@@ -217,52 +217,13 @@ fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(),
     }
 }
 
-/// Rights that were given by hand are neither taken away unasked, nor left beside a prefix that
-/// claims to be all.
-fn check_rights(users: &[User], cluster: &Cluster) -> Result<(), String> {
-    let commands: Vec<_> = users.iter().flat_map(|it| revocations(it, cluster)).collect();
-    if commands.is_empty() {
-        return Ok(());
-    }
-    let line = |it: &String| format!("\n  quorate ctl {}", it.replace(char::is_control, "?"));
-    Err(format!(
-        "users have rights besides their prefixes: list those users without a prefix, or take the \
-         rights away with{}\nIf a key cannot be typed, delete its role instead. init adds that again, \
-         for the user of its name alone",
-        commands.iter().map(line).collect::<String>()
-    ))
-}
-
-/// The verbs of `ctl` that leave a user only its prefix.
-fn revocations(User { name, prefix }: &User, cluster: &Cluster) -> Vec<String> {
-    let Some(prefix) = prefix else { return Vec::new() };
-    let permissions = cluster.access.roles.get(name).into_iter().flatten();
-    let roles = cluster.access.users.get(name).into_iter().flatten();
-    let word = shell(name);
-    let permissions = permissions.filter(|it| !covers(it, prefix)).map(|it| revocation(&word, it));
-    let roles = roles.filter(|it| *it != name);
-    permissions.chain(roles.map(|it| format!("user revoke-role -- {word} {}", shell(it)))).collect()
-}
-
-fn revocation(role: &str, Permission { key, range_end, .. }: &Permission) -> String {
-    let word = |bytes| shell(&String::from_utf8_lossy(bytes));
-    let range = match (&key[..], &range_end[..]) {
-        ([0], [0]) => format!("--prefix -- {role} ''"),
-        (key, []) => format!("-- {role} {}", word(key)),
-        (key, [0]) => format!("--from-key -- {role} {}", word(key)),
-        (key, end) => format!("-- {role} {} {}", word(key), word(end)),
+/// Refuses now what `ctl apply` or the restore would refuse.
+fn check_record(Situation { act, seen, declared, .. }: &Situation<'_>) -> Result<(), String> {
+    let Some(Cluster { access, .. }) = &seen.cluster else { return Ok(()) };
+    let checked = if act.restores_own_backups() {
+        declared.check_repository(access)
+    } else {
+        reconcile(declared, access).map(drop)
     };
-    format!("role revoke-permission {range}")
-}
-
-/// Whether it is for exactly this prefix.
-fn covers(permission: &Permission, prefix: &str) -> bool {
-    let mut end = prefix.as_bytes().to_vec();
-    // No byte of UTF-8 is the highest.
-    end.last_mut().into_iter().for_each(|last| *last += 1);
-    permission.key == prefix.as_bytes() && permission.range_end == end
-}
-
-pub(super) fn grants(permission: &Permission, prefix: &str) -> bool {
-    covers(permission, prefix) && permission.perm_type() == Type::Readwrite
+    checked.map_err(|refusal| refusal.to_string())
 }

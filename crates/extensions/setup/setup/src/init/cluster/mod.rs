@@ -4,30 +4,38 @@
 //! written for ([`Written`]), and what the members say ([`probe`]). [`contradictions`] refuses what
 //! does not fit, [`contents`] changes the files, and [`steps`] prints what the hosts and the
 //! cluster lack. The steps follow from the members' answers, and not from what this run has
-//! changed, so a run can be repeated at any point.
+//! changed, so a run can be repeated at any point. [`changes`] numbers the descriptions, and
+//! declares the last one for the cluster to record.
 
 mod adoption;
+mod changes;
 mod configuration;
 mod contents;
 mod contradictions;
 mod description;
+mod drill;
 mod keys;
 mod probe;
+mod repository;
 mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::path::Path;
+use std::{fmt::Display, path::Path};
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
 
 pub(super) use self::configuration::Configuration;
 pub(super) use self::description::{DAYS, Description, Mode, User};
-use self::{description::Written, probe::Observation, steps::Situation};
-use super::{files, files::Editor, home_of, new_token};
+use self::{changes::Changes, description::Written, probe::Observation, steps::Situation};
+use super::{files, files::Editor, home_of, hosts::Host, new_token};
 
 const DESCRIPTION: &str = "cluster.yaml";
+/// The description as `ctl apply` and a restore read it.
+const DECLARATION: &str = "description.yaml";
+/// For members in place, the data directory of a rehearsal. Its configuration adds `.yaml`.
+const REHEARSAL: &str = ".rehearsal";
 const WRITTEN: &str = ".written.yaml";
 /// The first day's steps create this file. While it exists, no steps found an empty cluster.
 const FOUNDED: &str = "founded";
@@ -52,6 +60,13 @@ pub(super) enum Act {
     },
 }
 
+impl Act {
+    /// Whether it restores from `backup-to`, which the operator has not confirmed by naming it.
+    fn restores_own_backups(&self) -> bool {
+        matches!(self, Self::Restore { source, .. } if source.is_empty())
+    }
+}
+
 /// Writes a new directory, and returns the steps. The same flags may be repeated.
 pub(super) fn create(
     directory: &Path,
@@ -63,7 +78,7 @@ pub(super) fn create(
         let written = Written::read(&directory.join(WRITTEN))?;
         let is_same = Description::read(&directory.join(DESCRIPTION))? == wanted;
         if is_same && written.is_in_place == is_in_place {
-            return update(directory, &Act::Update);
+            return update(directory, &Act::Update, None);
         }
         let shown = directory.display();
         return Err(anyhow!(
@@ -72,28 +87,70 @@ pub(super) fn create(
         )
         .into());
     }
-    let (home, next) = (home_of(directory)?, Written::new(wanted, new_token()?, is_in_place));
+    wanted.check_new_users(&[]).map_err(|why| CliError::Usage(format!("--clients: {why}")))?;
+    let home = home_of(directory)?;
+    let next = Written::new(wanted, new_token()?, is_in_place);
+    let mut changes = Changes::default();
+    changes.add(None)?;
     files::create(Path::new(&home), |draft| {
         let mut editor = Editor { root: draft, changed: Vec::new() };
-        contents::write(&mut editor, &home, None, &next, &Act::Update, &[])?;
+        contents::write(&mut editor, &home, None, &next, &Act::Update, &[], &changes)?;
+        changes::write_declaration(&mut editor, &next, &changes.declare(draft, &next)?)?;
         editor.write(DESCRIPTION, &next.wanted.to_yaml())?;
         editor.write(WRITTEN, &next.to_yaml())
     })?;
-    let seen = &Observation::default();
-    let situation =
-        Situation { before: &next, next: &next, act: &Act::Update, seen, is_founded: false };
+    let situation = Situation {
+        before: &next,
+        next: &next,
+        act: &Act::Update,
+        seen: &Observation::default(),
+        declared: &changes.declare(directory, &next)?,
+        is_founded: false,
+        is_drill: false,
+    };
     Ok(report(directory, &situation, &["hosts".into(), "clients".into(), "backup.key".into()]))
 }
 
-/// Brings an existing directory up to its description, and returns the steps.
-pub(super) fn update(directory: &Path, act: &Act) -> Result<String, CliError> {
-    update_by(directory, act, &mut probe::observe)
+/// Brings an existing directory up to its description, and returns the steps. `superseded` is the
+/// last change of a lost directory that this one is to follow.
+pub(super) fn update(
+    directory: &Path,
+    act: &Act,
+    superseded: Option<&str>,
+) -> Result<String, CliError> {
+    update_by(directory, act, superseded, &mut probe::observe)
 }
 
-type Observer<'a> = &'a mut dyn FnMut(&Path, &Written, &Written) -> anyhow::Result<Observation>;
+/// Writes the files of a drill on `hosts`, and returns its steps. It asks no member.
+pub(super) fn drill(directory: &Path, hosts: &[Host], act: &Act) -> Result<String, CliError> {
+    let Opened { before, next, _lock, .. } = open(directory, act)?;
+    Ok(drill::write(directory, &before, &next, hosts, act)?)
+}
 
-fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<String, CliError> {
-    let (shown, home) = (directory.display(), home_of(directory)?);
+/// A locked directory, with a description that can be a cluster.
+struct Opened {
+    before: Written,
+    next: Written,
+    /// It is of release 0.3.0, and `before` follows from its hosts' files.
+    is_adopted: bool,
+    /// `next` was read from the description.
+    is_edited: bool,
+    _lock: files::DirectoryLock,
+}
+
+fn refusal(directory: &Path, why: impl Display) -> anyhow::Error {
+    anyhow!("{why:#}\nNothing in {} has changed.", directory.display())
+}
+
+fn open(directory: &Path, act: &Act) -> Result<Opened, CliError> {
+    let shown = directory.display();
+    if directory.join(drill::MARK).exists() {
+        return Err(anyhow!(
+            "{shown} is the folder of a drill, which cannot be changed: run init on the directory \
+             above it"
+        )
+        .into());
+    }
     if directory.join("hook").exists() {
         return Err(anyhow!(
             "{shown} is for a move from etcd, and has no authority: renew the certificates and \
@@ -107,9 +164,9 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
              --hosts and --backup-to"
         )));
     }
-    let _lock = files::DirectoryLock::take(directory)?;
+    let lock = files::DirectoryLock::take(directory)?;
     let is_adopted = !directory.join(WRITTEN).exists();
-    let mut before = if is_adopted {
+    let before = if is_adopted {
         adoption::describe(directory)?
     } else {
         Written::read(&directory.join(WRITTEN))?
@@ -117,29 +174,56 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
     let described = directory.join(DESCRIPTION);
     let is_edited = described.exists() && !matches!(act, Act::Renew { .. });
     let wanted = if is_edited { Description::read(&described)? } else { before.wanted.clone() };
-    let refused = |why| anyhow!("{why}\nNothing in {shown} has changed.");
     wanted
         .check(before.is_in_place)
-        .map_err(|why| refused(format!("{}: {why}", described.display())))?;
-    let mut next = before.next(wanted);
-    let seen = &observe(directory, &before, &next)?;
-    if let Some(cluster) = seen.cluster.as_ref().filter(|_| is_adopted && !is_edited) {
-        before = adoption::without_former_members(&before, cluster);
-        next = before.clone();
-    }
-    let has_backup_key = directory.join("backup.key").exists();
-    if !has_backup_key && matches!(act, Act::Restore { .. }) {
-        return Err(refused(format!("{shown}/backup.key is missing: put it back")).into());
-    }
-    if !has_backup_key {
+        .and_then(|()| wanted.check_new_users(&before.wanted.users))
+        .map_err(|why| refusal(directory, format!("{}: {why}", described.display())))?;
+    if !directory.join("backup.key").exists() {
+        if matches!(act, Act::Restore { .. }) {
+            let why = format!("{shown}/backup.key is missing: put it back");
+            return Err(refusal(directory, why).into());
+        }
         output::complain(format_args!(
             "warning: {shown}/backup.key is missing, and the backups so far need it. If it is lost, \
              raise backup-key"
         ));
     }
+    Ok(Opened { next: before.next(wanted), before, is_adopted, is_edited, _lock: lock })
+}
+
+type Observer<'a> = &'a mut dyn FnMut(&Path, &Written, &Written) -> anyhow::Result<Observation>;
+
+fn update_by(
+    directory: &Path,
+    act: &Act,
+    superseded: Option<&str>,
+    observe: Observer<'_>,
+) -> Result<String, CliError> {
+    let home = home_of(directory)?;
+    let Opened { mut before, mut next, is_adopted, is_edited, _lock } = open(directory, act)?;
+    let seen = &observe(directory, &before, &next)?;
+    if let Some(cluster) = seen.cluster.as_ref().filter(|_| is_adopted && !is_edited) {
+        before = adoption::without_former_members(&before, cluster);
+        next = before.clone();
+    }
+    let mut changes = Changes::read(directory)?;
+    let is_renewal = matches!(act, Act::Renew { .. });
+    if changes.is_empty() || before != next || is_renewal || superseded.is_some() {
+        changes.add(superseded)?;
+    }
     let is_founded = is_adopted || seen.has_answer() || directory.join(FOUNDED).exists();
-    let situation = Situation { before: &before, next: &next, act, seen, is_founded };
-    contradictions::check(&situation).map_err(refused)?;
+    let declared = &changes.declare(directory, &next)?;
+    let situation = Situation {
+        before: &before,
+        next: &next,
+        act,
+        seen,
+        declared,
+        is_founded,
+        is_drill: false,
+    };
+    contradictions::check(&situation).map_err(|why| refusal(directory, why))?;
+    repository::check(directory, &before, &next, act).map_err(|why| refusal(directory, why))?;
 
     let mut editor = Editor { root: directory, changed: Vec::new() };
     if is_founded && !directory.join(FOUNDED).exists() {
@@ -149,19 +233,22 @@ fn update_by(directory: &Path, act: &Act, observe: Observer<'_>) -> Result<Strin
         adoption::keep_first_files(&mut editor, &before)?;
         editor.write(WRITTEN, &before.to_yaml())?;
     }
-    if !described.exists() {
+    if !directory.join(DESCRIPTION).exists() {
         editor.write(DESCRIPTION, &next.wanted.to_yaml())?;
     }
     let members = seen.cluster.iter().flat_map(|it| &it.members);
     let members: Vec<_> = members.filter_map(|it| situation.host_of(it)).collect();
-    contents::write(&mut editor, &home, Some(&before), &next, act, &members)?;
+    contents::write(&mut editor, &home, Some(&before), &next, act, &members, &changes)?;
+    // A new CA exists only now.
+    let declared = &changes.declare(directory, &next)?;
+    changes::write_declaration(&mut editor, &next, declared)?;
     // Last, so that an interrupted run is made again.
     editor.write(WRITTEN, &next.to_yaml())?;
-    Ok(report(directory, &situation, &editor.changed))
+    Ok(report(directory, &Situation { declared, ..situation }, &editor.changed))
 }
 
 fn report(directory: &Path, situation: &Situation<'_>, changed: &[String]) -> String {
-    if situation.next.wanted.hosts.len() < 3 {
+    if situation.next.wanted.hosts.len() < 3 && !situation.is_drill {
         output::complain("warning: a cluster of fewer than three members survives no failure");
     }
     let script =

@@ -4,17 +4,14 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::join_all;
+use quorate_description::{Access, RECORD_ROLE};
 use quorate_dial::{Target, grpc::Channel};
 use quorate_etcd_client::Unary;
-use quorate_etcd_proto::{
-    authpb::Permission,
-    etcdserverpb::{
-        AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
-        AuthUserListRequest, Member, MemberListRequest,
-    },
+use quorate_etcd_proto::etcdserverpb::{
+    AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
+    AuthUserListRequest, Member, MemberListRequest,
 };
 use quorate_keys::pki::last_certificate;
-use quorate_sorted::SortedMap;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 use rustls::CertificateError;
 
@@ -39,16 +36,6 @@ pub(super) enum Answer {
         /// The newest authority whose users it lets in.
         accepts: u64,
     },
-}
-
-/// The users and the roles of the running cluster.
-#[derive(Debug, Default)]
-pub(super) struct Access {
-    pub(super) is_enabled: bool,
-    /// Each with its roles, if the description has it.
-    pub(super) users: SortedMap<String, Vec<String>>,
-    /// Those that are named like a described user.
-    pub(super) roles: SortedMap<String, Vec<Permission>>,
 }
 
 /// The cluster, as a majority confirms it.
@@ -194,9 +181,8 @@ async fn access(channel: &Channel, next: &Written) -> Result<Access> {
             if is_described(&name) { call(channel, request).await?.roles } else { Vec::new() };
         access.users.insert(name, roles);
     }
-    for role in
-        call(channel, AuthRoleListRequest {}).await?.roles.into_iter().filter(|it| is_described(it))
-    {
+    let roles = call(channel, AuthRoleListRequest {}).await?.roles;
+    for role in roles.into_iter().filter(|it| it == RECORD_ROLE || is_described(it)) {
         let permissions = call(channel, AuthRoleGetRequest { role: role.clone() }).await?.perm;
         access.roles.insert(role, permissions);
     }

@@ -1,18 +1,21 @@
 //! The files and the steps of each act. The members' answers are given, so no test dials a host.
 
+mod drill;
 mod first_release;
+mod record;
 mod restore;
 mod untaken_steps;
 
 use std::{fs, path::PathBuf, process::Command};
 
 use quorate_age::{BackupIdentities, BackupRecipients};
-use quorate_etcd_proto::{authpb::Permission, etcdserverpb::Member};
+use quorate_description::Access;
+use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory, certified_hosts};
 
 use super::{
     configuration::Configuration,
-    probe::{Access, Answer, Cluster},
+    probe::{Answer, Cluster},
     *,
 };
 use crate::init::hosts::Host;
@@ -53,6 +56,12 @@ fn with_authorities(mut seen: Observation, shows: u64, accepts: u64) -> Observat
     seen
 }
 
+/// `init --restore SOURCE -- GOAL`
+fn restore(source: &str, goal: &str) -> Act {
+    let goal = goal.split_whitespace().map(str::to_owned).collect();
+    Act::Restore { source: source.into(), goal, mark: "M".into() }
+}
+
 struct Directory {
     path: PathBuf,
     _home: tempfile::TempDir,
@@ -66,6 +75,15 @@ impl Directory {
         create(&path, Description { mode, ..wanted }, false).unwrap();
         fs::write(path.join(FOUNDED), "").unwrap();
         Self { path, _home: home }
+    }
+
+    /// The directory in `testdata` that this release wrote.
+    fn of_release(version: &str) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let fixture = format!("{}/testdata/init-{version}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        let status = Command::new("tar").args(["-xzf", &fixture]).current_dir(&home).status();
+        assert!(status.unwrap().success());
+        Self { path: home.path().join("prod"), _home: home }
     }
 
     fn read(&self, name: &str) -> String {
@@ -90,18 +108,18 @@ impl Directory {
 
     fn script(&self, act: &Act, seen: Observation) -> Result<String, String> {
         let mut seen = Some(seen);
-        let script = update_by(&self.path, act, &mut |_, _, _| Ok(seen.take().unwrap()));
+        let script = update_by(&self.path, act, None, &mut |_, _, _| Ok(seen.take().unwrap()));
         script.map_err(|error| format!("{error:?}"))
     }
 
-    /// The commands in short and without the checks of other members, or the refusal.
+    /// The commands in short and without the checks of other members and `apply`, or the refusal.
     fn run(&self, act: &Act, seen: Observation) -> String {
         let script = match self.script(act, seen) {
             Ok(script) => script.replace(&format!("{}/", self.path.display()), ""),
             Err(refusal) => return refusal,
         };
         let lines = script.lines().filter(|it| !it.is_empty() && !it.starts_with('#')).skip(3);
-        let lines = lines.filter(|it| !it.ends_with("--is-serving"));
+        let lines = lines.filter(|it| !it.ends_with("--is-serving") && !it.contains("ctl apply"));
         let short = |line: &str| {
             let noise = [
                 "retry ",
@@ -142,8 +160,8 @@ fn new_host_joins_with_the_operators_settings_and_a_repeat_goes_on_where_the_clu
     assert_eq!(
         prod.with_hosts("a b c d=10.0.0.4:3000").steps("a b c"),
         format!(
-            "on a --update; on b --update; on c --update; on d --join a=1,b=2,c=3,d=4:3001; \
-             ENDPOINTS=1,2,3; member add d --peer-urls 4:3001; {joins}"
+            "ENDPOINTS=1,2,3; on a --update; on b --update; on c --update; \
+             on d --join a=1,b=2,c=3,d=4:3001; member add d --peer-urls 4:3001; {joins}"
         )
     );
     let own = prod.read("hosts/d/quorate.yaml");
@@ -162,17 +180,14 @@ fn new_host_joins_with_the_operators_settings_and_a_repeat_goes_on_where_the_clu
     let resumed = prod.steps("a b c d=10.0.0.4:3000?");
     assert!(resumed.contains("on d --join") && !resumed.contains("member add"), "{resumed}");
     let done = prod.script(&Act::Update, running("a b c d=10.0.0.4:3000")).unwrap();
-    assert!(done.contains("No file in") && !done.contains("quorate ctl"), "{done}");
+    assert!(done.contains("No file in") && !done.contains("ctl member"), "{done}");
 }
 
 #[test]
 fn dead_host_leaves_before_another_joins_and_a_live_one_after() {
     let prod = Directory::new("a b c", Mode::Tikv);
     let steps = prod.with_hosts("a b d").steps("a b c-");
-    assert_has(
-        &steps,
-        "on b --update --no-restart; ENDPOINTS=1,2; member remove 3; on d --join a=1,b=2,d=4;",
-    );
+    assert_has(&steps, "on b --update --no-restart; member remove 3; on d --join a=1,b=2,d=4;");
     assert!(steps.ends_with("on a --update; on b --update"), "{steps}");
     let steps = prod.steps("a b c");
     assert_has(&steps, "on d --join a=1,b=2,c=3,d=4;");
@@ -186,10 +201,13 @@ fn dead_host_leaves_before_another_joins_and_a_live_one_after() {
 #[test]
 fn silent_host_is_replaced_only_by_name_and_no_other_restarts_meanwhile() {
     let (prod, replace) = (Directory::new("a b c", Mode::Raft), Act::Replace("c".into()));
-    assert_eq!(prod.steps("a b c-"), "on a --update --no-restart; on b --update --no-restart");
+    assert_eq!(
+        prod.steps("a b c-"),
+        "ENDPOINTS=1,2; on a --update --no-restart; on b --update --no-restart"
+    );
     assert_has(
         &prod.run(&replace, running("a b c-")),
-        "on c --join a=1,b=2,c=3; ENDPOINTS=1,2; member replace 3; on c --start",
+        "on c --join a=1,b=2,c=3; member replace 3; on c --start",
     );
     assert_has(&prod.run(&replace, running("a b c")), "c serves");
     assert_has(&prod.run(&Act::Replace("x".into()), running("a b c")), "has no host");
@@ -214,7 +232,7 @@ fn byzantine_member_starts_before_it_is_added_and_no_name_returns() {
     let steps = prod.with_hosts("a b c e").steps("a b c d-");
     assert_has(
         &steps,
-        "on c --update --no-restart; on e --join a=1,b=2,c=3,d=4,e=5; on e --start --no-block; ENDPOINTS=1,2,3; member add e",
+        "on c --update --no-restart; on e --join a=1,b=2,c=3,d=4,e=5; on e --start --no-block; member add e",
     );
     assert_has(&steps, "ENDPOINTS=5,1,2,3; member remove 4");
     assert_ne!(prod.read("hosts/e/signing.key"), prod.read("hosts/a/signing.key"));
@@ -294,6 +312,19 @@ fn mistakes_in_the_description_are_named() {
         ("users: []", "users: [x, x=/x/]", "given twice"),
         ("users: []", "users: [../x]", "no slash"),
         ("users: []", "users: [x=]", "NAME=PREFIX"),
+        ("users: []", "users: [x=/x/ y=/y/]", "plain comma"),
+        ("users: []", "users: [x=/x/，y]", "plain comma"),
+        ("users: []", "users: [x=/x/;y]", "plain comma"),
+        ("users: []", "users: [x=/x/y=/y/]", "plain comma"),
+        ("users: []", "users: [\"x=/x/,y\"]", "plain comma"),
+        ("users: []", "users: [x=/x/*]", "plain comma"),
+        ("users: []", "users:\n  - x=/x/\n    y", "plain comma"),
+        ("users: []", "users: [x;y]", "plain comma"),
+        ("users: []", "users: [x、y]", "plain comma"),
+        ("users: []", "users: [x\u{a0}y]", "plain comma"),
+        ("[a=10.0.0.1]", "[a=10.0.0.1 b=10.0.0.2]", "not a host name"),
+        ("shared-hosts: []", "shared-hosts: [h；i]", "not a host name"),
+        ("authorities: [1]", "authorities: [1 2]", "it and the next"),
         ("users: []", "users: []\nusers: [x]", "users is given twice"),
         ("users: []", "users: []\nquota: 1", "not known here"),
         ("shared-hosts: []", "shared-hosts: [\"h:1\"]", "not a host name"),
@@ -306,55 +337,6 @@ fn mistakes_in_the_description_are_named() {
     }
     prod.edit(|_| {}).replace(WRITTEN, "format: 1", "format: 2");
     assert_has(&prod.steps("a"), "later format");
-}
-
-#[test]
-fn users_get_what_they_lack_and_retired_ones_are_deleted() {
-    let prod = Directory::new("a", Mode::Raft);
-    let with = |roles: &[&str], rights: &[(&'static str, &'static str, i32)]| {
-        let mut seen = running("a");
-        let access = &mut seen.cluster.as_mut().unwrap().access;
-        let right = |&(key, end, perm_type): &(&'static str, &'static str, i32)| Permission {
-            perm_type,
-            key: key.into(),
-            range_end: end.into(),
-        };
-        access.users.extend([
-            ("app".into(), roles.iter().map(|&it| it.into()).collect()),
-            ("other".into(), Vec::new()),
-        ]);
-        access.roles.insert("app".into(), rights.iter().map(right).collect());
-        prod.run(&Act::Update, seen).replace("on a --update", "")
-    };
-    prod.edit(|it| it.users = vec![User::parse("app=/app/").unwrap()]);
-    assert_has(
-        &prod.steps("a"),
-        "user add app --no-password; role add app; role grant-permission app --prefix readwrite /app/; user grant-role app app",
-    );
-    assert_eq!(with(&["app"], &[("/app/", "/app0", 2)]), "");
-    assert_eq!(
-        with(&["app"], &[("/app/", "/app0", 0)]),
-        "; role grant-permission app --prefix readwrite /app/"
-    );
-    let others =
-        [("/app/", "/b", 2), ("/", "/app0", 2), ("k", "", 0), ("k", "\0", 0), ("\0", "\0", 0)];
-    let refusal = with(&["app", "root"], &others);
-    for range in [
-        "-- app /app/ /b",
-        "-- app / /app0",
-        "-- app k",
-        "--from-key -- app k",
-        "--prefix -- app ''",
-    ] {
-        assert_has(&refusal, &format!("quorate ctl role revoke-permission {range}\n"));
-    }
-    assert_has(&refusal, "quorate ctl user revoke-role -- app root");
-    assert_has(&with(&["app", "root"], &[]), "revoke-role -- app root");
-    prod.edit(|it| it.users.clear());
-    assert_eq!([with(&[], &[]), with(&[], &[])], ["; user delete app"; 2]);
-    let mut open = running("a");
-    open.cluster.as_mut().unwrap().access.is_enabled = false;
-    assert!(prod.run(&Act::Update, open).ends_with("user grant-role root root; auth enable"));
 }
 
 #[test]
@@ -440,16 +422,6 @@ fn raised_numbers_replace_keys_once_and_keep_what_earlier_backups_need() {
 }
 
 #[test]
-fn founding_steps_turn_authentication_on_where_no_flag_does() {
-    for mode in [Mode::Raft, Mode::Accountable] {
-        let prod = Directory::new("a b c", mode);
-        fs::remove_file(prod.path.join(FOUNDED)).unwrap();
-        let steps = prod.script(&Act::Update, Observation::default()).unwrap();
-        assert_eq!(steps.contains("auth enable"), mode.signs(), "{steps}");
-    }
-}
-
-#[test]
 fn each_change_leaves_a_mark_that_an_older_copy_lacks() {
     let prod = Directory::new("a", Mode::Raft);
     let first = prod.read("hosts/a/changes");
@@ -488,10 +460,7 @@ fn certificate_binds_its_id_until_the_member_gets_another() {
         validity,
         suite: None,
     };
-    for act in [
-        Act::Replace("c".into()),
-        Act::Restore { source: String::new(), goal: Vec::new(), mark: "M".into() },
-    ] {
+    for act in [Act::Replace("c".into()), restore("", "")] {
         let issued = PkiDirectory::open(&prod.path.join("pki")).unwrap().reissue(&bound).unwrap();
         fs::copy(issued, prod.path.join("hosts/c/tls.crt")).unwrap();
         for (act, id) in [(Act::Renew { days: None }, Some(3)), (act, None)] {

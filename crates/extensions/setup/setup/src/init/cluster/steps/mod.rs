@@ -3,37 +3,40 @@
 //! Members are named by their ids, and `install.sh` refuses a host that is not as a step expects.
 //! So a script that is run late, or twice, stops before it does harm.
 
+mod restore;
+
 use quorate_cli_common::output::listed;
-use quorate_etcd_kv::auth::ROOT;
+use quorate_description::{Access, Declaration, reconcile, summary};
+use quorate_etcd_kv::auth::AuthChange;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_sorted::SharedSort;
 
 use super::{
-    Act, DESCRIPTION, FOUNDED, Mode, RESTORE, User,
+    Act, DECLARATION, DESCRIPTION, FOUNDED, Mode,
     configuration::initial_cluster,
-    contradictions::grants,
     description::Written,
-    probe::{Access, Answer, Cluster, Observation},
+    probe::{Answer, Cluster, Observation},
 };
 use crate::init::{hosts::Host, texts::shell};
 
 /// A cluster refuses changes for a few seconds after each.
 const RETRY: &str =
     r#"retry() { for _ in $(seq 60); do "$@" 2>/dev/null && return; sleep 1; done; "$@"; }"#;
-/// `confine USER PREFIX` adds a user whose role has that prefix, and no other right. It reads JSON,
-/// in which no key or name can pass for another.
-const CONFINE: &str = include_str!("confine.sh");
 /// The stores that a drain needs beside its own, with the default number of replicas.
 const DRAIN_HOSTS_MIN: usize = 3;
 
 /// All that one run knows.
+#[derive(Clone, Copy)]
 pub(super) struct Situation<'a> {
     pub(super) before: &'a Written,
     pub(super) next: &'a Written,
     pub(super) act: &'a Act,
     pub(super) seen: &'a Observation,
+    pub(super) declared: &'a Declaration,
     /// The cluster may have run.
     pub(super) is_founded: bool,
+    /// `next` is a drill, and `declared` is production's.
+    pub(super) is_drill: bool,
 }
 
 impl<'a> Situation<'a> {
@@ -179,7 +182,12 @@ impl<'a> Writer<'a> {
         } else {
             self.comment(&format!("Wrote in {at}: {}.", places.join(", ")));
         }
-        self.comment(&format!("These steps make the cluster what {at}/{DESCRIPTION} describes. Save them, and run them with sh."));
+        let purpose = if self.situation.is_drill {
+            "restore production's backups onto the drill's hosts".to_owned()
+        } else {
+            format!("make the cluster what {at}/{DESCRIPTION} describes")
+        };
+        self.comment(&format!("These steps {purpose}. Save them, and run them with sh."));
         self.lines.extend(["set -e".to_owned(), format!(". {at}/ctl.env"), RETRY.to_owned()]);
     }
 
@@ -195,11 +203,19 @@ impl<'a> Writer<'a> {
         if has("clients") {
             self.warn(&format!("After the steps, give each user its {at}/clients/NAME."));
         }
+        let distrusted = before.wanted.authorities.clone();
+        for serial in distrusted.filter(|it| !next.wanted.authorities.contains(it)) {
+            self.warn(&format!("The steps lock out every certificate of the authority {serial}."));
+        }
         if let Some(last) = next.wanted.authorities.clone().nth(1) {
             self.warn(&format!("Once all users have their new files, give authorities: [{last}], and run init again."));
         }
         if has("backup.key") {
             self.warn(&format!("Keep {at} off the members, and keep a copy: no backup can be restored without its present backup.key."));
+        } else if has(DECLARATION) {
+            self.warn(&format!(
+                "After the steps, save a new copy of {at}: a restore refuses an older one."
+            ));
         }
         if next.wanted.backup_to != before.wanted.backup_to && *is_founded {
             self.warn(
@@ -217,7 +233,7 @@ impl<'a> Writer<'a> {
         self.heading("Start the members.");
         self.lines.push(format!("touch {}/{FOUNDED}", self.at));
         self.start_all();
-        self.give_rights(&Access { is_enabled: !self.mode().signs(), ..Access::default() });
+        self.apply();
         self.heading("Then check the cluster: quorate ctl doctor --production");
     }
 
@@ -259,100 +275,6 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The names and prefixes of the users that have one.
-    fn confined_users(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-        let users = self.situation.next.wanted.users.iter().filter(|it| it.name != ROOT);
-        users.filter_map(|it| Some((it.name.as_str(), it.prefix.as_deref()?)))
-    }
-
-    /// The source and the flags of `backup restore`.
-    fn restore_arguments(&self, source: &str, goal: &[String]) -> String {
-        let own = &self.situation.next.wanted.backup_to;
-        let source = if source.is_empty() { own } else { source };
-        let names_moment =
-            goal.iter().any(|it| it.starts_with("--to-") || it.starts_with("--copy"));
-        let latest = (!names_moment && source == own).then_some("--to-latest");
-        let added = latest.into_iter().chain(self.mode().signs().then_some("--enable-auth"));
-        // The backup may give them rights that were taken away since, and their certificates still
-        // count. The steps add the confined users again.
-        let dropped = self.situation.next.retired_users.iter().map(String::as_str);
-        let dropped = dropped.chain(self.confined_users().map(|(name, _)| name));
-        let dropped: Vec<_> = dropped.map(|it| format!("--drop-user={it}")).collect();
-        let added = added.chain(dropped.iter().map(String::as_str));
-        let words = [source].into_iter().chain(added).chain(goal.iter().map(String::as_str));
-        words.map(shell).collect::<Vec<_>>().join(" ")
-    }
-
-    fn stop_for_restore(&mut self, words: &str) {
-        let Situation { next, seen, .. } = self.situation;
-        if seen.has_answer() {
-            self.warn("Members serve. These steps stop them, and all writes after the restored moment are lost.");
-        }
-        self.heading("Check each host; while members serve, by a rehearsal.");
-        let check =
-            if seen.has_answer() { format!("--check {words}") } else { "--check".to_owned() };
-        self.on_all(&check);
-        self.heading("Stop all members, and with them the archive.");
-        let is_left = |old: &&Host| next.wanted.hosts.iter().all(|it| it.address != old.address);
-        for host in next.retired_hosts.iter().filter(is_left) {
-            let old = at_address(host);
-            if seen.serves(host) {
-                self.on(&old, "--stop");
-            } else if seen
-                .cluster
-                .as_ref()
-                .is_none_or(|it| self.situation.member_of(host, it).is_some())
-            {
-                self.warn(&format!(
-                    "The retired host {} does not answer. If it cannot be stopped here, make sure \
-                     that its member never starts again.",
-                    host.text()
-                ));
-                // Its machine may be up, and start the member at the next boot.
-                self.on(&old, "--stop || true");
-            }
-        }
-        self.on_all("--stop");
-    }
-
-    fn restore(&mut self, source: &str, goal: &[String], mark: &str) {
-        let (next, at, words) =
-            (self.situation.next, self.at.clone(), self.restore_arguments(source, goal));
-        self.heading("A second restore would lose the writes since the first.");
-        self.lines.push(format!(
-            "grep -qs {mark} {at}/{RESTORE} || \
-             {{ echo 'these steps were taken, or init has run since: run init again, and without --restore if the members were restored' >&2; exit 1; }}"
-        ));
-        self.stop_for_restore(&words);
-        self.heading(
-            "Restore each. Former data moves into .before-restore-*, in its data directory.",
-        );
-        self.on_all(&format!("--restore {words}"));
-        if next.is_in_place {
-            self.comment("Here, stop the members and move each hosts/NAME/data aside by hand.");
-            self.lines.extend(self.hosts().iter().map(|Host { name, .. }| {
-                format!(
-                    "quorate backup restore {words} --config-file {at}/hosts/{name}/quorate.yaml \
-                     --decrypt-with {at}/backup.key"
-                )
-            }));
-        }
-        self.heading("Start them, only now that all are restored.");
-        self.lines.push(format!("touch {at}/{FOUNDED}; : >{at}/{RESTORE}"));
-        self.start_all();
-        if self.mode() == Mode::Tikv {
-            self.heading("Keep TiKV's clients away until the regions are loaded.");
-            self.ctl("while ", "doctor 2>&1 | grep restore-unfinished; do sleep 2; done");
-        }
-        let confine = |(name, prefix)| format!("confine {} {}", shell(name), shell(prefix));
-        let confined: Vec<_> = self.confined_users().map(confine).collect();
-        if !confined.is_empty() {
-            self.heading("Add the users that have a prefix, which the restore left out.");
-            self.lines.extend(CONFINE.lines().skip(1).map(str::to_owned).chain(confined));
-        }
-        self.heading("Then run init again without --restore, for users that the backup lacks.");
-    }
-
     /// Updates the hosts, and then makes one change of members at a time.
     fn converge(&mut self, cluster: &'a Cluster) {
         let situation = self.situation;
@@ -374,7 +296,17 @@ impl<'a> Writer<'a> {
             }
         }
         let may_restart = situation.can_spare_one(cluster);
+        // The former repository must get the record that names the new one. But while the CAs
+        // change, root's files open the members only after their update.
+        let admits_root = self.serving.iter().all(|it| self.admits_root(it));
+        if admits_root {
+            self.give_rights(&cluster.access);
+        }
         self.update(&staying, may_restart);
+        if !admits_root {
+            self.ctl("retry ", "endpoint health");
+            self.give_rights(&cluster.access);
+        }
         // A dead voter would keep the cluster from taking a new one. Under bft it counts towards four.
         let (first, last): (Vec<_>, Vec<_>) =
             leavers.into_iter().partition(|it| !seen.serves(it.0) && !is_bft);
@@ -403,7 +335,13 @@ impl<'a> Writer<'a> {
         if is_whole && !may_restart {
             self.update(&staying, true);
         }
-        self.give_rights(&cluster.access);
+    }
+
+    /// Whether the member and root's present files trust each other.
+    fn admits_root(&self, host: &Host) -> bool {
+        let trusted = &self.situation.next.wanted.authorities;
+        matches!(self.situation.seen.answer(host), Some(Answer::Member { shows, accepts, .. })
+            if trusted.contains(shows) && accepts == trusted.end())
     }
 
     fn advise_on_silence(&mut self, host: &Host) {
@@ -479,6 +417,7 @@ impl<'a> Writer<'a> {
             self.start(host, false);
         }
         if let Some(lost) = lost {
+            self.warn(&format!("The steps remove the present member of {name} for good."));
             self.ctl("retry ", &format!("member replace {:016x} >/dev/null", lost.id));
         } else if member.is_none() {
             self.ctl(
@@ -501,8 +440,8 @@ impl<'a> Writer<'a> {
 
     fn retire(&mut self, host: &Host, member: &Member) {
         let seen = self.situation.seen;
-        self.heading(&format!(
-            "Retire {}. Its member stops for good, but its disk keeps the data and a valid key.",
+        self.warn(&format!(
+            "The steps retire the host {}. Its member stops for good, but its disk keeps the data and a valid key.",
             host.text()
         ));
         if self.mode() == Mode::Tikv && seen.serves(host) && self.hosts().len() >= DRAIN_HOSTS_MIN {
@@ -519,34 +458,50 @@ impl<'a> Writer<'a> {
         self.ctl("", "auth enable");
     }
 
+    fn apply(&mut self) {
+        self.heading("Give the users their rights, and record the description in the cluster.");
+        self.ctl("", &format!("apply {}/{DECLARATION}", self.at));
+    }
+
+    /// Applies the description unless it is in force, and warns of all that this takes away.
     fn give_rights(&mut self, access: &Access) {
-        let next = self.situation.next;
-        if !access.is_enabled && self.situation.is_founded {
+        let Situation { before, next, declared, .. } = *self.situation;
+        if !access.is_enabled {
             self.warn("Authentication is off, so any certificate may have added users: read `quorate ctl user list`.");
         }
-        if !access.is_enabled {
-            self.enable_authentication();
+        for name in
+            next.wanted.user_names().filter(|it| before.retired_users.iter().any(|old| old == it))
+        {
+            self.warn(&format!("{name} was retired. Its former certificates count again, unless the authority was replaced since."));
         }
-        for user in next.retired_users.iter().filter(|it| access.users.contains_key(*it)) {
-            self.heading(&format!("Retire the user {user}."));
-            self.ctl("", &format!("user delete {}", shell(user)));
-            if self.mode() == Mode::Tikv {
-                self.warn(&format!(
-                    "{user}'s certificate still opens TiKV's API, until the authority is replaced."
-                ));
+        // A refusal has ended this run already, and `ctl apply` would repeat it.
+        let changes = reconcile(declared, access);
+        for change in changes.iter().flatten() {
+            match (change, summary(change)) {
+                (AuthChange::UserDelete(name), _) => self.warn_of_retired_user(name),
+                (
+                    AuthChange::UserRevokeRole(_) | AuthChange::RoleRevokePermission(_),
+                    Some(line),
+                ) => {
+                    self.warn(&format!(
+                        "The steps take away a right that is not described: {line}"
+                    ));
+                }
+                (_, Some(line)) => self.comment(&line),
+                (_, None) => {}
             }
         }
-        for user in next.wanted.users.iter().filter(|it| it.name != ROOT) {
-            if self.situation.before.retired_users.contains(&user.name) {
-                self.warn(&format!("{} was retired. Its former certificates count again, unless the authority was replaced since.", user.name));
-            }
-            let commands = missing_rights(user, access);
-            if !commands.is_empty() {
-                self.heading(&format!("Add the user {}.", user.name));
-            }
-            for command in &commands {
-                self.ctl("", command);
-            }
+        if !changes.is_ok_and(|it| it.is_empty()) {
+            self.apply();
+        }
+    }
+
+    fn warn_of_retired_user(&mut self, name: &str) {
+        self.warn(&format!("The steps delete the user {name}."));
+        if self.mode() == Mode::Tikv {
+            self.warn(&format!(
+                "{name}'s certificate still opens TiKV's API, until the authority is replaced."
+            ));
         }
     }
 }
@@ -554,21 +509,4 @@ impl<'a> Writer<'a> {
 /// A retired host for `on`. Its name may stand for another address by now.
 fn at_address(host: &Host) -> Host {
     Host { name: format!("{}@{}", host.name, host.address), ..host.clone() }
-}
-
-/// The verbs of `ctl` that make a user as it is described.
-fn missing_rights(user: &User, access: &Access) -> Vec<String> {
-    let (name, roles) = (shell(&user.name), access.users.get(&user.name));
-    let mut commands =
-        Vec::from_iter(roles.is_none().then(|| format!("user add {name} --no-password")));
-    let Some(prefix) = &user.prefix else { return commands };
-    let permissions = access.roles.get(&user.name);
-    commands.extend(permissions.is_none().then(|| format!("role add {name}")));
-    if !permissions.into_iter().flatten().any(|it| grants(it, prefix)) {
-        commands.push(format!("role grant-permission {name} --prefix readwrite {}", shell(prefix)));
-    }
-    if !roles.is_some_and(|roles| roles.contains(&user.name)) {
-        commands.push(format!("user grant-role {name} {name}"));
-    }
-    commands
 }

@@ -1,0 +1,130 @@
+//! `description.yaml`, and the check that it may follow a cluster's record.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Access, Record};
+
+const FORMAT: u64 = 1;
+/// The size limit of `description.yaml`.
+pub const DECLARATION_BYTES_MAX: usize = 16 << 20;
+
+/// A description that is to come into force, with the changes that have led to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declaration {
+    format: u64,
+    /// The record that the cluster is to keep.
+    pub record: Record,
+    /// The ids of all changes of its directory.
+    changes: Vec<String>,
+}
+
+/// The reason why a declaration must not come into force.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The directory is an older copy, or has gone another way.
+    #[error(
+        "this directory of `quorate init` lacks the description in force, which has the serial \
+         number {} (the directory has {own_serial}), so it could bring back retired users and \
+         replaced keys. Use the directory that made that change. If it is lost, make cluster.yaml \
+         agree with\n{}\nand add --supersede {} to `quorate init`",
+        record.serial,
+        record.lines(),
+        record.change.escape_debug()
+    )]
+    Outdated {
+        /// The serial number of the declaration.
+        own_serial: u64,
+        /// The cluster's record.
+        record: Box<Record>,
+    },
+    /// The declaration trusts the CA of this number, which the cluster has retired.
+    #[error(
+        "the description in force has retired the authority {0}, whose keys may have leaked: in \
+         cluster.yaml, replace it with the next number, and give --restore"
+    )]
+    RetiredAuthority(u64),
+    /// The cluster wrote its backups elsewhere.
+    #[error(
+        "the description in force sends the backups to {used:?}, and this directory names \
+         {named:?}, which may lack the newest. Name the one to restore from: --restore SOURCE"
+    )]
+    OtherRepository {
+        /// The repository in the cluster's record.
+        used: String,
+        /// The repository in the declaration.
+        named: String,
+    },
+    /// The reserved role holds something else than a record of this release.
+    #[error(
+        "the description in force, in the role quorate/description, cannot be read: use the \
+         release that wrote it. If that role was edited, delete it; for a backup, after a restore \
+         without --description"
+    )]
+    Unreadable,
+}
+
+impl Refusal {
+    /// Words that the message of every refusal has, by which a script tells it from other failures.
+    pub const WORDS: &str = "description in force";
+}
+
+impl Declaration {
+    /// `changes` are the ids of all changes up to that of `record`.
+    pub fn new(record: Record, changes: Vec<String>) -> Self {
+        Self { format: FORMAT, record, changes }
+    }
+
+    /// Parses the text of `description.yaml`.
+    ///
+    /// # Errors
+    /// It is another file, is too large, or has a later format.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text.len() > DECLARATION_BYTES_MAX {
+            return Err(format!(
+                "it has more than {DECLARATION_BYTES_MAX} bytes: list fewer users"
+            ));
+        }
+        let parsed = serde_json::from_str::<Self>(text).ok().filter(|it| it.format == FORMAT);
+        parsed.ok_or_else(|| {
+            "it is not a description.yaml of this release: run `quorate init` on the cluster's \
+             directory, and take its steps"
+                .to_owned()
+        })
+    }
+
+    /// The text of `description.yaml`, which is JSON.
+    pub fn to_text(&self) -> String {
+        format!("{:#}\n", serde_json::json!(self))
+    }
+
+    /// Returns the cluster's records, if this declaration follows all of them.
+    pub(crate) fn predecessors(&self, access: &Access) -> Result<Vec<Record>, Refusal> {
+        let records = Record::all_in(access, &self.record.token)?;
+        for record in &records {
+            if !self.changes.contains(&record.change) {
+                let record = Box::new(record.clone());
+                return Err(Refusal::Outdated { own_serial: self.record.serial, record });
+            }
+            let mut trusted = self.record.authorities.iter();
+            if let Some((number, _)) = trusted.find(|it| record.retired_authorities.contains(it.1))
+            {
+                return Err(Refusal::RetiredAuthority(*number));
+            }
+        }
+        Ok(records)
+    }
+
+    /// Checks that the cluster wrote its backups to the declared repository.
+    ///
+    /// # Errors
+    /// It did not, or this declaration does not follow its record.
+    pub fn check_repository(&self, access: &Access) -> Result<(), Refusal> {
+        let named = &self.record.repository;
+        match self.predecessors(access)?.into_iter().find(|it| it.repository != *named) {
+            Some(Record { repository: used, .. }) => {
+                Err(Refusal::OtherRepository { used, named: named.clone() })
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The record that a cluster keeps of its description, as a permission of a reserved role.
+
+use quorate_etcd_proto::authpb::{Permission, permission::Type};
+use quorate_sorted::{SortedMap, SortedSet};
+use serde::{Deserialize, Serialize};
+
+use crate::{Access, Refusal};
+
+/// The role that holds the record. No user of a description can have this name.
+pub const RECORD_ROLE: &str = "quorate/description";
+/// The start of the permission's key, before the record's JSON. It names the format.
+const KEY_START: &str = "quorate/description/1:";
+
+/// The part of a description that decides who may enter, and where the backups are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Record {
+    /// The cluster's token. A record with another token came with another cluster's backup.
+    pub token: String,
+    /// Rises with each change of the directory of `init`.
+    pub serial: u64,
+    /// The random id of that change. Two copies of a directory can reach the same serial number.
+    pub change: String,
+    /// The backups' target, without the settings that do not choose the place.
+    pub repository: String,
+    /// The users other than root, each with its prefix unless its rights are given by hand.
+    pub users: SortedMap<String, Option<String>>,
+    /// The users that an earlier description had.
+    pub retired_users: SortedSet<String>,
+    /// The fingerprints of the trusted CAs, by their numbers.
+    pub authorities: SortedMap<u64, String>,
+    /// The fingerprints of the CAs that an earlier description trusted.
+    pub retired_authorities: SortedSet<String>,
+}
+
+impl Record {
+    /// The records of the cluster with this token. An interrupted change leaves two.
+    pub(crate) fn all_in(access: &Access, token: &str) -> Result<Vec<Self>, Refusal> {
+        let decode = |permission: &Permission| {
+            let json = permission.key.strip_prefix(KEY_START.as_bytes());
+            json.and_then(|it| serde_json::from_slice(it).ok()).ok_or(Refusal::Unreadable)
+        };
+        let permissions = access.roles.get(RECORD_ROLE).into_iter().flatten();
+        let mut records = permissions.map(decode).collect::<Result<Vec<Self>, _>>()?;
+        records.retain(|it| it.token == token);
+        Ok(records)
+    }
+
+    /// The permission that stores this record. It lets a holder read one key that no client uses.
+    pub(crate) fn permission(&self) -> Permission {
+        let key = format!("{KEY_START}{}", serde_json::json!(self));
+        Permission { perm_type: Type::Read.into(), key: key.into(), ..Permission::default() }
+    }
+
+    /// This record, with all that `earlier` had and this one lacks as retired.
+    pub(crate) fn after(mut self, earlier: &Self) -> Self {
+        let users = earlier.users.keys().chain(&earlier.retired_users);
+        self.retired_users.extend(users.filter(|it| !self.users.contains_key(*it)).cloned());
+        let authorities = earlier.authorities.values().chain(&earlier.retired_authorities);
+        let is_retired = |old: &&String| self.authorities.values().all(|it| it != *old);
+        self.retired_authorities.extend(authorities.filter(is_retired).cloned());
+        self
+    }
+
+    /// The lines of `cluster.yaml` that it stands for.
+    pub(crate) fn lines(&self) -> String {
+        let user = |(name, prefix): (&String, &Option<String>)| {
+            prefix.as_ref().map_or_else(|| name.clone(), |it| format!("{name}={it}"))
+        };
+        let users: Vec<_> = self.users.iter().map(user).collect();
+        let authorities: Vec<_> = self.authorities.keys().collect();
+        let repository = &self.repository;
+        format!("  users: {users:?}\n  authorities: {authorities:?}\n  backup-to: {repository:?}")
+    }
+}

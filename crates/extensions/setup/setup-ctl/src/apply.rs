@@ -1,0 +1,66 @@
+//! `ctl apply`: reconciles a running cluster by etcd's own calls, which every release serves.
+
+use std::path::PathBuf;
+
+use anyhow::anyhow;
+use quorate_cli_common::{CliError, output};
+use quorate_ctl::client::{channel::Channel, session::Session};
+use quorate_description::{Access, RECORD_ROLE, Record, reconcile, summary};
+use quorate_etcd_kv::auth::{AuthChange, ROOT};
+use quorate_etcd_proto::etcdserverpb as pb;
+
+pub(crate) async fn run(session: &Session, file: PathBuf) -> Result<(), CliError> {
+    let declared = crate::read(&file)?;
+    let channel = session.connect().await?;
+    let access = read_access(&channel, &declared.record).await?;
+    for change in reconcile(&declared, &access).map_err(anyhow::Error::from)? {
+        let line = summary(&change);
+        propose(&channel, change).await?;
+        line.map_or(Ok(()), output::line)?;
+    }
+    Ok(output::line(format_args!("Description {} is in force", declared.record.serial))?)
+}
+
+async fn read_access(channel: &Channel, record: &Record) -> Result<Access, CliError> {
+    let is_enabled = channel.unary(&pb::AuthStatusRequest {}).await?.enabled;
+    let mut access = Access { is_enabled, ..Access::default() };
+    for name in channel.unary(&pb::AuthUserListRequest {}).await?.users {
+        let roles = if name == ROOT || record.users.contains_key(&name) {
+            channel.unary(&pb::AuthUserGetRequest { name: name.clone() }).await?.roles
+        } else {
+            Vec::new()
+        };
+        access.users.insert(name, roles);
+    }
+    for role in channel.unary(&pb::AuthRoleListRequest {}).await?.roles {
+        if role == RECORD_ROLE || record.users.contains_key(&role) {
+            let found = channel.unary(&pb::AuthRoleGetRequest { role: role.clone() }).await?;
+            access.roles.insert(role, found.perm);
+        }
+    }
+    Ok(access)
+}
+
+async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> {
+    let outcome = match change {
+        AuthChange::Enable(true) => channel.unary(&pb::AuthEnableRequest {}).await.map(drop),
+        AuthChange::UserAdd(user) => {
+            let name = String::from_utf8_lossy(&user.name).into_owned();
+            let request =
+                pb::AuthUserAddRequest { name, options: user.options, ..Default::default() };
+            channel.unary(&request).await.map(drop)
+        }
+        AuthChange::UserDelete(name) => {
+            channel.unary(&pb::AuthUserDeleteRequest { name }).await.map(drop)
+        }
+        AuthChange::UserGrantRole(request) => channel.unary(&request).await.map(drop),
+        AuthChange::UserRevokeRole(request) => channel.unary(&request).await.map(drop),
+        AuthChange::RoleAdd(name) => {
+            channel.unary(&pb::AuthRoleAddRequest { name }).await.map(drop)
+        }
+        AuthChange::RoleGrantPermission(request) => channel.unary(&request).await.map(drop),
+        AuthChange::RoleRevokePermission(request) => channel.unary(&request).await.map(drop),
+        other => return Err(anyhow!("a description never asks for `{other:?}`").into()),
+    };
+    Ok(outcome?)
+}

@@ -1,0 +1,114 @@
+//! Runs of `init` against a cluster that has recorded a description.
+
+use quorate_description::{Declaration, RECORD_ROLE, reconcile};
+use quorate_etcd_kv::auth::AuthChange;
+use quorate_etcd_proto::authpb::Permission;
+
+use super::*;
+
+fn declared(prod: &Directory) -> Declaration {
+    Declaration::parse(&prod.read(DECLARATION)).unwrap()
+}
+
+/// A cluster of the host `a` with the record of `declared`, and no users.
+fn recording(declared: &Declaration) -> Observation {
+    let mut seen = running("a");
+    let access = &mut seen.cluster.as_mut().unwrap().access;
+    let record = reconcile(declared, access).unwrap().into_iter().find_map(|change| match change {
+        AuthChange::RoleGrantPermission(it) => it.perm,
+        _ => None,
+    });
+    access.roles.insert(RECORD_ROLE.into(), vec![record.unwrap()]);
+    seen
+}
+
+/// The warnings of a run that changes no file.
+fn warnings(prod: &Directory, act: &Act, seen: &Observation) -> String {
+    let Opened { before, next, .. } = open(&prod.path, act).unwrap();
+    let declared = &Changes::read(&prod.path).unwrap().declare(&prod.path, &next).unwrap();
+    let situation = Situation {
+        before: &before,
+        next: &next,
+        act,
+        seen,
+        declared,
+        is_founded: true,
+        is_drill: false,
+    };
+    steps::script("prod", &situation, &[]).warnings.join("\n")
+}
+
+#[test]
+fn description_is_applied_until_it_is_in_force() {
+    let prod = Directory::new("a", Mode::Raft);
+    let first = declared(&prod);
+    assert_eq!(prod.read("hosts/a/description.yaml"), prod.read(DECLARATION));
+    assert!(!prod.script(&Act::Update, recording(&first)).unwrap().contains("quorate ctl"));
+    prod.edit(|it| it.backup_to = "/mnt/second".into());
+    let steps = prod.script(&Act::Update, recording(&first)).unwrap();
+    assert!(steps.find("ctl apply").unwrap() < steps.find("--update").unwrap(), "{steps}");
+    assert_eq!(declared(&prod).record.serial, 2);
+    assert_has(&prod.run(&restore("", ""), recording(&first)), "may lack the newest");
+    fs::remove_file(prod.path.join(FOUNDED)).unwrap();
+    assert_has(&prod.script(&Act::Update, Observation::default()).unwrap(), "ctl apply");
+}
+
+#[test]
+fn description_is_applied_after_the_update_while_the_cas_change() {
+    let prod = Directory::new("a", Mode::Raft);
+    for (authorities, accepts) in [(1..=2, 1), (2..=2, 2)] {
+        let seen = with_authorities(running("a"), 1, accepts);
+        let steps =
+            prod.edit(|it| it.authorities = authorities).script(&Act::Update, seen).unwrap();
+        assert!(steps.find("ctl apply").unwrap() > steps.find("--update").unwrap(), "{steps}");
+    }
+    let record = declared(&prod).record;
+    assert_eq!(record.authorities.keys().collect::<Vec<_>>(), [&2]);
+    assert_eq!(record.retired_authorities.len(), 1);
+}
+
+#[test]
+fn older_copy_is_refused_until_it_supersedes_the_last_change() {
+    let prod = Directory::new("a", Mode::Raft);
+    let kept = [WRITTEN, DESCRIPTION, ".changes"].map(|it| (it, prod.read(it)));
+    for days in [30, 31] {
+        prod.edit(|it| it.days = days).steps("a");
+    }
+    let lost = declared(&prod);
+    for (name, text) in kept {
+        fs::write(prod.path.join(name), text).unwrap();
+    }
+    let change = &lost.record.change;
+    for act in [Act::Update, restore("", ""), restore("/srv/x.db", "")] {
+        assert_has(&prod.run(&act, recording(&lost)), &format!("--supersede {change}"));
+    }
+    update_by(&prod.path, &Act::Update, Some(change), &mut |_, _, _| Ok(recording(&lost))).unwrap();
+    assert_eq!(declared(&prod).record.serial, 4);
+    prod.script(&Act::Update, recording(&lost)).unwrap();
+}
+
+#[test]
+fn all_that_the_steps_remove_is_a_warning() {
+    let prod = Directory::new("a b c", Mode::Raft);
+    let users = ["app=/app/", "guest"].map(|it| User::parse(it).unwrap());
+    prod.edit(|it| it.users = users.to_vec()).steps("a b c");
+    prod.edit(|it| {
+        it.users.pop();
+        it.hosts.pop();
+        it.authorities = 2..=2;
+    });
+    let mut seen = running("a b c");
+    let access = &mut seen.cluster.as_mut().unwrap().access;
+    access.users.extend([("app".into(), vec!["root".into()]), ("guest".into(), Vec::new())]);
+    access.roles.insert("app".into(), vec![Permission { key: "k".into(), ..Default::default() }]);
+    let said = warnings(&prod, &Act::Update, &seen);
+    for words in
+        ["user guest", "host c=", "revoke-role app root", "permission app [k", "authority 1"]
+    {
+        assert_has(&said, words);
+    }
+    let said = warnings(&prod, &restore("", ""), &seen);
+    for words in ["has them: guest", "prefixes: app", "retired host c="] {
+        assert_has(&said, words);
+    }
+}
