@@ -210,7 +210,7 @@ fn site_is_saved_to_a_repository_by_hand_and_on_a_schedule() {
 }
 
 #[test]
-fn first_scheduled_copy_has_its_home_and_no_plain_one_follows_it() {
+fn first_scheduled_copy_has_its_timeline_and_no_plain_one_follows_it() {
     let home = tempfile::tempdir().unwrap();
     let (home, all) = (home.path(), home.path().join("all"));
     run(home, "backup keygen a").unwrap();
@@ -221,7 +221,7 @@ fn first_scheduled_copy_has_its_home_and_no_plain_one_follows_it() {
     let names = names_in(&all.join("copies"));
     let target = TargetUrl::Directory(all.clone()).open().unwrap();
     let first = copies::names(&*target).unwrap().remove(0);
-    assert_eq!(FullCopy::read(&*target, &first).unwrap().homes.len(), 1);
+    assert_eq!(FullCopy::read(&*target, &first).unwrap().timeline.unwrap().id.number, 1);
 
     let member = cluster(home, &["m"], |_| plain.clone());
     wait_logged(&home.join("m.log"), "and this one would not be");

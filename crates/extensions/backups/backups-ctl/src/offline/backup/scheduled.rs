@@ -112,7 +112,7 @@ mod tests {
         let seconds = |time_ms: Option<u64>| time_ms.map_or(0, |it| it / 1000);
         let row = |it: &SavedCopy| (seconds(it.keys_ms), seconds(it.regions_ms), it.lacks_regions);
         assert_eq!(
-            list(home.path()).unwrap().iter().map(row).collect::<Vec<_>>(),
+            list(home.path(), &Ledger::default()).unwrap().iter().map(row).collect::<Vec<_>>(),
             [
                 (10, 5, false),
                 (20, 21, false),

@@ -1,0 +1,232 @@
+//! Restores that go by recorded timelines: rivals, claims, drills, and each kind of repository.
+
+use std::{fs, path::Path, process::Command};
+
+use quorate_test_support::{wait_for, wait_until};
+use rustix::process::Signal;
+
+use crate::process::{
+    Program, cluster, ctl, ctl_at_last, free_ports, local_url, quorate, signing_flags, text,
+    wait_logged,
+};
+
+/// Standard output, or the error.
+fn run(home: &Path, line: &str) -> Result<String, String> {
+    let output = quorate().current_dir(home).args(line.split_whitespace()).output().unwrap();
+    let said = |bytes| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(said(output.stdout)) } else { Err(said(output.stderr)) }
+}
+
+/// A cluster of one member, with a configuration file and an address of its own.
+struct Host<'a> {
+    home: &'a Path,
+    name: &'a str,
+    endpoint: String,
+}
+
+impl<'a> Host<'a> {
+    /// `place` is the line of the configuration that names its repository.
+    fn new(home: &'a Path, name: &'a str, token: &str, place: &str) -> Self {
+        let port = free_ports();
+        let [endpoint, peer] = [port, port + 1].map(local_url);
+        let configuration = format!(
+            "name: m\ndata-dir: {name}\nlog-outputs: [{name}.log]\ninitial-cluster-token: {token}\n\
+             listen-client-urls: {endpoint}\nadvertise-client-urls: {endpoint}\n\
+             listen-peer-urls: {peer}\ninitial-advertise-peer-urls: {peer}\n\
+             initial-cluster: m={peer}\n{place}\n"
+        );
+        fs::write(home.join(format!("{name}.yaml")), configuration).unwrap();
+        Self { home, name, endpoint }
+    }
+
+    fn start(&self) -> Program {
+        let member = Program::start_in(self.home, &format!("server --config-file {}.yaml", self.name));
+        ctl_at_last(&self.endpoint, &["get", "key"]);
+        member
+    }
+
+    fn restore(&self, flags: &str) -> Result<String, String> {
+        run(self.home, &format!("backup restore {flags} --config-file {}.yaml", self.name))
+    }
+
+    /// Writes the key, and waits until the repository `saved` has its revision.
+    fn save(&self, value: &str) {
+        let reply = ctl_at_last(&self.endpoint, &["put", "key", value, "-w", "fields"]);
+        let revision = reply.lines().find_map(|it| it.strip_prefix("\"Revision\" : ")).unwrap();
+        let listing = || run(self.home, "backup list saved").unwrap_or_default();
+        let offers = |line: &str| line.contains("restorable") && line.ends_with(&format!(" {revision}"));
+        wait_until("the write is saved", || listing().lines().any(offers));
+    }
+
+    fn value(&self) -> String {
+        ctl_at_last(&self.endpoint, &["get", "key", "--print-value-only"]).trim().to_owned()
+    }
+
+    fn await_rival(&self, is_reported: bool) {
+        let reports = || {
+            let doctor = quorate().args(["ctl", "--endpoints", &self.endpoint, "doctor"]).output();
+            String::from_utf8(doctor.unwrap().stdout).unwrap().contains("[backup-rival")
+        };
+        wait_until("the doctor has judged the rivals", || reports() == is_reported);
+    }
+}
+
+/// The archive, a schedule of copies, and a schedule of loose files, all in the folder `saved`.
+fn places(home: &Path) -> [String; 3] {
+    [
+        "archive-to: saved\narchive-interval: 200ms".to_owned(),
+        format!("backup-dir: file://{}/saved\nbackup-interval: 1s", text(home)),
+        "backup-dir: saved\nbackup-interval: 1s".to_owned(),
+    ]
+}
+
+fn old_cluster_that_returns_is_a_rival_until_a_claim(place: usize) {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let place = &places(home)[place];
+    let [old, new, last] = ["old", "new", "last"].map(|name| Host::new(home, name, "prod", place));
+    let member = old.start();
+    old.save("first");
+    drop(member);
+    let staging = Host::new(home, "staging", "staging", place);
+    let _staging = staging.start();
+    ctl_at_last(&staging.endpoint, &["put", "key", "foreign"]);
+    staging.save("foreign");
+
+    new.restore("saved --to-latest").unwrap();
+    let member = new.start();
+    assert_eq!(new.value(), "first");
+    new.save("second");
+    let _old = old.start();
+    old.await_rival(true);
+    new.await_rival(true);
+    staging.await_rival(false);
+    assert!(last.restore("saved --to-latest").unwrap_err().contains("may be production"));
+
+    assert!(ctl(&new.endpoint, &["archive", "claim"]).unwrap().contains("is now production"));
+    new.await_rival(false);
+    old.await_rival(true);
+    drop(member);
+    last.restore("saved --to-latest").unwrap();
+    let _last = last.start();
+    assert_eq!(last.value(), "second");
+}
+
+#[test]
+fn old_cluster_that_returns_is_a_rival_in_an_archive() {
+    old_cluster_that_returns_is_a_rival_until_a_claim(0);
+}
+
+#[test]
+fn old_cluster_that_returns_is_a_rival_among_scheduled_copies() {
+    old_cluster_that_returns_is_a_rival_until_a_claim(1);
+}
+
+#[test]
+fn old_cluster_that_returns_is_a_rival_among_loose_files() {
+    old_cluster_that_returns_is_a_rival_until_a_claim(2);
+}
+
+#[test]
+fn clone_is_a_rival_among_saved_copies_until_the_repository_is_claimed() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [own, clone, last] = ["own", "clone", "last"].map(|name| Host::new(home, name, "prod", ""));
+    let save = |host: &Host<'_>, value| {
+        ctl_at_last(&host.endpoint, &["put", "key", value]);
+        run(home, &format!("backup save saved --endpoints {}", host.endpoint)).unwrap();
+    };
+    let member = own.start();
+    save(&own, "first");
+    member.end(Signal::TERM);
+    assert!(Command::new("cp").current_dir(home).args(["-a", "own", "clone"]).status().unwrap().success());
+    let _members = [own.start(), clone.start()];
+    save(&clone, "astray");
+    assert!(last.restore("saved --to-latest").unwrap_err().contains("may be production"));
+    assert!(ctl(&own.endpoint, &["archive", "claim"]).unwrap_err().contains("give the repository"));
+    ctl(&own.endpoint, &["archive", "claim", text(&home.join("saved"))]).unwrap();
+    last.restore("saved --to-latest").unwrap();
+    let _last = last.start();
+    assert_eq!(last.value(), "first");
+}
+
+#[test]
+fn drill_writes_no_backup_and_cannot_claim() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [archive, schedule, _] = places(home);
+    let [own, drill] = ["own", "drill"].map(|it| Host::new(home, it, "prod", &format!("{archive}\n{schedule}")));
+    let member = own.start();
+    own.save("first");
+    drop(member);
+    let before = run(home, "backup list saved").unwrap();
+    let flags = drill.restore("saved --to-latest --dry-run").unwrap();
+    assert!(flags.ends_with(" --bump-revision 1000000000\n") && !home.join("drill").exists());
+    drill.restore(&format!("saved {flags} --drill")).unwrap();
+    let member = drill.start();
+    assert_eq!(drill.value(), "first");
+    wait_logged(&home.join("drill.log"), "since this cluster is a restore drill");
+    for repository in [&[][..], &[text(&home.join("saved"))]] {
+        let refusal = ctl(&drill.endpoint, &[&["archive", "claim"], repository].concat());
+        assert!(refusal.unwrap_err().contains("is a restore drill"));
+    }
+    member.end(Signal::TERM);
+    assert_eq!(run(home, "backup list saved").unwrap(), before);
+    assert_eq!(fs::read_dir(home.join("saved/timelines")).unwrap().count(), 1);
+}
+
+#[test]
+fn restore_from_a_mirror_or_a_file_rises_above_the_configured_repository() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [archive, ..] = places(home);
+    let [first, second, third] = ["a", "b", "c"].map(|it| Host::new(home, it, "prod", &archive));
+    let member = first.start();
+    first.save("first");
+    run(home, &format!("backup save mirror --endpoints {}", first.endpoint)).unwrap();
+    ctl(&first.endpoint, &["snapshot", "save", text(&home.join("file.db"))]).unwrap();
+    drop(member);
+    second.restore("saved --to-latest").unwrap();
+    let member = second.start();
+    second.save("second");
+    drop(member);
+    for source in ["mirror --to-latest", "file.db"] {
+        let flags = third.restore(&format!("{source} --dry-run")).unwrap();
+        assert!(flags.ends_with("--bump-revision 2000000000\n"), "{flags}");
+    }
+    third.restore("file.db").unwrap();
+    let _member = third.start();
+    third.save("third");
+    let listing = run(home, "backup list saved").unwrap();
+    let production = listing.lines().find(|it| it.ends_with(": production")).unwrap();
+    assert!(production.contains("-3-"), "{listing}");
+}
+
+#[test]
+fn signed_cluster_that_is_bootstrapped_anew_is_a_rival() {
+    for (mode, names) in [("accountable", &["a", "b", "c"][..]), ("bft", &["a", "b", "c", "d"])] {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        run(home, &format!("pki init pki --members={}", names.join(","))).unwrap();
+        let schedule = format!("--backup-dir=file://{}/saved --backup-interval=1s", text(home));
+        let start = |life: u8| {
+            let flags = |name: &str| {
+                let schedule = if name == "a" { &schedule } else { "" };
+                format!("--data-dir={name}{life} --consensus={mode} {} {schedule}", signing_flags(name))
+            };
+            cluster(home, names, flags)
+        };
+        let await_standing = |word: &str| {
+            wait_for(|| run(home, "backup list saved").ok().filter(|it| it.contains(word)).ok_or("none"))
+        };
+        let lost = start(1);
+        await_standing(": production");
+        drop(lost);
+        let (_members, endpoint) = start(2);
+        await_standing(": disputed");
+        wait_until("the claim is recorded", || ctl(&endpoint, &["archive", "claim"]).is_ok());
+        await_standing(": production");
+        await_standing(": overruled");
+        run(home, "backup verify saved --to-latest").unwrap();
+    }
+}

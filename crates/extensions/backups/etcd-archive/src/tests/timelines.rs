@@ -1,0 +1,464 @@
+//! Single rules of `lineage`. `operator_model` draws their combinations.
+
+use std::path::Path;
+
+use quorate_archive_target::{Directory, Target};
+use quorate_etcd_kv::{Timeline, TimelineId};
+
+use super::world::MemoryTarget;
+use crate::{
+    ClusterLabel, DirectoryBirth, Goal, Parent, Point,
+    copies::{self, CopyWriter, FullCopy},
+    copy_expiry::expired_among,
+    lineage::{
+        Backup, Inventory, Ledger, MemberFacts, Owner, Record, Refusal, Series, Standing,
+        TimelineState,
+    },
+    removal::{RemovalError, remove_named},
+};
+
+fn bootstrapped(token: &str, random: u64) -> Timeline {
+    Timeline::begin(None, 1, token, random)
+}
+
+fn restored(parent: &Timeline, parent_revision: i64, random: u64) -> Timeline {
+    let left = Timeline { parent_revision, ..Timeline::after(Some(parent)) };
+    Timeline::begin(Some(left), 1, "", random)
+}
+
+fn forked(parent: &Timeline, parent_revision: i64, nonce: u64) -> Timeline {
+    let id = TimelineId { nonce, ..parent.id };
+    Timeline { id, parent: Some(parent.id), parent_revision, ..parent.clone() }
+}
+
+fn ledger(timelines: &[&Timeline]) -> Ledger {
+    let mut ledger = Ledger::default();
+    ledger.extend(timelines.iter().map(|it| Record::of((*it).clone())));
+    ledger
+}
+
+fn claim(ledger: &mut Ledger, own: &Timeline) {
+    let record = ledger.claim(own, 0);
+    ledger.extend([record]);
+}
+
+fn point(revision: i64, time_ms: u64) -> Point {
+    Point { index: 0, revision, time_ms }
+}
+
+/// A history whose times are its revisions.
+fn history(name: &str, timeline: Option<&Timeline>, first: u8, last: u8) -> Backup {
+    let [from, to] = [first, last].map(|it| point(it.into(), it.into()));
+    Backup {
+        name: name.to_owned(),
+        is_history: true,
+        timeline: timeline.map(|it| it.id),
+        cluster_id: Some(1),
+        ranges: vec![[from, to]],
+        end: to,
+        complete_until_ms: to.time_ms,
+        ..Backup::default()
+    }
+}
+
+fn copy(name: &str, timeline: Option<&Timeline>, end: Point) -> Backup {
+    let ranges = vec![[end; 2]];
+    let complete_until_ms = end.time_ms;
+    Backup { is_history: false, ranges, end, complete_until_ms, ..history(name, timeline, 0, 0) }
+}
+
+fn label(token: &str, peer: &str) -> ClusterLabel {
+    let peer_urls = peer.split_whitespace().map(str::to_owned).collect();
+    ClusterLabel { token: token.to_owned(), names: Vec::new(), peer_urls }
+}
+
+/// The choice for the cluster "prod" at the address "a", or the kind of refusal.
+fn chosen(ledger: &Ledger, backups: &[Backup], goal: Goal) -> String {
+    let inventory = Inventory { backups: backups.to_vec(), ledger: ledger.clone() };
+    let owner = Owner { label: label("prod", "a"), cluster_id: 9 };
+    match inventory.choose(Some(&owner), goal) {
+        Ok(backup) => backup.name.clone(),
+        Err(refusal) => format!("{refusal:?}").split('(').next().unwrap().to_owned(),
+    }
+}
+
+fn latest(ledger: &Ledger, backups: &[Backup]) -> String {
+    chosen(ledger, backups, Goal::Latest)
+}
+
+#[test]
+fn latest_goes_by_the_log_index_and_then_by_the_time() {
+    let own = bootstrapped("prod", 1);
+    let of = |points: [(u64, u64); 2]| {
+        let named = ["first", "second"].into_iter().zip(points);
+        let copies = named.map(|(name, (index, time_ms))| copy(name, Some(&own), Point { index, revision: 5, time_ms }));
+        latest(&ledger(&[&own]), &copies.collect::<Vec<_>>())
+    };
+    assert_eq!(of([(9, 1), (8, 2)]), "first");
+    assert_eq!(of([(9, 2), (9, 1)]), "first");
+    assert_eq!(of([(9, 1), (0, 2)]), "second", "an unknown index is not a low one");
+}
+
+#[test]
+fn copy_of_stopped_members_must_be_strictly_the_newest() {
+    let own = bootstrapped("prod", 1);
+    let beside = |revision, time_ms| {
+        let stopped = Backup { is_of_stopped: true, ..copy("stopped", Some(&own), point(revision, time_ms)) };
+        latest(&ledger(&[&own]), &[history("h", Some(&own), 1, 5), stopped])
+    };
+    assert_eq!([beside(6, 1), beside(4, 9)], ["stopped", "h"]);
+    assert_eq!([beside(5, 1), beside(5, 9)], ["Unordered", "Unordered"]);
+}
+
+#[test]
+fn history_that_restores_nothing_is_not_passed_over_for_an_older_copy() {
+    let own = bootstrapped("prod", 1);
+    let empty = Backup { ranges: Vec::new(), ..history("h", Some(&own), 1, 7) };
+    let beside = |revision| latest(&ledger(&[&own]), &[empty.clone(), copy("c", Some(&own), point(revision, 1))]);
+    assert_eq!([6, 7].map(beside), ["h", "c"]);
+}
+
+#[test]
+fn restored_cluster_without_a_backup_does_not_fall_back_to_its_parent() {
+    let first = bootstrapped("prod", 1);
+    let second = restored(&first, 3, 2);
+    assert_eq!(latest(&ledger(&[&first, &second]), &[history("h", Some(&first), 1, 5)]), "Unsaved");
+    assert_eq!(latest(&ledger(&[&first]), &[history("old", None, 1, 5)]), "old", "it was upgraded");
+}
+
+#[test]
+fn earlier_point_comes_from_the_timeline_that_was_production_then() {
+    let first = bootstrapped("prod", 1);
+    let abandoned = restored(&first, 10, 2);
+    let mut last = restored(&first, 5, 3);
+    last.id.number = 3;
+    let mut backups = vec![
+        history("legacy", None, 1, 2),
+        history("first", Some(&first), 3, 20),
+        history("abandoned", Some(&abandoned), 30, 40),
+        history("last", Some(&last), 50, 60),
+    ];
+    let mut ledger = ledger(&[&first, &abandoned, &last]);
+    for goal in [Goal::Revision as fn(i64) -> Goal, |at| Goal::Time(at.unsigned_abs())] {
+        let of = |at| chosen(&ledger, &backups, goal(at));
+        assert_eq!([2, 3, 20, 35, 55].map(of), ["legacy", "first", "first", "abandoned", "last"]);
+        assert_eq!(of(45), "last", "the restore refuses it, and lists the ranges");
+    }
+    let clone = forked(&abandoned, 40, 4);
+    ledger.extend([Record::of(clone.clone())]);
+    backups.push(history("clone", Some(&clone), 41, 45));
+    assert_eq!([35, 45].map(|at| chosen(&ledger, &backups, Goal::Revision(at))), ["last", "last"]);
+}
+
+#[test]
+fn point_in_a_gap_is_not_taken_from_an_old_cluster_that_ran_then() {
+    let first = bootstrapped("prod", 1);
+    let second = restored(&first, 3, 2);
+    let mut own = history("own", Some(&second), 10, 30);
+    own.ranges = vec![[point(10, 10), point(12, 12)], [point(28, 28), own.end]];
+    let backups = [history("old", Some(&first), 1, 20), own];
+    assert_eq!(chosen(&ledger(&[&first, &second]), &backups, Goal::Time(15)), "own");
+}
+
+#[test]
+fn overruled_parent_gives_earlier_points_only_if_it_ended_at_the_fork() {
+    let first = bootstrapped("prod", 1);
+    let moved = forked(&first, 10, 2);
+    let mut ledger = ledger(&[&first, &moved]);
+    let at_5 = |ledger: &Ledger, end| {
+        let backups = [history("parent", Some(&first), 1, end), history("own", Some(&moved), 10, 20)];
+        chosen(ledger, &backups, Goal::Revision(5))
+    };
+    assert_eq!(at_5(&ledger, 10), "Rivals");
+    claim(&mut ledger, &moved);
+    assert_eq!([at_5(&ledger, 10), at_5(&ledger, 11)], ["parent", "own"]);
+}
+
+#[test]
+fn last_claim_decides_and_two_at_once_decide_nothing() {
+    let [one, other] = [1, 2].map(|random| bootstrapped("prod", random));
+    let mut ledger = ledger(&[&one, &other]);
+    let standings = |ledger: &Ledger| [&one, &other].map(|it| ledger.standing(it.id));
+    let open = [Standing::Disputed(vec![other.id]), Standing::Disputed(vec![one.id])];
+    assert_eq!(standings(&ledger), open);
+    claim(&mut ledger, &one);
+    assert_eq!(standings(&ledger), [Standing::Production, Standing::Overruled]);
+    claim(&mut ledger, &other);
+    assert_eq!(standings(&ledger), [Standing::Overruled, Standing::Production]);
+    let at_once = [ledger.claim(&one, 0), ledger.claim(&other, 0)];
+    ledger.extend(at_once.map(|mut record| {
+        let rival = if record.timeline == one { other.id } else { one.id };
+        record.claim.as_mut().unwrap().losers = vec![rival];
+        record
+    }));
+    assert_eq!(standings(&ledger), open);
+}
+
+#[test]
+fn another_token_separates_clusters_that_had_the_default() {
+    let [one, other] = [1, 2].map(|random| bootstrapped("etcd-cluster", random));
+    let mut ledger = ledger(&[&one, &other]);
+    assert_ne!(ledger.standing(one.id), Standing::Production);
+    ledger.extend([Record::of(Timeline { token: "staging".to_owned(), ..other.clone() })]);
+    assert_eq!([&one, &other].map(|it| ledger.standing(it.id)), [Standing::Production, Standing::Production]);
+}
+
+#[test]
+fn no_token_selects_a_drill() {
+    let own = bootstrapped("", 1);
+    let drill = Timeline::begin(Some(Timeline::after(Some(&own)).into_drill()), 1, "prod", 2);
+    assert_eq!((drill.id.lineage, drill.id.number, drill.token.as_str()), (2, 1, ""));
+    assert_eq!(ledger(&[&own, &drill]).standing(own.id), Standing::Production);
+}
+
+#[test]
+fn restore_continues_the_lineage_that_its_token_selects() {
+    let prod = bootstrapped("prod", 1);
+    let second = restored(&prod, 3, 2);
+    let staging = bootstrapped("staging", 3);
+    let ledger = ledger(&[&prod, &second, &staging]);
+    let begun = |parent, token, is_configured| {
+        let Timeline { id, token, .. } = ledger.restored(parent, token, is_configured);
+        format!("{} {} {token}", id.lineage, id.number)
+    };
+    assert_eq!(begun(Some(&prod), "prod", true), "1 3 prod");
+    assert_eq!(begun(Some(&prod), "staging", true), "3 2 staging");
+    assert_eq!(begun(Some(&prod), "new", true), "0 1 new");
+    assert_eq!(begun(Some(&prod), "new", false), "1 3 prod", "the servers may keep their token");
+    assert_eq!(begun(None, "prod", false), "1 3 prod");
+    let mut disputed = ledger.clone();
+    disputed.extend([Record::of(bootstrapped("prod", 4))]);
+    assert_eq!(disputed.restored(None, "prod", true).id.lineage, 0);
+}
+
+#[test]
+fn loose_file_is_of_the_timeline_that_its_series_was_on() {
+    let first = bootstrapped("prod", 1);
+    let moved = forked(&first, 5, 2);
+    let mut ledger = Ledger::default();
+    for (timeline, after_seconds) in [(&first, 10), (&moved, 20)] {
+        let series = Some(Series { id: 7, after_seconds });
+        ledger.extend([Record { series, ..Record::of(timeline.clone()) }]);
+    }
+    let found = [10, 11, 20, 21].map(|seconds| ledger.timeline_of_file(7, seconds));
+    assert_eq!(found, [None, Some(first.id), Some(first.id), Some(moved.id)]);
+    assert_eq!(ledger.timeline_of_file(8, 21), None);
+}
+
+#[test]
+fn legacy_backup_belongs_to_a_cluster_by_its_token_or_else_by_its_id_or_a_peer() {
+    let none = Ledger::default();
+    let with = |token, peer, cluster_id| Backup { label: label(token, peer), cluster_id: Some(cluster_id), ..copy("c", None, point(5, 5)) };
+    for (backup, expected) in [
+        (with("prod", "z", 1), "c"),
+        (with("staging", "a", 9), "NoBackup"),
+        (with("", "z", 9), "c"),
+        (with("", "a z", 1), "c"),
+        (with("", "", 1), "c"),
+        (with("", "z", 1), "NoBackup"),
+    ] {
+        assert_eq!(latest(&none, std::slice::from_ref(&backup)), expected, "{backup:?}");
+    }
+    let staging = Backup { label: label("staging", ""), ..history("h", None, 1, 2) };
+    assert_eq!(latest(&none, &[with("", "", 1), staging]), "NoBackup", "the id tells the token");
+    assert_eq!(latest(&ledger(&[&bootstrapped("staging", 1)]), &[with("", "", 1)]), "NoBackup");
+}
+
+#[test]
+fn legacy_backups_are_taken_only_as_a_single_chain() {
+    let none = Ledger::default();
+    let child = |is_restore, cluster_id| {
+        let parent = Parent { history: copies::new_name(0, 1, 0), revision: 5, is_restore };
+        Backup { parent: Some(parent), cluster_id: Some(cluster_id), ..history("child", None, 10, 20) }
+    };
+    let first = history("first", None, 1, 5);
+    assert_eq!(latest(&none, &[first.clone(), child(true, 2)]), "child");
+    assert_eq!(latest(&none, &[first.clone(), child(false, 1)]), "Rivals", "it may be a clone's");
+    let stranger = Backup { cluster_id: Some(2), ..copy("c", None, point(9, 9)) };
+    assert_eq!(latest(&none, &[first.clone(), stranger.clone()]), "Rivals");
+    assert_eq!(chosen(&none, &[first.clone(), stranger.clone()], Goal::Revision(9)), "Rivals");
+    let labelled = [first.clone(), stranger].map(|it| Backup { label: label("prod", ""), ..it });
+    assert_eq!(latest(&none, &labelled), "c");
+
+    let later = copy("later", None, point(4, 6));
+    assert_eq!(latest(&none, &[first.clone(), later.clone()]), "Unordered");
+    assert_eq!(latest(&none, &[first.clone(), copy("earlier", None, point(4, 5))]), "first");
+    assert_eq!(latest(&none, &[first.clone(), copy("same", None, point(5, 6))]), "same");
+    assert_eq!(latest(&none, &[first, Backup { is_of_stopped: true, ..later }]), "first");
+}
+
+#[test]
+fn legacy_backup_that_is_ahead_of_a_timeline_is_a_rival_until_a_claim() {
+    let target = &MemoryTarget::default();
+    let own = bootstrapped("prod", 1);
+    save(target, 1, 9, None);
+    let newest = save(target, 2, 3, Some(&own));
+    let read = || Inventory::read(target).unwrap();
+    assert!(matches!(read().choose(None, Goal::Latest), Err(Refusal::Unordered(..))));
+    assert_eq!([8, 9].map(|at| read().legacy_rival(own.id, at).is_some()), [true, false]);
+    assert!(Inventory::claim(target, &own).unwrap().ends_with("is now production"));
+    assert!(read().legacy_rival(own.id, 3).is_none());
+    assert_eq!(read().choose(None, Goal::Latest).unwrap().name, newest);
+    assert!(Inventory::claim(target, &own).unwrap().ends_with("has no rival"));
+}
+
+fn save(target: &dyn Target, second: u64, revision: i64, timeline: Option<&Timeline>) -> String {
+    let timeline = timeline.cloned();
+    let facts = FullCopy { cluster_id: 1, revision, timeline, ..FullCopy::default() };
+    let name = copies::new_name(second * 1000, 1, 0);
+    CopyWriter::begin(target, name, false).finish(facts).unwrap().name
+}
+
+#[test]
+fn stopped_copy_without_a_token_joins_only_a_timeline_that_is_known() {
+    let own = bootstrapped("", 1);
+    let stopped = FullCopy { is_of_stopped: true, timeline: Some(own.clone()), ..FullCopy::default() };
+    for (known, expected) in [(Ledger::default(), None), (ledger(&[&own]), Some(own.id))] {
+        let mut inventory = Inventory { ledger: known, ..Inventory::default() };
+        inventory.add_copy(&stopped);
+        assert_eq!(inventory.backups[0].timeline, expected);
+    }
+}
+
+#[test]
+fn last_copy_of_a_timeline_is_removed_only_once_production_has_one() {
+    let first = bootstrapped("prod", 1);
+    for (other, is_removed) in [
+        (first.clone(), true),
+        (restored(&first, 3, 2), true),
+        (forked(&first, 3, 2), false),
+        (bootstrapped("prod", 2), false),
+        (bootstrapped("staging", 2), false),
+    ] {
+        let target = &MemoryTarget::default();
+        let names = [save(target, 1, 3, Some(&first)), save(target, 2, 9, Some(&other))];
+        let remove = |name: &str| remove_named(target, name, u64::MAX, false);
+        assert_eq!(matches!(remove(&names[0]), Err(RemovalError::Last(_))), !is_removed, "{other:?}");
+    }
+    let target = &MemoryTarget::default();
+    save(target, 1, 3, Some(&first));
+    let newest = save(target, 2, 9, Some(&restored(&first, 3, 2)));
+    assert!(matches!(remove_named(target, &newest, u64::MAX, false), Err(RemovalError::Last(_))));
+}
+
+#[test]
+fn copy_expires_only_for_a_later_state_of_its_own_timeline() {
+    let own = bootstrapped("prod", 1);
+    let of = |day: u64, index, timeline: Option<&Timeline>| FullCopy {
+        name: day.to_string(),
+        cluster_id: 1,
+        index,
+        ended_ms: day * super::DAY_MS,
+        timeline: timeline.cloned(),
+        ..FullCopy::default()
+    };
+    let expires = |first: FullCopy| {
+        let copies = [first, of(2, 5, Some(&own)), of(3, 6, Some(&own))];
+        expired_among(&copies, super::DAY_MS, u64::MAX, |_| Ok(true)).unwrap() == ["1"]
+    };
+    assert!(expires(of(1, 5, Some(&own))));
+    assert!(expires(of(1, 0, None)), "the cluster was upgraded");
+    assert!(!expires(of(1, 7, Some(&own))), "the clock was set back");
+    assert!(!expires(of(1, 4, Some(&forked(&own, 1, 2)))));
+}
+
+#[test]
+fn damaged_dispute_still_counts_and_a_damaged_claim_is_made_again() {
+    let target = &MemoryTarget::default();
+    let old = bootstrapped("prod", 1);
+    let own = restored(&old, 3, 2);
+    let mut ledger = Ledger::read(target).unwrap();
+    [&old, &own].iter().for_each(|it| ledger.put(target, Record::of((*it).clone())).unwrap());
+    ledger.put(target, ledger.disputes(&old).remove(0)).unwrap();
+    Inventory::claim(target, &own).unwrap();
+    for name in [target.names("-disputes-"), target.names("-claim-")].concat() {
+        target.put(&name, "damaged".into()).unwrap();
+    }
+    let standing = || Ledger::read(target).unwrap().standing(own.id);
+    assert_eq!(standing(), Standing::Disputed(vec![old.id]));
+    target.objects().is_write_once = true;
+    Inventory::claim(target, &own).unwrap();
+    assert_eq!(standing(), Standing::Production);
+}
+
+#[test]
+fn repository_with_too_many_timeline_records_is_refused() {
+    let target = &MemoryTarget::default();
+    let add = |number: u32| target.put(&format!("timelines/{number}"), "".into()).unwrap();
+    (0..64).for_each(add);
+    assert!(Ledger::read(target).is_ok());
+    add(64);
+    assert!(Ledger::read(target).is_err());
+}
+
+#[test]
+fn timelines_of_version_1_are_read() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/timelines-v1/repository");
+    let inventory = Inventory::read(&Directory::new(fixture)).unwrap();
+    let records = inventory.ledger.records();
+    assert!(records.iter().any(|it| it.disputes.is_some()));
+    let winner = &records.iter().find(|it| it.claim.is_some()).unwrap().timeline;
+    assert_eq!((winner.id.number, winner.token.as_str(), winner.parent_revision), (2, "prod", 2));
+    assert_eq!(inventory.ledger.standing(winner.parent.unwrap()), Standing::Overruled);
+    assert_eq!(inventory.choose(None, Goal::Latest).unwrap().timeline, Some(winner.id));
+    assert!(inventory.backups.iter().all(|it| it.timeline.is_some() && it.end.index > 0));
+}
+
+/// Member `member` of `voters`, whose directory was born at `birth`.
+fn facts(member: u64, voters: u64, birth: u64) -> MemberFacts {
+    let directory = DirectoryBirth { id: member, birth, host: 0, address: 0, is_alone: voters == 1 };
+    let voters: Vec<_> = (1..=voters).collect();
+    MemberFacts { member, members: voters.clone(), voters, directory: Some(directory), ..MemberFacts::default() }
+}
+
+fn recorded(voters: u64) -> TimelineState {
+    (1..=voters).fold(TimelineState::default(), |state, it| state.next(&facts(it, voters, 0), 1))
+}
+
+fn id(state: &TimelineState) -> (u64, u64) {
+    state.timeline.as_ref().map(|it| (it.id.number, it.id.nonce)).unwrap()
+}
+
+#[test]
+fn copied_directory_is_in_doubt_until_an_original_vouches_or_most_voters_are_copies() {
+    let moved = recorded(3).next(&facts(1, 3, 7), 2);
+    assert!(moved.is_in_doubt(1) && !moved.is_in_doubt(2));
+    assert_eq!(moved.next(&facts(1, 3, 7), 2), moved);
+    let vouched = moved.next(&facts(2, 3, 0), 2);
+    assert_eq!((id(&vouched), vouched.is_in_doubt(1)), ((1, 1), false));
+
+    let cloned = moved.next(&facts(2, 3, 7), 2);
+    assert_eq!((id(&cloned), cloned.is_in_doubt(1), cloned.is_in_doubt(2)), ((1, 2), false, false));
+    let all = [1, 3].iter().fold(cloned, |state, it| state.next(&facts(*it, 3, 7), 3));
+    assert_eq!(id(&all), (1, 2), "the third copy forks no further");
+    assert_eq!(id(&recorded(2).next(&facts(1, 2, 7), 2)), (1, 1), "one of two is no majority");
+}
+
+#[test]
+fn learner_does_not_vouch_and_a_voter_of_an_earlier_release_need_not() {
+    let with_learner = |member, birth| MemberFacts { members: vec![1, 2, 3, 4], ..facts(member, 3, birth) };
+    let moved = recorded(3).next(&with_learner(1, 7), 2);
+    assert!(moved.next(&with_learner(4, 0), 2).is_in_doubt(1));
+    assert!(!recorded(2).next(&facts(1, 3, 7), 2).is_in_doubt(1));
+}
+
+#[test]
+fn sole_voter_forks_on_another_host_or_address_and_not_in_a_new_directory() {
+    let nonce_after = |voters, change: fn(&mut DirectoryBirth)| {
+        let mut facts = facts(1, voters, 0);
+        change(facts.directory.as_mut().unwrap());
+        let state = recorded(voters).next(&facts, 2);
+        (id(&state).1, state.is_in_doubt(1))
+    };
+    assert_eq!(nonce_after(1, |_| {}), (1, false));
+    assert_eq!(nonce_after(1, |it| it.host = 1), (2, false));
+    assert_eq!(nonce_after(1, |it| it.address = 1), (2, false));
+    assert_eq!(nonce_after(3, |it| it.address = 1), (1, false));
+    assert_eq!(nonce_after(1, |it| (it.id, it.birth) = (9, 9)), (1, false));
+}
+
+#[test]
+fn forced_cluster_succeeds_its_parent_unless_it_is_a_copy() {
+    let forced = |birth| id(&recorded(3).next(&MemberFacts { cluster_id: 5, ..facts(1, 1, birth) }, 2));
+    assert_eq!([0, 7].map(forced), [(2, 2), (1, 2)]);
+}
