@@ -344,6 +344,8 @@ fn share(
     if config.features().has(quorate_duties::Feature::Archive) {
         feed.buffer().start();
     }
+    // A build that lacks the level cannot open the state, so no absent member can be too old.
+    host.require_command_version(state.level.load(std::sync::atomic::Ordering::Relaxed));
     Ok(Shared {
         feed,
         standby_seen: crate::shared::standby_seen::StandbySeen::load(&host),

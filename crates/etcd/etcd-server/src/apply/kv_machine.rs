@@ -439,7 +439,10 @@ impl KvMachine {
     fn publish_state(&mut self) -> anyhow::Result<()> {
         let size = self.store.size().context("the state's size is not known")?;
         self.store.fit_cache(size.in_use);
-        self.shared.state.level.store(self.store.feature_level(), Relaxed);
+        let level = self.store.feature_level();
+        if self.shared.state.level.swap(level, Relaxed) < level {
+            self.shared.host.require_command_version(level);
+        }
         self.shared.state.sizes.is_in_tables.store(self.store.file_compaction().is_some(), Relaxed);
         self.shared.metrics.views_held.set((self.store.views_held() as u64).cast_signed());
         self.publications.push(Publication::State(Arc::new(self.store.reader()), size));

@@ -244,6 +244,14 @@ impl Host {
         self.raft.put(RaftInput::Event(NodeEvent::CommandVersion { version }));
     }
 
+    /// Reports that no member runs without support for `version`, as when the replicated state
+    /// requires it. A member that was never met then no longer holds such commands back.
+    pub fn require_command_version(&self, version: u8) {
+        if self.admission.raise_version_floor(version) {
+            self.report_command_version();
+        }
+    }
+
     /// The newest command version that all members can apply.
     pub fn command_version(&self) -> u8 {
         let first = self.identity.members.keys().copied().collect();

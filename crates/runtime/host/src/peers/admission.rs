@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU8, Ordering::SeqCst},
     },
 };
 
@@ -63,6 +63,8 @@ pub(crate) struct PeerAdmission {
     proposing: AtomicBool,
     /// A peer reported that this member was removed.
     removed: AtomicBool,
+    /// A command version that all members can apply, whether or not they were met.
+    version_floor: AtomicU8,
 }
 
 impl PeerAdmission {
@@ -81,6 +83,7 @@ impl PeerAdmission {
             roster: Mutex::new(roster),
             members: Mutex::default(),
             removed_peers: Mutex::default(),
+            version_floor: AtomicU8::new(0),
             writing: Mutex::default(),
             proposing: AtomicBool::default(),
             removed: AtomicBool::default(),
@@ -198,7 +201,13 @@ impl PeerAdmission {
         // A later member learned the cluster's version before it joined, and may not have started
         // yet.
         let asked = members.iter().filter(|one| first.contains(one) || roster.has_met(**one));
-        roster.command_version(asked, newest).unwrap_or(oldest).max(oldest)
+        let floor = self.version_floor.load(SeqCst).max(oldest);
+        roster.command_version(asked, newest).unwrap_or(floor).max(oldest)
+    }
+
+    /// Returns whether the floor has risen.
+    pub(crate) fn raise_version_floor(&self, version: u8) -> bool {
+        self.version_floor.fetch_max(version, SeqCst) < version
     }
 
     /// Whether a peer is admitted; `None` if it must be recorded first.
