@@ -123,6 +123,9 @@ mod tikv;
 #[path = "../../extensions/tikv/tikv-daemon/tests/programs/tikv_gate.rs"]
 mod tikv_gate;
 #[cfg(test)]
+#[path = "../../extensions/backups/backups-daemon/tests/programs/timelines.rs"]
+mod timelines;
+#[cfg(test)]
 #[path = "programs/undo.rs"]
 mod undo;
 #[cfg(test)]

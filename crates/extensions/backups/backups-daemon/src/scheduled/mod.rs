@@ -55,6 +55,10 @@ const BACKUP_FINISH_FACTOR: u64 = 10;
 /// The longest wait for a period of low load. It is also at most three quarters of the interval.
 const BACKUP_WAIT: Duration = Duration::from_hours(18);
 
+/// The longest wait of a backup for its member to serve, and the pause between two looks.
+const SERVING_WAIT_MAX: Duration = Duration::from_secs(10);
+const SERVING_PAUSE: Duration = Duration::from_millis(50);
+
 /// A member whose keys are saved, in any mode of consensus.
 trait SavedMember: Backend {
     /// The backup's record of the cluster.
@@ -259,6 +263,16 @@ impl<M: SavedMember> Freshness<M> {
         }
     }
 
+    /// The timeline of the next backup. A new cluster reaches the feature level for that before its
+    /// members serve, so its first backup waits for them.
+    fn timeline(&self, runtime: &tokio::runtime::Runtime) -> anyhow::Result<Option<Timeline>> {
+        let began = Instant::now();
+        while !self.cluster.serves() && began.elapsed() < SERVING_WAIT_MAX {
+            thread::sleep(SERVING_PAUSE);
+        }
+        runtime.block_on(self.cluster.for_backup())
+    }
+
     fn fail(&self, part: BackupPart, why: String) {
         self.health.failed(part, why);
         self.metrics.backup_failures.increment();
@@ -291,7 +305,7 @@ impl<M: SavedMember> Backups<M> {
     fn run(&self, interval: Duration) {
         // A new timeline needs a backup at once, since a restore takes none of an earlier one.
         let newest = self.dir.newest_seconds().ok().flatten().filter(|seconds| {
-            let Ok(Some(own)) = self.runtime.block_on(self.freshness.cluster.for_backup()) else {
+            let Ok(Some(own)) = self.freshness.timeline(&self.runtime) else {
                 return true;
             };
             let ledger = Ledger::read(&self.records()).unwrap_or_default();
@@ -334,7 +348,7 @@ impl<M: SavedMember> Backups<M> {
         let (begun, Freshness { handle, metrics, .. }) = (Instant::now(), &*self.freshness);
         // A partitioned member must not save stale state as a new backup.
         self.runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
-        if let Some(timeline) = self.runtime.block_on(self.freshness.cluster.for_backup())? {
+        if let Some(timeline) = self.freshness.timeline(&self.runtime)? {
             self.begin_series(timeline)?;
         }
         let reader = handle.reader();

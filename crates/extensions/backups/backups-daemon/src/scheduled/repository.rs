@@ -167,7 +167,7 @@ impl<M: SavedMember> CopySchedule<M> {
     /// The timeline of the next copy. The member must have caught up.
     fn timeline(&self, runtime: &Runtime) -> Result<Option<Timeline>> {
         let Freshness { cluster, handle, .. } = &*self.freshness;
-        let Some(own) = runtime.block_on(cluster.for_backup())? else { return Ok(None) };
+        let Some(own) = self.freshness.timeline(runtime)? else { return Ok(None) };
         // A copy that is ahead of the log shows that the cluster's disks were set back.
         let is_ahead = |copy: FullCopy| {
             copy.timeline.is_some_and(|it| it.id == own.id)

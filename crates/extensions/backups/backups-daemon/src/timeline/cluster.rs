@@ -46,7 +46,7 @@ struct Stored {
 }
 
 impl Cluster {
-    pub(super) fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         match self {
             Self::Raft(raft) => raft.handle.serves() && raft.handle.status().leader.is_some(),
             Self::Bft(handle) => handle.status().leader.is_some(),

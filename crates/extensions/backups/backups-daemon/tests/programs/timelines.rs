@@ -40,7 +40,8 @@ impl<'a> Host<'a> {
     }
 
     fn start(&self) -> Program {
-        let member = Program::start_in(self.home, &format!("server --config-file {}.yaml", self.name));
+        let member =
+            Program::start_in(self.home, &format!("server --config-file {}.yaml", self.name));
         ctl_at_last(&self.endpoint, &["get", "key"]);
         member
     }
@@ -54,7 +55,8 @@ impl<'a> Host<'a> {
         let reply = ctl_at_last(&self.endpoint, &["put", "key", value, "-w", "fields"]);
         let revision = reply.lines().find_map(|it| it.strip_prefix("\"Revision\" : ")).unwrap();
         let listing = || run(self.home, "backup list saved").unwrap_or_default();
-        let offers = |line: &str| line.contains("restorable") && line.ends_with(&format!(" {revision}"));
+        let offers =
+            |line: &str| line.contains("restorable") && line.ends_with(&format!(" {revision}"));
         wait_until("the write is saved", || listing().lines().any(offers));
     }
 
@@ -139,7 +141,14 @@ fn clone_is_a_rival_among_saved_copies_until_the_repository_is_claimed() {
     let member = own.start();
     save(&own, "first");
     member.end(Signal::TERM);
-    assert!(Command::new("cp").current_dir(home).args(["-a", "own", "clone"]).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .current_dir(home)
+            .args(["-a", "own", "clone"])
+            .status()
+            .unwrap()
+            .success()
+    );
     let _members = [own.start(), clone.start()];
     save(&clone, "astray");
     assert!(last.restore("saved --to-latest").unwrap_err().contains("may be production"));
@@ -155,7 +164,8 @@ fn drill_writes_no_backup_and_cannot_claim() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let [archive, schedule, _] = places(home);
-    let [own, drill] = ["own", "drill"].map(|it| Host::new(home, it, "prod", &format!("{archive}\n{schedule}")));
+    let [own, drill] =
+        ["own", "drill"].map(|it| Host::new(home, it, "prod", &format!("{archive}\n{schedule}")));
     let member = own.start();
     own.save("first");
     drop(member);
@@ -212,12 +222,17 @@ fn signed_cluster_that_is_bootstrapped_anew_is_a_rival() {
         let start = |life: u8| {
             let flags = |name: &str| {
                 let schedule = if name == "a" { &schedule } else { "" };
-                format!("--data-dir={name}{life} --consensus={mode} {} {schedule}", signing_flags(name))
+                format!(
+                    "--data-dir={name}{life} --consensus={mode} {} {schedule}",
+                    signing_flags(name)
+                )
             };
             cluster(home, names, flags)
         };
         let await_standing = |word: &str| {
-            wait_for(|| run(home, "backup list saved").ok().filter(|it| it.contains(word)).ok_or("none"))
+            wait_for(|| {
+                run(home, "backup list saved").ok().filter(|it| it.contains(word)).ok_or("none")
+            })
         };
         let lost = start(1);
         await_standing(": production");

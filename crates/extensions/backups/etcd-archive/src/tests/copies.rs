@@ -69,14 +69,12 @@ fn at(homes: &[(u64, u32)], facts: FullCopy) -> FullCopy {
 }
 
 #[test]
-fn cluster_with_the_same_id_replaces_no_copy() {
+fn cluster_with_the_same_id_replaces_no_copy_that_lacks_a_timeline() {
     // Founded by the same flags; started from a copied directory; of unknown homes.
     for twin in [&[(8, 1), (9, 2)][..], &[(1, 8), (2, 9)], &[]] {
         let target = &MemoryTarget::default();
-        // The members are replaced one by one.
-        let own = [(1, [(1, 1), (2, 2)]), (2, [(3, 1), (2, 2)]), (4, [(3, 1), (4, 2)])];
-        let own = own.map(|(day, homes)| write(target, at(&homes, on(day))));
-        write(target, at(&[(3, 1), (4, 2)], on(5)));
+        let own = [1, 2, 4].map(|day| write(target, at(&[(1, 1), (2, 2)], on(day))));
+        write(target, at(&[(1, 1), (2, 2)], on(5)));
         let others = [10, 11, 12].map(|day| write(target, at(twin, on(day))));
         let mut expired = expired_copies(target, DAY_MS, u64::MAX).unwrap();
         expired.sort();

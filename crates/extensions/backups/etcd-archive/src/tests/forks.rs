@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use quorate_etcd_kv::Timeline;
+
 use super::{
     expire_older, revision_at,
     world::{IDLE_MS, World, at_once, restored},
@@ -12,6 +14,7 @@ use crate::{
     Catalog, DirectoryBirth, Goal, HistoryRecord, Parent, REVISION_STEP, RestoreNote,
     copies::{self, CopyWriter, FullCopy},
     histories,
+    lineage::timeline_of,
     promise::{Mark, Promise, Scan},
 };
 
@@ -40,6 +43,17 @@ fn set_birth(world: &mut World, birth: u64) {
         member.writer.directory =
             Some(DirectoryBirth { id, birth, host: 0, address: 0, is_alone: false });
     }
+}
+
+/// Puts the cluster on the timeline with this nonce, or with 0 on none.
+fn set_timeline(world: &World, nonce: u64) {
+    let timeline = (nonce > 0).then(|| Timeline::begin(None, 7, "", nonce));
+    *world.members[0].0.timeline.lock().unwrap() = timeline;
+}
+
+/// The nonce of the timeline that the cluster's history names.
+fn named_nonce(world: &World) -> Option<u64> {
+    timeline_of(&*world.target, &history(world)).unwrap().map(|it| it.id.nonce)
 }
 
 fn history(world: &World) -> String {
@@ -280,4 +294,89 @@ fn damaged_note_of_a_restore_is_no_note() {
     assert_eq!(RestoreNote::from_file(&content), Some(note));
     content[2] ^= 1;
     assert_eq!([&content[..], &[0; 4], &[]].map(RestoreNote::from_file), [None, None, None]);
+}
+
+#[test]
+fn upgraded_cluster_adopts_its_history_and_keeps_it_on_a_moved_disk() {
+    let mut world = original();
+    let own = history(&world);
+    set_timeline(&world, 1);
+    world.round().unwrap();
+    assert_eq!(named_nonce(&world), Some(1));
+    set_birth(&mut world, 1);
+    world.elect(0);
+    world.archive_put();
+    assert_eq!(histories(&*world.target).unwrap(), [own]);
+}
+
+#[test]
+fn history_of_another_timeline_is_not_continued() {
+    for nonce in [2, 0] {
+        let mut original = original();
+        set_timeline(&original, 1);
+        original.round().unwrap();
+        let mut copy = copy_of(&original);
+        set_timeline(&copy, nonce);
+        copy.elect(0);
+        assert_copy_leaves_no_trace(&mut original, &mut copy);
+        assert_eq!(named_nonce(&copy), Some(nonce).filter(|it| *it > 0));
+    }
+}
+
+#[test]
+fn leader_leaves_its_history_when_the_timeline_changes() {
+    let mut world = original();
+    set_timeline(&world, 1);
+    world.round().unwrap();
+    let parent = history(&world);
+    set_timeline(&world, 2);
+    let before = objects_of(&world, &parent);
+    world.put("value");
+    let (member, archiver) = &mut world.members[0];
+    member.follow();
+    at_once(archiver.fill(member)).unwrap();
+    assert_eq!(objects_of(&world, &parent), before);
+    world.round().unwrap();
+    set_timeline(&world, 3);
+    world.archive_put();
+    assert_eq!((named_nonce(&world), world.target.names("histories/").len()), (Some(3), 3));
+}
+
+#[test]
+fn clusters_that_meet_in_one_history_fork_their_timeline() {
+    let mut original = original();
+    let mut clone = copy_of(&original);
+    [&original, &clone].into_iter().for_each(|world| set_timeline(world, 1));
+    clone.elect(0);
+    clone.archive_puts(2);
+    let nonces = [&mut original, &mut clone].map(|world| {
+        world.archive_put();
+        named_nonce(world).unwrap()
+    });
+    assert!(nonces[0] != nonces[1] && !nonces.contains(&1), "{nonces:?}");
+}
+
+#[test]
+fn lost_record_of_a_history_is_written_again() {
+    let mut world = original();
+    set_timeline(&world, 1);
+    world.round().unwrap();
+    let name = format!("{}/timeline", history(&world));
+    world.target.objects().by_name.remove(&name).unwrap();
+    let (member, archiver) = &mut world.members[0];
+    at_once(archiver.inspect(member, 0)).unwrap();
+    world.round().unwrap();
+    assert_eq!(named_nonce(&world), Some(1));
+}
+
+#[test]
+fn restore_rises_above_copies_that_its_other_hosts_cannot_have_saved() {
+    let target = &*original().target;
+    let timeline = Some(Timeline { parent_revision: 2, ..Timeline::default() });
+    let facts = FullCopy { revision: 1_000_000_005, timeline, ..FullCopy::default() };
+    CopyWriter::begin(target, copies::new_name(0, 1, 0), false).finish(facts).unwrap();
+    let bump = |revision| {
+        RestoreNote { revision, ..RestoreNote::default() }.raise(&[target], 1).unwrap().bump
+    };
+    assert_eq!([2, 3].map(bump), [REVISION_STEP, 2 * REVISION_STEP]);
 }

@@ -91,7 +91,9 @@ fn latest_goes_by_the_log_index_and_then_by_the_time() {
     let own = bootstrapped("prod", 1);
     let of = |points: [(u64, u64); 2]| {
         let named = ["first", "second"].into_iter().zip(points);
-        let copies = named.map(|(name, (index, time_ms))| copy(name, Some(&own), Point { index, revision: 5, time_ms }));
+        let copies = named.map(|(name, (index, time_ms))| {
+            copy(name, Some(&own), Point { index, revision: 5, time_ms })
+        });
         latest(&ledger(&[&own]), &copies.collect::<Vec<_>>())
     };
     assert_eq!(of([(9, 1), (8, 2)]), "first");
@@ -103,7 +105,8 @@ fn latest_goes_by_the_log_index_and_then_by_the_time() {
 fn copy_of_stopped_members_must_be_strictly_the_newest() {
     let own = bootstrapped("prod", 1);
     let beside = |revision, time_ms| {
-        let stopped = Backup { is_of_stopped: true, ..copy("stopped", Some(&own), point(revision, time_ms)) };
+        let stopped =
+            Backup { is_of_stopped: true, ..copy("stopped", Some(&own), point(revision, time_ms)) };
         latest(&ledger(&[&own]), &[history("h", Some(&own), 1, 5), stopped])
     };
     assert_eq!([beside(6, 1), beside(4, 9)], ["stopped", "h"]);
@@ -114,7 +117,9 @@ fn copy_of_stopped_members_must_be_strictly_the_newest() {
 fn history_that_restores_nothing_is_not_passed_over_for_an_older_copy() {
     let own = bootstrapped("prod", 1);
     let empty = Backup { ranges: Vec::new(), ..history("h", Some(&own), 1, 7) };
-    let beside = |revision| latest(&ledger(&[&own]), &[empty.clone(), copy("c", Some(&own), point(revision, 1))]);
+    let beside = |revision| {
+        latest(&ledger(&[&own]), &[empty.clone(), copy("c", Some(&own), point(revision, 1))])
+    };
     assert_eq!([6, 7].map(beside), ["h", "c"]);
 }
 
@@ -166,7 +171,8 @@ fn overruled_parent_gives_earlier_points_only_if_it_ended_at_the_fork() {
     let moved = forked(&first, 10, 2);
     let mut ledger = ledger(&[&first, &moved]);
     let at_5 = |ledger: &Ledger, end| {
-        let backups = [history("parent", Some(&first), 1, end), history("own", Some(&moved), 10, 20)];
+        let backups =
+            [history("parent", Some(&first), 1, end), history("own", Some(&moved), 10, 20)];
         chosen(ledger, &backups, Goal::Revision(5))
     };
     assert_eq!(at_5(&ledger, 10), "Rivals");
@@ -200,7 +206,10 @@ fn another_token_separates_clusters_that_had_the_default() {
     let mut ledger = ledger(&[&one, &other]);
     assert_ne!(ledger.standing(one.id), Standing::Production);
     ledger.extend([Record::of(Timeline { token: "staging".to_owned(), ..other.clone() })]);
-    assert_eq!([&one, &other].map(|it| ledger.standing(it.id)), [Standing::Production, Standing::Production]);
+    assert_eq!(
+        [&one, &other].map(|it| ledger.standing(it.id)),
+        [Standing::Production, Standing::Production]
+    );
 }
 
 #[test]
@@ -248,7 +257,11 @@ fn loose_file_is_of_the_timeline_that_its_series_was_on() {
 #[test]
 fn legacy_backup_belongs_to_a_cluster_by_its_token_or_else_by_its_id_or_a_peer() {
     let none = Ledger::default();
-    let with = |token, peer, cluster_id| Backup { label: label(token, peer), cluster_id: Some(cluster_id), ..copy("c", None, point(5, 5)) };
+    let with = |token, peer, cluster_id| Backup {
+        label: label(token, peer),
+        cluster_id: Some(cluster_id),
+        ..copy("c", None, point(5, 5))
+    };
     for (backup, expected) in [
         (with("prod", "z", 1), "c"),
         (with("staging", "a", 9), "NoBackup"),
@@ -269,7 +282,11 @@ fn legacy_backups_are_taken_only_as_a_single_chain() {
     let none = Ledger::default();
     let child = |is_restore, cluster_id| {
         let parent = Parent { history: copies::new_name(0, 1, 0), revision: 5, is_restore };
-        Backup { parent: Some(parent), cluster_id: Some(cluster_id), ..history("child", None, 10, 20) }
+        Backup {
+            parent: Some(parent),
+            cluster_id: Some(cluster_id),
+            ..history("child", None, 10, 20)
+        }
     };
     let first = history("first", None, 1, 5);
     assert_eq!(latest(&none, &[first.clone(), child(true, 2)]), "child");
@@ -312,7 +329,8 @@ fn save(target: &dyn Target, second: u64, revision: i64, timeline: Option<&Timel
 #[test]
 fn stopped_copy_without_a_token_joins_only_a_timeline_that_is_known() {
     let own = bootstrapped("", 1);
-    let stopped = FullCopy { is_of_stopped: true, timeline: Some(own.clone()), ..FullCopy::default() };
+    let stopped =
+        FullCopy { is_of_stopped: true, timeline: Some(own.clone()), ..FullCopy::default() };
     for (known, expected) in [(Ledger::default(), None), (ledger(&[&own]), Some(own.id))] {
         let mut inventory = Inventory { ledger: known, ..Inventory::default() };
         inventory.add_copy(&stopped);
@@ -333,7 +351,11 @@ fn last_copy_of_a_timeline_is_removed_only_once_production_has_one() {
         let target = &MemoryTarget::default();
         let names = [save(target, 1, 3, Some(&first)), save(target, 2, 9, Some(&other))];
         let remove = |name: &str| remove_named(target, name, u64::MAX, false);
-        assert_eq!(matches!(remove(&names[0]), Err(RemovalError::Last(_))), !is_removed, "{other:?}");
+        assert_eq!(
+            matches!(remove(&names[0]), Err(RemovalError::Last(_))),
+            !is_removed,
+            "{other:?}"
+        );
     }
     let target = &MemoryTarget::default();
     save(target, 1, 3, Some(&first));
@@ -406,9 +428,16 @@ fn timelines_of_version_1_are_read() {
 
 /// Member `member` of `voters`, whose directory was born at `birth`.
 fn facts(member: u64, voters: u64, birth: u64) -> MemberFacts {
-    let directory = DirectoryBirth { id: member, birth, host: 0, address: 0, is_alone: voters == 1 };
+    let directory =
+        DirectoryBirth { id: member, birth, host: 0, address: 0, is_alone: voters == 1 };
     let voters: Vec<_> = (1..=voters).collect();
-    MemberFacts { member, members: voters.clone(), voters, directory: Some(directory), ..MemberFacts::default() }
+    MemberFacts {
+        member,
+        members: voters.clone(),
+        voters,
+        directory: Some(directory),
+        ..MemberFacts::default()
+    }
 }
 
 fn recorded(voters: u64) -> TimelineState {
@@ -436,7 +465,8 @@ fn copied_directory_is_in_doubt_until_an_original_vouches_or_most_voters_are_cop
 
 #[test]
 fn learner_does_not_vouch_and_a_voter_of_an_earlier_release_need_not() {
-    let with_learner = |member, birth| MemberFacts { members: vec![1, 2, 3, 4], ..facts(member, 3, birth) };
+    let with_learner =
+        |member, birth| MemberFacts { members: vec![1, 2, 3, 4], ..facts(member, 3, birth) };
     let moved = recorded(3).next(&with_learner(1, 7), 2);
     assert!(moved.next(&with_learner(4, 0), 2).is_in_doubt(1));
     assert!(!recorded(2).next(&facts(1, 3, 7), 2).is_in_doubt(1));
@@ -459,6 +489,7 @@ fn sole_voter_forks_on_another_host_or_address_and_not_in_a_new_directory() {
 
 #[test]
 fn forced_cluster_succeeds_its_parent_unless_it_is_a_copy() {
-    let forced = |birth| id(&recorded(3).next(&MemberFacts { cluster_id: 5, ..facts(1, 1, birth) }, 2));
+    let forced =
+        |birth| id(&recorded(3).next(&MemberFacts { cluster_id: 5, ..facts(1, 1, birth) }, 2));
     assert_eq!([0, 7].map(forced), [(2, 2), (1, 2)]);
 }
