@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Access, Record};
+use crate::{Access, Past, Record};
 
 const FORMAT: u64 = 1;
 /// The size limit of `description.yaml`.
@@ -16,6 +16,9 @@ pub struct Declaration {
     pub record: Record,
     /// The ids of all changes of its directory.
     changes: Vec<String>,
+    /// The facts that a record from an earlier time lacks.
+    #[serde(default)]
+    pub past: Past,
 }
 
 /// The reason why a declaration must not come into force.
@@ -25,11 +28,11 @@ pub enum Refusal {
     #[error(
         "this directory of `quorate init` lacks the description in force, which has the serial \
          number {} (the directory has {own_serial}), so it could bring back retired users and \
-         replaced keys. Use the directory that made that change. If it is lost, make cluster.yaml \
-         agree with\n{}\nand add --supersede {} to `quorate init`",
+         replaced keys. Use the directory that made that change. If it is lost, and no newer \
+         backup shows a later change, make cluster.yaml agree with\n{}\nand add --supersede {} to `quorate init`",
         record.serial,
         record.lines(),
-        record.change.escape_debug()
+        record.supersede_id(&record.change).escape_debug()
     )]
     Outdated {
         /// The serial number of the declaration.
@@ -71,7 +74,7 @@ impl Refusal {
 impl Declaration {
     /// `changes` are the ids of all changes up to that of `record`.
     pub fn new(record: Record, changes: Vec<String>) -> Self {
-        Self { format: FORMAT, record, changes }
+        Self { format: FORMAT, record, changes, past: Past::default() }
     }
 
     /// Parses the text of `description.yaml`.
@@ -97,11 +100,11 @@ impl Declaration {
         format!("{:#}\n", serde_json::json!(self))
     }
 
-    /// Returns the cluster's records, if this declaration follows all of them.
+    /// Returns the cluster's records, newest first, if this declaration follows all of them.
     pub(crate) fn predecessors(&self, access: &Access) -> Result<Vec<Record>, Refusal> {
         let records = Record::all_in(access, &self.record.token)?;
         for record in &records {
-            if !self.changes.contains(&record.change) {
+            if !self.changes.contains(&record.change) && record.serial >= self.past.superseded {
                 let record = Box::new(record.clone());
                 return Err(Refusal::Outdated { own_serial: self.record.serial, record });
             }

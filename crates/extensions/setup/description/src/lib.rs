@@ -10,6 +10,7 @@
 
 mod access;
 mod declaration;
+mod past;
 mod reconcile;
 mod record;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod tests;
 pub use self::{
     access::Access,
     declaration::{DECLARATION_BYTES_MAX, Declaration, Refusal},
+    past::Past,
     reconcile::{reconcile, summary},
     record::{RECORD_ROLE, Record},
 };

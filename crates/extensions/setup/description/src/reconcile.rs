@@ -14,7 +14,8 @@ use crate::{Access, Declaration, RECORD_ROLE, Record, Refusal};
 /// Returns the changes that bring `declared` into force; none if it is in force.
 ///
 /// Authentication is turned on, retired users are deleted, and a user with a prefix is left with
-/// that prefix alone. Passwords, and users and roles that no description names, stay.
+/// that prefix alone. Passwords, and users and roles that no description names, stay. A
+/// backup from an earlier time also gets the changes of the [past](crate::Past) that it has missed.
 ///
 /// The changes may be interrupted anywhere. The record comes before the rights, so that a backup
 /// in between refuses an older directory, and a role loses its former rights before a user gets it.
@@ -22,8 +23,26 @@ use crate::{Access, Declaration, RECORD_ROLE, Record, Refusal};
 /// # Errors
 /// The declaration does not follow the cluster's record.
 pub fn reconcile(declared: &Declaration, access: &Access) -> Result<Vec<AuthChange>, Refusal> {
-    let record = declared.predecessors(access)?.iter().fold(declared.record.clone(), Record::after);
-    let mut plan = Plan { access, changes: Vec::new() };
+    let records = declared.predecessors(access)?;
+    let record = records.iter().fold(declared.record.clone(), Record::after);
+    let newest = records.first();
+    let serial = newest.map_or(0, |it| it.serial);
+    // The new record ends the need for these changes, so they come before it.
+    let mut access = access.clone();
+    let reused = declared.past.reused_names.iter().filter(|it| serial < *it.1);
+    let former = reused.filter(|it| access.users.remove(it.0).is_some());
+    let changes = former.map(|it| AuthChange::UserDelete(it.0.clone())).collect();
+    let access = &access;
+    let mut plan = Plan { access, changes };
+    for (name, last) in &declared.past.last_prefixes {
+        let had_it = newest.and_then(|it| it.prefix_of(name)) == Some(&last.prefix);
+        if serial < last.until && !had_it && record.prefix_of(name).is_none() {
+            plan.revoke_other_roles(name);
+            if access.roles.contains_key(name) {
+                plan.set_role(name, &prefix_permission(&last.prefix));
+            }
+        }
+    }
     if !access.is_enabled {
         plan.add_user(ROOT);
         plan.grant_own_role(ROOT);

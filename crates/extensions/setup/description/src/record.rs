@@ -1,8 +1,9 @@
 //! The record that a cluster keeps of its description, as a permission of a reserved role.
 
 use quorate_etcd_proto::authpb::{Permission, permission::Type};
-use quorate_sorted::{SortedMap, SortedSet};
+use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::{Access, Refusal};
 
@@ -34,7 +35,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// The records of the cluster with this token. An interrupted change leaves two.
+    /// The records of the cluster with this token, newest first. An interrupted change leaves two.
     pub(crate) fn all_in(access: &Access, token: &str) -> Result<Vec<Self>, Refusal> {
         let decode = |permission: &Permission| {
             let json = permission.key.strip_prefix(KEY_START.as_bytes());
@@ -43,7 +44,19 @@ impl Record {
         let permissions = access.roles.get(RECORD_ROLE).into_iter().flatten();
         let mut records = permissions.map(decode).collect::<Result<Vec<Self>, _>>()?;
         records.retain(|it| it.token == token);
+        records.shared_sort_by_key(|it| u64::MAX - it.serial);
         Ok(records)
+    }
+
+    pub(crate) fn prefix_of(&self, user: &str) -> Option<&String> {
+        self.users.get(user)?.as_ref()
+    }
+
+    /// The value of `--supersede` for `change`, if that had this record's users and repository. Its
+    /// checksum lets `init` verify that `cluster.yaml` agrees with a record which it cannot read.
+    pub fn supersede_id(&self, change: &str) -> String {
+        let agreed = serde_json::json!([self.token, change, self.users, self.repository]);
+        format!("{change}_{:.12x}", Sha256::digest(agreed.to_string()))
     }
 
     /// The permission that stores this record. It lets a holder read one key that no client uses.

@@ -219,3 +219,78 @@ fn oversized_declaration_is_refused() {
     let text = declared("a", "").to_text() + &" ".repeat(DECLARATION_BYTES_MAX);
     assert!(Declaration::parse(&text).unwrap_err().contains("more than"));
 }
+
+#[test]
+fn superseded_change_covers_its_ancestors_only() {
+    let mut copy = declared("a c d", "app=/app/");
+    copy.past.supersede(3);
+    let mut cluster = Cluster::default();
+    cluster.apply(&declared("a b", "app=/app/ temp")).unwrap();
+    assert_eq!(cluster.clone().apply(&copy).unwrap(), ["user delete temp"]);
+    cluster.apply(&declared("a b x", "")).unwrap();
+    assert!(matches!(cluster.apply(&copy), Err(Refusal::Outdated { .. })));
+}
+
+#[test]
+fn refusal_offers_the_newer_of_two_records() {
+    let records = [declared("a b", ""), declared("a b c", "")].map(|it| it.record.permission());
+    let access =
+        Access { roles: [(RECORD_ROLE.into(), records.to_vec())].into(), ..Access::default() };
+    let refusal = reconcile(&declared("a", ""), &access).unwrap_err().to_string();
+    assert!(refusal.contains("--supersede c_"), "{refusal}");
+}
+
+/// The declaration that `init` writes after `written`, while `cluster` runs.
+fn edited(written: &Declaration, changes: &str, users: &str, cluster: &Cluster) -> Declaration {
+    let mut next = declared(changes, users);
+    next.record = next.record.after(&written.record);
+    next.past = written.past.clone();
+    next.past.note(&written.record, &next.record, Some(&cluster.access()));
+    next
+}
+
+#[test]
+fn earlier_backup_revives_no_former_rights() {
+    let mut cluster = Cluster::default();
+    cluster.add_user("bob", &["root"]);
+    cluster.add_user("ex", &[]);
+    let mut last = declared("a", "ex=/secret/ bob old=/old/");
+    cluster.apply(&last).unwrap();
+    cluster.add_user("human", &["old"]);
+    let mut backup = cluster.clone();
+    for (changes, users) in [("a b", "ex=/public/ old=/new/"), ("a b c", "ex bob")] {
+        last = edited(&last, changes, users, &cluster);
+        cluster.apply(&last).unwrap();
+    }
+    let changes = reconcile(&last, &backup.access()).unwrap();
+    for count in 0..=changes.len() {
+        let mut interrupted = Cluster([&backup.0, &changes[..count]].concat());
+        interrupted.apply(&last).unwrap();
+        assert_eq!(interrupted.access(), cluster.access());
+    }
+    backup.apply(&last).unwrap();
+    assert_eq!(store_after(&backup.0).reader().auth().user("bob").unwrap().password, "");
+}
+
+#[test]
+fn edit_whose_steps_never_ran_takes_no_rights() {
+    let mut cluster = Cluster::default();
+    cluster.add_user("ops", &["root"]);
+    let first = declared("a", "ops");
+    cluster.apply(&first).unwrap();
+    for typo in ["", "ops=/x/"] {
+        let mistaken = edited(&first, "a b", typo, &cluster);
+        let reverted = edited(&mistaken, "a b c", "ops", &cluster);
+        assert_eq!(cluster.clone().apply(&reverted).unwrap(), [""; 0]);
+    }
+}
+
+#[test]
+fn user_that_becomes_plain_keeps_the_rights_given_by_hand() {
+    let mut cluster = Cluster::default();
+    let first = declared("a", "app=/app/");
+    cluster.apply(&first).unwrap();
+    cluster.grant("app", "k", "");
+    let plain = edited(&first, "a b", "app", &cluster);
+    assert_eq!(cluster.apply(&plain).unwrap(), [""; 0]);
+}

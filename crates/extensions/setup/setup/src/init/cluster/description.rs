@@ -174,8 +174,11 @@ impl Description {
         }
         let is_host = |it: &&String| {
             let name = it.strip_prefix("*.").unwrap_or(it);
+            let is_numeric = name.chars().all(|c| c.is_ascii_digit() || c == '.');
             it.parse::<std::net::IpAddr>().is_ok()
-                || (hosts::is_plain(name) && name.split('.').all(|it| !it.is_empty()))
+                || (!is_numeric
+                    && hosts::is_plain(name)
+                    && name.split('.').all(|it| !it.is_empty()))
         };
         if let Some(other) = self.shared_hosts.iter().find(|it| !is_host(it)) {
             return Err(format!(
@@ -320,7 +323,9 @@ impl Keys {
         let Ok([Value::Object(map)]) = <[Value; 1]>::try_from(documents) else {
             anyhow::bail!("{name} is not one map of keys: delete it, and it is written again");
         };
-        let count = |key: &str| text.lines().filter(|it| it.split(':').next() == Some(key)).count();
+        let spelled = text.lines().filter_map(|it| it.split_once(':'));
+        let spelled = spelled.map(|it| it.0.trim().trim_matches(['"', '\'']));
+        let count = |key: &str| spelled.clone().filter(|it| *it == key).count();
         if let Some(key) = map.keys().find(|key| count(key) > 1) {
             anyhow::bail!("{name}: {key} is given twice: keep one");
         }

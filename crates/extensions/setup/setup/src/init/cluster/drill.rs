@@ -34,7 +34,7 @@ const FOLDER: &str = "drill";
 /// The file by which a drill's folder is known.
 pub(super) const MARK: &str = ".drill";
 /// `backup restore --drill` drops it, and so finds production's backups by the token.
-const TOKEN_SUFFIX: &str = "-drill";
+pub(in crate::init) const TOKEN_SUFFIX: &str = "-drill";
 const BACKUP_KEYS: [&str; 6] = [
     "archive-to",
     "archive-retention",

@@ -28,6 +28,7 @@ use quorate_cli_common::{CliError, output};
 
 pub(super) use self::configuration::Configuration;
 pub(super) use self::description::{DAYS, Description, Mode, User};
+pub(super) use self::drill::TOKEN_SUFFIX as DRILL_TOKEN_SUFFIX;
 use self::{changes::Changes, description::Written, probe::Observation, steps::Situation};
 use super::{files, files::Editor, home_of, hosts::Host, new_token};
 
@@ -91,7 +92,7 @@ pub(super) fn create(
     let home = home_of(directory)?;
     let next = Written::new(wanted, new_token()?, is_in_place);
     let mut changes = Changes::default();
-    changes.add(None)?;
+    changes.add()?;
     files::create(Path::new(&home), |draft| {
         let mut editor = Editor { root: draft, changed: Vec::new() };
         contents::write(&mut editor, &home, None, &next, &Act::Update, &[], &changes)?;
@@ -209,7 +210,9 @@ fn update_by(
     let mut changes = Changes::read(directory)?;
     let is_renewal = matches!(act, Act::Renew { .. });
     if changes.is_empty() || before != next || is_renewal || superseded.is_some() {
-        changes.add(superseded)?;
+        let access = seen.cluster.as_ref().map(|it| &it.access);
+        let added = changes.add_edit(directory, &before, &next, superseded, access);
+        added.map_err(|why| refusal(directory, why))?;
     }
     let is_founded = is_adopted || seen.has_answer() || directory.join(FOUNDED).exists();
     let declared = &changes.declare(directory, &next)?;

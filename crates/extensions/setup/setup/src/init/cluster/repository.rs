@@ -37,7 +37,8 @@ pub(super) fn check(directory: &Path, before: &Written, next: &Written, act: &Ac
         ensure!(
             !act.restores_own_backups(),
             "backup-to was {:?} until now, so {named:?} may lack the newest backups. Name the one \
-             to restore from: --restore SOURCE",
+             to restore from: --restore SOURCE. If the members never got the former value, that is \
+             the present one",
             before.wanted.backup_to
         );
         // This run gives every host the new target.

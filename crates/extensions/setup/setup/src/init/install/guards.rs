@@ -7,19 +7,40 @@ use anyhow::{Result, bail, ensure};
 use super::{
     CONFIGURATION, DESCRIPTION, ETC, INSTALLED,
     bucket::BUCKET_FILE,
-    observation::{Observation, Program},
+    observation::{Observation, Program, UnitState},
 };
-use crate::init::cluster::Configuration;
+use crate::init::cluster::{Configuration, DRILL_TOKEN_SUFFIX};
 
-/// Refuses the files of another cluster.
+const TOKEN: &str = "initial-cluster-token";
+
+/// Refuses the files of another cluster, for a restore or a stop. A host of this cluster's drill is
+/// taken over once its member has stopped.
 pub(super) fn check_cluster(seen: &Observation) -> Result<()> {
-    check_same(seen, "initial-cluster-token")
+    if !has_own_drill(seen)? {
+        return check_same(seen, TOKEN);
+    }
+    ensure!(
+        seen.unit == UnitState::Stopped,
+        "this host runs a member of this cluster's drill: end that here with `systemctl disable \
+         --now quorate`, and repeat the steps. The restore sets the drill's data aside"
+    );
+    Ok(())
+}
+
+fn has_own_drill(seen: &Observation) -> Result<bool> {
+    let drill = seen.configuration()?.setting(TOKEN)?.map(|it| it + DRILL_TOKEN_SUFFIX);
+    Ok(drill.is_some() && drill == seen.present_setting(TOKEN)?)
 }
 
 /// Refuses the files of another host or another cluster.
 pub(super) fn check_host(seen: &Observation) -> Result<()> {
+    ensure!(
+        !has_own_drill(seen)?,
+        "this host has a member of this cluster's drill: run `systemctl disable --now quorate` \
+         here, move {ETC} and the data directory aside, and run init again"
+    );
     check_same(seen, "name")?;
-    check_cluster(seen)
+    check_same(seen, TOKEN)
 }
 
 fn check_same(seen: &Observation, key: &str) -> Result<()> {

@@ -22,6 +22,7 @@ use std::ffi::OsString;
 
 use quorate_cli_common::{CliError, output};
 
+pub(super) use self::restore::needs_key;
 use self::{observation::Observation, request::Request};
 
 /// The version of the files and options, which `install.sh` gives first. A host's program may be of

@@ -101,7 +101,7 @@ impl<'a> Invocation<'a> {
         let RestoreArguments { source, flags } = self.arguments;
         let mut restore = self.command()?;
         restore.args(["backup", "restore", source]).args(flags);
-        if takes_key(head_of(&Path::new("/").join(source)).as_deref()) {
+        if needs_key(&Path::new("/").join(source)) {
             restore.arg("--decrypt-with").arg(write("backup.key", self.seen.file("backup.key")?)?);
         }
         if let Some(description) = self.seen.delivered.get(DESCRIPTION) {
@@ -120,6 +120,11 @@ impl<'a> Invocation<'a> {
         ensure!(!self.is_interrupted.load(Ordering::Relaxed), "a signal has stopped the restore");
         Ok(restore)
     }
+}
+
+/// Whether a restore from this source takes the backups' key.
+pub(in crate::init) fn needs_key(source: &Path) -> bool {
+    takes_key(head_of(source).as_deref())
 }
 
 /// The first bytes of a source that is a readable file.

@@ -530,3 +530,22 @@ fn oversized_host_file_is_refused() {
     file.as_file().set_len(HOST_FILE_BYTES_MAX + 1).unwrap();
     assert!(read_file(file.path()).unwrap_err().to_string().contains("has more than"));
 }
+
+#[test]
+fn restore_takes_over_a_host_of_its_own_drill_once_that_has_stopped() {
+    let mut seen = serving_host();
+    let drill = YAML.replace("token: one", "token: one-drill");
+    seen.present.insert("quorate.yaml", drill.clone());
+    seen.installed.insert("quorate.yaml", drill.clone());
+    let lines = [&RESTORES[..], &["--stop"]].concat();
+    assert_refused(&lines, &seen, "this cluster's drill");
+    seen.unit = UnitState::Stopped;
+    for line in &lines {
+        actions(line, &seen);
+    }
+    assert_refused(&["--join", "--start", "--update"], &seen, "this cluster's drill");
+
+    let mut production = installed_host();
+    deliver(&mut production, "quorate.yaml", &drill);
+    assert_refused(&lines, &production, "another initial-cluster-token");
+}

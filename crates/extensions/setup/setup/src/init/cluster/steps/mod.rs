@@ -203,6 +203,12 @@ impl<'a> Writer<'a> {
         if has("clients") {
             self.warn(&format!("After the steps, give each user its {at}/clients/NAME."));
         }
+        let shared = before.wanted.shared_hosts.iter();
+        for name in shared.filter(|it| !next.wanted.shared_hosts.contains(it)) {
+            self.warn(&format!(
+                "The steps lock out the clients that connect to the shared host {name}."
+            ));
+        }
         let distrusted = before.wanted.authorities.clone();
         for serial in distrusted.filter(|it| !next.wanted.authorities.contains(it)) {
             self.warn(&format!("The steps lock out every certificate of the authority {serial}."));

@@ -1,5 +1,7 @@
 //! The steps of a restore or a drill: rehearse, stop all members, restore each, and start them.
 
+use std::path::Path;
+
 use quorate_cli_common::output::listed;
 use quorate_description::Refusal;
 
@@ -7,6 +9,7 @@ use super::{Situation, Writer, at_address};
 use crate::init::{
     cluster::{DECLARATION, FOUNDED, Mode, REHEARSAL, RESTORE},
     hosts::Host,
+    install::needs_key,
     texts::shell,
 };
 
@@ -15,12 +18,14 @@ const CHECK_REPOSITORY: &str = "--check-repository";
 /// The flags that name an earlier restore point. Each has a value.
 const EARLIER_FLAGS: [&str; 3] = ["--to-time", "--to-revision", "--copy"];
 /// The other flags with a value that `backup restore --dry-run` resolves.
-const RESOLVED_FLAGS: [&str; 2] = ["--history", "--bump-revision"];
+const RESOLVED_FLAGS: [&str; 3] = ["--history", "--until-index", "--bump-revision"];
 /// The start of the error for a backup that no key in `backup.key` decrypts.
 const WRONG_KEY: &str = "wrong key:";
 const LACKS_KEY: &str = "Error: backup.key does not decrypt the newest backup, so this directory is an \
     older copy, and may let in retired users and replaced keys. Use the newer one. If it is lost, \
     review users, give the next number in authorities, and delete this check from the steps";
+const OUTDATED_KEY: &str = "backup.key does not decrypt this backup, so this directory may be an \
+    older copy. Use the newer one. If it is lost, choose an earlier restore point";
 const UNREADABLE: &str = "warning: the newest backup cannot be restored, so nothing shows that this directory is current";
 
 /// The operator's flags of `backup restore`, as words of the shell.
@@ -31,6 +36,8 @@ struct Goal {
     others: Vec<String>,
     is_earlier: bool,
     names_history: bool,
+    /// For members in place, the flag that names the key. A host adds its own.
+    key: Option<String>,
 }
 
 impl Goal {
@@ -53,8 +60,9 @@ impl Goal {
 
     /// The arguments of `backup restore`, with `point` as the restore point.
     fn arguments(&self, source: &str, point: &[&str]) -> String {
+        let key = self.key.iter().filter(|_| needs_key(Path::new(source)));
         let source = shell(source);
-        let others = self.others.iter().map(String::as_str);
+        let others = self.others.iter().chain(key).map(String::as_str);
         let words = [source.as_str()].into_iter().chain(point.iter().copied()).chain(others);
         words.filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ")
     }
@@ -67,7 +75,8 @@ impl Writer<'_> {
         let own = next.wanted.backup_to.as_str();
         let source = if named_source.is_empty() { own } else { named_source };
         let mut goal = Goal::parse(words);
-        if !goal.is_earlier && source == own && !goal.point.iter().any(|it| it == LATEST) {
+        goal.key = next.is_in_place.then(|| format!("--decrypt-with {at}/backup.key"));
+        if !goal.is_earlier && !goal.point.iter().any(|it| it == LATEST) {
             goal.point.insert(0, LATEST.to_owned());
         }
         goal.others.extend(is_drill.then(|| "--drill".to_owned()));
@@ -88,13 +97,14 @@ impl Writer<'_> {
         self.heading(
             "Rehearse on each host, and show the restore point. Nothing stops before that.",
         );
-        self.lines.push(self.rehearsal(first, &goal.arguments(source, &[&wanted, check])));
+        // The newest backup comes first, so that a refusal shows the last description.
         if goal.is_earlier || goal.names_history || source != own {
             self.check_newest(first, &goal.arguments(own, &[LATEST, check_newest]));
         }
         if goal.is_earlier && source != own {
             self.check_newest(first, &goal.arguments(source, &[LATEST]));
         }
+        self.rehearse_first(first, &goal.arguments(source, &[&wanted, check]));
         let resolution = self.resolution(first, &goal.arguments(source, &[&wanted]));
         self.lines.push(resolution.clone());
         if next.is_in_place {
@@ -136,6 +146,13 @@ impl Writer<'_> {
                 "The restore deletes these retired users, if the backup has them: {names}."
             ));
         }
+        let changed = listed(declared.past.names());
+        if !changed.is_empty() {
+            self.warn(&format!(
+                "If the backup is from before these users were changed, the restore takes their \
+                 former rights away, and the password of a reused name: {changed}."
+            ));
+        }
         let confined = listed(record.users.iter().filter(|it| it.1.is_some()).map(|it| it.0));
         if !confined.is_empty() {
             self.warn(&format!(
@@ -165,7 +182,7 @@ impl Writer<'_> {
         let at = &self.at;
         format!(
             "quorate backup restore {arguments} --config-file {configuration} \
-             --description {at}/{DECLARATION} --decrypt-with {at}/backup.key"
+             --description {at}/{DECLARATION}"
         )
     }
 
@@ -186,6 +203,15 @@ impl Writer<'_> {
             format!("{}/on {} --resolve {arguments}", self.at, host.name)
         };
         format!("point=$({command})")
+    }
+
+    /// The first rehearsal, which explains a key that does not fit.
+    fn rehearse_first(&mut self, host: &Host, arguments: &str) {
+        let rehearsal = self.rehearsal(host, arguments);
+        self.lines.push(format!(
+            "failure=$({rehearsal} 2>&1) || {{ printf '%s\\n' \"$failure\" >&2\n\
+             case $failure in *'{WRONG_KEY}'*) echo '{OUTDATED_KEY}' >&2 ;; esac; exit 1; }}"
+        ));
     }
 
     /// An earlier backup cannot show that the directory is outdated, so the newest one is asked.

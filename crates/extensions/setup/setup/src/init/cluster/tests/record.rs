@@ -78,7 +78,7 @@ fn older_copy_is_refused_until_it_supersedes_the_last_change() {
     for (name, text) in kept {
         fs::write(prod.path.join(name), text).unwrap();
     }
-    let change = &lost.record.change;
+    let change = &lost.record.supersede_id(&lost.record.change);
     for act in [Act::Update, restore("", ""), restore("/srv/x.db", "")] {
         assert_has(&prod.run(&act, recording(&lost)), &format!("--supersede {change}"));
     }
@@ -92,7 +92,9 @@ fn all_that_the_steps_remove_is_a_warning() {
     let prod = Directory::new("a b c", Mode::Raft);
     let users = ["app=/app/", "guest"].map(|it| User::parse(it).unwrap());
     prod.edit(|it| it.users = users.to_vec()).steps("a b c");
+    prod.edit(|it| it.shared_hosts.push("kv.example".into())).steps("a b c");
     prod.edit(|it| {
+        it.shared_hosts.clear();
         it.users.pop();
         it.hosts.pop();
         it.authorities = 2..=2;
@@ -107,8 +109,53 @@ fn all_that_the_steps_remove_is_a_warning() {
     {
         assert_has(&said, words);
     }
+    assert_has(&said, "shared host kv.example");
     let said = warnings(&prod, &restore("", ""), &seen);
     for words in ["has them: guest", "prefixes: app", "retired host c="] {
         assert_has(&said, words);
     }
+}
+
+fn set_users(prod: &Directory, users: &str) {
+    prod.edit(|it| it.users = users.split(' ').map(|it| User::parse(it).unwrap()).collect());
+}
+
+#[test]
+fn only_a_description_that_agrees_supersedes_a_change_and_its_ancestors() {
+    let prod = Directory::new("a", Mode::Raft);
+    let kept = [WRITTEN, ".changes"].map(|it| (it, prod.read(it)));
+    let [earlier, lost] = ["app=/app/ guest", "app=/app/"].map(|users| {
+        set_users(&prod, users);
+        prod.steps("a");
+        declared(&prod)
+    });
+    for (name, text) in kept {
+        fs::write(prod.path.join(name), text).unwrap();
+    }
+    let id = lost.record.supersede_id(&lost.record.change);
+    let supersede = |id: &str| {
+        let unseen = &mut |_: &Path, _: &Written, _: &Written| Ok(Observation::default());
+        update_by(&prod.path, &restore("", ""), Some(id), unseen).map_err(|it| format!("{it:?}"))
+    };
+    for users in ["app=/app/ guest", "app=/", "app"] {
+        set_users(&prod, users);
+        assert_has(&supersede(&id).unwrap_err(), "does not agree");
+    }
+    set_users(&prod, "app=/app/");
+    for mistyped in [&format!("9{id}"), &lost.record.change] {
+        assert_has(&supersede(mistyped).unwrap_err(), "does not agree");
+    }
+    supersede(&id).unwrap();
+    reconcile(&declared(&prod), &recording(&earlier).cluster.unwrap().access).unwrap();
+}
+
+#[test]
+fn directory_remembers_reused_names_and_last_prefixes() {
+    let prod = Directory::new("a", Mode::Raft);
+    for users in ["bob ex=/ex/", "ex", "bob ex", "bob ex other"] {
+        let seen = recording(&declared(&prod));
+        set_users(&prod, users);
+        prod.script(&Act::Update, seen).unwrap();
+    }
+    assert_has(&warnings(&prod, &restore("", ""), &Observation::default()), "name: bob,ex.");
 }
