@@ -18,7 +18,7 @@ pub(crate) const RESTORED_SETTING: &str = "restored-timeline";
 /// The gRPC method that answers a [`TimelineRequest`] with a [`TimelineReply`].
 pub const TIMELINE_PATH: &str = "/quorate.Timeline/Call";
 
-/// The token that many clusters have, and that a member which has joined may have been left with.
+/// The default of `--initial-cluster-token`.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 
 /// Identifies a timeline.
@@ -59,6 +59,9 @@ pub struct Timeline {
     /// Whether it is a restore drill, whose members write no backups.
     #[prost(bool, tag = "7")]
     pub is_drill: bool,
+    /// When it began, in Unix milliseconds; 0 if that is unknown.
+    #[prost(uint64, tag = "8")]
+    pub begun_ms: u64,
 }
 
 /// An operator's call, which reads a member's timeline or claims that it is production.
@@ -67,6 +70,9 @@ pub struct TimelineRequest {
     /// Whether the member is to record the claim in its repositories.
     #[prost(bool, tag = "1")]
     pub claims: bool,
+    /// Whether the member's schedule is to save a backup, unless one has the present users.
+    #[prost(bool, tag = "2")]
+    pub saves_users: bool,
 }
 
 /// The answer to a [`TimelineRequest`].
@@ -78,6 +84,9 @@ pub struct TimelineReply {
     /// The result of a claim in each of the member's repositories, as a sentence.
     #[prost(string, repeated, tag = "2")]
     pub outcomes: Vec<String>,
+    /// The backup of the present users is not finished, so the caller asks again.
+    #[prost(bool, tag = "3")]
+    pub is_saving: bool,
 }
 
 /// The part of [`TIMELINE_SETTING`] that the key space reads.
@@ -107,23 +116,27 @@ impl Timeline {
     }
 
     /// The timeline of a cluster that starts from what a restore has left, or from nothing.
-    /// `random` must be the same on all of its members.
+    /// `token` is a member's [stated token](Self::stated_token). `random` must be the same on all
+    /// members.
     pub fn begin(restored: Option<Self>, cluster_id: u64, token: &str, random: u64) -> Self {
         let mut timeline = restored.unwrap_or_else(|| Self::after(None));
+        let own = Self::recorded_token(token);
+        // Data that was restored under another token has gone to another cluster.
+        if !token.is_empty() && own != timeline.token && !timeline.is_drill {
+            timeline.id = TimelineId { number: 1, ..TimelineId::default() };
+            own.clone_into(&mut timeline.token);
+        }
         timeline.id.nonce = random.max(1);
         if timeline.id.lineage == 0 {
             timeline.id.lineage = timeline.id.nonce;
         }
-        timeline.cluster_id = cluster_id;
-        timeline.learn_token(token);
-        timeline
+        Self { cluster_id, ..timeline }
     }
 
-    /// Records a member's token, unless one is known.
-    pub fn learn_token(&mut self, token: &str) {
-        if self.token.is_empty() && !self.is_drill {
-            Self::recorded_token(token).clone_into(&mut self.token);
-        }
+    /// A member's `--initial-cluster-token`, or nothing if that says nothing of its cluster: a
+    /// member that joins needs no token, and is often left with the default.
+    pub fn stated_token(token: &str, has_joined: bool) -> &str {
+        if has_joined { Self::recorded_token(token) } else { token }
     }
 
     /// An `--initial-cluster-token` as backups record it: the default is empty.

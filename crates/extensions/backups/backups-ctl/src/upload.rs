@@ -161,7 +161,7 @@ fn record_timeline(target: &dyn Target, timeline: &Timeline, is_serving: bool) -
     for dispute in ledger.disputes(timeline).into_iter().filter(|_| is_serving) {
         ledger.put(target, dispute)?;
     }
-    if ledger.standing(timeline.id) != Standing::Production {
+    if ledger.standing(timeline) != Standing::Production {
         output::complain(
             "Warning: another cluster with this token or this origin has backups here, so a restore \
              does not take this copy unless you name it. If this cluster is production, run \

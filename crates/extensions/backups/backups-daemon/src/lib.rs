@@ -55,18 +55,19 @@ impl Extension for Backups {
             handle: handle.clone(),
             runtime: runtime.clone(),
             directory: Arc::clone(&directory),
-            token: process.config.initial_cluster_token.clone(),
+            token: timeline::stated_token(&process.config),
         }));
+        let early = Arc::default();
         let mut archive = None;
         if !handle.membership().me.is_witness() {
             archive =
                 archive::begin(process, handle, &cluster, directory).context("use --archive-to")?;
-            let keeper = timeline::begin(process, &cluster, attachments);
+            let keeper = timeline::begin(process, &cluster, &early, attachments);
             process.observers.push(keeper.context("use --backup-dir")?);
         }
         let promise = archive::keep_promise(process, handle, archive.as_ref())?;
         process.observers.extend(promise);
-        member.add_part(Box::new(ArchivePart { archive, cluster, runtime }));
+        member.add_part(Box::new(ArchivePart { archive, cluster, early, runtime }));
         Ok(())
     }
 }
@@ -110,8 +111,9 @@ impl DaemonExtension for Backups {
     fn before_ports(&self, member: &mut Member, _: &Settings) -> anyhow::Result<()> {
         let Process { config, metrics, .. } = &member.process;
         watch(config, metrics)?;
-        let cluster = &member.part::<ArchivePart>().context("start the member")?.cluster;
-        scheduled::begin(config, &member.handle, cluster, metrics).context("use --backup-dir")
+        let ArchivePart { cluster, early, .. } = member.part().context("start the member")?;
+        scheduled::begin(config, &member.handle, cluster, early, metrics)
+            .context("use --backup-dir")
     }
 
     fn join_other_mode(&self, member: &mut OtherMember<'_>) -> anyhow::Result<()> {
@@ -120,10 +122,11 @@ impl DaemonExtension for Backups {
             member.handle.downcast_ref().context("this mode takes no backups")?;
         watch(config, metrics)?;
         let cluster = Arc::new(Cluster::Bft(handle.clone()));
-        let keeper = timeline::begin(member.process, &cluster, &mut member.attachments);
+        let early = Arc::default();
+        let keeper = timeline::begin(member.process, &cluster, &early, &mut member.attachments);
         // The task runs for as long as the client port has this layer.
         member.attachments.layers.insert(Arc::new(keeper.context("use --backup-dir")?));
-        scheduled::begin_bft(config, handle, &cluster, metrics).context("use --backup-dir")
+        scheduled::begin_bft(config, handle, &cluster, &early, metrics).context("use --backup-dir")
     }
 }
 
@@ -139,6 +142,7 @@ fn watch(config: &ServerConfig, metrics: &Metrics) -> anyhow::Result<()> {
 struct ArchivePart {
     archive: Option<ArchiveTask>,
     cluster: Arc<Cluster>,
+    early: Arc<scheduled::EarlyBackup>,
     runtime: Runtime,
 }
 

@@ -148,6 +148,15 @@ impl Catalog {
         self.fork.is_none_or(|fork| ForkPoint { index, time_ms } <= fork)
     }
 
+    /// The history as it was when it ended at log index `index`; `None` if it never did.
+    pub fn until(&self, index: u64) -> Option<Self> {
+        let mut earlier = self.clone();
+        earlier.bases.retain(|base| base.index <= index);
+        earlier.segments.retain(|segment| segment.last <= index);
+        let end = earlier.stretches().pop()?.to;
+        (end.index == index).then_some(earlier)
+    }
+
     fn cut_at(mut self, fork: Option<ForkPoint>) -> Self {
         self.fork = fork;
         if let Some(ForkPoint { index, time_ms }) = self.fork {

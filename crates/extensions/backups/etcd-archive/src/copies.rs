@@ -282,7 +282,8 @@ impl FullCopy {
 
     /// Whether its timeline's token is its cluster's. A stopped Byzantine-safe member stores none.
     pub fn knows_token(&self) -> bool {
-        !self.is_of_stopped || self.timeline.as_ref().is_some_and(|it| !it.token.is_empty())
+        !self.is_of_stopped
+            || self.timeline.as_ref().is_some_and(|it| it.is_drill || !it.token.is_empty())
     }
 
     /// Whether it holds regions.

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_disk::backup::Provenance;
+use quorate_etcd_kv::Timeline;
 use quorate_keys::signing::{KeyRevocation, RevokedKey};
 use tokio::sync::oneshot;
 
@@ -49,7 +50,9 @@ impl BftHandle {
         let mut protections = quorate_engine::protections(REPLICATED, &**self.reader().view())?;
         protections.extend(self.0.revocations.lock().protections());
         let version = self.0.config.reported_version.clone();
-        let timeline = self.0.origin.timeline(&self.reader(), &self.0.config.initial_cluster_token);
+        let token =
+            Timeline::stated_token(&self.0.config.initial_cluster_token, self.0.config.joins);
+        let timeline = self.0.origin.timeline(&self.reader(), token);
         Ok(Provenance { members: self.members(), version, protections, timeline })
     }
 

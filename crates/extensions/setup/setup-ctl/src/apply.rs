@@ -1,13 +1,23 @@
 //! `ctl apply`: reconciles a running cluster by etcd's own calls, which every release serves.
 
-use std::path::PathBuf;
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
 use quorate_ctl::client::{channel::Channel, session::Session};
 use quorate_description::{Access, RECORD_ROLE, Record, reconcile, summary};
-use quorate_etcd_kv::auth::{AuthChange, ROOT};
+use quorate_etcd_kv::{
+    TimelineRequest,
+    auth::{AuthChange, ROOT},
+};
 use quorate_etcd_proto::etcdserverpb as pb;
+
+/// The longest wait for the backup that follows a change, and the pause between two questions.
+const BACKUP_WAIT_MAX: Duration = Duration::from_mins(10);
+const BACKUP_PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(session: &Session, file: PathBuf) -> Result<(), CliError> {
     let declared = crate::read(&file)?;
@@ -18,7 +28,27 @@ pub(crate) async fn run(session: &Session, file: PathBuf) -> Result<(), CliError
         propose(&channel, change).await?;
         line.map_or(Ok(()), output::line)?;
     }
+    await_backup(&channel).await;
     Ok(output::line(format_args!("Description {} is in force", declared.record.serial))?)
+}
+
+/// Has a member with a schedule save a backup, since a restore sees only the record in its backup.
+/// The change is made, so a failure is only a warning.
+async fn await_backup(channel: &Channel) {
+    let request = TimelineRequest { saves_users: true, ..TimelineRequest::default() };
+    let began = Instant::now();
+    let why = loop {
+        match channel.unary(&request).await {
+            Ok(reply) if !reply.is_saving => return,
+            Ok(_) if began.elapsed() < BACKUP_WAIT_MAX => tokio::time::sleep(BACKUP_PAUSE).await,
+            Ok(_) => break "it is still being saved".to_owned(),
+            Err(error) => break error.text,
+        }
+    };
+    output::complain(format_args!(
+        "Warning: no backup is known to have this description ({why}), so a restore may let former \
+         users in: save one with `quorate backup save`"
+    ));
 }
 
 async fn read_access(channel: &Channel, record: &Record) -> Result<Access, CliError> {

@@ -14,6 +14,8 @@ use tokio::task::spawn_blocking;
 use super::whole_backup::{at, endpoint_of};
 use crate::upload::location;
 
+const CLAIM: TimelineRequest = TimelineRequest { claims: true, saves_users: false };
+
 /// Claims `repository` from this machine, or else has each member claim its own.
 pub(super) async fn run(session: &Session, repository: Option<PathBuf>) -> Result<(), CliError> {
     let lines = match repository {
@@ -24,7 +26,7 @@ pub(super) async fn run(session: &Session, repository: Option<PathBuf>) -> Resul
 }
 
 async fn claim_here(session: &Session, repository: PathBuf) -> Result<String, CliError> {
-    let timeline = session.unary(&TimelineRequest { claims: false }).await?.timeline.context(
+    let timeline = session.unary(&TimelineRequest::default()).await?.timeline.context(
         "the cluster records its timeline from feature level 6 on: see `quorate ctl upgrade status`",
     )?;
     let claim = move || {
@@ -47,7 +49,7 @@ async fn claim_here(session: &Session, repository: PathBuf) -> Result<String, Cl
 /// Members may have repositories of their own, so all are asked. The first endpoint goes first, so
 /// that its refusal ends the command, and the others must be on its timeline.
 async fn claim_at_members(session: &Session) -> Result<Vec<String>, CliError> {
-    let first = session.unary(&TimelineRequest { claims: true }).await?;
+    let first = session.unary(&CLAIM).await?;
     let mut lines = first.outcomes;
     let place = |line: &str| line.rsplit_once(": ").map(|(place, _)| place.to_owned());
     let members = session.unary(&MemberListRequest::default()).await?.members;
@@ -55,14 +57,14 @@ async fn claim_at_members(session: &Session) -> Result<Vec<String>, CliError> {
         let Some(endpoint) = endpoint_of(session, member) else { continue };
         let own = at(session, vec![endpoint]);
         // After a restore or in a clone, a member's stored address may be another cluster's.
-        let claimed = match own.unary(&TimelineRequest { claims: false }).await {
+        let claimed = match own.unary(&TimelineRequest::default()).await {
             Ok(reply)
                 if reply.timeline.as_ref().map(|it| it.id)
                     != first.timeline.as_ref().map(|it| it.id) =>
             {
                 Err("it is on another timeline".to_owned())
             }
-            Ok(_) => own.unary(&TimelineRequest { claims: true }).await.map_err(|it| it.text),
+            Ok(_) => own.unary(&CLAIM).await.map_err(|it| it.text),
             Err(error) => Err(error.text),
         };
         match claimed {

@@ -143,7 +143,7 @@ async fn save(
 ) -> Result<Saved, CliError> {
     let (cluster_id, endpoints) = all_endpoints(session).await?;
     // A member that has just started records its timeline first. Earlier releases lack the call.
-    drop(session.unary(&TimelineRequest { claims: false }).await);
+    drop(session.unary(&TimelineRequest::default()).await);
     // From here on a signal removes the draft.
     let mut stop = StopSignals::listen()?;
     let mut draft = WholeBackupDraft::begin(directory, recipients.is_some())?;

@@ -8,6 +8,7 @@
 
 mod awaited;
 mod cipher;
+mod early;
 mod health;
 mod plain_directory;
 mod read_back;
@@ -42,7 +43,9 @@ use quorate_host::RecoveredIdentity;
 use quorate_tikv_backup::RegionBackupSeries;
 use quorate_vfs::{RealVfs, Vfs};
 
-pub(crate) use self::{awaited::is_unfinished_at_peers, repository::named_by as repository_at};
+pub(crate) use self::{
+    awaited::is_unfinished_at_peers, early::EarlyBackup, repository::named_by as repository_at,
+};
 use self::{cipher::AgeCipher, health::BackupHealth, plain_directory::PlainDirectory};
 
 /// The longest delay before a failed backup is retried.
@@ -109,6 +112,7 @@ pub(super) fn begin(
     config: &ServerConfig,
     handle: &Handle,
     cluster: &Arc<Cluster>,
+    early: &Arc<EarlyBackup>,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
     let url =
@@ -132,6 +136,7 @@ pub(super) fn begin(
         health,
         saves_regions: regions_keep.is_some() && url.is_none(),
         cluster: Arc::clone(cluster),
+        early: Arc::clone(early),
         plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
@@ -153,6 +158,7 @@ pub(super) fn begin_bft(
     config: &ServerConfig,
     handle: &BftHandle,
     cluster: &Arc<Cluster>,
+    early: &Arc<EarlyBackup>,
     metrics: &Arc<Metrics>,
 ) -> anyhow::Result<()> {
     let dir = crate::schedule(config).dir.clone().filter(|_| !cluster.is_drill());
@@ -168,6 +174,7 @@ pub(super) fn begin_bft(
         health,
         saves_regions: false,
         cluster: Arc::clone(cluster),
+        early: Arc::clone(early),
         plain_directory: plain_directory(config, series).filter(|_| url.is_none()),
         newest: Mutex::default(),
     });
@@ -220,6 +227,7 @@ struct Freshness<M = Handle> {
     /// The regions have a schedule of their own.
     saves_regions: bool,
     cluster: Arc<Cluster>,
+    early: Arc<EarlyBackup>,
     plain_directory: Option<PlainDirectory>,
     newest: Mutex<Newest>,
 }
@@ -240,14 +248,25 @@ impl<M: SavedMember> Freshness<M> {
         let mut pause = first_pause(interval, newest);
         self.health.watch(part, interval, pause);
         loop {
-            thread::sleep(pause);
-            if pause == interval {
+            let early = (part == BackupPart::Keys).then_some(&*self.early);
+            let is_early = if let Some(early) = early {
+                early.wait(pause)
+            } else {
+                thread::sleep(pause);
+                false
+            };
+            if pause == interval && !is_early {
                 self.handle.await_trough(interval);
             }
             let (seconds, begun) = (now_seconds(), Instant::now());
             pause = interval;
             let checked = self.plain_directory.as_ref().map_or(Ok(()), PlainDirectory::check);
-            if let Err(error) = checked.and_then(|()| take(seconds)) {
+            let auth_revision = self.handle.reader().auth().revision();
+            let taken = checked.and_then(|()| take(seconds));
+            if let Some(early) = early {
+                early.note(auth_revision, taken.is_ok());
+            }
+            if let Err(error) = taken {
                 let error = format!("{error:#}");
                 self.fail(part, error.clone());
                 match part {

@@ -8,7 +8,7 @@ use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::lineage::{MemberFacts, TimelineState};
 use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_kv::{
-    FEATURE_LEVEL_PROMISES, SettingChange, TIMELINE_SETTING, Timeline, TimelineId,
+    FEATURE_LEVEL_PROMISES, Reader, SettingChange, TIMELINE_SETTING, Timeline, TimelineId,
     standby::StandbyRefusal,
 };
 use quorate_etcd_server::Handle;
@@ -35,6 +35,7 @@ pub(crate) struct RaftCluster {
     pub(crate) handle: Handle,
     pub(crate) runtime: Runtime,
     pub(crate) directory: Arc<DirectoryFacts>,
+    /// See [`Timeline::stated_token`].
     pub(crate) token: String,
 }
 
@@ -62,20 +63,16 @@ impl Cluster {
         caught_up.context("catch up with the cluster")
     }
 
-    pub(super) fn revision(&self) -> i64 {
+    pub(super) fn reader(&self) -> Reader {
         match self {
-            Self::Raft(raft) => raft.handle.reader().revision(),
-            Self::Bft(handle) => handle.reader().revision(),
+            Self::Raft(raft) => raft.handle.reader(),
+            Self::Bft(handle) => handle.reader(),
         }
     }
 
     /// Whether a restore has made this cluster for a drill. It is known before the first election.
     pub(crate) fn is_drill(&self) -> bool {
-        let reader = match self {
-            Self::Raft(raft) => raft.handle.reader(),
-            Self::Bft(handle) => handle.reader(),
-        };
-        reader.restored_timeline().is_ok_and(|it| it.is_some_and(|it| it.is_drill))
+        self.reader().restored_timeline().is_ok_and(|it| it.is_some_and(|it| it.is_drill))
     }
 
     /// The timeline, without a proposal; `None` below feature level 6, and in a standby. It fails
@@ -142,6 +139,7 @@ impl RaftCluster {
             member: handle.identity().member_id,
             cluster_id: handle.identity().cluster_id,
             token: token.clone(),
+            now_ms: self.runtime.wall_ms(),
             revision: reader.revision(),
             voters: voters.map(|it| it.id).collect(),
             members: members.iter().map(|it| it.id).collect(),

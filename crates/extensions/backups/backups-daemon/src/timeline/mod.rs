@@ -17,11 +17,13 @@ use quorate_etcd_api::{
     backend::{ServerError, layers::LayerFuture},
     handle::timeline::TimelineLayer,
 };
-use quorate_etcd_kv::{TimelineReply, TimelineRequest};
+use quorate_etcd_kv::{Timeline, TimelineReply, TimelineRequest};
+use quorate_etcd_server::ServerConfig;
 use quorate_tasks::{Moment, Runtime};
 
 pub(crate) use self::cluster::{Cluster, RaftCluster};
 use self::repository::Repository;
+use crate::scheduled::EarlyBackup;
 
 /// The pause between two looks at the replicated state, before and after the timeline is recorded.
 const START_TICK: Duration = Duration::from_millis(100);
@@ -37,14 +39,22 @@ struct Keeper {
     runtime: Runtime,
     cluster: Arc<Cluster>,
     repositories: Arc<[Repository]>,
-    /// The member's `--initial-cluster-token`.
+    /// See [`Timeline::stated_token`].
     token: String,
+    /// `None` without a schedule.
+    early: Option<Arc<EarlyBackup>>,
+}
+
+/// See [`Timeline::stated_token`].
+pub(crate) fn stated_token(config: &ServerConfig) -> String {
+    Timeline::stated_token(&config.initial_cluster_token, config.joins).to_owned()
 }
 
 /// Starts the task, and serves `quorate.Timeline`. Returns the task.
 pub(crate) fn begin(
     process: &Process,
     cluster: &Arc<Cluster>,
+    early: &Arc<EarlyBackup>,
     attachments: &mut Attachments,
 ) -> anyhow::Result<quorate_tasks::Task> {
     let schedule = crate::schedule(&process.config);
@@ -52,7 +62,8 @@ pub(crate) fn begin(
         runtime: process.ports.runtime.clone(),
         cluster: Arc::clone(cluster),
         repositories: Repository::all(&process.ports, schedule)?.into(),
-        token: process.config.initial_cluster_token.clone(),
+        token: stated_token(&process.config),
+        early: schedule.dir.as_ref().map(|_| Arc::clone(early)),
     };
     if !keeper.repositories.is_empty() {
         let repositories = Arc::clone(&keeper.repositories);
@@ -81,12 +92,13 @@ impl Keeper {
                 continue;
             }
             // A proposal fails during an election, and the next turn repeats it.
-            let Ok(Some(timeline)) = self.cluster.record().await else { continue };
+            let Ok(timeline) = self.cluster.record().await else { continue };
             let is_due = looked
-                .is_none_or(|(id, at)| id != timeline.id || self.runtime.elapsed(at) >= pause);
-            if is_due && !timeline.is_drill {
+                .as_ref()
+                .is_none_or(|(known, at)| *known != timeline || self.runtime.elapsed(*at) >= pause);
+            if is_due && !self.cluster.is_drill() {
                 self.look().await;
-                looked = Some((timeline.id, self.runtime.now()));
+                looked = Some((timeline, self.runtime.now()));
             }
         }
     }
@@ -108,10 +120,21 @@ impl Keeper {
         )?;
         let own = timeline.clone();
         let repositories = Arc::clone(&self.repositories);
-        let claim = move || repositories.iter().map(|it| it.claim(&own)).collect();
+        let token = self.token.clone();
+        let claim = move || repositories.iter().map(|it| it.claim(&own, &token)).collect();
         let job = self.runtime.spawn_blocking("claim", claim).context("start a thread")?;
         let outcomes: Option<anyhow::Result<_>> = job.await;
-        Ok(TimelineReply { timeline: Some(timeline), outcomes: outcomes.context("a panic")?? })
+        let outcomes = outcomes.context("a panic")??;
+        Ok(TimelineReply { timeline: Some(timeline), outcomes, is_saving: false })
+    }
+
+    async fn save_users(&self) -> anyhow::Result<TimelineReply> {
+        let Some(early) = self.early.as_ref().filter(|_| !self.cluster.is_drill()) else {
+            return Ok(TimelineReply::default());
+        };
+        self.cluster.catch_up().await?;
+        let is_saving = early.ask(self.cluster.reader().auth().revision())?;
+        Ok(TimelineReply { is_saving, ..TimelineReply::default() })
     }
 }
 
@@ -120,9 +143,11 @@ impl TimelineLayer for Keeper {
         Box::pin(async move {
             let reply = if request.claims {
                 self.claim().await
+            } else if request.saves_users {
+                self.save_users().await
             } else {
                 let timeline = self.cluster.record().await;
-                timeline.map(|timeline| TimelineReply { timeline, outcomes: Vec::new() })
+                timeline.map(|timeline| TimelineReply { timeline, ..TimelineReply::default() })
             };
             reply.map_err(|error| ServerError::Refused(format!("{error:#}")))
         })

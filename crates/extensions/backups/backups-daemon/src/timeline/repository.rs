@@ -16,13 +16,26 @@ use quorate_duties::{HealthFinding, Severity, codes::backups::BACKUP_RIVAL};
 use quorate_etcd_archive::lineage::{
     Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing,
 };
-use quorate_etcd_kv::Timeline;
+use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Timeline};
 
 use super::Cluster;
 use crate::{
     BackupSchedule,
     archive::{bounded, open_target},
 };
+
+const BELOW_LEVEL: &str = "a cluster with this token has a timeline, and this one records none below \
+    feature level 6, so a restore cannot tell which is production";
+const BELOW_LEVEL_REMEDY: &str = "Run `quorate ctl upgrade finalize`, or give this cluster another \
+    repository. Until then, name its backup with `--history` or `--copy` when you restore.";
+
+/// A reason why a restore would not take this cluster's backups.
+struct Conflict {
+    finding: HealthFinding,
+    ledger: Ledger,
+    /// The records that let the other cluster and a restore see it too.
+    disputes: Vec<Record>,
+}
 
 /// The target of `--archive-to` or of `--backup-dir`.
 #[derive(Debug)]
@@ -86,42 +99,42 @@ impl Repository {
         self.finding.lock().clone()
     }
 
-    /// Records the cluster's timeline, and compares it with the others.
+    /// Records the cluster's timeline, and compares it with the others. `token` is the member's
+    /// stated one.
     pub(super) async fn look(&self, cluster: &Cluster, token: &str) -> Result<()> {
         let target = &*self.target();
-        let mut rival = self.rival(target, cluster, token)?;
-        if rival.is_some() {
+        let mut conflict = self.conflict(target, cluster, token)?;
+        if conflict.is_some() {
             // A member that lags may know an earlier timeline, and one without a quorum serves no
             // client, so neither is a reason to refuse a restore.
             cluster.catch_up().await?;
-            rival = self.rival(target, cluster, token)?;
+            conflict = self.conflict(target, cluster, token)?;
         }
-        let what = rival.as_ref().map(|(what, _)| format!("In {}, {what}.", self.shown));
-        *self.finding.lock() = what.map(|what| BACKUP_RIVAL.finding(Severity::Critical, what));
-        if let Some(((_, mut ledger), own)) = rival.zip(cluster.current()?) {
-            for record in ledger.disputes(&own) {
-                ledger.put(target, record)?;
-            }
-        }
-        Ok(())
+        *self.finding.lock() = conflict.as_ref().map(|it| it.finding.clone());
+        let Some(Conflict { mut ledger, disputes, .. }) = conflict else { return Ok(()) };
+        Ok(disputes.into_iter().try_for_each(|record| ledger.put(target, record))?)
     }
 
-    /// The description of a conflict, and the records that show it.
-    fn rival(
+    fn conflict(
         &self,
         target: &dyn Target,
         cluster: &Cluster,
         token: &str,
-    ) -> Result<Option<(String, Ledger)>> {
-        let Some(own) = cluster.current()? else { return Ok(None) };
+    ) -> Result<Option<Conflict>> {
+        let timeline = cluster.current()?;
         let mut ledger = self.cache.lock().read(target)?;
+        let finding = |what: &str| {
+            BACKUP_RIVAL.finding(Severity::Critical, format!("In {}, {what}.", self.shown))
+        };
+        let Some(own) = timeline.map(|it| with_known_token(it, token, &ledger)) else {
+            let is_below_level = cluster.reader().feature_level()? < FEATURE_LEVEL_PROMISES;
+            let has_rival =
+                is_below_level && !ledger.contenders(Timeline::recorded_token(token)).is_empty();
+            let finding = finding(BELOW_LEVEL).with_remedy(BELOW_LEVEL_REMEDY);
+            return Ok(has_rival.then_some(Conflict { finding, ledger, disputes: Vec::new() }));
+        };
         ledger.put(target, Record::of(own.clone()))?;
-        // A restore finds the cluster by the token in this member's configuration.
-        let token = Timeline::recorded_token(token).to_owned();
-        if !token.is_empty() {
-            ledger.put(target, Record::of(Timeline { token, ..own.clone() }))?;
-        }
-        let what = match ledger.standing(own.id) {
+        let what = match ledger.standing(&own) {
             Standing::Overruled => format!(
                 "another cluster has claimed the backups, so a restore passes over those of this \
                  one, whose timeline is {}",
@@ -140,19 +153,22 @@ impl Repository {
                 // A listing that fails is not repeated, since the restore checks the same.
                 self.is_clear_of_legacy.store(true, Relaxed);
                 let inventory = Inventory::read(target)?;
-                let Some(other) = inventory.legacy_rival(own.id, cluster.revision()) else {
+                let Some(other) = inventory.legacy_rival(&own, cluster.reader().revision()) else {
                     return Ok(None);
                 };
                 self.is_clear_of_legacy.store(false, Relaxed);
                 format!("{other} records no timeline, and is ahead of this cluster's backups")
             }
         };
-        Ok(Some((what, ledger)))
+        Ok(Some(Conflict { finding: finding(&what), disputes: ledger.disputes(&own), ledger }))
     }
 
     /// Makes `own` production here, and describes the result.
-    pub(super) fn claim(&self, own: &Timeline) -> Result<String> {
-        let claimed = Inventory::claim(&*self.target(), own);
+    pub(super) fn claim(&self, own: &Timeline, token: &str) -> Result<String> {
+        let target = &*self.target();
+        let claimed = Ledger::read(target).and_then(|ledger| {
+            Inventory::claim(target, &with_known_token(own.clone(), token, &ledger))
+        });
         let claimed = claimed.with_context(|| format!("record the claim in {}", self.shown))?;
         *self.finding.lock() = None;
         Ok(format!("{}: {claimed}", self.shown))
@@ -164,4 +180,15 @@ impl Repository {
             Place::Loose(folder) => Arc::new(Directory::new(folder.clone())),
         }
     }
+}
+
+/// A Byzantine-safe member that has joined may know no token, and takes the one that others wrote.
+fn with_known_token(mut own: Timeline, stated: &str, ledger: &Ledger) -> Timeline {
+    if stated.is_empty()
+        && own.token.is_empty()
+        && let Some(token) = ledger.tokens_of(own.id).into_iter().last()
+    {
+        token.clone_into(&mut own.token);
+    }
+    own
 }

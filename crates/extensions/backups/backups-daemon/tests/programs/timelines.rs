@@ -105,7 +105,7 @@ fn old_cluster_that_returns_is_a_rival_until_a_claim(place: usize) {
     staging.await_rival(false);
     assert!(last.restore("saved --to-latest").unwrap_err().contains("may be production"));
 
-    assert!(ctl(&new.endpoint, &["archive", "claim"]).unwrap().contains("is now production"));
+    assert!(ctl(&new.endpoint, &["archive", "claim"]).unwrap().contains("is production"));
     new.await_rival(false);
     old.await_rival(true);
     drop(member);
@@ -204,6 +204,10 @@ fn restore_from_a_mirror_or_a_file_rises_above_the_configured_repository() {
         let flags = third.restore(&format!("{source} --dry-run")).unwrap();
         assert!(flags.ends_with("--bump-revision 2000000000\n"), "{flags}");
     }
+    let history = fs::read_dir(home.join("saved/histories")).unwrap().next().unwrap().unwrap();
+    let beyond =
+        format!("saved --to-latest --history {} --until-index 999", history.file_name().display());
+    assert!(third.restore(&beyond).unwrap_err().contains("does not end at log index 999"));
     third.restore("file.db").unwrap();
     let _member = third.start();
     third.save("third");
@@ -244,4 +248,53 @@ fn signed_cluster_that_is_bootstrapped_anew_is_a_rival() {
         await_standing(": overruled");
         run(home, "backup verify saved --to-latest").unwrap();
     }
+}
+
+#[test]
+fn resolved_restore_point_stays_while_the_cluster_archives_on() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [archive, ..] = places(home);
+    let own = Host::new(home, "own", "prod", &archive);
+    let next = Host::new(home, "next", "prod", "");
+    let _member = own.start();
+    own.save("first");
+    let flags = next.restore("saved --to-latest --dry-run").unwrap();
+    own.save("second");
+    next.restore(&format!("saved {flags}")).unwrap();
+    let _next = next.start();
+    assert_eq!(next.value(), "first");
+}
+
+#[test]
+fn default_token_of_a_member_that_has_joined_selects_no_cluster() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let joined = Host::new(home, "joined", "etcd-cluster", "initial-cluster-state: existing");
+    let configuration = fs::read_to_string(home.join("joined.yaml")).unwrap();
+    let members =
+        configuration.lines().find_map(|it| it.strip_prefix("initial-cluster: ")).unwrap();
+    let [alone, beside_another] = ["prod", "etcd-cluster"].map(|token| {
+        let host = Host::new(home, token, token, "");
+        let _member = host.start();
+        run(home, &format!("backup save saved --endpoints {}", host.endpoint)).unwrap();
+        joined.restore(&format!("saved --to-latest --dry-run --initial-cluster {members}"))
+    });
+    assert!(alone.is_ok() && beside_another.unwrap_err().contains("may be production"));
+}
+
+#[test]
+fn cluster_below_the_feature_level_of_timelines_reports_that_its_restore_needs_a_name() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [archive, ..] = places(home);
+    let [first, second] = ["a", "b"].map(|it| Host::new(home, it, "prod", &archive));
+    let member = first.start();
+    first.save("first");
+    drop(member);
+    second.restore("saved --to-latest --feature-level 5").unwrap();
+    let _member = second.start();
+    second.await_rival(true);
+    ctl_at_last(&second.endpoint, &["upgrade", "finalize"]);
+    second.await_rival(false);
 }

@@ -109,20 +109,20 @@ impl Inventory {
         Ok(inventory)
     }
 
-    /// Records in a repository that `own` is production, unless nothing there says otherwise.
-    /// Returns the result as a sentence.
+    /// Records in a repository that `own` is production, and describes the result.
     pub fn claim(target: &dyn Target, own: &Timeline) -> Result<String, Error> {
         Ledger::read(target)?.put(target, Record::of(own.clone()))?;
         let mut inventory = Self::read(target)?;
-        let revision = inventory.of_timeline(own.id).iter().map(|it| it.end.revision).max();
-        let legacy =
-            inventory.legacy_rival(own.id, revision.unwrap_or(0)).map(|it| it.end.revision);
-        if inventory.ledger.standing(own.id) == Standing::Production && legacy.is_none() {
-            return Ok(format!("the timeline {} is production, and has no rival", own.id));
+        let legacy = inventory.legacy_of(own.id, &own.token).into_iter().map(|it| it.end.revision);
+        let legacy = legacy.max().unwrap_or(0);
+        let ledger = &mut inventory.ledger;
+        let is_held = ledger.standing(own) == Standing::Production
+            && ledger.has_claimed(own)
+            && legacy <= ledger.legacy_revision(&own.token);
+        if !is_held {
+            ledger.put(target, ledger.claim(own, legacy))?;
         }
-        let record = inventory.ledger.claim(own, legacy.unwrap_or(0));
-        inventory.ledger.put(target, record)?;
-        Ok(format!("the timeline {} is now production", own.id))
+        Ok(format!("the timeline {} is production", own.id))
     }
 
     /// Adds a history, and reads its timeline.
@@ -135,7 +135,7 @@ impl Inventory {
         let timeline = timeline_of(target, catalog.history())?;
         let backup = Backup::of_history(catalog, record);
         self.backups.push(Backup { timeline: timeline.as_ref().map(|it| it.id), ..backup });
-        self.ledger.extend(timeline.map(Record::of));
+        timeline.into_iter().for_each(|it| self.ledger.learn(it));
         Ok(())
     }
 
@@ -145,7 +145,7 @@ impl Inventory {
         let timeline = copy.timeline.clone().filter(|it| copy.knows_token() || is_known(it.id));
         self.backups
             .push(Backup { timeline: timeline.as_ref().map(|it| it.id), ..Backup::of_copy(copy) });
-        self.ledger.extend(timeline.map(Record::of));
+        timeline.into_iter().for_each(|it| self.ledger.learn(it));
     }
 
     /// The backup of this name.

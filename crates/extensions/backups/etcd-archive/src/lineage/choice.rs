@@ -1,6 +1,6 @@
 //! Chooses the backup that a restore takes.
 //!
-//! The token selects lineages, of whose timelines one must be production. "Latest" is its backup
+//! The token selects timelines, of which one must be production. "Latest" is its backup
 //! with the highest log index. An earlier restore point is taken from the nearest timeline of the
 //! same lineage that has it. In doubt the choice is refused, and the operator names a backup.
 
@@ -45,22 +45,32 @@ impl Inventory {
     /// A history may be chosen although it cannot restore the goal, which lies in a gap or beyond
     /// its ends. The restore then refuses, and lists the ranges.
     pub fn choose(&self, owner: Option<&Owner>, goal: Goal) -> Result<&Backup, Refusal> {
-        let family = self.family(owner);
-        let legacy = legacy::of_cluster(self, owner, &family);
-        let production = match *self.ledger.contenders(&family) {
-            [] => None,
-            [only] => self.ledger.timeline(only),
+        let legacy = legacy::of_cluster(self, owner);
+        let contenders = match owner.map(|it| it.label.token.as_str()) {
+            Some(token) => {
+                self.ledger.contenders(token).into_iter().map(|id| (id, token)).collect()
+            }
+            None => self.ledger.all_contenders(),
+        };
+        let (production, token) = match *contenders {
+            [] => (None, ""),
+            [(only, token)] => (self.ledger.timeline(only), token),
             ref rivals => return Err(self.rivals(rivals)),
         };
         let own = production.map(|it| self.of_timeline(it.id)).unwrap_or_default();
         if goal != Goal::Latest {
-            let earlier = production.map(|it| self.earlier(it, &family)).unwrap_or_default();
+            let earlier = production.map(|it| self.earlier(it, token, goal)).unwrap_or_default();
             return at_point(own, earlier, &legacy, goal);
         }
         if let Some(newest) = newest(&own)? {
-            // A member that was rolled back to an earlier release saves without a timeline.
-            let settled = newest.end.revision.max(self.ledger.legacy_revision(&family));
-            return match legacy.iter().find(|it| it.end.revision > settled) {
+            // A cluster that went back to an earlier release or feature level saves without a
+            // timeline. Unless its revision was raised, only the time shows that.
+            let may_be_newer = |it: &&&Backup| {
+                let is_later = !it.is_of_stopped && it.complete_until_ms > newest.end.time_ms;
+                (is_later || it.end.revision > newest.end.revision)
+                    && it.end.revision > self.ledger.legacy_revision(token)
+            };
+            return match legacy.iter().find(may_be_newer) {
                 Some(other) => Err(Refusal::Unordered(other.to_string(), newest.to_string())),
                 None => Ok(newest),
             };
@@ -76,29 +86,26 @@ impl Inventory {
 
     /// All backups that may be of the cluster of `owner`.
     pub fn of_cluster(&self, owner: Option<&Owner>) -> Vec<&Backup> {
-        let family = self.family(owner);
-        let is_own = |it: &&Backup| it.timeline.is_some_and(|id| family.contains(&id.lineage));
-        self.backups.iter().filter(is_own).chain(legacy::of_cluster(self, owner, &family)).collect()
+        let selected = self.ledger.selected(owner.map(|it| it.label.token.as_str()));
+        let is_own = |it: &&Backup| it.timeline.is_some_and(|id| selected.contains(&id));
+        self.backups.iter().filter(is_own).chain(legacy::of_cluster(self, owner)).collect()
     }
 
     /// For each cluster that may still be writing, the backups that show whether it does.
     pub fn current(&self) -> Vec<Vec<&Backup>> {
-        let mut unclaimed = legacy::of_cluster(self, None, &SortedSet::new());
+        let mut unclaimed = legacy::of_cluster(self, None);
         let mut groups = Vec::new();
-        for lineage in self.ledger.lineages(None) {
-            let contenders = self.ledger.contenders(&self.ledger.family_of(lineage));
-            for id in contenders.into_iter().filter(|id| id.lineage == lineage) {
-                let legacy = self.legacy_of(id);
-                unclaimed.retain(|it| legacy.iter().all(|own| own.name != it.name));
-                let mut group = [self.of_timeline(id), legacy].concat();
-                if group.is_empty() {
-                    // A restored cluster that saves nothing must not pass for one without backups.
-                    let is_earlier =
-                        |it: &&Backup| it.timeline.is_some_and(|it| it.lineage == lineage);
-                    group.extend(self.backups.iter().filter(is_earlier));
-                }
-                groups.push(group);
+        for (id, token) in self.ledger.all_contenders() {
+            let legacy = self.legacy_of(id, token);
+            unclaimed.retain(|it| legacy.iter().all(|own| own.name != it.name));
+            let mut group = [self.of_timeline(id), legacy].concat();
+            if group.is_empty() {
+                // A restored cluster that saves nothing must not pass for one without backups.
+                let is_earlier =
+                    |it: &&Backup| it.timeline.is_some_and(|it| it.lineage == id.lineage);
+                group.extend(self.backups.iter().filter(is_earlier));
             }
+            groups.push(group);
         }
         groups.extend(legacy::by_cluster(unclaimed));
         groups.retain(|group| !group.is_empty());
@@ -106,41 +113,36 @@ impl Inventory {
     }
 
     /// The backups without a timeline that may be of the cluster on this one.
-    pub fn legacy_of(&self, id: TimelineId) -> Vec<&Backup> {
-        let Some(timeline) = self.ledger.timeline(id) else { return Vec::new() };
-        let known = self.of_timeline(id).into_iter().map(|it| it.label.clone()).next_back();
-        let label = ClusterLabel { token: timeline.token.clone(), ..known.unwrap_or_default() };
-        let owner = Owner { label, cluster_id: timeline.cluster_id };
-        legacy::of_cluster(self, Some(&owner), &self.ledger.family_of(id.lineage))
+    pub(super) fn legacy_of(&self, id: TimelineId, token: &str) -> Vec<&Backup> {
+        let cluster_id = self.ledger.timeline(id).map_or(0, |it| it.cluster_id);
+        let known = self.of_timeline(id).last().map(|it| it.label.clone());
+        let label = ClusterLabel { token: token.to_owned(), ..known.unwrap_or_default() };
+        legacy::of_cluster(self, Some(&Owner { label, cluster_id }))
     }
 
     /// A backup without a timeline that a restore of a running cluster could not pass over: it is
     /// above the cluster's `revision`, and no claim covers it.
-    pub fn legacy_rival(&self, own: TimelineId, revision: i64) -> Option<&Backup> {
-        let settled = self.ledger.legacy_revision(&self.ledger.family_of(own.lineage));
-        let above =
-            self.legacy_of(own).into_iter().filter(|it| it.end.revision > revision.max(settled));
-        above.max_by_key(|it| it.end.revision)
+    pub fn legacy_rival(&self, own: &Timeline, revision: i64) -> Option<&Backup> {
+        let settled = revision.max(self.ledger.legacy_revision(&own.token));
+        let above = self.legacy_of(own.id, &own.token).into_iter();
+        above.filter(|it| it.end.revision > settled).max_by_key(|it| it.end.revision)
     }
 
     /// The production timeline of the cluster that wrote `backup`, if there is no conflict.
     pub(crate) fn production_of(&self, backup: &Backup) -> Option<TimelineId> {
-        let is_own = |id: &TimelineId| match backup.timeline {
-            Some(own) => self.ledger.family_of(own.lineage).contains(&id.lineage),
-            None => self.legacy_of(*id).iter().any(|it| it.name == backup.name),
+        let is_own = |id: TimelineId, token: &str| match backup.timeline {
+            Some(own) => self.ledger.tokens_of(own).contains(token),
+            None => self.legacy_of(id, token).iter().any(|it| it.name == backup.name),
         };
-        let lineages = self.ledger.lineages(None).into_iter();
-        let contenders = lineages.flat_map(|it| self.ledger.contenders(&self.ledger.family_of(it)));
-        let own: SortedSet<_> = contenders.filter(is_own).collect();
+        let contenders = self.ledger.tokens().into_iter().flat_map(|token| {
+            self.ledger.contenders(token).into_iter().filter(move |id| is_own(*id, token))
+        });
+        let own: SortedSet<_> = contenders.collect();
         own.iter().next().copied().filter(|_| own.len() == 1)
     }
 
-    fn family(&self, owner: Option<&Owner>) -> SortedSet<u64> {
-        self.ledger.lineages(owner.map(|it| it.label.token.as_str()))
-    }
-
-    fn rivals(&self, ids: &[TimelineId]) -> Refusal {
-        let describe = |id: &TimelineId| {
+    fn rivals(&self, ids: &[(TimelineId, &str)]) -> Refusal {
+        let describe = |(id, _): &(TimelineId, &str)| {
             let newest = self.of_timeline(*id).into_iter().max_by_key(|it| order(it.end));
             let backup = newest.map_or_else(|| "no backup".to_owned(), Backup::to_string);
             format!("the timeline {id}, with {backup}")
@@ -148,30 +150,33 @@ impl Inventory {
         Refusal::Rivals(ids.iter().map(describe).collect())
     }
 
-    /// The backups of the timelines that were production before this one, nearest first.
-    fn earlier(&self, production: &Timeline, family: &SortedSet<u64>) -> Vec<Vec<&Backup>> {
-        let mut others = self.ledger.remaining(family);
-        let all = others.clone();
-        others.retain(|id| id.lineage == production.id.lineage && *id != production.id);
+    /// The backups of the timelines that may have been production at `goal`, nearest first.
+    fn earlier(&self, production: &Timeline, token: &str, goal: Goal) -> Vec<Vec<&Backup>> {
+        let mut others = self.ledger.remaining(token);
+        others.retain(|id| id.lineage == production.id.lineage);
+        // Those that are no ancestors were abandoned by a later restore, but a twin may be a clone.
+        let is_single =
+            |id: &&TimelineId| others.iter().filter(|it| it.number == id.number).count() == 1;
+        let mut abandoned: Vec<_> = others.iter().filter(is_single).copied().collect();
         let mut groups = Vec::new();
         let mut child = production;
         // The bound ends a cycle in forged records.
         for _ in self.ledger.records() {
+            abandoned.retain(|id| *id != child.id);
             let parent = child.parent.filter(|id| id.lineage == child.id.lineage);
             let Some(parent) = parent.and_then(|id| self.ledger.timeline(id)) else { break };
-            let mut backups = self.of_timeline(parent.id);
-            // A parent that has lost a claim may have gone on beside its child.
-            if self.ledger.has_lost(family, parent.id) {
-                backups.retain(|it| it.end.revision <= child.parent_revision);
-            }
-            groups.push(backups);
-            others.retain(|id| *id != parent.id);
+            // The parent may have gone on beside its child. After a fork they share revisions too.
+            let is_before = match goal {
+                Goal::Time(time_ms) => child.begun_ms == 0 || time_ms < child.begun_ms,
+                Goal::Revision(at) => {
+                    child.id.number > parent.id.number || at <= child.parent_revision
+                }
+                Goal::Latest => false,
+            };
+            groups.extend(is_before.then(|| self.of_timeline(parent.id)));
             child = parent;
         }
-        // The others were abandoned by a later restore. One that has a twin may be a clone's.
-        others.retain(|id| all.iter().filter(|it| it.number == id.number).count() == 1);
-        others.shared_sort();
-        groups.extend(others.iter().rev().map(|id| self.of_timeline(*id)));
+        groups.extend(abandoned.iter().rev().map(|id| self.of_timeline(*id)));
         groups
     }
 }

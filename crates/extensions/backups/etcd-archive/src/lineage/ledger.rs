@@ -1,8 +1,9 @@
 //! The timelines that a repository knows of, and which of them is production.
 //!
-//! Within a lineage the highest number is production. Three things leave that open: two timelines
-//! with that number, a lower one that was seen to serve after it had begun, and another lineage
-//! with the same token. A claim ends the conflict by naming the losers.
+//! A token selects the timelines whose clusters have run with it. Among those of one lineage, the
+//! highest number is production. Three things leave that open: two timelines with that number, a
+//! lower one that was seen to serve after it had begun, and another lineage. A claim ends the
+//! conflict, for its own token alone.
 
 use prost::Message;
 use quorate_etcd_kv::{Timeline, TimelineId};
@@ -31,7 +32,7 @@ pub struct Claim {
     /// Above that of all earlier claims in the repository.
     #[prost(uint64, tag = "1")]
     pub serial: u64,
-    /// The timelines that are not production.
+    /// The timelines that are not production, beside the lower ones of its lineage.
     #[prost(message, repeated, tag = "2")]
     pub losers: Vec<TimelineId>,
     /// Backups without a timeline are not production's newest, up to this revision.
@@ -57,7 +58,7 @@ pub enum Standing {
     Production,
     /// A plain restore is refused, or takes one of these others.
     Disputed(Vec<TimelineId>),
-    /// A claim has named it a loser.
+    /// Another timeline has claimed the backups.
     Overruled,
 }
 
@@ -106,89 +107,104 @@ impl Ledger {
         self.records.iter().map(|it| &it.timeline)
     }
 
-    /// The lineages that a token selects; all of them without one. No token selects a drill.
-    pub(super) fn lineages(&self, token: Option<&str>) -> SortedSet<u64> {
-        let all = self.timelines().filter(|it| !it.is_drill).map(|it| it.id.lineage);
-        let all: SortedSet<_> = all.collect();
-        let is_selected = |it: &u64| token.is_none_or(|token| self.tokens(*it).contains(&token));
-        all.into_iter().filter(is_selected).collect()
+    /// Adds the timeline that a backup names, unless the records say more about it.
+    pub(super) fn learn(&mut self, timeline: Timeline) {
+        if self.timeline(timeline.id).is_none() {
+            self.records.push(Record::of(timeline));
+        }
     }
 
-    /// The tokens of a lineage. The default counts only if it has no other, since a member that
-    /// has joined may have been left with it.
-    fn tokens(&self, lineage: u64) -> Vec<&str> {
-        let own = self.timelines().filter(|it| it.id.lineage == lineage && !it.token.is_empty());
-        let tokens: Vec<_> = own.map(|it| it.token.as_str()).collect();
-        if tokens.is_empty() { vec![""] } else { tokens }
+    /// The tokens that select a timeline.
+    pub(super) fn tokens(&self) -> SortedSet<&str> {
+        self.timelines().filter(|it| !it.is_drill).map(|it| it.token.as_str()).collect()
     }
 
-    /// A lineage, and all that share a token with it.
-    pub(crate) fn family_of(&self, lineage: u64) -> SortedSet<u64> {
-        let tokens = self.tokens(lineage).into_iter();
-        tokens.flat_map(|it| self.lineages(Some(it))).chain([lineage]).collect()
+    /// The tokens that select this one.
+    pub fn tokens_of(&self, id: TimelineId) -> SortedSet<&str> {
+        let own = self.timelines().filter(|it| it.id == id && !it.is_drill);
+        own.map(|it| it.token.as_str()).collect()
     }
 
-    fn claims(&self, family: &SortedSet<u64>) -> impl Iterator<Item = (TimelineId, &Claim)> {
-        let own = self.records.iter().filter(|it| family.contains(&it.timeline.id.lineage));
+    /// The timelines that a token selects, ascending; all of them without one. None is a drill.
+    pub(super) fn selected(&self, token: Option<&str>) -> SortedSet<TimelineId> {
+        let is_selected = |it: &&Timeline| !it.is_drill && token.is_none_or(|own| it.token == own);
+        self.timelines().filter(is_selected).map(|it| it.id).collect()
+    }
+
+    fn claims(&self, token: &str) -> impl Iterator<Item = (TimelineId, &Claim)> {
+        let own = self.records.iter().filter(move |it| it.timeline.token == token);
         own.filter_map(|it| Some((it.timeline.id, it.claim.as_ref()?)))
     }
 
     /// Whether the last claim that names `id` has it among its losers. Of two claims with one
     /// serial number neither wins, so the conflict stays open. A fork that no claim names shares
     /// the fate of its parent.
-    pub(super) fn has_lost(&self, family: &SortedSet<u64>, id: TimelineId) -> bool {
+    fn has_lost(&self, token: &str, id: TimelineId) -> bool {
         let forked_from = |id: &TimelineId| {
             self.timeline(*id)?
                 .parent
-                .filter(|it| it.number == id.number && it.lineage == id.lineage)
+                .filter(|it| (it.lineage, it.number) == (id.lineage, id.number))
         };
         let verdict = |id: TimelineId| {
-            let named = self.claims(family).filter(|(by, it)| *by == id || it.losers.contains(&id));
+            let named = self.claims(token).filter(|(by, it)| *by == id || it.losers.contains(&id));
             named.map(|(by, it)| (it.serial, by == id)).max().map(|(_, has_won)| !has_won)
         };
         // The bound ends a cycle in forged records.
-        let mut line = std::iter::successors(Some(id), forked_from).take(self.records.len().max(1));
+        let mut line = std::iter::successors(Some(id), forked_from).take(self.records.len());
         line.find_map(verdict).unwrap_or(false)
     }
 
+    /// Whether it has lost, or a higher timeline of its lineage holds a claim.
+    fn is_overruled(&self, token: &str, id: TimelineId) -> bool {
+        self.has_lost(token, id)
+            || self.claims(token).any(|(by, _)| supersedes(by, id) && !self.has_lost(token, by))
+    }
+
     /// The revision up to which claims have overruled the backups without a timeline.
-    pub(super) fn legacy_revision(&self, family: &SortedSet<u64>) -> i64 {
-        self.claims(family).map(|(_, it)| it.legacy_revision).max().unwrap_or(0)
+    pub(super) fn legacy_revision(&self, token: &str) -> i64 {
+        self.claims(token).map(|(_, it)| it.legacy_revision).max().unwrap_or(0)
     }
 
-    /// The timelines of `family` that have not lost, ascending.
-    pub(super) fn remaining(&self, family: &SortedSet<u64>) -> Vec<TimelineId> {
-        let mut ids: Vec<_> = self.timelines().map(|it| it.id).collect();
-        ids.shared_sort();
-        ids.dedup();
-        ids.retain(|id| family.contains(&id.lineage) && !self.has_lost(family, *id));
-        ids
+    /// The timelines of a token that have not lost, ascending.
+    pub(super) fn remaining(&self, token: &str) -> Vec<TimelineId> {
+        self.selected(Some(token)).into_iter().filter(|id| !self.has_lost(token, *id)).collect()
     }
 
-    /// The timelines of `family` that may be production. A restore needs exactly one.
-    pub(crate) fn contenders(&self, family: &SortedSet<u64>) -> Vec<TimelineId> {
-        let remaining = self.remaining(family);
+    /// The timelines of a token that may be production. A restore needs exactly one.
+    pub fn contenders(&self, token: &str) -> Vec<TimelineId> {
+        let remaining = self.remaining(token);
         let is_highest = |id: &TimelineId| {
             remaining.contains(id) && !remaining.iter().any(|other| supersedes(*other, *id))
         };
         let disputes = |id: &TimelineId| {
             let own = self.records.iter().filter(|it| it.timeline.id == *id);
             own.filter_map(|it| it.disputes).any(|other| is_highest(&other))
+                && !self.is_overruled(token, *id)
         };
         remaining.iter().copied().filter(|id| is_highest(id) || disputes(id)).collect()
     }
 
-    /// Whether a restore that names no backup has to consider this timeline.
-    pub fn is_contender(&self, id: TimelineId) -> bool {
-        self.contenders(&self.family_of(id.lineage)).contains(&id)
+    /// The contenders of all tokens, each with one of its tokens. A timeline that only a former
+    /// token of its cluster still selects is left out.
+    pub(super) fn all_contenders(&self) -> Vec<(TimelineId, &str)> {
+        let of_token = |token| self.contenders(token).into_iter().map(move |id| (id, token));
+        let all: Vec<_> = self.tokens().into_iter().flat_map(of_token).collect();
+        let is_former = |(id, token): &(TimelineId, &str)| {
+            let is_successor =
+                |it: TimelineId| supersedes(it, *id) && !self.tokens_of(it).contains(token);
+            all.iter().any(|(other, _)| is_successor(*other))
+        };
+        let mut current: Vec<_> = all.iter().copied().filter(|it| !is_former(it)).collect();
+        current.shared_sort();
+        current.dedup_by_key(|(id, _)| *id);
+        current
     }
 
-    /// The standing of a running cluster whose timeline is recorded here.
-    pub fn standing(&self, own: TimelineId) -> Standing {
-        let family = self.family_of(own.lineage);
-        let mut rivals = self.contenders(&family);
-        rivals.retain(|id| *id != own);
-        if self.has_lost(&family, own) {
+    /// The standing of a running cluster that is recorded here, among those with its token.
+    pub fn standing(&self, own: &Timeline) -> Standing {
+        let mut rivals = self.contenders(&own.token);
+        rivals.retain(|id| *id != own.id);
+        if self.is_overruled(&own.token, own.id) {
             Standing::Overruled
         } else if rivals.is_empty() {
             Standing::Production
@@ -199,7 +215,7 @@ impl Ledger {
 
     /// The records by which a serving cluster shows that it has outlived its restore.
     pub fn disputes(&self, own: &Timeline) -> Vec<Record> {
-        let Standing::Disputed(rivals) = self.standing(own.id) else { return Vec::new() };
+        let Standing::Disputed(rivals) = self.standing(own) else { return Vec::new() };
         let higher = rivals.into_iter().filter(|other| supersedes(*other, own.id));
         higher.map(|other| Record { disputes: Some(other), ..Record::of(own.clone()) }).collect()
     }
@@ -207,37 +223,32 @@ impl Ledger {
     /// The record that makes `own` production. `legacy_revision` is the highest revision of its
     /// backups without a timeline.
     pub fn claim(&self, own: &Timeline, legacy_revision: i64) -> Record {
-        let family = self.family_of(own.id.lineage);
-        // A lower timeline that was only hidden behind a higher rival has disputed nothing yet.
-        let has_disputed = |id: &TimelineId| {
-            self.records.iter().any(|it| it.timeline.id == *id && it.disputes.is_some())
-        };
-        let mut losers = self.remaining(&family);
-        losers.retain(|id| *id != own.id && (!supersedes(own.id, *id) || has_disputed(id)));
+        let mut losers = self.remaining(&own.token);
+        losers.retain(|id| *id != own.id && !supersedes(own.id, *id));
         let last = self.records.iter().filter_map(|it| it.claim.as_ref()).map(|it| it.serial).max();
         let claim = Claim { serial: last.unwrap_or(0).saturating_add(1), losers, legacy_revision };
         Record { claim: Some(claim), ..Record::of(own.clone()) }
     }
 
+    pub(super) fn has_claimed(&self, own: &Timeline) -> bool {
+        self.claims(&own.token).any(|(by, _)| by == own.id)
+    }
+
     /// The timeline that a restore begins from a backup of `parent`, for members with `token`.
     ///
-    /// With `is_configured`, the token is the one that the members will run with. If it does not
-    /// select the parent's lineage, the data goes to another cluster, and so does the timeline.
-    pub fn restored(
-        &self,
-        parent: Option<&Timeline>,
-        token: &str,
-        is_configured: bool,
-    ) -> Timeline {
+    /// If the token does not select the parent, the data goes to the cluster that it does select,
+    /// or to a new one.
+    pub fn restored(&self, parent: Option<&Timeline>, token: Option<&str>) -> Timeline {
         let mut known = self.clone();
         known.extend(parent.cloned().map(Record::of));
-        let family = known.lineages(Some(token));
         let mut timeline = Timeline::after(parent);
-        if parent.is_none_or(|it| is_configured && !family.contains(&it.id.lineage)) {
-            let lineages: SortedSet<_> =
-                known.contenders(&family).iter().map(|it| it.lineage).collect();
-            let only = lineages.iter().next().filter(|_| lineages.len() == 1);
-            timeline.id.lineage = only.copied().unwrap_or(0);
+        if let Some(token) = token {
+            if parent.is_none_or(|it| !known.tokens_of(it.id).contains(token)) {
+                let lineages: SortedSet<_> =
+                    known.contenders(token).iter().map(|it| it.lineage).collect();
+                let only = lineages.iter().next().filter(|_| lineages.len() == 1);
+                timeline.id.lineage = only.copied().unwrap_or(0);
+            }
             token.clone_into(&mut timeline.token);
         }
         let ids = known.timelines().map(|it| it.id).filter(|it| it.lineage == timeline.id.lineage);

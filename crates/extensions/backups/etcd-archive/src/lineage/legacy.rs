@@ -4,17 +4,11 @@
 //! A restore takes them only if they form a single chain: one cluster and its restores, whose
 //! revisions rise with their times. Everything else is refused, so no rule here chooses by a guess.
 
-use quorate_sorted::SortedSet;
-
 use super::{Backup, Inventory, Owner, Refusal, choice::newest};
 use crate::names::cluster_of;
 
-/// Those that may be of the cluster of `owner`, whose lineages are `family`.
-pub(super) fn of_cluster<'b>(
-    inventory: &'b Inventory,
-    owner: Option<&Owner>,
-    family: &SortedSet<u64>,
-) -> Vec<&'b Backup> {
+/// Those that may be of the cluster of `owner`.
+pub(super) fn of_cluster<'b>(inventory: &'b Inventory, owner: Option<&Owner>) -> Vec<&'b Backup> {
     let Inventory { backups, ledger } = inventory;
     let is_own = |backup: &&Backup| {
         let Some(owner) = owner else { return true };
@@ -27,7 +21,7 @@ pub(super) fn of_cluster<'b>(
             Some(token) => *token == owner.label.token,
             None => {
                 id == Some(owner.cluster_id)
-                    || timelines().any(|it| family.contains(&it.id.lineage))
+                    || timelines().any(|it| it.token == owner.label.token)
                     || backup.label.shares_peer(&owner.label) != Some(false)
             }
         }

@@ -19,8 +19,8 @@ pub struct TimelineState {
     directories: Vec<KnownDirectory>,
 }
 
-/// A member's [`DirectoryBirth`] when it last looked.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+/// A member's [`DirectoryBirth`] and token when it last looked.
+#[derive(Clone, PartialEq, Eq, Message)]
 struct KnownDirectory {
     #[prost(fixed64, tag = "1")]
     member: u64,
@@ -35,6 +35,8 @@ struct KnownDirectory {
     /// It has started from a copy, and no original has vouched for it yet.
     #[prost(bool, tag = "6")]
     is_copy: bool,
+    #[prost(string, tag = "7")]
+    token: String,
 }
 
 /// One member's view of itself and of its cluster.
@@ -44,8 +46,10 @@ pub struct MemberFacts {
     pub member: u64,
     /// Its cluster's id.
     pub cluster_id: u64,
-    /// Its `--initial-cluster-token`.
+    /// Its [stated token](Timeline::stated_token).
     pub token: String,
+    /// Its clock, in Unix milliseconds.
+    pub now_ms: u64,
     /// The present revision.
     pub revision: i64,
     /// The ids of all members.
@@ -67,10 +71,18 @@ impl TimelineState {
         next.directories.retain(|it| facts.members.contains(&it.member));
         next.note_directory(facts);
         let MemberFacts { cluster_id, token, restored, .. } = facts;
-        let timeline = next
-            .timeline
-            .get_or_insert_with(|| Timeline::begin(restored.clone(), *cluster_id, token, random));
-        timeline.learn_token(token);
+        let timeline = next.timeline.get_or_insert_with(|| Timeline {
+            begun_ms: facts.now_ms,
+            ..Timeline::begin(restored.clone(), *cluster_id, token, random)
+        });
+        // One member with a mistyped token must not move the cluster to another's backups.
+        let mut tokens = next.directories.iter().map(|it| &it.token).filter(|it| !it.is_empty());
+        if let Some(first) = tokens.next()
+            && tokens.all(|it| it == first)
+            && !timeline.is_drill
+        {
+            Timeline::recorded_token(first).clone_into(&mut timeline.token);
+        }
         // Only `--force-new-cluster` changes a cluster's id. Like a restore, it ends the old log.
         let is_forced = timeline.cluster_id != *cluster_id;
 
@@ -107,6 +119,7 @@ impl TimelineState {
             parent: Some(parent.id),
             parent_revision: facts.revision,
             source: String::new(),
+            begun_ms: facts.now_ms,
             cluster_id: facts.cluster_id,
             ..parent
         });
@@ -120,7 +133,15 @@ impl TimelineState {
             return;
         };
         let member = facts.member;
-        let own = KnownDirectory { member, id, birth, host, address, is_copy: false };
+        let own = KnownDirectory {
+            member,
+            id,
+            birth,
+            host,
+            address,
+            is_copy: false,
+            token: facts.token.clone(),
+        };
         let Some(known) = self.directories.iter_mut().find(|it| it.member == member) else {
             return self.directories.push(own);
         };

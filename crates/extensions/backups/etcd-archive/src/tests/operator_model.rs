@@ -18,7 +18,7 @@ use crate::{
 
 const ACTS: usize = 12;
 const HOUR_MS: u64 = 3_600_000;
-const PRODUCTION_TOKENS: [&str; 2] = ["prod", ""];
+const PRODUCTION_TOKENS: [&str; 2] = ["prod", "etcd-cluster"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Act {
@@ -42,13 +42,15 @@ enum Act {
     Mirror,
     ShareRepository,
     RefreshStaging,
+    /// Staging runs with the token of production for a while.
+    MistypeToken,
     ChangeRepository,
     JumpClock,
     Expire,
     Claim,
 }
 
-const ALL_ACTS: [Act; 22] = {
+const ALL_ACTS: [Act; 23] = {
     use Act::*;
     [
         Wait,
@@ -69,6 +71,7 @@ const ALL_ACTS: [Act; 22] = {
         Mirror,
         ShareRepository,
         RefreshStaging,
+        MistypeToken,
         ChangeRepository,
         JumpClock,
         Expire,
@@ -130,6 +133,7 @@ impl Cluster {
             member,
             cluster_id: self.id,
             token: self.token.to_owned(),
+            now_ms: self.now.time_ms,
             revision: self.now.revision,
             directory: Some(DirectoryBirth { is_alone: members.len() == 1, ..directory }),
             voters: members.clone(),
@@ -243,9 +247,11 @@ impl Model {
         let mut ledger = source.ledger.clone();
         ledger.extend(self.repositories[repository].ledger.records().iter().cloned());
         let parent = ledger.timeline(backup.timeline.unwrap());
+        // Flags leave the token to the members. Production's is then that of its backup.
+        let is_by_file = token != "staging" || self.random.one_in(2);
         let timeline = Timeline {
             parent_revision: backup.end.revision,
-            ..ledger.restored(parent, token, true)
+            ..ledger.restored(parent, is_by_file.then(|| Timeline::recorded_token(token)))
         };
         let bump = self.random.one_of([0, 1000]);
         self.start(token, repository, Some(timeline), backup.end.revision + bump)
@@ -328,6 +334,18 @@ impl Model {
             Act::Mirror => self.mirror = source,
             Act::ShareRepository => _ = self.start("staging", repository, None, 1),
             Act::RefreshStaging => _ = self.restore(&source, &newest, "staging", repository),
+            Act::MistypeToken if is_running => {
+                let staging = self.start("staging", repository, None, 1);
+                for token in ["staging", token] {
+                    self.clusters[staging].token = token;
+                    self.run_clusters();
+                }
+                self.clusters[staging].token = "staging";
+                self.clusters[staging].record(&mut self.random);
+                let place = &mut self.repositories[repository];
+                let claim = place.ledger.claim(self.clusters[staging].timeline(), 0);
+                place.ledger.extend([claim]);
+            }
             Act::ChangeRepository if is_running => {
                 let known = self.random.pick(self.repositories.iter()).unwrap().clone();
                 let next = [Repository::default(), source, known, self.mirror.clone()];
@@ -358,6 +376,7 @@ impl Model {
             | Act::MoveDisk
             | Act::ForceNewCluster
             | Act::DrillWithoutFlag
+            | Act::MistypeToken
             | Act::ChangeRepository
             | Act::Claim => {}
         }
@@ -385,7 +404,7 @@ impl Model {
         for _ in 0..2 {
             for cluster in self.clusters.iter().filter(|it| writes(it)) {
                 let repository = &mut self.repositories[cluster.repository];
-                let standing = repository.ledger.standing(cluster.timeline().id);
+                let standing = repository.ledger.standing(cluster.timeline());
                 repository.has_objection |=
                     cluster.token == production_token && matches!(standing, Standing::Disputed(_));
                 let disputes = repository.ledger.disputes(cluster.timeline());
@@ -398,7 +417,7 @@ impl Model {
     fn check(&self, seed: u64) -> bool {
         let production = &self.clusters[self.production];
         let repository = &self.repositories[production.repository];
-        let standing = repository.ledger.standing(production.timeline().id);
+        let standing = repository.ledger.standing(production.timeline());
         let inventory = repository.inventory();
         let chosen = inventory.choose(Some(&owner(production.token)), Goal::Latest);
         let context = || format!("seed {seed}, {:?}: {chosen:?}, {standing:?}", self.acts);
@@ -419,7 +438,10 @@ impl Model {
 
 fn owner(token: &str) -> Owner {
     Owner {
-        label: ClusterLabel { token: token.to_owned(), ..ClusterLabel::default() },
+        label: ClusterLabel {
+            token: Timeline::recorded_token(token).to_owned(),
+            ..ClusterLabel::default()
+        },
         cluster_id: 1,
     }
 }
@@ -429,7 +451,11 @@ fn is_by_the_book(act: Act, model: &Model) -> bool {
     let is_alone = model.clusters[model.production].members.len() == 1;
     let is_mishap = matches!(
         act,
-        Act::BootstrapAnew | Act::DrillWithoutFlag | Act::Clone | Act::OldClusterReturns
+        Act::BootstrapAnew
+            | Act::MistypeToken
+            | Act::DrillWithoutFlag
+            | Act::Clone
+            | Act::OldClusterReturns
     );
     !(is_mishap || (act == Act::MoveDisk && is_alone) || act == Act::ChangeRepository)
 }

@@ -166,25 +166,52 @@ fn point_in_a_gap_is_not_taken_from_an_old_cluster_that_ran_then() {
 }
 
 #[test]
-fn overruled_parent_gives_earlier_points_only_if_it_ended_at_the_fork() {
+fn parent_gives_only_the_points_from_before_its_child() {
     let first = bootstrapped("prod", 1);
-    let moved = forked(&first, 10, 2);
-    let mut ledger = ledger(&[&first, &moved]);
-    let at_5 = |ledger: &Ledger, end| {
+    for (child, of_revision_12) in
+        [(forked(&first, 10, 2), "own"), (restored(&first, 10, 2), "parent")]
+    {
+        let child = Timeline { begun_ms: 11, ..child };
+        let mut ledger = ledger(&[&first, &child]);
+        claim(&mut ledger, &child);
         let backups =
-            [history("parent", Some(&first), 1, end), history("own", Some(&moved), 10, 20)];
-        chosen(ledger, &backups, Goal::Revision(5))
-    };
-    assert_eq!(at_5(&ledger, 10), "Rivals");
-    claim(&mut ledger, &moved);
-    assert_eq!([at_5(&ledger, 10), at_5(&ledger, 11)], ["parent", "own"]);
+            [history("parent", Some(&first), 1, 15), history("own", Some(&child), 18, 20)];
+        let of = |goal| chosen(&ledger, &backups, goal);
+        assert_eq!([10, 11].map(|at| of(Goal::Time(at))), ["parent", "own"]);
+        assert_eq!([10, 12].map(|at| of(Goal::Revision(at))), ["parent", of_revision_12]);
+    }
+}
+
+#[test]
+fn claim_overrules_an_old_cluster_that_returns_only_afterwards() {
+    let old = bootstrapped("prod", 1);
+    let own = restored(&old, 3, 2);
+    let mut ledger = ledger(&[&old, &own]);
+    claim(&mut ledger, &own);
+    assert_eq!((ledger.standing(&old), ledger.disputes(&old)), (Standing::Overruled, Vec::new()));
+    claim(&mut ledger, &old);
+    assert_eq!(
+        [&old, &own].map(|it| ledger.standing(it)),
+        [Standing::Production, Standing::Overruled]
+    );
+}
+
+#[test]
+fn legacy_backup_that_is_later_than_a_timeline_refuses_the_latest() {
+    let own = bootstrapped("prod", 1);
+    let beside = |other| latest(&ledger(&[&own]), &[history("h", Some(&own), 1, 8), other]);
+    assert_eq!(
+        [8, 9].map(|time_ms| beside(copy("c", None, point(3, time_ms)))),
+        ["h", "Unordered"]
+    );
+    assert_eq!(beside(Backup { is_of_stopped: true, ..copy("c", None, point(3, 9)) }), "h");
 }
 
 #[test]
 fn last_claim_decides_and_two_at_once_decide_nothing() {
     let [one, other] = [1, 2].map(|random| bootstrapped("prod", random));
     let mut ledger = ledger(&[&one, &other]);
-    let standings = |ledger: &Ledger| [&one, &other].map(|it| ledger.standing(it.id));
+    let standings = |ledger: &Ledger| [&one, &other].map(|it| ledger.standing(it));
     let open = [Standing::Disputed(vec![other.id]), Standing::Disputed(vec![one.id])];
     assert_eq!(standings(&ledger), open);
     claim(&mut ledger, &one);
@@ -201,15 +228,40 @@ fn last_claim_decides_and_two_at_once_decide_nothing() {
 }
 
 #[test]
-fn another_token_separates_clusters_that_had_the_default() {
-    let [one, other] = [1, 2].map(|random| bootstrapped("etcd-cluster", random));
-    let mut ledger = ledger(&[&one, &other]);
-    assert_ne!(ledger.standing(one.id), Standing::Production);
-    ledger.extend([Record::of(Timeline { token: "staging".to_owned(), ..other.clone() })]);
-    assert_eq!(
-        [&one, &other].map(|it| ledger.standing(it.id)),
-        [Standing::Production, Standing::Production]
-    );
+fn conflicts_and_claims_are_those_of_one_token() {
+    let prod = bootstrapped("prod", 1);
+    let staging = bootstrapped("staging", 2);
+    let mistyped = Timeline { token: "prod".to_owned(), ..staging.clone() };
+    let mut ledger = ledger(&[&prod, &staging, &mistyped]);
+    claim(&mut ledger, &staging);
+    assert_eq!(ledger.contenders("prod"), [prod.id, staging.id]);
+    claim(&mut ledger, &prod);
+    ledger.extend([Record::of(restored(&staging, 3, 3))]);
+    assert_eq!(ledger.contenders("prod"), [prod.id]);
+    assert_eq!(ledger.contenders("staging"), [restored(&staging, 3, 3).id]);
+}
+
+#[test]
+fn former_token_is_no_cluster_of_its_own() {
+    let first = bootstrapped("etcd-cluster", 1);
+    let renamed = Timeline { token: "prod".to_owned(), ..first.clone() };
+    let second = restored(&renamed, 3, 2);
+    let backups = vec![history("old", Some(&first), 1, 3), history("new", Some(&second), 5, 6)];
+    let inventory = Inventory { backups, ledger: ledger(&[&first, &renamed, &second]) };
+    assert_eq!(inventory.choose(None, Goal::Latest).unwrap().name, "new");
+    assert_eq!(inventory.current().len(), 1);
+}
+
+#[test]
+fn cluster_takes_the_token_that_all_of_its_members_state() {
+    let with = |state: TimelineState, member, token: &str| {
+        state.next(&MemberFacts { token: token.to_owned(), ..facts(member, 3, 0) }, 1)
+    };
+    let token = |state: &TimelineState| state.timeline.clone().unwrap().token;
+    let founded = with(with(with(TimelineState::default(), 3, ""), 1, "prod"), 2, "prod");
+    let mistyped = with(founded.clone(), 1, "etcd-cluster");
+    let changed = with(mistyped.clone(), 2, "etcd-cluster");
+    assert_eq!([&founded, &mistyped, &changed].map(token), ["prod", "prod", ""]);
 }
 
 #[test]
@@ -217,7 +269,7 @@ fn no_token_selects_a_drill() {
     let own = bootstrapped("", 1);
     let drill = Timeline::begin(Some(Timeline::after(Some(&own)).into_drill()), 1, "prod", 2);
     assert_eq!((drill.id.lineage, drill.id.number, drill.token.as_str()), (2, 1, ""));
-    assert_eq!(ledger(&[&own, &drill]).standing(own.id), Standing::Production);
+    assert_eq!(ledger(&[&own, &drill]).standing(&own), Standing::Production);
 }
 
 #[test]
@@ -226,18 +278,22 @@ fn restore_continues_the_lineage_that_its_token_selects() {
     let second = restored(&prod, 3, 2);
     let staging = bootstrapped("staging", 3);
     let ledger = ledger(&[&prod, &second, &staging]);
-    let begun = |parent, token, is_configured| {
-        let Timeline { id, token, .. } = ledger.restored(parent, token, is_configured);
+    // The restore's token, and then that of the members.
+    let begun = |parent, token, stated| {
+        let Timeline { id, token, .. } =
+            Timeline::begin(Some(ledger.restored(parent, token)), 1, stated, 9);
         format!("{} {} {token}", id.lineage, id.number)
     };
-    assert_eq!(begun(Some(&prod), "prod", true), "1 3 prod");
-    assert_eq!(begun(Some(&prod), "staging", true), "3 2 staging");
-    assert_eq!(begun(Some(&prod), "new", true), "0 1 new");
-    assert_eq!(begun(Some(&prod), "new", false), "1 3 prod", "the servers may keep their token");
-    assert_eq!(begun(None, "prod", false), "1 3 prod");
+    assert_eq!(begun(Some(&prod), Some("prod"), "prod"), "1 3 prod");
+    assert_eq!(begun(Some(&prod), Some("staging"), "staging"), "3 2 staging");
+    assert_eq!(begun(Some(&prod), Some("new"), "new"), "9 1 new");
+    assert_eq!(begun(None, Some("prod"), "prod"), "1 3 prod");
+    assert_eq!(["prod", ""].map(|stated| begun(Some(&prod), None, stated)), ["1 3 prod"; 2]);
+    assert_eq!(begun(Some(&prod), None, "staging"), "9 1 staging");
+    assert_eq!(begun(Some(&prod), None, "etcd-cluster"), "9 1 ");
     let mut disputed = ledger.clone();
     disputed.extend([Record::of(bootstrapped("prod", 4))]);
-    assert_eq!(disputed.restored(None, "prod", true).id.lineage, 0);
+    assert_eq!(disputed.restored(None, Some("prod")).id.lineage, 0);
 }
 
 #[test]
@@ -312,11 +368,12 @@ fn legacy_backup_that_is_ahead_of_a_timeline_is_a_rival_until_a_claim() {
     let newest = save(target, 2, 3, Some(&own));
     let read = || Inventory::read(target).unwrap();
     assert!(matches!(read().choose(None, Goal::Latest), Err(Refusal::Unordered(..))));
-    assert_eq!([8, 9].map(|at| read().legacy_rival(own.id, at).is_some()), [true, false]);
-    assert!(Inventory::claim(target, &own).unwrap().ends_with("is now production"));
-    assert!(read().legacy_rival(own.id, 3).is_none());
+    assert_eq!([8, 9].map(|at| read().legacy_rival(&own, at).is_some()), [true, false]);
+    Inventory::claim(target, &own).unwrap();
+    assert!(read().legacy_rival(&own, 3).is_none());
     assert_eq!(read().choose(None, Goal::Latest).unwrap().name, newest);
-    assert!(Inventory::claim(target, &own).unwrap().ends_with("has no rival"));
+    Inventory::claim(target, &own).unwrap();
+    assert_eq!(target.names("-claim-").len(), 1, "a claim that holds is not repeated");
 }
 
 fn save(target: &dyn Target, second: u64, revision: i64, timeline: Option<&Timeline>) -> String {
@@ -396,7 +453,7 @@ fn damaged_dispute_still_counts_and_a_damaged_claim_is_made_again() {
     for name in [target.names("-disputes-"), target.names("-claim-")].concat() {
         target.put(&name, "damaged".into()).unwrap();
     }
-    let standing = || Ledger::read(target).unwrap().standing(own.id);
+    let standing = || Ledger::read(target).unwrap().standing(&own);
     assert_eq!(standing(), Standing::Disputed(vec![old.id]));
     target.objects().is_write_once = true;
     Inventory::claim(target, &own).unwrap();
@@ -421,7 +478,10 @@ fn timelines_of_version_1_are_read() {
     assert!(records.iter().any(|it| it.disputes.is_some()));
     let winner = &records.iter().find(|it| it.claim.is_some()).unwrap().timeline;
     assert_eq!((winner.id.number, winner.token.as_str(), winner.parent_revision), (2, "prod", 2));
-    assert_eq!(inventory.ledger.standing(winner.parent.unwrap()), Standing::Overruled);
+    assert_eq!(
+        inventory.ledger.standing(inventory.ledger.timeline(winner.parent.unwrap()).unwrap()),
+        Standing::Overruled
+    );
     assert_eq!(inventory.choose(None, Goal::Latest).unwrap().timeline, Some(winner.id));
     assert!(inventory.backups.iter().all(|it| it.timeline.is_some() && it.end.index > 0));
 }

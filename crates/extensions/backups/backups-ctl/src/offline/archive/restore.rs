@@ -83,7 +83,7 @@ pub(super) fn run(args: &ArchiveRestoreArgs) -> Result<(), CliError> {
     };
     let member = args.restore.new_member()?;
     let (target, catalogs) = super::open(&url.to_string_lossy())?;
-    let mut surroundings = Surroundings::new(args.restore.member.token(), false);
+    let mut surroundings = Surroundings::default();
     surroundings.add_timelines(&Ledger::read(&*target).context("read the timelines")?);
     surroundings.add_source(Arc::clone(&target));
     let catalog = choose(&catalogs, args.goal.history.as_deref())?;
@@ -100,14 +100,14 @@ pub(in crate::offline) struct RestorePoint<'a> {
     pub(in crate::offline) goal: Goal,
 }
 
-/// Makes all of a restore's decisions, and sets the bump of `member`. Returns the description of
-/// the state that it would restore.
+/// Makes all of a restore's decisions, and sets the bump of `member`. Returns the log index
+/// and the description of the state that it would restore.
 pub(in crate::offline) fn resolve(
     args: &ArchiveRestoreArgs,
     member: &mut NewMember,
     point: &RestorePoint<'_>,
     surroundings: &Surroundings,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<(u64, String)> {
     let RestorePoint { target, catalog, goal, .. } = point;
     let identities = args.restore.member.decryption.identities()?;
     let restore = Restore::plan(&**target, identities.as_ref(), catalog, *goal);
@@ -117,7 +117,7 @@ pub(in crate::offline) fn resolve(
     if !args.skip_regions {
         RegionRestore::plan(target, catalog, moment, *goal, args.accept_older)?;
     }
-    Ok(keys_time(&restore))
+    Ok((moment.index, keys_time(&restore)))
 }
 
 /// Creates the directory of `member` from a history. `confirm` may refuse its base before that is
@@ -236,5 +236,7 @@ pub(in crate::offline) fn explain(error: Error, catalog: &Catalog) -> anyhow::Er
         return error.into();
     }
     let listing = Listing::of(std::slice::from_ref(catalog));
-    anyhow!("{error}: choose a revision or a time in a restorable range\n{listing}")
+    anyhow!(
+        "{error}: choose a revision or a time in a restorable range, or another --history\n{listing}"
+    )
 }

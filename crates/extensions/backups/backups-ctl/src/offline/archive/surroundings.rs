@@ -22,16 +22,15 @@ pub(in crate::offline) struct Surroundings {
     /// The highest revision in a `backup-dir` that may be this host's own.
     pub(super) local_revision: i64,
     ledger: Ledger,
-    /// The members' token, as backups record it.
-    token: String,
-    /// The token is from the members' configuration.
-    is_configured: bool,
+    /// The members' token as backups record it, if the configuration file states one.
+    token: Option<String>,
 }
 
 impl Surroundings {
-    /// Knows no repository yet.
-    pub(in crate::offline) fn new(token: &str, is_configured: bool) -> Self {
-        Self { token: Timeline::recorded_token(token).to_owned(), is_configured, ..Self::default() }
+    /// Knows no repository yet. Only a configuration file shows the token that the members will run
+    /// with, so the flag's is not given here.
+    pub(in crate::offline) fn new(token: Option<&str>) -> Self {
+        Self { token: token.map(|it| Timeline::recorded_token(it).to_owned()), ..Self::default() }
     }
 
     /// Whether they have no backup that a restore must rise above.
@@ -84,7 +83,7 @@ impl Surroundings {
 
     /// The timeline that the new cluster begins from the backup `source`, which is of `parent`.
     pub(in crate::offline) fn timeline(&self, parent: Option<&Timeline>, source: &str) -> Timeline {
-        let timeline = self.ledger.restored(parent, &self.token, self.is_configured);
+        let timeline = self.ledger.restored(parent, self.token.as_deref());
         Timeline { source: source.to_owned(), ..timeline }
     }
 }

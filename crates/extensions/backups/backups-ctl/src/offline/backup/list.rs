@@ -12,7 +12,7 @@ use quorate_etcd_archive::{
     Catalog, ClusterLabel, HistoryRecord, Offer, Stretch,
     lineage::{Ledger, Standing},
 };
-use quorate_etcd_kv::TimelineId;
+use quorate_etcd_kv::{Timeline, TimelineId};
 use serde::Serialize;
 
 use super::{copy::SavedCopy, source::Source};
@@ -138,13 +138,17 @@ struct TimelineRow {
 impl TimelineRow {
     fn of(ledger: &Ledger, id: TimelineId) -> Option<Self> {
         let timeline = ledger.timeline(id)?;
-        let standing = match ledger.standing(id) {
-            _ if timeline.is_drill => "drill",
-            Standing::Production => "production",
-            Standing::Overruled => "overruled",
-            Standing::Disputed(_) if ledger.is_contender(id) => "disputed",
-            Standing::Disputed(_) => "superseded",
+        // A timeline has several tokens if its cluster's was changed.
+        let standing_for = |token: &str| match ledger
+            .standing(&Timeline { token: token.to_owned(), ..timeline.clone() })
+        {
+            Standing::Production => (3, "production"),
+            Standing::Disputed(_) if ledger.contenders(token).contains(&id) => (2, "disputed"),
+            Standing::Disputed(_) => (1, "superseded"),
+            Standing::Overruled => (0, "overruled"),
         };
+        let best = ledger.tokens_of(id).into_iter().map(standing_for).max();
+        let standing = best.map_or("drill", |(_, word)| word);
         Some(Self {
             id: id.to_string(),
             parent: timeline.parent.map(|it| it.to_string()),

@@ -65,6 +65,9 @@ pub(in crate::offline) struct BackupRestoreArgs {
     /// Restore this full copy, by its id or the name that it is kept under
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
     copy: Option<String>,
+    /// Take the history as it was when it ended at this log index, as --dry-run prints it
+    #[arg(long, value_name = "INDEX", requires = "history")]
+    until_index: Option<u64>,
     /// Change nothing, and print the flags that give all hosts this same restore point
     #[arg(long)]
     dry_run: bool,
@@ -86,12 +89,13 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         args.archive.restore.configure(member.clone());
         configured = Some(member);
     }
-    let BackupRestoreArgs { copy, dry_run: is_dry, archive: args, .. } = args;
+    let BackupRestoreArgs { copy, until_index, dry_run: is_dry, archive: args, .. } = args;
     let mut member = args.restore.new_member()?;
     let source = Source::open(&location)?;
     let label = label(&member, args.restore.member.token());
-    // Flags without a token describe no cluster that has run.
-    let is_described = configured.is_some() || !label.token.is_empty();
+    // The default token describes no cluster in flags, or in the file of a member that has joined.
+    let is_described =
+        !label.token.is_empty() || configured.as_ref().is_some_and(|it| !it.has_joined);
     let owner = is_described.then_some(Owner { label, cluster_id: member.identity.cluster_id });
     let wanted = Wanted {
         goal: args.goal.goal(),
@@ -106,7 +110,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         Some((owner, backup)) => confirm(owner, backup, keys),
         None => Ok(()),
     };
-    let surroundings = surroundings(&args, configured.as_ref(), &source, &choice);
+    let surroundings = surroundings(&args, configured.as_ref(), is_described, &source, &choice);
     let (target, catalog, goal) = match choice {
         Choice::History(target, catalog, goal) => (Arc::clone(target), catalog, goal),
         Choice::Copy(copy) => {
@@ -118,27 +122,46 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     if !is_named && goal == Goal::Latest {
         refuse_late_host(&source, catalog.history(), &member)?;
     }
+    let earlier = until_index.map(|index| {
+        catalog.until(index).ok_or_else(|| {
+            anyhow!(
+                "in {}, the history does not end at log index {index}, as it did for the other \
+                 hosts: give all of them the same repository, or complete this mirror",
+                source.shown
+            )
+        })
+    });
+    let earlier = earlier.transpose()?;
+    let catalog = earlier.as_ref().unwrap_or(catalog);
     let point = RestorePoint { shown: Path::new(&source.shown), target, catalog, goal };
     if !is_dry {
         return archive::restore::restore(&args, member, point, &surroundings, confirm);
     }
-    output::complain(archive::restore::resolve(&args, &mut member, &point, &surroundings)?);
+    let (index, description) =
+        archive::restore::resolve(&args, &mut member, &point, &surroundings)?;
+    output::complain(description);
+    // A cluster that still archives moves the end, and with it the meaning of these goals.
+    let is_at_end = catalog.stretches().last().is_some_and(|last| last.to.index == index);
+    let is_moving = is_at_end && !matches!(goal, Goal::Time(_));
+    let until = if is_moving { format!("--until-index {index} ") } else { String::new() };
     let goal = match goal {
         Goal::Latest => "--to-latest".to_owned(),
         Goal::Revision(revision) => format!("--to-revision {revision}"),
         Goal::Time(time_ms) => format!("--to-time {}", shown_time(time_ms)),
     };
-    Ok(print_flags(&format!("--history {} {goal} ", catalog.history()), &member)?)
+    Ok(print_flags(&format!("--history {} {goal} {until}", catalog.history()), &member)?)
 }
 
 fn surroundings(
     args: &ArchiveRestoreArgs,
     configured: Option<&ConfiguredMember>,
+    is_described: bool,
     source: &Source,
     choice: &Choice<'_>,
 ) -> Surroundings {
     let is_for_bft = args.restore.is_for_bft();
-    let mut surroundings = Surroundings::new(args.restore.member.token(), configured.is_some());
+    let mut surroundings =
+        Surroundings::new(configured.filter(|_| is_described).map(|_| args.restore.member.token()));
     let target = match choice {
         Choice::History(target, ..) => Some(*target),
         Choice::Copy(SavedCopy { place: Place::Repository(target, _), .. }) => Some(target),
