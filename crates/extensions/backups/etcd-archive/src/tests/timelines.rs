@@ -449,12 +449,15 @@ fn damaged_dispute_still_counts_and_a_damaged_claim_is_made_again() {
     let mut ledger = Ledger::read(target).unwrap();
     [&old, &own].iter().for_each(|it| ledger.put(target, Record::of((*it).clone())).unwrap());
     ledger.put(target, ledger.disputes(&old).remove(0)).unwrap();
-    Inventory::claim(target, &own).unwrap();
-    for name in [target.names("-disputes-"), target.names("-claim-")].concat() {
-        target.put(&name, "damaged".into()).unwrap();
-    }
+    let damage = |part| target.put(&target.names(part)[0], "damaged".into()).unwrap();
     let standing = || Ledger::read(target).unwrap().standing(&own);
+    damage("-disputes-");
     assert_eq!(standing(), Standing::Disputed(vec![old.id]));
+    let rival = bootstrapped("prod", 7);
+    ledger.put(target, Record::of(rival.clone())).unwrap();
+    Inventory::claim(target, &own).unwrap();
+    damage("-claim-");
+    assert_eq!(standing(), Standing::Disputed(vec![rival.id]));
     target.objects().is_write_once = true;
     Inventory::claim(target, &own).unwrap();
     assert_eq!(standing(), Standing::Production);
