@@ -26,7 +26,7 @@ use crate::{
 
 const BELOW_LEVEL: &str = "a cluster with this token has a timeline, and this one records none below \
     feature level 6, so a restore cannot tell which is production";
-const BELOW_LEVEL_REMEDY: &str = "Run `quorate ctl upgrade finalize`, or give this cluster another \
+const BELOW_LEVEL_REMEDY: &str = "Run `quorate ctl upgrade finalize 6`, or give this cluster another \
     repository. Until then, name its backup with `--history` or `--copy` when you restore.";
 
 /// A reason why a restore would not take this cluster's backups.

@@ -295,6 +295,6 @@ fn cluster_below_the_feature_level_of_timelines_reports_that_its_restore_needs_a
     second.restore("saved --to-latest --feature-level 5").unwrap();
     let _member = second.start();
     second.await_rival(true);
-    ctl_at_last(&second.endpoint, &["upgrade", "finalize"]);
+    ctl_at_last(&second.endpoint, &["upgrade", "finalize", "6"]);
     second.await_rival(false);
 }
