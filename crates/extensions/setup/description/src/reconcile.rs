@@ -64,12 +64,10 @@ pub fn reconcile(declared: &Declaration, access: &Access) -> Result<Vec<AuthChan
 
 /// A change of [`reconcile`] as one line for the operator, without the text of a record.
 pub fn summary(change: &AuthChange) -> Option<String> {
-    match change {
-        AuthChange::RoleAdd(role) if role == RECORD_ROLE => None,
-        AuthChange::RoleRevokePermission(it) if it.role == RECORD_ROLE => None,
-        AuthChange::RoleGrantPermission(it) if it.name == RECORD_ROLE => None,
-        _ => Some(format!("{change:?}").replace(char::is_control, "?")),
-    }
+    let is_of_record = matches!(change, AuthChange::RoleAdd(role) if role == RECORD_ROLE)
+        || matches!(change, AuthChange::RoleRevokePermission(it) if it.role == RECORD_ROLE)
+        || matches!(change, AuthChange::RoleGrantPermission(it) if it.name == RECORD_ROLE);
+    (!is_of_record).then(|| format!("{change:?}").replace(char::is_control, "?"))
 }
 
 fn prefix_permission(prefix: &str) -> Permission {

@@ -90,7 +90,12 @@ async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> 
         }
         AuthChange::RoleGrantPermission(request) => channel.unary(&request).await.map(drop),
         AuthChange::RoleRevokePermission(request) => channel.unary(&request).await.map(drop),
-        other => return Err(anyhow!("a description never asks for `{other:?}`").into()),
+        other @ (AuthChange::Enable(false)
+        | AuthChange::TokenKey(_)
+        | AuthChange::UserChangePassword(_)
+        | AuthChange::RoleDelete(_)) => {
+            return Err(anyhow!("a description never asks for `{other:?}`").into());
+        }
     };
     Ok(outcome?)
 }

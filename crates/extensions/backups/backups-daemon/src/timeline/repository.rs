@@ -186,7 +186,7 @@ impl Repository {
 fn with_known_token(mut own: Timeline, stated: &str, ledger: &Ledger) -> Timeline {
     if stated.is_empty()
         && own.token.is_empty()
-        && let Some(token) = ledger.tokens_of(own.id).into_iter().last()
+        && let Some(token) = ledger.tokens_of(own.id).into_iter().next_back()
     {
         token.clone_into(&mut own.token);
     }

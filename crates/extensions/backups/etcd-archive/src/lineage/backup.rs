@@ -135,7 +135,9 @@ impl Inventory {
         let timeline = timeline_of(target, catalog.history())?;
         let backup = Backup::of_history(catalog, record);
         self.backups.push(Backup { timeline: timeline.as_ref().map(|it| it.id), ..backup });
-        timeline.into_iter().for_each(|it| self.ledger.learn(it));
+        if let Some(timeline) = timeline {
+            self.ledger.learn(timeline);
+        }
         Ok(())
     }
 
@@ -145,7 +147,9 @@ impl Inventory {
         let timeline = copy.timeline.clone().filter(|it| copy.knows_token() || is_known(it.id));
         self.backups
             .push(Backup { timeline: timeline.as_ref().map(|it| it.id), ..Backup::of_copy(copy) });
-        timeline.into_iter().for_each(|it| self.ledger.learn(it));
+        if let Some(timeline) = timeline {
+            self.ledger.learn(timeline);
+        }
     }
 
     /// The backup of this name.

@@ -194,9 +194,7 @@ fn order(point: Point) -> (i64, u64, u64) {
 }
 
 /// The backup whose `point` is the newest.
-pub(super) fn newest_by<'b>(
-    mut points: Vec<(Point, &'b Backup)>,
-) -> Result<Option<&'b Backup>, Refusal> {
+pub(super) fn newest_by(mut points: Vec<(Point, &Backup)>) -> Result<Option<&Backup>, Refusal> {
     let revision = points.iter().map(|(point, _)| point.revision).max();
     points.retain(|(point, _)| Some(point.revision) == revision);
     if points.iter().all(|(point, _)| point.index > 0) {

@@ -14,7 +14,7 @@
 //! | `records` | the objects that hold these facts: `docs/formats/timelines.md` | |
 //! | `backup` | a history or a copy, reduced to the facts that `choice` needs | |
 //!
-//! PostgreSQL numbers timelines in the same way. No design can tell production from a cluster that
+//! Postgres numbers timelines in the same way. No design can tell production from a cluster that
 //! was restored without `--drill` while production was down, so no rule here tries to.
 
 mod backup;

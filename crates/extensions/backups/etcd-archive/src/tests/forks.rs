@@ -346,7 +346,8 @@ fn leader_leaves_its_history_when_the_timeline_changes() {
 fn clusters_that_meet_in_one_history_fork_their_timeline() {
     let mut original = original();
     let mut clone = copy_of(&original);
-    [&original, &clone].into_iter().for_each(|world| set_timeline(world, 1));
+    set_timeline(&original, 1);
+    set_timeline(&clone, 1);
     clone.elect(0);
     clone.archive_puts(2);
     let nonces = [&mut original, &mut clone].map(|world| {

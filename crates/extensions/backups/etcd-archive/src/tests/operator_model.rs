@@ -314,7 +314,7 @@ impl Model {
                 drill.restored = drill.restored.take().map(Timeline::into_drill);
             }
             Act::DrillWithoutFlag if is_running => {
-                _ = self.restore(&source, &newest, token, repository)
+                _ = self.restore(&source, &newest, token, repository);
             }
             Act::Clone => {
                 let mut clone = self.random.pick(self.clusters.iter()).unwrap().clone();

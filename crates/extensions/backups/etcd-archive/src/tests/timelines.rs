@@ -447,7 +447,9 @@ fn damaged_dispute_still_counts_and_a_damaged_claim_is_made_again() {
     let old = bootstrapped("prod", 1);
     let own = restored(&old, 3, 2);
     let mut ledger = Ledger::read(target).unwrap();
-    [&old, &own].iter().for_each(|it| ledger.put(target, Record::of((*it).clone())).unwrap());
+    for timeline in [&old, &own] {
+        ledger.put(target, Record::of(timeline.clone())).unwrap();
+    }
     ledger.put(target, ledger.disputes(&old).remove(0)).unwrap();
     let damage = |part| target.put(&target.names(part)[0], "damaged".into()).unwrap();
     let standing = || Ledger::read(target).unwrap().standing(&own);

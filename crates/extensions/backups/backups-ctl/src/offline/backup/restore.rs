@@ -170,7 +170,9 @@ fn surroundings(
     if target.is_some() || !is_for_bft {
         surroundings.add_timelines(&source.inventory.ledger);
     }
-    target.into_iter().for_each(|target| surroundings.add_source(Arc::clone(target)));
+    if let Some(target) = target {
+        surroundings.add_source(Arc::clone(target));
+    }
     for (key, place) in configured.iter().flat_map(|it| &it.backup_places) {
         if target.is_none() || *place != source.shown {
             surroundings.add_configured(key, place, is_for_bft);

@@ -110,7 +110,7 @@ impl Service {
             }
             match std::mem::take(&mut whole).trim() {
                 line if line.starts_with('[') => {
-                    line.trim_matches(['[', ']']).clone_into(&mut section)
+                    line.trim_matches(['[', ']']).clone_into(&mut section);
                 }
                 line if line.is_empty() || section.is_empty() => {}
                 line => {

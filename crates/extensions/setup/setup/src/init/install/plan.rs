@@ -315,7 +315,7 @@ impl Planner<'_> {
                 self.check_installed();
             }
             MovePart::CheckConfiguration(path) => {
-                self.actions.push(Action::CheckFile(path.clone()))
+                self.actions.push(Action::CheckFile(path.clone()));
             }
         }
         Ok(())

@@ -14,9 +14,9 @@ fn declared(prod: &Directory) -> Declaration {
 fn recording(declared: &Declaration) -> Observation {
     let mut seen = running("a");
     let access = &mut seen.cluster.as_mut().unwrap().access;
-    let record = reconcile(declared, access).unwrap().into_iter().find_map(|change| match change {
-        AuthChange::RoleGrantPermission(it) => it.perm,
-        _ => None,
+    let record = reconcile(declared, access).unwrap().into_iter().find_map(|change| {
+        let AuthChange::RoleGrantPermission(it) = change else { return None };
+        it.perm
     });
     access.roles.insert(RECORD_ROLE.into(), vec![record.unwrap()]);
     seen
