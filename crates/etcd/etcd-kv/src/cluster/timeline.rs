@@ -120,11 +120,8 @@ impl Timeline {
     /// members.
     pub fn begin(restored: Option<Self>, cluster_id: u64, token: &str, random: u64) -> Self {
         let mut timeline = restored.unwrap_or_else(|| Self::after(None));
-        let own = Self::recorded_token(token);
-        // Data that was restored under another token has gone to another cluster.
-        if !token.is_empty() && own != timeline.token && !timeline.is_drill {
-            timeline.id = TimelineId { number: 1, ..TimelineId::default() };
-            own.clone_into(&mut timeline.token);
+        if !token.is_empty() && !timeline.is_drill {
+            Self::recorded_token(token).clone_into(&mut timeline.token);
         }
         timeline.id.nonce = random.max(1);
         if timeline.id.lineage == 0 {
