@@ -40,6 +40,9 @@ pub struct ServerConfig {
     pub initial_cluster_token: String,
     /// This member was added to a running cluster, and learns its id from the other members.
     pub joins: bool,
+    /// `--initial-cluster-state` is `existing`, at this start or a later one, so the member needs
+    /// no token.
+    pub is_added: bool,
     /// The feature level to which a new cluster rises by itself, once all its founding members
     /// have connected and support it.
     pub new_cluster_level: u8,
@@ -209,6 +212,7 @@ impl Default for ServerConfig {
             )]),
             initial_cluster_token: "etcd-cluster".into(),
             joins: false,
+            is_added: false,
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             forces_new_cluster: false,
             forced_bump_revisions: 0,

@@ -51,7 +51,7 @@ impl BftHandle {
         protections.extend(self.0.revocations.lock().protections());
         let version = self.0.config.reported_version.clone();
         let token =
-            Timeline::stated_token(&self.0.config.initial_cluster_token, self.0.config.joins);
+            Timeline::stated_token(&self.0.config.initial_cluster_token, self.0.config.is_added);
         let timeline = self.0.origin.timeline(&self.reader(), token);
         Ok(Provenance { members: self.members(), version, protections, timeline })
     }

@@ -240,6 +240,7 @@ impl Draft {
             )?,
             initial_cluster,
             joins,
+            is_added: self.existing,
             new_cluster_level: quorate_etcd_kv::COMMAND_VERSION,
             // Its extension sets it.
             is_accountable: false,

@@ -47,7 +47,7 @@ struct Keeper {
 
 /// See [`Timeline::stated_token`].
 pub(crate) fn stated_token(config: &ServerConfig) -> String {
-    Timeline::stated_token(&config.initial_cluster_token, config.joins).to_owned()
+    Timeline::stated_token(&config.initial_cluster_token, config.is_added).to_owned()
 }
 
 /// Starts the task, and serves `quorate.Timeline`. Returns the task.

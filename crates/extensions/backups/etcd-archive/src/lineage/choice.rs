@@ -135,7 +135,7 @@ impl Inventory {
             None => self.legacy_of(id, token).iter().any(|it| it.name == backup.name),
         };
         let contenders = self.ledger.tokens().into_iter().flat_map(|token| {
-            self.ledger.contenders(token).into_iter().filter(move |id| is_own(*id, token))
+            self.ledger.contenders_with(token).into_iter().filter(move |id| is_own(*id, token))
         });
         let own: SortedSet<_> = contenders.collect();
         own.iter().next().copied().filter(|_| own.len() == 1)

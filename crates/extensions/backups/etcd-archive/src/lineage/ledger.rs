@@ -1,9 +1,9 @@
 //! The timelines that a repository knows of, and which of them is production.
 //!
 //! A token selects the timelines whose clusters have run with it. Among those of one lineage, the
-//! highest number is production. Three things leave that open: two timelines with that number, a
-//! lower one that was seen to serve after it had begun, and another lineage. A claim ends the
-//! conflict, for its own token alone.
+//! highest number is production. Four things leave that open: two timelines with that number, a
+//! lower one that was seen to serve after it had begun, a higher one that came from it and runs with
+//! another token, and another lineage. A claim ends the conflict, for its own token alone.
 
 use prost::Message;
 use quorate_etcd_kv::{Timeline, TimelineId};
@@ -172,6 +172,26 @@ impl Ledger {
 
     /// The timelines of a token that may be production. A restore needs exactly one.
     pub fn contenders(&self, token: &str) -> Vec<TimelineId> {
+        let mut contenders = self.contenders_with(token);
+        let strays = self.strays(token).into_iter();
+        let higher = strays.filter(|stray| contenders.iter().any(|it| supersedes(*stray, *it)));
+        contenders.extend(higher.collect::<Vec<_>>());
+        contenders
+    }
+
+    /// The timelines that came from one of the token's, run without it, and have not lost. No
+    /// record says whether one is production under a new token, or another cluster with its data.
+    fn strays(&self, token: &str) -> SortedSet<TimelineId> {
+        let selected = self.selected(Some(token));
+        let is_child = |it: &&Timeline| {
+            it.parent.is_some_and(|parent| selected.contains(&parent) && supersedes(it.id, parent))
+        };
+        let children = self.timelines().filter(is_child).map(|it| it.id);
+        children.filter(|id| !selected.contains(id) && !self.has_lost(token, *id)).collect()
+    }
+
+    /// The contenders that have run with the token.
+    pub(super) fn contenders_with(&self, token: &str) -> Vec<TimelineId> {
         let remaining = self.remaining(token);
         let is_highest = |id: &TimelineId| {
             remaining.contains(id) && !remaining.iter().any(|other| supersedes(*other, *id))
@@ -187,12 +207,12 @@ impl Ledger {
     /// The contenders of all tokens, each with one of its tokens. A timeline that only a former
     /// token of its cluster still selects is left out.
     pub(super) fn all_contenders(&self) -> Vec<(TimelineId, &str)> {
-        let of_token = |token| self.contenders(token).into_iter().map(move |id| (id, token));
+        let of_token = |token| self.contenders_with(token).into_iter().map(move |id| (id, token));
         let all: Vec<_> = self.tokens().into_iter().flat_map(of_token).collect();
         let is_former = |(id, token): &(TimelineId, &str)| {
-            let is_successor =
-                |it: TimelineId| supersedes(it, *id) && !self.tokens_of(it).contains(token);
-            all.iter().any(|(other, _)| is_successor(*other))
+            all.iter().any(|(other, renamed)| {
+                supersedes(*other, *id) && renamed != token && self.tokens_of(*id).contains(renamed)
+            })
         };
         let mut current: Vec<_> = all.iter().copied().filter(|it| !is_former(it)).collect();
         current.shared_sort();
@@ -224,6 +244,7 @@ impl Ledger {
     /// backups without a timeline.
     pub fn claim(&self, own: &Timeline, legacy_revision: i64) -> Record {
         let mut losers = self.remaining(&own.token);
+        losers.extend(self.strays(&own.token));
         losers.retain(|id| *id != own.id && !supersedes(own.id, *id));
         let last = self.records.iter().filter_map(|it| it.claim.as_ref()).map(|it| it.serial).max();
         let claim = Claim { serial: last.unwrap_or(0).saturating_add(1), losers, legacy_revision };
@@ -245,7 +266,7 @@ impl Ledger {
         if let Some(token) = token {
             if parent.is_none_or(|it| !known.tokens_of(it.id).contains(token)) {
                 let lineages: SortedSet<_> =
-                    known.contenders(token).iter().map(|it| it.lineage).collect();
+                    known.contenders_with(token).iter().map(|it| it.lineage).collect();
                 let only = lineages.iter().next().filter(|_| lineages.len() == 1);
                 timeline.id.lineage = only.copied().unwrap_or(0);
             }

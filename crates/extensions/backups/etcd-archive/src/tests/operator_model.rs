@@ -42,6 +42,10 @@ enum Act {
     Mirror,
     ShareRepository,
     RefreshStaging,
+    /// The restore does not know the token of staging.
+    RefreshStagingByFlags,
+    /// Production is restored, and then starts with another token.
+    RestoreAndLoseToken,
     /// Staging runs with the token of production for a while.
     MistypeToken,
     ChangeRepository,
@@ -50,7 +54,7 @@ enum Act {
     Claim,
 }
 
-const ALL_ACTS: [Act; 23] = {
+const ALL_ACTS: [Act; 25] = {
     use Act::*;
     [
         Wait,
@@ -71,6 +75,8 @@ const ALL_ACTS: [Act; 23] = {
         Mirror,
         ShareRepository,
         RefreshStaging,
+        RefreshStagingByFlags,
+        RestoreAndLoseToken,
         MistypeToken,
         ChangeRepository,
         JumpClock,
@@ -104,6 +110,7 @@ struct Cluster {
     saved: Option<(String, Point)>,
 }
 
+#[derive(Clone)]
 struct Model {
     random: SplitMix64,
     clusters: Vec<Cluster>,
@@ -247,11 +254,9 @@ impl Model {
         let mut ledger = source.ledger.clone();
         ledger.extend(self.repositories[repository].ledger.records().iter().cloned());
         let parent = ledger.timeline(backup.timeline.unwrap());
-        // Flags leave the token to the members. Production's is then that of its backup.
-        let is_by_file = token != "staging" || self.random.one_in(2);
         let timeline = Timeline {
             parent_revision: backup.end.revision,
-            ..ledger.restored(parent, is_by_file.then(|| Timeline::recorded_token(token)))
+            ..ledger.restored(parent, Some(Timeline::recorded_token(token)))
         };
         let bump = self.random.one_of([0, 1000]);
         self.start(token, repository, Some(timeline), backup.end.revision + bump)
@@ -334,6 +339,21 @@ impl Model {
             Act::Mirror => self.mirror = source,
             Act::ShareRepository => _ = self.start("staging", repository, None, 1),
             Act::RefreshStaging => _ = self.restore(&source, &newest, "staging", repository),
+            Act::RefreshStagingByFlags if is_running => {
+                let staging = self.restore(&source, &newest, token, repository);
+                self.clusters[staging].token = "staging";
+            }
+            Act::RestoreAndLoseToken => {
+                let mut trial = self.clone();
+                trial.clusters[own].is_running = false;
+                let successor = trial.restore(&source, &newest, token, repository);
+                trial.clusters[successor].token = "another";
+                trial.run_clusters();
+                let inventory = trial.repositories[repository].inventory();
+                let chosen = inventory.choose(Some(&owner(token)), Goal::Latest);
+                let standing = inventory.ledger.standing(self.clusters[own].timeline());
+                assert!(chosen.is_err() || standing == Standing::Overruled, "{:?}", self.acts);
+            }
             Act::MistypeToken if is_running => {
                 let staging = self.start("staging", repository, None, 1);
                 for token in ["staging", token] {
@@ -377,6 +397,7 @@ impl Model {
             | Act::ForceNewCluster
             | Act::DrillWithoutFlag
             | Act::MistypeToken
+            | Act::RefreshStagingByFlags
             | Act::ChangeRepository
             | Act::Claim => {}
         }
@@ -453,6 +474,7 @@ fn is_by_the_book(act: Act, model: &Model) -> bool {
         act,
         Act::BootstrapAnew
             | Act::MistypeToken
+            | Act::RefreshStagingByFlags
             | Act::DrillWithoutFlag
             | Act::Clone
             | Act::OldClusterReturns

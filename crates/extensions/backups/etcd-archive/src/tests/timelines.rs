@@ -253,6 +253,26 @@ fn former_token_is_no_cluster_of_its_own() {
 }
 
 #[test]
+fn successor_with_another_token_is_a_rival_until_a_claim_or_a_restore() {
+    let prod = bootstrapped("prod", 1);
+    let stray = Timeline { token: "other".to_owned(), ..restored(&prod, 3, 2) };
+    let mut ledger = ledger(&[&prod, &stray]);
+    assert_eq!(ledger.standing(&prod), Standing::Disputed(vec![stray.id]));
+    assert_eq!(ledger.standing(&stray), Standing::Production);
+    let backups = vec![history("old", Some(&prod), 1, 3), history("new", Some(&stray), 5, 6)];
+    let inventory = Inventory { backups, ledger: ledger.clone() };
+    assert!(matches!(inventory.choose(None, Goal::Latest), Err(Refusal::Rivals(_))));
+
+    let mut after_restore = ledger.clone();
+    let third = Timeline::begin(Some(ledger.restored(Some(&prod), Some("prod"))), 1, "prod", 3);
+    after_restore.extend([Record::of(third.clone())]);
+    assert_eq!(after_restore.contenders("prod"), [third.id]);
+    assert_eq!(after_restore.contenders("other"), [stray.id]);
+    claim(&mut ledger, &prod);
+    assert_eq!(ledger.contenders("prod"), [prod.id]);
+}
+
+#[test]
 fn cluster_takes_the_token_that_all_of_its_members_state() {
     let with = |state: TimelineState, member, token: &str| {
         state.next(&MemberFacts { token: token.to_owned(), ..facts(member, 3, 0) }, 1)
@@ -289,8 +309,8 @@ fn restore_continues_the_lineage_that_its_token_selects() {
     assert_eq!(begun(Some(&prod), Some("new"), "new"), "9 1 new");
     assert_eq!(begun(None, Some("prod"), "prod"), "1 3 prod");
     assert_eq!(["prod", ""].map(|stated| begun(Some(&prod), None, stated)), ["1 3 prod"; 2]);
-    assert_eq!(begun(Some(&prod), None, "staging"), "9 1 staging");
-    assert_eq!(begun(Some(&prod), None, "etcd-cluster"), "9 1 ");
+    assert_eq!(begun(Some(&prod), None, "staging"), "1 3 staging");
+    assert_eq!(begun(Some(&prod), None, "etcd-cluster"), "1 3 ");
     let mut disputed = ledger.clone();
     disputed.extend([Record::of(bootstrapped("prod", 4))]);
     assert_eq!(disputed.restored(None, Some("prod")).id.lineage, 0);
