@@ -131,7 +131,7 @@ pub struct MemberArgs {
     pub initial_cluster: Option<String>,
     /// Token that distinguishes clusters with the same addresses
     #[arg(long, default_value = "etcd-cluster")]
-    initial_cluster_token: String,
+    pub initial_cluster_token: String,
     /// For a drill, the token of the cluster whose backups are meant.
     #[arg(skip)]
     source_token: Option<String>,

@@ -284,6 +284,33 @@ fn default_token_of_a_member_that_has_joined_selects_no_cluster() {
 }
 
 #[test]
+fn member_that_has_joined_without_a_token_is_restored_like_a_founder() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let [archive, ..] = places(home);
+    let founder = Host::new(home, "founder", "prod", &archive);
+    let file = fs::read_to_string(home.join("founder.yaml")).unwrap();
+    let members = file.lines().find_map(|it| it.strip_prefix("initial-cluster: ")).unwrap();
+    let joined = file.replace("-token: prod", "-state: existing").replace("founder", "joined");
+    fs::write(home.join("joined.yaml"), joined).unwrap();
+    let joined = Host { home, name: "joined", endpoint: founder.endpoint.clone() };
+    let ids = |host: &Host<'_>| ctl_at_last(&host.endpoint, &["member", "list"]);
+    let member = founder.start();
+    founder.save("first");
+    drop(member);
+
+    joined.restore(&format!("saved --to-latest --initial-cluster {members}")).unwrap();
+    let member = joined.start();
+    joined.save("second");
+    let joined_ids = ids(&joined);
+    drop(member);
+    fs::remove_dir_all(home.join("founder")).unwrap();
+    founder.restore("saved --to-latest").unwrap();
+    let _member = founder.start();
+    assert_eq!((founder.value().as_str(), ids(&founder)), ("second", joined_ids));
+}
+
+#[test]
 fn cluster_below_the_feature_level_of_timelines_reports_that_its_restore_needs_a_name() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

@@ -89,7 +89,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         args.archive.restore.configure(member.clone());
         configured = Some(member);
     }
-    let BackupRestoreArgs { copy, until_index, dry_run: is_dry, archive: args, .. } = args;
+    let BackupRestoreArgs { copy, until_index, dry_run: is_dry, archive: mut args, .. } = args;
     let mut member = args.restore.new_member()?;
     let source = Source::open(&location)?;
     let label = label(&member, args.restore.member.token());
@@ -105,6 +105,14 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     };
     let choice = choose(&source, wanted)?;
     let is_named = wanted.history.or(wanted.copy).is_some();
+    // The ids follow from the token, and must be those that the founders' files give.
+    if configured.is_some()
+        && !is_described
+        && let Some(token) = recorded_token(&source, &choice)
+    {
+        token.clone_into(&mut args.restore.member.initial_cluster_token);
+        member = args.restore.new_member()?;
+    }
     let chosen = source.inventory.get(choice.name()).filter(|_| !is_named);
     let confirm = &|keys: &Database| match owner.as_ref().zip(chosen) {
         Some((owner, backup)) => confirm(owner, backup, keys),
@@ -150,6 +158,13 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         Goal::Time(time_ms) => format!("--to-time {}", shown_time(time_ms)),
     };
     Ok(print_flags(&format!("--history {} {goal} {until}", catalog.history()), &member)?)
+}
+
+/// The token of the chosen backup's cluster, if it has had only one, and not the default.
+fn recorded_token<'s>(source: &'s Source, choice: &Choice<'_>) -> Option<&'s str> {
+    let id = source.inventory.get(choice.name())?.timeline?;
+    let tokens = source.inventory.ledger.tokens_of(id);
+    tokens.iter().copied().find(|it| tokens.len() == 1 && !it.is_empty())
 }
 
 fn surroundings(
