@@ -204,6 +204,12 @@ fn restore_from_a_mirror_or_a_file_rises_above_the_configured_repository() {
         let flags = third.restore(&format!("{source} --dry-run")).unwrap();
         assert!(flags.ends_with("--bump-revision 2000000000\n"), "{flags}");
     }
+    let warns = ["mirror", "saved"].map(|source| {
+        let line = format!("backup restore {source} --to-latest --dry-run --config-file c.yaml");
+        let output = quorate().current_dir(home).args(line.split(' ')).output().unwrap();
+        String::from_utf8(output.stderr).unwrap().contains("archive-to has a newer backup")
+    });
+    assert_eq!(warns, [true, false]);
     let history = fs::read_dir(home.join("saved/histories")).unwrap().next().unwrap().unwrap();
     let beyond =
         format!("saved --to-latest --history {} --until-index 999", history.file_name().display());

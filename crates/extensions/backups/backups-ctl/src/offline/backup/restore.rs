@@ -118,6 +118,11 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         Some((owner, backup)) => confirm(owner, backup, keys),
         None => Ok(()),
     };
+    if let Some((member, chosen)) = configured.as_ref().zip(chosen)
+        && wanted.goal == Goal::Latest
+    {
+        warn_of_newer(member, owner.as_ref(), &source, chosen);
+    }
     let surroundings = surroundings(&args, configured.as_ref(), is_described, &source, &choice);
     let (target, catalog, goal) = match choice {
         Choice::History(target, catalog, goal) => (Arc::clone(target), catalog, goal),
@@ -158,6 +163,28 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         Goal::Time(time_ms) => format!("--to-time {}", shown_time(time_ms)),
     };
     Ok(print_flags(&format!("--history {} {goal} {until}", catalog.history()), &member)?)
+}
+
+/// Warns if the source is a mirror or a former repository, and the configuration's own is ahead.
+fn warn_of_newer(
+    member: &ConfiguredMember,
+    owner: Option<&Owner>,
+    source: &Source,
+    chosen: &Backup,
+) {
+    let position = |it: &Backup| (it.timeline.map(|id| id.number), it.end.revision, it.end.index);
+    for (key, place) in member.backup_places.iter().filter(|(_, place)| *place != source.shown) {
+        if let Ok(other) = Source::open(Path::new(place))
+            && let Ok(newest) = other.inventory.choose(owner, Goal::Latest)
+            && position(newest) > position(chosen)
+        {
+            output::complain(format_args!(
+                "Warning: the configuration's {key} has a newer backup, {newest}: to take that, \
+                 restore from {}",
+                other.shown
+            ));
+        }
+    }
 }
 
 /// The token of the chosen backup's cluster, if it has had only one, and not the default.
