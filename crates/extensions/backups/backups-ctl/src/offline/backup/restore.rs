@@ -119,7 +119,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
         None => Ok(()),
     };
     if let Some((member, chosen)) = configured.as_ref().zip(chosen)
-        && wanted.goal == Goal::Latest
+        && wanted.goal.is_none_or(|goal| goal == Goal::Latest)
     {
         warn_of_newer(member, owner.as_ref(), &source, chosen);
     }
