@@ -179,15 +179,17 @@ impl Ledger {
         contenders
     }
 
-    /// The timelines that came from one of the token's, run without it, and have not lost. No
-    /// record says whether one is production under a new token, or another cluster with its data.
+    /// The timelines that came from one of the token's, and run with another. Only a claim says
+    /// whether that is production's new token, or that of another cluster with its data.
     fn strays(&self, token: &str) -> SortedSet<TimelineId> {
         let selected = self.selected(Some(token));
         let is_child = |it: &&Timeline| {
             it.parent.is_some_and(|parent| selected.contains(&parent) && supersedes(it.id, parent))
         };
-        let children = self.timelines().filter(is_child).map(|it| it.id);
-        children.filter(|id| !selected.contains(id) && !self.has_lost(token, *id)).collect()
+        let children = || self.timelines().filter(is_child).filter(|it| !selected.contains(&it.id));
+        let settled = children().filter(|it| self.is_overruled(token, it.id));
+        let settled: SortedSet<_> = settled.map(|it| it.token.as_str()).collect();
+        children().filter(|it| !settled.contains(&it.token.as_str())).map(|it| it.id).collect()
     }
 
     /// The contenders that have run with the token.

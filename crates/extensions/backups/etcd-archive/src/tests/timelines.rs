@@ -132,6 +132,33 @@ fn restored_cluster_without_a_backup_does_not_fall_back_to_its_parent() {
 }
 
 #[test]
+fn refusals_name_the_source_of_a_restore_and_the_newest_backup_of_each_rival() {
+    let first = bootstrapped("prod", 1);
+    let second = Timeline { source: "h".to_owned(), ..restored(&first, 3, 2) };
+    let backups = vec![history("newer", Some(&first), 1, 5), history("older", Some(&first), 1, 2)];
+    let refusal = |other: &Timeline| {
+        let inventory = Inventory { backups: backups.clone(), ledger: ledger(&[&first, other]) };
+        inventory.choose(None, Goal::Latest).unwrap_err().to_string()
+    };
+    assert!(refusal(&second).ends_with("began from revision 3 of h"));
+    assert!(refusal(&bootstrapped("prod", 3)).contains("newer"));
+}
+
+#[test]
+fn backups_are_grouped_by_their_clusters() {
+    let [prod, staging] = [("prod", 1), ("staging", 2)].map(|(token, id)| bootstrapped(token, id));
+    let backups = vec![history("own", Some(&prod), 1, 5), history("other", Some(&staging), 1, 2)];
+    let inventory = Inventory { backups, ledger: ledger(&[&prod, &staging]) };
+    let names = |all: Vec<&Backup>| all.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
+    let owner = Owner { label: label("prod", "a"), cluster_id: 9 };
+    assert_eq!(names(inventory.of_cluster(Some(&owner))), ["own"]);
+    assert_eq!(
+        inventory.current().into_iter().map(names).collect::<Vec<_>>(),
+        [["own"], ["other"]]
+    );
+}
+
+#[test]
 fn earlier_point_comes_from_the_timeline_that_was_production_then() {
     let first = bootstrapped("prod", 1);
     let abandoned = restored(&first, 10, 2);
@@ -269,7 +296,9 @@ fn successor_with_another_token_is_a_rival_until_a_claim_or_a_restore() {
     assert_eq!(after_restore.contenders("prod"), [third.id]);
     assert_eq!(after_restore.contenders("other"), [stray.id]);
     claim(&mut ledger, &prod);
-    assert_eq!(ledger.contenders("prod"), [prod.id]);
+    let refreshed = Timeline::begin(Some(ledger.restored(Some(&prod), Some("other"))), 1, "", 4);
+    ledger.extend([Record::of(refreshed)]);
+    assert_eq!(ledger.contenders("prod"), [prod.id], "the claim has settled whose token that is");
 }
 
 #[test]
@@ -351,6 +380,8 @@ fn legacy_backup_belongs_to_a_cluster_by_its_token_or_else_by_its_id_or_a_peer()
     let staging = Backup { label: label("staging", ""), ..history("h", None, 1, 2) };
     assert_eq!(latest(&none, &[with("", "", 1), staging]), "NoBackup", "the id tells the token");
     assert_eq!(latest(&ledger(&[&bootstrapped("staging", 1)]), &[with("", "", 1)]), "NoBackup");
+    let other = Backup { name: "other".to_owned(), ..with("staging", "z", 2) };
+    assert_eq!(latest(&none, &[with("", "a", 1), other]), "c", "another id tells nothing");
 }
 
 #[test]
