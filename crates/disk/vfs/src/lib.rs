@@ -177,6 +177,16 @@ pub trait VfsFile: fmt::Debug + Send + Sync {
     /// that may do nothing, and has no error.
     fn prewrite(&self, _offset: u64, _bytes: u64) {}
 
+    /// An offset from which the file was never written, and so reads as zeroes to its end. `None`
+    /// if the system does not tell.
+    fn unwritten_from(&self) -> Option<u64> {
+        None
+    }
+
+    /// Asks the system to drop the file from its cache, from `offset` on. The content stays as it
+    /// is.
+    fn drop_cache(&self, _offset: u64) {}
+
     /// Makes what was written, and the length, durable.
     ///
     /// # Errors

@@ -183,6 +183,30 @@ impl VfsFile for RealFile {
         write_zeroes(self, offset, bytes);
     }
 
+    #[cfg(target_os = "linux")]
+    fn unwritten_from(&self) -> Option<u64> {
+        use rustix::{
+            fs::{SeekFrom, seek},
+            io::Errno,
+        };
+
+        // All reads and writes name their offset, so the file's position is free to move.
+        let mut end = 0;
+        loop {
+            match seek(&self.0, SeekFrom::Data(end)) {
+                Ok(data) => {
+                    end = seek(&self.0, SeekFrom::Hole(data)).ok().filter(|it| *it > end)?;
+                }
+                Err(error) => return (error == Errno::NXIO).then_some(end),
+            }
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self, offset: u64) {
+        let _ = rustix::fs::fadvise(&self.0, offset, None, rustix::fs::Advice::DontNeed);
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
@@ -308,6 +332,22 @@ mod tests {
         assert!(!file.read_cached_at(&mut read[..5], 2).unwrap() || read.starts_with(b"hello"));
         vfs.remove(&inner.join("y")).unwrap();
         assert!(vfs.open(&inner.join("y"), Open::Existing).is_err());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn unwritten_space_begins_behind_the_last_write_synced_or_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealVfs.open(&dir.path().join("x"), Open::CreateNew).unwrap();
+        file.allocate(16 << 20).unwrap();
+        for offset in [0, 3 << 20, 9 << 20] {
+            file.write_all_at(b"x", offset).unwrap();
+            assert!(file.unwritten_from().unwrap() > offset);
+            file.sync_data().unwrap();
+            file.drop_cache(0);
+            assert!(file.unwritten_from().unwrap() > offset);
+            assert_eq!(file.read_vec_at(1, offset).unwrap(), b"x");
+        }
     }
 
     #[test]

@@ -210,12 +210,14 @@ impl Replay {
             }
         };
         self.expected = Some(expected);
-        if let Some(segment) = segments.get_mut(number) {
-            segment.end = self.end;
-        }
         self.loss = self.loss(flaw, image);
-        if is_newest && self.has_witness(number, image, &expected) {
-            return Err(flawed(self.end, &self.loss));
+        let segment = segments.get_mut(number).ok_or_else(|| flawed(0, "it is not open"))?;
+        segment.end = self.end;
+        if is_newest {
+            if self.has_witness(number, segment.written(image), &expected) {
+                return Err(flawed(self.end, &self.loss));
+            }
+            segment.end_reading();
         }
         Ok(())
     }

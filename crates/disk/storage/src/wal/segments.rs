@@ -30,6 +30,9 @@ const PREWRITE_BYTES: u64 = 256 << 10;
 /// Larger batches prewrite nothing: writing their bytes twice costs more than it saves.
 const PREWRITE_BATCH_BYTES_MAX: u64 = 16 << 10;
 
+/// The size of the largest folio in the system's cache.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
+
 /// A segment that is part of the log.
 #[derive(Debug)]
 pub(super) struct Segment {
@@ -43,6 +46,19 @@ pub(super) struct Segment {
 }
 
 impl Segment {
+    /// The part of the segment's `image` in which a batch header may begin.
+    pub(super) fn written<'a>(&self, image: &'a [u8]) -> &'a [u8] {
+        // A file system may keep written zeroes as a hole, and a header may end with some.
+        let end = usize::try_from(self.unwritten_from + DATA_START).unwrap_or(usize::MAX);
+        image.get(..end).unwrap_or(image)
+    }
+
+    /// Prepares a segment that was read for appends. A long read leaves large folios in the cache,
+    /// and each small append would dirty a whole one.
+    pub(super) fn end_reading(&self) {
+        self.file.drop_cache(self.end / FOLIO_BYTES_MAX * FOLIO_BYTES_MAX);
+    }
+
     /// Records a batch that ends at `end`, and prewrites the space for the next ones. A sync that
     /// reaches an unwritten block must also commit the file system's journal.
     pub(super) fn extend_to(&mut self, end: u64) {
@@ -128,7 +144,8 @@ impl Segments {
         }
     }
 
-    /// Opens segment `number`, which exists, and reads all of it into `image`.
+    /// Opens segment `number`, which exists, and puts all of it into `image`. Space that was never
+    /// written is not read.
     pub(super) fn load(&mut self, number: u64, image: &mut Vec<u8>) -> Result<(), LogError> {
         let path = self.path(number);
         let failed = |what, source| error::io(&path, what, source);
@@ -136,8 +153,10 @@ impl Segments {
         let size_bytes = file.size_bytes().map_err(|e| failed("read its length", e))?;
         // A fresh allocation is zeroed for free; clearing the old buffer is not.
         *image = vec![0; usize::try_from(size_bytes).unwrap_or(usize::MAX)];
-        file.read_exact_at(image, 0).map_err(|e| failed("read", e))?;
-        let unwritten_from = size_bytes;
+        let unwritten_from = file.unwritten_from().map_or(size_bytes, |from| from.min(size_bytes));
+        let (written, _) =
+            image.split_at_mut(usize::try_from(unwritten_from).unwrap_or(usize::MAX));
+        file.read_exact_at(written, 0).map_err(|e| failed("read", e))?;
         self.live
             .insert(number, Segment { file, path, size_bytes, end: DATA_START, unwritten_from });
         Ok(())

@@ -7,6 +7,7 @@ mod forged;
 mod misplaced;
 mod model;
 mod power_cuts;
+mod reopening;
 mod room;
 
 use bytes::Bytes;
