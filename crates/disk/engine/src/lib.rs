@@ -16,6 +16,7 @@ mod batch;
 mod files;
 mod memory;
 mod replicated;
+mod seeking;
 mod sorted_run;
 mod staged;
 
@@ -33,6 +34,7 @@ pub use memory::{MemoryEngine, is_empty_range};
 pub use replicated::{
     Carry, PROTECTION_PREFIX, ReplicatedRows, RowMap, assert_carried, protection_key, protections,
 };
+pub use seeking::{Advance, SeekVisitor};
 pub use sorted_run::{PackedRun, Write};
 pub use staged::Staged;
 
@@ -198,6 +200,20 @@ pub trait View: Send + Sync + fmt::Debug {
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
         self.scan(table, range, direction, &mut |key, value| visit(key, Some(value)))
+    }
+
+    /// As [`View::scan_with_removals`], forward, but the visitor may skip ahead. A seek over a few
+    /// keys costs little more than a step.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn scan_seeking(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut SeekVisitor<'_>,
+    ) -> Result<(), Error> {
+        seeking::scan_by_reopening(self, table, range, visit)
     }
 
     /// As [`View::scan_with_removals`], forward, for a range whose stored keys all differ from its

@@ -4,7 +4,9 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::{Batch, Direction, Error, KeyBounds, Table, View, Visitor, WriteVisitor};
+use crate::{
+    Advance, Batch, Direction, Error, KeyBounds, SeekVisitor, Table, View, Visitor, WriteVisitor,
+};
 
 /// A view with staged writes layered over it. Later commands of a batch see earlier ones through
 /// it, and readers see a memtable.
@@ -145,6 +147,43 @@ impl View for Staged {
         self.merge(table, range, direction, visit, |visit| {
             self.base.scan_with_removals(table, range, direction, visit)
         })
+    }
+
+    fn scan_seeking(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut SeekVisitor<'_>,
+    ) -> Result<(), Error> {
+        let mut staged = self.batch.writes_in(table, range, Direction::Forward).peekable();
+        if staged.peek().is_none() {
+            return self.base.scan_seeking(table, range, visit);
+        }
+        // Visits a write from either side, unless the last answer has excluded it.
+        let mut advance = Advance::Next;
+        let mut target = Vec::new();
+        let mut offer = |key: &[u8], value: Option<&[u8]>, base_target: &mut Vec<u8>| {
+            let is_below = advance == Advance::Seek && key < target.as_slice();
+            if advance != Advance::Stop && !is_below {
+                advance = visit(key, value, &mut target);
+            }
+            if advance == Advance::Seek {
+                base_target.clone_from(&target);
+            }
+            advance
+        };
+        self.base.scan_seeking(table, range, &mut |key, value, base_target| {
+            while let Some(write) = staged.next_if(|write| write.0 <= key) {
+                let advance = offer(write.0, write.1, base_target);
+                if write.0 == key || advance == Advance::Stop {
+                    return advance;
+                }
+            }
+            offer(key, value, base_target)
+        })?;
+        let mut unused = Vec::new();
+        staged.find(|(key, value)| offer(key, *value, &mut unused) == Advance::Stop);
+        Ok(())
     }
 
     fn scan_versions_in(

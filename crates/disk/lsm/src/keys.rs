@@ -115,6 +115,19 @@ pub(crate) fn count_leading<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize
     first.unwrap_or_else(|| items.partition_point(holds))
 }
 
+/// As `partition_point`, in a number of steps that follows the answer and not the length.
+#[inline]
+pub(crate) fn gallop<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize {
+    let mut low = 0;
+    let mut step = 1;
+    while items.get(low + step - 1).is_some_and(&holds) {
+        low += step;
+        step *= 2;
+    }
+    let unknown = items.get(low..items.len().min(low + step - 1)).unwrap_or_default();
+    low + unknown.partition_point(holds)
+}
+
 /// The greatest key of at most `bytes` that is not above `key`.
 pub(crate) fn lower_bound(key: &[u8], bytes: usize) -> &[u8] {
     key.get(..bytes).unwrap_or(key)

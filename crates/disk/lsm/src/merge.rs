@@ -32,6 +32,19 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// Moves from an entry below `target` to the first one that is not; false at the end.
+    #[inline]
+    fn seek(&mut self, target: &[u8]) -> Result<bool, Error> {
+        match self {
+            Self::Recent(write, rest) => {
+                let found = rest.find(|next| compare(next.0, target).is_ge());
+                Ok(found.map(|next| *write = next).is_some())
+            }
+            Self::Memory(cursor) => Ok(cursor.seek(target)),
+            Self::Files(cursor) => cursor.seek(target),
+        }
+    }
+
     #[inline]
     fn key(&self) -> &[u8] {
         match self {
@@ -67,6 +80,8 @@ pub(crate) struct Merge<'a> {
     order: Vec<usize>,
     /// The source of the entry that was given out last.
     given: Option<usize>,
+    /// A buffer for the sources that a seek moves.
+    passed: Vec<usize>,
     direction: Direction,
 }
 
@@ -74,7 +89,8 @@ impl<'a> Merge<'a> {
     /// Over `sources`, newest first.
     pub(crate) fn new(sources: Vec<Source<'a>>, direction: Direction) -> Result<Self, Error> {
         let count = sources.len();
-        let mut merge = Self { sources, order: Vec::with_capacity(count), given: None, direction };
+        let order = Vec::with_capacity(count);
+        let mut merge = Self { sources, order, given: None, passed: Vec::new(), direction };
         (0..count).try_for_each(|source| merge.advance(source))?;
         Ok(merge)
     }
@@ -91,29 +107,58 @@ impl<'a> Merge<'a> {
         }))
     }
 
-    /// Moves a source that is not in the order on, and into the order. Of two sources at the same
-    /// key the older one moves further.
+    /// Skips the entries below `target`, which lies above the last one given. Forward only.
+    pub(crate) fn seek(&mut self, target: &[u8]) -> Result<(), Error> {
+        debug_assert_eq!(self.direction, Direction::Forward);
+        self.passed.extend(self.given.take());
+        let is_below = |nth: &mut usize| {
+            self.sources.get(*nth).is_some_and(|source| compare(source.key(), target).is_lt())
+        };
+        while let Some(nth) = self.order.pop_if(is_below) {
+            self.passed.push(nth);
+        }
+        // Sources tend to keep their order, so each of these usually takes one comparison.
+        while let Some(nth) = self.passed.pop() {
+            if self.sources.get_mut(nth).map_or(Ok(false), |source| source.seek(target))?
+                && let Some(hidden) = self.insert(nth)
+            {
+                self.advance(hidden)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves a source that is not in the order on, and into the order.
     #[inline]
     fn advance(&mut self, mut moving: usize) -> Result<(), Error> {
-        'moved: loop {
-            if !self.sources.get_mut(moving).map_or(Ok(false), Source::advance)? {
-                return Ok(());
-            }
-            let key_of = |nth: usize| self.sources.get(nth).map_or(&[][..], Source::key);
-            let (key, mut at) = (key_of(moving), self.order.len());
-            for other in self.order.iter_mut().rev() {
-                match (compare(key, key_of(*other)), self.direction) {
-                    (Ordering::Equal, _) => {
-                        (*other, moving) = (moving.min(*other), moving.max(*other));
-                        continue 'moved;
-                    }
-                    (Ordering::Less, Direction::Forward)
-                    | (Ordering::Greater, Direction::Reverse) => break,
-                    (Ordering::Less | Ordering::Greater, _) => at -= 1,
-                }
-            }
-            self.order.insert(at, moving);
-            return Ok(());
+        while self.sources.get_mut(moving).map_or(Ok(false), Source::advance)? {
+            let Some(hidden) = self.insert(moving) else { break };
+            moving = hidden;
         }
+        Ok(())
+    }
+
+    /// Puts a source into the order. If another is at the same key, the older of the two stays out
+    /// and is returned.
+    #[inline]
+    fn insert(&mut self, nth: usize) -> Option<usize> {
+        let key_of = |nth: usize| self.sources.get(nth).map_or(&[][..], Source::key);
+        let key = key_of(nth);
+        let mut at = self.order.len();
+        for other in self.order.iter_mut().rev() {
+            match (compare(key, key_of(*other)), self.direction) {
+                (Ordering::Equal, _) => {
+                    let older = nth.max(*other);
+                    *other = nth.min(*other);
+                    return Some(older);
+                }
+                (Ordering::Less, Direction::Forward) | (Ordering::Greater, Direction::Reverse) => {
+                    break;
+                }
+                (Ordering::Less | Ordering::Greater, _) => at -= 1,
+            }
+        }
+        self.order.insert(at, nth);
+        None
     }
 }

@@ -8,8 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use quorate_engine::{
-    Direction, Error, ExportLimits, FileExport, KeyBounds, Table, Version, View, Visitor,
-    WriteVisitor,
+    Advance, Direction, Error, ExportLimits, FileExport, KeyBounds, SeekVisitor, Table, Version,
+    View, Visitor, WriteVisitor,
 };
 
 use crate::{
@@ -124,6 +124,56 @@ impl Content {
         stem: Option<Stem>,
         mut visit: impl FnMut(&[u8], Option<&[u8]>) -> ControlFlow<()>,
     ) -> Result<(), Error> {
+        self.each_piece(table, range, direction, |piece| {
+            let mut merge = Merge::new(self.sources(table, piece, direction, stem)?, direction)?;
+            while let Some(entry) = merge.next_entry()? {
+                if visit(entry.key, entry.value).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    fn scan_seeking(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut SeekVisitor<'_>,
+    ) -> Result<(), Error> {
+        let mut target = Vec::new();
+        let mut advance = Advance::Next;
+        self.each_piece(table, range, Direction::Forward, |piece| {
+            // A seek may have left the previous piece.
+            let carried = if advance == Advance::Seek { target.clone() } else { Vec::new() };
+            if !piece.keys.ends_after(&carried) {
+                return Ok(ControlFlow::Continue(()));
+            }
+            let keys = Span { start: piece.keys.start.max(&carried), ..piece.keys };
+            let piece = Piece { keys, ..piece };
+            let sources = self.sources(table, piece, Direction::Forward, None)?;
+            let mut merge = Merge::new(sources, Direction::Forward)?;
+            while let Some(entry) = merge.next_entry()? {
+                advance = visit(entry.key, entry.value, &mut target);
+                match advance {
+                    Advance::Next => {}
+                    Advance::Seek => merge.seek(&target)?,
+                    Advance::Stop => return Ok(ControlFlow::Break(())),
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// Passes the pieces of `range` to `scan`, in `direction`, until it breaks.
+    #[inline]
+    fn each_piece(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        direction: Direction,
+        mut scan: impl FnMut(Piece<'_>) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
         let (low, high) = range;
         let (after_low, after_high);
         let start = match low {
@@ -152,11 +202,8 @@ impl Content {
             divided.iter()
         };
         while let Some(&piece) = direction.next(&mut pieces) {
-            let mut merge = Merge::new(self.sources(table, piece, direction, stem)?, direction)?;
-            while let Some(entry) = merge.next_entry()? {
-                if visit(entry.key, entry.value).is_break() {
-                    return Ok(());
-                }
+            if scan(piece)?.is_break() {
+                break;
             }
         }
         Ok(())
@@ -282,6 +329,15 @@ impl View for LsmView {
         visit: &mut WriteVisitor<'_>,
     ) -> Result<(), Error> {
         self.content.scan(table, range, direction, None, visit)
+    }
+
+    fn scan_seeking(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut SeekVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.content.scan_seeking(table, range, visit)
     }
 
     fn scan_versions_in(

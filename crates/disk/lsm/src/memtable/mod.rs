@@ -25,7 +25,7 @@ use quorate_engine::{Batch, Direction, PackedRun, Table, Write};
 use self::recent::RecentCommits;
 use crate::{
     codec::narrow,
-    keys::{Span, compare, count_leading, hash, shared_prefix, stem},
+    keys::{Span, compare, count_leading, gallop, hash, shared_prefix, stem},
     sharing::may_share,
     table::{Tally, filter::place},
 };
@@ -150,6 +150,15 @@ struct Slot {
 }
 
 const DELETION: u32 = u32::MAX;
+
+/// How far a search expects its key to be.
+#[derive(Clone, Copy)]
+enum Distance {
+    Any,
+    /// As the end of a range is: a key's versions are few, and other ranges have any length.
+    NextOrAny,
+    Near,
+}
 
 impl Slot {
     /// The slot of a write at `offset` in a run's first chunk.
@@ -522,12 +531,12 @@ impl MemoryRun {
     }
 
     fn count_below(&self, key: &[u8]) -> usize {
-        self.count_among(key, &self.slots, false)
+        self.count_among(key, &self.slots, Distance::Any)
     }
 
-    /// The number of `slots` below `key`, which is likely to be small if `is_near`.
+    /// The number of `slots` below `key`, found in the way that suits `distance`.
     #[inline]
-    fn count_among(&self, key: &[u8], slots: &[Slot], is_near: bool) -> usize {
+    fn count_among(&self, key: &[u8], slots: &[Slot], distance: Distance) -> usize {
         let prefix = self.prefix();
         let Some(rest) = key.strip_prefix(prefix) else {
             return if key < prefix { 0 } else { slots.len() };
@@ -537,13 +546,17 @@ impl MemoryRun {
             Ordering::Equal => compare(self.key(slot), key).is_lt(),
             order @ (Ordering::Less | Ordering::Greater) => order.is_lt(),
         };
-        if is_near { count_leading(slots, is_below) } else { slots.partition_point(is_below) }
+        match distance {
+            Distance::Any => slots.partition_point(is_below),
+            Distance::NextOrAny => count_leading(slots, is_below),
+            Distance::Near => gallop(slots, is_below),
+        }
     }
 
     fn within(&self, span: Span<'_>) -> &[Slot] {
         let rest = self.slots.split_at(self.count_below(span.start)).1;
         let Some(end) = span.end else { return rest };
-        rest.split_at(self.count_among(end, rest, true)).0
+        rest.split_at(self.count_among(end, rest, Distance::NextOrAny)).0
     }
 
     /// Before the first write in `span`.
@@ -578,6 +591,13 @@ impl MemoryCursor<'_> {
     #[inline]
     pub(crate) fn advance(&mut self) -> bool {
         self.direction.next(&mut self.rest).map(|slot| self.write = self.run.write(slot)).is_some()
+    }
+
+    /// Moves forward to the next write that is not below `target`; false at the end.
+    #[inline]
+    pub(crate) fn seek(&mut self, target: &[u8]) -> bool {
+        let below = self.run.count_among(target, self.rest.as_slice(), Distance::Near);
+        self.rest.nth(below).map(|slot| self.write = self.run.write(slot)).is_some()
     }
 }
 

@@ -163,9 +163,14 @@ impl Block {
     #[inline]
     fn offset_of(&self, key: &[u8]) -> Option<usize> {
         let restart = self.restart_offset(self.first_above(key)?.saturating_sub(1))?;
-        let mut entries = self.bytes.get(restart..self.entries_end)?;
-        // The bytes that the last entry, which is below `key`, has in common with it.
-        let mut matched = 0;
+        self.skip_below(key, restart, 0)
+    }
+
+    /// The same, from the entry at `offset` on. The entry before that is below `key`, and has
+    /// `matched` bytes in common with it.
+    #[inline]
+    fn skip_below(&self, key: &[u8], offset: usize, mut matched: usize) -> Option<usize> {
+        let mut entries = self.bytes.get(offset..self.entries_end)?;
         while !entries.is_empty() {
             let ([shared, suffix_bytes, value_tag], rest) = entry_head(entries)?;
             let (suffix, rest) = rest.split_at_checked(suffix_bytes)?;
@@ -283,6 +288,16 @@ impl BlockCursor {
         self.key.clear();
         self.key.reserve(key.len() + KEY_SLACK_BYTES);
         self.key.extend_from_slice(key);
+        self.step()
+    }
+
+    /// The same from an entry below `key`, for one that is likely to be near.
+    #[inline]
+    pub(crate) fn seek_forward(&mut self, key: &[u8]) -> Option<bool> {
+        let matched = shared_prefix(&self.key, key);
+        self.next_offset = self.block.skip_below(key, self.next_offset, matched)?;
+        self.key.truncate(matched);
+        self.key.extend_from_slice(key.get(matched..)?);
         self.step()
     }
 

@@ -90,6 +90,47 @@ impl<'a> RunCursor<'a> {
         if moved == Some(true) && !self.is_last_block { Ok(true) } else { self.settle(moved) }
     }
 
+    /// Moves forward from an entry below `target` to the first one that is not; false at the end.
+    #[inline]
+    pub(crate) fn seek(&mut self, target: &[u8]) -> Result<bool, Error> {
+        let moved = self.entries.seek_forward(target);
+        if moved == Some(true) && !self.is_last_block {
+            Ok(true)
+        } else {
+            self.continue_seek(moved, target)
+        }
+    }
+
+    /// As [`Self::settle`], but passes all that is below `target`.
+    fn continue_seek(&mut self, mut moved: Option<bool>, target: &[u8]) -> Result<bool, Error> {
+        // A scan that seeks would skip much of what it read ahead.
+        self.reader.cached_blocks = CACHED_BLOCKS;
+        loop {
+            let mut has_block = false;
+            if let Some((index, wanted)) = &mut self.position {
+                let has_entry = moved.ok_or_else(|| index.report(Fault::malformed(index.data)))?;
+                if has_entry && (!self.is_last_block || wanted.contains(self.entries.key())) {
+                    return Ok(true);
+                }
+                has_block =
+                    !self.is_last_block && wanted.ends_after(target) && index.advance_to(target)?;
+            }
+            let mut start = target;
+            if !has_block {
+                self.position = None;
+                let segment = self.segments.find(|segment| segment.span().ends_after(target));
+                let Some(segment) = segment.filter(|_| self.span.ends_after(target)) else {
+                    return Ok(false);
+                };
+                let wanted = self.span.intersect(segment.span());
+                start = target.max(wanted.start);
+                let index = IndexCursor::at_or_after(&segment.file, start)?;
+                self.position = index.map(|index| (index, wanted));
+            }
+            moved = if self.load_block()? { self.entries.seek(start) } else { Some(false) };
+        }
+    }
+
     /// Continues after a move within a block until an entry is wanted, or none is left.
     fn settle(&mut self, mut moved: Option<bool>) -> Result<bool, Error> {
         loop {
@@ -117,9 +158,10 @@ impl<'a> RunCursor<'a> {
         }
     }
 
-    /// Loads the block at the position and moves to its first wanted entry.
-    fn enter_block(&mut self, is_first: bool) -> Result<Option<bool>, Error> {
-        let Some((index, wanted)) = &self.position else { return Ok(Some(false)) };
+    /// Loads the block at the position, if there is one.
+    #[inline]
+    fn load_block(&mut self) -> Result<bool, Error> {
+        let Some((index, wanted)) = &self.position else { return Ok(false) };
         // Releases the buffer for reuse.
         self.entries.reset(Block::default());
         let block = self.reader.block(index.file, index.data, self.direction);
@@ -129,6 +171,13 @@ impl<'a> RunCursor<'a> {
             Direction::Forward => tile.end.is_none_or(|end| !wanted.ends_after(end)),
             Direction::Reverse => compare(tile.start, wanted.start).is_le(),
         };
+        Ok(true)
+    }
+
+    /// Loads the block at the position and moves to its first wanted entry.
+    fn enter_block(&mut self, is_first: bool) -> Result<Option<bool>, Error> {
+        self.load_block()?;
+        let Some((_, wanted)) = &self.position else { return Ok(Some(false)) };
         let entries = &mut self.entries;
         Ok(match (self.direction, wanted.end) {
             (Direction::Forward, _) if is_first => entries.seek(wanted.start),

@@ -516,6 +516,17 @@ impl<'a> IndexCursor<'a> {
         Ok(true)
     }
 
+    /// Moves to the next block whose tile ends after `key`; false at the end of the file.
+    pub(crate) fn advance_to(&mut self, key: &[u8]) -> Result<bool, Error> {
+        if !self.advance(Direction::Forward)? {
+            return Ok(false);
+        }
+        if self.keys().ends_after(key) {
+            return Ok(true);
+        }
+        Ok(Self::at_or_after(self.file, key)?.map(|found| *self = found).is_some())
+    }
+
     fn block(&self) -> Result<Block, Error> {
         self.file.data_block(self.data).map_err(|fault| self.report(fault))
     }

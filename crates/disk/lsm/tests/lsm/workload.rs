@@ -8,7 +8,9 @@ use std::{
 };
 
 use fastrand::Rng;
-use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, Error, Flush, Table, View};
+use quorate_engine::{
+    ALL_KEYS, Advance, Batch, Direction, Durability, Engine, Error, Flush, KeyBounds, Table, View,
+};
 use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, TableRange};
 use quorate_vfs::{MemoryVfs, Vfs};
 
@@ -125,6 +127,7 @@ pub(crate) fn probe(view: &dyn View, model: &Model, rng: &mut Rng) -> Result<(),
         .map(|key| [Bound::Included(key), Bound::Excluded(key), Bound::Unbounded][rng.usize(..3)]);
     let within = pairs().filter(|(key, _)| RangeBounds::<[u8]>::contains(&(low, high), &key[..]));
     let mut expected: Vec<_> = within.collect();
+    probe_seeks(view, table, (low, high), &expected, &mut apart)?;
     let direction = if rng.bool() { Direction::Forward } else { Direction::Reverse };
     if direction == Direction::Reverse {
         expected.reverse();
@@ -136,6 +139,35 @@ pub(crate) fn probe(view: &dyn View, model: &Model, rng: &mut Rng) -> Result<(),
         if seen == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     assert_eq!(seen, expected.len().min(limit));
+    Ok(())
+}
+
+/// Compares a scan that seeks near and far, to stored keys and between them, with `expected`.
+fn probe_seeks(
+    view: &dyn View,
+    table: Table,
+    range: KeyBounds<'_>,
+    mut expected: &[(&Vec<u8>, &Vec<u8>)],
+    rng: &mut Rng,
+) -> Result<(), Error> {
+    let mut least = Vec::new();
+    view.scan_seeking(table, range, &mut |key, value, target| {
+        assert!(key >= least.as_slice(), "a removal below the target was visited");
+        if let Some(value) = value {
+            let next = expected.split_off_first().map(|it| (&it.0[..], &it.1[..]));
+            assert_eq!(Some((key, value)), next);
+        }
+        let distance = [2, 10, 60][rng.usize(..3)];
+        *target = match expected.get(rng.usize(..distance)) {
+            _ if rng.u8(..3) == 0 => return Advance::Next,
+            Some((stored, _)) => [stored, &[0, 1][..rng.usize(..3)]].concat(),
+            None => [key, &[0xff]].concat(),
+        };
+        expected = &expected[expected.partition_point(|it| it.0 < &*target)..];
+        least.clone_from(target);
+        Advance::Seek
+    })?;
+    assert!(expected.is_empty());
     Ok(())
 }
 
