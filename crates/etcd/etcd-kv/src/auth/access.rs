@@ -11,7 +11,7 @@ use quorate_etcd_proto::etcdserverpb::{
     self as pb, alarm_request::AlarmAction, request_op::Request,
 };
 
-use super::{AuthError, AuthStore, Caller, ROOT, User, spans::End, steps::name_steps};
+use super::{AuthError, AuthStore, Caller, Grants, ROOT, User, spans::End, steps::name_steps};
 use crate::{Command, KeyRange, ReadError, check::Keys, lease};
 
 /// The kind of access to a key.
@@ -185,26 +185,32 @@ impl<'a> Access<'a> {
         if tells_old { self.keys(Right::Read, key, range_end) } else { Ok(()) }
     }
 
-    /// The end of the span, starting at `key`, that one of the caller's roles permits.
+    /// The end of the span, starting at `key`, that the caller's roles permit. A metered check
+    /// takes one role's span at a time, so that it spends the same steps on every member.
     fn reach(&self, right: Right, key: &[u8]) -> Result<&'a End, AuthError> {
         static NEVER: End = End::Never;
         if self.is_unlimited {
             return Ok(&NEVER);
         }
-        let held = self.user.iter().flat_map(|user| &user.record.roles);
         if let Some(left) = self.steps_left {
+            let held = self.user.iter().flat_map(|user| &user.record.roles);
             // The seek among a lease's keys, and a search in each role.
-            let steps = 8 + held.clone().map(|name| name_steps(name)).sum::<u64>();
+            let steps = 8 + held.map(|name| name_steps(name)).sum::<u64>();
             left.store(left.load(Relaxed).saturating_sub(steps), Relaxed);
             if left.load(Relaxed) == 0 {
                 return Err(AuthError::PermissionDenied);
             }
         }
-        let roles = held.filter_map(|name| self.store.roles.get(name.as_bytes()));
-        let ends = roles.filter_map(|role| match right {
-            Right::Read => role.readable.reach(key),
-            Right::Write => role.writable.reach(key),
-        });
-        ends.max().ok_or(AuthError::PermissionDenied)
+        let user = self.user.ok_or(AuthError::PermissionDenied)?;
+        let reach = |grants: &'a Grants| match right {
+            Right::Read => grants.readable.reach(key),
+            Right::Write => grants.writable.reach(key),
+        };
+        let merged = if self.steps_left.is_none() { self.store.merged_grants(user) } else { None };
+        let end = match merged {
+            Some(merged) => reach(merged),
+            None => self.store.grants_of(user).filter_map(reach).max(),
+        };
+        end.ok_or(AuthError::PermissionDenied)
     }
 }

@@ -10,7 +10,7 @@ use quorate_etcd_proto::{
     etcdserverpb as pb,
 };
 
-use super::{AuthError, AuthStore, ROOT, User};
+use super::{AuthError, AuthStore, MergedGrants, ROOT, User};
 use crate::{Command, KeyRange};
 
 /// The size limit for users and roles, which every member holds in memory. Additions beyond it are
@@ -130,6 +130,7 @@ impl AuthStore {
         staged: &mut Staged,
         change: AuthChange,
     ) -> Result<(), AuthError> {
+        self.merged = MergedGrants::default();
         let counts = match change {
             AuthChange::Enable(true) => self.enable(),
             AuthChange::Enable(false) => Ok(self.disable()),

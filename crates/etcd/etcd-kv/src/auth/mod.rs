@@ -15,6 +15,7 @@
 mod access;
 mod change;
 mod etcd_access;
+mod merged;
 mod spans;
 mod steps;
 mod stored;
@@ -25,6 +26,7 @@ pub use access::{Access, Right};
 use bytes::Bytes;
 pub use change::{AUTH_BYTES_MAX, AuthChange, AuthCommand};
 pub(crate) use etcd_access::EtcdAccess;
+use merged::MergedGrants;
 use quorate_etcd_proto::authpb::{self, Permission, permission::Type};
 use spans::Spans;
 
@@ -139,6 +141,7 @@ pub struct AuthStore {
     /// A permission with an empty key, which etcd took before 3.5.8, grants nothing there. Release
     /// 0.1.4 granted its range, so all members change that at one entry: the raise to level 5.
     ignores_empty_keys: bool,
+    merged: MergedGrants,
 }
 
 #[derive(Clone)]
@@ -150,6 +153,11 @@ struct User {
 
 struct Role {
     record: authpb::Role,
+    grants: Grants,
+}
+
+/// The keys that one or several roles permit.
+struct Grants {
     readable: Spans,
     writable: Spans,
 }
@@ -193,6 +201,12 @@ impl AuthStore {
         let everything = Permission { perm_type: Type::Readwrite.into(), key, range_end };
         Some(if role == ROOT { vec![everything] } else { granted.clone() })
     }
+
+    /// What each role of `user` grants.
+    fn grants_of(&self, user: &User) -> impl Iterator<Item = &Grants> {
+        let roles = user.record.roles.iter().filter_map(|name| self.roles.get(name.as_bytes()));
+        roles.map(|role| &role.grants)
+    }
 }
 
 /// Omits password hashes and the token key.
@@ -215,7 +229,10 @@ impl Role {
             let granted = record.key_permission.iter().filter(|one| kinds.contains(&one.perm_type));
             Spans::new(granted.filter(|one| !(ignores_empty_keys && one.key.is_empty())))
         };
-        Self { readable: spans(Type::Read), writable: spans(Type::Write), record }
+        Self {
+            grants: Grants { readable: spans(Type::Read), writable: spans(Type::Write) },
+            record,
+        }
     }
 }
 

@@ -19,7 +19,19 @@ pub(super) struct Spans(Vec<(Bytes, End)>);
 impl Spans {
     /// All keys that any of the permissions names.
     pub(super) fn new<'p>(permissions: impl Iterator<Item = &'p Permission>) -> Self {
-        let mut spans: Vec<_> = permissions.map(|one| (one.key.clone(), end(one))).collect();
+        Self::join(permissions.map(|one| (one.key.clone(), end(one))).collect())
+    }
+
+    /// All keys that any of the sets has.
+    pub(super) fn union<'s>(sets: impl Iterator<Item = &'s Self>) -> Self {
+        Self::join(sets.flat_map(|set| &set.0).cloned().collect())
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    fn join(mut spans: Vec<(Bytes, End)>) -> Self {
         spans.sort();
         spans.dedup_by(|(start, end), (_, kept_end)| {
             let joins = End::Before(start.clone()) <= *kept_end;

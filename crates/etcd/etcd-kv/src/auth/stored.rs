@@ -8,7 +8,7 @@ use prost::Message;
 use quorate_engine::{Direction, Staged, Table, View};
 use quorate_etcd_proto::authpb;
 
-use super::{AuthStore, Role, User};
+use super::{AuthStore, MergedGrants, Role, User};
 use crate::{
     Error, FEATURE_LEVEL_RECOVERY,
     cluster::feature_level,
@@ -49,6 +49,7 @@ impl AuthStore {
     pub(crate) fn note_level(&mut self, level: u8) {
         if level >= FEATURE_LEVEL_RECOVERY && !self.ignores_empty_keys {
             self.ignores_empty_keys = true;
+            self.merged = MergedGrants::default();
             for role in self.roles.values_mut() {
                 *role = Arc::new(Role::new(role.record.clone(), true));
             }

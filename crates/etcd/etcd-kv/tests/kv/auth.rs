@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_etcd_kv::{
-    Command, KeyRange, RequestError,
+    Command, KeyRange, Reader, RequestError,
     auth::{AUTH_BYTES_MAX, AuthChange, AuthError, Caller, ROOT, Right},
 };
 use quorate_etcd_proto::{
@@ -68,7 +68,8 @@ fn ghsa_xg4h_a_range_is_permitted_exactly_if_each_of_its_keys_is() {
         .flat_map(|start| bounds.into_iter().chain([""]).map(move |end| (start, end)));
     let ranges: Vec<_> = all.filter(|range| holds(*range, range.0)).collect();
     for (one, two) in ranges.iter().flat_map(|one| ranges.iter().map(move |two| (*one, *two))) {
-        for roles in [1, 2] {
+        // Five roles are merged.
+        for roles in [1, 2, 5] {
             let reader =
                 guarded(&[(Type::Read, one.0, one.1), (Type::Readwrite, two.0, two.1)], roles)
                     .reader();
@@ -88,6 +89,37 @@ fn ghsa_xg4h_a_range_is_permitted_exactly_if_each_of_its_keys_is() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn every_change_of_many_roles_holds_at_once_and_only_in_later_states() {
+    let spans = [("a", "b"), ("b", "c"), ("c", "d"), ("d", "e"), ("e", "f"), ("f", "g")];
+    let permissions = spans.map(|(key, end)| (Type::Read, key, end));
+    let may_read = |reader: &Reader| {
+        let access = reader.access(Some(&Caller::certified("ann"))).unwrap();
+        access.keys(Right::Read, b"a", b"g").is_ok()
+    };
+    let changes = [
+        AuthChange::RoleDelete("2".into()),
+        AuthChange::UserRevokeRole(pb::AuthUserRevokeRoleRequest {
+            name: "ann".into(),
+            role: "2".into(),
+        }),
+        AuthChange::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
+            role: "2".into(),
+            key: bytes("c"),
+            range_end: bytes("d"),
+        }),
+    ];
+    // A state that no reader holds is changed in place.
+    for (change, is_held) in changes.iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut world = guarded(&permissions, permissions.len());
+        assert!(may_read(&world.reader()));
+        let earlier = is_held.then(|| world.reader());
+        by(&mut world, ROOT, change.clone()).unwrap();
+        assert!(earlier.as_ref().is_none_or(may_read));
+        assert!(!may_read(&world.reader()), "{is_held}");
     }
 }
 
