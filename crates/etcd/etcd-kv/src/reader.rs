@@ -191,7 +191,13 @@ impl Reader {
 
     pub(crate) fn read_view(&self) -> ReadView<'_> {
         let State { revision, compact_revision, .. } = self.state;
-        let (counts, resident) = (Some(&self.caches.counts), Some(self.caches.resident()));
-        ReadView { view: &*self.view, revision, compact_revision, counts, resident }
+        ReadView {
+            view: &*self.view,
+            revision,
+            compact_revision,
+            counts: Some(&self.caches.counts),
+            pages: Some(&self.caches.pages),
+            resident: Some(self.caches.resident()),
+        }
     }
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use quorate_etcd_kv::{
     Budget, ChangeSearch, KeyRange, LargeRevision, Predecessor, ReadError, Reader, RevisionEvents,
     TakeEvent,
-    watch::{History, VisitKey, is_shared_encoded},
+    watch::{ChangeId, History, VisitKey, is_shared_encoded},
 };
 use quorate_etcd_proto::mvccpb::KeyValue;
 use quorate_vfs::{disk_wait, file_error};
@@ -178,6 +178,10 @@ impl History for CachedHistory<'_> {
             run.append(&mut read);
         }
         Ok(run)
+    }
+
+    fn changes(&self, wanted: &[ChangeId], bytes_max: usize) -> Result<Run, ReadError> {
+        self.reader.changes(wanted, bytes_max)
     }
 
     fn large_revision(

@@ -137,8 +137,14 @@ impl<'r> Change<'r> {
             revision: self.revision(),
             compact_revision: self.compact_revision,
             counts: None,
+            pages: None,
             resident: Some(self.known.caches.resident()),
         }
+    }
+
+    /// The same for a range that only the reply depends on.
+    fn reply_view(&self) -> ReadView<'_> {
+        ReadView { counts: Some(&self.known.caches.counts), ..self.read_view() }
     }
 
     /// Whether the responses to a transaction's operations are collected.
@@ -268,7 +274,7 @@ impl<'r> Change<'r> {
         let mut read = before;
         while self.reply.has_room() {
             let mut slice = Budget::new(REPLY_SLICE_STEPS);
-            let end = work.advance(&self.read_view(), &mut slice, &mut kvs)?;
+            let end = work.advance(&self.reply_view(), &mut slice, &mut kvs)?;
             // A slice may end right after the last pair; only the next slice shows that it was the
             // last.
             self.reply.bytes = std::mem::replace(&mut read, before + work.bytes());

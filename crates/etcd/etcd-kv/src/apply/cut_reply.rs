@@ -97,6 +97,7 @@ impl LongReply {
                 revision: range.revision,
                 compact_revision: -1,
                 counts: None,
+                pages: None,
                 resident: None,
             };
             let (mut work, mut kvs) = match self.range.take() {

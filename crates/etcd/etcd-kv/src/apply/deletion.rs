@@ -80,7 +80,7 @@ pub(crate) fn next_slice(
     let (mut pair, mut index_key, mut value) = (Vec::new(), Vec::new(), Vec::new());
     // A batch with one table finds that table faster, and this runs for every key.
     let (mut writes, mut entries, mut attachments) = (Batch::new(), Batch::new(), Batch::new());
-    let pause = scan.advance(view, &mut Budget::unlimited(), &mut |found, _| {
+    let pause = scan.advance(view, None, &mut Budget::unlimited(), &mut |found, _| {
         let (key, lease) = (schema::user_key(found.prefix)?, found.meta()?.lease);
         let rev = number(&key);
         if lease != 0 {
@@ -135,7 +135,7 @@ fn scan_close_keys(
     let Some((first, last)) = keys.get(versions.len()).zip(keys.last()) else { return Ok(()) };
     let high = Some(schema::behind(schema::index_prefix(last)));
     let mut scan = Scan::new(&IndexRange { low: schema::index_prefix(first), high }, i64::MAX);
-    scan.advance(view, &mut Budget::new(GAP_STEPS_MAX), &mut |found, budget| {
+    scan.advance(view, None, &mut Budget::new(GAP_STEPS_MAX), &mut |found, budget| {
         let live = schema::user_key(found.prefix)?;
         while let Some(key) = keys.get(versions.len()).filter(|key| key[..] <= live[..]) {
             versions.push((key[..] == live[..]).then(|| found.meta()).transpose()?);

@@ -95,12 +95,14 @@ pub struct RevisionEvents {
     /// The value that the first event has replaced, if apply had it in memory. That event is then a
     /// put which has kept the key's lease.
     pub(crate) replaced_value: Option<bytes::Bytes>,
+    /// The sub revision of each event, unless all are equal to their positions.
+    subs: Vec<u32>,
 }
 
 /// Predecessors only save a search, and a revision that is read from history has none.
 impl PartialEq for RevisionEvents {
     fn eq(&self, other: &Self) -> bool {
-        let Self { revision, events, unlisted, predecessors: _, replaced_value: _ } = self;
+        let Self { revision, events, unlisted, predecessors: _, replaced_value: _, subs: _ } = self;
         (revision, events, unlisted) == (&other.revision, &other.events, &other.unlisted)
     }
 }
@@ -114,7 +116,23 @@ impl RevisionEvents {
             unlisted: Deletions::default(),
             predecessors: (None, Vec::new()),
             replaced_value: None,
+            subs: Vec::new(),
         }
+    }
+
+    /// Adds an event that was read from history. Changes before it may have been left out.
+    pub(crate) fn push_stored(&mut self, sub: u32, event: mvccpb::Event) {
+        if !self.subs.is_empty() || sub as usize != self.events.len() {
+            let leading = (0..).take(self.events.len()).skip(self.subs.len());
+            self.subs.extend(leading.chain([sub]));
+        }
+        self.events.reserve_exact(self.events.is_empty().into());
+        self.events.push(event);
+    }
+
+    /// The sub revision of the event at `at`.
+    pub(crate) fn sub(&self, at: usize) -> usize {
+        self.subs.get(at).map_or(at, |sub| *sub as usize)
     }
 
     /// Adds an event, which replaces `predecessor`.

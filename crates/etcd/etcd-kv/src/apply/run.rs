@@ -164,7 +164,14 @@ impl<'s> Run<'s> {
 
     pub(crate) fn read_view(&self) -> ReadView<'_> {
         let State { revision, compact_revision, .. } = self.state;
-        ReadView { view: &self.staged, revision, compact_revision, counts: None, resident: None }
+        ReadView {
+            view: &self.staged,
+            revision,
+            compact_revision,
+            counts: None,
+            pages: None,
+            resident: None,
+        }
     }
 
     /// Makes a change, and bumps the revision if it changed a key.

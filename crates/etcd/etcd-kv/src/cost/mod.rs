@@ -11,7 +11,8 @@
 //!
 //! Deleting each key once is unavoidable work. So is one scan over tombstones: a lock asks for the
 //! oldest key of its prefix, where thousands may have been created and deleted. These count only as
-//! [steps](Cost::steps), which never cause a refusal.
+//! [steps](Cost::steps), which never cause a refusal. Where only ranges scan, runs of deleted keys
+//! that an earlier scan has recorded are skipped here as they are in apply, and cost nothing.
 
 mod light;
 mod own_puts;
@@ -93,9 +94,9 @@ struct Named {
     gone: usize,
 }
 
-/// For each key: the comparisons and ranges over many keys that scan it, their cost for it, and the
-/// deletions of ranges that scan it.
-type Scans<'a> = Coverage<&'a [u8], 3>;
+/// For each key: the comparisons and ranges over many keys that scan it, their cost for it, the
+/// deletions of ranges that scan it, and the comparisons alone.
+type Scans<'a> = Coverage<&'a [u8], 4>;
 
 /// A range of keys that is scanned.
 #[derive(Debug)]
@@ -105,21 +106,24 @@ struct Counted {
     again: u64,
     /// The cost per key, summed over all operations that scan it.
     each: u64,
+    /// Only ranges scan it. A comparison or a deletion passes every deleted key.
+    skips_deleted: bool,
 }
 
 impl Counted {
-    fn of(segment: &Segment<&[u8], 3>) -> Option<Self> {
+    fn of(segment: &Segment<&[u8], 4>) -> Option<Self> {
         let index_key = |edge| match edge {
             Edge::At(key, Side::Before) => Some(schema::index_prefix(key)),
             Edge::At(key, Side::After) => Some(schema::behind(schema::index_prefix(key))),
             Edge::End => None,
         };
-        let [reads, read_cost, deletions] = segment.weights.map(i64::unsigned_abs);
+        let [reads, read_cost, deletions, comparisons] = segment.weights.map(i64::unsigned_abs);
         let repeated_deletions = deletions.saturating_sub(1);
         Some(Self {
             index_range: IndexRange { low: index_key(segment.from)?, high: index_key(segment.to) },
             again: reads.saturating_sub(1) + repeated_deletions,
             each: read_cost + repeated_deletions,
+            skips_deleted: deletions + comparisons == 0,
         })
     }
 }
@@ -189,7 +193,9 @@ impl LongCost {
         let revision = self.reader.revision();
         let scan = self.scan.get_or_insert_with(|| Scan::new(&counted.index_range, revision));
         let (mut found, steps) = (0, budget.left());
-        let pause = scan.advance(&**self.reader.view(), budget, &mut |_, _| {
+        let read_view = self.reader.read_view();
+        let counts = read_view.counts.filter(|_| counted.skips_deleted);
+        let pause = scan.advance(read_view.view, counts, budget, &mut |_, _| {
             found += 1;
             Ok(ControlFlow::Continue(()))
         })?;
@@ -273,7 +279,7 @@ impl Named {
         for compare in &request.compare {
             let by_value = compare.target == CompareTarget::Value as i32;
             let each = if by_value { READ_KEYS } else { 1 };
-            add_scan(scans, &compare.key, &compare.range_end, [1, each.cast_signed(), 0]);
+            add_scan(scans, &compare.key, &compare.range_end, [1, each.cast_signed(), 0, 1]);
             if by_value {
                 self.read(all_in(&compare.key, &compare.range_end), Uses::COMPARED);
             }
@@ -296,7 +302,7 @@ impl Named {
     }
 
     fn range<'a>(&mut self, range: &'a pb::RangeRequest, scans: &mut Scans<'a>) {
-        add_scan(scans, &range.key, &range.range_end, [1, cost_per_key(range).cast_signed(), 0]);
+        add_scan(scans, &range.key, &range.range_end, [1, cost_per_key(range).cast_signed(), 0, 0]);
         if !range.count_only {
             self.read(range.clone(), Uses::TOLD);
         }
@@ -311,7 +317,7 @@ impl Named {
     }
 
     fn delete<'a>(&mut self, delete: &'a pb::DeleteRangeRequest, scans: &mut Scans<'a>) {
-        add_scan(scans, &delete.key, &delete.range_end, [0, 0, 1]);
+        add_scan(scans, &delete.key, &delete.range_end, [0, 0, 1, 0]);
         if delete.prev_kv {
             self.gone += if delete.range_end.is_empty() { 1 } else { 2 };
             self.read(all_in(&delete.key, &delete.range_end), Uses::TOLD);
@@ -328,7 +334,7 @@ impl Named {
 }
 
 /// Records a scan. A single key needs none.
-fn add_scan<'a>(scans: &mut Scans<'a>, key: &'a [u8], range_end: &'a [u8], weights: [i64; 3]) {
+fn add_scan<'a>(scans: &mut Scans<'a>, key: &'a [u8], range_end: &'a [u8], weights: [i64; 4]) {
     if !range_end.is_empty() {
         scans.add(KeyRange::new(key, range_end), weights);
     }

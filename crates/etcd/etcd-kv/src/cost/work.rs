@@ -128,7 +128,8 @@ impl Reader {
     /// The state cannot be read.
     pub fn work(&self, command: &Command, steps_max: u64) -> Result<CommandWork, Error> {
         let view = WithoutRemovals(&**self.view());
-        let read_view = ReadView { view: &view, counts: None, resident: None, ..self.read_view() };
+        let read_view =
+            ReadView { view: &view, counts: None, pages: None, resident: None, ..self.read_view() };
         let mut meter = Meter { read_view, steps_max, exempt: 0, work: CommandWork::default() };
         let inner = if let Command::By(caller, inner) = command {
             let left = AtomicU64::new(steps_max + 1);
@@ -276,10 +277,10 @@ impl Meter<'_> {
 
     /// The steps of a pass over `range`, up to `most`.
     fn scan(&self, range: KeyRange<'_>, reads_values: bool, most: usize) -> Result<u64, Error> {
-        let (mut scan, mut budget) =
-            (Scan::new(&IndexRange::new(range), i64::MAX), Budget::new(most));
+        let mut scan = Scan::metered(&IndexRange::new(range));
+        let mut budget = Budget::new(most);
         budget.spend_lookup(0);
-        scan.advance(self.read_view.view, &mut budget, &mut |found, budget| {
+        scan.advance(self.read_view.view, None, &mut budget, &mut |found, budget| {
             if reads_values {
                 budget.spend_lookup(self.pair_bytes(found.meta()?)?);
             }

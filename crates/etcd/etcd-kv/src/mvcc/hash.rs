@@ -33,6 +33,9 @@ use crate::{
 
 /// The name of etcd's bucket for the history, with which every hash begins.
 const BUCKET: &[u8] = b"key";
+/// Changes are hashed together in pieces of this size, since the checksum is several times faster
+/// on long input.
+const GATHERED_BYTES: usize = 48 << 10;
 
 /// The scope of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,8 +111,9 @@ impl HashWork {
             match &mut self.stage {
                 Stage::Done => {}
                 Stage::Alive(scan) => {
-                    let pause = scan
-                        .advance(read_view.view, budget, &mut |_, _| Ok(ControlFlow::Break(())))?;
+                    let pause = scan.advance(read_view.view, None, budget, &mut |_, _| {
+                        Ok(ControlFlow::Break(()))
+                    })?;
                     let keep_at = match pause {
                         Pause::Spent => return Ok(None),
                         Pause::Stopped => self.hashed.hash_revision,
@@ -131,6 +135,7 @@ impl HashWork {
         let Stage::History { next, keep_at } = self.stage else { return Ok(()) };
         let Self { hashed, passed_bytes, .. } = self;
         let mut stopped_at = None;
+        let mut gathered = Vec::new();
         history::scan_from(
             read_view.view,
             next,
@@ -145,12 +150,17 @@ impl HashWork {
                 *passed_bytes += schema::change_bytes(key, value);
                 let is_new = rev.main > hashed.compact_revision;
                 if is_new || is_kept(read_view, keep_at, rev, key, value, budget)? {
-                    hashed.hash = crc32c::crc32c_append(hashed.hash, &etcd_key(rev, tombstone));
-                    hashed.hash = crc32c::crc32c_append(hashed.hash, value);
+                    push_etcd_key(rev, tombstone, &mut gathered);
+                    gathered.extend_from_slice(value);
+                }
+                if gathered.len() >= GATHERED_BYTES {
+                    hashed.hash = crc32c::crc32c_append(hashed.hash, &gathered);
+                    gathered.clear();
                 }
                 Ok(ControlFlow::Continue(()))
             },
         )?;
+        self.add(&gathered);
         match stopped_at {
             Some(next) => self.stage = Stage::History { next, keep_at },
             None => self.end_history(read_view),
@@ -252,11 +262,15 @@ fn is_kept(
 /// A change's key in etcd's own database.
 pub(crate) fn etcd_key(rev: Rev, tombstone: bool) -> Vec<u8> {
     let mut key = Vec::with_capacity(18);
+    push_etcd_key(rev, tombstone, &mut key);
+    key
+}
+
+fn push_etcd_key(rev: Rev, tombstone: bool, key: &mut Vec<u8>) {
     key.extend_from_slice(&rev.main.to_be_bytes());
     key.push(b'_');
     key.extend_from_slice(&i64::from(rev.sub).to_be_bytes());
     if tombstone {
         key.push(schema::TOMBSTONE_MARK);
     }
-    key
 }

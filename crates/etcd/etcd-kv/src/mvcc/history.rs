@@ -6,7 +6,7 @@ use std::{
 };
 
 use prost::encoding::{WireType, decode_key, decode_varint};
-use quorate_engine::{Direction, View};
+use quorate_engine::{Advance, Direction, View};
 use quorate_etcd_proto::mvccpb::{Event, KeyValue, event::EventType};
 
 use super::read_view::{ReadView, decode_pair};
@@ -19,6 +19,15 @@ use crate::{
 const SKIPPED_REVISIONS_MAX: i64 = 16;
 /// It also seeks once it has passed this many bytes of others.
 const SKIPPED_BYTES_MAX: usize = 32 << 10;
+
+/// Names one change in history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChangeId {
+    /// Its main revision.
+    pub revision: i64,
+    /// Its number within that revision.
+    pub sub: u32,
+}
 
 /// The changes from `from_revision` on, in whole revisions.
 pub(crate) fn events(
@@ -54,15 +63,16 @@ pub(crate) fn events(
 pub(crate) fn changed_keys(
     read_view: &ReadView<'_>,
     from_revision: i64,
-    mut visit: impl FnMut(i64, &[u8], usize) -> ControlFlow<()>,
+    mut visit: impl FnMut(ChangeId, &[u8], usize) -> ControlFlow<()>,
 ) -> Result<(), ReadError> {
     if from_revision < read_view.compact_revision {
         return Err(RequestError::Compacted.into());
     }
     Ok(scan(read_view.view, from_revision, i64::MAX, &mut |rev, _, row_key, pair| {
+        let id = ChangeId { revision: rev.main, sub: rev.sub };
         Ok(match leading_key(pair) {
-            Some(key) => visit(rev.main, key, pair.len()),
-            None => visit(rev.main, &decode_pair(row_key, pair)?.key, pair.len()),
+            Some(key) => visit(id, key, pair.len()),
+            None => visit(id, &decode_pair(row_key, pair)?.key, pair.len()),
         })
     })?)
 }
@@ -84,16 +94,20 @@ pub(crate) fn revisions(
     if wanted.first().is_some_and(|first| *first < read_view.compact_revision) {
         return Err(RequestError::Compacted.into());
     }
-    let (mut done, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut done = Vec::new();
+    let mut bytes = 0;
     let next = |done: usize, bytes: usize| {
         wanted.get(done).copied().filter(|_| done == 0 || bytes < bytes_max)
     };
     while let Some(mut revision) = next(done.len(), bytes) {
+        let mut events = RevisionEvents::new(revision, Vec::new());
         let (mut skipped_bytes, mut has_ended) = (0, true);
         scan(read_view.view, revision, i64::MAX, &mut |rev, tombstone, key, value| {
             while rev.main > revision {
-                done.push(Arc::new(RevisionEvents::new(revision, std::mem::take(&mut events))));
-                let Some(following) = next(done.len(), bytes) else {
+                let following = next(done.len() + 1, bytes);
+                let begun = RevisionEvents::new(following.unwrap_or(revision), Vec::new());
+                done.push(Arc::new(std::mem::replace(&mut events, begun)));
+                let Some(following) = following else {
                     has_ended = false;
                     return Ok(ControlFlow::Break(()));
                 };
@@ -101,8 +115,7 @@ pub(crate) fn revisions(
             }
             if rev.main == revision {
                 bytes += value.len();
-                events.reserve_exact(events.is_empty().into());
-                events.push(event(rev, tombstone, decode_pair(key, value)?));
+                events.push_stored(rev.sub, event(rev, tombstone, decode_pair(key, value)?));
                 return Ok(ControlFlow::Continue(()));
             }
             skipped_bytes += value.len();
@@ -113,10 +126,58 @@ pub(crate) fn revisions(
             Ok(ControlFlow::Continue(()))
         })?;
         if has_ended {
-            done.push(Arc::new(RevisionEvents::new(revision, std::mem::take(&mut events))));
+            done.push(Arc::new(events));
         }
     }
     Ok(done)
+}
+
+/// See [`History::changes`](crate::watch::History::changes).
+pub(crate) fn changes(
+    read_view: &ReadView<'_>,
+    mut wanted: &[ChangeId],
+    bytes_max: usize,
+) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+    let Some(first) = wanted.first() else { return Ok(Vec::new()) };
+    if first.revision < read_view.compact_revision {
+        return Err(RequestError::Compacted.into());
+    }
+    let row_of = |id: &ChangeId| schema::rev_key(Rev { main: id.revision, sub: id.sub }, false);
+    let mut done: Vec<RevisionEvents> = Vec::new();
+    let mut bytes = 0;
+    let mut visit = |key: &[u8], value: &[u8], target: &mut Vec<u8>| {
+        let (rev, tombstone) = schema::parse_rev_key(key)?;
+        // Another change shows that the wanted one is missing, which is reported below.
+        if wanted.first() != Some(&ChangeId { revision: rev.main, sub: rev.sub }) {
+            return Ok(Advance::Stop);
+        }
+        wanted.split_off_first();
+        let last = done.pop_if(|last| last.revision == rev.main);
+        let mut events = last.unwrap_or_else(|| RevisionEvents::new(rev.main, Vec::new()));
+        events.push_stored(rev.sub, event(rev, tombstone, decode_pair(key, value)?));
+        done.push(events);
+        bytes += value.len();
+        let Some(next) = wanted.first().filter(|it| it.revision == rev.main || bytes < bytes_max)
+        else {
+            wanted = &[];
+            return Ok(Advance::Stop);
+        };
+        row_of(next)[..].clone_into(target);
+        Ok::<_, Error>(Advance::Seek)
+    };
+    let low = row_of(first);
+    let mut outcome = Ok(Advance::Next);
+    let range = (Bound::Included(&low[..]), Bound::Unbounded);
+    let scanned = read_view.view.scan_seeking(REV, range, &mut |key, value, target| {
+        outcome = value.map_or(Ok(Advance::Next), |value| visit(key, value, target));
+        *outcome.as_ref().unwrap_or(&Advance::Stop)
+    });
+    scanned.map_err(Error::from).and(outcome)?;
+    if let Some(missing) = wanted.first() {
+        let what = "history (a change is missing)";
+        return Err(schema::malformed(REV, what, &row_of(missing)).into());
+    }
+    Ok(done.into_iter().map(Arc::new).collect())
 }
 
 /// The pair at `place`, if this view shows it as the one that `change` replaced.

@@ -3,15 +3,17 @@
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use quorate_engine::{Direction, View};
+use quorate_engine::{Advance, View};
 
+use super::deleted_keys::DeletedRun;
 use crate::{
     Budget, Error, KeyRange,
+    read::key_counts::KeyCounts,
     schema::{self, IDX, KeyMeta},
 };
 
-/// After this many unwanted versions of one key, a seek is cheaper than the next step.
-const PASSED_MAX: usize = 8;
+/// The unwanted versions of one key that a [metered](Scan::metered) scan counts before it seeks.
+const METERED_PASSED_MAX: usize = 8;
 /// The room on the stack for both bounds of one key's versions.
 const STACK_BOUNDS_BYTES: usize = 256;
 
@@ -148,7 +150,7 @@ pub(crate) fn scan(
 ) -> Result<(), Error> {
     let mut whole = Budget::unlimited();
     Scan::new(index_range, revision)
-        .advance(view, &mut whole, &mut |found, _| visit(found))
+        .advance(view, None, &mut whole, &mut |found, _| visit(found))
         .map(drop)
 }
 
@@ -183,8 +185,15 @@ impl Scan {
         Self { next, high: index_range.high.clone(), place }
     }
 
-    /// As [`Self::new`], but a single key takes one seek, which the engine's filters serve. It
-    /// spends fewer steps, so it is not for [work](crate::CommandWork) that members must agree on.
+    /// A scan of the newest keys that spends the same steps in every release, for
+    /// [work](crate::CommandWork) that members must agree on.
+    pub(crate) fn metered(index_range: &IndexRange) -> Self {
+        let mut scan = Self::new(index_range, i64::MAX);
+        scan.place.passed_max = METERED_PASSED_MAX;
+        scan
+    }
+
+    /// As [`Self::new`], but a single key takes one seek, which the engine's filters serve.
     pub(crate) fn direct(index_range: IndexRange, revision: i64) -> Self {
         if !index_range.is_single() {
             return Self::new(&index_range, revision);
@@ -205,54 +214,61 @@ impl Scan {
         })
     }
 
-    /// Continues until the range ends, `budget` is spent, or the visitor breaks. Must not be called
-    /// again after an error.
+    /// Continues until the range ends, `budget` is spent, or the visitor breaks. With the `counts`
+    /// of the view's store, it skips long runs of deleted keys. Must not be called again after an
+    /// error.
     pub(crate) fn advance(
         &mut self,
         view: &dyn View,
+        counts: Option<&KeyCounts>,
         budget: &mut Budget,
         visit: &mut VisitFound<'_>,
     ) -> Result<Pause, Error> {
-        while let Some(low) = self.next.take() {
-            let low = low.as_ref().map(Vec::as_slice);
-            let high = self.high.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let (place, mut next) = (&mut self.place, Ok(Next::End));
-            let is_single = place.is_single;
-            let mut step = |key: &[u8], value: Option<&[u8]>| {
-                next = place.step(key, value, budget, visit);
-                match next {
-                    Ok(Next::Step) => {
-                        next = Ok(Next::End);
-                        ControlFlow::Continue(())
-                    }
-                    Ok(Next::Seek(_) | Next::Pause(..) | Next::End) | Err(_) => {
-                        ControlFlow::Break(())
-                    }
+        let Some(low) = self.next.take() else { return Ok(Pause::Ended) };
+        let high = self.high.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let range = (low.as_ref().map(Vec::as_slice), high);
+        let is_single = self.place.is_single;
+        let mut outcome = Ok(Pause::Ended);
+        let mut step = |key: &[u8], value: Option<&[u8]>, target: &mut Vec<u8>| {
+            budget.spend_steps(1);
+            budget.spend_bytes(key.len());
+            let place = &mut self.place;
+            let next = schema::parse_index_key(key).and_then(|(prefix, main)| {
+                if prefix != place.current && place.enter(view, counts, prefix, target) {
+                    return Ok(Advance::Seek);
+                }
+                place.look(prefix, main, value, target, |found| visit(found, budget))
+            });
+            let (pause, resume) = match next {
+                Ok(Advance::Stop) => (Pause::Stopped, Bound::Excluded(key)),
+                Ok(_) if is_single && place.decided => return Advance::Stop,
+                Ok(advance) if !budget.is_spent() => return advance,
+                Ok(Advance::Next) => (Pause::Spent, Bound::Excluded(key)),
+                Ok(Advance::Seek) => (Pause::Spent, Bound::Included(target.as_slice())),
+                Err(error) => {
+                    outcome = Err(error);
+                    return Advance::Stop;
                 }
             };
-            if is_single {
-                view.scan_versions(IDX, (low, high), &mut step)?;
-            } else {
-                view.scan_with_removals(IDX, (low, high), Direction::Forward, &mut step)?;
-            }
-            match next? {
-                Next::Seek(position) => self.next = Some(Bound::Included(position)),
-                Next::Pause(pause, key) => {
-                    self.next = Some(Bound::Excluded(key));
-                    return Ok(pause);
-                }
-                Next::Step | Next::End => {}
-            }
+            self.next = Some(resume.map(<[u8]>::to_vec));
+            outcome = Ok(pause);
+            Advance::Stop
+        };
+        if is_single {
+            // It begins at its revision and ends with its first version, so it never seeks.
+            view.scan_versions(
+                IDX,
+                range,
+                &mut |key, value| match step(key, value, &mut Vec::new()) {
+                    Advance::Next | Advance::Seek => ControlFlow::Continue(()),
+                    Advance::Stop => ControlFlow::Break(()),
+                },
+            )?;
+        } else {
+            view.scan_seeking(IDX, range, &mut step)?;
         }
-        Ok(Pause::Ended)
+        outcome
     }
-}
-
-enum Next {
-    Step,
-    Seek(Vec<u8>),
-    Pause(Pause, Vec<u8>),
-    End,
 }
 
 /// A scan's position among the versions of one key.
@@ -265,70 +281,90 @@ struct ScanPosition {
     current: Vec<u8>,
     /// Whether that key's version at the revision has been found.
     decided: bool,
-    /// Versions skipped since the last seek.
+    /// Whether that version is a deletion, or only purged versions have been found.
+    is_deleted: bool,
+    /// Unwanted versions since the last seek, and the number from which it seeks.
     passed: usize,
+    passed_max: usize,
+    deleted: DeletedRun,
 }
 
 impl ScanPosition {
-    fn step(
+    /// Begins the key with this prefix. Returns whether no key from it up to `target` is alive.
+    #[inline]
+    fn enter(
         &mut self,
-        key: &[u8],
-        value: Option<&[u8]>,
-        budget: &mut Budget,
-        visit: &mut VisitFound<'_>,
-    ) -> Result<Next, Error> {
-        budget.spend_steps(1);
-        budget.spend_bytes(key.len());
-        let next = self.look(key, value, budget, visit)?;
-        match next {
-            Next::Step if self.is_single && self.decided => Ok(Next::End),
-            Next::Step if budget.is_spent() => Ok(Next::Pause(Pause::Spent, key.to_vec())),
-            Next::Step | Next::Seek(_) | Next::Pause(..) | Next::End => Ok(next),
+        view: &dyn View,
+        counts: Option<&KeyCounts>,
+        prefix: &[u8],
+        target: &mut Vec<u8>,
+    ) -> bool {
+        self.current.clear();
+        self.current.extend_from_slice(prefix);
+        self.passed = 0;
+        let counts = counts.filter(|_| std::mem::take(&mut self.is_deleted));
+        self.decided =
+            counts.is_some_and(|counts| self.deleted.extend(counts, prefix, self.revision, target));
+        if cfg!(debug_assertions) && self.decided && counts.is_some_and(KeyCounts::cross_checks) {
+            check_skipped(view, prefix, target, self.revision);
         }
+        self.decided
     }
 
+    /// Examines a version of the current key, and visits it if it is alive at the revision.
+    #[inline]
     fn look(
         &mut self,
-        key: &[u8],
+        prefix: &[u8],
+        main: i64,
         value: Option<&[u8]>,
-        budget: &mut Budget,
-        visit: &mut VisitFound<'_>,
-    ) -> Result<Next, Error> {
-        let (prefix, main) = schema::parse_index_key(key)?;
-        if prefix != self.current {
-            self.current.clear();
-            self.current.extend_from_slice(prefix);
-            self.decided = false;
-            self.passed = 0;
-        }
+        target: &mut Vec<u8>,
+        visit: impl FnOnce(&Found<'_>) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<Advance, Error> {
         if self.decided || main > self.revision {
-            return Ok(self.pass());
+            return Ok(self.pass(target));
         }
-        // A snapshot that was patched over another history may have removed only the newest.
-        let Some(value) = value else { return Ok(Next::Step) };
-        self.decided = true;
-        if schema::is_tombstone(value) {
-            return Ok(Next::Step);
-        }
-        match visit(&Found { prefix, main, value }, budget)? {
-            ControlFlow::Continue(()) => Ok(Next::Step),
-            ControlFlow::Break(()) => Ok(Next::Pause(Pause::Stopped, key.to_vec())),
-        }
+        // A removal decides nothing: a snapshot that was patched over another history may have
+        // removed only the newest version.
+        self.decided = value.is_some();
+        let live = value.filter(|value| !schema::is_tombstone(value));
+        self.is_deleted = live.is_none();
+        let Some(value) = live else { return Ok(Advance::Next) };
+        self.deleted.end();
+        Ok(match visit(&Found { prefix, main, value })? {
+            ControlFlow::Continue(()) => Advance::Next,
+            ControlFlow::Break(()) => Advance::Stop,
+        })
     }
 
-    fn pass(&mut self) -> Next {
+    /// Passes a version that is too new, or older than the wanted one.
+    fn pass(&mut self, target: &mut Vec<u8>) -> Advance {
         self.passed += 1;
-        if self.passed < PASSED_MAX {
-            return Next::Step;
+        if self.passed < self.passed_max {
+            return Advance::Next;
         }
         self.passed = 0;
-        let prefix = self.current.clone();
-        Next::Seek(if self.decided {
+        target.clone_from(&self.current);
+        let prefix = std::mem::take(target);
+        *target = if self.decided {
             schema::behind(prefix)
         } else {
             schema::index_key(prefix, self.revision)
-        })
+        };
+        Advance::Seek
     }
+}
+
+/// Asserts that the engine has no live key in a range that a scan skips, unless it is damaged.
+#[inline(never)] // bench/instructions.py leaves it out by its name.
+fn check_skipped(view: &dyn View, low: &[u8], high: &[u8], revision: i64) {
+    let range = IndexRange { low: low.to_vec(), high: Some(high.to_vec()) };
+    let mut live = None;
+    let _ = scan(view, &range, revision, &mut |found| {
+        live = Some(found.key()?);
+        Ok(ControlFlow::Break(()))
+    });
+    debug_assert_eq!(live, None, "a span that counts as empty at revision {revision}");
 }
 
 pub(crate) fn decode(prefix: &[u8], main: i64, value: &[u8]) -> Result<KeyMeta, Error> {
@@ -366,7 +402,7 @@ mod tests {
         }
         let mut scan = Scan::new(&IndexRange::new(KeyRange::new(b"a", b"z")), 1_000);
         let mut keys = Vec::new();
-        let pause = scan.advance(&view, &mut Budget::new(30), &mut |found, _| {
+        let pause = scan.advance(&view, None, &mut Budget::new(30), &mut |found, _| {
             keys.push(found.key()?);
             Ok(ControlFlow::Continue(()))
         });
@@ -378,7 +414,8 @@ mod tests {
         let mut view = Staged::new(MemoryEngine::new().view().unwrap());
         (1..100).for_each(|key| view.delete(IDX, entry(&[b'k', key], 1)));
         let mut scan = Scan::new(&IndexRange::new(KeyRange::new(b"a", b"z")), 100);
-        let mut slice = || scan.advance(&view, &mut Budget::new(60), &mut |_, _| panic!()).unwrap();
+        let mut slice =
+            || scan.advance(&view, None, &mut Budget::new(60), &mut |_, _| panic!()).unwrap();
         assert_eq!([slice(), slice()], [Pause::Spent, Pause::Ended]);
     }
 }

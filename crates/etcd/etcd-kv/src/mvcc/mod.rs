@@ -2,6 +2,7 @@
 //! in the history.
 
 pub(crate) mod change_search;
+mod deleted_keys;
 pub(crate) mod hash;
 pub(crate) mod history;
 pub(crate) mod index;

@@ -7,7 +7,7 @@ use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 
 use crate::{
     Error, ReadError, RequestError,
-    read::{key_counts::KeyCounts, point::Resident},
+    read::{key_counts::KeyCounts, page_counts::PageCounts, point::Resident},
     schema::{self, KeyMeta, REV},
 };
 
@@ -19,8 +19,10 @@ pub(crate) struct ReadView<'a> {
     pub view: &'a dyn View,
     pub revision: i64,
     pub compact_revision: i64,
-    /// `None` for the writer: replicated results never depend on a member's cached counts.
+    /// `None` wherever the state depends on the read: it never depends on a member's cached counts.
     pub counts: Option<&'a KeyCounts>,
+    /// `None` for the writer, whose newest revision may still change.
+    pub pages: Option<&'a PageCounts>,
     /// `None` for a view that hides some of the store's changes.
     pub resident: Option<Resident<'a>>,
 }

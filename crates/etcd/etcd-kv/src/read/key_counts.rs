@@ -11,6 +11,8 @@
 //! changed after its revision. The pages of a list at an older revision rely on
 //! [each other's counts](crate::read::page_counts) instead.
 //!
+//! Other scans skip the spans that are empty, and record long runs of deleted keys as such spans.
+//!
 //! Positions are keys of `idx` that lie between the versions of two user keys.
 
 use std::{
@@ -22,9 +24,8 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use super::page_counts::PageCounts;
 use crate::{
-    Budget, Error,
+    Budget, Error, StoreLimits,
     mvcc::{
         index::{IndexRange, Pause, Scan, VisitFound},
         read_view::ReadView,
@@ -40,10 +41,10 @@ const SPANS_AT_ONCE_MAX: usize = 2_048;
 #[derive(Debug)]
 pub(crate) struct KeyCounts {
     spans: Mutex<CountedSpans>,
-    pages: PageCounts,
     /// A scan creates a span after this many entries.
     span_steps: usize,
     bytes_max: usize,
+    cross_checks: bool,
 }
 
 #[derive(Debug)]
@@ -63,10 +64,25 @@ struct CountedSpan {
 
 impl KeyCounts {
     /// Empty counts for a store at `revision`.
-    pub(crate) fn new(revision: i64, span_steps: usize, bytes_max: usize) -> Self {
+    pub(crate) fn new(revision: i64, limits: &StoreLimits) -> Self {
         let by_start = [(Box::default(), CountedSpan { since: revision, keys: None })].into();
         let spans = Mutex::new(CountedSpans { by_start, bytes: 0 });
-        Self { spans, pages: PageCounts::default(), span_steps, bytes_max }
+        Self {
+            spans,
+            span_steps: limits.count_span_steps,
+            bytes_max: limits.count_bytes_max,
+            cross_checks: limits.cross_checks,
+        }
+    }
+
+    /// [`StoreLimits::count_span_steps`].
+    pub(crate) fn span_steps(&self) -> usize {
+        self.span_steps
+    }
+
+    /// [`StoreLimits::cross_checks`].
+    pub(crate) fn cross_checks(&self) -> bool {
+        self.cross_checks
     }
 
     /// Records that the key of this `idx` entry is created (`more` is 1) or deleted (-1) at
@@ -132,9 +148,46 @@ impl KeyCounts {
         if span.since <= revision {
             span.keys = Some(keys);
         }
-        while spans.bytes > self.bytes_max {
-            spans.join_pairs();
+        spans.shrink_to(self.bytes_max);
+    }
+
+    /// Caches that no key from `low` to `high` is alive at `revision`, for the spans that lie
+    /// wholly between them. A long range becomes a span if it is none. Returns the last start of a
+    /// span after `low` and up to `high`, from which the rest is not recorded.
+    pub(crate) fn found_empty(
+        &self,
+        low: &[u8],
+        high: &[u8],
+        revision: i64,
+        is_long: bool,
+    ) -> Option<Vec<u8>> {
+        let mut spans = self.spans();
+        if is_long {
+            spans.split(high);
+            spans.split(low);
         }
+        let mut begun = spans.by_start.range_mut::<[u8], _>((Included(low), Included(high)));
+        let rest = begun.next_back().filter(|(start, _)| ***start != *low);
+        let rest = rest.map(|(start, _)| start.to_vec());
+        for (_, span) in begun.filter(|(_, span)| span.since <= revision) {
+            span.keys = Some(0);
+        }
+        spans.shrink_to(self.bytes_max);
+        rest
+    }
+
+    /// Whether the span around `position` is empty at `revision`. If so, `end` receives the end of
+    /// the empty spans from there on.
+    pub(crate) fn end_of_empty(&self, position: &[u8], revision: i64, end: &mut Vec<u8>) -> bool {
+        let is_empty = |span: &CountedSpan| span.keys == Some(0) && span.since <= revision;
+        let mut spans = self.spans();
+        if !is_empty(spans.around(position).1) {
+            return false;
+        }
+        let later = spans.by_start.range::<[u8], _>((Excluded(position), Unbounded));
+        let mut later = later.enumerate();
+        let next = later.find(|(nth, (_, span))| !is_empty(span) || *nth == SPANS_AT_ONCE_MAX);
+        next.map(|(_, (start, _))| start[..].clone_into(end)).is_some()
     }
 
     fn spans(&self) -> MutexGuard<'_, CountedSpans> {
@@ -157,6 +210,12 @@ impl CountedSpans {
             let second = *span;
             self.by_start.insert(position.into(), second);
             self.bytes += position.len() + SPAN_BYTES;
+        }
+    }
+
+    fn shrink_to(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max {
+            self.join_pairs();
         }
     }
 
@@ -221,14 +280,15 @@ impl CountedScan {
             }
             Stage::BehindPage(page) => return page.advance(read_view, budget, &mut self.count),
         };
-        let pause = scan.advance(read_view.view, budget, &mut |found, budget| {
-            self.count += 1;
-            if self.count > self.visits_max {
-                Ok(ControlFlow::Break(()))
-            } else {
-                visit(found, budget)
-            }
-        })?;
+        let pause =
+            scan.advance(read_view.view, read_view.counts, budget, &mut |found, budget| {
+                self.count += 1;
+                if self.count > self.visits_max {
+                    Ok(ControlFlow::Break(()))
+                } else {
+                    visit(found, budget)
+                }
+            })?;
         if self.count <= self.visits_max {
             return Ok(pause);
         }
@@ -251,11 +311,11 @@ struct BehindPage {
 
 impl BehindPage {
     fn new(read_view: &ReadView<'_>, rest: IndexRange, revision: i64) -> Self {
-        let (range, earlier) =
-            match read_view.counts.and_then(|it| it.pages.before(&rest, revision)) {
-                Some((low, keys)) => (IndexRange { low, high: Some(rest.low.clone()) }, Some(keys)),
-                None => (rest.clone(), None),
-            };
+        let (range, earlier) = match read_view.pages.and_then(|pages| pages.before(&rest, revision))
+        {
+            Some((low, keys)) => (IndexRange { low, high: Some(rest.low.clone()) }, Some(keys)),
+            None => (rest.clone(), None),
+        };
         Self { rest, earlier, counting: Counting::new(range, revision), counted: 0 }
     }
 
@@ -271,9 +331,10 @@ impl BehindPage {
             let keys = self.earlier.map_or(self.counted, |earlier| earlier - self.counted);
             *count += keys;
             // A short rest is as quickly walked, and a repeated page is known.
-            let is_long = |it: &&KeyCounts| usize::try_from(keys).is_ok_and(|n| n > it.span_steps);
-            if let Some(counts) = read_view.counts.filter(is_long).filter(|_| self.counted > 0) {
-                counts.pages.counted(self.rest.clone(), self.counting.revision, keys);
+            let is_long = |it: &KeyCounts| usize::try_from(keys).is_ok_and(|n| n > it.span_steps);
+            let is_new = self.counted > 0 && read_view.counts.is_some_and(is_long);
+            if let Some(pages) = read_view.pages.filter(|_| is_new) {
+                pages.counted(self.rest.clone(), self.counting.revision, keys);
             }
         }
         Ok(pause)
@@ -350,7 +411,7 @@ impl Walk {
     ) -> Result<Pause, Error> {
         let steps_max = span_steps.saturating_sub(self.steps).min(budget.left()).max(1);
         let mut slice = Budget::new(steps_max);
-        let pause = self.scan.advance(read_view.view, &mut slice, &mut |_, _| {
+        let pause = self.scan.advance(read_view.view, None, &mut slice, &mut |_, _| {
             self.keys += 1;
             Ok(ControlFlow::Continue(()))
         })?;

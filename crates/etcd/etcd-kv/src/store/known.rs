@@ -8,7 +8,7 @@ use super::event_bytes::EventBytes;
 use crate::{
     StoreLimits,
     cache::KeyCache,
-    read::{key_counts::KeyCounts, point::Resident},
+    read::{key_counts::KeyCounts, page_counts::PageCounts, point::Resident},
 };
 
 /// A transaction with longer lists does not leave them for the next one.
@@ -19,6 +19,7 @@ const SPARE_OPERATIONS_MAX: usize = 16;
 pub(crate) struct Caches {
     pub(crate) keys: KeyCache,
     pub(crate) counts: KeyCounts,
+    pub(crate) pages: PageCounts,
     cross_checks: bool,
 }
 
@@ -49,7 +50,8 @@ impl Known {
     pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
         let caches = Caches {
             keys: KeyCache::new(revision, limits.key_cache_bounds(0)),
-            counts: KeyCounts::new(revision, limits.count_span_steps, limits.count_bytes_max),
+            counts: KeyCounts::new(revision, &limits),
+            pages: PageCounts::default(),
             cross_checks: limits.cross_checks,
         };
         Self {

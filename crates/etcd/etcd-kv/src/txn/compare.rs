@@ -95,15 +95,16 @@ impl CompareWork {
             let index_range = IndexRange::new(KeyRange::new(&compare.key, &compare.range_end));
             (Scan::direct(index_range, read_view.revision), false)
         });
-        let pause = scan.advance(read_view.view, budget, &mut |found, budget| {
-            *any = true;
-            let meta = found.meta()?;
-            let value = if by_value { read_view.load(meta)?.value } else { Bytes::new() };
-            if by_value {
-                budget.spend_lookup(value.len());
-            }
-            Ok(if holds(compare, &meta, &value) { Continue(()) } else { Break(()) })
-        })?;
+        let pause =
+            scan.advance(read_view.view, read_view.counts, budget, &mut |found, budget| {
+                *any = true;
+                let meta = found.meta()?;
+                let value = if by_value { read_view.load(meta)?.value } else { Bytes::new() };
+                if by_value {
+                    budget.spend_lookup(value.len());
+                }
+                Ok(if holds(compare, &meta, &value) { Continue(()) } else { Break(()) })
+            })?;
         Ok(match pause {
             Pause::Spent => None,
             Pause::Stopped => Some(false),

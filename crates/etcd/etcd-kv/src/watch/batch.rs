@@ -38,7 +38,7 @@ impl Batch {
 pub(super) struct Responses<'a, H: ?Sized> {
     history: &'a H,
     pub(super) encoded: &'a EncodedEvents,
-    /// The events of one revision that were built, by position, without and with their previous
+    /// The events of one revision that were built, by sub revision, without and with their previous
     /// pair. So the watchers of a stream share them even if the table of encodings can't.
     built: (i64, Vec<[Option<Built>; 2]>),
     limits: WatchLimits,
@@ -93,12 +93,17 @@ impl<'a, H: History + ?Sized> Responses<'a, H> {
         let (built_revision, built) = &mut self.built;
         if std::mem::replace(built_revision, revision.revision) != revision.revision {
             built.clear();
-            built.resize_with(revision.events.len(), Default::default);
         }
+        // A poll may meet one revision both whole and in part.
+        let subs = revision.events.len().checked_sub(1).map_or(0, |last| revision.sub(last) + 1);
+        let subs = subs.min(self.limits.revision_changes_max.max(revision.events.len()));
+        built.resize_with(built.len().max(subs), Default::default);
         let mut build_once = |at, event| -> Result<Built, ReadError> {
             let form = EventId::new(self.history, revision, at, watcher.prev_kv);
-            let kept = built.get_mut(at).and_then(|it| it.get_mut(usize::from(form.has_previous)));
-            let build = || self.encoded.get_or_build(self.history, form, revision, event);
+            let kept = built
+                .get_mut(revision.sub(at))
+                .and_then(|it| it.get_mut(usize::from(form.has_previous)));
+            let build = || self.encoded.get_or_build(self.history, form, revision, at, event);
             Ok(match kept {
                 Some(Some(known)) => known.clone(),
                 Some(unknown) => unknown.insert(build()?).clone(),

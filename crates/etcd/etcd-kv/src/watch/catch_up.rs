@@ -1,6 +1,6 @@
 //! Delivering history to the watchers that are behind.
 //!
-//! The [index of keys](super::key_index) tells which revisions concern them, and only those are
+//! The [index of keys](super::key_index) tells which changes concern them, and only those are
 //! read. A poll passes the spans that the index has and that concern none, and then goes to storage
 //! for one span: to scan it, to read from it, or both.
 
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_etcd_proto::etcdserverpb::WatchResponse;
 
 use super::{
-    History, WatchStream,
+    ChangeId, History, WatchStream,
     batch::{Responses, header},
     key_index::{KeyIndex, KeySpan},
     watcher::Position,
@@ -25,17 +25,27 @@ const CATCH_UP_BYTES_MIN: usize = 16 << 10;
 const LOOKUP_WATCHERS_MAX: usize = 16;
 /// The cost of one such lookup, in steps of a [`Budget`].
 const LOOKUP_STEPS: usize = 32;
+/// Revisions are read whole unless they have this many times the wanted changes. Streams share
+/// whole revisions, and a scan is cheaper than a seek for each change.
+const SPARSE_RATIO: usize = 4;
 
 /// The revisions that the watchers behind need next.
 struct Run {
     revisions: Vec<Arc<RevisionEvents>>,
     /// No other revision up to this one concerns them.
     through: i64,
+    /// The revisions have only the events of the watchers that are behind now.
+    is_partial: bool,
 }
 
 impl Run {
     fn of_consecutive(revisions: Vec<Arc<RevisionEvents>>) -> Self {
-        Self { through: revisions.last().map_or(0, |last| last.revision), revisions }
+        let through = revisions.last().map_or(0, |last| last.revision);
+        Self { revisions, through, is_partial: false }
+    }
+
+    fn empty(through: i64) -> Self {
+        Self { revisions: Vec::new(), through, is_partial: false }
     }
 }
 
@@ -75,7 +85,7 @@ impl WatchStream {
                     Some(large) if large.revision == cursor => {
                         return self.deliver_large(history, responses, large);
                     }
-                    Some(large) => Run { revisions: Vec::new(), through: large.revision - 1 },
+                    Some(large) => Run::empty(large.revision - 1),
                     None => {
                         let span = index.scan(history, cursor, &self.limits)?;
                         self.read_span(history, &span, &mut steps, budget_bytes)?
@@ -105,34 +115,43 @@ impl WatchStream {
     ) -> Result<Run, ReadError> {
         let last = span.last.min(history.revision()).min(self.in_step_from - 1);
         let mut wanted = self.wanted_in(span, steps);
-        wanted.retain(|revision| *revision <= last);
+        wanted.retain(|id| id.revision <= last);
         if wanted.is_empty() {
-            return Ok(Run { revisions: Vec::new(), through: last });
+            return Ok(Run::empty(last));
         }
         wanted.sort_unstable();
         wanted.dedup();
         *steps = Budget::new(0);
         let bytes_max = budget_bytes.max(CATCH_UP_BYTES_MIN).min(self.limits.pull_bytes_max);
-        let revisions = history.revisions(&wanted, bytes_max)?;
-        Ok(Run { through: wanted.get(revisions.len()).map_or(last, |next| next - 1), revisions })
+        let mut numbers: Vec<_> = wanted.iter().map(|id| id.revision).collect();
+        numbers.dedup();
+        let is_partial = wanted.len() * SPARSE_RATIO <= numbers.len() * span.revision_changes;
+        let revisions = if is_partial {
+            history.changes(&wanted, bytes_max)?
+        } else {
+            history.revisions(&numbers, bytes_max)?
+        };
+        let through = numbers.get(revisions.len()).map_or(last, |next| next - 1);
+        Ok(Run { revisions, through, is_partial })
     }
 
-    /// The revisions of `span` that a watcher behind may need, in any order. None is below the
+    /// The changes of `span` that a watcher behind may need, in any order. None is below the
     /// cursor of all those watchers.
-    fn wanted_in(&self, span: &KeySpan, steps: &mut Budget) -> Vec<i64> {
+    fn wanted_in(&self, span: &KeySpan, steps: &mut Budget) -> Vec<ChangeId> {
         let mut wanted = Vec::new();
         if self.behind.len() <= LOOKUP_WATCHERS_MAX {
             for watcher in self.behind.iter().filter_map(|(_, id)| self.watchers.get(id)) {
                 steps.spend_steps(LOOKUP_STEPS);
-                span.visit_set(&watcher.keys, |revision| {
+                span.visit_set(&watcher.keys, |change| {
                     steps.spend_steps(1);
-                    wanted.extend(Some(revision).filter(|it| *it >= watcher.next));
+                    wanted.extend(Some(change).filter(|it| it.revision >= watcher.next));
                 });
             }
             return wanted;
         }
         let (cursor, mut matches) = (self.behind.first().map_or(0, |(cursor, _)| *cursor), 0);
-        span.visit_all(|key, revision| {
+        span.visit_all(|key, change| {
+            let revision = change.revision;
             steps.spend_steps(1);
             if revision < cursor {
                 return;
@@ -148,7 +167,7 @@ impl WatchStream {
                         });
                 });
             }
-            wanted.extend(is_wanted.then_some(revision));
+            wanted.extend(is_wanted.then_some(change));
         });
         // Passing the span moves the cursor of each.
         steps.spend_steps(matches + self.behind.len());
@@ -166,7 +185,8 @@ impl WatchStream {
         let through = run.through.min(self.in_step_from - 1);
         for revision in run.revisions.iter().take_while(|entry| entry.revision <= through) {
             if !self.deliver(responses, revision, Position::Behind)? {
-                self.unfinished = Some(Arc::clone(revision));
+                // A watcher that is created before the next poll may need the other events.
+                self.unfinished = (!run.is_partial).then(|| Arc::clone(revision));
                 return Ok((revision.revision - 1, false));
             }
             if responses.bytes >= budget_bytes {

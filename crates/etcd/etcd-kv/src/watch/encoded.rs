@@ -28,8 +28,7 @@ pub fn is_shared_encoded(pair: &KeyValue, previous: Option<&KeyValue>) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EventId {
     revision: i64,
-    /// Its position in the revision.
-    at: usize,
+    sub: usize,
     pub(super) has_previous: bool,
 }
 
@@ -45,7 +44,7 @@ impl EventId {
         let has_previous = prev_kv
             && revision.revision > history.compact_revision()
             && revision.events.get(at).and_then(replacing).is_some();
-        Self { revision: revision.revision, at, has_previous }
+        Self { revision: revision.revision, sub: revision.sub(at), has_previous }
     }
 }
 
@@ -85,20 +84,21 @@ impl EncodedEvents {
         slot.as_ref().filter(|(held, _)| *held == id).map(|(_, built)| built.clone())
     }
 
-    /// Builds `event`, which `id` names in `revision`, unless another stream has.
+    /// Builds `event`, which `id` names and which is at `at` in `revision`, unless another stream has.
     pub(super) fn get_or_build<H: History + ?Sized>(
         &self,
         history: &H,
         id: EventId,
         revision: &RevisionEvents,
+        at: usize,
         event: &Event,
     ) -> Result<Built, ReadError> {
         if let Some(built) = self.get(id) {
             return Ok(built);
         }
         let prev_kv = match event.kv.as_ref().filter(|_| id.has_previous) {
-            Some(pair) => match revision.replaced(id.at) {
-                None => history.previous(pair, revision.predecessor(id.at))?,
+            Some(pair) => match revision.replaced(at) {
+                None => history.previous(pair, revision.predecessor(at))?,
                 known @ Some(_) => known,
             },
             None => None,
@@ -127,7 +127,7 @@ impl EncodedEvents {
     fn slot(&self, id: EventId) -> Option<&Slot> {
         let slots = self.slots.get_or_init(|| (0..self.slot_count).map(|_| None.into()).collect());
         let place = (usize::try_from(id.revision).ok()?)
-            .wrapping_add(id.at.wrapping_mul(EVENT_STRIDE))
+            .wrapping_add(id.sub.wrapping_mul(EVENT_STRIDE))
             .wrapping_add(usize::from(id.has_previous) * (slots.len() / 2));
         slots.get(place.checked_rem(slots.len())?)
     }

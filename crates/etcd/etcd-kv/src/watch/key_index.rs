@@ -2,7 +2,7 @@
 //!
 //! History is stored by revision, so finding the changes of some keys takes a scan of all of it.
 //! The first stream that needs a part scans it for its keys, and decodes no value. Every stream
-//! then looks its own keys up in the result, and reads only the revisions that concern it.
+//! then looks its own keys up in the result, and reads only the changes that concern it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,7 +12,7 @@ use std::{
 
 use prost::encoding::{decode_varint, encode_varint};
 
-use super::{CATCH_UP_REVISIONS_MAX, History, WatchLimits, range_index::KeySet};
+use super::{CATCH_UP_REVISIONS_MAX, ChangeId, History, WatchLimits, range_index::KeySet};
 use crate::ReadError;
 
 /// A span ends with the revision that reaches this many changes.
@@ -30,8 +30,11 @@ const SCAN_LOCKS: usize = 31;
 pub(super) struct KeySpan {
     first: i64,
     pub(super) last: i64,
-    /// The changes, sorted by key. Each is three varints and the rest of its key: its revision less
-    /// `first`, the bytes that it shares with the key before it, and the length of that rest.
+    /// The mean number of changes in one of its revisions, rounded down.
+    pub(super) revision_changes: usize,
+    /// The changes, sorted by key. Each is four varints and the rest of its key: its revision less
+    /// `first`, its sub revision, the bytes that it shares with the key before it, and the length
+    /// of that rest.
     changes: Box<[u8]>,
     /// The offsets of the changes that share nothing with the one before them.
     blocks: Box<[usize]>,
@@ -45,10 +48,11 @@ impl KeySpan {
         mut last: i64,
         limits: &WatchLimits,
     ) -> Result<Self, ReadError> {
-        let (mut keys, mut changes) = (Vec::new(), Vec::<(Range<usize>, i64)>::new());
+        let (mut keys, mut changes) = (Vec::new(), Vec::<(Range<usize>, ChangeId)>::new());
         let (mut revisions, mut revision_start, mut bytes) = (0, 0, 0);
-        history.changed_keys(first, &mut |revision, key, pair_bytes| {
-            let begins = changes.last().is_none_or(|(_, previous)| *previous != revision);
+        history.changed_keys(first, &mut |id, key, pair_bytes| {
+            let revision = id.revision;
+            let begins = changes.last().is_none_or(|(_, previous)| previous.revision != revision);
             if begins {
                 revision_start = changes.len();
             }
@@ -63,65 +67,67 @@ impl KeySpan {
             }
             revisions += usize::from(begins);
             bytes += pair_bytes;
-            changes.push((keys.len()..keys.len() + key.len(), revision));
+            changes.push((keys.len()..keys.len() + key.len(), id));
             keys.extend_from_slice(key);
             ControlFlow::Continue(())
         })?;
-        let changes =
-            changes.into_iter().filter_map(|(at, revision)| Some((keys.get(at)?, revision)));
+        let changes = changes.into_iter().filter_map(|(at, id)| Some((keys.get(at)?, id)));
         Ok(Self::new(first, last, changes.collect()))
     }
 
-    fn new(first: i64, last: i64, mut sorted: Vec<(&[u8], i64)>) -> Self {
+    fn new(first: i64, last: i64, mut sorted: Vec<(&[u8], ChangeId)>) -> Self {
+        let revisions = sorted.chunk_by(|one, next| one.1.revision == next.1.revision).count();
+        let revision_changes = sorted.len() / revisions.max(1);
         sorted.sort_unstable();
         let (mut changes, mut blocks) = (Vec::new(), Vec::new());
         for block in sorted.chunks(BLOCK_KEYS) {
             blocks.push(changes.len());
             let mut previous: &[u8] = &[];
-            for (key, revision) in block {
+            for (key, ChangeId { revision, sub }) in block {
                 let shared = previous.iter().zip(*key).take_while(|(a, b)| a == b).count();
                 let rest = key.split_at(shared).1;
-                for number in [revision.abs_diff(first), shared as u64, rest.len() as u64] {
+                let id = [revision.abs_diff(first), (*sub).into()];
+                for number in id.into_iter().chain([shared as u64, rest.len() as u64]) {
                     encode_varint(number, &mut changes);
                 }
                 changes.extend_from_slice(rest);
                 previous = key;
             }
         }
-        Self { first, last, changes: changes.into(), blocks: blocks.into() }
+        Self { first, last, revision_changes, changes: changes.into(), blocks: blocks.into() }
     }
 
-    /// Visits each change of `keys` with its revision, by key.
-    pub(super) fn visit_set(&self, keys: &KeySet, mut visit: impl FnMut(i64)) {
+    /// Visits each change of `keys` with its id, by key.
+    pub(super) fn visit_set(&self, keys: &KeySet, mut visit: impl FnMut(ChangeId)) {
         let start = keys.start();
         let is_before = |at: &usize| self.change(*at).is_some_and(|change| change.rest < start);
         // The block before the first one at or above `start` may end with such keys.
         let block = self.blocks.partition_point(is_before).saturating_sub(1);
-        self.visit_from(self.blocks.get(block).copied().unwrap_or(0), |key, revision| {
+        self.visit_from(self.blocks.get(block).copied().unwrap_or(0), |key, id| {
             if key >= start {
                 if keys.ends_before(key) {
                     return ControlFlow::Break(());
                 }
-                visit(revision);
+                visit(id);
             }
             ControlFlow::Continue(())
         });
     }
 
-    /// Visits each change with its revision, by key.
-    pub(super) fn visit_all(&self, mut visit: impl FnMut(&[u8], i64)) {
-        self.visit_from(0, |key, revision| {
-            visit(key, revision);
+    /// Visits each change with its id, by key.
+    pub(super) fn visit_all(&self, mut visit: impl FnMut(&[u8], ChangeId)) {
+        self.visit_from(0, |key, id| {
+            visit(key, id);
             ControlFlow::Continue(())
         });
     }
 
-    fn visit_from(&self, mut at: usize, mut visit: impl FnMut(&[u8], i64) -> ControlFlow<()>) {
+    fn visit_from(&self, mut at: usize, mut visit: impl FnMut(&[u8], ChangeId) -> ControlFlow<()>) {
         let mut key = Vec::new();
         while let Some(change) = self.change(at) {
             key.truncate(change.shared);
             key.extend_from_slice(change.rest);
-            if visit(&key, change.revision).is_break() {
+            if visit(&key, change.id).is_break() {
                 return;
             }
             at = change.end;
@@ -132,10 +138,11 @@ impl KeySpan {
     fn change(&self, at: usize) -> Option<Change<'_>> {
         let mut input = self.changes.get(at..).filter(|input| !input.is_empty())?;
         let revision = self.first.checked_add_unsigned(decode_varint(&mut input).ok()?)?;
+        let id = ChangeId { revision, sub: decode_varint(&mut input).ok()?.try_into().ok()? };
         let shared = decode_varint(&mut input).ok()?.try_into().ok()?;
         let length: usize = decode_varint(&mut input).ok()?.try_into().ok()?;
         let rest = input.split_off(..length)?;
-        Some(Change { revision, shared, rest, end: self.changes.len() - input.len() })
+        Some(Change { id, shared, rest, end: self.changes.len() - input.len() })
     }
 
     fn bytes(&self) -> usize {
@@ -145,7 +152,7 @@ impl KeySpan {
 
 /// One decoded entry of a span.
 struct Change<'a> {
-    revision: i64,
+    id: ChangeId,
     shared: usize,
     rest: &'a [u8],
     /// The offset of the next entry.
@@ -250,15 +257,16 @@ mod tests {
             key in vec(0..3u8, 1..3),
             end in vec(0..4u8, 0..3),
         ) {
-            let changes: Vec<(&[u8], i64)> = keys.iter().map(Vec::as_slice).zip(7..).collect();
+            let ids = (21..).map(|nth: u32| ChangeId { revision: (nth / 3).into(), sub: nth % 3 });
+            let changes: Vec<_> = keys.iter().map(Vec::as_slice).zip(ids).collect();
             let span = KeySpan::new(7, 200, changes.clone());
             let mut found = Vec::new();
             if let Some(set) = KeySet::from_request(&key, &end) {
-                span.visit_set(&set, |revision| found.push(revision));
+                span.visit_set(&set, |id| found.push(id));
             }
             found.sort_unstable();
             let inside = changes.iter().filter(|(it, _)| KeyRange::new(&key, &end).contains(it));
-            prop_assert_eq!(found, inside.map(|(_, revision)| *revision).collect::<Vec<_>>());
+            prop_assert_eq!(found, inside.map(|(_, id)| *id).collect::<Vec<_>>());
         }
     }
 }

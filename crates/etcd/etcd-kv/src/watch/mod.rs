@@ -85,6 +85,7 @@ pub use self::{
     message::{EventPart, WatchMessage},
     stream::WatchStream,
 };
+pub use crate::mvcc::history::ChangeId;
 use crate::{
     Budget, ChangeSearch, KeyRange, LargeRevision, Predecessor, ReadError, Reader, RevisionEvents,
     TakeEvent,
@@ -158,8 +159,8 @@ impl Default for WatchLimits {
     }
 }
 
-/// A callback that receives a change's revision, its key, and the size of its stored pair.
-pub type VisitKey<'a> = dyn FnMut(i64, &[u8], usize) -> ControlFlow<()> + 'a;
+/// A callback that receives a change's id, its key, and the size of its stored pair.
+pub type VisitKey<'a> = dyn FnMut(ChangeId, &[u8], usize) -> ControlFlow<()> + 'a;
 
 /// The history that a stream reads; [`Reader`] is the production implementation.
 pub trait History {
@@ -183,6 +184,17 @@ pub trait History {
     fn revisions(
         &self,
         wanted: &[i64],
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError>;
+
+    /// As [`revisions`](Self::revisions), but each entry has only the events in `wanted`, which
+    /// [`changed_keys`](Self::changed_keys) has named.
+    ///
+    /// # Errors
+    /// The engine's, or that the first is compacted.
+    fn changes(
+        &self,
+        wanted: &[ChangeId],
         bytes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError>;
 
@@ -270,6 +282,14 @@ impl History for Reader {
         bytes_max: usize,
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
         history::revisions(&self.read_view(), wanted, bytes_max)
+    }
+
+    fn changes(
+        &self,
+        wanted: &[ChangeId],
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+        history::changes(&self.read_view(), wanted, bytes_max)
     }
 
     fn large_revision(

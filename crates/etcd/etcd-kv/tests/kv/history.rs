@@ -2,7 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use quorate_etcd_kv::{RequestError, watch::History};
+use quorate_etcd_kv::{
+    RequestError,
+    watch::{ChangeId, History},
+};
 use quorate_etcd_proto::etcdserverpb as pb;
 
 use crate::world::{World, op_delete, op_put, refused};
@@ -33,8 +36,8 @@ fn varied() -> World {
 #[test]
 fn keys_alone_are_those_of_the_events() {
     let (world, mut found) = (varied(), Vec::new());
-    let mut visit = |revision, key: &[u8], _| {
-        found.push((revision, key.to_vec()));
+    let mut visit = |id: ChangeId, key: &[u8], _| {
+        found.push((id.revision, key.to_vec()));
         ControlFlow::Continue(())
     };
     world.reader().changed_keys(2, &mut visit).unwrap();
@@ -60,6 +63,33 @@ fn chosen_revisions_are_whole_at_any_distance() {
     assert_eq!(unused.iter().map(|it| it.events.len()).collect::<Vec<_>>(), [0, 1, 0, 0]);
     world.compact(3).unwrap();
     assert_eq!(refused(world.reader().revisions(&[2, 3], 1)), Err(RequestError::Compacted));
+}
+
+#[test]
+fn chosen_changes_come_alone_and_no_revision_is_divided() {
+    let mut world = varied();
+    let reader = world.reader();
+    let all = world.revisions.iter().flat_map(|it| {
+        (0..).zip(&it.events).map(|(sub, event)| (ChangeId { revision: it.revision, sub }, event))
+    });
+    for step in [1, 2, 9, 40] {
+        let (wanted, made): (Vec<_>, Vec<_>) = all.clone().step_by(step).unzip();
+        let read = reader.changes(&wanted, usize::MAX).unwrap();
+        assert!(read.iter().flat_map(|it| &it.events).eq(made), "{step}");
+        for from in (0..wanted.len()).step_by(5) {
+            let rest = &wanted[from..];
+            let together = rest.iter().take_while(|it| it.revision == rest[0].revision).count();
+            let read = reader.changes(rest, 0).unwrap();
+            assert_eq!(read.iter().map(|it| it.events.len()).collect::<Vec<_>>(), [together]);
+        }
+    }
+    for revision in [2, 900] {
+        let missing = reader.changes(&[ChangeId { revision, sub: 999 }], 1).unwrap_err();
+        assert!(missing.to_string().contains("a change is missing"), "{missing}");
+    }
+    world.compact(3).unwrap();
+    let compacted = world.reader().changes(&[ChangeId { revision: 2, sub: 0 }], 1);
+    assert_eq!(refused(compacted), Err(RequestError::Compacted));
 }
 
 /// etcd-semantics#watch-prev-kv

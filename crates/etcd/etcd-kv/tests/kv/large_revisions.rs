@@ -6,7 +6,7 @@ use prost::Message;
 use quorate_etcd_kv::{
     Budget, ChangeSearch, Command, KeyRange, LargeRevision, Predecessor, ReadError, Reader,
     RevisionEvents, StoreLimits, TakeEvent, WatchHub, WatchStream,
-    watch::{History, VisitKey, WatchLimits},
+    watch::{ChangeId, History, VisitKey, WatchLimits},
 };
 use quorate_etcd_proto::{
     etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse},
@@ -52,6 +52,14 @@ impl History for Counting {
         let run = self.0.revisions(wanted, bytes_max)?;
         assert!(run.iter().all(|revision| revision.changes() <= CHANGES_MAX));
         Ok(run)
+    }
+
+    fn changes(
+        &self,
+        wanted: &[ChangeId],
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+        self.0.changes(wanted, bytes_max)
     }
 
     fn large_revision(&self, from: i64, max: usize) -> Result<Option<LargeRevision>, ReadError> {

@@ -10,6 +10,7 @@
     reason = "a test that meets something else than it expects should fail at once"
 )]
 
+mod aged;
 mod alarms;
 mod auth;
 mod compaction;

@@ -34,7 +34,7 @@ const STREAMS: usize = 3;
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => (prop::collection::btree_map(0..12u8, any::<bool>(), 1..4), prop::bool::weighted(0.7))
+        8 => (prop_oneof![2 => Just(4), 1 => Just(12)].prop_flat_map(|end| prop::collection::btree_map(0..12u8, any::<bool>(), 1..end)), prop::bool::weighted(0.7))
             .prop_map(|(keys, publish)| Step::Write { keys: keys.into_iter().collect(), publish }),
         1 => (0..6u8).prop_map(Step::Compact),
         3 => (0..STREAMS, 0..12u8, prop::option::of(0..14u8), -20..6i8, any::<u8>())

@@ -8,7 +8,7 @@ use quorate_etcd_proto::{
     mvccpb::{Event, KeyValue, event::EventType},
 };
 
-use super::super::{History, StreamId, VisitKey, WatchHub, WatchLimits, WatchStream};
+use super::super::{ChangeId, History, StreamId, VisitKey, WatchHub, WatchLimits, WatchStream};
 use crate::{
     Budget, ChangeSearch, KeyRange, LargeRevision, Predecessor, ReadError, RequestError,
     RevisionEvents, TakeEvent,
@@ -73,10 +73,17 @@ impl History for Past {
         if from < self.compact_revision {
             return Err(RequestError::Compacted.into());
         }
-        let _ = self.since(from).map(|event| event.kv.as_ref().unwrap()).try_for_each(|kv| {
-            self.scanned_keys.update(|count| count + 1);
-            visit(kv.mod_revision, &kv.key, kv.key.len() + kv.value.len())
-        });
+        let revisions = self.revisions.iter().filter(|entry| entry.revision >= from);
+        let _ =
+            revisions.flat_map(|entry| (0..).zip(&entry.events)).try_for_each(|(sub, event)| {
+                let kv = event.kv.as_ref().unwrap();
+                self.scanned_keys.update(|count| count + 1);
+                visit(
+                    ChangeId { revision: kv.mod_revision, sub },
+                    &kv.key,
+                    kv.key.len() + kv.value.len(),
+                )
+            });
         Ok(())
     }
 
@@ -99,6 +106,23 @@ impl History for Past {
         self.most_read_bytes.update(|most| most.max(bytes));
         self.read_revisions.update(|count| count + run.len());
         Ok(run)
+    }
+
+    fn changes(
+        &self,
+        wanted: &[ChangeId],
+        bytes_max: usize,
+    ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
+        let mut numbers: Vec<_> = wanted.iter().map(|id| id.revision).collect();
+        numbers.dedup();
+        let part = |whole: Arc<RevisionEvents>| {
+            let mut part = RevisionEvents::new(whole.revision, Vec::new());
+            for id in wanted.iter().filter(|id| id.revision == whole.revision) {
+                part.push_stored(id.sub, whole.events[id.sub as usize].clone());
+            }
+            Arc::new(part)
+        };
+        Ok(self.revisions(&numbers, bytes_max)?.into_iter().map(part).collect())
     }
 
     fn large_revision(&self, from: i64, max: usize) -> Result<Option<LargeRevision>, ReadError> {
