@@ -11,16 +11,17 @@
 
 use std::{
     collections::VecDeque,
+    fmt,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
 };
 
+use aws_lc_rs::digest::{self, SHA256};
 use bytes::{Bytes, BytesMut};
 use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use quorate_probe::injected;
 use quorate_rpc::admission::Permit;
-use sha2::{Digest, Sha256};
 use tokio_stream::Stream;
 
 use super::stall::StallGuard;
@@ -59,7 +60,7 @@ pub async fn snapshot(
         version: front.settings.minor_version(),
         size_bytes: 0,
         sent_bytes: 0,
-        hash: Sha256::new(),
+        hash: Hasher(digest::Context::new(&SHA256)),
         rest: BytesMut::new(),
         source: Some(source),
         ready: VecDeque::new(),
@@ -122,13 +123,22 @@ struct Cutter {
     version: String,
     size_bytes: u64,
     sent_bytes: u64,
-    hash: Sha256,
+    hash: Hasher,
     /// Bytes read that do not yet fill a piece.
     rest: BytesMut,
     /// `None` when it was read to its end, or failed.
     source: Option<SnapshotStream>,
     /// The pieces of the current slice.
     ready: VecDeque<Item>,
+}
+
+/// A SHA-256 in progress. Without SHA instructions, this library's is twice as fast as `sha2`.
+struct Hasher(digest::Context);
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Hasher").finish_non_exhaustive()
+    }
 }
 
 impl Cutter {
@@ -160,14 +170,14 @@ impl Cutter {
     fn seal(&mut self) {
         let rest = self.rest.split().freeze();
         let last = self.piece(rest);
-        let digest = Bytes::copy_from_slice(&self.hash.finalize_reset());
+        let digest = Bytes::copy_from_slice(self.hash.0.clone().finish().as_ref());
         let seal = SnapshotResponse { remaining_bytes: 0, blob: digest, ..last.clone() };
         let last = (!last.blob.is_empty()).then_some(last);
         self.ready.extend(last.into_iter().chain([seal]).map(Ok));
     }
 
     fn piece(&mut self, blob: Bytes) -> SnapshotResponse {
-        self.hash.update(&blob);
+        self.hash.0.update(&blob);
         self.sent_bytes += blob.len() as u64;
         SnapshotResponse {
             header: None,

@@ -24,9 +24,9 @@ use crate::backup::{
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
 };
 
-/// The budget for one chunk, in steps of a [`Budget`]: about 64 KiB, and one pair. The reader may
+/// The budget for one chunk, in steps of a [`Budget`]: about 128 KiB, and one pair. The reader may
 /// be a thread that serves clients.
-const EXPORT_SLICE_STEPS: usize = 128;
+const EXPORT_SLICE_STEPS: usize = 256;
 /// A file is synced whenever it has grown by this much, so that no sync of a log on the same disk
 /// waits for more.
 const EXPORT_SYNC_BYTES: u64 = 8 << 20;

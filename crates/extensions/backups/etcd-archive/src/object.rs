@@ -19,6 +19,8 @@ const VERSION: u8 = 1;
 const VERSION_COMPRESSED: u8 = 2;
 /// Room for the frame, and for age's header and tags in a usual object.
 const OVERHEAD_BYTES: usize = 16 << 10;
+/// The default level of zstd takes three times the CPU time, and leaves changes no smaller.
+const COMPRESSION_LEVEL: i32 = 1;
 
 /// The description of an object. Each kind uses some of the fields.
 #[derive(Clone, PartialEq, Message)]
@@ -74,7 +76,7 @@ pub(crate) fn put_compressed(
     body: &[u8],
 ) -> Result<u64, Error> {
     let expanded_bytes = body.len() as u64;
-    let compress = || zstd::bulk::compress(body, zstd::DEFAULT_COMPRESSION_LEVEL).ok();
+    let compress = || zstd::bulk::compress(body, COMPRESSION_LEVEL).ok();
     let packed = (1..=OBJECT_BYTES_MAX).contains(&expanded_bytes).then(compress).flatten();
     match packed.filter(|packed| packed.len() < body.len()) {
         Some(packed) => store(target, recipients, Head { expanded_bytes, ..head }, &packed),
