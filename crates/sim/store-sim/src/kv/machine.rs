@@ -80,7 +80,8 @@ impl RegionMachine for PairMachine {
         Ok(Box::new(true))
     }
 
+    /// Keys that differ only behind an `@` are versions of one key.
     fn boundary(&self, _: Table, key: &[u8]) -> Vec<u8> {
-        key.to_vec()
+        key.iter().copied().take_while(|byte| *byte != b'@').collect()
     }
 }

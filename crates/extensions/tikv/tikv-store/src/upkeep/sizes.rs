@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use quorate_lsm::RangeSize;
+use quorate_lsm::{RangeSize, TableRange};
 use quorate_tikv_region::{BOUNDARY_BYTES_MAX, RegionDescriptor, RegionId};
 
 use crate::{RegionStore, StoreError, disk::ranges_of};
@@ -13,6 +13,8 @@ const MEASURED_PER_TICK_MAX: usize = 64;
 /// A region is measured again after writes of this fraction of the split size, and a new size is
 /// reported when it differs by this fraction.
 const PRECISION: u64 = 16;
+/// The most halvings of a table in the search for the end of a key's versions.
+const BISECTIONS_MAX: usize = 24;
 
 impl RegionStore {
     pub(crate) fn note_written(&mut self, region: RegionId, bytes: u64) {
@@ -65,7 +67,8 @@ impl RegionStore {
         Ok(())
     }
 
-    /// The region's size and, if it is too large, the middle of its largest table.
+    /// The region's size and, if it is too large, the middle of its largest table. If the first
+    /// key's versions reach beyond that, the region is split behind them.
     fn estimate(
         &self,
         region: &RegionDescriptor,
@@ -80,11 +83,45 @@ impl RegionStore {
         }
         let is_large = total.bytes > self.config.split_bytes || total.keys > self.config.split_keys;
         let Some((_, range)) = largest.filter(|_| is_large) else { return Ok((total, None)) };
-        let key = self.engine.lsm.split_key(&range)?;
-        let key = key.map(|key| Bytes::from(self.env.machine.boundary(range.table, &key)));
-        let is_usable = |key: &Bytes| {
-            *key != region.start && region.contains(key) && key.len() <= BOUNDARY_BYTES_MAX
-        };
-        Ok((total, key.filter(is_usable)))
+        let middle = self.engine.lsm.split_key(&range)?;
+        if let Some(boundary) = middle.and_then(|key| self.inner_boundary(region, &range, &key)) {
+            return Ok((total, Some(boundary)));
+        }
+        let mut boundaries = Vec::new();
+        for range in ranges_of(&*self.env.machine, region) {
+            boundaries.extend(self.first_boundary(region, range)?);
+        }
+        Ok((total, boundaries.into_iter().min()))
+    }
+
+    /// The first boundary inside `region` that a key of `range` has, about.
+    fn first_boundary(
+        &self,
+        region: &RegionDescriptor,
+        mut range: TableRange,
+    ) -> Result<Option<Bytes>, quorate_engine::Error> {
+        let mut first = None;
+        for _ in 0..BISECTIONS_MAX {
+            let Some(key) = self.engine.lsm.split_key(&range)? else { break };
+            if let Some(boundary) = self.inner_boundary(region, &range, &key) {
+                first = Some(boundary);
+                range.end = Some(key);
+            } else {
+                range.start = key;
+            }
+        }
+        Ok(first)
+    }
+
+    /// The boundary before a stored key of `range`, if `region` can be split there.
+    fn inner_boundary(
+        &self,
+        region: &RegionDescriptor,
+        range: &TableRange,
+        key: &[u8],
+    ) -> Option<Bytes> {
+        let boundary = Bytes::from(self.env.machine.boundary(range.table, key));
+        let is_inside = boundary != region.start && region.contains(&boundary);
+        (is_inside && boundary.len() <= BOUNDARY_BYTES_MAX).then_some(boundary)
     }
 }

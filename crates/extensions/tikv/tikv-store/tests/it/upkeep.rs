@@ -136,3 +136,21 @@ fn idle_log_that_was_held_for_a_snapshots_receiver_is_cut_once_that_catches_up()
     rig.muted = None;
     rig.until(|rig| (rig.handle(1).stats().log_bytes == 0).then_some(()));
 }
+
+#[test]
+fn region_is_split_behind_a_first_key_whose_versions_fill_it() {
+    let mut rig = Rig::new(1, &["hot".into()]);
+    rig.config.split_bytes = 8 << 10;
+    let mut rig = rig.started(1);
+    let value = "v".repeat(1 << 10);
+    for version in 0..40 {
+        rig.put(3, &format!("hot@{version:02}"), &value);
+    }
+    rig.run(2_000);
+    assert_eq!(rig.leader(3).1.split_key, None);
+    for item in 0..10 {
+        rig.put(3, &format!("item{item}"), &value);
+    }
+    rig.run(2_000);
+    assert_eq!(rig.leader(3).1.split_key, Some("item0".into()));
+}
