@@ -2,7 +2,7 @@
 
     python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
 
-Every round starts a fresh cluster and fills it. It wants a quiet machine, and Go. It counts system calls if it has `perf` and root.
+Every load starts a fresh cluster and ages its store. It wants a quiet machine, and Go. It counts system calls if it has `perf` and root.
 It rewrites `docs/beside-etcd.jsonl`, the chart `docs/beside-etcd.svg`, the marked tables of
 `docs/performance.md` and the README's lines on rate, failover and memory.
 """
@@ -28,6 +28,8 @@ COLUMNS = (
     ("p50_ms", "p50 ms"),
     ("p99_ms", "p99 ms"),
     ("peak_anonymous_memory_mb", "Anonymous MB"),
+    ("written_per_byte", "Device's bytes per byte"),
+    ("flushes", "Flushes/operation"),
     ("restart_ms", "Restart ms"),
     ("generator_cpu_us", "Generator's CPU µs/operation"),
 )
@@ -53,6 +55,19 @@ class Size:
     """How much is measured. The first two loads are those that the README quotes."""
 
     loads: tuple[str, ...] = ("put,clients=100", "get", "put,tls=1", "get,tls=1", "put,clients=1", "put,clients=1000", "get,span=1000")
+    # The fill of these takes long, so each cluster runs all its rounds.
+    aged_loads: tuple[str, ...] = tuple(f"{load},members=1" for load in (
+        "keys,clients=2,keys=5000,span=5000,versions=30,value=500,past=0/1",
+        "get,clients=2,keys=5000,span=500,versions=30,value=500,past=0/1",
+        "get,clients=4,keys=200000,span=500,versions=1,value=500",
+        "queue,clients=2",
+        "queue-txn,clients=2",
+        "lock",
+        "snapshot,keys=50000,value=500",
+        "hash,keys=50000,value=500",
+        "catch-up,versions=50,value=500,span=1/100",
+        "roles,clients=2",
+    ))
     counted_loads: tuple[str, ...] = ("put,clients=100", "get", "swap", "put,clients=1")
     rounds: int = ROUNDS_MIN
     seconds: int = 2
@@ -62,7 +77,7 @@ class Size:
     silences: int = ROUNDS_MIN
 
 
-SMOKE = Size(("put,keys=100", "get,keys=100,tls=1"), ("put,keys=100",), 1, 1, 1, 1, 1, 1)
+SMOKE = Size(("put,keys=100", "get,keys=100,tls=1"), ("lock,members=1,deleted=100",), ("put,keys=100",), 1, 1, 1, 1, 1, 1)
 
 
 def bench(servers: dict[str, Path], loads: tuple[str, ...], rounds: int, seconds: int, *flags: str) -> list[Result]:
@@ -124,7 +139,7 @@ def machine() -> str:
 def tables(loads: list[Result], counts: list[Result], ends: list[Result], size: Size, version: str) -> str:
     rounds = f"{size.rounds} alternating rounds of {size.seconds} s, and for `kubernetes` of {size.kubernetes_seconds} s"
     lines = [
-        f"Cells are **etcd / Quorate** ({version}), on {machine()}: medians of {rounds}, each on a fresh cluster.",
+        f"Cells are **etcd / Quorate** ({version}), on {machine()}: medians of {rounds}, each on an aged store.",
         "",
         row(["Load", "Ratio of rates", *(title for _, title in COLUMNS)]),
         "|---" * (len(COLUMNS) + 2) + "|",
@@ -204,6 +219,8 @@ def main() -> None:
 
     announce("loads")
     results = bench(servers, size.loads, size.rounds, size.seconds)
+    announce("loads on old versions and deleted keys")
+    results += bench(servers, size.aged_loads, size.rounds, size.seconds, "--fill-once")
     announce("Kubernetes' load")
     results += bench(servers, (f"kubernetes,size={size.kubernetes_megabytes}",), size.rounds, size.kubernetes_seconds)
     announce("counts")

@@ -7,7 +7,8 @@ the answers. So batches do not depend on the machine's speed or on other work, a
 busy machine adds up to 12 %. It takes a minute, and needs valgrind and a build with symbols.
 
 A put and a get have keys of 64 bytes and values of 256. A swap is Kubernetes' compare-and-swap of a node's lease of 487
-bytes, with a prev_kv watch on each member. Not counted: TLS, the kernel, the threads of periodic tasks, and the engine's
+bytes, with a prev_kv watch on each member. An aged list reads 100 of 300 keys that have 20 versions each, and an aged
+lock takes and releases Go's mutex after 3,000 earlier sessions. Not counted: TLS, the kernel, the threads of periodic tasks, and the engine's
 flushes and compactions, which run by the clock. Nor are the cross-checks of a build with debug assertions.
 
 --check compares the counts with those that --record has written, and fails if one has risen by more than 5 % in each of
@@ -36,12 +37,14 @@ from raw_grpc import PATIENCE_SECONDS, Connection, field, fields
 
 KEYS, WAVE = 1200, 32
 # The requests of a wave, and the waves. In this order, since the watches of the swaps stay.
-LOADS = {"get": (WAVE, 48), "lone-get": (1, 150), "lone-put": (1, 150), "put": (WAVE, 48), "lone-swap": (1, 150), "swap": (WAVE, 24)}
+LOADS = {"get": (WAVE, 48), "lone-get": (1, 150), "lone-put": (1, 150), "put": (WAVE, 48), "lone-swap": (1, 150), "swap": (WAVE, 24),
+         "aged-list": (1, 30), "aged-lock": (1, 60)}
+AGED_KEYS, AGED_VERSIONS, LISTED_KEYS, SESSIONS = 300, 20, 100, 3000
 # A thread is known by a function that it has run, and a job by its outermost function. PGO inlines most of the first line.
 SERVES = re.compile(r"RaftLoop::round|ApplyLoop<M>::finish_round|LogLoop::run|http2::Driver|net::reader::Reader"
                     r"|node::Node::step|StateMachine>::apply|LogStore>::append|connection::Server::serve")
 JOBS = re.compile(r"quorate_lsm::store::Store(::flush|>::compact)$")
-CROSS_CHECKS = re.compile(r"quorate_etcd_kv::.*(point::check|invariants::check_command|::check_replaced)$")
+CROSS_CHECKS = re.compile(r"quorate_etcd_kv::.*(point::check|index::check_skipped|invariants::check_command|::check_replaced)$")
 # Valgrind counts each byte of a `rep movsb` as an instruction.
 TUNABLES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("movsb", "stosb"))
 # Long timers, so that slowness causes no heartbeats, elections, warnings or compression.
@@ -65,6 +68,7 @@ class Clients:
     def __init__(self, connections: list[Connection]) -> None:
         self.connections = connections
         self.random = random.Random(1)
+        self.is_aged = False
         self.revisions: dict[int, int] = {}
         self.watches: list[tuple[Connection, int]] = []
         # No lease is swapped twice in a load, so its previous value has left the memtable, as 10 s after a renewal.
@@ -95,6 +99,36 @@ class Clients:
             events = 0
             while events < len(numbers):
                 events += len(connection.message(stream)[11])
+
+    def list_aged(self, to: Connection, numbers: Sequence[int]) -> None:
+        for number in numbers:
+            first = number % (AGED_KEYS - LISTED_KEYS)
+            [answer] = to.calls(b"KV/Range", [field(1, b"/aged/%05d" % first) + field(2, b"/aged/%05d" % (first + LISTED_KEYS))])
+            if len(answer[2]) != LISTED_KEYS:
+                sys.exit("a key is missing")
+
+    def lock(self, to: Connection, numbers: Sequence[int]) -> None:
+        for number in numbers:
+            key = b"/lock/%05d" % (SESSIONS + number % 10)
+            is_absent = field(2, 1) + field(3, key) + field(5, 0)
+            oldest = field(1, b"/lock/") + field(2, b"/lock0") + field(3, 1) + field(5, 1) + field(6, 2)
+            [answer] = to.calls(b"KV/Txn", [field(1, is_absent) + field(2, field(2, field(1, key))) + field(2, field(1, oldest))])
+            if answer[2] != [1]:
+                sys.exit("a lock is taken")
+            to.calls(b"KV/DeleteRange", [field(1, key)])
+
+    def age(self) -> None:
+        """Writes the history of the aged loads, and has each member scan it once."""
+        keys = [b"/aged/%05d" % number for _ in range(AGED_VERSIONS) for number in self.random.sample(range(AGED_KEYS), AGED_KEYS)]
+        keys += [b"/lock/%05d" % number for number in range(SESSIONS)]
+        for first in range(0, len(keys), 100):
+            puts = (field(2, field(2, field(1, key) + field(2, self.random.randbytes(100)))) for key in keys[first:first + 100])
+            self.connections[0].calls(b"KV/Txn", [b"".join(puts)])
+        self.connections[0].calls(b"KV/DeleteRange", [field(1, b"/lock/") + field(2, b"/lock0")])
+        for connection in self.connections:
+            self.lock(connection, [0])
+        self.is_aged = True
+        time.sleep(CHECKPOINT_SECONDS)
 
     def watch(self) -> None:
         create = field(1, field(1, b"/registry/leases/") + field(2, b"/registry/leases0") + field(6, 1))
@@ -219,7 +253,10 @@ def sample(cluster: Cluster, clients: Clients, name: str, top: int, keep: Path |
     kind = name.removeprefix("lone-")
     if kind == "swap" and not clients.watches:
         clients.watch()
-    dumps, cores = cluster.profile(clients, {"get": clients.get, "put": clients.put, "swap": clients.swap}[kind], wave, waves)
+    if kind.startswith("aged-") and not clients.is_aged:
+        clients.age()
+    requests = {"get": clients.get, "put": clients.put, "swap": clients.swap, "aged-list": clients.list_aged, "aged-lock": clients.lock}
+    dumps, cores = cluster.profile(clients, requests[kind], wave, waves)
     profiles = [serving_instructions(of_member) for of_member in dumps]
     if not all(any("quorate_rpc::" in function for function in profile) for profile in profiles):
         sys.exit("no thread is known to serve clients: use a build with symbols, or add one of that thread's functions to SERVES")

@@ -450,6 +450,8 @@ def job_load(options):
     """Every kind of load of the benchmark, briefly: it checks each answer. Its figures mean nothing here."""
     kinds = "put get,span=9 serializable mixed count swap keep-alive watch slow-watch,rate=50 idle-watch delete,keys=30000 compact disk restart"
     loads = [f"--load={kind},members=1,clients=10" for kind in kinds.split()]
+    aged = "keys,keys=500,span=9,past=1 queue,deleted=900 queue-txn,deleted=900 lock,deleted=900 catch-up,keys=500,span=9 roles,keys=9 snapshot,keys=500 hash,keys=500"
+    loads += [f"--load={kind},members=1,clients=1" for kind in aged.split()]
     line = [options.binary, "bench", f"quorate={options.binary}", "--rounds=1", "--seconds=1", *loads]
     yield "load", subprocess.run(line, stdout=subprocess.DEVNULL, timeout=300).returncode == 0
     # The first compaction under load comes after two intervals.

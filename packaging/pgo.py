@@ -14,7 +14,8 @@ Needs = Mapping[tuple[str, str], Iterable[tuple[str, str]]]
 
 # By the scheme of `quorate bench`. Code that no load runs is optimised for size.
 LOADS = {
-    "": ("put", "get", "mixed,tls=1", "get,span=100", "swap", "watch", "keep-alive", "kubernetes,size=50"),
+    "": ("put", "get", "mixed,tls=1", "get,span=100", "keys,span=1000,versions=10", "swap", "lock", "watch", "keep-alive",
+         "kubernetes,size=50"),
     "tikv://": ("mixed",),
     "tikv+txn://": ("mixed",),
 }

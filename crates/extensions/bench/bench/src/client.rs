@@ -3,6 +3,7 @@
 use std::{pin::Pin, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use http::HeaderValue;
 use prost::Message;
 use quorate_dial::{
     Target,
@@ -46,6 +47,10 @@ impl Channel {
 
     pub(crate) fn within(self, allowance: &Allowance) -> Self {
         Self { allowance: Some(allowance.clone()), ..self }
+    }
+
+    pub(crate) fn with_token(self, token: HeaderValue) -> Self {
+        Self { grpc: self.grpc.with_token(Some(token)), ..self }
     }
 
     /// Makes a unary call whose request counts against the allowance.

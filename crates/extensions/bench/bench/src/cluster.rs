@@ -16,8 +16,8 @@ use crate::{
 
 pub(crate) struct Cluster {
     members: Members,
-    /// Whether the load's keys have been written.
-    pub(crate) is_filled: bool,
+    /// Once the load's keys are written, the revision that has half of their versions.
+    pub(crate) halfway: Option<i64>,
     /// The objects of the load `kubernetes`, once they are written.
     pub(crate) objects: Option<Arc<Objects>>,
 }
@@ -37,7 +37,7 @@ impl Cluster {
     ) -> Result<Self> {
         let cluster = Self {
             members: Members::Running(endpoints.to_vec(), Arc::clone(dial), Allowance::default()),
-            is_filled: false,
+            halfway: None,
             objects: None,
         };
         let mut ids = Vec::new();
@@ -52,13 +52,13 @@ impl Cluster {
 
     pub(crate) fn start(program: &Path, launch: &Launch, load: &Workload) -> Result<Self> {
         let processes = Processes::start(program, launch, load.members, load.has_tls(), &[])?;
-        Ok(Self { members: Members::Started(processes), is_filled: false, objects: None })
+        Ok(Self { members: Members::Started(processes), halfway: None, objects: None })
     }
 
     pub(crate) fn start_bft(program: &Path, launch: &Launch, load: &Workload) -> Result<Self> {
         let members = load.members.max(4);
         let processes = Processes::start(program, launch, members, load.has_tls(), &[BFT_FLAG])?;
-        Ok(Self { members: Members::Started(processes), is_filled: false, objects: None })
+        Ok(Self { members: Members::Started(processes), halfway: None, objects: None })
     }
 
     pub(crate) fn processes(&mut self) -> Option<&mut Processes> {

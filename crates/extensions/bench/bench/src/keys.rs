@@ -17,6 +17,8 @@ pub(crate) const KEY_BYTES: usize = 64;
 const PREFIX_BYTES_MAX: usize = KEY_BYTES - 11;
 /// The number of concurrent requests that fill a cluster.
 const FILLERS: usize = 16;
+/// Above any number of keys, so that multiplying by it permutes them.
+const SCATTERING_PRIME: u64 = 2_654_435_761;
 
 /// Parses `--prefix`.
 pub(crate) fn prefix(text: &str) -> Result<String> {
@@ -60,7 +62,14 @@ impl Workload {
         fastrand::u32(..=self.keys - if self.is_put(turn) { 1 } else { self.span_keys })
     }
 
-    /// Writes the first `keys` keys once, with one call of `write` for each batch of their numbers.
+    /// The number of the key that a fill of `keys` keys writes at `position`. Neighbours lie far
+    /// apart in an aged store's history.
+    pub(crate) fn scattered(&self, position: u32, keys: u32) -> u32 {
+        let number = u64::from(position) * SCATTERING_PRIME % u64::from(keys);
+        if self.is_aged() { number.try_into().unwrap_or(position) } else { position }
+    }
+
+    /// Writes `keys` keys once, with one call of `write` for each batch of their positions.
     pub(crate) async fn fill<F>(
         &self,
         writers: &Writers,
@@ -85,6 +94,17 @@ impl Workload {
 mod tests {
     use super::*;
     use crate::load::Scope;
+
+    #[test]
+    fn aged_fill_writes_each_key_once_and_few_beside_their_neighbours() {
+        let load = Workload::parse_all(&["put".into()], "p/", Scope::STARTED).unwrap().remove(0);
+        for keys in [5_000, 10_000, 200_000] {
+            let mut order: Vec<_> = (0..keys).map(|at| load.scattered(at, keys)).collect();
+            assert!(order.windows(2).all(|pair| pair[0].abs_diff(pair[1]) > 100));
+            order.sort_unstable();
+            assert!(order.into_iter().eq(0..keys));
+        }
+    }
 
     #[test]
     fn key_is_prefix_number_and_padding() {

@@ -8,6 +8,7 @@
 
 #![allow(clippy::cast_precision_loss, reason = "measured figures have three digits")]
 
+mod aging;
 mod allowance;
 mod client;
 mod cluster;
@@ -23,6 +24,7 @@ mod processes;
 mod range_count;
 mod report;
 mod requests;
+mod roles;
 mod run;
 mod subject;
 mod tikv;

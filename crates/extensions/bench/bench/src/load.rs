@@ -15,6 +15,7 @@ Kinds of load:
   put           puts of random keys
   get           linearizable ranges of `span` keys
   serializable  the same, serializable
+  keys          linearizable ranges of `span` keys, without their values
   mixed         nine linearizable gets to one put
   count         nine ranges over all keys with a limit of 1 to one put
   swap          transactions that compare a client's key and put it
@@ -28,6 +29,13 @@ Only on clusters that are started:
   disk          size of the state after a compaction, and after a defragmentation
   compact       puts while a compaction removes an old version of all `keys`
   restart       time from kill -9 of every member to a linearizable read at each
+  queue         ranges of 10 `keys` among 50000 `deleted` ones
+  queue-txn     transactions that put a key, and read the first of such a range
+  lock          the requests of Go's mutex from one client, after 10000 `deleted` keys of earlier sessions
+  catch-up      watches that read the whole history of `span` keys
+  roles         counts of 1000 `keys`, by a user who has a role for each
+  snapshot      whole snapshots, from one client
+  hash          HashKV, from one client
   kubernetes    API servers: updates of pods and node leases, events, gets, lists, watches, compactions
 
 Settings:
@@ -37,9 +45,14 @@ Settings:
   keys=10000  written before the run; a key has 64 bytes
   value=256   bytes
   span=1      keys in a range
+  aged=1      keys are written in random order, and a started cluster is restarted before the run. 0: a fresh store.
+              delete, disk, compact and restart have 0
+  versions=3  of each key; 1 on a running cluster, and with aged=0
+  deleted=(a tenth of the keys)  further keys that are written and deleted; 0 there too, and for TiKV
+  past=0      1: get, serializable and keys read the revision at which half of the versions were written
   rate=0      requests a second of all clients. 0: each sends its next one on a response. Otherwise latency counts
               from when a request was due, so that a stall is not hidden by the clients that wait for it.
-Settings of kubernetes, which takes no keys, value or span, and has tls=1 and a connection for each resource and member:
+Settings of kubernetes, which takes none from keys to past, and has tls=1 and a connection for each resource and member:
   size=100      MB of pods
   interval=5    seconds between compactions
   reconnect=30  seconds until the next API server reconnects and resumes its watches; 0: never
@@ -55,7 +68,7 @@ const NODES_MAX: u32 = 1_000_000;
 const FEW: [&str; 4] = ["put,clients=1/100", "get,clients=1/100", "swap", "watch,rate=100"];
 const FEW_FOR_TIKV: [&str; 3] = ["put,clients=1/100", "get,clients=1/100", "swap"];
 
-const USUAL: [&str; 20] = [
+const USUAL: [&str; 28] = [
     "put,clients=1/100/1000",
     "put,rate=2000",
     "put,clients=10,keys=100,value=16/65536",
@@ -63,6 +76,14 @@ const USUAL: [&str; 20] = [
     "serializable",
     "get,span=100/1000",
     "serializable,span=100/1000",
+    "keys,members=1,clients=2,keys=5000,span=5000,versions=30,past=0/1",
+    "queue,members=1,clients=2",
+    "queue-txn,members=1,clients=2",
+    "lock,members=1",
+    "catch-up,members=1,versions=50,span=100",
+    "roles,members=1,clients=2",
+    "snapshot,members=1,keys=50000",
+    "hash,members=1,keys=50000",
     "mixed",
     "swap",
     "keep-alive",
@@ -83,6 +104,7 @@ pub(crate) enum Kind {
     Put,
     Get,
     Serializable,
+    Keys,
     Mixed,
     Count,
     Swap,
@@ -94,7 +116,62 @@ pub(crate) enum Kind {
     Compact,
     Restart,
     Disk,
+    Queue,
+    QueueTxn,
+    Lock,
+    CatchUp,
+    Roles,
+    Snapshot,
+    Hash,
     Kubernetes,
+}
+
+impl Kind {
+    /// Whether its requests may go to a cluster that was not started for them.
+    fn suits_running_cluster(self) -> bool {
+        match self {
+            Self::Put
+            | Self::Get
+            | Self::Serializable
+            | Self::Keys
+            | Self::Mixed
+            | Self::Count
+            | Self::Swap
+            | Self::KeepAlive
+            | Self::Watch
+            | Self::SlowWatch
+            | Self::Delete => true,
+            Self::IdleWatch
+            | Self::Compact
+            | Self::Restart
+            | Self::Disk
+            | Self::Queue
+            | Self::QueueTxn
+            | Self::Lock
+            | Self::CatchUp
+            | Self::Roles
+            | Self::Snapshot
+            | Self::Hash
+            | Self::Kubernetes => false,
+        }
+    }
+
+    /// Whether it measures work on a history that it makes itself.
+    fn has_own_history(self) -> bool {
+        matches!(self, Self::Delete | Self::Disk | Self::Compact | Self::Restart | Self::Kubernetes)
+    }
+
+    /// The default numbers of clients, of keys, and of deleted keys if the kind has its own.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have the general defaults")]
+    fn sizes(self) -> (u32, u32, Option<u32>) {
+        match self {
+            Self::Queue | Self::QueueTxn => (100, 10, Some(50_000)),
+            Self::Lock => (1, 1, Some(10_000)),
+            Self::Roles => (100, 1_000, None),
+            Self::Snapshot | Self::Hash => (1, 10_000, None),
+            _ => (100, 10_000, None),
+        }
+    }
 }
 
 /// The properties of the compared clusters that restrict the loads.
@@ -128,6 +205,14 @@ pub struct Workload {
     pub(crate) keys: u32,
     pub(crate) value_bytes: u32,
     pub(crate) span_keys: u32,
+    scope: Scope,
+    aged: u32,
+    /// These two are `None` unless they were given, or the kind has its own default.
+    versions: Option<u32>,
+    deleted: Option<u32>,
+    past: u32,
+    /// The revision that is read; 0 for the newest.
+    pub(crate) revision: i64,
     pub(crate) rate: u32,
     size_mb: u32,
     interval_seconds: u32,
@@ -147,8 +232,8 @@ impl Workload {
             .iter()
             .map(String::as_str)
             .chain(usual.iter().copied().filter(|_| given.is_empty()));
-        let loads =
-            texts.map(|text| Self::parse(text, prefix).with_context(|| format!("--load {text}")));
+        let loads = texts
+            .map(|text| Self::parse(text, prefix, scope).with_context(|| format!("--load {text}")));
         let loads = loads.collect::<Result<Vec<_>>>()?.concat();
         for load in &loads {
             ensure!(
@@ -162,6 +247,11 @@ impl Workload {
                 load.name
             );
             ensure!(
+                !scope.has_tikv || (load.deleted() == 0 && !load.reads_past()),
+                "--load {}: deleted and past are only for etcd's API",
+                load.name
+            );
+            ensure!(
                 !(scope.has_tikv && load.has_tls()),
                 "--load {}: TiKV's API is started without TLS; start the cluster yourself, and give --cacert",
                 load.name
@@ -171,11 +261,32 @@ impl Workload {
     }
 
     fn needs_started_cluster(&self) -> bool {
-        matches!(
-            self.kind,
-            Kind::Compact | Kind::Disk | Kind::Restart | Kind::IdleWatch | Kind::Kubernetes
-        ) || self.is_given("members")
-            || self.is_given("tls")
+        !self.kind.suits_running_cluster() || self.is_given("members") || self.is_given("tls")
+    }
+
+    pub(crate) fn is_aged(&self) -> bool {
+        self.aged == 1
+    }
+
+    /// Old versions and deleted keys count for the quota of a running cluster, so it gets them only
+    /// on request.
+    fn has_history(&self) -> bool {
+        self.is_aged() && self.scope.is_started
+    }
+
+    /// The number of times that each key is written before the run.
+    pub(crate) fn versions(&self) -> u32 {
+        self.versions.unwrap_or(if self.has_history() { 3 } else { 1 })
+    }
+
+    /// The number of further keys that are written and deleted before the run.
+    pub(crate) fn deleted(&self) -> u32 {
+        let has_some = self.has_history() && !self.scope.has_tikv;
+        self.deleted.unwrap_or(if has_some { self.keys / 10 } else { 0 })
+    }
+
+    pub(crate) fn reads_past(&self) -> bool {
+        self.past == 1
     }
 
     fn is_given(&self, setting: &str) -> bool {
@@ -209,11 +320,12 @@ impl Workload {
         Duration::from_secs(self.interval_seconds.into())
     }
 
-    fn parse(text: &str, prefix: &str) -> Result<Vec<Self>> {
+    fn parse(text: &str, prefix: &str, scope: Scope) -> Result<Vec<Self>> {
         let mut parts = text.split(',');
         let name = parts.next().unwrap_or_default();
         let kind =
             Kind::from_str(name, false).map_err(|_| anyhow!("unknown load {name}; see --help"))?;
+        let (clients, keys, deleted) = kind.sizes();
         let mut loads = vec![Self {
             name: name.into(),
             series: text.into(),
@@ -221,11 +333,17 @@ impl Workload {
             kind,
             members: 3,
             tls: (kind == Kind::Kubernetes).into(),
-            clients: 100,
+            clients,
             connections: None,
-            keys: 10_000,
+            keys,
             value_bytes: if kind == Kind::Kubernetes { POD_BYTES_MEAN } else { 256 },
             span_keys: 1,
+            scope,
+            aged: (!kind.has_own_history()).into(),
+            versions: None,
+            deleted,
+            past: 0,
+            revision: 0,
             rate: 0,
             size_mb: 100,
             interval_seconds: 5,
@@ -241,6 +359,8 @@ impl Workload {
             loads = each.collect::<Result<_>>()?;
         }
         ensure!(loads.iter().all(|load| load.span_keys <= load.keys), "span exceeds keys");
+        let is_contended = kind == Kind::Lock && loads.iter().any(|load| load.clients > 1);
+        ensure!(!is_contended, "lock has one client, which never waits: leave out clients");
         if kind == Kind::Kubernetes {
             loads.iter_mut().try_for_each(Self::complete_kubernetes)?;
         }
@@ -271,13 +391,18 @@ impl Workload {
 
     fn with(mut self, setting: &str, value: &str) -> Result<Self> {
         let (field, allowed) = match setting {
-            "keys" | "value" | "span" if self.kind == Kind::Kubernetes => {
+            "keys" | "value" | "span" | "aged" | "versions" | "deleted"
+                if self.kind == Kind::Kubernetes =>
+            {
                 bail!("kubernetes takes a size, and no {setting}")
             }
             "size" | "interval" | "reconnect" | "nodes" | "churn"
                 if self.kind != Kind::Kubernetes =>
             {
                 bail!("only kubernetes takes the setting {setting}")
+            }
+            "past" if !matches!(self.kind, Kind::Get | Kind::Serializable | Kind::Keys) => {
+                bail!("only get, serializable and keys take the setting past")
             }
             "size" => (&mut self.size_mb, 1..=250_000),
             "interval" => (&mut self.interval_seconds, 1..=3_600),
@@ -291,6 +416,10 @@ impl Workload {
             "keys" => (&mut self.keys, 1..=1_000_000_000),
             "value" => (&mut self.value_bytes, 16..=1 << 20),
             "span" => (&mut self.span_keys, 1..=1_000_000_000),
+            "aged" => (&mut self.aged, 0..=1),
+            "versions" => (self.versions.insert(1), 1..=1_000_000),
+            "deleted" => (self.deleted.insert(0), 0..=1_000_000_000),
+            "past" => (&mut self.past, 0..=1),
             "rate" => (&mut self.rate, 0..=10_000_000),
             _ => bail!("unknown setting {setting}; see --help"),
         };
@@ -316,7 +445,7 @@ mod tests {
 
     #[test]
     fn several_values_are_several_loads() {
-        let loads = Workload::parse("put,clients=1/500,value=16/99", "p").unwrap();
+        let loads = Workload::parse("put,clients=1/500,value=16/99", "p", RUNNING).unwrap();
         let read: Vec<_> = loads.iter().map(|it| (it.connections(), it.value_bytes)).collect();
         assert_eq!(read, [(1, 16), (1, 99), (50, 16), (50, 99)]);
         assert_eq!(loads[2].name, "put,clients=500,value=16");
@@ -331,6 +460,20 @@ mod tests {
     }
 
     #[test]
+    fn running_cluster_gets_no_users_and_history_only_on_request() {
+        assert!(Workload::parse_all(&["roles".into()], "p", RUNNING).is_err());
+        let history = |text: &str, scope| {
+            let load = Workload::parse_all(&[text.into()], "p", scope).unwrap().remove(0);
+            (load.versions(), load.deleted())
+        };
+        assert_eq!(history("get", Scope::STARTED), (3, 1_000));
+        assert_eq!(history("get,aged=0", Scope::STARTED), (1, 0));
+        assert_eq!(history("get", TIKV), (3, 0));
+        assert_eq!(history("get", RUNNING), (1, 0));
+        assert_eq!(history("get,versions=2,deleted=5", RUNNING), (2, 5));
+    }
+
+    #[test]
     fn tls_setting_is_refused_for_a_running_cluster() {
         assert!(Workload::parse_all(&["put,tls=0".into()], "p", RUNNING).is_err());
     }
@@ -338,7 +481,15 @@ mod tests {
     #[test]
     fn tikv_is_given_only_what_it_has_requests_for() {
         assert!(Workload::parse_all(&[], "p", TIKV).is_ok());
-        for text in ["watch", "keep-alive", "serializable", "compact", "put,tls=1"] {
+        for text in [
+            "watch",
+            "keep-alive",
+            "serializable",
+            "compact",
+            "put,tls=1",
+            "get,past=1",
+            "put,deleted=1",
+        ] {
             assert!(Workload::parse_all(&[text.into()], "p", TIKV).is_err(), "{text}");
         }
     }
@@ -356,6 +507,9 @@ mod tests {
             "put,tls=2",
             "get,span=10001",
             "put,size=1",
+            "put,past=1",
+            "lock,clients=2",
+            "kubernetes,versions=2",
             "put,nodes=1",
             "kubernetes,keys=9",
             "kubernetes,nodes=0",
@@ -364,7 +518,7 @@ mod tests {
             "kubernetes,churn=0",
             "kubernetes,size=1,clients=200",
         ] {
-            assert!(Workload::parse(text, "p").is_err(), "{text}");
+            assert!(Workload::parse(text, "p", Scope::STARTED).is_err(), "{text}");
         }
     }
 }

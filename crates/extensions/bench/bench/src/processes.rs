@@ -15,7 +15,7 @@ use quorate_dial::Target;
 use tempfile::TempDir;
 
 use crate::{
-    costs::{COUNTERS_DIR, preload_counters},
+    costs::{COUNTERS_DIR, device::DeviceCounts, preload_counters},
     requests,
     tls::{self, TLS_DIR},
 };
@@ -63,8 +63,9 @@ struct Member {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spent {
     pub(crate) cpu: Duration,
-    /// The bytes written to disk.
-    pub(crate) written_bytes: u64,
+    /// The bytes that they have dirtied in the page cache.
+    pub(crate) dirtied_bytes: u64,
+    pub(crate) device: DeviceCounts,
 }
 
 impl Processes {
@@ -198,7 +199,8 @@ impl Processes {
     pub(crate) fn spent(&self) -> Result<Spent> {
         Ok(Spent {
             cpu: self.ids().map(cpu).sum::<Result<_>>()?,
-            written_bytes: self
+            device: DeviceCounts::of(self.dir()),
+            dirtied_bytes: self
                 .ids()
                 .map(|id| number(id, "io", "write_bytes:"))
                 .sum::<Result<_>>()?,

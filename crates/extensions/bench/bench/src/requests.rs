@@ -3,16 +3,19 @@
 
 use std::ops::Range;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use quorate_dial::{Target, grpc::Call};
-use quorate_etcd_proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
+use quorate_etcd_proto::etcdserverpb::{
+    self as pb, compare::TargetUnion, request_op::Request, response_op::Response,
+};
 
 use crate::{
     client::{Channel, patiently},
     load::{Kind, Workload},
     range_count::RangeCount,
     run::Asks,
+    watchers,
     writers::Writers,
 };
 
@@ -24,10 +27,14 @@ pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
+const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+const HASH: &str = "/etcdserverpb.Maintenance/HashKV";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
 /// The most keys that one request deletes in a clean-up, because other clients' writes wait for it.
 const CLEARED_KEYS_MAX: u32 = 5_000;
+/// The TTL of a mutex's lease, which is not renewed: longer than any run.
+const SESSION_SECONDS: i64 = 100_000;
 
 /// Reads a range, and returns its count without decoding or keeping its pairs.
 async fn range_count(channel: &Channel, request: &pb::RangeRequest) -> Result<u64> {
@@ -92,8 +99,12 @@ pub(crate) fn put(number: u32, load: &Workload) -> pb::PutRequest {
     pb::PutRequest { key: load.key(number), value: load.value(), ..Default::default() }
 }
 
+fn operation(request: Request) -> pb::RequestOp {
+    pb::RequestOp { request: Some(request) }
+}
+
 fn put_op(number: u32, load: &Workload) -> pb::RequestOp {
-    pb::RequestOp { request: Some(Request::RequestPut(put(number, load))) }
+    operation(Request::RequestPut(put(number, load)))
 }
 
 /// The status of a member that has applied all earlier writes, as a linearizable read of `key`
@@ -101,6 +112,13 @@ fn put_op(number: u32, load: &Workload) -> pb::RequestOp {
 pub(crate) async fn caught_up(channel: &Channel, key: Bytes) -> Result<pb::StatusResponse> {
     channel.unary::<()>(RANGE, &pb::RangeRequest { key, ..Default::default() }).await?;
     channel.unary(STATUS, &()).await.context("ask a member for its status")
+}
+
+/// The cluster's newest revision.
+pub(crate) async fn revision(channel: &Channel, load: &Workload) -> Result<i64> {
+    let request = pb::RangeRequest { key: load.key(0), count_only: true, ..Default::default() };
+    let pb::RangeResponse { header, .. } = patiently(channel.unary(RANGE, &request)).await?;
+    Ok(header.unwrap_or_default().revision)
 }
 
 /// Whether a member leads, once it has answered a linearizable read.
@@ -116,8 +134,8 @@ pub(crate) async fn fill(
     load: &Workload,
     keys: u32,
 ) -> Result<()> {
-    let write = |numbers: Range<u32>| {
-        let success = numbers.map(|number| put_op(number, load)).collect();
+    let write = |positions: Range<u32>| {
+        let success = positions.map(|at| put_op(load.scattered(at, keys), load)).collect();
         let (channel, txn) = (channel.clone(), pb::TxnRequest { success, ..Default::default() });
         async move { channel.write(TXN, &txn).await }
     };
@@ -156,6 +174,8 @@ pub(crate) struct Asker {
     own: u32,
     asked: u32,
     renewals: Option<(Call, pb::LeaseKeepAliveRequest)>,
+    /// The lease of its mutex.
+    session: Option<i64>,
 }
 
 impl Asks for Asker {
@@ -165,10 +185,18 @@ impl Asks for Asker {
         let turn = self.asked + self.own;
         match kind {
             _ if self.load.is_put(turn) => self.put(self.load.random_key(turn)).await,
-            Kind::Get | Kind::Serializable | Kind::Mixed => {
+            Kind::Get | Kind::Serializable | Kind::Keys | Kind::Mixed => {
                 self.range(self.load.random_key(turn), span_keys, 0).await
             }
             Kind::Count | Kind::Restart | Kind::Disk => self.range(0, keys, 1).await,
+            Kind::Queue | Kind::Roles => self.range(0, keys, 0).await,
+            Kind::QueueTxn => self.put_and_peek().await,
+            Kind::Lock => self.lock_and_unlock().await,
+            Kind::CatchUp => {
+                watchers::catch_up(&self.channel, self.load.random_key(turn), &self.load).await
+            }
+            Kind::Snapshot => self.snapshot().await,
+            Kind::Hash => self.channel.unary(HASH, &()).await,
             Kind::Swap => self.swap().await,
             Kind::KeepAlive => self.renew().await,
             Kind::Put
@@ -184,7 +212,14 @@ impl Asks for Asker {
 
 impl Asker {
     pub(crate) fn new(channel: Channel, load: &Workload, number: u32) -> Self {
-        Self { channel, load: load.clone(), own: load.keys + number, asked: 0, renewals: None }
+        Self {
+            channel,
+            load: load.clone(),
+            own: load.keys + number,
+            asked: 0,
+            renewals: None,
+            session: None,
+        }
     }
 
     /// All clients of a load, which share the channels.
@@ -205,6 +240,9 @@ impl Asker {
             range_end,
             limit,
             serializable,
+            revision: self.load.revision,
+            keys_only: self.load.kind == Kind::Keys,
+            count_only: self.load.kind == Kind::Roles,
             ..Default::default()
         };
         let count = range_count(&self.channel, &request).await?;
@@ -223,6 +261,79 @@ impl Asker {
         };
         let pb::TxnResponse { succeeded, .. } = self.channel.write(TXN, &txn).await?;
         ensure!(succeeded, "a key has a version that its only writer did not write");
+        Ok(())
+    }
+
+    /// Puts its own key, and reads the first of the load's keys in the same transaction.
+    async fn put_and_peek(&self) -> Result<()> {
+        let peek = pb::RangeRequest {
+            key: self.load.key(0),
+            range_end: self.load.key(self.load.keys),
+            limit: 1,
+            ..Default::default()
+        };
+        let success = vec![put_op(self.own, &self.load), operation(Request::RequestRange(peek))];
+        let count = self.last_range(&pb::TxnRequest { success, ..Default::default() }).await?.count;
+        ensure!(count == i64::from(self.load.keys), "a queue has {count} keys");
+        Ok(())
+    }
+
+    /// Sends what Go's `concurrency.Mutex` sends while no other session wants it.
+    async fn lock_and_unlock(&mut self) -> Result<()> {
+        if self.session.is_none() {
+            let grant = pb::LeaseGrantRequest { id: 0, ttl: SESSION_SECONDS };
+            let pb::LeaseGrantResponse { id, .. } = self.channel.unary(GRANT, &grant).await?;
+            self.session = Some(id);
+        }
+        let lease = self.session.unwrap_or_default();
+        let below_first = |text: &str| Bytes::from([&self.load.key(0), text.as_bytes()].concat());
+        let key = below_first(&format!("/{lease:x}"));
+        let is_absent = pb::Compare {
+            key: key.clone(),
+            target: pb::compare::CompareTarget::Create.into(),
+            target_union: Some(TargetUnion::CreateRevision(0)),
+            ..Default::default()
+        };
+        let own = pb::PutRequest { key: key.clone(), lease, ..Default::default() };
+        let oldest = pb::RangeRequest {
+            key: below_first("/"),
+            range_end: below_first("0"),
+            limit: 1,
+            sort_order: pb::range_request::SortOrder::Ascend.into(),
+            sort_target: pb::range_request::SortTarget::Create.into(),
+            ..Default::default()
+        };
+        let oldest = operation(Request::RequestRange(oldest));
+        let get =
+            Request::RequestRange(pb::RangeRequest { key: key.clone(), ..Default::default() });
+        let txn = pb::TxnRequest {
+            compare: vec![is_absent],
+            success: vec![operation(Request::RequestPut(own)), oldest.clone()],
+            failure: vec![operation(get), oldest],
+        };
+        let owner = self.last_range(&txn).await?.kvs.pop().map(|pair| pair.key);
+        ensure!(owner.as_ref() == Some(&key), "a free mutex has another owner");
+        self.channel.write(DELETE, &pb::DeleteRangeRequest { key, ..Default::default() }).await
+    }
+
+    /// Runs a transaction that ends with a range, and returns the response to that.
+    async fn last_range(&self, txn: &pb::TxnRequest) -> Result<pb::RangeResponse> {
+        let pb::TxnResponse { mut responses, .. } = self.channel.write(TXN, txn).await?;
+        let Some(Response::ResponseRange(range)) = responses.pop().and_then(|it| it.response)
+        else {
+            bail!("a transaction lacks the response to its range");
+        };
+        Ok(range)
+    }
+
+    async fn snapshot(&self) -> Result<()> {
+        let mut call = self.channel.request(SNAPSHOT, &()).await?;
+        let mut bytes = 0;
+        while let Some(part) = call.next_part().await? {
+            bytes += part.len() as u64;
+        }
+        let value_bytes = u64::from(self.load.keys) * u64::from(self.load.value_bytes);
+        ensure!(bytes > value_bytes, "a snapshot of {value_bytes} bytes of values has {bytes}");
         Ok(())
     }
 

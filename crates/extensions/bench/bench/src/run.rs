@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use tokio::task::JoinSet;
 
 use crate::{
+    aging,
     client::{ANSWER_WAIT_MAX, Channel, all_succeed, patiently},
     cluster::Cluster,
     costs::Meter,
@@ -16,6 +17,7 @@ use crate::{
     processes::{self, Processes},
     report::{Figure, Figures},
     requests::{self, Asker},
+    roles,
     watchers::{self, Watchers},
     writers::Writers,
 };
@@ -41,10 +43,12 @@ pub(crate) async fn run(
         return Box::pin(kubernetes::run(cluster, writers, load, lasts)).await;
     }
     if load.kind != Kind::IdleWatch {
-        let is_filled = std::mem::replace(&mut cluster.is_filled, true);
-        prepare(&cluster.connect().await?, writers, load, is_filled).await?;
+        prepare(cluster, writers, load).await?;
         cluster.ready(load).await?;
     }
+    let mut load = load.clone();
+    load.revision = cluster.halfway.filter(|_| load.reads_past()).unwrap_or(0);
+    let load = &load;
     let first = cluster.connect().await?;
     let channels = cluster.connect_many(load.connections()).await?;
     let slow = cluster.connect_many((load.kind == Kind::SlowWatch).into()).await?;
@@ -64,6 +68,13 @@ pub(crate) async fn run(
             let work = watchers::write_and_listen(&first, writers, streams, load, lasts);
             measure(processes.as_deref(), load, lasts, work).await
         }
+        (Kind::Roles, processes) => {
+            let channels = roles::enable(&first, channels).await?;
+            let work = ask(Asker::all(&channels, load), writers, load, lasts);
+            let figures = measure(processes.as_deref(), load, lasts, work).await?;
+            roles::disable(&first).await?;
+            Ok(figures)
+        }
         (_, processes) => {
             let work = ask(Asker::all(&channels, load), writers, load, lasts);
             let asking = measure(processes.as_deref(), load, lasts, work);
@@ -75,16 +86,24 @@ pub(crate) async fn run(
 }
 
 /// Writes the load's keys, unless an earlier round has left them as they are needed.
-async fn prepare(
-    channel: &Channel,
-    writers: &Writers,
-    load: &Workload,
-    is_filled: bool,
-) -> Result<()> {
+async fn prepare(cluster: &mut Cluster, writers: &Writers, load: &Workload) -> Result<()> {
+    let channel = &cluster.connect().await?;
     requests::clear(channel, load, load.keys).await?;
-    if !is_filled || load.kind == Kind::Delete {
-        requests::fill(channel, writers, load, load.keys).await?;
+    if cluster.halfway.is_none() || load.kind == Kind::Delete {
+        cluster.halfway = Some(aging::fill(channel, writers, load).await?);
+        if load.kind == Kind::Roles {
+            roles::grant(channel, load).await?;
+        }
+        if let Some(processes) = cluster.processes().filter(|_| load.is_aged()) {
+            if aging::filled_bytes(load) >= aging::LARGE_FILL_BYTES {
+                aging::displace_log(channel, load.whole_prefix().end).await?;
+            }
+            processes.ready().await?;
+            processes.restart()?;
+            processes.ready().await?;
+        }
     }
+    let channel = &cluster.connect().await?;
     if matches!(load.kind, Kind::Compact | Kind::Disk) {
         requests::fill(channel, writers, load, load.keys).await?;
     } else if load.kind == Kind::Restart {
@@ -167,8 +186,8 @@ pub(crate) async fn measure(
     let anonymous_bytes = anonymous_bytes.max(processes.anonymous_bytes()?);
     figures.insert(Figure::AnonymousMemory, anonymous_bytes as f64 / 1e6);
     if load.kind == Kind::Put {
-        let written_bytes = (after.written_bytes - before.written_bytes) as f64;
-        figures.insert(Figure::Written, written_bytes / (count * replicated_pair_bytes(load)));
+        let put_bytes = count * replicated_pair_bytes(load);
+        figures.extend(after.device.since(before.device, count, put_bytes));
     }
     Ok(figures)
 }

@@ -111,10 +111,10 @@ impl Cluster {
             // meanwhile.
             let router = router();
             check_mode(router.pd(), self.keyspace).await?;
-            load.fill(writers, load.keys, |numbers| {
-                put_all(Arc::clone(&router), load.clone(), numbers)
-            })
-            .await?;
+            for _ in 0..load.versions() {
+                let write = |positions| put_all(Arc::clone(&router), load.clone(), positions);
+                load.fill(writers, load.keys, write).await?;
+            }
         }
         let routers: Vec<_> = (0..load.connections()).map(|_| router()).collect();
         for router in &routers {
@@ -251,7 +251,8 @@ async fn connect_to_leaders(router: &Router, load: &Workload) -> Result<()> {
     Ok(())
 }
 
-async fn put_all(router: Arc<Router>, load: Workload, numbers: Range<u32>) -> Result<()> {
+async fn put_all(router: Arc<Router>, load: Workload, positions: Range<u32>) -> Result<()> {
+    let numbers = positions.map(|position| load.scattered(position, load.keys));
     let pairs: Vec<_> = numbers.map(|number| pair(&router, &load, number)).collect();
     Ok(Operation::begin(&router).await?.put(&pairs).await?)
 }

@@ -4,13 +4,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use quorate_dial::grpc::Call;
 use quorate_etcd_proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::task::JoinSet;
 
 use crate::{
     client::{Channel, all_succeed},
+    keys::KEY_BYTES,
     load::{Kind, Workload},
     pace::{Latencies, Pace},
     requests,
@@ -72,6 +73,28 @@ impl Watchers {
         }
         Ok(())
     }
+}
+
+/// Watches `span` keys from the first revision, until all their versions have come.
+pub(crate) async fn catch_up(channel: &Channel, first: u32, load: &Workload) -> Result<()> {
+    let is_range = load.span_keys > 1;
+    let create = pb::WatchCreateRequest {
+        key: load.key(first),
+        range_end: if is_range { load.key(first + load.span_keys) } else { Bytes::new() },
+        start_revision: 1,
+        ..Default::default()
+    };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut watcher = Watchers { call: channel.stream(WATCH, &request).await?, count: 1 };
+    let expected = u64::from(load.span_keys) * u64::from(load.versions());
+    let mut versions = 0;
+    while versions < expected {
+        let pairs = watcher.next().await?.events.into_iter().filter_map(|event| event.kv);
+        // The deleted keys are longer.
+        versions += pairs.filter(|pair| pair.key.len() == KEY_BYTES).count() as u64;
+    }
+    ensure!(versions == expected, "{versions} of {expected} versions came");
+    Ok(())
 }
 
 /// Writes the watched key for the time `lasts`, and waits until every watcher has received every

@@ -1,6 +1,7 @@
 //! The work that started members do for each operation, in counts that noise does not spoil.
 
 mod counters;
+pub(crate) mod device;
 mod system_calls;
 mod threads;
 

@@ -37,6 +37,7 @@ pub(crate) use self::{
     objects::Objects, samples::POD_BYTES_MEAN, timings::Timed, traffic::RENEWAL_SECONDS,
 };
 use crate::{
+    aging,
     client::{Channel, all_succeed, patiently},
     cluster::Cluster,
     load::Workload,
@@ -52,11 +53,6 @@ const REST_CPU: Duration = Duration::from_millis(100);
 const REST_WRITTEN_BYTES: u64 = 1 << 20;
 /// The longest wait for that.
 const REST_WAIT_MAX: Duration = Duration::from_mins(10);
-/// A smaller fill adds little to a server's memory.
-const LARGE_FILL_BYTES: usize = 16 << 20;
-/// etcd takes a snapshot every 10,000 entries, and then keeps 5,000 more.
-const DISPLACING_WRITES: usize = 16_000;
-const DISPLACING_WRITERS: usize = 100;
 /// With `nodes`, the time that watches have to catch up after the last write.
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -95,11 +91,11 @@ pub(crate) async fn run(
 
     let (after, members) = (processes.spent()?, processes.targets().count() as f64);
     let cpu_us = after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6;
-    let written_bytes = (after.written_bytes - before.written_bytes) as f64;
+    let put_bytes = objects.take_put_bytes() as f64 * members;
+    figures.extend(after.device.since(before.device, operations as f64, put_bytes));
     let (stored_bytes, live_bytes) = (processes.stored_bytes()?, objects.bytes() as f64 * members);
     figures.extend([
         (Figure::Cpu, cpu_us / operations as f64),
-        (Figure::Written, written_bytes / (objects.take_put_bytes() as f64 * members)),
         (Figure::Stored, stored_bytes as f64 / live_bytes),
         (Figure::StoredPeak, peak_bytes.max(stored_bytes) as f64 / live_bytes),
     ]);
@@ -116,29 +112,12 @@ async fn fill(cluster: &mut Cluster, writers: &Writers, load: &Workload) -> Resu
     let objects = Objects::fill(&leader, writers, load).await?;
     cluster.ready(load).await?;
     let processes = cluster.processes().context("the cluster was not started for this load")?;
-    // etcd keeps its recent log in memory, and loads it again at a restart. The fill's large
-    // transactions would count as the memory of the run, which is then nearly four times as much.
-    if objects.bytes() >= LARGE_FILL_BYTES {
-        displace_log(&leader, load).await?;
+    if objects.bytes() as u64 >= aging::LARGE_FILL_BYTES {
+        aging::displace_log(&leader, load.key(0)).await?;
     }
     come_to_rest(&leader, processes, load).await?;
     processes.restart()?;
     Ok(objects)
-}
-
-/// Writes so many empty values that no earlier entry stays in a member's log.
-async fn displace_log(leader: &Channel, load: &Workload) -> Result<()> {
-    let mut writers = JoinSet::new();
-    for _ in 0..DISPLACING_WRITERS {
-        let (leader, key) = (leader.clone(), load.key(0));
-        writers.spawn(async move {
-            for _ in 0..DISPLACING_WRITES / DISPLACING_WRITERS {
-                patiently(requests::touch(&leader, key.clone())).await?;
-            }
-            Ok(())
-        });
-    }
-    all_succeed(writers).await
 }
 
 /// The API servers of one run, connected and watching.
@@ -272,7 +251,7 @@ async fn come_to_rest(channel: &Channel, processes: &Processes, load: &Workload)
             let before = processes.spent()?;
             tokio::time::sleep(REST).await;
             let after = processes.spent()?;
-            let written_bytes = after.written_bytes - before.written_bytes;
+            let written_bytes = after.dirtied_bytes - before.dirtied_bytes;
             if after.cpu < before.cpu + REST_CPU * load.members
                 && written_bytes < REST_WRITTEN_BYTES * u64::from(load.members)
             {
