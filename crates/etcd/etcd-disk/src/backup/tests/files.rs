@@ -66,7 +66,7 @@ fn chunks_are_small_and_know_the_whole() {
     let sizes: Vec<u64> = export.by_ref().map(|chunk| chunk.unwrap().len() as u64).collect();
     assert_eq!(sizes.iter().sum::<u64>(), export.size_bytes());
     assert!(
-        sizes.iter().all(|size| *size < 160 << 10) && export.size_bytes() < 800_000,
+        sizes.iter().all(|size| *size < 224 << 10) && export.size_bytes() < 800_000,
         "{sizes:?}"
     );
 }

@@ -40,7 +40,7 @@ fn told(backup: &MemoryVfs) -> Vec<Reached> {
 
 #[test]
 fn every_stage_ends_near_its_total_whatever_the_sizes_of_keys_and_values() {
-    for (key_bytes, value_bytes, count) in [(8, 8, 1200), (300, 0, 700), (8, 100_000, 7)] {
+    for (key_bytes, value_bytes, count) in [(8, 8, 2400), (300, 0, 1400), (8, 100_000, 14)] {
         let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
         let encode = |index| (index, put(&format!("{index:key_bytes$}"), value_bytes, 0).encode());
         let commands: Vec<_> = (1..=count).map(encode).collect();
