@@ -86,6 +86,14 @@ fn empty_cluster_gets_authentication_and_the_users() {
 }
 
 #[test]
+fn new_user_takes_no_password() {
+    let mut cluster = Cluster::default();
+    cluster.apply(&declared("a", "app=/app/")).unwrap();
+    let reader = store_after(&cluster.0).reader();
+    assert!(reader.auth().user("app").unwrap().options.is_some_and(|it| it.no_password));
+}
+
+#[test]
 fn confined_user_keeps_its_password_and_loses_all_other_rights() {
     let mut cluster = Cluster(vec![AuthChange::RoleAdd("app".into())]);
     for (key, end) in [("/app/", "/app0"), ("/app/", "/b"), ("/", "/app0"), ("k", "")] {

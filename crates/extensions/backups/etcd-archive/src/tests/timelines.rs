@@ -609,3 +609,11 @@ fn forced_cluster_succeeds_its_parent_unless_it_is_a_copy() {
         |birth| id(&recorded(3).next(&MemberFacts { cluster_id: 5, ..facts(1, 1, birth) }, 2));
     assert_eq!([0, 7].map(forced), [(2, 2), (1, 2)]);
 }
+
+#[test]
+fn fork_does_not_name_the_backup_that_its_parent_was_restored_from() {
+    let mut state = recorded(1);
+    state.timeline.as_mut().unwrap().source = "copy".to_owned();
+    state.fork(&facts(1, 1, 0), 2);
+    assert_eq!((id(&state), state.timeline.unwrap().source.as_str()), ((1, 2), ""));
+}
