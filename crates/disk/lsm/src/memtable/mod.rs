@@ -5,6 +5,7 @@
 //! no lock. Merges of larger runs move only slots, which carry enough of the key to be ordered
 //! without a look at the data. The [newest small commits](recent) lie above the runs.
 
+mod cursor;
 mod recent;
 
 use std::{
@@ -12,7 +13,7 @@ use std::{
     cmp::Ordering,
     iter,
     ops::Deref,
-    ptr, slice,
+    ptr,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -20,8 +21,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_engine::{Batch, Direction, PackedRun, Table, Write};
+use quorate_engine::{Batch, PackedRun, Table, Write};
 
+pub(crate) use self::cursor::MemoryCursor;
 use self::recent::RecentCommits;
 use crate::{
     codec::narrow,
@@ -559,11 +561,6 @@ impl MemoryRun {
         rest.split_at(self.count_among(end, rest, Distance::NextOrAny)).0
     }
 
-    /// Before the first write in `span`.
-    pub(crate) fn cursor(&self, span: Span<'_>, direction: Direction) -> MemoryCursor<'_> {
-        MemoryCursor { run: self, rest: self.within(span).iter(), direction, write: (&[], None) }
-    }
-
     /// The writes in `span`, from their slots alone.
     pub(crate) fn tally(&self, span: Span<'_>) -> Tally {
         let tally = |slot: &Slot| Tally {
@@ -572,32 +569,6 @@ impl MemoryRun {
             deletions: (slot.value_bytes == DELETION).into(),
         };
         self.within(span).iter().map(tally).sum()
-    }
-}
-
-pub(crate) struct MemoryCursor<'a> {
-    run: &'a MemoryRun,
-    rest: slice::Iter<'a, Slot>,
-    direction: Direction,
-    pub(crate) write: Write<'a>,
-}
-
-impl MemoryCursor<'_> {
-    pub(crate) fn is_at_end(&self) -> bool {
-        self.rest.len() == 0
-    }
-
-    /// Moves to the next write; false at the end.
-    #[inline]
-    pub(crate) fn advance(&mut self) -> bool {
-        self.direction.next(&mut self.rest).map(|slot| self.write = self.run.write(slot)).is_some()
-    }
-
-    /// Moves forward to the next write that is not below `target`; false at the end.
-    #[inline]
-    pub(crate) fn seek(&mut self, target: &[u8]) -> bool {
-        let below = self.run.count_among(target, self.rest.as_slice(), Distance::Near);
-        self.rest.nth(below).map(|slot| self.write = self.run.write(slot)).is_some()
     }
 }
 

@@ -9,6 +9,7 @@ mod operator_model;
 mod removal;
 mod replay;
 mod seeded;
+mod timeline_state;
 mod timelines;
 mod verify;
 mod world;
