@@ -541,3 +541,23 @@ fn timelines_of_version_1_are_read() {
     assert_eq!(inventory.choose(None, Goal::Latest).unwrap().timeline, Some(winner.id));
     assert!(inventory.backups.iter().all(|it| it.timeline.is_some() && it.end.index > 0));
 }
+
+#[test]
+fn each_cluster_is_judged_by_its_own_backups() {
+    let first = bootstrapped("prod", 1);
+    let second = restored(&first, 5, 2);
+    let foreign = Backup {
+        cluster_id: Some(7),
+        label: label("other", "b"),
+        ..history("foreign", None, 1, 5)
+    };
+    let backups = vec![history("before", Some(&first), 1, 5), foreign];
+    let groups = |timelines: &[&Timeline], backups: &[Backup]| {
+        let inventory = Inventory { backups: backups.to_vec(), ledger: ledger(timelines) };
+        let names = |group: Vec<&Backup>| group.iter().map(|it| it.name.clone()).collect();
+        inventory.current().into_iter().map(names).collect::<Vec<Vec<_>>>()
+    };
+    assert_eq!(groups(&[&first, &second], &backups), [["before"], ["foreign"]]);
+    let upgraded = [&backups[..], &[history("legacy", None, 1, 2)]].concat();
+    assert_eq!(groups(&[&first], &upgraded), [vec!["before", "legacy"], vec!["foreign"]]);
+}
