@@ -12,7 +12,8 @@ lock takes and releases Go's mutex after 3,000 earlier sessions. Not counted: TL
 flushes and compactions, which run by the clock. Nor are the cross-checks of a build with debug assertions.
 
 --check compares the counts with those that --record has written, and fails if one has risen by more than 5 % in each of
-three samples. A sample that other work or a slow disk has disturbed is marked, and may be 25 % higher.
+three samples. A sample that other work or a slow disk has disturbed is marked, and may be 25 % higher. An aged load
+may be a further 25 % higher, since a checkpoint during its fill leaves one more sorted run for each scan to merge.
 """
 import argparse
 import itertools
@@ -52,6 +53,7 @@ FLAGS = ["--heartbeat-interval=4000", "--election-timeout=20000", "--peer-compre
          "--warning-apply-duration=1h", "--warning-unary-request-duration=1h", "--client-threads=1"]
 CHECKPOINT_SECONDS = 6
 RISE_MAX, DISTURBED_RISE_MAX = 0.05, 0.25
+AGED_RISE_MAX = 0.25
 SAMPLES = 3
 # Members that get less of a core wait for other work or a slow disk, and their timers add to the counts.
 UNDISTURBED_CORES_MIN = 0.7
@@ -311,7 +313,7 @@ def main() -> None:
                 counts[name] = statistics.median_low(it.instructions for it in samples)
             elif not options.check:
                 next(samples)
-            elif has_risen(counts[name], samples):
+            elif has_risen(round(counts[name] * (1 + AGED_RISE_MAX * name.startswith("aged-"))), samples):
                 risen.append(f"{name} from {counts[name]:,}")
     if options.record:
         options.record.write_text(json.dumps(counts, indent=2) + "\n")
