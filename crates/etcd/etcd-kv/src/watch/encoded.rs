@@ -84,7 +84,7 @@ impl EncodedEvents {
         slot.as_ref().filter(|(held, _)| *held == id).map(|(_, built)| built.clone())
     }
 
-    /// Builds `event`, which `id` names and which is at `at` in `revision`, unless another stream has.
+    /// Builds `event`, which has this `id` and is at `at` in `revision`, unless another stream has.
     pub(super) fn get_or_build<H: History + ?Sized>(
         &self,
         history: &H,

@@ -2,8 +2,8 @@
 //!
 //! A token selects the timelines whose clusters have run with it. Among those of one lineage, the
 //! highest number is production. Four things leave that open: two timelines with that number, a
-//! lower one that was seen to serve after it had begun, a higher one that came from it and runs with
-//! another token, and another lineage. A claim ends the conflict, for its own token alone.
+//! lower one that was seen to serve after it had begun, a higher one that came from it and runs
+//! with another token, and another lineage. A claim ends the conflict, for its own token alone.
 
 use prost::Message;
 use quorate_etcd_kv::{Timeline, TimelineId};

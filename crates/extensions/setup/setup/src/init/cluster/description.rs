@@ -194,7 +194,7 @@ impl Description {
             .map_err(|it| format!("--backup-to: {it}"))
     }
 
-    /// Refuses a mistyped user. Those in `known` stay, since an earlier release may have taken them.
+    /// Refuses a mistyped user. Those in `known` stay: an earlier release may have accepted them.
     pub(super) fn check_new_users(&self, known: &[User]) -> Result<(), String> {
         self.users.iter().filter(|it| !known.contains(it)).try_for_each(User::check_spelling)
     }
