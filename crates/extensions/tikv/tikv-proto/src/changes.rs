@@ -10,6 +10,8 @@ use crate::{
 
 /// The method that takes a [`MarkRequest`] and returns a [`JournalCursor`].
 pub const MARK_PATH: &str = "/quorate.RegionChanges/Mark";
+/// The method that takes a [`LocateRequest`] and returns a [`LocateResponse`].
+pub const LOCATE_PATH: &str = "/quorate.RegionChanges/Locate";
 /// The method that takes a [`ChangesRequest`] and returns a [`ChangesResponse`].
 pub const READ_PATH: &str = "/quorate.RegionChanges/Read";
 
@@ -38,6 +40,28 @@ pub struct MarkRequest {
     pub keep: Option<JournalCursor>,
 }
 
+/// Asks a store in which of its regions something may have changed.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LocateRequest {
+    /// The keys that were written before this place are left out. Without it, all keys count.
+    #[prost(message, optional, tag = "1")]
+    pub cursor: Option<JournalCursor>,
+    /// Versions above this timestamp are wanted.
+    #[prost(uint64, tag = "2")]
+    pub from_ts: u64,
+    /// The store computes no commit timestamp at or below this one afterwards.
+    #[prost(uint64, tag = "3")]
+    pub to_ts: u64,
+}
+
+/// The keys that must be read at their leaders, as far as one store knows.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LocateResponse {
+    /// Ascending, and usually one for each region.
+    #[prost(message, repeated, tag = "1")]
+    pub scopes: Vec<ChangeScope>,
+}
+
 /// A range of region keys in some of the spaces.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChangeScope {
@@ -56,6 +80,13 @@ pub struct ChangeScope {
     /// The versions of `start` up to this timestamp were in the page before.
     #[prost(uint64, tag = "5")]
     pub resume_ts: u64,
+}
+
+impl ChangeScope {
+    /// The keys from `start` up to `end`, which is empty for no bound, in all spaces.
+    pub fn of_range(start: Bytes, end: Bytes) -> Self {
+        Self { first_space: 0, end_space: SPACES, start, end, resume_ts: 0 }
+    }
 }
 
 /// Asks a region's leader for a page of changes.

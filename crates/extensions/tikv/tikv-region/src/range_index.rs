@@ -28,6 +28,17 @@ impl RangeIndex {
         }
     }
 
+    /// The keys at which a region or a gap begins, ascending. The first is the empty key.
+    pub fn bounds(&self) -> Vec<Bytes> {
+        let mut bounds = vec![Bytes::new()];
+        for bound in self.by_start.iter().flat_map(|(start, (end, _))| [start, end]) {
+            if !bound.is_empty() && bounds.last() != Some(bound) {
+                bounds.push(bound.clone());
+            }
+        }
+        bounds
+    }
+
     /// The region that contains `key`.
     pub fn find(&self, key: &[u8]) -> Option<RegionId> {
         let upto = (Bound::Unbounded, Bound::Included(key));

@@ -4,6 +4,9 @@
 //! concern it. It sees every commit of the engine, before the commit is visible. A *mark* begins a
 //! new generation; all that earlier generations list was committed in its region before the mark.
 //!
+//! It also lists the ranges in which a leader has admitted a prewrite whose commit timestamp the
+//! store computes. Such a prewrite may commit although no engine has seen it yet.
+//!
 //! It is off until the first mark, and turns itself off when it is full. A commit only appends to a
 //! buffer, which readers sort into the index.
 
@@ -47,6 +50,37 @@ struct Recent {
     /// Of the buffer and the index together.
     bytes: usize,
     buffer: Buffer,
+    /// The starts and ends of the ranges with prewrites, each with the last such generation.
+    prewritten: BTreeMap<(Bytes, Bytes), u64>,
+    /// Later prewrites must commit above this timestamp.
+    closed_ts: u64,
+}
+
+impl Recent {
+    fn turn_off_if_full(&mut self) {
+        if self.bytes > JOURNAL_BYTES_MAX {
+            self.bytes -= take(&mut self.buffer).bytes();
+            self.filter = None;
+        }
+    }
+
+    fn forget_old_prewrites(&mut self) {
+        let old = self.prewritten.extract_if(.., |_, generation| *generation < self.floor);
+        self.bytes -= old.map(|(range, _)| prewritten_bytes(&range)).sum::<usize>();
+    }
+}
+
+fn prewritten_bytes((start, end): &(Bytes, Bytes)) -> usize {
+    start.len() + end.len() + 2 * KEY_OVERHEAD_BYTES
+}
+
+/// A place at which something may have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JournalEntry<'a> {
+    /// One key.
+    Key(&'a [u8]),
+    /// The keys from a start up to an end, which is empty for no bound.
+    Range(&'a [u8], &'a [u8]),
 }
 
 /// Writes of the current generation that are not in the index yet.
@@ -84,6 +118,7 @@ impl WriteJournal {
             let was_off = recent.filter.replace(filter).is_none();
             let wanted = if was_off { recent.generation } else { keep.unwrap_or(0) };
             recent.floor = recent.floor.max(wanted.min(recent.generation));
+            recent.forget_old_prewrites();
             (take(&mut recent.buffer), recent.generation, recent.floor)
         };
         let freed = index.absorb(buffer, generation - 1) + index.forget_before(floor);
@@ -120,6 +155,50 @@ impl WriteJournal {
         Some(keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect())
     }
 
+    /// Visits all that generation `since` and later ones list, in no order. Returns false if any key
+    /// may have changed.
+    ///
+    /// The answer covers every view that was taken before the call, and every prewrite that was
+    /// [noted](Self::note_prewrite) before it.
+    #[must_use]
+    pub fn visit(&self, since: u64, mut visit: impl FnMut(JournalEntry<'_>)) -> bool {
+        let prewritten = self.recent.lock().prewritten.clone();
+        let Some(index) = self.current_index(since) else { return false };
+        for ((start, end), _) in prewritten.iter().filter(|(_, it)| **it >= since) {
+            visit(JournalEntry::Range(start, end));
+        }
+        for (range, _) in index.ranges.iter().filter(|(_, it)| *it >= since) {
+            visit(JournalEntry::Range(&range.start, range.end.as_deref().unwrap_or_default()));
+        }
+        for (key, _) in index.keys.values().flatten().filter(|(_, it)| **it >= since) {
+            visit(JournalEntry::Key(key));
+        }
+        true
+    }
+
+    /// Makes all prewrites that are [noted](Self::note_prewrite) from now on commit above
+    /// `timestamp`.
+    pub fn close_timestamp(&self, timestamp: u64) {
+        let mut recent = self.recent.lock();
+        recent.closed_ts = recent.closed_ts.max(timestamp);
+    }
+
+    /// Lists the range of a region whose leader is about to compute a commit timestamp. Returns the
+    /// timestamp that this must exceed.
+    pub fn note_prewrite(&self, start: &Bytes, end: &Bytes) -> u64 {
+        let mut recent = self.recent.lock();
+        if recent.filter.is_some() {
+            let range = (start.clone(), end.clone());
+            let bytes = prewritten_bytes(&range);
+            let generation = recent.generation;
+            if recent.prewritten.insert(range, generation).is_none() {
+                recent.bytes += bytes;
+                recent.turn_off_if_full();
+            }
+        }
+        recent.closed_ts
+    }
+
     /// Lists a commit that is about to become visible.
     pub(crate) fn note(&self, replaced: &[TableRange], batch: &Batch) {
         let mut recent = self.recent.lock();
@@ -135,10 +214,7 @@ impl WriteJournal {
             buffer.ranges.push(range.clone());
             *bytes += RANGE_BYTES;
         }
-        if *bytes > JOURNAL_BYTES_MAX {
-            *bytes -= take(buffer).bytes();
-            recent.filter = None;
-        }
+        recent.turn_off_if_full();
     }
 
     /// The index with all writes so far, if it reaches back to `since`.
@@ -243,6 +319,57 @@ mod tests {
         let spans = [("", "f"), ("", "g"), ("l", ""), ("m", "")];
         assert_eq!(spans.map(is_known), [true, false, false, true]);
         assert!(written(&journal, second, "", "").is_some());
+    }
+
+    fn visited(journal: &WriteJournal, since: u64) -> Option<String> {
+        let mut all = Vec::new();
+        let is_known = journal.visit(since, |entry| match entry {
+            JournalEntry::Key(key) => all.push(key.to_vec()),
+            JournalEntry::Range(start, end) => all.push([start, b"..", end].concat()),
+        });
+        is_known.then(|| String::from_utf8(all.join(&b' ')).unwrap())
+    }
+
+    #[test]
+    fn visit_has_the_keys_the_replaced_ranges_and_the_prewrites_since_a_mark() {
+        let journal = WriteJournal::new(7);
+        journal.note_prewrite(&"off".into(), &"on".into());
+        assert_eq!(visited(&journal, 0), None);
+        let first = journal.mark(FILTER, None);
+        write(&journal, &["a"]);
+        journal.note(&[TableRange { table: ROWS, start: b"f".into(), end: None }], &Batch::new());
+        for (start, end) in [("m", "n"), ("p", "q")] {
+            journal.note_prewrite(&start.into(), &end.into());
+        }
+        let second = journal.mark(FILTER, Some(first));
+        write(&journal, &["b"]);
+        journal.note_prewrite(&"p".into(), &"q".into());
+        assert_eq!(visited(&journal, first).unwrap(), "m..n p..q f.. a b");
+        assert_eq!(visited(&journal, second).unwrap(), "p..q b");
+        let third = journal.mark(FILTER, Some(second));
+        assert_eq!(visited(&journal, second).unwrap(), "p..q b");
+        journal.mark(FILTER, Some(third));
+        assert_eq!(journal.recent.lock().bytes, 0);
+    }
+
+    #[test]
+    fn closed_timestamp_never_falls_and_holds_while_the_journal_is_off() {
+        let journal = WriteJournal::new(7);
+        journal.close_timestamp(9);
+        journal.close_timestamp(5);
+        assert_eq!(journal.note_prewrite(&Bytes::new(), &Bytes::new()), 9);
+    }
+
+    #[test]
+    fn prewrites_count_against_the_bound() {
+        let journal = WriteJournal::new(7);
+        let first = journal.mark(FILTER, None);
+        let start = Bytes::from(vec![0; JOURNAL_BYTES_MAX / 2]);
+        journal.note_prewrite(&start, &"a".into());
+        journal.note_prewrite(&start, &"a".into());
+        assert!(journal.visit(first, |_| ()));
+        journal.note_prewrite(&start, &"b".into());
+        assert!(!journal.visit(first, |_| ()));
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub use api::{
 };
 pub use coordinator::{RegionStore, ReplicaSummary};
 pub use disk::records::{REPLICATED, last_region};
-pub use journal::{JournalFilter, WriteJournal};
+pub use journal::{JournalEntry, JournalFilter, WriteJournal};
 pub use stopped::{ReplayedStore, StoppedStore};
 pub use threads::{StoreThreads, ThreadExecutor};
 pub use upkeep::RECOVERY_FEATURE_LEVEL;

@@ -39,6 +39,18 @@ pub fn is_change_row(table: Table, stored_key: &[u8]) -> bool {
     SPACE_TABLES.contains(&table) && row_key(table, stored_key).len() == stored_key.len()
 }
 
+/// Visits the stored key of each lock in `view`, whichever region it belongs to.
+///
+/// # Errors
+/// Only the engine's.
+pub fn visit_locks(view: &dyn View, mut visit: impl FnMut(&[u8])) -> Result<(), Error> {
+    let all = KeySpan::new(Bytes::new(), Bytes::new());
+    scan_while(view, LOCK, all.bounds(), Direction::Forward, |key, _| {
+        visit(key);
+        Ok(true)
+    })
+}
+
 /// Lists, up to a limit, the first [changed](is_change_row) keys of a table in a span. `None`: any
 /// key may have changed.
 pub type ChangedKeys<'a> = dyn Fn(Table, &KeySpan, usize) -> Option<Vec<Bytes>> + 'a;

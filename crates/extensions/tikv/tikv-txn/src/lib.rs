@@ -79,7 +79,7 @@ mod tables;
 mod tests;
 
 pub use bugs::{Injection, TxnBug};
-pub use changes::{ChangeReader, ChangedKeys, is_change_row};
+pub use changes::{ChangeReader, ChangedKeys, is_change_row, visit_locks};
 pub use check::{COMMAND_BYTES_MAX, CheckedRequest, KEY_BYTES_MAX, check};
 pub use cleanup::garbage::{GarbageReport, find_garbage, oldest_lock};
 pub use command::{CommandDecodeError, Growth, TxnCommand, TxnReply, apply, apply_with};

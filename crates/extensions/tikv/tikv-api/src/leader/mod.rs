@@ -15,14 +15,14 @@ use parking_lot::Mutex;
 use quorate_tikv_proto::deadlock::WaitForEntry;
 use quorate_tikv_region::RegionId;
 use quorate_tikv_store::{RegionError, RegionRoute, RegionView};
-use quorate_tikv_txn::{ConcurrencyManager, LockWaitQueue};
+use quorate_tikv_txn::{ConcurrencyManager, KeySpan, LockWaitQueue};
 use tokio::sync::oneshot;
 
 pub(crate) use self::{
     grants::{ReadGrant, ReadScope},
     timestamps::TimestampLimit,
 };
-use crate::{TikvStore, errors::Refusal};
+use crate::{TikvStore, errors::Refusal, machine::span_of};
 
 /// The most restarts of a request because of a new election in the region.
 const ELECTIONS_PER_REQUEST_MAX: usize = 3;
@@ -34,6 +34,7 @@ const IDLE_PERIOD_MS: u64 = 30_000;
 struct Leadership {
     /// With the term.
     route: RegionRoute,
+    range: KeySpan,
     state: Mutex<LeaderState>,
 }
 
@@ -143,7 +144,7 @@ impl TikvStore {
         if let Some(known) = self.leaderships.find(route).filter(|_| !is_renewed) {
             return Ok(known);
         }
-        let term = Some(self.view(route).await?.term);
+        let RegionView { region, term, .. } = self.view(route).await?;
         // An earlier leader may have collected garbage below a safe point that this store does not
         // know yet.
         Box::pin(self.agent.refresh_safe_point()).await?;
@@ -152,8 +153,9 @@ impl TikvStore {
             lock_waits: LockWaitQueue::new(),
             blocked_reads: Vec::new(),
         });
+        let route = RegionRoute { term: Some(term), ..route };
         let leadership =
-            self.leaderships.register(Leadership { route: RegionRoute { term, ..route }, state });
+            self.leaderships.register(Leadership { route, range: span_of(&region), state });
         // At once, as TiKV does. A sync in a later prewrite would put this region's commit
         // timestamp above those of the transaction's other regions, and the Rust client cannot
         // clean up after a transaction whose primary has the greatest. That prewrite reports a

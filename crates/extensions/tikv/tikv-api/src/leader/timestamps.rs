@@ -35,7 +35,7 @@ impl TikvStore {
     }
 
     /// The limit to check `timestamp` against. It is below it only if placement's clock is.
-    pub(super) async fn limit_for(&self, timestamp: u64) -> Result<u64, Refusal> {
+    pub(crate) async fn limit_for(&self, timestamp: u64) -> Result<u64, Refusal> {
         let limit = self.timestamps.at(self.now_ms());
         if timestamp <= limit {
             return Ok(limit);

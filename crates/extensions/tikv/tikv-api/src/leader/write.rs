@@ -158,7 +158,15 @@ impl TikvStore {
             self.cleanup.writes.transaction(leadership.route.region, announced);
         let is_gc = command.request().method() == KvMethod::Gc;
         command.check_safe_point(if is_gc { self.agent.gc_safe_point() } else { announced })?;
-        let memory_lock = leadership.state.lock().manager.admit_write(command, limit)?;
+        let memory_lock = {
+            let manager = &mut leadership.state.lock().manager;
+            if command.needs_max_ts() {
+                // Under the lock, so that a reader of changes who finds the note finds the prewrite.
+                let range = &leadership.range;
+                manager.raise(self.handle.journal().note_prewrite(&range.start, &range.end));
+            }
+            manager.admit_write(command, limit)?
+        };
         let (sender, applied) = oneshot::channel();
         let tag = command.tag().clone();
         let (store, leadership, route) =

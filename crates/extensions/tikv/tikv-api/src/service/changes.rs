@@ -79,7 +79,7 @@ impl TikvStore {
     }
 
     /// The generation of a cursor that this run of this store has given out.
-    fn own_generation(&self, cursor: Option<JournalCursor>) -> Option<u64> {
+    pub(super) fn own_generation(&self, cursor: Option<JournalCursor>) -> Option<u64> {
         let own = (u64::from(self.handle.store().0), self.handle.journal().run());
         cursor.filter(|it| (it.store_id, it.run) == own).map(|it| it.generation)
     }

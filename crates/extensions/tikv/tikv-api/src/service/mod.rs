@@ -3,6 +3,7 @@
 mod batch;
 mod changes;
 mod inline;
+mod locate;
 mod refusals;
 mod sampled;
 mod split;
@@ -20,7 +21,7 @@ use quorate_rpc::{
     ServiceSpec, Status,
     grpc::{CallReply, GrpcCall, MethodSpec, PREFIX_BYTES, Segments, put_prefix},
 };
-use quorate_tikv_proto::changes::{MARK_PATH, READ_PATH};
+use quorate_tikv_proto::changes::{LOCATE_PATH, MARK_PATH, READ_PATH};
 use quorate_tikv_proto::fields::MessageFields;
 use quorate_tikv_proto::kvrpcpb::{
     GetHealthFeedbackResponse, GetLockWaitInfoResponse, HealthFeedback, StoreSafeTsResponse,
@@ -47,6 +48,7 @@ enum Handler {
     HealthFeedback,
     TxnStatus,
     MarkJournal,
+    LocateChanges,
     ReadChanges,
     Refused,
 }
@@ -98,6 +100,7 @@ impl Handler {
             | Self::HealthFeedback
             | Self::TxnStatus
             | Self::MarkJournal
+            | Self::LocateChanges
             | Self::ReadChanges
             | Self::Refused => store_rules!(StoreClient Never),
         }
@@ -118,7 +121,11 @@ static METHODS: LazyLock<Vec<(String, Handler)>> = LazyLock::new(|| {
         _ => KvMethod::from_name(name).map_or(Handler::Refused, Handler::Kv),
     };
     let names = quorate_tikv_proto::methods::TIKV.iter();
-    let own = [(MARK_PATH.into(), Handler::MarkJournal), (READ_PATH.into(), Handler::ReadChanges)];
+    let own = [
+        (MARK_PATH.into(), Handler::MarkJournal),
+        (LOCATE_PATH.into(), Handler::LocateChanges),
+        (READ_PATH.into(), Handler::ReadChanges),
+    ];
     names.map(|name| (format!("/tikvpb.Tikv/{name}"), handler(name))).chain(own).collect()
 });
 
@@ -177,6 +184,12 @@ impl Service for TikvService {
             Handler::MarkJournal => {
                 return Box::pin(async move {
                     Ok(CallReply::message(&self.store.mark_journal(call.message().await?).await?))
+                });
+            }
+            Handler::LocateChanges => {
+                return Box::pin(async move {
+                    let request = call.message().await?;
+                    Ok(CallReply::message(&self.store.locate_changes(request).await?))
                 });
             }
             Handler::ReadChanges => {
@@ -299,7 +312,13 @@ mod tests {
         for (path, handler) in METHODS.iter() {
             assert_eq!(
                 MessageFields::of(path).is_none(),
-                matches!(handler, Handler::Refused | Handler::MarkJournal | Handler::ReadChanges),
+                matches!(
+                    handler,
+                    Handler::Refused
+                        | Handler::MarkJournal
+                        | Handler::LocateChanges
+                        | Handler::ReadChanges
+                ),
                 "{path}"
             );
         }

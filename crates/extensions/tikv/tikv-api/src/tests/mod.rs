@@ -7,6 +7,7 @@
 //! | `transaction` | a client's locks, prewrites and commit |
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
+//! | `locate` | the regions that the archive may leave out, in directed and seeded runs |
 //! | `leader`, `follower`, `cleanup`, `cleanup_guards`, `features`, `ranges`, `limits`, `space` | directed tests |
 
 mod cleanup;
@@ -18,6 +19,7 @@ mod follower;
 mod history;
 mod leader;
 mod limits;
+mod locate;
 mod ranges;
 mod simulation;
 mod space;

@@ -16,6 +16,7 @@ mod catalog;
 mod check;
 mod checkpoint;
 mod increment;
+mod locate;
 mod overlay;
 mod replay;
 mod scan;

@@ -2,7 +2,8 @@
 //!
 //! 1. Mark the journal of every store. A store that does not answer keeps its older cursor.
 //! 2. Take the increment's timestamp.
-//! 3. Ask each region's leader for the changes since that store's cursor in the last increment.
+//! 3. Ask all stores [where keys may have changed](super::locate). Ask the leaders of those regions
+//!    for the changes since their store's cursor in the last increment.
 //! 4. Store its checkpoint, then the increment with the new cursors, and move the hold on the GC
 //!    safe point.
 //!
@@ -13,13 +14,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use quorate_sorted::SortedMap;
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use quorate_tikv_client::{Error as ClientError, Region, physical_ms};
 use quorate_tikv_proto::{
     changes::{
-        ChangeScope, ChangeSection, ChangesRequest, ChangesResponse, JournalCursor, MARK_PATH,
-        MarkRequest, SPACES,
+        ChangeScope, ChangeSection, ChangesRequest, ChangesResponse, MARK_PATH, MarkRequest,
     },
     keyspacepb::KeyspaceMeta,
     kvrpcpb::Context,
@@ -32,6 +31,7 @@ use super::{
     catalog::{BASES, CHANGES, Entry, PARTS},
     checkpoint::{ArchivingMember, Checkpoint, MemberReading},
     increment::{Item, ItemWriter},
+    locate::{Cursors, STORE_TIMEOUT, changed_scopes},
 };
 use crate::{
     ClusterClient, DataSpace, Error,
@@ -40,8 +40,8 @@ use crate::{
     read::{LockWait, Resolver},
 };
 
-/// The time that a store has to answer a mark.
-const MARK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pages of changes that are read at a time. Each has about 2 MiB at most.
+const CONCURRENT_PAGES: usize = 8;
 /// Stores accept commit timestamps that are up to half a second ahead. The increment's timestamp
 /// is this much later than the marks, so that it is above all that was committed before them.
 const MARK_LEAD_MS: u64 = 510;
@@ -74,8 +74,6 @@ struct Tip {
     to: u64,
     cursors: Cursors,
 }
-
-type Cursors = SortedMap<u64, JournalCursor>;
 
 /// The result of a round.
 #[derive(Clone, Debug)]
@@ -180,7 +178,11 @@ impl IncrementWriter {
         let (mut items, mut keyspaces) = (ItemWriter::begin(&mut out, entry)?, Vec::new());
         let mut has_states = true;
         if let Some(tip) = tip {
-            has_states = self.copy_changes(cluster, tip, to, &mut items).await?;
+            // The first increment has read nothing, so a prewrite from before the journals began
+            // may still be in flight.
+            let older = if tip.to == chain_start { &Cursors::default() } else { &tip.cursors };
+            let scopes = changed_scopes(cluster, older, &cursors, tip.to..to).await?;
+            has_states = self.copy_changes(cluster, tip, to, scopes, &mut items).await?;
             keyspaces = all_keyspaces(cluster).await?;
         }
         for keyspace in keyspaces.iter().filter(|_| keyspaces != self.keyspaces) {
@@ -217,14 +219,22 @@ impl IncrementWriter {
         cluster: &ClusterClient,
         tip: &Tip,
         to: u64,
+        mut scopes: Vec<ChangeScope>,
         items: &mut ItemWriter<'_>,
     ) -> Result<bool> {
         let router = cluster.router(DataSpace::Txn);
-        let mut scopes = vec![ChangeScope { end_space: SPACES, ..ChangeScope::default() }];
         let (mut bytes, mut has_states) = (0, false);
-        while let Some(scope) = scopes.pop() {
-            let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
-            let page = Box::pin(read_page(cluster, tip, &scope, resolver)).await?;
+        // Scopes do not overlap, and the rest of a page is read after it. So the sections of one key
+        // keep their order.
+        let mut reads = FuturesUnordered::new();
+        loop {
+            while reads.len() < CONCURRENT_PAGES
+                && let Some(scope) = scopes.pop()
+            {
+                let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
+                reads.push(read_page(cluster, tip, scope, resolver));
+            }
+            let Some(page) = reads.next().await.transpose()? else { return Ok(has_states) };
             if page.sections.iter().any(has_marker) {
                 return Err(Error::Restoring);
             }
@@ -238,7 +248,6 @@ impl IncrementWriter {
             }
             scopes.extend(page.rest);
         }
-        Ok(has_states)
     }
 }
 
@@ -253,7 +262,7 @@ fn has_marker(section: &ChangeSection) -> bool {
 async fn read_page(
     cluster: &ClusterClient,
     tip: &Tip,
-    scope: &ChangeScope,
+    scope: ChangeScope,
     mut resolver: Resolver<'_>,
 ) -> Result<ChangesResponse> {
     let mut wait = LockWait::default();
@@ -289,7 +298,7 @@ async fn mark(cluster: &ClusterClient, older: Option<&Cursors>) -> Result<Cursor
     let mark = async |store_id: u64| {
         let keep = older.and_then(|older| older.get(&store_id)).copied();
         let (router, request) = (cluster.router(DataSpace::RawV1), MarkRequest { keep });
-        let answer = timeout(MARK_TIMEOUT, router.call_store(store_id, MARK_PATH, &request)).await;
+        let answer = timeout(STORE_TIMEOUT, router.call_store(store_id, MARK_PATH, &request)).await;
         Some((store_id, answer.ok().and_then(Result::ok).or(keep)?))
     };
     let stores = cluster.stores().await?;

@@ -92,6 +92,7 @@ async fn authentication_closes_calls_routes_and_open_streams() {
     assert!(timestamps.message().await.unwrap().unwrap().timestamp.is_some());
 
     pd::<(), ()>(&channel, changes::MARK_PATH, ()).await.unwrap();
+    pd::<(), ()>(&channel, changes::LOCATE_PATH, ()).await.unwrap();
     let empty = pd::<(), ()>(&channel, changes::READ_PATH, ()).await.unwrap_err();
     assert_eq!(empty.code(), Code::InvalidArgument);
 
@@ -103,6 +104,7 @@ async fn authentication_closes_calls_routes_and_open_streams() {
         "/pdpb.PD/AdvanceTxnSafePoint",
         "/tikvpb.Tikv/RawGet",
         changes::MARK_PATH,
+        changes::LOCATE_PATH,
         changes::READ_PATH,
     ] {
         let refusal = pd::<(), ()>(&channel, path, ()).await.unwrap_err();

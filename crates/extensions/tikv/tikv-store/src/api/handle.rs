@@ -250,6 +250,17 @@ impl StoreHandle {
         self.in_round(done, move |store| store.survey(after).map(Ok));
     }
 
+    /// Gets the engine as it is now, and the [bounds](quorate_tikv_region::RangeIndex::bounds) of
+    /// the store's regions. It needs no leader, and wakes no region.
+    pub fn view_with_bounds(
+        &self,
+        done: impl FnOnce(Result<(Arc<dyn View>, Vec<Bytes>), RegionError>) + Send + 'static,
+    ) {
+        self.in_round(done, |store| {
+            Ok(Ok((Arc::clone(&store.engine.view), store.replicas.ranges.bounds())))
+        });
+    }
+
     /// Runs `read` on the engine as it is now, outside the store's rounds. It needs no leader.
     pub fn inspect<T: Send + 'static>(
         &self,

@@ -76,6 +76,11 @@ impl ConcurrencyManager {
         self.is_synced = true;
     }
 
+    /// Takes a timestamp at which the whole store was read.
+    pub fn raise(&mut self, read_ts: u64) {
+        self.max_ts = self.max_ts.max(read_ts);
+    }
+
     /// Notes that the region took over keys that another leader has served.
     pub fn invalidate(&mut self) {
         self.is_synced = false;
