@@ -161,9 +161,9 @@ pub trait View: Send + Sync + fmt::Debug {
     /// [`Error::Corrupt`] when the stored bytes fail their check; never a wrong value.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
-    /// The value at each of `keys`, which ascend. An engine may merge and overlap their reads.
-    /// The values may share buffers of up to three times their total size, so a caller that keeps
-    /// only some of them for long should copy those.
+    /// The value at each of `keys`, which ascend and are likely to exist. An engine may merge and
+    /// overlap their reads. The values may share buffers of up to three times their total size, so
+    /// a caller that keeps only some of them for long should copy those.
     ///
     /// # Errors
     /// As [`View::get`].
@@ -214,6 +214,23 @@ pub trait View: Send + Sync + fmt::Debug {
         visit: &mut SeekVisitor<'_>,
     ) -> Result<(), Error> {
         seeking::scan_by_reopening(self, table, range, visit)
+    }
+
+    /// As [`View::scan_seeking`], for a table whose keys are a *stem* and then a version of
+    /// [`VERSION_BYTES`]. The scan is exact up to each stem's first entry that is not below
+    /// `version`, be that a removal. Behind that entry, the stem's keys may be left out, or be
+    /// visited although they are removed. An engine then need not read a key's history.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn scan_newest(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        _version: [u8; VERSION_BYTES],
+        visit: &mut SeekVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.scan_seeking(table, range, visit)
     }
 
     /// As [`View::scan_with_removals`], forward, for a range whose stored keys all differ from its

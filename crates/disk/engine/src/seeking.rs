@@ -12,6 +12,9 @@ const PASSED_KEYS_MAX: usize = 8;
 pub enum Advance {
     /// At the next key.
     Next,
+    /// At the next key, but the engine may leave out all keys that begin with the current one
+    /// without its last [`VERSION_BYTES`](crate::VERSION_BYTES). That is cheaper than a seek.
+    NextStem,
     /// At the first key that is not below the target. The visitor has written the target into its
     /// buffer, and it lies above the current key.
     Seek,

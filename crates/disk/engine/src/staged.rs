@@ -115,6 +115,45 @@ impl Staged {
         }
         Ok(())
     }
+
+    /// Merges the staged writes into the seeking scan of the base that `scan_base` runs.
+    fn merge_seeking(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        visit: &mut SeekVisitor<'_>,
+        scan_base: impl FnOnce(&mut SeekVisitor<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut staged = self.batch.writes_in(table, range, Direction::Forward).peekable();
+        if staged.peek().is_none() {
+            return scan_base(visit);
+        }
+        // Visits a write from either side, unless the last answer has excluded it.
+        let mut advance = Advance::Next;
+        let mut target = Vec::new();
+        let mut offer = |key: &[u8], value: Option<&[u8]>, base_target: &mut Vec<u8>| {
+            let is_below = advance == Advance::Seek && key < target.as_slice();
+            if advance != Advance::Stop && !is_below {
+                advance = visit(key, value, &mut target);
+            }
+            if advance == Advance::Seek {
+                base_target.clone_from(&target);
+            }
+            advance
+        };
+        scan_base(&mut |key, value, base_target| {
+            while let Some(write) = staged.next_if(|write| write.0 <= key) {
+                let advance = offer(write.0, write.1, base_target);
+                if write.0 == key || advance == Advance::Stop {
+                    return advance;
+                }
+            }
+            offer(key, value, base_target)
+        })?;
+        let mut unused = Vec::new();
+        staged.find(|(key, value)| offer(key, *value, &mut unused) == Advance::Stop);
+        Ok(())
+    }
 }
 
 impl View for Staged {
@@ -155,35 +194,19 @@ impl View for Staged {
         range: KeyBounds<'_>,
         visit: &mut SeekVisitor<'_>,
     ) -> Result<(), Error> {
-        let mut staged = self.batch.writes_in(table, range, Direction::Forward).peekable();
-        if staged.peek().is_none() {
-            return self.base.scan_seeking(table, range, visit);
-        }
-        // Visits a write from either side, unless the last answer has excluded it.
-        let mut advance = Advance::Next;
-        let mut target = Vec::new();
-        let mut offer = |key: &[u8], value: Option<&[u8]>, base_target: &mut Vec<u8>| {
-            let is_below = advance == Advance::Seek && key < target.as_slice();
-            if advance != Advance::Stop && !is_below {
-                advance = visit(key, value, &mut target);
-            }
-            if advance == Advance::Seek {
-                base_target.clone_from(&target);
-            }
-            advance
-        };
-        self.base.scan_seeking(table, range, &mut |key, value, base_target| {
-            while let Some(write) = staged.next_if(|write| write.0 <= key) {
-                let advance = offer(write.0, write.1, base_target);
-                if write.0 == key || advance == Advance::Stop {
-                    return advance;
-                }
-            }
-            offer(key, value, base_target)
-        })?;
-        let mut unused = Vec::new();
-        staged.find(|(key, value)| offer(key, *value, &mut unused) == Advance::Stop);
-        Ok(())
+        self.merge_seeking(table, range, visit, |visit| self.base.scan_seeking(table, range, visit))
+    }
+
+    fn scan_newest(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        version: [u8; crate::VERSION_BYTES],
+        visit: &mut SeekVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.merge_seeking(table, range, visit, |visit| {
+            self.base.scan_newest(table, range, version, visit)
+        })
     }
 
     fn scan_versions_in(

@@ -2,7 +2,9 @@
 //!
 //! Index and filter blocks are evicted after data blocks, since every read of a file needs them,
 //! but they cannot take the last eighth of the cache. A full cache admits a data block only at its
-//! second miss within a while, so reads spread over much more data cause little eviction.
+//! second miss within a while, so reads spread over much more data cause little eviction. So
+//! does a cache that may grow and has not, once it is a quarter full: blocks that are read only
+//! once, as by a client's first list, then take no memory.
 //!
 //! Indexes of long keys can be too large for a shard. They have one of their own, which borrows up
 //! to half of the cache from the others.
@@ -28,6 +30,9 @@ const SHARD_BYTES: usize = 2 << 20;
 /// A shard remembers one missed block per this many of its bytes: about half as many as it holds.
 const BYTES_PER_MISS: usize = 8 << 10;
 
+/// A cache that has not grown admits every data block only until it holds this fraction of its size.
+const OPEN_SHARE: usize = 4;
+
 /// A file's number and an offset in it.
 pub(crate) type BlockId = (u64, u64);
 
@@ -43,6 +48,8 @@ pub(crate) struct BlockCache {
     shards: Vec<Mutex<Shard>>,
     /// The bound. It is set under the lock of `size`.
     bytes: AtomicUsize,
+    /// The first bound of a cache that may grow; 0 if its size is fixed.
+    initial_bytes: usize,
     size: Mutex<CacheSize>,
     /// The shard for indexes of more than `large_from` bytes, and the bytes that it holds.
     large: Mutex<Shard>,
@@ -99,11 +106,18 @@ fn cost(block: &Bytes) -> usize {
 }
 
 impl BlockCache {
-    pub(crate) fn new(bytes: usize) -> Self {
+    pub(crate) fn of(config: &LsmConfig) -> Self {
+        let may_grow = config.grown_cache_bytes > config.cache_bytes;
+        let initial_bytes = if may_grow { config.cache_bytes } else { 0 };
+        Self { initial_bytes, ..Self::new(config.cache_bytes) }
+    }
+
+    fn new(bytes: usize) -> Self {
         let count = 1 << (bytes / SHARD_BYTES).clamp(1, 16).ilog2();
         Self {
             shards: (0..count).map(|_| Mutex::default()).collect(),
             bytes: bytes.into(),
+            initial_bytes: 0,
             size: Mutex::default(),
             large: Mutex::default(),
             large_from: bytes / count / 10,
@@ -192,8 +206,10 @@ impl BlockCache {
         if cost > shard_bytes / 4 {
             return None;
         }
+        let has_grown = self.bytes.load(Relaxed) > self.initial_bytes;
+        let open_bytes = if has_grown { shard_bytes } else { shard_bytes / OPEN_SHARE };
         let mut shard = self.shard(id);
-        if kind == BlockKind::Data && shard.held_bytes() + cost > shard_bytes {
+        if kind == BlockKind::Data && shard.held_bytes() + cost > open_bytes {
             shard.missed.resize((shard_bytes / BYTES_PER_MISS).clamp(1, 1 << 20), 0);
             let nth = place(hash(id), shard.missed.len());
             let earlier = shard.missed.get_mut(nth).map(|it| std::mem::replace(it, hash(id)));
@@ -316,6 +332,20 @@ mod tests {
             [true, false, false]
         );
         assert_eq!(cache.hits_and_misses(), (1, 2));
+    }
+
+    #[test]
+    fn blocks_that_are_read_once_fill_a_quarter_of_a_cache_that_has_not_grown() {
+        let config = LsmConfig { cache_bytes: 8_000, grown_cache_bytes: 9_000, ..<_>::default() };
+        let cache = BlockCache::of(&config);
+        let block = Bytes::from(vec![0; 840]);
+        let read_once = |file| {
+            (0..100).for_each(|offset| cache.insert((file, offset), BlockKind::Data, &block));
+            cache.held_bytes()
+        };
+        assert_eq!(read_once(1), 2_000);
+        cache.bytes.store(9_000, Relaxed);
+        assert_eq!(read_once(2), 9_000);
     }
 
     #[test]

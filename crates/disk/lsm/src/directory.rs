@@ -92,7 +92,7 @@ impl Directory {
             vfs,
             path: path.to_owned(),
             suffix,
-            cache: BlockCache::new(config.cache_bytes),
+            cache: BlockCache::of(&config),
             open_files: OpenFiles::new(config.open_files_max),
             config,
             retained: Mutex::default(),

@@ -175,6 +175,20 @@ pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
     one.get(shared).cmp(&other.get(shared))
 }
 
+/// As `starts_with`, for keys that tend to differ near the end of `prefix`.
+#[inline]
+pub(crate) fn begins_with(key: &[u8], prefix: &[u8]) -> bool {
+    key.get(..prefix.len())
+        .is_some_and(|front| front.last_chunk::<8>() == prefix.last_chunk() && front == prefix)
+}
+
+/// The smallest key above all that begin with `prefix`, if there is one.
+pub(crate) fn behind_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    let (last, front) = prefix.get(..=last)?.split_last()?;
+    Some([front, &[last + 1]].concat())
+}
+
 /// The length of the common prefix.
 #[inline]
 pub(crate) fn shared_prefix(one: &[u8], other: &[u8]) -> usize {

@@ -4,7 +4,11 @@ use std::{cmp::Ordering, vec};
 
 use quorate_engine::{Direction, Error, Write};
 
-use crate::{keys::compare, memtable::MemoryCursor, table::cursor::RunCursor};
+use crate::{
+    keys::{begins_with, compare, stem},
+    memtable::MemoryCursor,
+    table::cursor::RunCursor,
+};
 
 #[expect(clippy::large_enum_variant, reason = "a box would cost every seek an allocation per run")]
 pub(crate) enum Source<'a> {
@@ -42,6 +46,21 @@ impl<'a> Source<'a> {
             }
             Self::Memory(cursor) => Ok(cursor.seek(target)),
             Self::Files(cursor) => cursor.seek(target),
+        }
+    }
+
+    /// Moves to the first entry that does not begin with the current key's first `bytes`; false at
+    /// the end.
+    #[inline]
+    fn skip_prefix(&mut self, bytes: usize) -> Result<bool, Error> {
+        match self {
+            Self::Recent(write, rest) => {
+                let prefix = write.0.split_at(bytes).0;
+                let found = rest.find(|next| !begins_with(next.0, prefix));
+                Ok(found.map(|next| *write = next).is_some())
+            }
+            Self::Memory(cursor) => Ok(cursor.skip_prefix(bytes)),
+            Self::Files(cursor) => cursor.skip_prefix(bytes),
         }
     }
 
@@ -117,9 +136,32 @@ impl<'a> Merge<'a> {
         while let Some(nth) = self.order.pop_if(is_below) {
             self.passed.push(nth);
         }
+        self.move_passed(|source| source.seek(target))
+    }
+
+    /// Skips the entries that begin with the [`stem`] of the last one given. Forward only.
+    pub(crate) fn skip_stem(&mut self) -> Result<(), Error> {
+        debug_assert_eq!(self.direction, Direction::Forward);
+        let key_of = |nth: usize| self.sources.get(nth).map_or(&[][..], Source::key);
+        let Some(given) = self.given.take() else { return Ok(()) };
+        let stem = stem(key_of(given));
+        self.passed.push(given);
+        while let Some(nth) = self.order.pop_if(|nth| begins_with(key_of(*nth), stem)) {
+            self.passed.push(nth);
+        }
+        let bytes = stem.len();
+        self.move_passed(|source| source.skip_prefix(bytes))
+    }
+
+    /// Moves the passed sources on by `skip`, and into the order.
+    #[inline]
+    fn move_passed(
+        &mut self,
+        skip: impl Fn(&mut Source<'a>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
         // Sources tend to keep their order, so each of these usually takes one comparison.
         while let Some(nth) = self.passed.pop() {
-            if self.sources.get_mut(nth).map_or(Ok(false), |source| source.seek(target))?
+            if self.sources.get_mut(nth).map_or(Ok(false), &skip)?
                 && let Some(hidden) = self.insert(nth)
             {
                 self.advance(hidden)?;

@@ -20,7 +20,7 @@ use crate::{
     merge::{Merge, Source},
     segment::{Run, containing, overlapping},
     store::FileSet,
-    table::{batch_read::PrefetchGauge, cursor::RunCursor, file::Lookup},
+    table::{batch_read::PrefetchGauge, cursor::RunCursor, file::Lookup, newest::KeyVersion},
     transfer::TableExport,
     tree::Tree,
 };
@@ -54,6 +54,11 @@ impl Content {
 
     fn depth_of(&self, table: Table, key: &[u8]) -> usize {
         self.layers.iter().take_while(|layer| !covers(layer.cleared(table), key)).count()
+    }
+
+    #[inline]
+    fn is_partly_cleared(&self, table: Table) -> bool {
+        self.layers.iter().any(|layer| !layer.cleared(table).is_empty())
     }
 
     /// Divides `keys` into ascending pieces.
@@ -139,8 +144,11 @@ impl Content {
         &self,
         table: Table,
         range: KeyBounds<'_>,
+        newest_from: Option<KeyVersion>,
         visit: &mut SeekVisitor<'_>,
     ) -> Result<(), Error> {
+        // A replacement may have cleared the first entry of a stem, and left later ones.
+        let newest_from = newest_from.filter(|_| !self.is_partly_cleared(table));
         let mut target = Vec::new();
         let mut advance = Advance::Next;
         self.each_piece(table, range, Direction::Forward, |piece| {
@@ -151,12 +159,18 @@ impl Content {
             }
             let keys = Span { start: piece.keys.start.max(&carried), ..piece.keys };
             let piece = Piece { keys, ..piece };
-            let sources = self.sources(table, piece, Direction::Forward, None)?;
+            let mut sources = self.sources(table, piece, Direction::Forward, None)?;
+            for source in &mut sources {
+                if let (Source::Files(cursor), Some(version)) = (source, newest_from) {
+                    cursor.want_newest(version);
+                }
+            }
             let mut merge = Merge::new(sources, Direction::Forward)?;
             while let Some(entry) = merge.next_entry()? {
                 advance = visit(entry.key, entry.value, &mut target);
                 match advance {
                     Advance::Next => {}
+                    Advance::NextStem => merge.skip_stem()?,
                     Advance::Seek => merge.seek(&target)?,
                     Advance::Stop => return Ok(ControlFlow::Break(())),
                 }
@@ -195,11 +209,11 @@ impl Content {
         let keys = Span { start, end };
         let whole = [Piece { keys, depth: self.layers.len() }];
         let divided;
-        let mut pieces = if self.layers.iter().all(|layer| layer.cleared(table).is_empty()) {
-            whole.iter()
-        } else {
+        let mut pieces = if self.is_partly_cleared(table) {
             divided = self.pieces(table, keys);
             divided.iter()
+        } else {
+            whole.iter()
         };
         while let Some(&piece) = direction.next(&mut pieces) {
             if scan(piece)?.is_break() {
@@ -337,7 +351,17 @@ impl View for LsmView {
         range: KeyBounds<'_>,
         visit: &mut SeekVisitor<'_>,
     ) -> Result<(), Error> {
-        self.content.scan_seeking(table, range, visit)
+        self.content.scan_seeking(table, range, None, visit)
+    }
+
+    fn scan_newest(
+        &self,
+        table: Table,
+        range: KeyBounds<'_>,
+        version: KeyVersion,
+        visit: &mut SeekVisitor<'_>,
+    ) -> Result<(), Error> {
+        self.content.scan_seeking(table, range, Some(version), visit)
     }
 
     fn scan_versions_in(

@@ -5,7 +5,7 @@ use std::slice;
 use quorate_engine::{Direction, Write};
 
 use super::{Distance, MemoryRun, Slot};
-use crate::keys::Span;
+use crate::keys::{Span, begins_with, gallop};
 
 pub(crate) struct MemoryCursor<'a> {
     run: &'a MemoryRun,
@@ -30,6 +30,15 @@ impl MemoryCursor<'_> {
     #[inline]
     pub(crate) fn advance(&mut self) -> bool {
         self.direction.next(&mut self.rest).map(|slot| self.write = self.run.write(slot)).is_some()
+    }
+
+    /// Moves forward to the first write that does not begin with the current key's first `bytes`;
+    /// false at the end.
+    #[inline]
+    pub(crate) fn skip_prefix(&mut self, bytes: usize) -> bool {
+        let prefix = self.write.0.split_at(bytes).0;
+        let passed = gallop(self.rest.as_slice(), |slot| begins_with(self.run.key(slot), prefix));
+        self.rest.nth(passed).map(|slot| self.write = self.run.write(slot)).is_some()
     }
 
     /// Moves forward to the next write that is not below `target`; false at the end.

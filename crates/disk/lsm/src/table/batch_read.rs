@@ -29,7 +29,7 @@ use crate::{
 
 /// Adjacent blocks are read together up to this size.
 const READ_BYTES_MAX: u64 = 64 << 10;
-/// The most keys that are looked up together. Each may hold a block, however small its value is.
+/// The most keys that are looked up together. Each may hold a cached block.
 const BATCH_KEYS: usize = 256;
 /// Prefetching stops after this many keys or ranges in a row that did not need it.
 const NEEDLESS_MAX: u32 = 64;
@@ -119,12 +119,35 @@ impl Tree {
         Ok(())
     }
 
-    fn get_batch(&self, mut open: Vec<Open<'_>>, gauge: &PrefetchGauge) -> Result<(), Error> {
+    fn get_batch<'a>(
+        &'a self,
+        mut open: Vec<Open<'_>>,
+        gauge: &PrefetchGauge,
+    ) -> Result<(), Error> {
         for (nth, run) in self.runs.values().enumerate() {
             let is_oldest = nth + 1 == self.runs.len();
-            let mut wanted = locate(run, open.iter().map(|(key, _)| *key), is_oldest)?;
-            read(&mut wanted, gauge);
-            look_up(&wanted, &mut open, is_oldest)?;
+            // The keys are expected to exist, so a filter of the last run would exclude none.
+            let find = |file: &'a TableFile, key: &[u8]| {
+                if is_oldest {
+                    IndexCursor::at_or_after(file, key)
+                } else {
+                    file.locate(key, hash(key), false)
+                }
+            };
+            let mut wanted = locate(run, open.iter().map(|(key, _)| *key), find)?;
+            start_reads(&wanted, gauge);
+            let mut missed_bytes = 0;
+            for blocks in wanted.chunk_by_mut(Wanted::joins) {
+                // A block that fails stays missing.
+                let _ = read_joined(blocks);
+                missed_bytes += look_up(blocks, &mut open, is_oldest)?;
+                // At once, so that the next block gets memory that the processor has cached.
+                blocks.iter_mut().for_each(|it| it.block = None);
+            }
+            if let Some(first) = wanted.first().filter(|_| missed_bytes > 0) {
+                let directory = &first.file.directory;
+                directory.cache.list_missed(missed_bytes, &directory.config);
+            }
             open.retain(|(_, place)| place.is_some());
         }
         Ok(())
@@ -136,7 +159,11 @@ impl Tree {
             let runs = self.runs.values().zip(1..);
             // The read that follows reports an error.
             let wanted = runs.filter_map(|(run, nth)| {
-                locate(run, [&key[..]].into_iter(), nth == self.runs.len()).ok()
+                let is_oldest = nth == self.runs.len();
+                locate(run, [&key[..]].into_iter(), |file, key| {
+                    file.locate(key, hash(key), is_oldest)
+                })
+                .ok()
             });
             wanted.fold(false, |was_needed, it| was_needed | extent(&it).is_some_and(prefetch))
         }));
@@ -147,7 +174,7 @@ impl Tree {
 fn locate<'a, 'k>(
     run: &'a Run,
     keys: impl Iterator<Item = &'k [u8]>,
-    is_oldest: bool,
+    find: impl Fn(&'a TableFile, &[u8]) -> Result<Option<IndexCursor<'a>>, Error>,
 ) -> Result<Vec<Wanted<'a>>, Error> {
     let (mut wanted, mut cursor) = (Vec::<Wanted<'a>>::new(), None::<IndexCursor<'a>>);
     for (position, key) in keys.enumerate() {
@@ -161,7 +188,7 @@ fn locate<'a, 'k>(
             last.keys.end += 1;
             continue;
         }
-        cursor = file.locate(key, hash(key), is_oldest)?;
+        cursor = find(file, key)?;
         if let Some(pointer) = cursor.as_ref().map(|at| at.data) {
             let block = file.directory.cache.get((file.number, pointer.offset));
             let block = block.and_then(Block::parse);
@@ -188,15 +215,12 @@ fn prefetch(extent: Extent<'_>) -> bool {
     file.directory.open_table(file.number).is_ok_and(|file| file.prefetch(offset, bytes as u64))
 }
 
-/// Reads the missing blocks. Those that fail stay missing.
-fn read(wanted: &mut [Wanted<'_>], gauge: &PrefetchGauge) {
+/// Starts reading the missing blocks.
+fn start_reads(wanted: &[Wanted<'_>], gauge: &PrefetchGauge) {
     // The first is read next in any case.
     let mut later = wanted.chunk_by(Wanted::joins).filter_map(extent).skip(1).peekable();
     if later.peek().is_some() {
         gauge.run(later.map(prefetch));
-    }
-    for blocks in wanted.chunk_by_mut(Wanted::joins) {
-        let _ = read_joined(blocks);
     }
 }
 
@@ -214,11 +238,12 @@ fn read_joined(blocks: &mut [Wanted<'_>]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Looks up the keys of each block, and takes the places of those that have an entry.
-fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Result<(), Error> {
-    let mut found = Vec::new();
+/// Looks up the keys of each block, and takes the places of those that have an entry. Returns the
+/// bytes of the values that were not in the cache.
+fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Result<usize, Error> {
     let mut missed_bytes = 0;
     for together in wanted.chunk_by(Wanted::shares_buffer) {
+        let mut found = Vec::new();
         for it in together {
             for (key, place) in open.get_mut(it.keys.clone()).unwrap_or_default() {
                 match it.block.as_ref().and_then(|block| Some((block, block.find(key)?))) {
@@ -243,15 +268,11 @@ fn look_up(wanted: &[Wanted<'_>], open: &mut [Open<'_>], is_oldest: bool) -> Res
         }
         let bytes = found.iter().map(|(_, _, value)| value.len()).sum();
         let is_shared = may_share(bytes, together.first().map_or(0, Wanted::buffer_bytes));
-        for (place, block, value) in found.drain(..) {
+        for (place, block, value) in found {
             *place = Some(hand_out(block.buffer(), value, is_shared));
         }
     }
-    if let Some(first) = wanted.first().filter(|_| missed_bytes > 0) {
-        let directory = &first.file.directory;
-        directory.cache.list_missed(missed_bytes, &directory.config);
-    }
-    Ok(())
+    Ok(missed_bytes)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::file::Lookup;
 use crate::{
     codec::{Decoder, narrow, put_varint},
-    keys::{compare, shared_prefix},
+    keys::{begins_with, compare, shared_prefix},
     sharing::{hand_out, may_share},
 };
 
@@ -18,6 +18,8 @@ use crate::{
 pub(crate) const RESTART_INTERVAL: usize = 16;
 /// Room for a stored key to be longer than the one that was sought, without a second allocation.
 const KEY_SLACK_BYTES: usize = 32;
+/// The unit in which a processor loads memory.
+const CACHE_LINE_BYTES: usize = 64;
 
 /// Builds a block at the end of the caller's buffer, so that a plain one is never moved.
 #[derive(Default)]
@@ -187,6 +189,13 @@ impl Block {
         Some(self.entries_end - entries.len())
     }
 
+    /// Loads the block into the processor's cache. These loads overlap, whereas a walk that skips
+    /// entries waits for each line before it knows where the next entry is.
+    pub(crate) fn preload(&self) {
+        let lines = self.bytes.as_chunks::<CACHE_LINE_BYTES>().0;
+        std::hint::black_box(lines.iter().fold(0, |all, line| all | line[0]));
+    }
+
     /// The memory of the block.
     pub(crate) fn buffer(&self) -> &Bytes {
         &self.bytes
@@ -299,6 +308,32 @@ impl BlockCursor {
         self.key.truncate(matched);
         self.key.extend_from_slice(key.get(matched..)?);
         self.step()
+    }
+
+    /// Passes the following entries that begin with the current key's first `bytes`. Returns
+    /// whether the next step finds an entry.
+    #[inline]
+    pub(crate) fn pass_prefix(&mut self, bytes: usize) -> Option<bool> {
+        let prefix = self.key.get(..bytes)?;
+        let mut entries = self.block.bytes.get(self.next_offset..self.block.entries_end)?;
+        while !entries.is_empty() {
+            let ([shared, suffix_bytes, value_tag], rest) = entry_head(entries)?;
+            let (suffix, rest) = rest.split_at_checked(suffix_bytes)?;
+            if let Some(wanted @ [first, ..]) = prefix.get(shared..)
+                && !(suffix.first() == Some(first) && begins_with(suffix, wanted))
+            {
+                break;
+            }
+            entries = rest.get(value_tag.saturating_sub(1)..)?;
+        }
+        // The next entry shares less than the prefix with the one before, so the key can stay.
+        self.next_offset = self.block.entries_end - entries.len();
+        Some(!entries.is_empty())
+    }
+
+    /// [Preloads](Block::preload) the block.
+    pub(crate) fn preload(&self) {
+        self.block.preload();
     }
 
     pub(crate) fn seek_last(&mut self) -> Option<bool> {

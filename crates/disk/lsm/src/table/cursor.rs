@@ -10,9 +10,10 @@ use super::{
     block::{Block, BlockCursor},
     compression::Stored,
     file::{Fault, IndexCursor, TableFile, verify},
+    newest::{KeyVersion, NewestScan},
 };
 use crate::{
-    keys::{Span, compare},
+    keys::{Span, behind_prefix, compare},
     segment::{Segment, overlapping},
 };
 
@@ -30,6 +31,8 @@ pub(crate) struct RunCursor<'a> {
     entries: BlockCursor,
     /// Whether the wanted keys end within the current block.
     is_last_block: bool,
+    /// With this, only each stem's first entry from this version on is wanted.
+    newest_from: Option<KeyVersion>,
     reader: BlockReader,
 }
 
@@ -58,6 +61,7 @@ impl<'a> RunCursor<'a> {
             position: None,
             entries: BlockCursor::default(),
             is_last_block: false,
+            newest_from: None,
             reader: BlockReader { cached_blocks: CACHED_BLOCKS, buffers: None },
         }
     }
@@ -67,6 +71,20 @@ impl<'a> RunCursor<'a> {
         let mut cursor = Self::new(run, span, Direction::Forward);
         cursor.reader.cached_blocks = 0;
         cursor
+    }
+
+    /// Lets a forward cursor leave out what follows each stem's first entry from `version` on.
+    pub(crate) fn want_newest(&mut self, version: KeyVersion) {
+        self.newest_from = Some(version);
+    }
+
+    fn enter_segment(
+        &self,
+        segment: &'a Segment,
+        start: &[u8],
+    ) -> Result<Option<IndexCursor<'a>>, Error> {
+        let scan = |version| NewestScan { version, segment_start: &segment.start };
+        IndexCursor::at_or_after_for(&segment.file, start, self.newest_from.map(scan))
     }
 
     #[inline]
@@ -101,6 +119,20 @@ impl<'a> RunCursor<'a> {
         }
     }
 
+    /// Moves forward to the first entry that does not begin with the current key's first `bytes`;
+    /// false at the end.
+    #[inline]
+    pub(crate) fn skip_prefix(&mut self, bytes: usize) -> Result<bool, Error> {
+        let has_next = self.entries.pass_prefix(bytes);
+        if has_next == Some(true) && !self.is_last_block {
+            return self.advance();
+        }
+        // The prefix may go on in later blocks and segments.
+        let Some(target) = behind_prefix(self.key().split_at(bytes).0) else { return Ok(false) };
+        let moved = has_next.and_then(|_| self.entries.step());
+        self.continue_seek(moved, &target)
+    }
+
     /// As [`Self::settle`], but passes all that is below `target`.
     fn continue_seek(&mut self, mut moved: Option<bool>, target: &[u8]) -> Result<bool, Error> {
         // A scan that seeks would skip much of what it read ahead.
@@ -124,10 +156,14 @@ impl<'a> RunCursor<'a> {
                 };
                 let wanted = self.span.intersect(segment.span());
                 start = target.max(wanted.start);
-                let index = IndexCursor::at_or_after(&segment.file, start)?;
+                let index = self.enter_segment(segment, start)?;
                 self.position = index.map(|index| (index, wanted));
             }
-            moved = if self.load_block()? { self.entries.seek(start) } else { Some(false) };
+            moved = Some(false);
+            if self.load_block()? {
+                self.entries.preload();
+                moved = self.entries.seek(start);
+            }
         }
     }
 
@@ -150,7 +186,7 @@ impl<'a> RunCursor<'a> {
             let index = match (self.direction, wanted.end) {
                 (Direction::Reverse, Some(end)) => IndexCursor::before(&segment.file, end)?,
                 (Direction::Forward | Direction::Reverse, _) => {
-                    IndexCursor::at_or_after(&segment.file, wanted.start)?
+                    self.enter_segment(segment, wanted.start)?
                 }
             };
             self.position = index.map(|index| (index, wanted));

@@ -19,6 +19,7 @@ use super::{
     block::{Block, BlockCursor},
     compression::Stored,
     filter::{self, FilterKind},
+    newest::{NewestIndex, NewestScan},
 };
 use crate::{
     cache::BlockKind,
@@ -333,7 +334,7 @@ impl TableFile {
         if !passes {
             return Ok(None);
         }
-        IndexCursor::enter(self, root, part, |index| index.first_above(key)).map(Some)
+        IndexCursor::enter(self, root, part, None, |index| index.first_above(key)).map(Some)
     }
 
     /// False only if the file has no key in `span` with this stem.
@@ -403,7 +404,7 @@ impl TableFile {
         };
         let root = self.root()?;
         let part = find(&root).ok_or_else(|| self.malformed())?;
-        let position = IndexCursor::enter(self, root, part, find)?;
+        let position = IndexCursor::enter(self, root, part, None, find)?;
         let mut tally = position.before;
         position.with_block(|entries| {
             while tally.bytes <= bytes && entries.step()? {
@@ -446,43 +447,58 @@ pub(crate) struct IndexCursor<'a> {
     slot: usize,
     pub(crate) data: BlockPointer,
     before: Tally,
+    /// With this, it follows the indexes of the newest entries where they serve.
+    newest: Option<NewestScan<'a>>,
 }
 
 impl<'a> IndexCursor<'a> {
     /// At the block whose tile has `key`; `None` behind the last one.
     pub(crate) fn at_or_after(file: &'a TableFile, key: &[u8]) -> Result<Option<Self>, Error> {
-        Self::find(file, |index| index.first_above(key))
+        Self::at_or_after_for(file, key, None)
+    }
+
+    /// The same for a scan that may want only the newest entries.
+    pub(crate) fn at_or_after_for(
+        file: &'a TableFile,
+        key: &[u8],
+        newest: Option<NewestScan<'a>>,
+    ) -> Result<Option<Self>, Error> {
+        Self::find(file, newest, |index| index.first_above(key))
     }
 
     /// At the block whose tile has the keys just below `end`; `None` behind the last one.
     pub(crate) fn before(file: &'a TableFile, end: &[u8]) -> Result<Option<Self>, Error> {
-        Self::find(file, |index| {
+        Self::find(file, None, |index| {
             index.search(|nth| Some(compare(index.restart(nth)?.0, end).is_lt()))
         })
     }
 
     fn find(
         file: &'a TableFile,
+        newest: Option<NewestScan<'a>>,
         choose: impl Fn(&Block) -> Option<usize>,
     ) -> Result<Option<Self>, Error> {
         let root = file.root()?;
         let part = choose(&root).ok_or_else(|| file.malformed())?;
-        (part < root.restarts()).then(|| Self::enter(file, root, part, choose)).transpose()
+        (part < root.restarts()).then(|| Self::enter(file, root, part, newest, choose)).transpose()
     }
 
     fn enter(
         file: &'a TableFile,
         root: Cow<'a, Block>,
         part: usize,
+        newest: Option<NewestScan<'a>>,
         choose: impl Fn(&Block) -> Option<usize>,
     ) -> Result<Self, Error> {
-        let (pointer, ..) = child(&root, part).ok_or_else(|| file.malformed())?;
+        let (all, ..) = child(&root, part).ok_or_else(|| file.malformed())?;
+        let serving = |scan| NewestIndex::in_root(&root, part).filter(|index| index.serves(scan));
+        let pointer = newest.and_then(serving).map_or(all, |index| index.pointer);
         let index = file.index_block(pointer);
         let index = index.map_err(|fault| file.report(fault, tile(&root, part, &[])))?;
         let slot = choose(&index).filter(|slot| *slot < index.restarts());
         let slot = slot.ok_or_else(|| file.malformed())?;
         let (data, before, _) = child(&index, slot).ok_or_else(|| file.malformed())?;
-        Ok(Self { file, root, part, index, slot, data, before })
+        Ok(Self { file, root, part, index, slot, data, before, newest })
     }
 
     /// The tile of the data block.
@@ -506,10 +522,17 @@ impl<'a> IndexCursor<'a> {
                 child(&self.index, slot).ok_or_else(|| self.file.malformed())?;
             (self.slot, self.data, self.before) = (slot, data, before);
         } else if let Some(part) = next(self.part, &self.root) {
-            *self = Self::enter(self.file, self.root.clone(), part, |index| match direction {
-                Direction::Forward => Some(0),
-                Direction::Reverse => Some(index.restarts() - 1),
-            })?;
+            *self =
+                Self::enter(
+                    self.file,
+                    self.root.clone(),
+                    part,
+                    self.newest,
+                    |index| match direction {
+                        Direction::Forward => Some(0),
+                        Direction::Reverse => Some(index.restarts() - 1),
+                    },
+                )?;
         } else {
             return Ok(false);
         }
@@ -524,7 +547,7 @@ impl<'a> IndexCursor<'a> {
         if self.keys().ends_after(key) {
             return Ok(true);
         }
-        Ok(Self::at_or_after(self.file, key)?.map(|found| *self = found).is_some())
+        Ok(Self::at_or_after_for(self.file, key, self.newest)?.map(|found| *self = found).is_some())
     }
 
     fn block(&self) -> Result<Block, Error> {

@@ -12,6 +12,7 @@ mod compression;
 pub(crate) mod cursor;
 pub(crate) mod file;
 pub(crate) mod filter;
+pub(crate) mod newest;
 mod verify;
 pub(crate) mod writer;
 

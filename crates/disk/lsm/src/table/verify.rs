@@ -7,6 +7,7 @@ use super::{
     block::Block,
     cursor::ReadAhead,
     file::{Fault, TableFile, child, tile},
+    newest::NewestIndex,
 };
 use crate::keys::Span;
 
@@ -29,16 +30,22 @@ impl TableFile {
                 return Ok((read, Some(part_keys.start.to_vec())));
             }
             let (index, filter) = self.index_and_filter(&root, part)?;
-            read = read.saturating_add(index.bytes as u64 + filter.bytes as u64);
-            let index = self.read_checked(filter).and_then(|_| self.read_index(index));
-            let Some(index) = self.unless_damaged(index, part_keys)? else { continue };
-            for slot in 0..index.restarts() {
-                let block_keys = tile(&index, slot, part_keys.start);
-                if is_wanted(block_keys) {
-                    let (data, ..) = child(&index, slot).ok_or_else(|| self.malformed())?;
-                    read = read.saturating_add(data.bytes as u64);
-                    let stored = window.read(self, data, quorate_engine::Direction::Forward);
-                    self.unless_damaged(stored, block_keys)?;
+            read = read.saturating_add(filter.bytes as u64);
+            self.unless_damaged(self.read_checked(filter), part_keys)?;
+            let newest = NewestIndex::in_root(&root, part).map(|newest| newest.pointer);
+            for index in [index].into_iter().chain(newest) {
+                read = read.saturating_add(index.bytes as u64);
+                let Some(index) = self.unless_damaged(self.read_index(index), part_keys)? else {
+                    continue;
+                };
+                for slot in 0..index.restarts() {
+                    let block_keys = tile(&index, slot, part_keys.start);
+                    if is_wanted(block_keys) {
+                        let (data, ..) = child(&index, slot).ok_or_else(|| self.malformed())?;
+                        read = read.saturating_add(data.bytes as u64);
+                        let stored = window.read(self, data, quorate_engine::Direction::Forward);
+                        self.unless_damaged(stored, block_keys)?;
+                    }
                 }
             }
         }

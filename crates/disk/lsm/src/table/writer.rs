@@ -17,6 +17,7 @@ use super::{
     compression::Compressor,
     file::TableFile,
     filter::{FilterBuilder, FilterKind},
+    newest::{NewestBuilder, NewestIndex},
 };
 use crate::{
     LsmConfig,
@@ -179,6 +180,8 @@ struct FileWriter {
     root: IndexBuilder,
     /// For the keys under the current index block.
     filter: FilterBuilder,
+    /// For the same keys, in a versioned table.
+    newest: Option<NewestBuilder>,
     /// The entries before the current data block, and before the current index block.
     before_data: Tally,
     before_index: Tally,
@@ -203,6 +206,8 @@ impl FileWriter {
             index: IndexBuilder::default(),
             root: IndexBuilder::default(),
             filter: FilterBuilder::new(run.filter_kind),
+            newest: (run.filter_kind == FilterKind::Stems)
+                .then(|| NewestBuilder::new(run.directory.config.bound_bytes())),
             before_data: Tally::default(),
             before_index: Tally::default(),
             start: start.into(),
@@ -228,6 +233,9 @@ impl FileWriter {
     fn add(&mut self, key: &[u8], shared: usize, value: Option<&[u8]>) {
         self.data.add(key, shared, value, &mut self.pending);
         self.filter.add(key);
+        if let Some(newest) = &mut self.newest {
+            newest.add(key, shared, value);
+        }
         self.table.tally.count(key, value);
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
@@ -236,6 +244,37 @@ impl FileWriter {
     /// Ends the data block, whose keys are below `bound`, and the index block if that or its filter
     /// has `index_bytes`.
     fn end_block(&mut self, bound: &[u8], index_bytes: usize) -> Result<(), Error> {
+        self.append_data(bound);
+        self.before_data = self.table.tally;
+        if let Some(newest) = &mut self.newest {
+            newest.end_block();
+        }
+
+        let meta_bytes = self.index.len().max(self.filter.size_bytes());
+        if meta_bytes >= index_bytes {
+            let mut in_root = Vec::new();
+            self.append(|it| it.index.finish(&mut it.pending)).encode(&mut in_root);
+            self.before_index.encode(&mut in_root);
+            self.append(|it| it.filter.finish(&mut it.pending)).encode(&mut in_root);
+            if let Some(mut newest) = self.newest.take() {
+                self.append_newest(&newest, bound, &mut in_root);
+                newest.clear();
+                self.newest = Some(newest);
+            }
+            self.root.add(bound, &in_root);
+            self.before_index = self.table.tally;
+        }
+        if self.pending.len() < WRITE_BYTES {
+            return Ok(());
+        }
+        if self.table.size_bytes - self.synced_bytes >= SYNC_BYTES {
+            self.sync()?;
+        }
+        self.write()
+    }
+
+    /// Finishes the data block, whose keys are below `bound`, and adds it to the index block.
+    fn append_data(&mut self, bound: &[u8]) {
         let start = self.finished_bytes();
         let data = self.append(|Self { data, compressor, pending, .. }| {
             data.finish(pending);
@@ -247,26 +286,25 @@ impl FileWriter {
         data.encode(&mut self.scratch);
         self.before_data.encode(&mut self.scratch);
         self.index.add(bound, &self.scratch);
-        self.before_data = self.table.tally;
+    }
 
-        let meta_bytes = self.index.len().max(self.filter.size_bytes());
-        if meta_bytes >= index_bytes {
+    /// Appends the entries of `newest`, if it has any, with an index that ends at `bound`.
+    fn append_newest(&mut self, newest: &NewestBuilder, bound: &[u8], in_root: &mut Vec<u8>) {
+        let mut last_key = None;
+        for (key, value) in newest.entries() {
+            let shared = last_key.replace(key).map_or(0, |last| shared_prefix(last, key));
+            if self.data.len() >= self.block_bytes {
+                self.append_data(key.split_at(shared + 1).0);
+            }
+            self.data.add(key, shared, value, &mut self.pending);
+        }
+        if last_key.is_some() {
+            self.append_data(bound);
             let index = self.append(|it| it.index.finish(&mut it.pending));
-            let filter = self.append(|it| it.filter.finish(&mut it.pending));
-            self.scratch.clear();
-            index.encode(&mut self.scratch);
-            self.before_index.encode(&mut self.scratch);
-            filter.encode(&mut self.scratch);
-            self.root.add(bound, &self.scratch);
-            self.before_index = self.table.tally;
+            if let Some(index) = NewestIndex::of(index, newest.entries().map(|(key, _)| key)) {
+                index.encode(in_root);
+            }
         }
-        if self.pending.len() < WRITE_BYTES {
-            return Ok(());
-        }
-        if self.table.size_bytes - self.synced_bytes >= SYNC_BYTES {
-            self.sync()?;
-        }
-        self.write()
     }
 
     /// The pointer to the block that `build` finishes in the pending bytes.

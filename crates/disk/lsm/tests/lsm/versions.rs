@@ -1,15 +1,16 @@
 //! Tables whose keys end in a version, and their filters of stems.
 
 use std::{
+    collections::BTreeMap,
     ops::{Bound, ControlFlow},
     sync::Arc,
 };
 
-use quorate_engine::{Batch, Direction, Durability, Engine, View};
-use quorate_lsm::{Lsm, LsmConfig};
-use quorate_vfs::{MemoryVfs, Vfs};
+use quorate_engine::{ALL_KEYS, Advance, Batch, Direction, Durability, Engine, Staged, View};
+use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, Scrub, TableRange};
+use quorate_vfs::{CrashStyle, MemoryVfs, Vfs};
 
-use crate::workload::{DATA, dir, number, settle};
+use crate::workload::{DATA, dir, number, settle, table_files};
 
 fn key(stem: u32, version: u64) -> Vec<u8> {
     [number(stem), version.to_be_bytes().to_vec()].concat()
@@ -74,6 +75,106 @@ fn an_absent_stem_reads_no_data_block() {
     let view = engine.view().unwrap();
     assert!((0..1_000).all(|stem| versions(&*view, 2 * stem + 1, 0).is_empty()));
     assert!(engine.cached_bytes() < 150_000, "{}", engine.cached_bytes());
+}
+
+/// Each stem's first entry from `version` on, which may be a removal, and all entries visited.
+fn newest(view: &dyn View, version: u64, is_exact: bool) -> (Vec<(Vec<u8>, bool)>, usize) {
+    let mut firsts = BTreeMap::new();
+    let mut visited = 0;
+    let mut visit = |key: &[u8], value: Option<&[u8]>, _: &mut Vec<u8>| {
+        let (stem, its_version) = key.split_last_chunk().unwrap();
+        if u64::from_be_bytes(*its_version) >= version {
+            firsts.entry(stem.to_vec()).or_insert((key.to_vec(), value.is_some()));
+        }
+        visited += 1;
+        Advance::Next
+    };
+    if is_exact {
+        view.scan_seeking(DATA, ALL_KEYS, &mut visit).unwrap();
+    } else {
+        view.scan_newest(DATA, ALL_KEYS, version.to_be_bytes(), &mut visit).unwrap();
+    }
+    (firsts.into_values().collect(), visited)
+}
+
+/// Removals, cuts and replacements take the first entries of stems, and leave later ones.
+#[test]
+fn scan_of_the_newest_entries_finds_what_a_full_scan_finds() {
+    let mut saved = 0;
+    for seed in 0..6 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut engine = open(&MemoryVfs::new(), LsmConfig::tiny());
+        for round in 0..40 {
+            let some_key =
+                |rng: &mut fastrand::Rng| key(rng.u32(..25), rng.u64(1_000 - 3 * round..1_010));
+            let mut batch = Batch::new();
+            for _ in 0..rng.usize(..150) {
+                batch.put(DATA, some_key(&mut rng), "value");
+            }
+            batch.delete(DATA, some_key(&mut rng));
+            engine.commit(batch, Durability::Durable).unwrap();
+            let (firsts, _) = newest(&*engine.view().unwrap(), 0, true);
+            let first = || rng.clone().choice(&firsts).unwrap().0.clone();
+            if round % 3 == 0 {
+                let range = TableRange {
+                    table: DATA,
+                    start: first(),
+                    end: Some([first(), vec![0]].concat()),
+                };
+                engine.replace_nowait(&[range], IngestFiles::default(), Batch::new()).unwrap();
+            } else if round % 5 == 0 {
+                settle(&mut engine);
+            }
+            let mut view = Staged::new(engine.view().unwrap());
+            if round % 2 == 0 {
+                view.delete(DATA, first());
+            }
+            for version in [0, rng.u64(1_000 - 3 * round..1_010)] {
+                let [found, all] = [false, true].map(|is_exact| newest(&view, version, is_exact));
+                assert_eq!(found.0, all.0, "seed {seed}, round {round}, version {version}");
+                saved += all.1.saturating_sub(found.1);
+            }
+        }
+    }
+    assert!(saved > 10_000, "{saved}");
+}
+
+fn with_versions(versions: u64, stem_bytes: usize) -> (MemoryVfs, Lsm) {
+    let vfs = MemoryVfs::new();
+    let mut engine = open(&vfs, LsmConfig::default());
+    let mut batch = Batch::new();
+    for (stem, version) in (0..1_000).flat_map(|stem| (0..versions).map(move |it| (stem, it))) {
+        batch.put(DATA, [vec![0; stem_bytes], key(stem, 10 + version)].concat(), "value");
+    }
+    engine.commit(batch, Durability::Durable).unwrap();
+    (vfs, engine)
+}
+
+#[test]
+fn newest_entries_are_kept_apart_only_where_that_pays() {
+    let visited = |versions, stem_bytes, version| {
+        newest(&*with_versions(versions, stem_bytes).1.view().unwrap(), version, false).1
+    };
+    assert_eq!(visited(4, 0, 10), 1_000);
+    assert_eq!(visited(3, 0, 10), 3_000, "too few versions");
+    assert_eq!(visited(4, 0, 11), 4_000, "the first entries are too new");
+    assert_eq!(visited(4, 1_024, 10), 4_000, "long keys");
+}
+
+#[test]
+fn scrub_finds_damage_among_the_newest_entries() {
+    let (original, engine) = with_versions(4, 0);
+    drop(engine);
+    let (path, bytes) = table_files(&original).pop().unwrap();
+    // They take the end of the file.
+    for offset in (bytes * 3 / 4..bytes).step_by(499) {
+        let vfs = original.crashed_copy(CrashStyle::KeepAll, 0);
+        vfs.flip(&path, offset, 1);
+        let monitor = LsmMonitor::default();
+        let engine = open(&vfs, LsmConfig { monitor: monitor.clone(), ..LsmConfig::default() });
+        monitor.scrub(&mut Scrub::default(), u64::MAX).unwrap();
+        assert!(!engine.damaged().is_empty(), "{offset} of {bytes}");
+    }
 }
 
 /// A key of 9 bytes without a version, or of 17 with one.

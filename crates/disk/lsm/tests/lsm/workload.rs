@@ -9,7 +9,8 @@ use std::{
 
 use fastrand::Rng;
 use quorate_engine::{
-    ALL_KEYS, Advance, Batch, Direction, Durability, Engine, Error, Flush, KeyBounds, Table, View,
+    ALL_KEYS, Advance, Batch, Direction, Durability, Engine, Error, Flush, KeyBounds, Table,
+    VERSION_BYTES, View,
 };
 use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, TableRange};
 use quorate_vfs::{MemoryVfs, Vfs};
@@ -151,11 +152,25 @@ fn probe_seeks(
     rng: &mut Rng,
 ) -> Result<(), Error> {
     let mut least = Vec::new();
+    // The keys that the scan may leave out begin with this.
+    let mut stem = None::<Vec<u8>>;
+    let pass_stem =
+        |expected: &mut &[(&Vec<u8>, &Vec<u8>)], stem: Option<&[u8]>, next: Option<&[u8]>| {
+            let is_left_out = |key: &[u8]| {
+                stem.is_some_and(|stem| key.starts_with(stem)) && next.is_none_or(|next| key < next)
+            };
+            *expected = &expected[expected.iter().take_while(|it| is_left_out(it.0)).count()..];
+        };
     view.scan_seeking(table, range, &mut |key, value, target| {
         assert!(key >= least.as_slice(), "a removal below the target was visited");
+        pass_stem(&mut expected, stem.take().as_deref(), Some(key));
         if let Some(value) = value {
             let next = expected.split_off_first().map(|it| (&it.0[..], &it.1[..]));
             assert_eq!(Some((key, value)), next);
+        }
+        if rng.u8(..if key.len() > VERSION_BYTES { 3 } else { 40 }) == 0 {
+            stem = Some(key[..key.len().saturating_sub(VERSION_BYTES)].to_vec());
+            return Advance::NextStem;
         }
         let distance = [2, 10, 60][rng.usize(..3)];
         *target = match expected.get(rng.usize(..distance)) {
@@ -167,6 +182,7 @@ fn probe_seeks(
         least.clone_from(target);
         Advance::Seek
     })?;
+    pass_stem(&mut expected, stem.as_deref(), None);
     assert!(expected.is_empty());
     Ok(())
 }

@@ -190,6 +190,7 @@ impl Scan {
     pub(crate) fn metered(index_range: &IndexRange) -> Self {
         let mut scan = Self::new(index_range, i64::MAX);
         scan.place.passed_max = METERED_PASSED_MAX;
+        scan.place.needs_history = true;
         scan
     }
 
@@ -201,7 +202,12 @@ impl Scan {
         Self {
             next: Some(Bound::Included(schema::index_key(index_range.low, revision))),
             high: index_range.high,
-            place: ScanPosition { revision, is_single: true, ..ScanPosition::default() },
+            place: ScanPosition {
+                revision,
+                is_single: true,
+                needs_history: true,
+                ..ScanPosition::default()
+            },
         }
     }
 
@@ -224,7 +230,25 @@ impl Scan {
         budget: &mut Budget,
         visit: &mut VisitFound<'_>,
     ) -> Result<Pause, Error> {
+        let needed_history = self.place.needs_history;
+        let pause = self.advance_once(view, counts, budget, visit)?;
+        if self.place.needs_history == needed_history || budget.is_spent() {
+            return Ok(pause);
+        }
+        self.advance_once(view, counts, budget, visit)
+    }
+
+    /// As [`Self::advance`], but it also pauses as if spent when it begins to need the history.
+    fn advance_once(
+        &mut self,
+        view: &dyn View,
+        counts: Option<&KeyCounts>,
+        budget: &mut Budget,
+        visit: &mut VisitFound<'_>,
+    ) -> Result<Pause, Error> {
         let Some(low) = self.next.take() else { return Ok(Pause::Ended) };
+        let has_history = self.place.needs_history;
+        let version = schema::index_suffix(self.place.revision);
         let high = self.high.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = (low.as_ref().map(Vec::as_slice), high);
         let is_single = self.place.is_single;
@@ -242,8 +266,10 @@ impl Scan {
             let (pause, resume) = match next {
                 Ok(Advance::Stop) => (Pause::Stopped, Bound::Excluded(key)),
                 Ok(_) if is_single && place.decided => return Advance::Stop,
-                Ok(advance) if !budget.is_spent() => return advance,
-                Ok(Advance::Next) => (Pause::Spent, Bound::Excluded(key)),
+                Ok(advance) if !budget.is_spent() && place.needs_history == has_history => {
+                    return advance;
+                }
+                Ok(Advance::Next | Advance::NextStem) => (Pause::Spent, Bound::Excluded(key)),
                 Ok(Advance::Seek) => (Pause::Spent, Bound::Included(target.as_slice())),
                 Err(error) => {
                     outcome = Err(error);
@@ -260,12 +286,14 @@ impl Scan {
                 IDX,
                 range,
                 &mut |key, value| match step(key, value, &mut Vec::new()) {
-                    Advance::Next | Advance::Seek => ControlFlow::Continue(()),
+                    Advance::Next | Advance::NextStem | Advance::Seek => ControlFlow::Continue(()),
                     Advance::Stop => ControlFlow::Break(()),
                 },
             )?;
-        } else {
+        } else if has_history {
             view.scan_seeking(IDX, range, &mut step)?;
+        } else {
+            view.scan_newest(IDX, range, version, &mut step)?;
         }
         outcome
     }
@@ -273,10 +301,13 @@ impl Scan {
 
 /// A scan's position among the versions of one key.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct ScanPosition {
     revision: i64,
     /// The scan ends with its first key.
     is_single: bool,
+    /// Whether [each key's newest version](View::scan_newest) is not enough.
+    needs_history: bool,
     /// Prefix of the key whose versions are being scanned.
     current: Vec<u8>,
     /// Whether that key's version at the revision has been found.
@@ -286,6 +317,8 @@ struct ScanPosition {
     /// Unwanted versions since the last seek, and the number from which it seeks.
     passed: usize,
     passed_max: usize,
+    /// Whether it has had to seek over unwanted versions, and so expects them for later keys too.
+    skips_older: bool,
     deleted: DeletedRun,
 }
 
@@ -327,12 +360,14 @@ impl ScanPosition {
         // A removal decides nothing: a snapshot that was patched over another history may have
         // removed only the newest version.
         self.decided = value.is_some();
+        self.needs_history |= !self.decided;
         let live = value.filter(|value| !schema::is_tombstone(value));
         self.is_deleted = live.is_none();
-        let Some(value) = live else { return Ok(Advance::Next) };
+        let next = if self.decided && self.skips_older { Advance::NextStem } else { Advance::Next };
+        let Some(value) = live else { return Ok(next) };
         self.deleted.end();
         Ok(match visit(&Found { prefix, main, value })? {
-            ControlFlow::Continue(()) => Advance::Next,
+            ControlFlow::Continue(()) => next,
             ControlFlow::Break(()) => Advance::Stop,
         })
     }
@@ -344,6 +379,8 @@ impl ScanPosition {
             return Advance::Next;
         }
         self.passed = 0;
+        // The steps of a metered scan must not change.
+        self.skips_older = self.passed_max == 0;
         target.clone_from(&self.current);
         let prefix = std::mem::take(target);
         *target = if self.decided {
@@ -373,7 +410,11 @@ pub(crate) fn decode(prefix: &[u8], main: i64, value: &[u8]) -> Result<KeyMeta, 
 
 #[cfg(test)]
 mod tests {
-    use quorate_engine::{Engine, MemoryEngine, Staged};
+    use std::{path::Path, sync::Arc};
+
+    use quorate_engine::{Batch, Durability, Engine, MemoryEngine, Staged};
+    use quorate_lsm::{Lsm, LsmConfig};
+    use quorate_vfs::MemoryVfs;
 
     use super::*;
 
@@ -407,6 +448,33 @@ mod tests {
             Ok(ControlFlow::Continue(()))
         });
         assert_eq!((pause.unwrap(), keys.concat()), (Pause::Ended, b"bd".to_vec()));
+    }
+
+    #[test]
+    fn older_version_is_found_behind_a_removed_newest_one() {
+        let config = LsmConfig { versioned: &[IDX], ..LsmConfig::default() };
+        let mut engine =
+            Lsm::open(Arc::new(MemoryVfs::new()), Path::new("/state"), config).unwrap();
+        let mut batch = Batch::new();
+        for (key, main) in
+            [b"b", b"c", b"d"].into_iter().flat_map(|key| (1..9).map(move |it| (key, it)))
+        {
+            batch.put(
+                IDX,
+                entry(key, main),
+                KeyMeta { tombstone: false, ..KeyMeta::ABSENT }.encode(),
+            );
+        }
+        engine.commit(batch, Durability::Durable).unwrap();
+        let mut view = Staged::new(engine.view().unwrap());
+        view.delete(IDX, entry(b"c", 8));
+        let mut mains = Vec::new();
+        let scanned = scan(&view, &IndexRange::new(KeyRange::new(b"a", b"z")), 9, &mut |found| {
+            mains.push(found.main);
+            Ok(ControlFlow::Continue(()))
+        });
+        scanned.unwrap();
+        assert_eq!(mains, [8, 7, 8]);
     }
 
     #[test]
