@@ -97,7 +97,10 @@ pub use read::get::{GetResponse, is_get};
 pub use read::long_read::{LongHash, LongRange, LongTxn};
 pub use read::stream::{RangeStream, StreamStep};
 pub use reader::Reader;
-pub use schema::{INSERT_ONLY_TABLES, REPLICATED, TABLES, VERSIONED_TABLES, WITNESS_TABLES};
+pub use schema::{
+    INSERT_ONLY_TABLES, REPLICATED, TABLES, VERSIONED_TABLES, WITNESS_TABLES, push_pair,
+    push_pair_head,
+};
 pub use store::{Rewritten, Store, StoreLimits};
 pub use transfer::state_check::StateCheck;
 pub use watch::{WatchHub, WatchStream};

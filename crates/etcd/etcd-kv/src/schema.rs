@@ -25,8 +25,8 @@
 //! order of keys and makes none a prefix of another: a zero byte becomes `00 FF`, and `00 00` ends
 //! the key.
 //!
-//! Left out: a table of only the newest versions. It would save a range the step over old versions,
-//! at the price of a third write for every change.
+//! There is no table of only the newest versions, which would cost every change a third write. The
+//! engine [keeps them apart](quorate_engine::View::scan_newest) in its files of `idx` instead.
 
 use std::{borrow::Cow, fmt::Write as _, ops::Deref};
 
@@ -37,7 +37,7 @@ use quorate_etcd_proto::mvccpb::KeyValue;
 
 use crate::{
     Applied, Error,
-    wire::{push_integer, push_length, push_varint},
+    wire::{push_integer, push_length, push_varint, varint},
 };
 
 quorate_engine::replicated_tables! {
@@ -201,14 +201,14 @@ pub(crate) fn pair_parts<'a>(pair: &'a KeyValue, scratch: &'a mut Vec<u8>) -> [&
 }
 
 /// Appends the encoded pair.
-pub(crate) fn push_pair(pair: &KeyValue, out: &mut Vec<u8>) {
+pub fn push_pair(pair: &KeyValue, out: &mut Vec<u8>) {
     push_pair_head(pair, out);
     out.extend_from_slice(&pair.value);
     push_integer(6, pair.lease, out);
 }
 
 /// Appends all of an encoded pair that precedes the bytes of its value.
-fn push_pair_head(pair: &KeyValue, out: &mut Vec<u8>) {
+pub fn push_pair_head(pair: &KeyValue, out: &mut Vec<u8>) {
     if !pair.key.is_empty() {
         push_length(1, pair.key.len(), out);
         out.extend_from_slice(&pair.key);
@@ -365,13 +365,12 @@ impl KeyMeta {
     pub(crate) fn decode(main: i64, mut value: &[u8]) -> Option<Self> {
         let tombstone = is_tombstone(value);
         value = value.get(1..)?;
-        let sub = u32::try_from(decode_varint(&mut value).ok()?).ok()?;
+        let sub = u32::try_from(varint(&mut value)?).ok()?;
         let mut field = || -> Option<i64> {
-            if tombstone { Some(0) } else { Some(decode_varint(&mut value).ok()?.cast_signed()) }
+            if tombstone { Some(0) } else { Some(varint(&mut value)?.cast_signed()) }
         };
         let (create_revision, version, lease) = (field()?, field()?, field()?);
-        let pair_bytes =
-            if value.is_empty() { 0 } else { decode_varint(&mut value).ok()?.try_into().ok()? };
+        let pair_bytes = if value.is_empty() { 0 } else { varint(&mut value)?.try_into().ok()? };
         Some(Self {
             rev: Rev { main, sub },
             create_revision,
@@ -508,7 +507,7 @@ pub(crate) fn parse_index_key(key: &[u8]) -> Result<(&[u8], i64), Error> {
 /// The user key that an `idx` prefix encodes.
 pub(crate) fn user_key(prefix: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     let escaped = prefix.strip_suffix(&[0, 0]).ok_or_else(|| malformed(IDX, "key end", prefix))?;
-    if !escaped.contains(&0) {
+    if !has_zero(escaped) {
         return Ok(escaped.into());
     }
     let mut out = Vec::with_capacity(escaped.len());

@@ -148,7 +148,7 @@ impl Default for Limits {
         let transport = TransportLimits::default();
         Self {
             slice_steps: 2_000,
-            slices_at_once: (cores as u64 / 2).max(1),
+            slices_at_once: (cores / 2).max(cores.min(2)) as u64,
             readers_max: 32,
             long_readers_max: 16,
             long_reads_max: 64,

@@ -11,7 +11,10 @@ use prost::{
     DecodeError, Message,
     encoding::{DecodeContext, WireType, skip_field},
 };
-use quorate_etcd_kv::watch::{EventPart, WatchMessage};
+use quorate_etcd_kv::{
+    push_pair_head,
+    watch::{EventPart, WatchMessage},
+};
 use quorate_etcd_proto::{
     etcdserverpb::{RangeResponse, RangeStreamResponse},
     mvccpb::{Event, KeyValue},
@@ -96,7 +99,8 @@ impl PushEtcd for Segments {
             if is_shared(kv) {
                 push_around_value(self, kv, Self::push_between);
             } else {
-                self.push_copied(kv);
+                // Without prost, which clones the key and the value to copy them.
+                self.push_with(|out| quorate_etcd_kv::push_pair(kv, out));
             }
         }
     }
@@ -199,11 +203,11 @@ fn push_pair(out: &mut Segments, kv: &KeyValue) {
 
 /// Appends a pair, and its value by `share`.
 fn push_around_value(out: &mut Segments, kv: &KeyValue, share: fn(&mut Segments, &Bytes)) {
-    let head = KeyValue { key: kv.key.clone(), value: Bytes::new(), lease: 0, ..*kv };
-    out.push_copied(&head);
-    out.push_nested(5, kv.value.len());
+    out.push_with(|out| push_pair_head(kv, out));
     share(out, &kv.value);
-    out.push_copied(&KeyValue { lease: kv.lease, ..KeyValue::default() });
+    if kv.lease != 0 {
+        out.push_copied(&KeyValue { lease: kv.lease, ..KeyValue::default() });
+    }
 }
 
 #[cfg(test)]

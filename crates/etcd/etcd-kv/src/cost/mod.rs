@@ -133,6 +133,8 @@ impl Counted {
 struct Read {
     range: pb::RangeRequest,
     uses: Uses,
+    /// The [cost per key](Counted::each), if this read also counts the keys of its range.
+    each: Option<u64>,
 }
 
 /// The number of times that pairs are read, by purpose.
@@ -213,7 +215,7 @@ impl LongCost {
 
     /// Continues measuring the pairs of one read, without keeping them.
     fn count_bytes(&mut self, budget: &mut Budget) -> Result<(), ReadError> {
-        let Some(Read { range, uses }) = self.reads.last() else { return Ok(()) };
+        let Some(Read { range, uses, each }) = self.reads.last() else { return Ok(()) };
         let read_view = self.reader.read_view();
         let work = match self.read.take().map_or_else(|| RangeWork::new(&read_view, range), Ok) {
             Ok(work) => self.read.insert(work),
@@ -225,11 +227,17 @@ impl LongCost {
             Err(error) => return Err(error),
         };
         let before = work.bytes() as u64;
+        let keys_before = work.count();
+        let steps_before = budget.left();
         let is_done = work.advance(&read_view, budget, &mut Vec::new())?.is_some();
         let bytes = (work.bytes() as u64).saturating_sub(before);
         self.cost.reply_bytes += bytes * uses.told;
         self.cost.kept_bytes += bytes * uses.kept;
         self.cost.keys += bytes * uses.compared / BYTES_PER_STEP as u64;
+        if let Some(each) = each {
+            self.cost.steps += (steps_before - budget.left()) as u64;
+            self.cost.keys += (work.count() - keys_before).unsigned_abs() * each;
+        }
         if is_done {
             self.read = None;
             self.reads.pop();
@@ -242,14 +250,16 @@ impl LongCost {
 impl Reader {
     /// Starts computing a command's cost, up to `most`.
     pub fn long_cost(self, command: &Command, most: Cost) -> LongCost {
-        let (named, scans) = Named::by(command);
+        let (mut named, scans) = Named::by(command);
+        let ranges = scans.into_segments().filter_map(|it| Counted::of(&it));
+        let ranges = ranges.filter(|range| !named.counts_by_read(range)).collect();
         let own = own_puts::read_by(command);
         let kept_pairs = named.reads.iter().map(|read| read.uses.kept).sum();
         let cost =
             Cost { keys: own.keys, kept_pairs, tells_gone: named.gone > 1, ..Cost::default() };
         LongCost {
             reader: self,
-            ranges: scans.into_segments().filter_map(|it| Counted::of(&it)).collect(),
+            ranges,
             reads: named.reads,
             own_bytes: own.bytes,
             scan: None,
@@ -273,6 +283,20 @@ impl Named {
             named.txn(txn, &mut scans);
         }
         (named, scans)
+    }
+
+    /// Lets a read of exactly these keys count them, which saves a scan. Returns whether there is
+    /// one.
+    fn counts_by_read(&mut self, counted: &Counted) -> bool {
+        let is_same = |Read { range, .. }: &&mut Read| {
+            let keys = KeyRange::new(&range.key, &range.range_end);
+            range.revision <= 0
+                && keys.single().is_none()
+                && IndexRange::new(keys) == counted.index_range
+        };
+        let is_scanned_once = counted.skips_deleted && counted.again == 0;
+        let same = self.reads.iter_mut().take(SAME_READS).filter(|_| is_scanned_once).find(is_same);
+        same.map(|read| read.each = Some(counted.each)).is_some()
     }
 
     fn txn<'a>(&mut self, request: &'a pb::TxnRequest, scans: &mut Scans<'a>) {
@@ -328,7 +352,7 @@ impl Named {
         let mut before = self.reads.iter_mut().rev().take(SAME_READS);
         match before.find(|read| read.range == range) {
             Some(same) => same.uses += uses,
-            None => self.reads.push(Read { range, uses }),
+            None => self.reads.push(Read { range, uses, each: None }),
         }
     }
 }

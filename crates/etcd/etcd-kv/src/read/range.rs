@@ -169,6 +169,11 @@ impl RangeWork {
         self.bytes.max(self.hits_bytes)
     }
 
+    /// The keys of a range over many that it has counted so far.
+    pub(crate) fn count(&self) -> i64 {
+        self.scan.as_ref().map_or(0, |scan| scan.count)
+    }
+
     /// The approximate bytes that it holds if the caller drains the pairs as they come.
     pub(crate) fn held_bytes(&self) -> usize {
         if sorts_by_value(&self.request) { self.bytes() } else { self.hits_bytes }
@@ -299,7 +304,7 @@ impl RangeWork {
     }
 
     fn end(&self, read_view: &ReadView<'_>) -> pb::RangeResponse {
-        let count = self.scan.as_ref().map_or(0, |scan| scan.count);
+        let count = self.count();
         let all = usize::try_from(count).unwrap_or(usize::MAX);
         let found = if is_filtered(&self.request) { self.passed } else { all };
         let more = found > self.limit && !self.request.count_only;

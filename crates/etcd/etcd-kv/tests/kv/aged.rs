@@ -181,7 +181,7 @@ fn deleted_keys_are_scanned_once_however_the_queue_moves_on() {
     let lock = Command::Txn(txn(vec![], vec![op_put("k", ""), op_get(all)], vec![]));
     let most = Cost { keys: 99, steps: u64::MAX, reply_bytes: u64::MAX, ..Cost::default() };
     let mut admission = world.reader().long_cost(&lock, most);
-    let cost = admission.advance(&mut Budget::new(2_200)).unwrap().unwrap();
+    let cost = admission.advance(&mut Budget::new(1_200)).unwrap().unwrap();
     assert_eq!(cost.keys, 12 * 8, "the live keys and its own put");
 
     // These decide the state, so they pass every deleted key and are charged for that.

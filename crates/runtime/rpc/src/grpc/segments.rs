@@ -104,7 +104,7 @@ impl Segments {
 
     /// Appends a copy of a message's fields.
     pub fn push_copied(&mut self, message: &impl Message) {
-        self.copy(|tail| {
+        self.push_with(|tail| {
             // Encoding into a growable buffer cannot fail.
             let _ = message.encode(tail);
         });
@@ -113,7 +113,7 @@ impl Segments {
     /// Appends the key and length of a length-delimited field.
     #[inline]
     pub fn push_nested(&mut self, tag: u32, length: usize) {
-        self.copy(|tail| {
+        self.push_with(|tail| {
             encode_key(tag, WireType::LengthDelimited, tail);
             encode_varint(length as u64, tail);
         });
@@ -122,7 +122,7 @@ impl Segments {
     /// Appends the prefix of a message of `length` bytes.
     #[inline]
     pub fn push_prefix(&mut self, length: usize) {
-        self.copy(|tail| put_prefix(tail, length));
+        self.push_with(|tail| put_prefix(tail, length));
     }
 
     /// Appends bytes without copying them. That pays off from [`SHARED_BYTES_MIN`] on.
@@ -149,7 +149,9 @@ impl Segments {
         }
     }
 
-    fn copy(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
+    /// Appends the bytes that `put` appends to its buffer.
+    #[inline]
+    pub fn push_with(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
         let before = self.tail.len();
         put(&mut self.tail);
         self.bytes += self.tail.len() - before;

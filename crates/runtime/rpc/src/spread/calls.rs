@@ -86,7 +86,7 @@ impl<'a> CallBatch<'a> {
     ) -> Self {
         let (least, most) = batch_sizes(arrived, weight);
         let lending = connection.lending.as_ref().filter(|_| arrived >= least);
-        let lender = lending.map(|it| &*it.lender);
+        let lender = lending.map(|it| &*it.lender).filter(|it| most == 1 || it.lends_light_work());
         Self { lender, helper: None, calls: Vec::new(), calls_max: arrived.min(most) }
     }
 

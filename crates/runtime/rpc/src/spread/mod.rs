@@ -25,9 +25,9 @@ pub(crate) use self::{
     stream::movable,
 };
 
-/// With fewer serving threads, the cores are taken by the rest of the process, and lending would
-/// only add work.
-const THREADS_MIN: usize = 4;
+/// With fewer serving threads, the cores are taken by the rest of the process under small calls and
+/// streams, and lending those would only add work.
+const LIGHT_WORK_THREADS_MIN: usize = 4;
 /// A thread that has not begun this many batches gets no more: it may be stuck.
 const WAITING_BATCHES_MAX: usize = 4;
 
@@ -72,12 +72,11 @@ pub(crate) struct Lending {
 struct Helper(usize);
 
 impl ThreadPool {
-    /// The threads that run `runtimes`; `None` if they are too few to lend work.
+    /// The threads that run `runtimes`; `None` if there is only one.
     pub(crate) fn new(runtimes: impl Iterator<Item = Handle>) -> Option<Arc<Self>> {
         let thread = |runtime| ServingThread { runtime, waiting_batches: 0.into() };
         let threads: Vec<_> = runtimes.map(thread).collect();
-        (threads.len() >= THREADS_MIN)
-            .then(|| Arc::new(Self { threads, at_work: watch::Sender::new(()) }))
+        (threads.len() > 1).then(|| Arc::new(Self { threads, at_work: watch::Sender::new(()) }))
     }
 
     /// The lender and the guard of the thread with this number.
@@ -100,6 +99,11 @@ impl PoolGuard {
 impl Lender {
     pub(crate) fn for_connection(self: &Arc<Self>) -> Lending {
         Lending { lender: Arc::clone(self), streams: Arc::default() }
+    }
+
+    /// Whether it lends more than calls with large responses.
+    fn lends_light_work(&self) -> bool {
+        self.pool.threads.len() >= LIGHT_WORK_THREADS_MIN
     }
 
     /// The thread that takes the next work; `None` if it is to stay here.
@@ -146,11 +150,13 @@ mod tests {
         // No thread runs this runtime.
         let stuck = Builder::new_current_thread().build().unwrap();
         let pool = |count| ThreadPool::new(std::iter::repeat_n(stuck.handle().clone(), count));
-        assert!(pool(THREADS_MIN - 1).is_none());
-        let (lender, _guard) = pool(THREADS_MIN).unwrap().join(0);
-        *lender.plan.lock() = Plan::always_lending(THREADS_MIN);
+        assert!(pool(1).is_none());
+        let lends_light_work = |count| pool(count).unwrap().join(0).0.lends_light_work();
+        assert_eq!([2, 3, 4].map(lends_light_work), [false, false, true]);
+        let (lender, _guard) = pool(4).unwrap().join(0);
+        *lender.plan.lock() = Plan::always_lending(4);
         let batches = std::iter::from_fn(|| lender.helper())
             .map(|helper| lender.lend(helper, std::iter::once(async {})));
-        assert_eq!(batches.take(1000).count(), (THREADS_MIN - 1) * WAITING_BATCHES_MAX);
+        assert_eq!(batches.take(1000).count(), 3 * WAITING_BATCHES_MAX);
     }
 }

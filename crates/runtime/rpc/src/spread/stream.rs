@@ -43,7 +43,7 @@ const LENT_STREAMS_MAX: usize = 16;
 
 /// The same body, which is lent while the connection's thread is busy.
 pub(crate) fn movable(body: StreamBody, connection: &Arc<ClientConnection>) -> StreamBody {
-    if connection.lending.is_none() {
+    if !connection.lending.as_ref().is_some_and(|it| it.lender.lends_light_work()) {
         return body;
     }
     let connection = Arc::clone(connection);
