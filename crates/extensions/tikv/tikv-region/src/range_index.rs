@@ -84,7 +84,9 @@ mod tests {
         assert_eq!(ids(&index, "g", "p"), [3]);
         assert_eq!(ids(&index, "h", "h"), [0_u64; 0]);
         assert_eq!((index.before(b"g"), index.before(b"")), (Some(RegionId(2)), None));
+        assert_eq!(index.bounds(), ["", "g", "p"]);
         index.remove(&founded().remove(2));
+        assert_eq!(index.bounds(), ["", "g", "p"], "a gap begins at the end of a region");
         assert_eq!(ids(&index, "h", "q"), [4]);
         assert_eq!((index.find(b"g"), index.before(b"p")), (None, None));
         assert_eq!(index.find(b"zz"), Some(RegionId(4)));
