@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     ops::{Bound, ControlFlow},
+    path::Path,
     sync::Arc,
 };
 
@@ -159,6 +160,21 @@ fn newest_entries_are_kept_apart_only_where_that_pays() {
     assert_eq!(visited(3, 0, 10), 3_000, "too few versions");
     assert_eq!(visited(4, 0, 11), 4_000, "the first entries are too new");
     assert_eq!(visited(4, 1_024, 10), 4_000, "long keys");
+}
+
+/// `testdata/v2-newest` has the versions 10 to 13 of the stems 0 to 999, with the value "value".
+#[test]
+fn stored_newest_entries_are_read() {
+    let vfs = MemoryVfs::new();
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v2-newest");
+    for entry in fixture.read_dir().unwrap().map(Result::unwrap) {
+        vfs.put(&dir().join(entry.file_name()), &std::fs::read(entry.path()).unwrap());
+    }
+    let engine = open(&vfs, LsmConfig::default());
+    let view = engine.view().unwrap();
+    let firsts: Vec<_> = (0..1_000).map(|stem| (key(stem, 10), true)).collect();
+    assert!(newest(&*view, 10, false) == (firsts.clone(), 1_000));
+    assert!(newest(&*view, 10, true) == (firsts, 4_000));
 }
 
 #[test]
