@@ -162,6 +162,26 @@ fn newest_entries_are_kept_apart_only_where_that_pays() {
     assert_eq!(visited(4, 1_024, 10), 4_000, "long keys");
 }
 
+#[test]
+fn next_stem_passes_the_other_versions_in_files_and_in_memory() {
+    // Neighbours differ only in their first bytes.
+    let key =
+        |stem, version: u64| [&number(stem)[..], b"a common end", &version.to_be_bytes()].concat();
+    let mut engine = open(&MemoryVfs::new(), LsmConfig::tiny());
+    for (version, stems) in (0..30).map(|it| (it, if it < 28 { 0..40 } else { 7..9 })) {
+        let mut batch = Batch::new();
+        stems.for_each(|stem| batch.put(DATA, key(stem, version), ""));
+        engine.commit(batch, Durability::Relaxed).unwrap();
+    }
+    let mut visited = Vec::new();
+    let scanned = engine.view().unwrap().scan_seeking(DATA, ALL_KEYS, &mut |key, _, _| {
+        visited.push(key.to_vec());
+        Advance::NextStem
+    });
+    scanned.unwrap();
+    assert!(visited.into_iter().eq((0..40).map(|stem| key(stem, 0))));
+}
+
 /// `testdata/v2-newest` has the versions 10 to 13 of the stems 0 to 999, with the value "value".
 #[test]
 fn stored_newest_entries_are_read() {

@@ -3,9 +3,12 @@
 //! Only encoding and decoding are generic, so the rest is compiled once. Lookups and retries are
 //! boxed, which keeps the future of a request that needs neither small.
 
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -20,6 +23,9 @@ use crate::{
     error::{Error, Result},
     retry::timed_out,
 };
+
+/// While a call that may be repeated has no answer, PD is asked for the region's leader this often.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The connection to one store. Callers that need it at the same time share one attempt to dial.
 type Store = Arc<OnceCell<Result<Channel>>>;
@@ -78,7 +84,13 @@ impl Router {
             };
             let invalid = |error| Error::of_call(&region, &error);
             let framed = grpc::frame(&request(Some(self.context(&region)), &region));
-            let error = match self.call(&region, Q::PATH, framed.map_err(invalid)?).await {
+            let framed = framed.map_err(invalid)?;
+            let answer = if self.policy().reconnects {
+                Box::pin(self.call_while_leading(key, &region, Q::PATH, framed)).await
+            } else {
+                self.call(&region, Q::PATH, framed).await
+            };
+            let error = match answer {
                 Ok(response) => {
                     let mut response = grpc::decode(response).map_err(invalid)?;
                     match Q::take_region_error(&mut response) {
@@ -147,6 +159,36 @@ impl Router {
             peer: Some(region.leader),
             api_version: self.keyspace().version.into(),
             ..Context::default()
+        }
+    }
+
+    /// Makes one attempt, and gives it up once PD names another leader for `key`. A store that hangs
+    /// keeps its connections open, so only the call's timeout would end the wait otherwise.
+    async fn call_while_leading(
+        &self,
+        key: &Bytes,
+        region: &Arc<Region>,
+        path: &'static str,
+        framed: Bytes,
+    ) -> Result<Bytes> {
+        let is_replaced = async {
+            loop {
+                tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+                if let Some(cached) = self.regions.get(key) {
+                    self.regions.invalidate(&cached, None);
+                }
+                let now = self.regions.load(key).await;
+                if now.is_ok_and(|now| now.leader.store_id != region.leader.store_id) {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = self.call(region, path, framed) => answer,
+            () = is_replaced => {
+                Err(Error::Unavailable(format!("{region}: no answer, and another store leads now")))
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use bytes::{Buf, Bytes};
@@ -22,11 +23,14 @@ enum Step {
     RegionError(Box<errorpb::Error>),
     /// A gRPC status code.
     Status(u16),
+    /// No reply. PD names this store as the leader from then on.
+    Hang(u64),
 }
 
 struct Cluster {
     address: String,
     script: Mutex<VecDeque<Step>>,
+    leader: Mutex<u64>,
 }
 
 impl Cluster {
@@ -36,6 +40,9 @@ impl Cluster {
         let mut status = 0;
         while let Some(Ok(mut message)) = body.data().await {
             message.advance(5);
+            if head.uri.path() == "/tikvpb.Tikv/RawGet" && self.hangs() {
+                return std::future::pending().await;
+            }
             match self.respond(head.uri.path(), message) {
                 Ok(response) => stream.send_data(response, false).unwrap(),
                 Err(code) => status = code,
@@ -47,6 +54,13 @@ impl Cluster {
         let _ = stream.send_trailers(trailers);
     }
 
+    fn hangs(&self) -> bool {
+        let mut script = self.script.lock().unwrap();
+        let Some(&Step::Hang(leader)) = script.front() else { return false };
+        *self.leader.lock().unwrap() = leader;
+        script.pop_front().is_some()
+    }
+
     fn respond(&self, path: &str, request: Bytes) -> Result<Bytes, u16> {
         let response = match path {
             "/pdpb.PD/GetMembers" => {
@@ -56,7 +70,8 @@ impl Cluster {
             }
             "/pdpb.PD/GetRegion" => {
                 let region = Some(metapb::Region { id: 5, ..Default::default() });
-                frame(&pdpb::GetRegionResponse { region, leader: peer(1), ..Default::default() })
+                let leader = peer(*self.leader.lock().unwrap());
+                frame(&pdpb::GetRegionResponse { region, leader, ..Default::default() })
             }
             "/pdpb.PD/GetStore" => {
                 let store = metapb::Store { address: self.address.clone(), ..Default::default() };
@@ -73,7 +88,7 @@ impl Cluster {
                 let region_error = match self.script.lock().unwrap().pop_front() {
                     Some(Step::Status(code)) => return Err(code),
                     Some(Step::RegionError(error)) => Some(error),
-                    None => None,
+                    Some(Step::Hang(_)) | None => None,
                 };
                 frame(&pb::RawGetResponse { region_error, value, ..Default::default() })
             }
@@ -92,7 +107,8 @@ async fn router(policy: Policy, script: impl Into<VecDeque<Step>>) -> Router {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let endpoints = [format!("http://{address}")];
-    let cluster = Arc::new(Cluster { address, script: Mutex::new(script.into()) });
+    let cluster =
+        Arc::new(Cluster { address, script: Mutex::new(script.into()), leader: Mutex::new(1) });
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             let cluster = Arc::clone(&cluster);
@@ -129,6 +145,23 @@ async fn unavailable_store_is_retried_only_if_the_policy_reconnects() {
     assert!(matches!(get(&fails).await, Err(Error::Unavailable(_))));
     let reconnects = router(RECONNECTING, [Step::Status(14), Step::Status(14)]).await;
     assert_eq!((get(&reconnects).await.unwrap(), reconnects.retries()), ("1".into(), 2));
+}
+
+#[tokio::test]
+async fn call_to_a_store_that_hangs_ends_when_another_leads() {
+    let replaced = router(RECONNECTING, [Step::Hang(2)]).await;
+    let answer = tokio::time::timeout(Duration::from_mins(1), get(&replaced)).await;
+    assert_eq!(answer.unwrap().unwrap(), "2");
+}
+
+#[tokio::test]
+async fn slow_call_goes_on_if_its_store_still_leads_or_it_may_not_be_repeated() {
+    let waits = async |policy: Policy, leader| {
+        let policy = Policy { patience: Duration::ZERO, ..policy };
+        let router = router(policy, [Step::Hang(leader)]).await;
+        tokio::time::timeout(Duration::from_millis(1_500), get(&router)).await.is_err()
+    };
+    assert_eq!(tokio::join!(waits(RECONNECTING, 1), waits(Policy::FAIL_FAST, 2)), (true, true));
 }
 
 #[tokio::test]
