@@ -237,3 +237,17 @@ pub(crate) fn mix(word: u64) -> u64 {
     let product = u128::from(word ^ 0x2d35_8dcc_aa6c_78a5) * 0x9e37_79b9_7f4a_7c15;
     (product >> 64) as u64 ^ product as u64
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefixes_are_compared_whole_and_have_a_successor() {
+        let prefix = b"one common end";
+        let keys: [&[u8]; 4] = [b"one common end!", b"two common end!", b"one common ENd", b"one"];
+        assert_eq!(keys.map(|key| begins_with(key, prefix)), [true, false, false, false]);
+        let prefixes: [&[u8]; 3] = [b"ab", b"a\xff\xff", b"\xff"];
+        assert_eq!(prefixes.map(behind_prefix), [Some(b"ac".into()), Some(b"b".into()), None]);
+    }
+}
