@@ -164,14 +164,22 @@ fn newest_entries_are_kept_apart_only_where_that_pays() {
 
 #[test]
 fn next_stem_passes_the_other_versions_in_files_and_in_memory() {
+    // Only large blocks have restarts among their entries.
+    [LsmConfig::tiny(), LsmConfig::default()]
+        .into_iter()
+        .for_each(assert_each_stem_is_visited_once);
+}
+
+fn assert_each_stem_is_visited_once(config: LsmConfig) {
     // Neighbours differ only in their first bytes.
     let key =
         |stem, version: u64| [&number(stem)[..], b"a common end", &version.to_be_bytes()].concat();
-    let mut engine = open(&MemoryVfs::new(), LsmConfig::tiny());
+    let mut engine = open(&MemoryVfs::new(), config);
     for (version, stems) in (0..30).map(|it| (it, if it < 28 { 0..40 } else { 7..9 })) {
         let mut batch = Batch::new();
         stems.for_each(|stem| batch.put(DATA, key(stem, version), ""));
-        engine.commit(batch, Durability::Relaxed).unwrap();
+        let durability = if version == 24 { Durability::Durable } else { Durability::Relaxed };
+        engine.commit(batch, durability).unwrap();
     }
     let mut visited = Vec::new();
     let scanned = engine.view().unwrap().scan_seeking(DATA, ALL_KEYS, &mut |key, _, _| {
