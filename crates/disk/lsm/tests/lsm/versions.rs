@@ -163,6 +163,21 @@ fn newest_entries_are_kept_apart_only_where_that_pays() {
 }
 
 #[test]
+fn each_index_block_has_its_own_newest_entries() {
+    let mut engine =
+        open(&MemoryVfs::new(), LsmConfig { block_bytes: 512, ..LsmConfig::default() });
+    let mut batch = Batch::new();
+    // The first stems have no history.
+    for (stem, versions) in (0..1_500).map(|stem| (stem, if stem < 500 { 1 } else { 8 })) {
+        (0..versions).for_each(|version| batch.put(DATA, key(stem, version), "value"));
+    }
+    engine.commit(batch, Durability::Durable).unwrap();
+    let (firsts, visited) = newest(&*engine.view().unwrap(), 0, false);
+    assert!(firsts.into_iter().eq((0..1_500).map(|stem| (key(stem, 0), true))));
+    assert!(visited < 3_000, "{visited} of 8,500");
+}
+
+#[test]
 fn next_stem_passes_the_other_versions_in_files_and_in_memory() {
     // Only large blocks have restarts among their entries.
     [LsmConfig::tiny(), LsmConfig::default()]
