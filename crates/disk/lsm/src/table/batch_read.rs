@@ -142,7 +142,9 @@ impl Tree {
                 let _ = read_joined(blocks);
                 missed_bytes += look_up(blocks, &mut open, is_oldest)?;
                 // At once, so that the next block gets memory that the processor has cached.
-                blocks.iter_mut().for_each(|it| it.block = None);
+                for it in blocks {
+                    it.block = None;
+                }
             }
             if let Some(first) = wanted.first().filter(|_| missed_bytes > 0) {
                 let directory = &first.file.directory;
