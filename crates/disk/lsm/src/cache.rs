@@ -30,7 +30,7 @@ const SHARD_BYTES: usize = 2 << 20;
 /// A shard remembers one missed block per this many of its bytes: about half as many as it holds.
 const BYTES_PER_MISS: usize = 8 << 10;
 
-/// A cache that has not grown admits every data block only until it holds this fraction of its size.
+/// A cache that has not grown admits every data block until this fraction of it is full.
 const OPEN_SHARE: usize = 4;
 
 /// A file's number and an offset in it.

@@ -1,8 +1,8 @@
 //! A second copy of each stem's first entry, in the files of a versioned table.
 //!
 //! A stem's first entry is its newest version. Where stems have many entries, an index block gets a
-//! sibling that covers the same keys, and leads to data blocks with only those first entries. A scan
-//! of the newest versions follows the sibling, and so reads none of the history.
+//! sibling that covers the same keys, and leads to data blocks with only those first entries. A
+//! scan of the newest versions follows the sibling, and so reads none of the history.
 //!
 //! The copy is made when a file is written, so a commit pays nothing for it. Releases up to 0.4.0
 //! ignore it, and their files get one when they are compacted.

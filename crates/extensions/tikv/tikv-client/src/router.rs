@@ -162,8 +162,8 @@ impl Router {
         }
     }
 
-    /// Makes one attempt, and gives it up once PD names another leader for `key`. A store that hangs
-    /// keeps its connections open, so only the call's timeout would end the wait otherwise.
+    /// Makes one attempt, and gives it up once PD names another leader for `key`. A store that
+    /// hangs keeps its connections open, so only the call's timeout would end the wait otherwise.
     async fn call_while_leading(
         &self,
         key: &Bytes,

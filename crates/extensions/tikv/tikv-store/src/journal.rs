@@ -155,8 +155,8 @@ impl WriteJournal {
         Some(keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect())
     }
 
-    /// Visits all that generation `since` and later ones list, in no order. Returns false if any key
-    /// may have changed.
+    /// Visits all that generation `since` and later ones list, in no order. Returns false if any
+    /// key may have changed.
     ///
     /// The answer covers every view that was taken before the call, and every prewrite that was
     /// [noted](Self::note_prewrite) before it.

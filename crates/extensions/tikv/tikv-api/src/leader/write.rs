@@ -161,7 +161,7 @@ impl TikvStore {
         let memory_lock = {
             let manager = &mut leadership.state.lock().manager;
             if command.needs_max_ts() {
-                // Under the lock, so that a reader of changes who finds the note finds the prewrite.
+                // Under the lock, so that a read that follows the note also finds the prewrite.
                 let range = &leadership.range;
                 manager.raise(self.handle.journal().note_prewrite(&range.start, &range.end));
             }

@@ -171,7 +171,8 @@ async fn write_rarely(cluster: &Rc<Cluster>) {
 async fn disturb(cluster: &Rc<Cluster>) {
     let client = Client::new(cluster);
     while cluster.now_ms() < RUN_MS {
-        let (key, store) = (key(cluster.pick(&NAMES)), cluster.pick(&STORES));
+        let key = key(cluster.pick(&NAMES));
+        let store = cluster.pick(&STORES);
         let others = STORES.into_iter().filter(|it| *it != store);
         let mut faults = Faults::default();
         match cluster.below(5) {
@@ -200,7 +201,8 @@ async fn archive(cluster: &Rc<Cluster>) -> (Vec<(u64, [Bytes; 12])>, usize) {
     let client = Client::new(cluster);
     let mut older: Cursors = vec![None; STORES.len()];
     let mut values = <[Bytes; 12]>::default();
-    let (mut rounds, mut left_out) = (Vec::new(), 0);
+    let mut rounds = Vec::new();
+    let mut left_out = 0;
     while cluster.now_ms() < RUN_MS {
         let marked = mark(cluster).await;
         cluster.wait(510).await;

@@ -224,8 +224,8 @@ impl IncrementWriter {
     ) -> Result<bool> {
         let router = cluster.router(DataSpace::Txn);
         let (mut bytes, mut has_states) = (0, false);
-        // Scopes do not overlap, and the rest of a page is read after it. So the sections of one key
-        // keep their order.
+        // Scopes do not overlap, and the rest of a page is read after it. So the sections of one
+        // key keep their order.
         let mut reads = FuturesUnordered::new();
         loop {
             while reads.len() < CONCURRENT_PAGES
