@@ -257,7 +257,7 @@ def story_of_witness(cluster):
 
 def turn_bit(directory):
     """One bit of what the log holds, in its first batch."""
-    with open(min((directory / "wal").glob("*.wal")), "r+b") as log:
+    with open(min((directory / "member/quorate/wal").glob("*.wal")), "r+b") as log:
         log.seek(4096 + 60)
         byte = log.read(1)[0]
         log.seek(4096 + 60)

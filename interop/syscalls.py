@@ -209,7 +209,7 @@ class Scene:
 
     def frees_first_segment(self) -> bool:
         self.put(1)
-        return not (self.home / "n0/wal/0000000000000001.wal").exists()
+        return not (self.home / "n0/member/quorate/wal/0000000000000001.wal").exists()
 
     def play(self) -> None:
         with self.member("first", 0):

@@ -262,7 +262,7 @@ fn directories(all: &Provoked) {
 /// `start` starts the member that has stopped in `dir`.
 fn changed_files(all: &Provoked, dir: &Path, start: &str) {
     let home = dir.join("member/quorate");
-    let (segment, identity) = (dir.join("wal/0000000000000001.wal"), home.join("identity"));
+    let (segment, identity) = (home.join("wal/0000000000000001.wal"), home.join("identity"));
     with_bytes(&identity, 30, b"?", || all.check(start, "identity", "directory-damaged"));
     with_bytes(&segment, 4096, b"damage", || {
         all.check(&format!("log verify {}", text(dir)), "1 of 1", "directory-damaged");

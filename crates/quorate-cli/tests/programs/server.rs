@@ -153,7 +153,7 @@ fn a_member_that_asks_to_be_replaced_stops_when_it_is_told_to() {
         program.ended()
     };
     run_until("serving client traffic");
-    let log = home.path().join("wal/0000000000000001.wal");
+    let log = home.path().join("member/quorate/wal/0000000000000001.wal");
     let log = std::fs::File::options().write(true).open(log).unwrap();
     log.write_all_at(b"damage", 4096).unwrap();
     // The second time it starts from its note.
@@ -269,7 +269,7 @@ fn a_log_is_summed_up_and_printed_up_to_its_damage() {
     let (_, told) = log(&["print", "--json"]);
     assert_eq!(told.matches(r#""put""#).count(), 3, "{told}");
 
-    let segment = home.path().join("wal/0000000000000001.wal");
+    let segment = home.path().join("member/quorate/wal/0000000000000001.wal");
     let mut bytes = std::fs::read(&segment).unwrap();
     let at = bytes.windows(6).position(|window| window == b"needle").unwrap();
     bytes[at] ^= 1;
@@ -317,7 +317,7 @@ fn a_first_start_that_can_not_listen_claims_nothing() {
     .ended();
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(log.contains(&format!("listen for peers on 127.0.0.1:{}", port + 1)), "{log}");
-    assert!(!home.path().join("identity").exists());
+    assert!(!home.path().join("member/quorate/identity").exists());
     drop(taken);
     let server = start(home.path(), port);
     assert_eq!(ctl(&format!("127.0.0.1:{port}"), &["put", "key", "value"]).as_deref(), Ok("OK\n"));

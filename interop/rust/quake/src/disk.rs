@@ -139,7 +139,7 @@ pub fn flip(dir: &Path, dice: &mut Dice) -> Result<Flip> {
 /// There is no log; those of the system.
 pub fn damage_log(dir: &Path) -> Result<()> {
     let mut files = Vec::new();
-    gather(&dir.join("wal"), &mut files)?;
+    gather(&dir.join("member/quorate/wal"), &mut files)?;
     files.retain(|path| path.extension().is_some_and(|ending| ending == "wal"));
     let oldest = files.into_iter().min().context("there is no log")?;
     let log = OpenOptions::new().read(true).write(true).open(oldest)?;

@@ -122,6 +122,7 @@ impl EtcdDir {
         };
         let restored = stages::follow(|meter| restore(&disk, &self.dir, member, load, meter))?;
         member_dir::arrange(&self.dir)?;
+        member_dir::follow_feature_level(&self.dir, feature_level)?;
         Ok(restored)
     }
 

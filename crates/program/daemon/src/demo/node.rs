@@ -100,7 +100,11 @@ impl Plan {
     /// (`docs/formats/identity.md`); `None` for an unused directory. A damaged directory is
     /// reported when the node starts.
     pub(super) fn remembered_ports(&self) -> Option<Vec<u16>> {
-        let text = std::fs::read_to_string(self.data_dir.join("identity")).ok()?;
+        let text = std::fs::read_to_string(quorate_cli_common::datadir::member_dir::find(
+            &self.data_dir,
+            "identity",
+        ))
+        .ok()?;
         let members = text.lines().filter_map(|line| line.strip_prefix("peer "));
         let port = |member: &str| member.split(' ').nth(1)?.rsplit(':').next()?.parse().ok();
         let mut ports: Vec<u16> = members.filter_map(port).collect();

@@ -1,4 +1,4 @@
-//! Rearranges the data directory before a member starts in it.
+//! Rearranges the data directory before a member starts in it, and as its feature level rises.
 
 use std::{
     fs, io,
@@ -8,6 +8,9 @@ use std::{
 use quorate_assembly::{REPLACED_FILES, Volumes, superseded_stores};
 use quorate_cli_common::datadir::{STORE_DIR, member_dir};
 use quorate_duties::keeps_replaced_files;
+use quorate_etcd_api::backend::Backend;
+use quorate_etcd_kv::FEATURE_LEVEL_STORES;
+use quorate_etcd_server::Handle;
 use quorate_vfs::{RealVfs, Vfs};
 
 /// The folders that a successor's first start empties.
@@ -26,6 +29,42 @@ pub(super) fn arrange(top: &Path, keeps_store: bool) -> anyhow::Result<PathBuf> 
         }
     }
     Ok(home)
+}
+
+/// Keeps the links for release 0.1.3 at the top of the data directory only while the cluster can
+/// go back to that release.
+pub(super) struct RollbackLinks {
+    top: PathBuf,
+    handle: Handle,
+    /// The feature level that the directory was last made to fit.
+    followed: Option<u8>,
+}
+
+impl RollbackLinks {
+    pub(super) fn new(top: &Path, handle: Handle) -> Self {
+        Self { top: top.to_owned(), handle, followed: None }
+    }
+
+    pub(super) fn tick(&mut self) {
+        // A level is never lowered.
+        if self.followed >= Some(FEATURE_LEVEL_STORES) {
+            return;
+        }
+        // A member that has not caught up may be behind its cluster's level.
+        let has_caught_up = self.handle.serves();
+        let Ok(level) = self.handle.reader().feature_level() else { return };
+        if self.followed == Some(level) || (level < FEATURE_LEVEL_STORES && !has_caught_up) {
+            return;
+        }
+        self.followed = Some(level);
+        if let Err(error) = member_dir::follow_feature_level(&self.top, level) {
+            let error = format!("{error:#}");
+            tracing::warn!(
+                error,
+                "can't update the links for release 0.1.3; a restart tries again"
+            );
+        }
+    }
 }
 
 /// Preserves the files of the member in `dir` before its successor takes over. They are

@@ -238,8 +238,16 @@ impl Server {
         let tasks_stop = Arc::new(AtomicBool::new(false));
         let (stop, runtime) = (Arc::clone(&tasks_stop), member.process.ports.runtime.clone());
         let (sockets, counters) = (Arc::clone(&peers), Arc::clone(&metrics));
+        let mut links = directories::RollbackLinks::new(&settings.server.data_dir, handle.clone());
+        links.tick();
         let tasks = spawn(exit, "tasks", move || {
-            drive_tasks(tasks, &runtime, &stop, &sockets, &counters, &tickers)
+            let tick = || {
+                links.tick();
+                for tick in &tickers {
+                    tick();
+                }
+            };
+            drive_tasks(tasks, &runtime, &stop, &sockets, &counters, tick)
                 .map_or(Ok(()), |removed| Err(removed.into()))
         })?;
         let store = member.store_inbox.clone();
@@ -305,7 +313,7 @@ fn drive_tasks(
     stop: &AtomicBool,
     sockets: &PeerSockets,
     metrics: &Metrics,
-    tickers: &[Arc<dyn Fn() + Send + Sync>],
+    mut tick: impl FnMut(),
 ) -> Option<Removed> {
     let mut counts = PeerCounts::default();
     while !stop.load(Relaxed) {
@@ -314,9 +322,7 @@ fn drive_tasks(
         }
         sockets.count(&mut counts, metrics);
         tasks.tick();
-        for tick in tickers {
-            tick();
-        }
+        tick();
         if let Some(removed) = tasks.removed() {
             return Some(removed);
         }

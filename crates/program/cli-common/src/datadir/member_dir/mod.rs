@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `member/quorate/` | the member's files: the server's real data directory |
 //! | `member/snap`, `member/wal` | guard files on which etcd fails to start; they end with the token |
-//! | `identity`, `members`, `wal`, `state`, `flight` | links into `member/quorate/`, for release 0.1.3 |
-//! | `member.token` | equals `member/quorate/token` while `member/` has not been swapped |
+//! | `identity`, `members`, `wal`, `state`, `flight` | links into `member/quorate/`, while release 0.1.3 may return |
+//! | `identity.new/` | in place of the links: a guard on which 0.1.3 fails to start |
+//! | `member.token` | equals `member/quorate/token` while the links are there and `member/` has not been swapped |
 //! | `superseded-N/` | files that a swap made obsolete; never read or removed |
 //!
 //! A restore and release 0.1.3 write real files at the top, also in place of links. These are
@@ -13,6 +14,7 @@
 //! belong to another `member/`. Every step is atomic and synced before the next, and the next call
 //! continues after a crash. See `docs/formats/directory.md`.
 
+mod links;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,8 @@ use quorate_etcd_disk::backup::{Meter, NewMember, Restored};
 use quorate_etcd_kv::Store;
 use quorate_vfs::{Open, RealVfs, Vfs, VfsLock};
 
+pub use self::links::follow_feature_level;
+use self::links::{LINKS_GUARD, linked};
 use super::{JOINED_STORE_DIR, PENDING_REGIONS, PENDING_SETTINGS, RESTORED_FROM};
 
 /// The folder of the data directory that holds the member.
@@ -63,8 +67,6 @@ const ENTRIES: [&str; 12] = [
     "members",
     IDENTITY,
 ];
-const LINKED_DIRS: [&str; 3] = ["flight", "wal", "state"];
-const LINKED_FILES: [&str; 2] = ["members", IDENTITY];
 
 /// Whether `dir` holds a member of Quorate, in either layout, that [`arrange`] does not supersede.
 pub fn holds_member(dir: &Path) -> bool {
@@ -154,9 +156,10 @@ pub fn restore(
         let _locks = layout.lock()?;
         bail!("data-dir \"{}\" not empty: it holds a member", dir.display());
     }
-    if has_home || layout.has_links() {
+    if has_home || layout.has_links() || (layout.has(LINKS_GUARD) && !layout.is_real(IDENTITY)) {
         layout.vacate(&[])?;
     }
+    let feature_level = member.feature_level;
     let load = |engine| {
         // An interrupted restore may have left its copy of another backup's regions.
         let left = [PENDING_REGIONS, PENDING_SETTINGS, RESTORED_FROM];
@@ -168,11 +171,8 @@ pub fn restore(
     let restored =
         quorate_etcd_disk::backup::restore(&(Arc::new(RealVfs) as _), dir, member, load, meter)?;
     layout.arrange()?;
+    layout.follow_feature_level(feature_level)?;
     Ok(restored)
-}
-
-fn linked() -> impl Iterator<Item = &'static str> {
-    LINKED_DIRS.into_iter().chain(LINKED_FILES)
 }
 
 /// One data directory. Names are relative to it.
@@ -218,14 +218,12 @@ impl<'a> Layout<'a> {
             self.real_entries().into_iter().try_for_each(|name| self.supersede(name))?;
         }
         self.make_guards(token.as_deref().unwrap_or_default())?;
-        match token {
-            Some(token) if is_swapped => self.write(LINKED_TOKEN, &token)?,
-            Some(_) => {}
-            None => self.make_home()?,
-        }
-        for name in ENTRIES {
-            self.move_in(name)?;
-            self.link(name)?;
+        let token = token.map_or_else(|| self.make_home(), Ok)?;
+        // Release 0.1.3 may have written real entries. The server then follows its feature level.
+        if self.has_links() || !self.real_entries().is_empty() {
+            self.link_all(&token)?;
+        } else {
+            self.unlink_all(&token)?;
         }
         self.publish_superseded()?;
         Ok(home)
@@ -235,12 +233,11 @@ impl<'a> Layout<'a> {
         let _locks = self.lock()?;
         [HOME].iter().chain(more).try_for_each(|name| self.supersede(name))?;
         // An unfinished restore clears its own files when it runs again.
-        if self.has_links() || self.has_flat_member() {
+        if self.has_links() || self.has(LINKS_GUARD) || self.has_flat_member() {
             self.real_entries().into_iter().try_for_each(|name| self.supersede(name))?;
         }
-        for name in linked().filter(|name| self.is_link(name)) {
-            self.step("remove", name, |path| fs::remove_file(path))?;
-        }
+        self.remove_links()?;
+        self.remove_links_guard()?;
         self.publish_superseded()
     }
 
@@ -264,16 +261,8 @@ impl<'a> Layout<'a> {
         self.dir.join(name).symlink_metadata().is_ok()
     }
 
-    fn is_link(&self, name: &str) -> bool {
-        self.dir.join(name).read_link().is_ok_and(|target| target == Path::new(HOME).join(name))
-    }
-
-    fn has_links(&self) -> bool {
-        linked().any(|name| self.is_link(name))
-    }
-
-    /// Whether the home (`member/quorate`) was swapped since the top of the directory was last
-    /// arranged.
+    /// Whether real entries at the top are not the home's (`member/quorate`): it was swapped since
+    /// the top was last arranged, or has no links through which they could have been written.
     fn is_swapped(&self) -> bool {
         fs::read(self.dir.join(HOME).join(TOKEN))
             .is_ok_and(|token| fs::read(self.dir.join(LINKED_TOKEN)).ok() != Some(token))
@@ -327,6 +316,7 @@ impl<'a> Layout<'a> {
         }
         // Guards that stayed while only the home was swapped still name the previous one.
         let previous = token.and_then(|_| fs::read(self.dir.join(LINKED_TOKEN)).ok());
+        let previous = previous.as_deref().and_then(|it| it.get(..TOKEN_BYTES));
         let own = token.map(|token| [GUARD_NOTE.as_bytes(), token].concat());
         let has_own =
             GUARDS.iter().any(|it| own.is_some() && fs::read(self.dir.join(it)).ok() == own);
@@ -341,7 +331,7 @@ impl<'a> Layout<'a> {
             // A write that was cut short names no token.
             let named = named.filter(|it| it.len() == TOKEN_BYTES && it.ends_with(b"\n"));
             ensure!(
-                named.is_none() || named == token || named == previous.as_deref(),
+                named.is_none() || named == token || named == previous,
                 "{} came without its {HOME}, which holds the data: put the whole {MEMBER} in place, or remove {MEMBER} to start empty{if_damaged}",
                 self.dir.join(guard).display()
             );
@@ -357,13 +347,11 @@ impl<'a> Layout<'a> {
         }
         self.make_dir(MEMBER)?;
         let content = [GUARD_NOTE.as_bytes(), token].concat();
-        let is_current = |guard: &str| fs::read(self.dir.join(guard)).is_ok_and(|it| it == content);
-        let mut outdated = GUARDS.into_iter().filter(|guard| !is_current(guard));
-        outdated.try_for_each(|guard| self.write(guard, &content))
+        GUARDS.into_iter().try_for_each(|guard| self.write(guard, &content))
     }
 
-    /// The tokens match from the moment that the home exists.
-    fn make_home(&self) -> Result<()> {
+    /// Returns its token. The tokens match from the moment that the home exists.
+    fn make_home(&self) -> Result<Vec<u8>> {
         ensure!(
             !self.has(HOME),
             "{} can't be read: put a whole copy of {MEMBER} in place, or move it away",
@@ -374,7 +362,8 @@ impl<'a> Layout<'a> {
         self.make_dir(HOME_DRAFT)?;
         self.write(&format!("{HOME_DRAFT}/{TOKEN}"), token.as_bytes())?;
         self.rename(HOME_DRAFT, HOME)?;
-        self.make_guards(token.as_bytes())
+        self.make_guards(token.as_bytes())?;
+        Ok(token.into_bytes())
     }
 
     /// Moves a real entry at the top into the home. A directory on another disk stays, and the home
@@ -405,23 +394,6 @@ impl<'a> Layout<'a> {
         let path = top.display();
         tracing::warn!(%path, "this directory can't be moved into member/: a copy of member/ lacks it");
         self.step("make the link", &inner, |path| symlink(&outward, path))
-    }
-
-    fn link(&self, name: &str) -> Result<()> {
-        let inner = format!("{HOME}/{name}");
-        if LINKED_DIRS.contains(&name) {
-            self.make_dir(&inner)?;
-        }
-        if self.has(name) || !linked().any(|linked| linked == name) {
-            return Ok(());
-        }
-        self.step("make the link", name, |path| {
-            if let Err(error) = symlink(&inner, path) {
-                let path = path.display();
-                tracing::warn!(%path, %error, "can't make this link: release 0.1.3 needs member/quorate as its --data-dir");
-            }
-            Ok(())
-        })
     }
 
     /// Moves `name`, if it exists, among the superseded files.
@@ -458,7 +430,11 @@ impl<'a> Layout<'a> {
         self.step("make the directory", name, |path| RealVfs.create_dir_all(path))
     }
 
+    /// Leaves a file alone that has this content.
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {
+        if fs::read(self.dir.join(name)).is_ok_and(|it| it == content) {
+            return Ok(());
+        }
         self.step("write", name, |path| {
             let file = RealVfs.open(path, Open::Create)?;
             file.write_all_at(content, 0)?;

@@ -40,7 +40,7 @@ fn rewrite(dir: &Path, file: &str, content: &str) {
     fs::rename(dir.join("draft"), dir.join(file)).unwrap();
 }
 
-/// After `prepare`, both layouts show `served`, and the superseded files are `kept`.
+/// After `prepare`, the home and any links show `served`, and the superseded files are `kept`.
 #[track_caller]
 fn check(prepare: impl Fn(&Path), served: &str, kept: Option<(&str, &str)>) {
     for steps in 0..100_u32 {
@@ -54,7 +54,10 @@ fn check(prepare: impl Fn(&Path), served: &str, kept: Option<(&str, &str)>) {
         let before_step = || before_step().ok_or(io::Error::other("crash"));
         let first = Layout { dir: &dir, before_step: &before_step }.arrange();
         let home = arrange(&dir).unwrap();
-        assert_eq!([read_member(&home), read_member(&dir)], [served; 2], "after {steps} steps");
+        assert_eq!(read_member(&home), served, "after {steps} steps");
+        let is_guarded = dir.join(LINKS_GUARD).is_dir();
+        assert_eq!(read_member(&dir), if is_guarded { "- - - -" } else { served });
+        assert_ne!(Layout::of(&dir).has_links(), is_guarded);
         assert_eq!(read_member(&locate(&dir).unwrap()), served);
         if let Some((path, content)) = kept {
             assert_eq!(read_member(&dir.join(path)), content, "after {steps} steps");
@@ -232,6 +235,107 @@ fn log_on_another_disk_stays_there() {
         symlink("../disk", dir.join("wal")).unwrap();
     };
     check(prepare, "a a a a", None);
+    let finalized = |dir: &Path| {
+        prepare(dir);
+        arrange(dir).unwrap();
+        follow_feature_level(dir, 4).unwrap();
+    };
+    check(finalized, "a a a a", None);
+}
+
+fn links_in(dir: &Path) -> Vec<&'static str> {
+    linked().filter(|name| dir.join(name).is_symlink()).collect()
+}
+
+fn unlinked(dir: &Path, name: &str) {
+    arranged(dir, name);
+    follow_feature_level(dir, 4).unwrap();
+}
+
+#[test]
+fn links_follow_the_feature_level_across_a_crash_at_any_step() {
+    for (from, to, links) in [(3, 4, 0), (4, 3, 5)] {
+        let is_finished = |steps: u32| {
+            let root = tempfile::tempdir().unwrap();
+            let dir = root.path();
+            arranged(dir, "a");
+            follow_feature_level(dir, from).unwrap();
+            let left = Cell::new(steps);
+            let before_step = || left.get().checked_sub(1).map(|it| left.set(it));
+            let before_step = || before_step().ok_or(io::Error::other("crash"));
+            let first = Layout { dir, before_step: &before_step }.follow_feature_level(to);
+            let found = links_in(dir);
+            assert!(found.len() == 5 || dir.join(LINKS_GUARD).is_dir(), "0.1.3 would start anew");
+            assert!(found.is_empty() || found.iter().any(|it| dir.join(it).is_dir()), "{found:?}");
+            assert_eq!(read_member(&arrange(dir).unwrap()), "a a a a");
+            follow_feature_level(dir, to).unwrap();
+            assert_eq!(links_in(dir).len(), links);
+            assert_eq!(dir.join(LINKS_GUARD).exists(), links == 0);
+            assert!(!dir.join("superseded-1").exists());
+            first.is_ok()
+        };
+        assert!((0..100).any(is_finished));
+    }
+}
+
+#[test]
+fn links_do_not_return_at_a_start() {
+    let root = tempfile::tempdir().unwrap();
+    let [new, used] = ["new", "used"].map(|name| root.path().join(name));
+    arranged(&used, "a");
+    fs::write(used.join(LINKS_GUARD), "a draft").unwrap();
+    follow_feature_level(&used, 4).unwrap();
+    for dir in [&new, &used] {
+        arrange(dir).unwrap();
+        assert!(links_in(dir).is_empty() && dir.join(LINKS_GUARD).is_dir());
+    }
+}
+
+#[test]
+fn files_beside_a_member_without_links_never_replace_it() {
+    let prepare = |dir: &Path| {
+        unlinked(dir, "a");
+        write_member(dir, "empty");
+    };
+    check(prepare, "a a a a", Some(("superseded-1", "empty empty empty empty")));
+}
+
+#[test]
+fn member_without_links_is_swapped_and_removed_like_any_other() {
+    let only_home = |dir: &Path| {
+        let beside = dir.with_file_name("beside");
+        unlinked(dir, "a");
+        unlinked(&beside, "b");
+        fs::remove_dir_all(dir.join(HOME)).unwrap();
+        fs::rename(beside.join(HOME), dir.join(HOME)).unwrap();
+    };
+    check(only_home, "b b b b", None);
+    let removed = |dir: &Path| {
+        unlinked(dir, "a");
+        fs::remove_dir_all(dir.join(MEMBER)).unwrap();
+    };
+    check(removed, "- - - -", None);
+}
+
+#[test]
+fn restore_passes_the_guard_of_a_removed_member_but_no_flat_member() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path();
+    let restored = || {
+        let members = crate::flags::first_members("m", "http://localhost:2380", None).unwrap();
+        let identity = quorate_etcd_disk::identity::initial_identity("m", &members, "t").unwrap();
+        crate::progress::stages::follow(|meter| {
+            restore(dir, NewMember::new(identity), |engine| Ok(Store::open(engine)?), meter)
+        })
+    };
+    unlinked(dir, "a");
+    fs::remove_dir_all(dir.join(MEMBER)).unwrap();
+    write_member(dir, "b");
+    assert!(format!("{:#}", restored().map(drop).unwrap_err()).contains("holds a member"));
+    fs::remove_file(dir.join(IDENTITY)).unwrap();
+    restored().unwrap();
+    assert!(holds_member(dir) && links_in(dir).is_empty());
+    assert_eq!(read_member(&dir.join("superseded-1")), "b b b -");
 }
 
 #[test]

@@ -123,7 +123,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Protects::Nothing,
         flight_recorder,
         "Memory for recording the Raft core's recent inputs; SIGUSR1 writes them to \
-         DATA-DIR/flight. 0 disables it.",
+         DATA-DIR/member/quorate/flight. 0 disables it.",
     )
     .own(),
 ];
