@@ -130,7 +130,7 @@ pub enum ServerError {
     /// state.
     #[error("the stream was canceled because its old state retained too much disk space; retry")]
     ViewTakenBack,
-    /// A watch stream was ended because its caller may no longer read all that it watches.
+    /// A watch stream was ended because its caller must log in again.
     #[error("permissions have changed; watch again")]
     PermissionsChanged,
     /// The lease of a client that waited for a lock has expired.

@@ -8,9 +8,10 @@
 //! A poll that needs the disk ends there, and the next one runs on a reader. So do all later ones
 //! while the stream reads history.
 //!
-//! A client that closes its half of the stream keeps its watches, as in etcd. One that loses the
-//! permission to read what it watches does not: its stream ends, and etcd's clients recreate each
-//! watch.
+//! A client that closes its half of the stream keeps its watches, as in etcd. A watch whose keys
+//! the client may no longer read is canceled, and the others go on. If the client's login itself
+//! has ended, as by a new password, the stream tells how far each watch has come and ends. etcd's
+//! clients then log in again, and resume there.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -123,6 +124,8 @@ pub struct WatchSession<R> {
     interval: Duration,
     /// The revision of users and roles by which all of its watches were last permitted.
     permitted_at: u64,
+    /// The caller's login has ended, and the stream ends after the responses that are ready.
+    is_logged_out: bool,
     watched: WatchedBytes,
     /// The memory charge for its watchers and the ready responses, without the values that those
     /// share.
@@ -159,6 +162,7 @@ impl<R> WatchSession<R> {
             woken: false,
             progress: None,
             permitted_at: 0,
+            is_logged_out: false,
             watched: WatchedBytes::default(),
             charge: front.connection.account.charge(STREAM_BYTES),
             pair_charges: Vec::new(),
@@ -174,14 +178,18 @@ impl<R> WatchSession<R> {
 /// See [`WatchSession::into_messages`].
 pub(crate) struct WatchMessages<R>(WatchSession<R>);
 
-/// The reason why the caller may not create this watch, formatted as Go formats a status: clients
-/// compare the text.
+/// The reason why the caller may not create this watch.
 fn refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
     let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
     let error = front.permitted(|access| access.keys(Right::Read, key, &create.range_end)).err()?;
     let status = status_of(&error.into());
     report_refusal(front, RefusalKind::Denied, create, status.message());
-    Some(format!("rpc error: code = {:?} desc = {}", status.code(), status.message()))
+    Some(cancel_reason(&status))
+}
+
+/// A status as Go formats it: clients compare the text.
+fn cancel_reason(status: &tonic::Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
 fn report_refusal(front: &Front, kind: RefusalKind, create: &WatchCreateRequest, error: &str) {
@@ -190,10 +198,27 @@ fn report_refusal(front: &Front, kind: RefusalKind, create: &WatchCreateRequest,
     front.connection.report_refusal(kind, request, error);
 }
 
-/// A token that has only expired ends no watch.
-fn still_permitted(front: &Front, reader: &Reader, stream: &WatchStream) -> Result<(), ReadError> {
-    let caller = front.caller.as_ref();
-    stream.watched().try_for_each(|(key, end)| reader.access(caller)?.keys(Right::Read, &key, &end))
+/// Cancels the watches whose keys the caller may no longer read. Returns whether any was.
+///
+/// # Errors
+/// The caller's login has ended. A token that has only expired ends nothing.
+fn cancel_forbidden(
+    front: &Front,
+    reader: &Reader,
+    stream: &mut WatchStream,
+) -> Result<bool, ReadError> {
+    let mut forbidden = Vec::new();
+    for (id, (key, end)) in stream.watched() {
+        if let Err(error) = reader.access(front.caller.as_ref())?.keys(Right::Read, &key, &end) {
+            forbidden.push((id, error));
+        }
+    }
+    let has_canceled = !forbidden.is_empty();
+    for (id, error) in forbidden {
+        let reason = cancel_reason(&status_of(&error.into()));
+        front.backend.watches().with_hub(|hub| stream.cancel_for(hub, id, &reason));
+    }
+    Ok(has_canceled)
 }
 
 fn events_in(messages: &VecDeque<WatchMessage>) -> usize {
@@ -347,8 +372,14 @@ where
         let is_checked = reader.auth().is_enabled()
             && !injected!(backend.makes(HandlerBug::WatchOutlivesPermission));
         if is_checked && self.permitted_at != reader.auth().revision() {
-            still_permitted(&self.front, &reader, stream)
-                .map_err(|_| ServerError::PermissionsChanged)?;
+            let Ok(has_canceled) = cancel_forbidden(&self.front, &reader, stream) else {
+                self.is_logged_out = true;
+                let last = stream.last_responses().into_iter().map(WatchMessage::from).collect();
+                return self.keep((last, Ok(())));
+            };
+            if has_canceled {
+                self.summary.note_watchers(stream);
+            }
             self.permitted_at = reader.auth().revision();
         }
         let is_full = watches.shares().is_full(&self.share);
@@ -498,6 +529,9 @@ where
         if let Some(response) = self.next_ready() {
             return Poll::Ready(Some(Ok(response)));
         }
+        if self.is_logged_out {
+            return Poll::Ready(Some(Err(ServerError::PermissionsChanged.into())));
+        }
         let asked = match self.read_requests(cx) {
             Ok(asked) => asked,
             Err(error) => return Poll::Ready(Some(Err(error))),
@@ -545,7 +579,7 @@ where
         // Nothing to send yet. Events that came meanwhile must wake this stream again: the slot may
         // have been emptied above.
         self.woken = self.slot.take(cx);
-        if self.woken || self.has_more() {
+        if self.woken || self.is_logged_out || self.has_more() {
             yield_to_io(cx);
         }
         Poll::Pending

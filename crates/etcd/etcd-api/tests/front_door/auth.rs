@@ -259,6 +259,65 @@ async fn a_watch_sees_nothing_that_is_written_after_its_permission_has_ended() {
     assert_eq!(session.next().await.unwrap().unwrap().events.len(), 1);
     as_root(&server, AuthChange::RoleDelete("reader".into()));
     as_root(&server, put());
+    let last = session.next().await.unwrap().unwrap();
+    assert!(last.canceled && last.events.is_empty(), "{last:?}");
+    assert!(last.cancel_reason.ends_with("permission denied"));
+}
+
+/// Watches [`KEY`] as watch 0 and `m` as watch 1, as a user with the roles `reader` and `stranger`.
+async fn two_watches(
+    server: &Memory,
+) -> impl tokio_stream::Stream<Item = Result<pb::WatchResponse, ServerError>> + use<> {
+    let grant = pb::AuthUserGrantRoleRequest { user: "reader".into(), role: "stranger".into() };
+    as_root(server, AuthChange::UserGrantRole(grant));
+    let caller = Caller { user: "reader".into(), revision: server.reader().auth().revision() };
+    let front = Front::new(server.clone(), Settings::default(), Arc::default());
+    let create = pb::WatchCreateRequest { key: "m".into(), ..Default::default() };
+    let other = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let requests = tokio_stream::iter([watch(), other].map(Ok::<_, ServerError>));
+    let mut session = WatchSession::new(&Arc::new(front.for_caller(Some(caller))), requests);
+    for _ in 0..2 {
+        assert!(!session.next().await.unwrap().unwrap().canceled);
+    }
+    session
+}
+
+fn put_at(key: &'static str) -> Command {
+    Command::Put(pb::PutRequest { key: key.into(), ..Default::default() })
+}
+
+#[tokio::test]
+async fn lost_permission_ends_only_its_own_watch() {
+    let server = home().server;
+    let mut session = two_watches(&server).await;
+    as_root(&server, AuthChange::RoleDelete("stranger".into()));
+    as_root(&server, put_at("m"));
+    as_root(&server, put());
+    let mut seen = Vec::new();
+    for _ in 0..2 {
+        let response = session.next().await.unwrap().unwrap();
+        seen.push((response.watch_id, response.canceled, response.events.len()));
+    }
+    assert_eq!(seen, [(1, true, 0), (0, false, 1)]);
+}
+
+#[tokio::test]
+async fn new_password_ends_a_stream_after_telling_where_its_watches_resume() {
+    let server = home().server;
+    let mut session = two_watches(&server).await;
+    as_root(&server, put_at("a"));
+    let password = bcrypt::hash("reader", 4).unwrap().into();
+    let user = User { name: "reader".into(), password, ..User::default() };
+    as_root(&server, AuthChange::UserChangePassword(user));
+    as_root(&server, put_at("a"));
+    let before_event = server.reader().revision();
+    as_root(&server, put());
+    as_root(&server, put_at("a"));
+    for id in 0..2 {
+        let report = session.next().await.unwrap().unwrap();
+        assert!(report.events.is_empty() && !report.canceled);
+        assert_eq!((report.watch_id, report.header.unwrap().revision), (id, before_event));
+    }
     assert!(matches!(session.next().await, Some(Err(ServerError::PermissionsChanged))));
 }
 

@@ -113,10 +113,10 @@ impl WatchStream {
         self.watchers.len()
     }
 
-    /// `key` and `range_end` of every watcher that has not ended.
-    pub fn watched(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
-        let living = self.watchers.values().filter(|watcher| watcher.position != Position::Ended);
-        living.map(|watcher| watcher.keys.to_request())
+    /// The id, `key` and `range_end` of every watcher that has not ended.
+    pub fn watched(&self) -> impl Iterator<Item = (i64, (Bytes, Bytes))> {
+        let living = self.watchers.iter().filter(|(_, it)| it.position != Position::Ended);
+        living.map(|(id, watcher)| (*id, watcher.keys.to_request()))
     }
 
     /// The number of watchers that have not ended.
@@ -196,11 +196,41 @@ impl WatchStream {
 
     /// Cancels a watcher at the client's request. An unknown id gets no answer.
     pub fn cancel(&mut self, hub: &mut WatchHub, watch_id: i64) {
+        self.cancel_for(hub, watch_id, "");
+    }
+
+    /// Cancels a watcher, and tells the client why. It gets no event that is still undelivered.
+    pub fn cancel_for(&mut self, hub: &mut WatchHub, watch_id: i64, reason: &str) {
         let Some(watcher) = self.watchers.remove(&watch_id) else { return };
         self.retire(watch_id, &watcher);
         self.unregister(hub);
-        let canceled = WatchResponse { created: false, canceled: true, ..created(hub, watch_id) };
-        self.answers.push_back(canceled);
+        self.answers.push_back(WatchResponse {
+            created: false,
+            canceled: true,
+            cancel_reason: reason.to_owned(),
+            ..created(hub, watch_id)
+        });
+    }
+
+    /// The last responses of a stream that the server ends: the waiting answers, and how far each
+    /// watcher has come. Without that report, a client resumes at its last event, which may be
+    /// compacted.
+    pub fn last_responses(&mut self) -> Vec<WatchResponse> {
+        let undelivered = self.feed.front().map_or(self.pulled, |events| events.revision);
+        let reports = self.watchers.iter().filter_map(|(id, watcher)| {
+            let next = match watcher.position {
+                Position::InStep => watcher.next.max(undelivered),
+                Position::Behind => watcher.next,
+                Position::Ended => return None,
+            };
+            let report = WatchResponse {
+                header: Some(header(next - 1)),
+                watch_id: *id,
+                ..WatchResponse::default()
+            };
+            (next > watcher.start_revision).then_some(report)
+        });
+        self.answers.drain(..).chain(reports).collect()
     }
 
     /// Asks for a progress answer for the whole stream. Silently refused while a watcher is behind,
