@@ -10,7 +10,7 @@ Jobs, all by default:
   restarts       a rolling restart under the Go, Java, Python and Rust clients, on a link of 100 Mbit/s, some of them paused; needs root
   post-quantum   three members move to ML-DSA certificates and the strict policy; OpenSSL 3.5 or later checks handshake and signatures
   ctl            the quorate binary as etcdctl: the same output as the real one; make-mirror, check, fencing tokens
-  differential   the same random requests to etcd 3.5, 3.6 or 3.7 and to Quorate; every reply, event and hash compared
+  differential   the same random requests to etcd 3.5, 3.6 or 3.7 and to Quorate; every reply, event and hash compared, and the metrics' counters
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
   h2spec         the conformance suite of HTTP/2, in the clear and under TLS; conformance.py lists the checks that may fail
   suite          etcd's tests/common and tests/e2e: those that are listed as passing, a share of them, or all that apply
@@ -41,7 +41,7 @@ Jobs, all by default:
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   life           with --clean-root: hosts with systemd and sshd are set up, and then grown, shrunk, replaced, rotated, upgraded and restored, as --seed draws
   migrate        with --clean-root: three hosts move from etcd's units under writes, and go on as after a set-up; then from kubeadm's static pods
-  kubeadm        nodes with a real kubelet, under a writer: a new cluster and a move from etcd meet renewal, upgrade, reset, join, a power cut and a restore; the chart
+  kubeadm        nodes with a real kubelet, under a writer: a new cluster and a move from etcd meet renewal, upgrade, reset, join, a power cut and a restore; an upgrade of Kubernetes; the chart
   chart          the Helm chart validated, then installed, scaled and rolled on Kubernetes' own control plane
   monitoring     Prometheus scrapes the demo: dashboard and alert rules; traces reach the OpenTelemetry Collector's OTLP service
   damage         one bit flipped anywhere in a member's directory
@@ -80,6 +80,7 @@ import buckets
 import conformance
 import ctl
 import damage
+import counters
 import differential
 import etcd_suite
 import etcdctl_script
@@ -291,6 +292,7 @@ def job_differential(options):
         server = etcd() if release == ETCD_RELEASES[-1] else older_etcd(release)
         programs = rust_program("differential"), server, options.binary
         yield f"differential/{release}", differential.run(*programs, options.requests, options.seed, options.port + 300)
+    yield "differential/counters", passes(counters.check, etcd(), options.binary, etcdctl(), options.port + 300)
 
 
 def job_gateway(options):

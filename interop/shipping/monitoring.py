@@ -87,8 +87,8 @@ class Scraped:
 
     def rules_name_real_series(self):
         for selector in re.findall(r"\w+\{job=.*?\}", RULES.read_text()):
-            # The demo has neither quantum keys nor an entropy source.
-            if not selector.startswith(("quorate_qkd_", "quorate_entropy_")):
+            # The demo has no quantum keys, no entropy source and no member that is down.
+            if not selector.startswith(("quorate_qkd_", "quorate_entropy_")) and 'code=~"member-down' not in selector:
                 until(lambda: self.has_data(selector), f"data of {selector}")
 
     def lost_majority_alerts(self, demo):

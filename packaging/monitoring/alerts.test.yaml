@@ -301,3 +301,22 @@ tests:
       - expr: count by (instance, severity) (ALERTS{alertname="QuorateFinding", alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{instance="bad",severity="critical"}', value: 1}]
+
+  # One of three members is down: nothing fires while it may be rebooting.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="0"}', values: 1x40}
+      - {series: 'up{job="quorate",instance="1"}', values: 1x40}
+      - {series: 'up{job="quorate",instance="2"}', values: 0x40}
+      - {series: 'etcd_network_active_peers{job="quorate",instance="0",Local="a",Remote="c"}', values: 0x40}
+      - {series: 'quorate_placement_stores_down{job="quorate",instance="0"}', values: 1x40}
+      - {series: 'quorate_health_findings{job="quorate",instance="0",code="member-down",severity="critical"}', values: 1x40}
+      - {series: 'quorate_health_findings{job="quorate",instance="0",code="region-at-risk",severity="critical"}', values: 1x40}
+      - {series: 'quorate_health_findings{job="quorate",instance="0",code="store-down",severity="warning"}', values: 1x40}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (severity) (ALERTS{alertname="QuorateRedundancyLost", alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{severity="critical"}', value: 2}, {labels: '{severity="warning"}', value: 1}]

@@ -12,15 +12,23 @@ groups:
           description: Start them again. Force a new cluster only if their disks are lost for good.
 
       - alert: QuorateFinding
-        expr: quorate_health_findings{job=~".*quorate.*", severity!="note"} > 0
+        expr: quorate_health_findings{job=~".*quorate.*", severity!="note", code!~"member-down|store-down|region-at-risk|region-short-of-replicas"} > 0
         for: 3m
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.code }}"
           description: "`quorate ctl doctor` has the details, and `quorate explain {{ $labels.code }}` the remedy."
 
+      # One host's reboot causes these findings. It may take 15 minutes, here and in the rules below.
+      - alert: QuorateRedundancyLost
+        expr: quorate_health_findings{job=~".*quorate.*", severity!="note", code=~"member-down|store-down|region-at-risk|region-short-of-replicas"} > 0
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}"
+          description: Start the missing member or store, or replace it. `quorate ctl doctor` names it.
+
       - alert: QuorateMemberDown
         expr: up{job=~".*quorate.*"} == 0
-        for: 3m
+        for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} can't be scraped"
@@ -60,7 +68,7 @@ groups:
 
       - alert: QuoratePeerUnreachable
         expr: min without (Local, Remote) (etcd_network_active_peers{job=~".*quorate.*"}) == 0
-        for: 5m
+        for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no connection to another member"
@@ -179,7 +187,7 @@ groups:
     rules:
       - alert: QuorateStoresDown
         expr: quorate_placement_stores_down{job=~".*quorate.*"} > 0
-        for: 5m
+        for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not heard from a store"

@@ -17,8 +17,8 @@ use quorate_rpc::metrics::MetricsPage;
 
 use crate::{
     backend::{
-        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, ServerError, SnapshotStream,
-        Status,
+        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, Replication, ServerError,
+        SnapshotStream, Status,
     },
     bugs::HandlerBug,
     open_views::OpenViews,
@@ -87,6 +87,7 @@ dyn_backend! {
     async fn propose(command: &'a Command, admit: Admit<'a>) -> Result<Reply, ServerError>;
     async fn read_barrier() -> Result<(), ServerError>;
     async fn raft() -> Result<RaftResponse, ServerError>;
+    async fn replication() -> Option<Replication>;
     async fn raft_of_witness(id: u64) -> Result<RaftResponse, ServerError>;
     async fn move_leader_for(caller: Option<&'a Caller>, to: u64) -> Result<(), ServerError>;
     async fn change_members_relying_on(

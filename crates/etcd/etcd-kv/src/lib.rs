@@ -57,6 +57,7 @@ mod wire;
 
 pub use apply::cut_reply::{CutReply, LongReply};
 pub use apply::deletion::Deletions;
+pub use apply::operations::Operations;
 pub use apply::output::{
     Applied, ApplyOutput, Committed, EntrySource, HashKv, LeaseChange, LeaseRecord, Predecessor,
     Reply, RevisionEvents,

@@ -317,6 +317,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         }
     }
 
+    /// The state of the log, for `/metrics`; `None` without Raft, or while it does not answer.
+    fn replication(&self) -> impl Future<Output = Option<Replication>> + Send {
+        async { None }
+    }
+
     /// Adds the families that only this kind of server has to `/metrics`.
     fn write_metrics(&self, _: &mut quorate_rpc::metrics::MetricsPage) {}
 
@@ -430,11 +435,20 @@ pub struct Status {
     /// The part of it that counts against readers of older states: the replaced files that they
     /// retain, or all of it if the engine cannot tell.
     pub view_bytes: u64,
-    /// Descriptions of faults that an operator should know of. The API layer adds alarms and a
-    /// missing leader.
+    /// Descriptions of faults that keep it from serving; kubeadm counts a member with any as down.
+    /// The API layer adds alarms and a missing leader.
     pub errors: Vec<String>,
-    /// Descriptions of faults that do not prevent serving: `/health` ignores them.
+    /// Descriptions of faults that do not prevent serving: `/health` and `Status` ignore them.
     pub warnings: Vec<String>,
+}
+
+/// A member's Raft log, and how far its peers have it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Replication {
+    /// The entries that the log holds.
+    pub log_entries: u64,
+    /// On a leader, each peer's id and the entries that it is not known to have.
+    pub peer_lags: Vec<(u64, u64)>,
 }
 
 /// The remaining and granted TTL of a lease.

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use quorate_etcd_kv::{
+    Operations,
     auth::{Access, Right},
     check,
 };
@@ -105,6 +106,7 @@ pub(crate) async fn txn_with_permit(
         let _span = front.span("kv.read");
         let begin = || front.permitted(wanted)?.long_txn(&request);
         let mut found = timer.end(front.short_or_long(begin).await)?;
+        front.metrics.count_operations(Operations::of_read(&request, &found.response));
         layers::confirm(ticket).await?;
         front.complete(&mut found.response.header);
         return Ok(found);

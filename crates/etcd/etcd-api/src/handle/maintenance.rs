@@ -35,7 +35,6 @@ pub fn status(front: &Front, _: StatusRequest) -> Result<StatusResponse, ServerE
     }
     errors.extend(front.backend.alarms()?.iter().map(alarm_text));
     errors.extend(status.errors);
-    errors.extend(status.warnings);
     Ok(StatusResponse {
         header: Some(front.header_at(reader.revision())),
         version: front.settings.version.clone(),

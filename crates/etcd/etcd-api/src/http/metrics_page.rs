@@ -5,7 +5,7 @@ use quorate_etcd_proto::etcdserverpb::{AlarmMember, Member};
 use quorate_rpc::metrics::{Families, MetricsPage};
 
 use crate::{
-    backend::Status,
+    backend::{Replication, Status},
     front::Front,
     metrics::{Counter, Feature, Gauge, Metrics, PeerMetrics, process},
 };
@@ -16,12 +16,14 @@ pub(crate) async fn render(front: &Front) -> String {
         (front.backend.members(), front.backend.alarms().unwrap_or_default())
     };
     let (members, alarms) = front.look_up(&(), stored).await.unwrap_or_default();
+    let replication = front.backend.replication().await;
     let mut page = MetricsPage::default();
     front.metrics.scrapes_open.add(1);
     front.metrics.scrapes.feed(["200"], Counter::increment);
     let me = front.backend.identity().member_id;
     let status = front.backend.status();
     server(&mut page, front, &status);
+    raft(&mut page, &status, replication);
     cluster(&mut page, &members, &alarms, me);
     features(&mut page, &front.settings.reporting.features);
     key_space(&mut page, front, &status);
@@ -108,6 +110,21 @@ fn server(page: &mut MetricsPage, front: &Front, status: &Status) {
     );
 }
 
+fn raft(page: &mut MetricsPage, status: &Status, replication: Option<Replication>) {
+    page.gauge("quorate_raft_term", "The newest term that this member has seen.", status.raft_term);
+    let Some(Replication { log_entries, peer_lags }) = replication else { return };
+    page.gauge("quorate_raft_log_entries", "Entries that this member's log holds.", log_entries);
+    let name = "quorate_peer_lag_entries";
+    page.family(
+        name,
+        "On the leader, entries of its log that a peer is not known to have.",
+        "gauge",
+    );
+    for (id, lag) in peer_lags {
+        page.sample(name, &format!("To=\"{id:x}\""), lag);
+    }
+}
+
 fn cluster(page: &mut MetricsPage, members: &[Member], alarms: &[AlarmMember], me: u64) {
     let name = "etcd_network_known_peers";
     page.family(name, "1 for each member that this one knows, itself included.", "gauge");
@@ -134,7 +151,7 @@ fn key_space(page: &mut MetricsPage, front: &Front, status: &Status) {
     let metrics = &front.metrics;
     let reader = front.backend.reader();
     let started = |method| metrics.method(method).map_or(0, |counts| counts.started());
-    let ranges = started(Method::Range) + started(Method::RangeStream);
+    let ranges = started(Method::Range) + started(Method::RangeStream) + metrics.inner_ranges.get();
     page.gauge(
         "etcd_mvcc_db_total_size_in_bytes",
         "Total size of the keys and values that are stored, their history included, in bytes; what the quota counts.",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_etcd_kv::{ApplyOutput, LeaseChange, Reply};
+use quorate_etcd_kv::{ApplyOutput, LeaseChange, Operations};
 use quorate_etcd_proto::mvccpb::event::EventType;
 
 use super::Metrics;
@@ -10,8 +10,7 @@ use super::Metrics;
 impl Metrics {
     /// Counts the changes of one applied batch. Returns the change in the number of keys.
     pub fn count_applied(&self, output: &ApplyOutput) -> i64 {
-        let is_txn = |reply: &&Result<Reply, _>| matches!(reply, Ok(Reply::Txn(_)));
-        self.txns.add(output.replies.iter().filter(is_txn).count() as u64);
+        self.count_operations(output.operations);
         let events = output.revisions.iter().flat_map(|revision| &revision.events);
         let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
         let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
@@ -26,7 +25,6 @@ impl Metrics {
         }
         self.puts.add(puts);
         self.put_bytes.shift(0, put_bytes);
-        self.deletes.add(deletes);
         for change in &output.leases {
             match change {
                 LeaseChange::Granted { ttl, .. } => {
@@ -38,5 +36,11 @@ impl Metrics {
             }
         }
         created - deletes.cast_signed()
+    }
+
+    pub(crate) fn count_operations(&self, operations: Operations) {
+        self.inner_ranges.add(operations.ranges);
+        self.deletes.add(operations.deletes);
+        self.txns.add(operations.txns);
     }
 }

@@ -80,9 +80,9 @@ families! {
         "etcd_mvcc_put_total" puts: Counter;
         /// Bytes of the keys and values that were put.
         "etcd_debugging_mvcc_total_put_size_in_bytes" put_bytes: Gauge;
-        /// Keys deleted, inside transactions too.
+        /// Deletions of a key or a range that were applied, inside transactions too.
         "etcd_mvcc_delete_total" deletes: Counter;
-        /// Transactions applied.
+        /// Requests that made several comparisons, or several reads and writes, in one step.
         "etcd_mvcc_txn_total" txns: Counter;
         /// Time to hash the whole state for a client.
         "etcd_mvcc_hash_duration_seconds" hash_seconds: Histogram =
@@ -175,6 +175,8 @@ families! {
         pub subsystems: quorate_duties::SubsystemRegistry;
         /// This member's signature suite; `None`: it signs nothing.
         pub evidence: Mutex<Option<&'static str>>;
+        /// The reads that are part of a write or a transaction.
+        pub(crate) inner_ranges: Counter;
         pub(crate) peers: Mutex<BTreeMap<u64, Arc<PeerMetrics>>>;
         pub(super) tls_ports: super::tls::Ports;
         pub(super) peer_refusals: super::tls::PeerRefusals;

@@ -168,7 +168,12 @@ async fn metrics_have_etcds_names_and_true_values() {
     let resident =
         page.lines().find_map(|line| line.strip_prefix("process_resident_memory_bytes "));
     assert!(resident.unwrap().parse::<u64>().unwrap() > 1 << 20);
-    let received = "etcd_network_client_grpc_received_bytes_total ";
-    let received = page.lines().find_map(|line| line.strip_prefix(received)).unwrap();
-    assert!(received.parse::<u64>().unwrap() > 100);
+    let count = |name: &str| -> u64 {
+        page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
+    };
+    assert!(count("quorate_client_received_bytes_total") > 100);
+    for name in ["received", "sent"] {
+        let bytes = count(&format!("etcd_network_client_grpc_{name}_bytes_total"));
+        assert!((1..50).contains(&bytes), "only the messages count, and {name} has {bytes} bytes");
+    }
 }

@@ -277,7 +277,7 @@ impl Backend for Memory {
             view_bytes: size.total,
             file_bytes: size.total,
             errors: Vec::new(),
-            warnings: Vec::new(),
+            warnings: vec!["kubeadm must not see this in `Status`".to_owned()],
         }
     }
 

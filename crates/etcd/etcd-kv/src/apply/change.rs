@@ -100,6 +100,8 @@ pub(crate) struct Change<'r> {
     /// The command compares before it writes. Such keys are swapped again, usually under a watch
     /// that wants the previous value, so the first value that it puts is cached.
     pub(crate) is_swap: bool,
+    /// What it counts as in the metrics.
+    pub(crate) operations: crate::Operations,
 }
 
 impl<'r> Change<'r> {
@@ -122,6 +124,7 @@ impl<'r> Change<'r> {
             made: RevisionEvents::new(state.revision + 1, Vec::new()),
             reply,
             is_swap: false,
+            operations: crate::Operations::default(),
         }
     }
 

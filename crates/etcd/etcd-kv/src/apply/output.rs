@@ -241,6 +241,8 @@ pub struct ApplyOutput {
     pub members_changed: bool,
     /// The index and the content of each [`Command::Accountable`](crate::Command::Accountable).
     pub accountable: Vec<(u64, bytes::Bytes)>,
+    /// What its commands count as in the metrics.
+    pub operations: crate::Operations,
     /// Bytes that the run wrote, plus those of the pairs in its replies.
     pub made_bytes: usize,
 }

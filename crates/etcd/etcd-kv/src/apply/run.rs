@@ -141,6 +141,7 @@ impl<'s> Run<'s> {
         match command {
             Command::Put(request) => self.put(request).map(Reply::Put),
             Command::DeleteRange(request) => {
+                self.output.operations += crate::Operations::of_delete(&request);
                 self.change(|change| Ok(change.delete_range(&request)?)).map(Reply::DeleteRange)
             }
             Command::Txn(mut request) => {
@@ -182,6 +183,7 @@ impl<'s> Run<'s> {
         let Self { staged, writer, known, state, keeps_deleted_keys, reply, .. } = self;
         let mut change = Change::new(staged, writer, known, state, *keeps_deleted_keys, reply);
         let value = make(&mut change)?;
+        self.output.operations += change.operations;
         let events = change.into_events();
         self.record(events);
         Ok(value)
@@ -197,6 +199,7 @@ impl<'s> Run<'s> {
     fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, ReadError> {
         self.change(|change| {
             change.check_put(&request)?;
+            change.operations = crate::Operations::of_put(&request);
             Ok(change.put(request)?)
         })
     }
@@ -238,7 +241,10 @@ impl<'s> Run<'s> {
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, ReadError> {
         lease::remove(&mut self.staged, request.id)?;
+        let before = self.output.revisions.len();
         self.change(|change| Ok(change.delete_leased(request.id)?))?;
+        let keys = self.output.revisions.get(before).map_or(0, |it| it.changes());
+        self.output.operations += crate::Operations::of_revocation(keys as u64);
         self.output.leases.push(LeaseChange::Revoked { id: request.id });
         Ok(pb::LeaseRevokeResponse { header: Some(self.header()) })
     }

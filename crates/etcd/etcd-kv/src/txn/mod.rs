@@ -17,7 +17,7 @@ use quorate_etcd_proto::{
 
 use self::compare::CompareWork;
 use crate::{
-    Budget, Error, ReadError, RequestError,
+    Budget, Error, Operations, ReadError, RequestError,
     apply::change::Change,
     check,
     mvcc::read_view::{self, ReadView},
@@ -123,6 +123,7 @@ pub(crate) fn write(
     choose(change, branch(request, succeeded), &mut nested)?;
     let path = || std::iter::once(succeeded).chain(nested.iter().copied());
     check_ops(change, request, &mut path())?;
+    change.operations = Operations::of_txn(request, &mut path());
     let mut response = run(change, request, &mut path())?;
     response.header = Some(read_view::header(change.revision()));
     Ok(response)

@@ -10,8 +10,8 @@ use std::{
 
 use quorate_etcd_api::{
     backend::{
-        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
-        SnapshotStream, Status,
+        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, Replication,
+        ServerError, SnapshotStream, Status,
     },
     layers::BackendLayers,
     metrics::Gauge,
@@ -52,6 +52,9 @@ const HEARD_WITHIN: u32 = 3;
 /// The election timeouts that a leadership transfer may take. The core aborts it after one; the old
 /// leader may then be gone, and an election takes two.
 const TRANSFER_ELECTIONS_MAX: u32 = 3;
+
+/// A scrape waits this long for the Raft loop, and then goes without its figures.
+const SCRAPE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Backend for Handle {
     fn identity(&self) -> Identity {
@@ -179,6 +182,18 @@ impl Backend for Handle {
         let awaiting_vote = members::awaiting_vote(&self.0).iter().map(|node| node.0).collect();
         let response = inspection::response(found, self.0.config.build.clone());
         Ok(RaftResponse { awaiting_vote, ..response })
+    }
+
+    async fn replication(&self) -> Option<Replication> {
+        let slot = Slot::here();
+        self.0.replica.inspect(Waiter::Task(Arc::clone(&slot)));
+        let clock = &self.0.host.clock;
+        let deadline = clock.now().after(nanoseconds(SCRAPE_WAIT_MAX));
+        let found = clock.before(deadline, Wait(slot)).await?.ok()?;
+        let last = found.last.index.0;
+        let lags = found.peers.iter().map(|it| (it.node.0, last.saturating_sub(it.match_index.0)));
+        let log_entries = last.saturating_sub(found.base.index.0);
+        Some(Replication { log_entries, peer_lags: lags.collect() })
     }
 
     async fn raft_of_witness(&self, id: u64) -> Result<RaftResponse, ServerError> {

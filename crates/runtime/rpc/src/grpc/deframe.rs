@@ -230,6 +230,7 @@ impl MessageReader {
         loop {
             match self.deframer.next() {
                 Ok(Some(message)) => {
+                    self.method.counts.received_bytes.add(message.len() as u64);
                     let checked = self.check.as_ref().map_or(Ok(()), |check| (check.0)());
                     if checked.is_err() {
                         self.close();

@@ -109,8 +109,19 @@ impl CallReply {
         connection: &Arc<ClientConnection>,
     ) -> ReplyBody {
         let body = match self.content {
-            Content::Message(message) => return ReplyBody::Message(message),
-            Content::Pieces(body) => body,
+            Content::Message(message) => {
+                method.count_sent_bytes(message.len(), 1);
+                return ReplyBody::Message(message);
+            }
+            Content::Pieces(body) => {
+                let method = Arc::clone(method);
+                let mut prefixes = 1;
+                Box::pin(body.map_frame(move |frame| {
+                    let bytes = frame.data_ref().map_or(0, Bytes::len);
+                    method.count_sent_bytes(bytes, std::mem::take(&mut prefixes));
+                    frame
+                }))
+            }
             Content::Stream(source) if source.is_movable() => {
                 spread::movable(Box::pin(Streamed::new(source, method, connection)), connection)
             }
@@ -309,7 +320,7 @@ impl Streamed {
         self.source.ended(code, took);
     }
 
-    /// Encodes the messages that are ready, up to a frame's worth.
+    /// Encodes the messages that are ready, up to a frame's worth. Nothing is unsent before.
     fn gather(&mut self, cx: &mut Context<'_>) {
         let mut count = 0;
         while self.unsent.len() < FRAME_BYTES && self.ended.is_none() {
@@ -321,6 +332,7 @@ impl Streamed {
             }
         }
         self.method.counts.sent.add(count);
+        self.method.count_sent_bytes(self.unsent.len(), count);
     }
 }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tonic::Code;
 
 use super::{Counter, Histogram, text::MetricsPage};
-use crate::grpc::MethodSpec;
+use crate::grpc::{MethodSpec, PREFIX_BYTES};
 
 /// gRPC's codes, by number, as the Go metrics name them.
 const CODES: [&str; 17] = [
@@ -74,6 +74,10 @@ pub(crate) struct MethodCounts {
     pub(crate) received: Counter,
     /// Messages sent on a stream.
     pub(crate) sent: Counter,
+    /// Bytes of the messages that were received, without their prefixes.
+    pub(crate) received_bytes: Counter,
+    /// The same of those that were sent.
+    pub(crate) sent_bytes: Counter,
     /// Durations of calls, from the first one that is timed.
     handling: OnceLock<Histogram>,
 }
@@ -89,6 +93,11 @@ impl MethodMetrics {
         if let Some(count) = self.counts.handled.get(code) {
             count.increment();
         }
+    }
+
+    /// Counts `bytes` of responses, which include the prefixes of this many messages.
+    pub(crate) fn count_sent_bytes(&self, bytes: usize, messages: u64) {
+        self.counts.sent_bytes.add((bytes as u64).saturating_sub(messages * PREFIX_BYTES as u64));
     }
 
     pub(crate) fn observe(&self, took: Duration) {
@@ -156,6 +165,16 @@ impl GrpcMetrics {
     /// reads appears once it occurred.
     pub fn write(&self, page: &mut MetricsPage) {
         let methods = self.0.lock().clone();
+        page.counter(
+            "etcd_network_client_grpc_received_bytes_total",
+            "Bytes of the gRPC messages that were received from clients.",
+            methods.iter().map(|it| it.counts.received_bytes.get()).sum::<u64>(),
+        );
+        page.counter(
+            "etcd_network_client_grpc_sent_bytes_total",
+            "Bytes of the gRPC messages that were sent to clients.",
+            methods.iter().map(|it| it.counts.sent_bytes.get()).sum::<u64>(),
+        );
         let plain: [(&str, &str, Read); 3] = [
             ("started", "RPCs started on the server.", MethodMetrics::started),
             (

@@ -21,10 +21,10 @@ families! {
     /// The server's own metrics. Clones share the counters.
     #[derive(Clone)]
     pub struct TransportMetrics {
-        /// Bytes received from clients.
-        "etcd_network_client_grpc_received_bytes_total" received_bytes: Arc<Counter>;
-        /// Bytes sent to clients.
-        "etcd_network_client_grpc_sent_bytes_total" sent_bytes: Arc<Counter>;
+        /// Bytes received on the client and metrics ports, with any protocol's framing but without TLS's.
+        "quorate_client_received_bytes_total" received_bytes: Arc<Counter>;
+        /// Bytes sent on the client and metrics ports, with any protocol's framing but without TLS's.
+        "quorate_client_sent_bytes_total" sent_bytes: Arc<Counter>;
         /// Open connections of clients.
         "quorate_client_connections" connections: Arc<Gauge>;
         /// Connections that were closed because their address had too many.
