@@ -193,7 +193,7 @@ export default {
     await tab.seeRow("Keys", /encrypted Encrypted by aescbc, with key1/);
   },
 
-  async "a deleted object comes back as before its deletion began"({ tab, demo }) {
+  async "the undo of a Kubernetes object names the command that asks kube-apiserver"({ tab, demo }) {
     const claim = (more) =>
       JSON.stringify({ apiVersion: "v1", kind: "PersistentVolumeClaim", metadata: { name: "data", ...more } });
     const deletionTimestamp = "2026-01-01T00:00:00Z";
@@ -206,8 +206,6 @@ export default {
     await tab.open("keys", { prefix: "/claims/" });
     await tab.press(`Undo revision ${revision}`);
     await tab.press("Preview");
-    await tab.see("As before their deletion began: 1,");
-    await tab.submit("Undo");
-    assert.equal(await demo.get("/claims/data"), claim({}));
+    await tab.see("quorate ctl undo --prefix /claims/ --kubeconfig --to");
   },
 };

@@ -1,4 +1,4 @@
-"""`ctl undo` below kube-apiserver: ConfigMaps return under an open watch, and a namespace that kubectl has deleted returns from the archive.
+"""`ctl undo` below kube-apiserver: ConfigMaps return under an open watch, and a namespace that kubectl has deleted returns from the archive through kube-apiserver.
 
 With UNDO_REAL_TIME=1, kube-apiserver compacts at its default interval, and the namespace is observed for a minute. That takes 12 minutes.
 """
@@ -77,8 +77,8 @@ def is_forgotten() -> bool:
 
 
 def command_in(text: str, binary: Path) -> list[object]:
-    """The only command that an output offers."""
-    [line] = [line for line in text.splitlines() if line.startswith("  quorate ctl ")]
+    """The first command that an output offers."""
+    [line, *_] = [line for line in text.splitlines() if line.startswith("  quorate ctl ")]
     return [binary, *shlex.split(line)[1:], "--command-timeout=60s"]
 
 
@@ -99,15 +99,15 @@ class Shop:
         modes = {"accessModes": ["ReadWriteOnce"]}
         api("/api/v1/persistentvolumes", {"metadata": {"name": "disk"}, "spec": {**modes, "capacity": size, "hostPath": {"path": str(home)}}})
         api("/api/v1/namespaces/shop/persistentvolumeclaims", {"metadata": {"name": "data"}, "spec": {**modes, "resources": {"requests": size}}})
-        until(lambda: [it[1] for it in self.objects()] == ["Active", "Bound", "Bound", None, None], "a bound claim")
+        until(lambda: [it[0] for it in self.objects()] == ["Active", "Bound", "Bound", None, None], "a bound claim")
         self.before = self.objects()
 
     def objects(self) -> list[tuple[Any, ...]]:
-        """The UID, the phase and the mark of deletion of each object."""
+        """The phase, the data and the mark of deletion of each object."""
         inside = ["persistentvolumeclaims/data", "configmaps/shop", "serviceaccounts/default"]
         paths = ["namespaces/shop", "persistentvolumes/disk", *(f"namespaces/shop/{path}" for path in inside)]
         found = [self.api(f"/api/v1/{path}") for path in paths]
-        return [(it["metadata"]["uid"], it.get("status", {}).get("phase"), it["metadata"].get("deletionTimestamp")) for it in found]
+        return [(it.get("status", {}).get("phase"), it.get("data"), it["metadata"].get("deletionTimestamp")) for it in found]
 
     def revisions(self) -> set[tuple[str, int]]:
         """All keys with their revisions, but for the leases that kube-apiserver renews."""
@@ -127,7 +127,7 @@ class Shop:
         text = run(*self.ctl, "history", SHOP_KEY)
         for _ in range(3):
             print(text, flush=True)
-            text = run(*command_in(text, self.binary))
+            text = run(*command_in(text, self.binary), env=os.environ | {"KUBECONFIG": str(self.api.kubeconfig)})
         print(text, flush=True)
         until(lambda: self.objects() == self.before, "the namespace as it was")
         changed = {name.removeprefix("/registry/") for name, _ in before ^ self.revisions()}
@@ -178,7 +178,7 @@ def story(binary: Path, etcdctl: Path, home: Path) -> None:
                 assert began - 0.001 <= author["time_ms"] / 1000 <= ended and author["address"].startswith("127.0.0.1:"), change
 
             shown = printed(*undo, *source)
-            assert f"Bring back: {len(NAMES)}\n" in shown and "Warning" not in shown, shown
+            assert f"Bring back: {len(NAMES)}\n" in shown and shown.count("Warning") == 1, shown
             assert not api("configmaps")["items"], "nothing is written before the second command"
             print(printed(*ctl, "undo", "--apply", shown.split()[-1]), end="")
             assert reported(events, "ADDED") == before

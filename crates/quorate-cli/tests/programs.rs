@@ -129,5 +129,8 @@ mod timelines;
 #[path = "programs/undo.rs"]
 mod undo;
 #[cfg(test)]
+#[path = "programs/undo_api_server.rs"]
+mod undo_api_server;
+#[cfg(test)]
 #[path = "programs/watchers.rs"]
 mod watchers;

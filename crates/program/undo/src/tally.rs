@@ -25,6 +25,7 @@ pub struct Tally {
     without_lease: u64,
     before_deletion: u64,
     live_leases: u64,
+    kubernetes_objects: u64,
     unreadable_objects: u64,
     deleted_volumes: u64,
     controlled_objects: u64,
@@ -64,6 +65,7 @@ impl Tally {
         let was = |kind| then.is_some_and(|it| it.kind == kind);
         let dropped = now.filter(|now| then.is_none_or(|it| it.uid != now.uid)).map(|it| it.kind);
         for (count, applies) in [
+            (&mut self.kubernetes_objects, then.or(now).is_some()),
             (&mut self.allocations, then.or(now).is_some() && holds_allocation(key.key)),
             (&mut self.rights, then.is_some() && gives_rights(key.key)),
             (&mut self.with_lease, lease_then != 0 && !key.is_lease_gone),
@@ -201,6 +203,13 @@ impl Tally {
     /// The harm that the writes may do.
     pub fn warnings(&self) -> Vec<String> {
         let all = [
+            (
+                self.kubernetes_objects,
+                "objects of Kubernetes",
+                "This undo writes behind kube-apiserver, and one object that it would have refused \
+                 can break a resource for the whole cluster. The safe command is `quorate ctl undo \
+                 --kubeconfig`",
+            ),
             (
                 self.live_leases,
                 "keys with a live lease",

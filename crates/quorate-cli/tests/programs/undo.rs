@@ -16,15 +16,16 @@ use crate::{
     process::{Program, cluster, cluster_flag, ctl_at_last, free_ports, lines_until, quorate},
 };
 
-/// One member. Commands run in its `home`, and keep their temporary files in `home/tmp`.
-struct Member {
+/// One member. Commands run in its `home`, and keep their temporary files in `home/tmp`. They
+/// find programs in `home/bin` first.
+pub(crate) struct Member {
     process: Vec<Program>,
     endpoint: String,
-    home: TempDir,
+    pub(crate) home: TempDir,
 }
 
 impl Member {
-    fn start(flags: &str) -> Self {
+    pub(crate) fn start(flags: &str) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), flags)
     }
 
@@ -45,23 +46,24 @@ impl Member {
     }
 
     /// The exit code, the output and the errors of `quorate LINE`.
-    fn call(&self, line: &str, input: &str) -> (Option<i32>, String, String) {
+    pub(crate) fn call(&self, line: &str, input: &str) -> (Option<i32>, String, String) {
         let mut stdin = tempfile::tempfile().unwrap();
         stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).unwrap();
         let mut command = quorate();
         command.current_dir(&self.home).env("TMPDIR", self.home.path().join("tmp"));
+        command.env("PATH", format!("{}/bin:/usr/bin:/bin", self.home.path().display()));
         called(command.env("ETCDCTL_ENDPOINTS", &self.endpoint).args(line.split(' ')).stdin(stdin))
     }
 
     #[track_caller]
-    fn ctl_with(&self, line: &str, input: &str) -> String {
+    pub(crate) fn ctl_with(&self, line: &str, input: &str) -> String {
         let (exit, stdout, stderr) = self.call(&format!("ctl {line}"), input);
         assert_eq!(exit, Some(0), "{line}: {stdout}{stderr}");
         stdout
     }
 
     #[track_caller]
-    fn ctl(&self, line: &str) -> String {
+    pub(crate) fn ctl(&self, line: &str) -> String {
         self.ctl_with(line, "")
     }
 
@@ -75,7 +77,7 @@ impl Member {
 
     /// All that a failing command prints.
     #[track_caller]
-    fn refusal(&self, line: &str) -> String {
+    pub(crate) fn refusal(&self, line: &str) -> String {
         let (exit, stdout, stderr) = self.call(&format!("ctl {line}"), "");
         assert_ne!(exit, Some(0), "{line}: {stdout}");
         stdout + &stderr
@@ -86,7 +88,7 @@ impl Member {
         serde_json::from_str(&self.ctl(&format!("{line} -w json"))).unwrap()
     }
 
-    fn revision(&self) -> i64 {
+    pub(crate) fn revision(&self) -> i64 {
         self.json("get any")["header"]["revision"].as_i64().unwrap()
     }
 
@@ -99,18 +101,18 @@ impl Member {
         self.ctl("lease grant 3600").split(' ').nth(1).unwrap().to_owned()
     }
 
-    fn temporary_files(&self) -> Vec<PathBuf> {
+    pub(crate) fn temporary_files(&self) -> Vec<PathBuf> {
         fs::read_dir(self.home.path().join("tmp")).unwrap().map(|it| it.unwrap().path()).collect()
     }
 }
 
 /// The arguments of the command that a difference ends with.
-fn command_of(shown: &str) -> &str {
+pub(crate) fn command_of(shown: &str) -> &str {
     shown.lines().last().unwrap().strip_prefix("  quorate ctl ").unwrap()
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub(crate) fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "no {part:?} in:\n{text}");
     }
@@ -319,6 +321,42 @@ fn encrypted_namespace_returns_with_a_warning_of_its_unencrypted_object() {
     let shown = member.ctl("undo --kubernetes-namespace shop --to 4");
     assert_has(&shown, &["resourcequotas/ that are unencrypted: 1.", "the namespace is encrypted"]);
     assert_has(&member.ctl(command_of(&shown)), &["Written: 2."]);
+}
+
+#[test]
+fn custom_resource_and_definition_never_return_without_the_others_version() {
+    let member = Member::start("");
+    let definition = "/t/apiextensions.k8s.io/customresourcedefinitions/certs.a.io";
+    let define = |version: &str| {
+        let value = serde_json::json!({
+            "apiVersion": "apiextensions.k8s.io/v1beta1",
+            "kind": "CustomResourceDefinition",
+            "spec": { "versions": [{ "name": version }] },
+            "status": { "storedVersions": [version] },
+        });
+        member.ctl(&format!("put {definition} {value}"));
+    };
+    define("v0");
+    member.ctl(r#"put /t/a.io/certs/web {"apiVersion":"a.io/v0","kind":"Cert"}"#);
+    member.ctl("del /t/a.io/certs/web");
+    define("v1");
+    let shown = member.ctl("undo /t/ --prefix --to 3");
+    let reasons = ["version v0, which its definition has dropped", "lacks the version v1"];
+    assert_has(&shown, &reasons);
+    assert_has(&shown, &["objects of Kubernetes: 2.", "ctl undo --kubeconfig"]);
+    assert_has(&member.refusal(command_of(&shown)), &[reasons[0], reasons[1], "Written: 0."]);
+    member.ctl(&format!("del {definition}"));
+    assert_has(&member.ctl(command_of(&member.ctl("undo --prefix /t/ --to 3"))), &["Written: 2."]);
+}
+
+#[test]
+fn key_and_prefix_are_told_apart() {
+    let member = Member::start("");
+    member.all("put /p/a 1; del /p/a");
+    assert_has(&member.ctl("undo /p/ --to 2"), &["nothing to undo", "--prefix includes"]);
+    for line in ["undo /p/ --prefix /q/ --to 2", "undo --prefix --to 2"] {
+        assert_has(&member.refusal(line), &["give one prefix"]);
+    }
 }
 
 #[test]

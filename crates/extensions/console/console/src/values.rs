@@ -8,6 +8,7 @@ use quorate_etcd_api::backend::Backend;
 use quorate_undo::{
     kubernetes::{Object, View},
     quota::Quota,
+    refusals,
     rules::{Choices, Compared, Version},
     tally::Tally,
 };
@@ -40,7 +41,6 @@ pub(crate) struct SentKey {
     now: Option<SentVersion>,
     is_same_value: bool,
     is_lease_gone: bool,
-    is_before_deletion: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -75,6 +75,9 @@ impl ValuesCall {
             Self::Decode(value) => view(&value, true),
             Self::Identify(values) => limited(values)?.iter().map(|it| view(it, false)).collect(),
             Self::PlanUndo { choices, mut tally, keys } => {
+                // The browser sends none of the keys around an object.
+                let has_object = keys.iter().flat_map(|it| &it.old).any(|it| it.object.is_some());
+                let unchecked = if has_object { refusals::refusal(None) } else { None };
                 let steps = limited(keys)?.into_iter().map(|it| it.step(choices, &mut tally));
                 let steps = steps.collect::<Result<Value, _>>()?;
                 let room = quota.check(tally.needed_bytes, tally.has_puts());
@@ -85,7 +88,7 @@ impl ValuesCall {
                     "tally": tally,
                     "counts": tally.counts(),
                     "warnings": warnings,
-                    "refusal": tally.refusal().or(refusal),
+                    "refusal": unchecked.or_else(|| tally.refusal()).or(refusal),
                 }))
             }
         }
@@ -105,7 +108,7 @@ impl SentKey {
             now: self.now.map(version).transpose()?,
             is_same_value: self.is_same_value,
             is_lease_gone: self.is_lease_gone,
-            is_before_deletion: self.is_before_deletion,
+            is_before_deletion: false,
         };
         let Some(action) = compared.action(choices) else { return Ok(Value::Null) };
         tally.add(&compared, action);
@@ -143,6 +146,17 @@ mod tests {
     }
 
     #[test]
+    fn undo_of_a_kubernetes_object_is_left_to_ctl() {
+        let choices = json!({ "only_deleted": true, "without_lease": false, "live_leases": false });
+        let old = json!({ "value_bytes": 1, "lease": "0", "object": Object::default() });
+        let key =
+            json!({ "key": "YQ==", "old": old, "is_same_value": false, "is_lease_gone": false });
+        let call = json!({ "choices": choices, "tally": {}, "keys": [key] });
+        let plan = answer(json!({ "plan_undo": call })).unwrap();
+        assert!(plan["refusal"].as_str().unwrap().contains("ctl undo --kubeconfig"));
+    }
+
+    #[test]
     fn undo_is_refused_once_its_calls_together_exceed_the_quota() {
         let choices =
             json!({ "only_deleted": false, "without_lease": false, "live_leases": false });
@@ -151,7 +165,6 @@ mod tests {
             "old": { "value_bytes": 500, "lease": "0" },
             "is_same_value": false,
             "is_lease_gone": false,
-            "is_before_deletion": false,
         });
         let plan = |tally: &Value| {
             let call = json!({ "choices": choices, "tally": tally, "keys": [key] });

@@ -6,6 +6,8 @@
 //! Source: `pkg/runtime/generated.proto` and `pkg/apis/meta/v1/generated.proto` of
 //! kubernetes/apimachinery.
 
+mod definition;
+mod manifest;
 mod namespace;
 mod object;
 mod protobuf;
@@ -19,6 +21,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use self::{
+    definition::Definition,
+    manifest::{Manifest, Skip},
     namespace::Namespace,
     object::{Kind, Object, is_terminating},
     view::View,
@@ -108,6 +112,13 @@ fn encrypted(rest: &[u8]) -> Result<Node, String> {
 
 fn contains(value: &[u8], part: &[u8]) -> bool {
     value.windows(part.len()).any(|window| window == part)
+}
+
+/// Whether the value is an object in CBOR or YAML, which kube-apiserver stores only if it is told
+/// to. Neither is decoded.
+fn has_rare_encoding(value: &[u8]) -> bool {
+    let is_cbor = value.starts_with(b"\xd9\xd9\xf7") && contains(value, b"apiVersion");
+    is_cbor || (value.starts_with(b"apiVersion: ") && contains(value, b"\nkind: "))
 }
 
 /// `None` unless the value is a JSON object with a kind and an API version.

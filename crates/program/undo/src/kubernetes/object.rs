@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{json_object, protobuf::field_at};
+use super::{has_rare_encoding, json_object, protobuf::field_at};
 
 /// The kinds that an undo tells apart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -28,7 +28,7 @@ pub enum Kind {
     Passive,
     /// Any other kind. Its controller may delete other objects to match it.
     Other,
-    /// The value is encrypted or damaged.
+    /// The value is encrypted or damaged, or in an encoding that is not decoded.
     #[default]
     Unreadable,
 }
@@ -127,7 +127,7 @@ impl Encoded<'_> {
 impl Object {
     /// `None` unless the value is one of Kubernetes.
     pub fn of(value: &[u8]) -> Option<Self> {
-        if value.starts_with(b"k8s:enc:") {
+        if value.starts_with(b"k8s:enc:") || has_rare_encoding(value) {
             return Some(Self::default());
         }
         let encoded = match value.strip_prefix(b"k8s\0") {

@@ -1,6 +1,6 @@
 //! The envelope behind `k8s\0`, and the object in it.
 
-use prost::encoding::decode_varint;
+use prost::encoding::{decode_varint, encode_varint};
 use quorate_sorted::SharedSort;
 use serde_json::Value;
 use time::UtcDateTime;
@@ -47,37 +47,79 @@ pub(super) fn object(envelope: &[u8]) -> Result<Node, String> {
 }
 
 /// Splits a message into its fields, by ascending number.
-fn fields(mut rest: &[u8]) -> Result<Vec<Field<'_>>, String> {
-    let varint = |rest: &mut &[u8]| {
-        decode_varint(rest).map_err(|_| "a number is cut off or too long".to_owned())
-    };
+fn fields(message: &[u8]) -> Result<Vec<Field<'_>>, String> {
+    let mut fields: Vec<_> = split(message)?.into_iter().map(|(field, _)| field).collect();
+    fields.shared_sort_by_key(|(number, _)| *number);
+    Ok(fields)
+}
+
+/// A message's fields in their order, each with its encoding.
+fn split(mut rest: &[u8]) -> Result<Vec<(Field<'_>, &[u8])>, String> {
     let mut fields = Vec::new();
     while !rest.is_empty() {
         if fields.len() == DECODED_FIELDS_MAX {
             return Err(too_many_fields());
         }
-        let tag = varint(&mut rest)?;
-        let number = tag >> 3;
-        if !(1..1 << 29).contains(&number) {
-            return Err(format!("a field has the number {number}"));
-        }
-        let length = match tag & 7 {
-            0 => {
-                fields.push((number, Wire::Number(varint(&mut rest)?)));
-                continue;
-            }
-            1 => 8,
-            2 => usize::try_from(varint(&mut rest)?).unwrap_or(usize::MAX),
-            5 => 4,
-            other => return Err(format!("field {number} has the unknown wire type {other}")),
-        };
-        let bytes = rest.split_off(..length).ok_or_else(|| format!("field {number} is cut off"))?;
-        let fixed = || bytes.iter().rev().fold(0, |sum, byte| (sum << 8) | u64::from(*byte));
-        let wire = if tag & 7 == 2 { Wire::Bytes(bytes) } else { Wire::Number(fixed()) };
-        fields.push((number, wire));
+        let before = rest;
+        let field = take_field(&mut rest)?;
+        fields.push((field, before.split_at(before.len() - rest.len()).0));
     }
-    fields.shared_sort_by_key(|(number, _)| *number);
     Ok(fields)
+}
+
+fn take_field<'a>(rest: &mut &'a [u8]) -> Result<Field<'a>, String> {
+    let varint = |rest: &mut &[u8]| {
+        decode_varint(rest).map_err(|_| "a number is cut off or too long".to_owned())
+    };
+    let tag = varint(rest)?;
+    let number = tag >> 3;
+    if !(1..1 << 29).contains(&number) {
+        return Err(format!("a field has the number {number}"));
+    }
+    let length = match tag & 7 {
+        0 => return Ok((number, Wire::Number(varint(rest)?))),
+        1 => 8,
+        2 => usize::try_from(varint(rest)?).unwrap_or(usize::MAX),
+        5 => 4,
+        other => return Err(format!("field {number} has the unknown wire type {other}")),
+    };
+    let bytes = rest.split_off(..length).ok_or_else(|| format!("field {number} is cut off"))?;
+    let fixed = || bytes.iter().rev().fold(0, |sum, byte| (sum << 8) | u64::from(*byte));
+    Ok((number, if tag & 7 == 2 { Wire::Bytes(bytes) } else { Wire::Number(fixed()) }))
+}
+
+/// The items of the repeated field at a path of numbers.
+pub(super) fn items_at<'a>(message: &'a [u8], path: &[u64]) -> Result<Vec<&'a [u8]>, String> {
+    let Some((wanted, outer)) = path.split_last() else { return Ok(Vec::new()) };
+    let items = fields(field_at(message, outer)?)?.into_iter().filter_map(|field| match field {
+        (number, Wire::Bytes(bytes)) if number == *wanted => Some(bytes),
+        _ => None,
+    });
+    Ok(items.collect())
+}
+
+/// Whether the message's field `wanted` is a flag that is set.
+pub(super) fn has_flag(message: &[u8], wanted: u64) -> Result<bool, String> {
+    let is_set = |field: &Field<'_>| matches!(*field, (it, Wire::Number(1..)) if it == wanted);
+    Ok(fields(message)?.iter().any(is_set))
+}
+
+/// The message with `items` in place of the field at a path of numbers. All else keeps its bytes.
+pub(super) fn with_items(message: &[u8], path: &[u64], items: &[&[u8]]) -> Result<Vec<u8>, String> {
+    let Some((wanted, inner)) = path.split_first() else { return Ok(message.to_vec()) };
+    let others = split(message)?.into_iter().filter(|((number, _), _)| number != wanted);
+    let mut changed = others.map(|(_, encoded)| encoded).collect::<Vec<_>>().concat();
+    let mut add = |content: &[u8]| {
+        encode_varint((wanted << 3) | 2, &mut changed);
+        encode_varint(content.len() as u64, &mut changed);
+        changed.extend_from_slice(content);
+    };
+    if inner.is_empty() {
+        items.iter().copied().for_each(add);
+    } else {
+        add(&with_items(field_at(message, &[*wanted])?, inner, items)?);
+    }
+    Ok(changed)
 }
 
 /// Empty if the field is absent.

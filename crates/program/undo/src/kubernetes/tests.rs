@@ -160,3 +160,108 @@ fn namespace_has_its_objects_and_bound_volumes_and_nothing_else() {
     assert_eq!(Namespace::new(Some(b"/k/"), "a-1").unwrap().key(), b"/k/namespaces/a-1");
     assert!(Namespace::new(None, "").is_err() && Namespace::new(None, "a/b").is_err());
 }
+
+#[test]
+fn objects_in_cbor_and_yaml_are_recognised_but_not_sent() {
+    for value in
+        [&b"\xd9\xd9\xf7\xa2JapiVersionBv1DkindFSecret"[..], b"apiVersion: v1\nkind: Secret"]
+    {
+        assert!(View::of(value, true).unwrap().is_secret);
+        assert_eq!(Manifest::of(value).unwrap_err(), "it is stored as CBOR or YAML");
+    }
+    for value in [&b"\xd9\xd9\xf7\x01"[..], b"apiVersion: 2", b"a: b\nkind: c"] {
+        assert_eq!(Object::of(value), None);
+    }
+}
+
+#[test]
+fn manifest_keeps_all_but_the_former_life() {
+    for name in ["configmap", "secret", "pod", "custom"] {
+        let stored = text(&fixture(name));
+        let sent = text(&Manifest::of(&fixture(name)).unwrap().encode().1);
+        assert!(sent.lines().all(|line| stored.lines().any(|it| it == line)), "{sent}");
+        for field in ["uid:", "creationTimestamp:", "managedFields:", "ownerReferences:"] {
+            assert!(!sent.contains(field), "{name} has {field}");
+        }
+        assert_eq!(sent.lines().last(), stored.lines().last());
+    }
+    assert!(Manifest::of(&fixture("encrypted")).unwrap_err().contains("encrypted"));
+    assert_eq!(Manifest::of(b"k8s\0\xff").unwrap_err(), "it is damaged");
+}
+
+#[test]
+fn only_a_controllers_objects_are_skipped_and_never_a_claim() {
+    let skip = |kind: &str, is_controller: bool| {
+        let owners = json!([{ "uid": "a" }, { "uid": "b", "controller": is_controller }]);
+        let metadata = json!({ "ownerReferences": owners });
+        let as_json = json!({ "apiVersion": "v1", "kind": kind, "metadata": metadata }).to_string();
+        let owner = [field(4, b"b"), vec![6 << 3, is_controller.into()]].concat();
+        let metadata = [field(13, &field(4, b"a")), field(13, &owner)].concat();
+        let [first, second] =
+            [as_json.into_bytes(), of_kind(kind.as_bytes(), &field(1, &metadata))]
+                .map(|value| Manifest::of(&value).unwrap().skip());
+        assert_eq!(first, second);
+        first
+    };
+    assert_eq!(skip("Pod", true), Some(Skip::Controlled));
+    assert_eq!([skip("Pod", false), skip("PersistentVolumeClaim", true)], [None; 2]);
+}
+
+#[test]
+fn claim_and_volume_lose_their_binding_and_keep_each_others_names() {
+    let note = |name: &str| field(12, &[field(1, name.as_bytes()), field(2, b"yes")].concat());
+    let notes = [note("pv.kubernetes.io/bind-completed"), note("team")].concat();
+    let claim = [field(1, &notes), field(2, &field(3, b"disk"))].concat();
+    let claim = Manifest::of(&of_kind(b"PersistentVolumeClaim", &claim)).unwrap();
+    let sent = text(&claim.encode().1);
+    assert!(sent.contains("team") && !sent.contains("bind-completed"), "{sent}");
+    assert_eq!(claim.claim_volume().unwrap(), "disk");
+
+    let reference = [field(2, b"shop"), field(3, b"data"), field(4, b"old")].concat();
+    let stored = of_kind(b"PersistentVolume", &field(2, &field(4, &reference)));
+    let mut volume = Manifest::of(&stored).unwrap();
+    assert_eq!(volume.volume_claim(), Some(("shop".into(), "data".into())));
+    let bound = |it: &Manifest| Object::of(&it.encode().1).unwrap().claim.unwrap().1;
+    assert_eq!(bound(&volume), "");
+    volume.bind_to("new").unwrap();
+    assert_eq!(bound(&volume), "new");
+    assert!(volume.rank() < claim.rank() && volume.claim_volume().is_none());
+}
+
+#[test]
+fn definition_is_sent_in_the_version_that_is_served() {
+    let definition = |version: &str, spec: Value| {
+        let version = format!("apiextensions.k8s.io/{version}");
+        json!({ "apiVersion": version, "kind": "CustomResourceDefinition", "metadata": {}, "spec": spec })
+    };
+    let stored = json!({
+        "version": "v1",
+        "versions": [{ "name": "v1" }, { "name": "v2", "additionalPrinterColumns": [{ "JSONPath": ".a" }] }],
+        "validation": { "openAPIV3Schema": {} },
+        "conversion": { "webhookClientConfig": { "url": "u" }, "conversionReviewVersions": ["v1"] },
+    });
+    let schema = json!({ "openAPIV3Schema": {} });
+    let served = json!({
+        "versions": [
+            { "name": "v1", "schema": schema },
+            { "name": "v2", "schema": schema, "additionalPrinterColumns": [{ "jsonPath": ".a" }] },
+        ],
+        "conversion": { "webhook": { "clientConfig": { "url": "u" }, "conversionReviewVersions": ["v1"] } },
+    });
+    let stored = definition("v1beta1", stored).to_string();
+    assert_eq!(Manifest::of(stored.as_bytes()).unwrap().to_json(), Some(definition("v1", served)));
+    assert_eq!(Definition::of(stored.as_bytes()).unwrap().versions, ["v1", "v2"]);
+}
+
+#[test]
+fn custom_resource_names_its_definition_under_any_prefix() {
+    let needed = |key: &str, metadata: Value| {
+        let value = json!({ "apiVersion": "a.io/v2", "kind": "Cert", "metadata": metadata });
+        Definition::needed_by(key.as_bytes(), value.to_string().as_bytes())
+    };
+    let key = b"/t/1/apiextensions.k8s.io/customresourcedefinitions/certs.a.io";
+    let expected = Some((key.to_vec(), "v2".to_owned()));
+    assert_eq!(needed("/t/1/a.io/certs/shop/web", json!({ "namespace": "shop" })), expected);
+    assert_eq!(needed("/t/1/a.io/certs/web", json!({})), expected);
+    assert_eq!(needed("/t/1/certs/web", json!({})), None);
+}

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{Decoded, Object, contains, tree::Node};
+use super::{Decoded, Object, contains, has_rare_encoding, tree::Node};
 
 const HIDDEN: &str = "(hidden)";
 /// An envelope names its kind within this many bytes.
@@ -26,8 +26,10 @@ impl View {
     pub fn of(value: &[u8], with_fields: bool) -> Option<Self> {
         let object = Object::of(value)?;
         let Decoded { problem, mut content, .. } = Decoded::new(value);
+        let is_rare = has_rare_encoding(value);
+        let problem = problem.or_else(|| is_rare.then(|| "it is CBOR or YAML".to_owned()));
         if problem.is_some() {
-            let head = value.get(..ENVELOPE_HEAD_BYTES).unwrap_or(value);
+            let head = value.get(..ENVELOPE_HEAD_BYTES).filter(|_| !is_rare).unwrap_or(value);
             let is_secret = contains(head, b"Secret") || contains(value, b"\"Secret\"");
             let title = if is_secret { "Secret" } else { "Kubernetes value" }.to_owned();
             let masked = is_secret.then(|| HIDDEN.to_owned());

@@ -12,12 +12,12 @@ import { decodedChanges, drawn } from "./diff.js";
 import { CALL_VALUES_MAX, glimpse, identify } from "./kubernetes.js";
 import { lastChanges, momentField, momentName, parseMoment, revisionAt, spansOf } from "./past.js";
 import { mayReadAll } from "./rights.js";
-import { batches, bytesOf, each, get, lookUp, put, remove, unchanged } from "./store.js";
+import { batches, bytesOf, each, lookUp, put, remove, unchanged } from "./store.js";
 
 /**
  * @typedef {import("./past.js").Target} Target
  * @typedef {{key: string, value: string, mod_revision: string, lease?: string, decoded?: import("./kubernetes.js").Decoded}} Pair
- * @typedef {{key: string, old?: Pair, now?: Pair, isLeaseGone?: boolean, isBeforeDeletion?: boolean}} Difference
+ * @typedef {{key: string, old?: Pair, now?: Pair, isLeaseGone?: boolean}} Difference
  * @typedef {{only_deleted: boolean, without_lease: boolean, live_leases: boolean}} Choices
  * @typedef {Difference & {label: string, is_write: boolean, rank: number}} Step
  * @typedef {{steps: Step[], counts: {keys: number, text: string}[], warnings: string[], refusal?: string}} Plan
@@ -44,15 +44,17 @@ export async function undo(target, at = "", onlyDeleted = false) {
             // An age would mean a later revision at the next attempt.
             /** @type {Element} */ (asking).querySelector("input").value = revision;
             const found = await differences(target, revision, Boolean(deleted), signal);
-            await addObjects(found, signal);
+            await addObjects(found);
             await addLeases(found);
             const choices = { only_deleted: Boolean(deleted), without_lease: Boolean(leased), live_leases: Boolean(live) };
             return await preview(target, await plan(found, choices, signal), momentName(revision, moment));
         } catch (error) {
             const needsBackup = /compacted|is not known/.test(error.message);
-            const flags = [deleted && "--only-deleted", leased && "--without-lease", live && "--live-leases"];
-            if (needsBackup || error instanceof TooMany || /too large|quota/.test(error.message))
-                fill(advice, command(target, moment, [...flags, needsBackup && "--from BACKUP"].filter(Boolean)));
+            const needsApiServer = /--kubeconfig/.test(error.message);
+            const leaseFlags = needsApiServer ? [] : [leased && "--without-lease", live && "--live-leases"];
+            const flags = [deleted && "--only-deleted", ...leaseFlags, needsBackup && "--from BACKUP"];
+            if (needsBackup || needsApiServer || error instanceof TooMany || /too large|quota/.test(error.message))
+                fill(advice, command(target, moment, flags.filter(Boolean), needsApiServer));
             throw error;
         }
     };
@@ -108,27 +110,11 @@ function checkLimits(keys, bytes) {
     throw new TooMany(`The console undoes at most ${plural(UNDO_KEYS_MAX, "key")} and ${size(UNDO_BYTES_MAX)} at once.`);
 }
 
-/**
- * Decodes the values, and replaces a terminating object by its version before that, as far as the history reaches.
- * @type {(found: Difference[], signal: AbortSignal) => Promise<void>}
- */
-async function addObjects(found, signal) {
-    let pairs = found.flatMap(({ old, now }) => [old, now]).filter(Boolean);
-    let pending = found;
-    while (pairs.length) {
-        const decoded = await identify(pairs.map(({ value }) => value));
-        pairs.forEach((pair) => (pair.decoded = decoded.get(pair.value)));
-        pending = pending.filter(({ old }) => old?.decoded?.object.is_terminating);
-        const earlier = await each(pending, ({ key, old }) => {
-            signal.throwIfAborted();
-            return get(key, String(BigInt(old.mod_revision) - 1n)).catch((error) => {
-                if (!/compacted/.test(error.message)) throw error;
-            });
-        });
-        pending = pending.filter((_, index) => earlier[index]);
-        pairs = earlier.filter(Boolean);
-        pending.forEach((one, index) => Object.assign(one, { old: pairs[index], isBeforeDeletion: true }));
-    }
+/** @type {(found: Difference[]) => Promise<void>} */
+async function addObjects(found) {
+    const pairs = found.flatMap(({ old, now }) => [old, now]).filter(Boolean);
+    const decoded = await identify(pairs.map(({ value }) => value));
+    pairs.forEach((pair) => (pair.decoded = decoded.get(pair.value)));
 }
 
 /** @type {(found: Difference[]) => Promise<void>} */
@@ -143,19 +129,19 @@ async function addLeases(found) {
 async function plan(found, choices, signal) {
     const version = (/** @type {Pair} */ pair) =>
         pair && { value_bytes: pair.value.length, lease: pair.lease ?? "0", object: pair.decoded?.object };
-    const sent = (/** @type {Difference} */ { key, old, now, isLeaseGone, isBeforeDeletion }) => ({
+    const sent = (/** @type {Difference} */ { key, old, now, isLeaseGone }) => ({
         key: btoa(key),
         old: version(old),
         now: version(now),
         is_same_value: old?.value === now?.value,
         is_lease_gone: isLeaseGone,
-        is_before_deletion: Boolean(isBeforeDeletion),
     });
     const steps = [];
     let answer = { tally: {}, steps: [], counts: [], warnings: [] };
     for (const batch of batches(found, CALL_VALUES_MAX, (one) => JSON.stringify(sent(one)).length)) {
         signal.throwIfAborted();
         answer = await call({ values: { plan_undo: { choices, tally: answer.tally, keys: batch.map(sent) } } });
+        if (answer.refusal) break;
         steps.push(...answer.steps.flatMap((step, index) => (step ? { ...batch[index], ...step } : [])));
     }
     return { ...answer, steps };
@@ -197,12 +183,14 @@ function change({ key, old, now, label, isLeaseGone }, isOnly) {
     return { key, label, tone, detail, compare: [unchanged(key, now)], success: [operation] };
 }
 
-/** @type {(target: Target, moment: import("./past.js").Moment, flags: string[]) => Node[]} */
-function command({ key, isFolder }, { revision, timeMs }, flags) {
+/** @type {(target: Target, moment: import("./past.js").Moment, flags: string[], needsApiServer: boolean) => Node[]} */
+function command({ key, isFolder }, { revision, timeMs }, flags, needsApiServer) {
     if (key.includes("\0")) return [h("p", "No command line can hold this name. Use quorate ctl undo on a folder above it.")];
     const isFlagLike = key.startsWith("-");
     const folder = key ? `--prefix${isFlagLike ? "=" : " "}${shellWord(key)}` : "--all-keys";
     const options = ["--to", revision ?? new Date(timeMs).toJSON(), ...flags];
+    // It would take a key behind it for its value.
+    if (needsApiServer) options.unshift("--kubeconfig");
     const words = isFolder ? [folder, ...options] : [...options, `${isFlagLike ? "-- " : ""}${shellWord(key)}`];
     return [h("p", "Use this command instead:"), h("pre", `quorate ctl undo ${words.join(" ")}`)];
 }

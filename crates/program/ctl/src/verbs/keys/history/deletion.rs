@@ -5,33 +5,65 @@
 
 use quorate_etcd_proto::inspect::KeyChange;
 use quorate_sorted::{SortedMap, SortedSet};
-use quorate_undo::{kubernetes::is_terminating, rules::is_lock_key};
+use quorate_undo::{
+    kubernetes::{Object, is_terminating},
+    rules::is_lock_key,
+};
 
-/// The prefix of all of Kubernetes' keys.
+/// The default prefix of all of Kubernetes' keys, which kube-apiserver's `--etcd-prefix` changes.
 pub(super) const REGISTRY: &str = "/registry/";
-/// The prefix of its namespaces' own keys.
-pub(super) const NAMESPACES: &str = "/registry/namespaces/";
+/// The folder of its namespaces' own keys, below that prefix.
+pub(super) const NAMESPACES: &str = "namespaces/";
+/// A prefix of more folders than this is not found.
+const ROOT_DEPTH_MAX: usize = 8;
 
 /// A deletion whose keys are still absent.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Deletion<'a> {
     /// The revision at which it began.
     pub(super) revision: i64,
+    /// The prefix of the Kubernetes that its keys belong to.
+    pub(super) root: Option<&'a str>,
     /// The Kubernetes namespace that it has deleted.
     pub(super) namespace: Option<&'a str>,
     /// That namespace is encrypted, so the deletion may have begun at any earlier revision.
     pub(super) is_start_hidden: bool,
 }
 
+/// The prefixes below which Kubernetes may keep the key `name`, or the keys that begin with it.
+pub(super) fn possible_roots(name: &[u8], is_prefix: bool) -> Vec<String> {
+    let name = str::from_utf8(name).unwrap_or_default();
+    // An object's key has a resource and a name behind the prefix.
+    let folders = if is_prefix { name } else { name.rsplitn(3, '/').nth(2).unwrap_or_default() };
+    let folders = format!("{}/", folders.trim_end_matches('/'));
+    let ends = folders.match_indices('/').skip(1).take(ROOT_DEPTH_MAX);
+    let roots = ends.filter_map(|(end, _)| folders.get(..=end)).filter(|it| it.starts_with('/'));
+    let default = (is_prefix && REGISTRY.starts_with(name)).then_some(REGISTRY);
+    roots.chain(default).map(str::to_owned).collect::<SortedSet<_>>().into_iter().collect()
+}
+
 /// The latest deletion of a namespace that `changes` took part in, or else their latest deletion.
-/// `namespaces` are the changes below [`NAMESPACES`], with values. Both have the latest first.
+/// `namespaces` are the changes in [`NAMESPACES`] of the [`possible_roots`], with values. Both have
+/// the latest change of a key first.
 pub(super) fn latest<'a>(
     changes: impl Iterator<Item = &'a KeyChange>,
     namespaces: impl Iterator<Item = &'a KeyChange>,
 ) -> Option<Deletion<'a>> {
     let mut versions = SortedMap::<_, Vec<_>>::new();
+    let mut roots = SortedSet::new();
+    roots.insert(REGISTRY);
     for change in namespaces {
-        versions.entry(namespace_of(&change.key)).or_default().push(change);
+        let Some((folder, name)) =
+            str::from_utf8(&change.key).ok().and_then(|it| it.rsplit_once('/'))
+        else {
+            continue;
+        };
+        let Some(root) = folder.strip_suffix("namespaces") else { continue };
+        versions.entry((root, name)).or_default().push(change);
+        let is_encrypted = change.value.starts_with(b"k8s:enc:");
+        if is_encrypted || Object::of(&change.value).is_some_and(|it| it.is_namespace()) {
+            roots.insert(root);
+        }
     }
     let changes: Vec<_> = changes.collect();
     let locks: SortedSet<_> =
@@ -44,27 +76,30 @@ pub(super) fn latest<'a>(
         if !seen.insert(&change.key) || !change.is_deletion || is_meant {
             continue;
         }
-        let namespace = namespace_of(&change.key);
-        let before = versions.get(&namespace).into_iter().flatten();
+        let key = str::from_utf8(&change.key).unwrap_or_default();
+        // Of prefixes within each other, the innermost sorts last.
+        let root = roots.iter().copied().rfind(|it| key.starts_with(it));
+        let path = root.and_then(|it| key.strip_prefix(it)).unwrap_or_default();
+        let namespace = namespace_of(path);
+        let before = root.zip(namespace).and_then(|it| versions.get(&it)).into_iter().flatten();
         let mut before = before.skip_while(|it| it.revision >= change.revision).peekable();
-        if change.key.starts_with(NAMESPACES.as_bytes())
+        let found = Deletion { revision: change.revision, root, ..Deletion::default() };
+        if path.starts_with(NAMESPACES)
             && before.peek().is_some_and(|it| it.value.starts_with(b"k8s:enc:"))
         {
-            return Some(Deletion { revision: change.revision, namespace, is_start_hidden: true });
+            return Some(Deletion { namespace, is_start_hidden: true, ..found });
         }
         if let Some(mark) = before.take_while(|it| is_terminating(&it.value)).last() {
-            return Some(Deletion { revision: mark.revision, namespace, ..Deletion::default() });
+            return Some(Deletion { revision: mark.revision, namespace, ..found });
         }
-        plain = plain.or(Some(Deletion { revision: change.revision, ..Deletion::default() }));
+        plain = plain.or(Some(found));
     }
     plain
 }
 
-/// The namespace that a key stands for, or that its object lies in.
-fn namespace_of(key: &[u8]) -> Option<&str> {
-    let key = str::from_utf8(key).ok()?;
-    let of_object = || key.strip_prefix(REGISTRY)?.split_once('/')?.1.rsplit('/').nth(1);
-    key.strip_prefix(NAMESPACES).or_else(of_object)
+/// The namespace that a key stands for, or that its object lies in, by its path below the prefix.
+fn namespace_of(path: &str) -> Option<&str> {
+    path.strip_prefix(NAMESPACES).or_else(|| path.split_once('/')?.1.rsplit('/').nth(1))
 }
 
 #[cfg(test)]
@@ -94,6 +129,16 @@ mod tests {
     }
 
     #[test]
+    fn any_folder_above_a_key_may_be_the_prefix_of_kubernetes() {
+        assert_eq!(possible_roots(b"/t/a/pods/shop/web", false), ["/t/", "/t/a/", "/t/a/pods/"]);
+        assert_eq!(possible_roots(b"/t", true), ["/t/"]);
+        assert_eq!(possible_roots(b"/", true), [REGISTRY]);
+        assert!(possible_roots(b"/app/mode", false).is_empty());
+        assert!(possible_roots(b"a/b/c/d", false).is_empty());
+        assert_eq!(possible_roots("/a".repeat(99).as_bytes(), true).len(), ROOT_DEPTH_MAX);
+    }
+
+    #[test]
     fn deletion_of_a_namespace_begins_at_its_mark() {
         const SHOP: &str = "/registry/namespaces/shop";
         let version = |revision, metadata: &str| {
@@ -112,7 +157,8 @@ mod tests {
         ] {
             let changes = [deleted(key, at)];
             let found = latest(changes.iter(), shop.iter());
-            let expected = Deletion { revision, namespace, is_start_hidden: false };
+            let root = Some(REGISTRY);
+            let expected = Deletion { revision, root, namespace, is_start_hidden: false };
             assert_eq!(found, Some(expected), "{key} at {at}");
         }
         let encrypted = KeyChange { value: "k8s:enc:x".into(), ..version(8, "{}") };

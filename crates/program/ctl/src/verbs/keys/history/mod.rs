@@ -76,7 +76,7 @@ async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
         output::complain(format_args!("Warning: {mismatch}"));
     }
     let query = args.query(session).await?;
-    let namespaces = args.query_of_namespaces(&query).map(Window::new);
+    let namespaces = args.windows_of_namespaces(&query);
     let (mut window, namespaces) =
         args.read(session, Window::new(query.clone()), namespaces).await?;
     page::show(session, &window, true, args.values)?;
@@ -92,11 +92,11 @@ async fn list(session: &Session, args: &HistoryArgs) -> Result<(), CliError> {
     }
     let deletion = deletion::latest(window.changes(), namespaces.iter().flat_map(Window::changes));
     let deletion = deletion.filter(|it| it.revision > compacted);
-    notes.extend(deletion.map(|it| args.note_of_undo(session, &it)));
+    notes.extend(deletion.iter().flat_map(|it| args.notes_of_undo(session, it)));
 
     while let Some(next) = window.next() {
         drop(window);
-        window = args.read(session, next, None).await?.0;
+        window = args.read(session, next, Vec::new()).await?.0;
         page::show(session, &window, false, args.values)?;
     }
     for note in notes {
@@ -140,16 +140,22 @@ impl HistoryArgs {
         Ok(Query { request, after_ms })
     }
 
-    /// The query for all versions of Kubernetes' namespaces, if `asked` is about its keys.
-    fn query_of_namespaces(&self, asked: &Query) -> Option<Query> {
-        let (key, range_end) = prefix_range(NAMESPACES.as_bytes());
+    /// Windows for all versions of Kubernetes' namespaces, wherever `asked` may be about its keys.
+    fn windows_of_namespaces(&self, asked: &Query) -> Vec<Window> {
         let serializable = asked.request.serializable;
-        let request =
-            HistoryRequest { key, range_end, with_values: true, serializable, ..<_>::default() };
-        let name = self.name.as_encoded_bytes();
-        let registry = REGISTRY.as_bytes();
-        (name.starts_with(registry) || (self.prefix && registry.starts_with(name)))
-            .then_some(Query { request, after_ms: None })
+        let window = |root: String| {
+            let (key, range_end) = prefix_range((root + NAMESPACES).as_bytes());
+            let request = HistoryRequest {
+                key,
+                range_end,
+                with_values: true,
+                serializable,
+                ..<_>::default()
+            };
+            Window::new(Query { request, after_ms: None })
+        };
+        let roots = deletion::possible_roots(self.name.as_encoded_bytes(), self.prefix);
+        roots.into_iter().map(window).collect()
     }
 
     /// Fills the windows from the cluster, or by one replay of the backup.
@@ -157,13 +163,13 @@ impl HistoryArgs {
         &self,
         session: &Session,
         asked: Window,
-        namespaces: Option<Window>,
-    ) -> Result<(Window, Option<Window>), CliError> {
+        namespaces: Vec<Window>,
+    ) -> Result<(Window, Vec<Window>), CliError> {
         let replay = self.source.replay(self.since, (asked, namespaces), |windows, state| {
             windows.0.read_backup(state)?;
             windows.1.iter_mut().try_for_each(|it| it.read_backup(state))
         });
-        let ((mut asked, mut namespaces), backup) = replay.await?;
+        let ((mut asked, namespaces), backup) = replay.await?;
         if let Some(backup) = backup {
             for warning in &backup.keys.warnings {
                 output::complain(format_args!("Warning: {warning}"));
@@ -173,13 +179,15 @@ impl HistoryArgs {
         let channel = session.connect().await?;
         asked.read_cluster(&channel).await?;
         // They serve only a note, and the user may lack the permission to read them.
-        if asked.changes().any(|it| it.is_deletion)
-            && let Some(window) = &mut namespaces
-            && window.read_cluster(&channel).await.is_err()
-        {
-            namespaces = None;
+        let mut read = Vec::new();
+        if asked.changes().any(|it| it.is_deletion) {
+            for mut window in namespaces {
+                if window.read_cluster(&channel).await.is_ok() {
+                    read.push(window);
+                }
+            }
         }
-        Ok((asked, namespaces))
+        Ok((asked, read))
     }
 
     async fn note_of_reach(&self, session: &Session, compacted: i64) -> String {
@@ -201,13 +209,15 @@ impl HistoryArgs {
         reach.advice(|from| format!("{program} {} {from} {key}", words.join(" ")))
     }
 
-    fn note_of_undo(&self, session: &Session, deletion: &Deletion<'_>) -> String {
-        let Deletion { revision, namespace, is_start_hidden } = *deletion;
+    /// For Kubernetes' keys, the undo through kube-apiserver comes first.
+    fn notes_of_undo(&self, session: &Session, deletion: &Deletion<'_>) -> Vec<String> {
+        let Deletion { revision, root, namespace, is_start_hidden } = *deletion;
         let name = self.name.as_encoded_bytes();
-        let mut words = vec![command::program(session), "undo".to_owned()];
-        words.extend(command::source_flags(&self.source));
+        let mut words = command::source_flags(&self.source);
         let to = if is_start_hidden { "TIME".to_owned() } else { (revision - 1).to_string() };
         words.push(format!("--to {to} --only-deleted"));
+        let own_root = root.filter(|it| namespace.is_some() && *it != REGISTRY);
+        words.extend(own_root.map(|it| flag("prefix", it)));
         words.push(match namespace {
             Some(namespace) => flag("kubernetes-namespace", namespace),
             None if !self.prefix => operand(name),
@@ -225,6 +235,18 @@ impl HistoryArgs {
             ),
             None => format!("what revision {revision} deleted,"),
         };
-        format!("to bring back {what} preview the undo with\n  {}", words.join(" "))
+        let undo = |how| format!("{} undo {how}{}", command::program(session), words.join(" "));
+        if root.is_none() {
+            return vec![format!("to bring back {what} preview the undo with\n  {}", undo(""))];
+        }
+        let safe = undo("--kubeconfig ");
+        vec![
+            format!("to bring back {what} preview the undo through kube-apiserver with\n  {safe}"),
+            format!(
+                "only for what kube-apiserver cannot write, such as encrypted objects, this undo \
+                 writes behind it\n  {}",
+                undo("")
+            ),
+        ]
     }
 }

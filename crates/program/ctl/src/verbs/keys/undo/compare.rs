@@ -1,7 +1,5 @@
 //! Compares the past with the present, key by key, and saves the steps back as a plan.
 
-use std::cmp::Ordering;
-
 use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
@@ -31,8 +29,9 @@ use super::{
     plan::{Head, Plan, PlanWriter, Step},
     providers::RetiredProviders,
     room,
-    scan::Scan,
+    scan::{Scan, next_of_both},
     scope::Scope,
+    versions::DroppedVersions,
 };
 use crate::{
     args::coded,
@@ -72,23 +71,17 @@ pub(super) async fn find(
         } else {
             <_>::default()
         },
+        is_for_api_server: false,
     };
     let mut plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
     let mut has_steps = false;
     let mut difference = Difference::new(scope, &past, args.limit);
     let mut leases = Leases::default();
     let progress = ProgressReporter::begin("compare", ProgressUnit::Items("keys"), None);
-    loop {
-        let order = match (old.peek().await?, present.peek().await?) {
-            (Some(then), Some(now)) => then.cmp(now),
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) if !only_deleted => Ordering::Greater,
-            (None, _) => break,
-        };
-        let mut then = if order.is_le() { old.take() } else { None };
-        let now = if order.is_ge() { present.take() } else { None };
+    while let Some((key, mut then, now)) =
+        next_of_both(&mut old, &mut present, only_deleted).await?
+    {
         progress.add(1);
-        let key = then.as_ref().or(now.as_ref()).map(|it| it.key.clone()).unwrap_or_default();
         is_same_view |= is_one_key(then.as_ref(), now.as_ref());
         if then == now || (keys_only && now.is_some()) || !scope.covers(&key, then.as_ref()) {
             continue;
@@ -135,6 +128,7 @@ pub(super) async fn find(
         warnings.extend(Namespaces::of(channel, plan).await?.refusal);
         warnings.extend(Owners::of(channel, plan).await?.warning());
         warnings.extend(RetiredProviders::of(channel, plan).await?.warnings());
+        warnings.extend(DroppedVersions::of(channel, plan).await?.warnings());
     }
     // The plan is kept even without room, since making room may compact the old values away.
     let tally = &difference.tally;

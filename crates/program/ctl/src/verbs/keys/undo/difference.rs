@@ -12,7 +12,7 @@ use quorate_undo::{
 };
 use serde::{Serialize, Serializer};
 
-use super::{past::Past, scope::Scope};
+use super::{OFFER, Offer, past::Past, scope::Scope};
 use crate::print::{Answer, Lines, Table, json, shown_text, units::size};
 
 /// The most keys that are listed for one action.
@@ -26,7 +26,7 @@ pub(super) struct Difference {
     #[serde(skip)]
     title: String,
     #[serde(skip)]
-    is_rewound: bool,
+    nothing: &'static str,
     #[serde(skip)]
     listed_max: u64,
     #[serde(skip)]
@@ -72,8 +72,8 @@ impl Difference {
     pub(super) fn new(scope: &Scope, past: &Past, listed_max: u32) -> Self {
         Self {
             header: past.header,
-            title: scope.title(),
-            is_rewound: past.is_rewound,
+            title: format!("Undo {} {}", scope.title(), past.span()),
+            nothing: scope.nothing_to_undo(),
             listed_max: listed_max.into(),
             prefix: scope.prefix(),
             to_revision: past.revision,
@@ -81,12 +81,6 @@ impl Difference {
             warnings: past.warnings.clone(),
             ..Self::default()
         }
-    }
-
-    /// Adds the way to write it later.
-    pub(super) fn offer(&mut self, plan: &Path, command: String) {
-        self.plan = Some(plan.display().to_string());
-        self.command = Some(command);
     }
 
     pub(super) fn add(
@@ -122,6 +116,13 @@ impl Difference {
     }
 }
 
+impl Offer for Difference {
+    fn offer(&mut self, plan: &Path, command: String) {
+        self.plan = Some(plan.display().to_string());
+        self.command = Some(command);
+    }
+}
+
 impl ListedKey {
     fn row(&self) -> Vec<String> {
         let version = |it: Option<Version>| match it {
@@ -140,16 +141,7 @@ impl ListedKey {
 
 impl Answer for Difference {
     fn simple(&self, out: &mut Lines) {
-        let of =
-            self.backup.as_ref().map(|it| format!(" of the backup {}", shown_text(it.as_bytes())));
-        out.line(format_args!(
-            "Undo {} from revision {} to revision {}{}{}",
-            self.title,
-            self.header.revision,
-            self.to_revision,
-            of.unwrap_or_default(),
-            if self.is_rewound { ", the last before its deletion began" } else { "" }
-        ));
+        out.line(&self.title);
         if !self.keys.is_empty() {
             let head = ["ACTION", "NOW", "THEN", "LEASE THEN", "KEY"];
             let table = Table::new(&head, self.keys.iter().map(ListedKey::row));
@@ -163,16 +155,13 @@ impl Answer for Difference {
             out.line(if hint.is_empty() { text } else { format!("{text}; {hint}") });
         }
         if self.keys.is_empty() && unlisted == 0 {
-            out.line("There is nothing to undo.");
+            out.line(self.nothing);
         }
         for warning in &self.warnings {
             out.line(format_args!("Warning: {warning}"));
         }
         if let Some(command) = &self.command {
-            out.line(format_args!(
-                "Nothing was written. To write this, run the command below. Otherwise remove its \
-                 file, which has the old values.\n  {command}"
-            ));
+            out.line(format_args!("{OFFER}\n  {command}"));
         }
     }
 

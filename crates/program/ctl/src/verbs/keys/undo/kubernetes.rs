@@ -67,7 +67,7 @@ pub(super) async fn erases_volume(channel: &Channel, step: &Step) -> Result<bool
 }
 
 /// A key that the user may not read counts as absent.
-async fn read(channel: &Channel, key: Vec<u8>) -> Result<Option<KeyValue>, CliError> {
+pub(super) async fn read(channel: &Channel, key: Vec<u8>) -> Result<Option<KeyValue>, CliError> {
     match channel.unary(&RangeRequest { key: key.into(), ..RangeRequest::default() }).await {
         Err(error) if error.cause == Cause::Etcd(EtcdError::PermissionDenied) => Ok(None),
         response => Ok(response?.kvs.pop()),

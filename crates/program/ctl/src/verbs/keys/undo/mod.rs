@@ -5,8 +5,12 @@
 //! out. The plan has the old values and each key's revision as it was shown, so writing needs
 //! neither history nor backup, and no compaction can strand an undo.
 //!
+//! With `--kubeconfig`, the plan is previewed and written through the [`api_server`] of Kubernetes
+//! instead, whose own rules then decide.
+//!
 //! Left out: atomicity. Clients see the keys return batch by batch.
 
+mod api_server;
 mod compare;
 mod difference;
 mod kubernetes;
@@ -17,6 +21,7 @@ mod providers;
 mod room;
 mod scan;
 mod scope;
+mod versions;
 mod write;
 
 use std::{
@@ -30,6 +35,7 @@ use clap::Args;
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, inspect::HistoryRequest};
 use quorate_undo::rules::Action;
+use tempfile::NamedTempFile;
 
 use self::{plan::Plan, scope::Scope};
 use super::{
@@ -42,12 +48,13 @@ use crate::{
     backup_source::SourceArgs,
     client::{credentials::input_line, session::Session},
     exit,
-    print::{Format, shown_text},
+    print::{Answer, Format, shown_text},
     signals::StopSignals,
 };
 
 /// The flags that a plan has settled.
-const PLANNED: [&str; 11] = [
+const PLANNED: [&str; 12] = [
+    "manifests",
     "name",
     "kubernetes_namespace",
     "live_leases",
@@ -61,19 +68,37 @@ const PLANNED: [&str; 11] = [
     "scratch_dir",
 ];
 
+/// Precedes the command that writes a plan.
+const OFFER: &str = "Nothing was written. To write this, run the command below. Otherwise remove \
+                     its file, which has the old values.";
+
+/// A preview.
+trait Offer: Answer {
+    /// Adds the way to write it later.
+    fn offer(&mut self, plan: &Path, command: String);
+}
+
 /// `undo`
 #[derive(Debug, Args)]
 pub(crate) struct UndoArgs {
     /// Undo the changes of this one key
-    #[arg(value_name = "KEY", conflicts_with_all = ["prefix", "all_keys", "kubernetes_namespace"])]
+    #[arg(value_name = "KEY", conflicts_with_all = ["all_keys", "kubernetes_namespace"])]
     name: Option<OsString>,
-    /// Undo the changes of the keys with this prefix
-    #[arg(long, conflicts_with = "all_keys")]
-    prefix: Option<OsString>,
+    /// Undo the changes of the keys with this prefix, or with KEY as their prefix
+    #[arg(long, num_args = 0..=1, conflicts_with = "all_keys")]
+    prefix: Option<Vec<OsString>>,
     /// Undo the changes of this namespace, its objects and its volumes; --prefix is then
     /// kube-apiserver's --etcd-prefix
     #[arg(long, value_name = "NAME", conflicts_with = "all_keys")]
     kubernetes_namespace: Option<String>,
+    /// Let kube-apiserver check and write Kubernetes' objects; needs kubectl, and without FILE uses
+    /// its default kubeconfig
+    #[arg(long, value_name = "FILE", num_args = 0..=1)]
+    #[arg(conflicts_with_all = ["without_lease", "live_leases"])]
+    kubeconfig: Option<Vec<PathBuf>>,
+    /// Save the objects in this new file for `kubectl apply -f`, in place of a plan
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["without_lease", "live_leases"])]
+    manifests: Option<PathBuf>,
     /// Undo the changes of all keys
     #[arg(long)]
     all_keys: bool,
@@ -100,6 +125,26 @@ pub(crate) struct UndoArgs {
     source: SourceArgs,
 }
 
+impl UndoArgs {
+    fn uses_api_server(&self) -> bool {
+        self.kubeconfig.is_some() || self.manifests.is_some()
+    }
+
+    /// The file that was given. kubectl finds the default.
+    fn kubeconfig_file(&self) -> Option<&Path> {
+        self.kubeconfig.as_ref()?.last().map(PathBuf::as_path)
+    }
+
+    /// The flags that choose kube-apiserver, which another flag must follow.
+    fn api_server_flags(&self) -> Vec<String> {
+        let path = |name, it: &Path| flag(name, it.as_os_str().as_encoded_bytes());
+        let file = self.kubeconfig_file().map(|it| path("kubeconfig", it));
+        let default = self.kubeconfig.is_some().then(|| "--kubeconfig".to_owned());
+        let manifests = self.manifests.as_deref().map(|it| path("manifests", it));
+        file.or(default).into_iter().chain(manifests).collect()
+    }
+}
+
 /// Shows the difference, or writes one, or on a terminal does both.
 pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliError> {
     if matches!(session.format, Format::Table | Format::Protobuf) {
@@ -115,9 +160,26 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
         },
     };
     let plan = Plan::open(&path)?;
+    if plan.head.is_for_api_server != args.uses_api_server() {
+        let how = if args.uses_api_server() { "without" } else { "with" };
+        let text = format!(
+            "the plan was made {how} --kubeconfig: apply it so too, or run undo without --apply"
+        );
+        return Err(coded(1, text));
+    }
+    if plan.head.is_for_api_server {
+        let command = apply_command(session, &args, &path, false);
+        stop.cancels(Box::pin(api_server::apply(session, &args, plan))).await.inspect_err(|_| {
+            output::complain(format_args!(
+                "The undo is not complete, and its plan still has the old values. Remove it when \
+                 you are done, or try the rest again with\n  {command}"
+            ));
+        })?;
+        return remove_plan(&path);
+    }
     let directory = backup_file::directory_of(&path);
     let writer = write::Writer::connect(session, plan, directory, args.without_lease).await?;
-    let command = apply_command(session, &path, args.without_lease);
+    let command = apply_command(session, &args, &path, args.without_lease);
     let outcome = stop.cancels(writer.run()).await.inspect_err(|_| {
         output::complain(format_args!("The undo is not complete. To resume it, run\n  {command}"));
     })?;
@@ -129,7 +191,7 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
              that may be meant. A new plan has these steps:\n{}Remove {}, or write it with\n  {}",
             listed_steps(&mut Plan::open(&new)?)?,
             new.display(),
-            apply_command(session, &new, args.without_lease)
+            apply_command(session, &args, &new, args.without_lease)
         ));
     }
     if outcome.refused > 0 {
@@ -153,11 +215,15 @@ pub(crate) async fn run(session: &Session, args: UndoArgs) -> Result<(), CliErro
         output::complain(format_args!(
             "{} still has the keys that were left out: remove it, or write them with\n  {}",
             path.display(),
-            apply_command(session, &path, true)
+            apply_command(session, &args, &path, true)
         ));
         return Ok(());
     }
-    match std::fs::remove_file(&path) {
+    remove_plan(&path)
+}
+
+fn remove_plan(path: &Path) -> Result<(), CliError> {
+    match std::fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => Ok(removed.with_context(|| format!("remove {}", path.display()))?),
     }
@@ -183,14 +249,31 @@ fn listed_steps(plan: &mut Plan) -> anyhow::Result<String> {
 /// Shows the difference. Returns its plan if the user has confirmed it on a terminal.
 async fn show(session: &Session, args: &UndoArgs) -> Result<Option<PathBuf>, CliError> {
     let scope = Scope::of(args)?;
-    let (mut difference, file) = match Box::pin(compare::find(session, &scope, args)).await {
-        Err(CliError::Coded(code, text)) if text.ends_with(scan::COMPACTED) => {
-            return Err(coded(code, format!("{text}: {}", reach(session, &scope, args).await)));
+    let confirmed = async {
+        if args.uses_api_server() {
+            let (preview, file) = Box::pin(api_server::preview(session, &scope, args)).await?;
+            return offer(session, args, preview, file).await;
         }
-        found => found?,
+        let (difference, file) = Box::pin(compare::find(session, &scope, args)).await?;
+        offer(session, args, difference, file).await
     };
+    match confirmed.await {
+        Err(CliError::Coded(code, text)) if text.ends_with(scan::COMPACTED) => {
+            Err(coded(code, format!("{text}: {}", reach(session, &scope, args).await)))
+        }
+        confirmed => confirmed,
+    }
+}
+
+/// Prints a preview with the way to write its plan, and on a terminal asks for that.
+async fn offer(
+    session: &Session,
+    args: &UndoArgs,
+    mut difference: impl Offer,
+    file: Option<NamedTempFile>,
+) -> Result<Option<PathBuf>, CliError> {
     let Some(file) = file else { return session.show(&difference).map(|()| None) };
-    let command = apply_command(session, file.path(), args.without_lease);
+    let command = apply_command(session, args, file.path(), args.without_lease);
     let asks =
         session.format == Format::Simple && io::stdin().is_terminal() && io::stdout().is_terminal();
     if !asks {
@@ -232,15 +315,18 @@ async fn reach(session: &Session, scope: &Scope, args: &UndoArgs) -> String {
         ("--without-lease", args.without_lease),
         ("--live-leases", args.live_leases),
     ];
-    let mut words = command::source_flags(&args.source);
+    let mut words = args.api_server_flags();
+    words.extend(command::source_flags(&args.source));
     words.extend(args.to.map(|to| format!("--to {to}")));
     words.extend(switches.into_iter().filter(|it| it.1).map(|it| it.0.to_owned()));
     words.push(scope.arguments());
     reach.advice(|from| format!("{} undo {from} {}", command::program(session), words.join(" ")))
 }
 
-fn apply_command(session: &Session, plan: &Path, without_lease: bool) -> String {
-    let apply = flag("apply", plan.as_os_str().as_encoded_bytes());
-    let choice = if without_lease { " --without-lease" } else { "" };
-    format!("{} undo {apply}{choice}", command::program(session))
+fn apply_command(session: &Session, args: &UndoArgs, plan: &Path, without_lease: bool) -> String {
+    let mut words = vec![command::program(session), "undo".to_owned()];
+    words.extend(args.api_server_flags());
+    words.push(flag("apply", plan.as_os_str().as_encoded_bytes()));
+    words.extend(without_lease.then(|| "--without-lease".to_owned()));
+    words.join(" ")
 }

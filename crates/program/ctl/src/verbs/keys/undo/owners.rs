@@ -6,17 +6,13 @@ use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
 use quorate_sorted::{SortedMap, SortedSet};
-use quorate_undo::kubernetes::Object;
+use quorate_undo::{kubernetes::Object, refusals::OWNERLESS};
 
 use super::{
     plan::{Plan, Step},
     scan::Scan,
 };
 use crate::{args::prefix_range, client::channel::Channel};
-
-/// Why such an object is not written.
-pub(super) const OWNERLESS: &str = "its owner is gone or may not be read, so Kubernetes would \
-    delete it again: undo the owner first, or create the object anew with kubectl";
 
 /// The owners of a plan's objects, by their UIDs.
 #[derive(Debug, Default)]

@@ -92,12 +92,18 @@ impl Past {
         };
         let now = past.channel.unary(&RangeRequest { key, ..<_>::default() }).await?.kvs.pop();
         let is_ending = now.as_ref().is_some_and(|it| is_terminating(&it.value));
+        if is_ending && args.uses_api_server() {
+            let text = "the namespace is still terminating, and kube-apiserver creates nothing in \
+                        it: wait until `kubectl get namespace` no longer lists it. Without \
+                        --kubeconfig and --only-deleted, an undo can end its deletion";
+            return Err(coded(1, text));
+        }
         if is_ending && args.only_deleted {
             let text = "the namespace is still terminating, so its objects would be deleted \
                         again: leave out --only-deleted, which also ends its deletion";
             return Err(coded(1, text));
         }
-        if then.value.starts_with(b"k8s:enc:") {
+        if then.value.starts_with(b"k8s:enc:") && !args.uses_api_server() {
             past.warnings.push(ENCRYPTED_NAMESPACE.to_owned());
         }
         past.is_rewound = past.revision != given;
@@ -137,6 +143,19 @@ impl Past {
             rewinds_objects: true,
             warnings,
         })
+    }
+
+    /// From where to where an undo goes, for its first line.
+    pub(super) fn span(&self) -> String {
+        let of =
+            |it: &OpenBackup| format!(" of the backup {}", shown_text(it.keys.name.as_bytes()));
+        format!(
+            "from revision {} to revision {}{}{}",
+            self.header.revision,
+            self.revision,
+            self.backup.as_ref().map(of).unwrap_or_default(),
+            if self.is_rewound { ", the last before its deletion began" } else { "" }
+        )
     }
 
     pub(super) fn scan(&self, range: RangeRequest) -> anyhow::Result<Scan> {

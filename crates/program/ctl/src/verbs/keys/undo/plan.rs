@@ -10,13 +10,15 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_etcd_proto::mvccpb::KeyValue;
+use quorate_etcd_proto::{etcdserverpb::ResponseHeader, mvccpb::KeyValue};
 use sha2::{Digest, Sha256};
 use tempfile::NamedTempFile;
 
 use crate::backup_scratch::Reserve;
 
 const MAGIC: &[u8] = b"quorate undo plan 1\n";
+/// Has the same length. An earlier release must not write such a plan behind kube-apiserver.
+const API_SERVER_MAGIC: &[u8] = b"quorate undo plan 2\n";
 const PENDING: u8 = b'p';
 const DONE: u8 = b'd';
 const END: u8 = b'e';
@@ -38,12 +40,26 @@ pub(super) struct Head {
     /// The key of the Kubernetes namespace that the plan writes into, or empty.
     #[prost(bytes = "bytes", tag = "5")]
     pub(super) kubernetes_namespace: Bytes,
+    /// Its steps are written through kube-apiserver.
+    #[prost(bool, tag = "6")]
+    pub(super) is_for_api_server: bool,
 }
 
 impl Head {
     /// A cluster with an earlier revision was restored or founded again.
     pub(super) fn fits(&self, cluster_id: u64, revision: i64) -> bool {
         cluster_id == self.cluster_id && revision >= self.revision
+    }
+
+    /// Why the plan is not for the cluster that has answered with `header`.
+    pub(super) fn misfit(&self, header: &ResponseHeader) -> Option<String> {
+        (!self.fits(header.cluster_id, header.revision)).then(|| {
+            format!(
+                "the plan is for cluster {:x} at revision {}, and this is cluster {:x} at revision \
+                 {}: give the same --endpoints, or run undo without --apply",
+                self.cluster_id, self.revision, header.cluster_id, header.revision
+            )
+        })
     }
 }
 
@@ -143,7 +159,7 @@ impl PlanWriter {
         })?;
         let mut writer =
             Self { out: BufWriter::new(file), hash: Sha256::new(), reserve: Reserve::of(dir) };
-        writer.out.write_all(MAGIC)?;
+        writer.out.write_all(if head.is_for_api_server { API_SERVER_MAGIC } else { MAGIC })?;
         writer.record(PENDING, &head.encode_to_vec())?;
         Ok(writer)
     }
@@ -201,7 +217,7 @@ impl Plan {
     fn check(file: File) -> Result<Self> {
         let (mut input, mut magic) = (BufReader::new(file), [0; MAGIC.len()]);
         input.read_exact(&mut magic)?;
-        ensure!(magic == MAGIC, "it has another format");
+        ensure!(magic == MAGIC || magic == API_SERVER_MAGIC, "it has another format");
         let mut plan = Self {
             head: Head::default(),
             steps: 0,

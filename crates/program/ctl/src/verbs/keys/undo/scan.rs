@@ -1,8 +1,9 @@
 //! Reads the keys of a range in order, one page at a time, from a cluster or a restored backup.
 
-use std::collections::VecDeque;
+use std::{cmp::Ordering, collections::VecDeque};
 
 use anyhow::Context;
+use bytes::Bytes;
 use prost::Message;
 use quorate_cli_common::CliError;
 use quorate_etcd_client::Cause;
@@ -99,6 +100,27 @@ impl Scan {
     pub(super) fn take(&mut self) -> Option<KeyValue> {
         self.page.pop_front()
     }
+}
+
+/// A key with its past and its present version.
+pub(super) type Versions = (Bytes, Option<KeyValue>, Option<KeyValue>);
+
+/// The next key of either scan. With `only_past`, it ends where the past does.
+pub(super) async fn next_of_both(
+    past: &mut Scan,
+    present: &mut Scan,
+    only_past: bool,
+) -> Result<Option<Versions>, CliError> {
+    let order = match (past.peek().await?, present.peek().await?) {
+        (Some(then), Some(now)) => then.cmp(now),
+        (Some(_), None) => Ordering::Less,
+        (None, Some(_)) if !only_past => Ordering::Greater,
+        (None, _) => return Ok(None),
+    };
+    let then = if order.is_le() { past.take() } else { None };
+    let now = if order.is_ge() { present.take() } else { None };
+    let key = then.as_ref().or(now.as_ref()).map(|it| it.key.clone()).unwrap_or_default();
+    Ok(Some((key, then, now)))
 }
 
 impl ClusterPages {

@@ -20,13 +20,19 @@ pub(super) enum Scope {
 
 impl Scope {
     pub(super) fn of(args: &UndoArgs) -> Result<Self, CliError> {
-        let prefix = args.prefix.clone().map(bytes);
+        // `--prefix` has a value of its own, or else turns the key into one, as for `get`.
+        let (key, prefix) = match (args.name.clone().map(bytes), args.prefix.as_deref()) {
+            (key, None) => (key, None),
+            (Some(key), Some([])) => (None, Some(key)),
+            (None, Some([prefix])) => (None, Some(bytes(prefix.clone()))),
+            _ => return Err(bad_arguments("give one prefix: --prefix PREFIX, or PREFIX --prefix")),
+        };
         if let Some(name) = &args.kubernetes_namespace {
             let namespace = Namespace::new(prefix.as_deref(), name);
             let named = |why| bad_arguments(format!("--kubernetes-namespace: {why}"));
             return namespace.map(Self::Kubernetes).map_err(named);
         }
-        match (args.name.clone().map(bytes), prefix) {
+        match (key, prefix) {
             (Some(key), _) if !key.is_empty() => Ok(Self::Key(key)),
             (_, Some(prefix)) if !prefix.is_empty() => Ok(Self::Prefix(prefix)),
             _ if args.all_keys => Ok(Self::Prefix(Bytes::new())),
@@ -68,6 +74,15 @@ impl Scope {
             Self::Kubernetes(Namespace { root, name }) => {
                 format!("{} {}", flag("prefix", root), flag("kubernetes-namespace", name))
             }
+        }
+    }
+
+    /// The last line of a preview without any key.
+    pub(super) fn nothing_to_undo(&self) -> &'static str {
+        if let Self::Key(_) = self {
+            "There is nothing to undo. This is one key; --prefix includes the keys below it."
+        } else {
+            "There is nothing to undo."
         }
     }
 

@@ -25,6 +25,7 @@ use quorate_sorted::SortedSet;
 use quorate_undo::{
     kubernetes::Object,
     quota,
+    refusals::{Surroundings, refusal},
     rules::{Choices, Compared},
 };
 use serde::Serialize;
@@ -35,10 +36,11 @@ use super::{
     compare::version,
     difference::base64,
     kubernetes::{Namespaces, erases_volume},
-    owners::{OWNERLESS, Owners},
+    owners::Owners,
     plan::{Entry, Plan, PlanWriter, Step},
     providers::RetiredProviders,
     room,
+    versions::DroppedVersions,
 };
 use crate::{
     args::coded,
@@ -86,6 +88,7 @@ pub(super) struct Writer<'s> {
     plan: Plan,
     owners: Owners,
     retired: RetiredProviders,
+    versions: DroppedVersions,
     without_lease: bool,
     batch_keys_max: usize,
     /// The next transaction, and its bytes. It spans ranks, so that no controller sees an owner
@@ -114,12 +117,7 @@ impl<'s> Writer<'s> {
         let key = plan.next()?.step.key;
         let probe = RangeRequest { key, count_only: true, ..RangeRequest::default() };
         let header = channel.unary(&probe).await?.header.unwrap_or_default();
-        if !plan.head.fits(header.cluster_id, header.revision) {
-            let text = format!(
-                "the plan is for cluster {:x} at revision {}, and this is cluster {:x} at revision \
-                 {}: give the same --endpoints, or run undo without --apply",
-                plan.head.cluster_id, plan.head.revision, header.cluster_id, header.revision
-            );
+        if let Some(text) = plan.head.misfit(&header) {
             return Err(coded(1, text));
         }
         if !is_known {
@@ -149,6 +147,7 @@ impl<'s> Writer<'s> {
         let (batch_keys_max, batch) = (UNDO_BATCH_KEYS_MAX, (Vec::new(), 0));
         let owners = Owners::of(&channel, &mut plan).await?;
         let retired = RetiredProviders::of(&channel, &mut plan).await?;
+        let versions = DroppedVersions::of(&channel, &mut plan).await?;
         let reverted = (directory, None);
         Ok(Self {
             session,
@@ -156,6 +155,7 @@ impl<'s> Writer<'s> {
             plan,
             owners,
             retired,
+            versions,
             without_lease,
             batch_keys_max,
             batch,
@@ -221,21 +221,8 @@ impl<'s> Writer<'s> {
                 )?;
                 continue;
             }
-            if self.owners.lacks_owner(&entry.step) {
-                self.refuse(&entry.step, OWNERLESS.to_owned())?;
-                continue;
-            }
-            if let Some(why) = self.retired.refusal(&entry.step) {
+            if let Some(why) = refusal(Some(self.surroundings(&entry.step).await?)) {
                 self.refuse(&entry.step, why)?;
-                continue;
-            }
-            let step = &entry.step;
-            if Object::of(&step.value).is_some_and(|it| it.vital_claim(&step.key).is_some()) {
-                self.flush().await?;
-            }
-            if erases_volume(&self.channel, &entry.step).await? {
-                let why = "Kubernetes would erase this volume: bring its claim back first";
-                self.refuse(&entry.step, why.to_owned())?;
                 continue;
             }
             if entry.step.is_lease_gone {
@@ -250,6 +237,18 @@ impl<'s> Writer<'s> {
             self.batch.1 += bytes;
         }
         Ok(())
+    }
+
+    async fn surroundings(&mut self, step: &Step) -> Result<Surroundings, CliError> {
+        // A volume's claim may be in the batch.
+        if Object::of(&step.value).is_some_and(|it| it.vital_claim(&step.key).is_some()) {
+            self.flush().await?;
+        }
+        Ok(Surroundings {
+            lacks_owner: self.owners.lacks_owner(step),
+            unreadable: self.retired.refusal(step).or_else(|| self.versions.refusal(step)),
+            lacks_claim: erases_volume(&self.channel, step).await?,
+        })
     }
 
     /// A client may have meant the change, so the step is not written again unasked.

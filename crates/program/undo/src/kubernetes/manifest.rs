@@ -1,0 +1,292 @@
+//! A stored object as a request to kube-apiserver, which accepts its own encodings unchanged.
+//!
+//! Only the metadata that belongs to the former object is removed, so no schema is needed.
+//! kube-apiserver validates the rest. Three rules remain: [skip](Manifest::skip) what a controller
+//! owns, bind claims to their volumes anew, and [order](Manifest::rank) the objects.
+//!
+//! Source: `meta/v1/generated.proto` of kubernetes/apimachinery, `core/v1/generated.proto` of
+//! kubernetes/api.
+
+use serde_json::{Value, json};
+
+use super::{
+    Kind, Object, definition, has_rare_encoding, json_object,
+    protobuf::{field_at, has_flag, items_at, with_items},
+};
+
+const ENVELOPE_MAGIC: &[u8] = b"k8s\0";
+
+/// A field's path in an envelope, and its JSON pointer.
+type Path = (&'static [u64], &'static str);
+
+const API_VERSION: Path = (&[1, 1], "/apiVersion");
+const KIND: Path = (&[1, 2], "/kind");
+const NAME: Path = (&[2, 1, 1], "/metadata/name");
+const NAMESPACE: Path = (&[2, 1, 3], "/metadata/namespace");
+const RESOURCE_VERSION: Path = (&[2, 1, 6], "/metadata/resourceVersion");
+const ANNOTATIONS: Path = (&[2, 1, 12], "/metadata/annotations");
+const OWNERS: Path = (&[2, 1, 13], "/metadata/ownerReferences");
+const CLAIM_VOLUME: Path = (&[2, 2, 3], "/spec/volumeName");
+const VOLUME_CLAIM_NAMESPACE: Path = (&[2, 2, 4, 2], "/spec/claimRef/namespace");
+const VOLUME_CLAIM_NAME: Path = (&[2, 2, 4, 3], "/spec/claimRef/name");
+const VOLUME_CLAIM_UID: Path = (&[2, 2, 4, 4], "/spec/claimRef/uid");
+
+/// What belongs to one life of an object. Its owners may return with new UIDs, and Kubernetes
+/// deletes an object whose owner's UID is gone.
+const FORMER_LIFE: [Path; 7] = [
+    (&[2, 1, 4], "/metadata/selfLink"),
+    (&[2, 1, 5], "/metadata/uid"),
+    RESOURCE_VERSION,
+    (&[2, 1, 7], "/metadata/generation"),
+    (&[2, 1, 8], "/metadata/creationTimestamp"),
+    OWNERS,
+    (&[2, 1, 17], "/metadata/managedFields"),
+];
+
+/// With these, Kubernetes takes a claim for bound already, and declares it lost.
+const BINDING_ANNOTATIONS: [&str; 2] =
+    ["pv.kubernetes.io/bind-completed", "pv.kubernetes.io/bound-by-controller"];
+
+/// Why an object is left to Kubernetes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Skip {
+    /// Its controller creates it anew.
+    Controlled,
+    /// It is a `Lease`.
+    Lock,
+    /// Its deletion had begun.
+    Terminating,
+}
+
+#[derive(Clone, Debug)]
+enum Body {
+    Envelope(Vec<u8>),
+    Json(Value),
+}
+
+/// An object without its UID and its owners.
+#[derive(Clone, Debug)]
+pub struct Manifest {
+    body: Body,
+    /// What was stored.
+    former: Object,
+    is_controlled: bool,
+}
+
+impl Manifest {
+    /// Prepares a stored value, or an answer of kube-apiserver.
+    ///
+    /// # Errors
+    /// Why the value cannot be sent.
+    pub fn of(value: &[u8]) -> Result<Self, String> {
+        if value.starts_with(b"k8s:enc:") {
+            return Err("it is encrypted, and only kube-apiserver has the key".to_owned());
+        }
+        if has_rare_encoding(value) {
+            return Err("it is stored as CBOR or YAML".to_owned());
+        }
+        let body = match value.strip_prefix(ENVELOPE_MAGIC) {
+            Some(envelope) => Body::Envelope(envelope.to_vec()),
+            None => Body::Json(json_object(value)?.ok_or("it is no object of Kubernetes")?),
+        };
+        let former = Object::of(value).filter(|it| it.kind != Kind::Unreadable);
+        let former = former.ok_or("it is damaged")?;
+        let mut this = Self { is_controlled: body.is_controlled()?, body, former };
+        FORMER_LIFE.into_iter().try_for_each(|path| this.body.set(path, None))?;
+        if this.former.kind == Kind::Claim {
+            this.body.remove_annotations(&BINDING_ANNOTATIONS)?;
+        }
+        if this.volume_claim().is_some() {
+            this.body.set(VOLUME_CLAIM_UID, None)?;
+        }
+        this.body.convert_unserved_version();
+        Ok(this)
+    }
+
+    /// Why it is not written. A claim returns even if a controller owns it, since that controller
+    /// would make an empty one.
+    pub fn skip(&self) -> Option<Skip> {
+        // kube-apiserver itself makes one for each address of a Service.
+        let is_address = self.kind() == "IPAddress" && self.api_version().contains(".k8s.io/");
+        if self.former.kind == Kind::Lease {
+            Some(Skip::Lock)
+        } else if (self.is_controlled && self.former.kind != Kind::Claim) || is_address {
+            Some(Skip::Controlled)
+        } else {
+            self.former.is_terminating.then_some(Skip::Terminating)
+        }
+    }
+
+    /// Objects are written by ascending rank, so that each finds what it refers to.
+    pub fn rank(&self) -> u32 {
+        match self.former.kind {
+            Kind::Namespace | Kind::Definition => 0,
+            Kind::Volume => 1,
+            Kind::Claim | Kind::Passive => 2,
+            Kind::Lease | Kind::Slice | Kind::Other | Kind::Unreadable => 3,
+            Kind::Pod => 4,
+        }
+    }
+
+    /// Its kind, as far as an undo tells kinds apart.
+    pub fn class(&self) -> Kind {
+        self.former.kind
+    }
+
+    /// The UID that it had.
+    pub fn former_uid(&self) -> &str {
+        &self.former.uid
+    }
+
+    /// Its `apiVersion`.
+    pub fn api_version(&self) -> String {
+        self.body.text(API_VERSION)
+    }
+
+    /// Its `kind`.
+    pub fn kind(&self) -> String {
+        self.body.text(KIND)
+    }
+
+    /// Its name.
+    pub fn name(&self) -> String {
+        self.body.text(NAME)
+    }
+
+    /// Its namespace; empty for none.
+    pub fn namespace(&self) -> String {
+        self.body.text(NAMESPACE)
+    }
+
+    /// For a claim, the name of its volume.
+    pub fn claim_volume(&self) -> Option<String> {
+        let name = self.body.text(CLAIM_VOLUME);
+        (self.former.kind == Kind::Claim && !name.is_empty()).then_some(name)
+    }
+
+    /// For a volume, the namespace and the name of its claim.
+    pub fn volume_claim(&self) -> Option<(String, String)> {
+        let claim = || (self.body.text(VOLUME_CLAIM_NAMESPACE), self.body.text(VOLUME_CLAIM_NAME));
+        self.former.claim.is_some().then(claim)
+    }
+
+    /// Binds a volume to the claim with this UID.
+    ///
+    /// # Errors
+    /// The value is damaged.
+    pub fn bind_to(&mut self, uid: &str) -> Result<(), String> {
+        self.body.set(VOLUME_CLAIM_UID, Some(uid))
+    }
+
+    /// Moves it to another namespace.
+    ///
+    /// # Errors
+    /// The value is damaged.
+    pub fn move_to(&mut self, namespace: &str) -> Result<(), String> {
+        self.body.set(NAMESPACE, Some(namespace))
+    }
+
+    /// Lets it replace only the object with this `resourceVersion`.
+    ///
+    /// # Errors
+    /// The value is damaged.
+    pub fn expect_version(&mut self, version: &str) -> Result<(), String> {
+        self.body.set(RESOURCE_VERSION, Some(version))
+    }
+
+    /// The media type and the body of a request.
+    pub fn encode(&self) -> (&'static str, Vec<u8>) {
+        match &self.body {
+            Body::Envelope(bytes) => {
+                ("application/vnd.kubernetes.protobuf", [ENVELOPE_MAGIC, bytes].concat())
+            }
+            Body::Json(object) => ("application/json", object.to_string().into_bytes()),
+        }
+    }
+
+    /// The object for `kubectl`, without its status. Only kube-apiserver can convert protobuf.
+    pub fn to_json(&self) -> Option<Value> {
+        let Body::Json(Value::Object(mut object)) = self.body.clone() else { return None };
+        object.remove("status");
+        Some(object.into())
+    }
+}
+
+impl Body {
+    fn text(&self, (numbers, pointer): Path) -> String {
+        match self {
+            Self::Envelope(bytes) => {
+                String::from_utf8_lossy(field_at(bytes, numbers).unwrap_or_default()).into()
+            }
+            Self::Json(object) => {
+                object.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned()
+            }
+        }
+    }
+
+    /// Sets a text, or removes a field.
+    fn set(&mut self, (numbers, pointer): Path, text: Option<&str>) -> Result<(), String> {
+        match self {
+            Self::Envelope(bytes) => {
+                *bytes = with_items(bytes, numbers, text.map(str::as_bytes).as_slice())?;
+            }
+            Self::Json(object) => {
+                let (outer, name) = pointer.rsplit_once('/').unwrap_or_default();
+                let outer = object.pointer_mut(outer).and_then(Value::as_object_mut);
+                let outer = outer.ok_or_else(|| format!("it is damaged at {pointer}"))?;
+                outer.remove(name);
+                outer.extend(text.map(|it| (name.to_owned(), it.into())));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_controlled(&self) -> Result<bool, String> {
+        match self {
+            Self::Envelope(bytes) => items_at(bytes, OWNERS.0)?
+                .into_iter()
+                .try_fold(false, |found, owner| Ok(found || has_flag(owner, 6)?)),
+            Self::Json(object) => {
+                let owners = object.pointer(OWNERS.1).and_then(Value::as_array);
+                Ok(owners
+                    .into_iter()
+                    .flatten()
+                    .any(|it| it.get("controller") == Some(&json!(true))))
+            }
+        }
+    }
+
+    fn remove_annotations(&mut self, names: &[&str]) -> Result<(), String> {
+        let stays = |name: &[u8]| names.iter().all(|it| it.as_bytes() != name);
+        match self {
+            Self::Envelope(bytes) => {
+                let mut entries = items_at(bytes, ANNOTATIONS.0)?;
+                entries.retain(|entry| stays(field_at(entry, &[1]).unwrap_or_default()));
+                *bytes = with_items(bytes, ANNOTATIONS.0, &entries)?;
+            }
+            Self::Json(object) => {
+                if let Some(Value::Object(entries)) = object.pointer_mut(ANNOTATIONS.1) {
+                    entries.retain(|name, _| stays(name.as_bytes()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// kube-apiserver stores two kinds in a version that it no longer serves.
+    fn convert_unserved_version(&mut self) {
+        let version = self.text(API_VERSION);
+        let Self::Json(Value::Object(object)) = self else { return };
+        let served = match version.as_str() {
+            "apiextensions.k8s.io/v1beta1" => {
+                if let Some(Value::Object(spec)) = object.get_mut("spec") {
+                    definition::convert_to_v1(spec);
+                }
+                "apiextensions.k8s.io/v1"
+            }
+            "apiregistration.k8s.io/v1beta1" => "apiregistration.k8s.io/v1",
+            _ => return,
+        };
+        object.insert("apiVersion".to_owned(), served.into());
+    }
+}

@@ -1,0 +1,290 @@
+//! `ctl undo --kubeconfig` on a real member, below a scripted kube-apiserver. The jobs `kubelets` and
+//! `kubeadm` have a real one.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{BufRead, BufReader, Read, Write},
+    os::unix::{
+        fs::PermissionsExt,
+        net::{UnixListener, UnixStream},
+    },
+    sync::{Arc, Mutex},
+    thread,
+};
+
+use serde_json::{Value, json};
+
+use crate::undo::{Member, assert_has, command_of};
+
+const KUBECTL: &str = "#!/bin/sh\nln -s \"$PWD/api.sock\" \"$4\" && echo ready && exec sleep 600\n";
+const KINDS: [(&str, &str); 4] = [
+    ("Namespace", "namespaces"),
+    ("ConfigMap", "configmaps"),
+    ("PersistentVolume", "persistentvolumes"),
+    ("PersistentVolumeClaim", "persistentvolumeclaims"),
+];
+
+/// The objects by their paths below `/api/v1/`, and the writes that were no dry runs.
+#[derive(Default)]
+struct Api {
+    objects: BTreeMap<String, Value>,
+    writes: Vec<String>,
+}
+
+impl Api {
+    fn answer(&mut self, method: &str, target: &str, mut body: Value) -> (u16, Value) {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let Some(mut path) = path.strip_prefix("/api/v1/").map(str::to_owned) else {
+            let resources = KINDS.map(|(kind, name)| json!({ "kind": kind, "name": name }));
+            return (200, json!({ "resources": resources }));
+        };
+        if method == "POST" {
+            path = format!("{path}/{}", body["metadata"]["name"].as_str().unwrap());
+        }
+        let namespace = body["metadata"]["namespace"].as_str().map(|it| format!("namespaces/{it}"));
+        match (method, self.objects.get(&path)) {
+            ("POST", Some(_)) => return (409, json!({ "reason": "AlreadyExists" })),
+            ("POST", None) if namespace.is_none_or(|it| self.objects.contains_key(&it)) => {}
+            (_, None) => return (404, json!({ "message": "not found" })),
+            ("GET", Some(present)) => return (200, present.clone()),
+            (_, Some(present)) => {
+                let [sent, own] = [&body, present].map(|it| &it["metadata"]["resourceVersion"]);
+                assert_eq!(sent, own, "a write of {path} names no version");
+                if method == "PATCH" {
+                    assert_eq!(body["spec"]["claimRef"]["uid"], "");
+                    body = present.clone();
+                    body["spec"]["claimRef"]["uid"] = "".into();
+                }
+            }
+        }
+        if body["data"] == "invalid" {
+            return (422, json!({ "message": "data is invalid" }));
+        }
+        if query != "dryRun=All" {
+            self.writes.push(format!("{method} {path}"));
+            body["metadata"]["resourceVersion"] = "900".into();
+            self.objects.insert(path, body.clone());
+        }
+        (200, body)
+    }
+
+    fn serve(&mut self, mut stream: &UnixStream) {
+        let mut input = BufReader::new(stream);
+        let head = input.by_ref().lines().map(Result::unwrap).take_while(|it| !it.is_empty());
+        let head: Vec<_> = head.collect();
+        let length = head.iter().find_map(|it| it.strip_prefix("content-length: "));
+        let mut body = vec![0; length.map_or(0, |it| it.parse().unwrap())];
+        input.read_exact(&mut body).unwrap();
+        let words: Vec<_> = head[0].split(' ').collect();
+        let body = serde_json::from_slice(&body).unwrap_or_default();
+        let (status, body) = self.answer(words[0], words[1], body);
+        let body = body.to_string();
+        write!(stream, "HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+            .unwrap();
+    }
+}
+
+/// A control plane whose keys are below `/tenant`.
+struct ControlPlane {
+    member: Member,
+    api: Arc<Mutex<Api>>,
+}
+
+impl ControlPlane {
+    fn start() -> Self {
+        let member = Member::start("");
+        let kubectl = member.home.path().join("bin/kubectl");
+        fs::create_dir(kubectl.parent().unwrap()).unwrap();
+        fs::write(&kubectl, KUBECTL).unwrap();
+        fs::set_permissions(kubectl, fs::Permissions::from_mode(0o755)).unwrap();
+        let listener = UnixListener::bind(member.home.path().join("api.sock")).unwrap();
+        let api = Arc::<Mutex<Api>>::default();
+        let served = Arc::clone(&api);
+        thread::spawn(move || {
+            for stream in listener.incoming() {
+                served.lock().unwrap().serve(&stream.unwrap());
+            }
+        });
+        let this = Self { member, api };
+        for name in ["kube-system", "kube-public", "shop"] {
+            this.put(&format!("namespaces/{name}"), json!({}));
+        }
+        this
+    }
+
+    /// The path of the object that has `key` below the prefix.
+    fn path(key: &str) -> String {
+        match key.split('/').collect::<Vec<_>>()[..] {
+            [plural, namespace, name] => format!("namespaces/{namespace}/{plural}/{name}"),
+            _ => key.to_owned(),
+        }
+    }
+
+    fn put(&self, key: &str, mut object: Value) {
+        let parts: Vec<_> = key.split('/').collect();
+        object["apiVersion"] = "v1".into();
+        object["kind"] = KINDS.iter().find(|it| it.1 == parts[0]).unwrap().0.into();
+        object["metadata"]["uid"] = key.into();
+        object["metadata"]["name"] = parts[parts.len() - 1].into();
+        if let [_, namespace, _] = parts[..] {
+            object["metadata"]["namespace"] = namespace.into();
+        }
+        self.member.ctl_with(&format!("put /tenant/{key}"), &object.to_string());
+        object["metadata"]["resourceVersion"] = self.member.revision().to_string().into();
+        self.api.lock().unwrap().objects.insert(Self::path(key), object);
+    }
+
+    fn delete(&self, key: &str) {
+        self.member.ctl(&format!("del /tenant/{key}"));
+        self.api.lock().unwrap().objects.remove(&Self::path(key));
+    }
+
+    fn writes(&self) -> Vec<String> {
+        std::mem::take(&mut self.api.lock().unwrap().writes)
+    }
+
+    fn preview(&self, to: i64, more: &str) -> String {
+        self.member.ctl(&format!("undo /tenant/ --prefix --kubeconfig --to {to}{more}"))
+    }
+}
+
+fn volume_of(claim: &str) -> Value {
+    json!({ "spec": { "claimRef": { "namespace": "shop", "name": claim, "uid": "old" } } })
+}
+
+#[test]
+fn namespace_returns_by_the_first_command_that_history_prints() {
+    let plane = ControlPlane::start();
+    let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "a", "controller": true }] } });
+    let inside = [
+        ("configmaps/shop/a", json!({ "data": "1" })),
+        ("configmaps/shop/owned", owned),
+        ("persistentvolumeclaims/shop/data", json!({ "spec": { "volumeName": "disk" } })),
+    ];
+    plane.put("persistentvolumes/disk", volume_of("data"));
+    for (key, object) in &inside {
+        plane.put(key, object.clone());
+    }
+    plane.put("namespaces/shop", json!({ "metadata": { "deletionTimestamp": "now" } }));
+    for (key, _) in inside {
+        plane.delete(key);
+    }
+    let early = "undo --kubeconfig --to 8 --prefix /tenant --kubernetes-namespace shop";
+    assert_has(&plane.member.refusal(early), &["still terminating"]);
+    plane.delete("namespaces/shop");
+
+    let (_, _, notes) = plane.member.call("ctl history /tenant/namespaces/shop", "");
+    let commands: Vec<_> = notes.lines().filter(|it| it.starts_with("  quorate")).collect();
+    assert_eq!(commands[0].replace(" --kubeconfig", ""), commands[1], "{notes}");
+    let shown = plane.member.ctl(command_of(commands[0]));
+    assert_has(&shown, &["Bring back: 3\nSkip: 1\n", "bound to its volume disk again"]);
+    let saved = plane.member.ctl(&format!("{} --manifests shop.yaml", command_of(commands[0])));
+    assert!(saved.ends_with("  kubectl apply --filename shop.yaml\n"), "{saved}");
+    let file = plane.member.home.path().join("shop.yaml");
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    let manifests = fs::read_to_string(file).unwrap();
+    assert!(manifests.matches("---\n").count() == 4 && !manifests.contains("kube-public"));
+    let again = format!("{} --manifests shop.yaml", command_of(commands[0]));
+    assert_has(&plane.member.refusal(&again), &["shop.yaml exists"]);
+    let raw = command_of(&shown).replace(" --kubeconfig", "");
+    assert_has(&plane.member.refusal(&raw), &["made with --kubeconfig"]);
+    assert!(plane.writes().is_empty());
+
+    let revision = plane.member.revision();
+    assert_has(&plane.member.ctl(command_of(&shown)), &["Brought back: 3\n"]);
+    let expected = [
+        "POST namespaces/shop",
+        "POST namespaces/shop/configmaps/a",
+        "PATCH persistentvolumes/disk",
+        "POST namespaces/shop/persistentvolumeclaims/data",
+    ];
+    assert_eq!(plane.writes(), expected);
+    assert_eq!(plane.member.revision(), revision, "only kube-apiserver writes");
+    assert!(plane.member.temporary_files().is_empty());
+}
+
+#[test]
+fn nothing_is_overwritten_that_the_preview_did_not_show() {
+    let plane = ControlPlane::start();
+    let put = |name: &str, data: &str| {
+        plane.put(&format!("configmaps/shop/{name}"), json!({ "data": data }));
+    };
+    for name in ["back", "changed", "created", "same"] {
+        put(name, "old");
+    }
+    put("bad", "invalid");
+    plane.put("persistentvolumes/disk", volume_of("a"));
+    plane.member.ctl("put /tenant/secrets/shop/a k8s:enc:aescbc:v1:k:x");
+    let then = plane.member.revision();
+    for name in ["back", "changed", "bad", "newer"] {
+        put(name, "new");
+    }
+    plane.put("configmaps/shop/same", json!({ "data": "old", "status": "other" }));
+    plane.put("persistentvolumes/disk", volume_of("b"));
+    plane.delete("configmaps/shop/created");
+    plane.delete("secrets/shop/a");
+    assert_has(&plane.preview(then, " --only-deleted"), &["Bring back: 1\nRefused: 1\nNothing"]);
+    let shown = plane.preview(then, "");
+    let counts = "Bring back: 1\nChange back: 2\nRefused: 2\nSkip: 1\nKeep: 1\nAs they were: 1\n";
+    assert_has(&shown, &[counts, "it is encrypted", "data is invalid", "never replaced"]);
+
+    put("changed", "unseen");
+    put("created", "unseen");
+    let outcome = plane.member.refusal(command_of(&shown));
+    assert_has(
+        &outcome,
+        &["was changed after", "was created after", "Changed back: 1\nRefused: 4"],
+    );
+    assert_eq!(plane.writes(), ["PUT namespaces/shop/configmaps/back"]);
+    assert_has(&plane.member.refusal(command_of(&shown)), &["Refused: 4\nNothing was written."]);
+}
+
+#[test]
+fn volume_is_taken_from_no_other_claim() {
+    let plane = ControlPlane::start();
+    for name in ["alive", "taken", "lost"] {
+        plane.put(&format!("persistentvolumes/{name}"), volume_of(name));
+        let claim = json!({ "spec": { "volumeName": name } });
+        plane.put(&format!("persistentvolumeclaims/shop/{name}"), claim);
+    }
+    let then = plane.member.revision();
+    plane.delete("persistentvolumeclaims/shop/alive");
+    plane.delete("persistentvolumeclaims/shop/taken");
+    plane.delete("persistentvolumes/lost");
+    let shown = plane.preview(then, " --only-deleted");
+    plane.put("persistentvolumeclaims/shop/alive", json!({ "spec": { "volumeName": "other" } }));
+    plane.put("persistentvolumes/taken", volume_of("thief"));
+    assert_has(&plane.member.refusal(command_of(&shown)), &["belongs to the claim shop/thief"]);
+    assert_eq!(plane.writes(), ["POST persistentvolumes/lost"]);
+    let returned = plane.api.lock().unwrap().objects["persistentvolumes/lost"].clone();
+    assert_eq!(returned["spec"]["claimRef"]["uid"], "persistentvolumeclaims/shop/lost");
+}
+
+#[test]
+fn objects_go_only_to_their_own_cluster_and_name() {
+    let plane = ControlPlane::start();
+    let object = |kind: &str, name: &str, uid: &str| json!({ "apiVersion": "v1", "kind": kind, "metadata": { "name": name, "uid": uid } });
+    let put = |key: &str, value: Value| plane.member.ctl(&format!("put /tenant/{key} {value}"));
+    plane.put("configmaps/shop/a", json!({}));
+    put("inner/namespaces/kube-system", object("Namespace", "kube-system", "other"));
+    put("inner/namespaces/b", object("Namespace", "b", "b"));
+    put("namespaces/c", object("Namespace", "forged", "c"));
+    let then = plane.member.revision();
+    for key in ["configmaps/shop/a", "inner/namespaces/b", "namespaces/c"] {
+        plane.delete(key);
+    }
+    let shown = plane.preview(then, "");
+    assert_has(&shown, &["Bring back: 1\nRefused: 2", "ANOTHER CLUSTER", "names another object"]);
+    let system = "namespaces/kube-system";
+    let own = plane.api.lock().unwrap().objects[system].clone();
+    for field in ["uid", "resourceVersion"] {
+        let mut other = own.clone();
+        other["metadata"][field] = "7".into();
+        plane.api.lock().unwrap().objects.insert(system.to_owned(), other);
+        assert_has(&plane.member.refusal(command_of(&shown)), &["Refused: 3"]);
+    }
+    plane.api.lock().unwrap().objects.remove(system);
+    assert_has(&plane.member.refusal(command_of(&shown)), &["get the namespace kube-system"]);
+    assert!(plane.writes().is_empty());
+}
