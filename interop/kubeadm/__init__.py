@@ -12,17 +12,21 @@ from .chart import Chart
 from .hosts import check_machine, hosts
 from .store import Moved, New
 from .story import Story
+from .upgraded import Upgraded
 
-PARTS = ("new", "moved", "chart")
+PARTS = ("new", "moved", "upgraded", "chart")
 
 
 def check(part: str, options: Namespace, etcd: Callable[[], Path]) -> None:
     check_machine()
     os.umask(0o022)
     software.fetch()
+    if part == "upgraded":
+        software.fetch_other_releases()
     began = time.monotonic()
     with hosts(options.kubeadm_keep and options.kubeadm_keep / f"quorate-kubeadm-{part}") as made:
-        story: Story = Moved(made, options.binary, etcd()) if part == "moved" else {"new": New, "chart": Chart}[part](made, options.binary)
+        plain = {"new": New, "upgraded": Upgraded, "chart": Chart}
+        story: Story = Moved(made, options.binary, etcd()) if part == "moved" else plain[part](made, options.binary)
         try:
             story.tell(options.kubeadm_until)
         except Exception:

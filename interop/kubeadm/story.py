@@ -83,6 +83,8 @@ def wait_for(holds: Callable[[], object], what: str) -> None:
 class Story:
     nodes: tuple[str, ...] = NODES
     has_dns = False
+    # The release of Kubernetes that the cluster begins with.
+    release = software.KUBERNETES
     # Where the writer finds the members, and the flags with which `ctl` does.
     urls: tuple[str, ...]
     ctl_flags = ""
@@ -92,7 +94,7 @@ class Story:
         self.binary = binary
         self.log = hosts.home / "writer.log"
         (self.init_block, self.copy_block, self.join_block, self.reset_block, self.renew_block, self.edit_block,
-         self.upgrade_block) = blocks_of_job("kubeadm.md", "kubeadm")
+         self.upgrade_block, self.upgrade_kubernetes_block) = blocks_of_job("kubeadm.md", "kubeadm")
 
     def steps(self) -> list[Step]:
         raise NotImplementedError
@@ -142,7 +144,7 @@ class Story:
         self.admin("rm -f /mnt/*.tar && buildah rmi --all --force")
 
     def configuration(self, etcd: str, patches: str) -> str:
-        return CONFIGURATION.format(version=software.KUBERNETES, repository=software.REPOSITORY,
+        return CONFIGURATION.format(version=self.release, repository=software.REPOSITORY,
                                     without_dns=str(not self.has_dns).lower(), etcd=etcd, patches=patches)
 
     def inits(self) -> None:

@@ -1,6 +1,10 @@
 #!/bin/sh
 # The real kubeadm, without the checks of the machine's kernel and size, which a page's reader has no reason to skip.
-case $1 in
-init | join) set -- "$@" --ignore-preflight-errors=SystemVerification,NumCPU,Mem,Swap ;;
+# /etc/kubeadm-release names another release than the usual one.
+case "$*" in
+init* | join*) set -- "$@" --ignore-preflight-errors=SystemVerification,NumCPU,Mem,Swap ;;
+# That job runs /pause, which the stand-in for its image lacks.
+"upgrade apply"*) set -- "$@" --ignore-preflight-errors=SystemVerification,CreateJob ;;
+upgrade*) set -- "$@" --ignore-preflight-errors=SystemVerification ;;
 esac
-exec /opt/kubernetes/kubeadm "$@"
+exec "/opt/kubernetes/$(cat /etc/kubeadm-release 2>/dev/null)/kubeadm" "$@"
