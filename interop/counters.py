@@ -1,5 +1,4 @@
 """Gives one member of etcd and one of Quorate the same work, and compares how far each `etcd_*` counter has risen."""
-import json
 import re
 import subprocess
 from pathlib import Path
@@ -11,6 +10,7 @@ from shipping.programs import fetch, run, running
 BOOK_PAGE = Path(__file__).resolve().parents[1] / "docs/book/metrics.md"
 # Gauges that only rise, and whose steps do not depend on how entries are batched.
 RISING_GAUGES = {"etcd_debugging_mvcc_total_put_size_in_bytes", "etcd_debugging_mvcc_current_revision"}
+RANGES = "etcd_mvcc_range_total"
 SWAP = 'mod("k1") > "0"\n\nput k1 swapped\n\nget k1\n\n'
 FAILING_SWAP = 'mod("k1") = "1"\n\nput k1 swapped\n\nget k1\n\n'
 READING = 'value("k1") = "swapped"\n\nget k1\nget k2\n\n\n'
@@ -50,10 +50,6 @@ def work(etcdctl: Path, url: str) -> None:
             assert [watch.stdout.readline() for _ in range(12)].count("DELETE\n") == 2
         finally:
             watch.kill()
-    revision = json.loads(ctl("get k1 --write-out=json"))["header"]["revision"]
-    ctl(f"compact {revision} --physical")
-    for page in ("health", "readyz", "livez", "metrics", "version"):
-        fetch(f"{url}/{page}")
 
 
 def rises(command: list[object], etcdctl: Path, port: int) -> dict[str, float]:
@@ -66,7 +62,13 @@ def rises(command: list[object], etcdctl: Path, port: int) -> dict[str, float]:
             until(lambda: fetch(f"{url}/v3/kv/put", {"key": "AA=="}), "the member")
             before = counts(url)
             work(etcdctl, url)
-            return {name: count - before.get(name, 0) for name, count in counts(url).items()}
+            # etcd's probes and compactions count as ranges, as the book says.
+            ranges = {RANGES: counts(url)[RANGES]}
+            revision = int(counts(url)["etcd_debugging_mvcc_current_revision"])
+            fetch(f"{url}/v3/kv/compaction", {"revision": revision, "physical": True})
+            for page in ("health", "readyz", "livez", "metrics", "version"):
+                fetch(f"{url}/{page}")
+            return {name: count - before.get(name, 0) for name, count in (counts(url) | ranges).items()}
 
 
 def check(etcd: Path, quorate: Path, etcdctl: Path, port: int) -> None:

@@ -128,7 +128,7 @@ fn namespace_is_found_by_a_key_and_ends_its_deletion_first() {
     let key =
         object("Namespace", &json!({}), &json!({ "metadata": { "deletionTimestamp": "now" } }));
     assert_eq!(key.rank(), 0);
-    assert!(tally(&key, PLAIN).warnings()[0].contains("repeat the undo"));
+    assert!(tally(&key, PLAIN).warnings()[1].contains("repeat the undo"));
 }
 
 #[test]
@@ -239,7 +239,10 @@ fn each_harmful_write_has_its_warning() {
         (object("PersistentVolumeClaim", &Value::Null, &one), Some("erase")),
         (object("PersistentVolumeClaim", &one, &one), None),
     ] {
-        let found = tally(&key, FORCED).warnings();
+        let mut found = tally(&key, FORCED).warnings();
+        if key.objects() != [None; 2] && key.action(FORCED).is_some_and(Action::is_write) {
+            assert!(found.remove(0).ends_with("`quorate ctl undo --kubeconfig`"), "{key:?}");
+        }
         assert_eq!(found.len(), usize::from(warning.is_some()), "{key:?}");
         assert!(found.concat().contains(warning.unwrap_or_default()), "{found:?}");
     }

@@ -237,7 +237,7 @@ fn nothing_is_overwritten_that_the_preview_did_not_show() {
         &["was changed after", "was created after", "Changed back: 1\nRefused: 4"],
     );
     assert_eq!(plane.writes(), ["PUT namespaces/shop/configmaps/back"]);
-    assert_has(&plane.member.refusal(command_of(&shown)), &["Refused: 4\nNothing was written."]);
+    assert_has(&plane.member.refusal(command_of(&shown)), &["again\nRefused: 4\nThe undo"]);
 }
 
 #[test]

@@ -133,11 +133,6 @@ impl Manifest {
         self.former.kind
     }
 
-    /// The UID that it had.
-    pub fn former_uid(&self) -> &str {
-        &self.former.uid
-    }
-
     /// Its `apiVersion`.
     pub fn api_version(&self) -> String {
         self.body.text(API_VERSION)
