@@ -3,8 +3,8 @@
 # /etc/kubeadm-release names another release than the usual one.
 case "$*" in
 init* | join*) set -- "$@" --ignore-preflight-errors=SystemVerification,NumCPU,Mem,Swap ;;
-# That job runs /pause, which the stand-in for its image lacks.
-"upgrade apply"*) set -- "$@" --ignore-preflight-errors=SystemVerification,CreateJob ;;
+# The stand-in for the pause image cannot run that job, and the cluster has no CoreDNS.
+"upgrade apply"*) set -- "$@" --ignore-preflight-errors=SystemVerification,CreateJob,CoreDNSUnsupportedPlugins,CoreDNSMigration ;;
 upgrade*) set -- "$@" --ignore-preflight-errors=SystemVerification ;;
 esac
 exec "/opt/kubernetes/$(cat /etc/kubeadm-release 2>/dev/null)/kubeadm" "$@"
