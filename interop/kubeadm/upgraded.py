@@ -77,10 +77,17 @@ class Upgraded(New):
             self.install(node, "", "kubeadm")
         self.follow(self.upgrade_kubernetes_block, VERSION=f"v{software.KUBERNETES}")
         for node in NODES:
-            self.install(node, "", "kubelet")
-            self.assert_in_slot(node)
-            version = f"kubectl --server https://{address(node)}:6443 version"
-            wait_for(lambda version=version: f"Server Version: v{software.KUBERNETES}" in self.admin(version), f"the new API server of {node}")
+            self.replace_kubelet(node, "")
+            assert f"Server Version: v{software.KUBERNETES}" in self.admin(f"kubectl --server https://{address(node)}:6443 version")
+
+    def replace_kubelet(self, node: str, release: str) -> None:
+        """A kubelet of another minor release starts the static pods anew."""
+        before = self.hosts.sh(node, "crictl ps --quiet --name '^(etcd|kube-apiserver)$'").split()
+        self.install(node, release, "kubelet")
+        wait_for(lambda: not set(before) & set(self.hosts.sh(node, "crictl ps --quiet").split()), f"the end of the pods of {node}")
+        self.await_writes(len(NODES))
+        self.assert_api_serves(node, f"kubelet-of-{node}")
+        self.assert_in_slot(node)
 
     def rolls_back(self) -> None:
         """An image without the program, and a host that reaches no member meanwhile: kubeadm then puts its copy of the data back."""

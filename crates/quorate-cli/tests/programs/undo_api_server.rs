@@ -18,7 +18,8 @@ use serde_json::{Value, json};
 use crate::undo::{Member, assert_has, command_of};
 
 const KUBECTL: &str = "#!/bin/sh\nln -s \"$PWD/api.sock\" \"$4\" && echo ready && exec sleep 600\n";
-const KINDS: [(&str, &str); 4] = [
+const KINDS: [(&str, &str); 5] = [
+    ("Database", "databases"),
     ("Namespace", "namespaces"),
     ("ConfigMap", "configmaps"),
     ("PersistentVolume", "persistentvolumes"),
@@ -179,14 +180,20 @@ fn namespace_returns_by_the_first_command_that_history_prints() {
     assert_eq!(commands[0].replace(" --kubeconfig", ""), commands[1], "{notes}");
     let shown = plane.member.ctl(command_of(commands[0]));
     assert_has(&shown, &["Bring back: 3\nSkip: 1\n", "bound to its volume disk again"]);
-    let saved = plane.member.ctl(&format!("{} --manifests shop.yaml", command_of(commands[0])));
-    assert!(saved.ends_with("  kubectl apply --filename shop.yaml\n"), "{saved}");
-    let file = plane.member.home.path().join("shop.yaml");
-    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    let manifests = fs::read_to_string(file).unwrap();
-    assert!(manifests.matches("---\n").count() == 4 && !manifests.contains("kube-public"));
-    let again = format!("{} --manifests shop.yaml", command_of(commands[0]));
-    assert_has(&plane.member.refusal(&again), &["shop.yaml exists"]);
+    let save = format!("{} --manifests shop", command_of(commands[0]));
+    let saved = plane.member.ctl(&save);
+    assert!(saved.ends_with("  kubectl replace --filename shop/replace.json\n"), "{saved}");
+    let folder = plane.member.home.path().join("shop");
+    assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700);
+    let [new, replacing] = ["create.json", "replace.json"].map(|name| {
+        let text = fs::read_to_string(folder.join(name)).unwrap();
+        assert!(!text.contains("kube-public"));
+        let objects = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+        objects.map(Result::unwrap).collect::<Vec<_>>()
+    });
+    assert_eq!([new.len(), replacing.len()], [3, 1]);
+    assert_eq!(replacing[0]["metadata"]["resourceVersion"], "5");
+    assert_has(&plane.member.refusal(&save), &["shop exists"]);
     let raw = command_of(&shown).replace(" --kubeconfig", "");
     assert_has(&plane.member.refusal(&raw), &["made with --kubeconfig"]);
     assert!(plane.writes().is_empty());
@@ -237,7 +244,7 @@ fn nothing_is_overwritten_that_the_preview_did_not_show() {
         &["was changed after", "was created after", "Changed back: 1\nRefused: 4"],
     );
     assert_eq!(plane.writes(), ["PUT namespaces/shop/configmaps/back"]);
-    assert_has(&plane.member.refusal(command_of(&shown)), &["again\nRefused: 4\nThe undo"]);
+    assert_has(&plane.member.refusal(command_of(&shown)), &["deleted\nRefused: 4\nThe undo"]);
 }
 
 #[test]
@@ -287,4 +294,26 @@ fn objects_go_only_to_their_own_cluster_and_name() {
     plane.api.lock().unwrap().objects.remove(system);
     assert_has(&plane.member.refusal(command_of(&shown)), &["get the namespace kube-system"]);
     assert!(plane.writes().is_empty());
+}
+
+#[test]
+fn workload_returns_after_the_claims_that_went_with_it() {
+    let plane = ControlPlane::start();
+    let owned_by = |uid| json!({ "metadata": { "ownerReferences": [{ "uid": uid }] } });
+    plane.put("databases/shop/db", json!({}));
+    plane.put("persistentvolumeclaims/shop/own", owned_by("databases/shop/db"));
+    plane.put("persistentvolumeclaims/shop/other", owned_by("other"));
+    let whole = plane.member.revision();
+    plane.put("databases/shop/db", json!({ "metadata": { "deletionTimestamp": "now" } }));
+    plane.delete("persistentvolumeclaims/shop/own");
+    plane.delete("persistentvolumeclaims/shop/other");
+    let last = plane.member.revision();
+    plane.delete("databases/shop/db");
+    assert_has(&plane.preview(whole, ""), &["Bring back: 3\n"]);
+    assert_has(&plane.preview(last, ""), &["Bring back: 2\n"]);
+    let shown =
+        plane.member.ctl(&format!("undo --kubeconfig --to {whole} /tenant/databases/shop/db"));
+    plane.member.ctl(command_of(&shown));
+    let expected = ["persistentvolumeclaims/own", "databases/db"];
+    assert_eq!(plane.writes(), expected.map(|it| format!("POST namespaces/shop/{it}")));
 }

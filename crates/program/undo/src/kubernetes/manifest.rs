@@ -26,6 +26,8 @@ const NAMESPACE: Path = (&[2, 1, 3], "/metadata/namespace");
 const RESOURCE_VERSION: Path = (&[2, 1, 6], "/metadata/resourceVersion");
 const ANNOTATIONS: Path = (&[2, 1, 12], "/metadata/annotations");
 const OWNERS: Path = (&[2, 1, 13], "/metadata/ownerReferences");
+const POD_PHASE: Path = (&[2, 3, 1], "/status/phase");
+const SECRET_TYPE: Path = (&[2, 3], "/type");
 const CLAIM_VOLUME: Path = (&[2, 2, 3], "/spec/volumeName");
 const VOLUME_CLAIM_NAMESPACE: Path = (&[2, 2, 4, 2], "/spec/claimRef/namespace");
 const VOLUME_CLAIM_NAME: Path = (&[2, 2, 4, 3], "/spec/claimRef/name");
@@ -54,8 +56,21 @@ pub enum Skip {
     Controlled,
     /// It is a `Lease`.
     Lock,
+    /// It is a Job or a finished pod, whose work would be done again.
+    RunsOnce,
+    /// It is a service account's token, which is valid only for that account's UID.
+    Token,
     /// Its deletion had begun.
     Terminating,
+}
+
+/// See [`Manifest::dependents`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dependents {
+    /// The beginning of their keys.
+    pub prefix: Vec<u8>,
+    /// The UID of their owner; `None` if all those keys count.
+    pub owner: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -106,15 +121,44 @@ impl Manifest {
     /// Why it is not written. A claim returns even if a controller owns it, since that controller
     /// would make an empty one.
     pub fn skip(&self) -> Option<Skip> {
-        // kube-apiserver itself makes one for each address of a Service.
-        let is_address = self.kind() == "IPAddress" && self.api_version().contains(".k8s.io/");
-        if self.former.kind == Kind::Lease {
-            Some(Skip::Lock)
-        } else if (self.is_controlled && self.former.kind != Kind::Claim) || is_address {
-            Some(Skip::Controlled)
-        } else {
-            self.former.is_terminating.then_some(Skip::Terminating)
+        let is_finished = ["Succeeded", "Failed"].contains(&self.body.text(POD_PHASE).as_str());
+        let is_token = self.body.text(SECRET_TYPE) == "kubernetes.io/service-account-token";
+        let version = self.api_version();
+        match (version.split_once('/').map_or("", |(group, _)| group), self.kind().as_str()) {
+            ("coordination.k8s.io", "Lease") => Some(Skip::Lock),
+            // kube-apiserver itself makes one for each address of a Service.
+            ("networking.k8s.io", "IPAddress") => Some(Skip::Controlled),
+            _ if self.is_controlled && self.former.kind != Kind::Claim => Some(Skip::Controlled),
+            ("batch", "Job") => Some(Skip::RunsOnce),
+            ("", "Pod") if is_finished => Some(Skip::RunsOnce),
+            ("", "Secret") if is_token => Some(Skip::Token),
+            _ => self.former.is_terminating.then_some(Skip::Terminating),
         }
+    }
+
+    /// The keys that Kubernetes may have deleted along with this object, which was at `key`, and
+    /// that no controller brings back: a definition's objects, or the claims of a workload.
+    pub fn dependents(&self, key: &[u8]) -> Option<Dependents> {
+        let parts: Vec<_> = key.split(|byte| *byte == b'/').collect();
+        let below_root = |depth: usize, folders: [&str; 2]| {
+            let root = parts.get(..parts.len().checked_sub(depth)?)?;
+            Some([root, &folders.map(str::as_bytes), &[b""]].concat().join(&b'/'))
+        };
+        let name = self.name();
+        let namespace = self.namespace();
+        if self.former.kind == Kind::Definition {
+            let (plural, group) = name.split_once('.')?;
+            return Some(Dependents { prefix: below_root(3, [group, plural])?, owner: None });
+        }
+        if self.former.kind != Kind::Other || namespace.is_empty() {
+            return None;
+        }
+        // A custom resource's folder lies in that of its group.
+        let version = self.api_version();
+        let group = version.split('/').next().map(str::as_bytes);
+        let depth = if parts.iter().rev().nth(3).copied() == group { 4 } else { 3 };
+        let prefix = below_root(depth, ["persistentvolumeclaims", &namespace])?;
+        Some(Dependents { prefix, owner: Some(self.former.uid.clone()) })
     }
 
     /// Objects are written by ascending rank, so that each finds what it refers to.
@@ -187,6 +231,26 @@ impl Manifest {
     /// The value is damaged.
     pub fn expect_version(&mut self, version: &str) -> Result<(), String> {
         self.body.set(RESOURCE_VERSION, Some(version))
+    }
+
+    /// Gives it the owners of the value that it replaces, if that has the same encoding.
+    ///
+    /// # Errors
+    /// A value is damaged.
+    pub fn take_owners_of(&mut self, present: &[u8]) -> Result<(), String> {
+        match (&mut self.body, present.strip_prefix(ENVELOPE_MAGIC)) {
+            (Body::Envelope(bytes), Some(present)) => {
+                *bytes = with_items(bytes, OWNERS.0, &items_at(present, OWNERS.0)?)?;
+            }
+            (Body::Json(object), None) => {
+                let owners = json_object(present)?.and_then(|it| it.pointer(OWNERS.1).cloned());
+                if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+                    metadata.extend(owners.map(|it| ("ownerReferences".to_owned(), it)));
+                }
+            }
+            (Body::Envelope(_), None) | (Body::Json(_), Some(_)) => {}
+        }
+        Ok(())
     }
 
     /// The media type and the body of a request.

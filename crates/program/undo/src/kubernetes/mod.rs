@@ -22,7 +22,7 @@ use serde_json::Value;
 
 pub use self::{
     definition::Definition,
-    manifest::{Manifest, Skip},
+    manifest::{Dependents, Manifest, Skip},
     namespace::Namespace,
     object::{Kind, Object, is_terminating},
     view::View,

@@ -265,3 +265,71 @@ fn custom_resource_names_its_definition_under_any_prefix() {
     assert_eq!(needed("/t/1/a.io/certs/web", json!({})), expected);
     assert_eq!(needed("/t/1/certs/web", json!({})), None);
 }
+
+fn manifest(version: &str, kind: &str, mut object: Value) -> Manifest {
+    object["apiVersion"] = version.into();
+    object["kind"] = kind.into();
+    object["metadata"]["uid"] = "id".into();
+    Manifest::of(object.to_string().as_bytes()).unwrap()
+}
+
+#[test]
+fn objects_are_skipped_whose_return_would_be_void_or_repeat_work() {
+    let token = json!({ "type": "kubernetes.io/service-account-token" });
+    let phase = |phase| json!({ "status": { "phase": phase } });
+    let marked = json!({ "metadata": { "deletionTimestamp": "now" } });
+    for (version, kind, object, skip) in [
+        ("batch/v1", "Job", json!({}), Some(Skip::RunsOnce)),
+        ("v1", "Pod", phase("Succeeded"), Some(Skip::RunsOnce)),
+        ("v1", "Pod", phase("Running"), None),
+        ("a.io/v1", "Job", phase("Failed"), None),
+        ("v1", "Secret", token, Some(Skip::Token)),
+        ("v1", "Secret", json!({}), None),
+        ("v1", "Secret", marked, Some(Skip::Terminating)),
+        ("coordination.k8s.io/v1", "Lease", json!({}), Some(Skip::Lock)),
+        ("networking.k8s.io/v1", "IPAddress", json!({}), Some(Skip::Controlled)),
+    ] {
+        assert_eq!(manifest(version, kind, object).skip(), skip, "{version} {kind}");
+    }
+}
+
+#[test]
+fn dependents_lie_below_the_same_prefix() {
+    let found = |key: &str, version, kind, metadata: Value| {
+        let found =
+            manifest(version, kind, json!({ "metadata": metadata })).dependents(key.as_bytes());
+        found.map(|it| (String::from_utf8(it.prefix).unwrap(), it.owner))
+    };
+    let shop = || json!({ "namespace": "shop" });
+    let claims = Some(("/t/persistentvolumeclaims/shop/".to_owned(), Some("id".to_owned())));
+    assert_eq!(found("/t/statefulsets/shop/db", "apps/v1", "StatefulSet", shop()), claims);
+    assert_eq!(found("/t/a.io/dbs/shop/db", "a.io/v1", "Db", shop()), claims);
+    assert_eq!(found("/t/a.io/dbs/db", "a.io/v1", "Db", json!({})), None);
+    assert_eq!(found("/t/secrets/shop/db", "v1", "Secret", shop()), None);
+    let key = "/t/apiextensions.k8s.io/customresourcedefinitions/dbs.a.io";
+    let named = json!({ "name": "dbs.a.io" });
+    let objects = found(key, "apiextensions.k8s.io/v1", "CustomResourceDefinition", named);
+    assert_eq!(objects, Some(("/t/a.io/dbs/".to_owned(), None)));
+}
+
+#[test]
+fn replacement_names_its_place_its_version_and_the_present_owners() {
+    let owned = |uid: &str| {
+        let metadata = json!({ "name": "a", "ownerReferences": [{ "uid": uid }] });
+        let as_json = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata });
+        let metadata = [field(1, b"a"), field(13, &field(4, uid.as_bytes()))].concat();
+        [as_json.to_string().into_bytes(), enveloped(&field(1, &metadata))]
+    };
+    for (old, present) in owned("old").into_iter().zip(owned("new")) {
+        let mut object = Manifest::of(&old).unwrap();
+        object.take_owners_of(&present).unwrap();
+        object.move_to("shop").unwrap();
+        object.expect_version("77").unwrap();
+        assert_eq!([object.namespace(), object.name()], ["shop", "a"]);
+        let sent = object.encode().1;
+        assert_eq!(Object::of(&sent).unwrap().owner.unwrap().1, "new");
+        assert!(text(&sent).contains("77") && object.class() == Kind::Pod);
+    }
+    let service = manifest("apiregistration.k8s.io/v1beta1", "APIService", json!({}));
+    assert_eq!(service.api_version(), "apiregistration.k8s.io/v1");
+}

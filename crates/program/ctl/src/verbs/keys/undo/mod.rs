@@ -96,8 +96,8 @@ pub(crate) struct UndoArgs {
     #[arg(long, value_name = "FILE", num_args = 0..=1)]
     #[arg(conflicts_with_all = ["without_lease", "live_leases"])]
     kubeconfig: Option<Vec<PathBuf>>,
-    /// Save the objects in this new file for `kubectl apply -f`, in place of a plan
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["without_lease", "live_leases"])]
+    /// Save the objects in this new directory for kubectl, in place of a plan
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["without_lease", "live_leases"])]
     manifests: Option<PathBuf>,
     /// Undo the changes of all keys
     #[arg(long)]

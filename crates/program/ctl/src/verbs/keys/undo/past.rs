@@ -159,7 +159,17 @@ impl Past {
     }
 
     pub(super) fn scan(&self, range: RangeRequest) -> anyhow::Result<Scan> {
-        let range = RangeRequest { revision: self.revision, ..range };
+        self.scan_at(range, self.revision)
+    }
+
+    /// Whether the key existed.
+    pub(super) async fn has(&self, key: &Bytes) -> Result<bool, CliError> {
+        Ok(matches!(self.get(key, self.revision).await?, Lookup::Found(_)))
+    }
+
+    /// The range at an earlier revision.
+    pub(super) fn scan_at(&self, range: RangeRequest, revision: i64) -> anyhow::Result<Scan> {
+        let range = RangeRequest { revision, ..range };
         match &self.backup {
             Some(backup) => Scan::of_backup(&backup.keys.store.reader(), &range),
             None => Ok(Scan::of_past(self.channel.clone(), range)),

@@ -65,6 +65,15 @@ impl Scope {
         namespace.contains(key, then.map(|it| &*it.value).unwrap_or_default())
     }
 
+    /// Whether any key is covered, given its old version.
+    pub(super) fn has(&self, key: &[u8], then: &KeyValue) -> bool {
+        match self {
+            Self::Key(own) => own == key,
+            Self::Prefix(prefix) => key.starts_with(prefix),
+            Self::Kubernetes(_) => self.covers(key, Some(then)),
+        }
+    }
+
     /// The last arguments of a command with this scope.
     pub(super) fn arguments(&self) -> String {
         match self {

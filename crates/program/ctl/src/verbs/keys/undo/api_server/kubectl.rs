@@ -17,6 +17,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
+use quorate_undo::kubernetes::Manifest;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::UnixStream;
@@ -45,6 +46,19 @@ impl Reply {
         self.body.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
     }
 
+    /// The object that it holds, without what belongs to one life of it.
+    pub(super) fn object(&self) -> Result<Manifest, String> {
+        Manifest::of(self.body.to_string().as_bytes())
+    }
+
+    /// The same as a manifest that replaces the object with this `resourceVersion`.
+    pub(super) fn as_replacement(&self, version: &str) -> Result<Value, String> {
+        let mut object = self.object()?;
+        object.take_owners_of(self.body.to_string().as_bytes())?;
+        object.expect_version(version)?;
+        Ok(object.to_json().unwrap_or_default())
+    }
+
     /// The reason of a failure.
     pub(super) fn message(&self) -> String {
         match self.text("/message") {
@@ -61,6 +75,8 @@ impl Proxy {
         let home = home.prefix("quorate-").permissions(Permissions::from_mode(0o700)).tempdir();
         let home = home.context("make a temporary directory")?;
         let socket = home.path().join("kubectl.sock");
+        let fits = std::os::unix::net::SocketAddr::from_pathname(&socket);
+        fits.context("TMPDIR is too long for the path of a socket: set it to a shorter one")?;
         let mut command = Command::new("kubectl");
         command.args(["proxy", "--reject-paths=^$", "--unix-socket"]).arg(&socket);
         if let Some(file) = kubeconfig {

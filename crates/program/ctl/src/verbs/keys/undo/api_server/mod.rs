@@ -8,36 +8,30 @@
 
 mod control_plane;
 mod kubectl;
+mod manifests;
 mod report;
 mod resources;
+mod selection;
 mod volumes;
 mod writer;
 
-use std::{io::Write as _, path::Path};
-
-use anyhow::Context;
 use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
+use quorate_etcd_proto::etcdserverpb::RangeRequest;
 use quorate_sorted::SortedSet;
-use quorate_undo::kubernetes::{Kind, Manifest, Object, Skip};
 use tempfile::NamedTempFile;
 
 use self::{
     kubectl::Proxy,
+    manifests::Manifests,
     report::{Fate, Report},
+    selection::make_plan,
     writer::{Writer, Written},
 };
-use super::{
-    UndoArgs,
-    past::Past,
-    plan::{Head, Plan, PlanWriter, Step},
-    scan::{Scan, next_of_both},
-    scope::Scope,
-};
-use crate::{args::coded, backup_file, client::session::Session, verbs::keys::command::flag};
+use super::{UndoArgs, past::Past, plan::Plan, scope::Scope};
+use crate::{args::coded, client::session::Session};
 
 /// Returns what would be written, and its plan unless that is empty or manifests are saved.
 pub(super) async fn preview(
@@ -46,7 +40,7 @@ pub(super) async fn preview(
     args: &UndoArgs,
 ) -> Result<(Report, Option<NamedTempFile>), CliError> {
     // A wrong kubeconfig or file name must not wait for a long restore.
-    let mut manifests = args.manifests.as_deref().map(manifests_draft).transpose()?;
+    let manifests = args.manifests.as_deref().map(Manifests::create).transpose()?;
     let proxy = Proxy::start(args.kubeconfig_file()).await?;
     let control_plane = control_plane::ControlPlane::ask(&proxy).await?;
     let past = Past::find(session, scope, args).await?;
@@ -54,14 +48,9 @@ pub(super) async fn preview(
     let file = make_plan(&past, scope, args, &mut report).await?;
     let mut plan = Plan::open(file.path())?;
     let writer = Writer::new(proxy, past.channel, control_plane, true);
-    send(writer, &mut plan, &mut report, manifests.as_mut()).await?;
-    if let Some((draft, path)) = manifests.zip(args.manifests.as_deref()) {
-        let saved = draft.persist_noclobber(path).map_err(|error| error.error);
-        saved.and_then(|it| it.sync_all()).with_context(|| format!("write {}", path.display()))?;
-        let mut words = vec!["kubectl".to_owned()];
-        let name = |name, it: &Path| flag(name, it.as_os_str().as_encoded_bytes());
-        words.extend(args.kubeconfig_file().map(|it| name("kubeconfig", it)));
-        report.offer_manifests(format!("{} apply {}", words.join(" "), name("filename", path)));
+    send(writer, &mut plan, &mut report, manifests.as_ref()).await?;
+    if let Some(manifests) = manifests {
+        report.offer_manifests(&manifests.finish(args.kubeconfig_file())?);
         return Ok((report, None));
     }
     let has_steps = report.has_steps();
@@ -92,91 +81,12 @@ pub(super) async fn apply(
     Ok(())
 }
 
-/// Only its owner can read it, since it may hold Secrets.
-fn manifests_draft(path: &Path) -> Result<NamedTempFile, CliError> {
-    if path.symlink_metadata().is_ok() {
-        return Err(coded(1, format!("{} exists: give --manifests a new file", path.display())));
-    }
-    let draft = NamedTempFile::with_prefix_in(".quorate-", backup_file::directory_of(path));
-    Ok(draft.with_context(|| format!("make a file beside {}", path.display()))?)
-}
-
-/// Saves the old objects that differ from the present, and reports those that are left alone.
-async fn make_plan(
-    past: &Past,
-    scope: &Scope,
-    args: &UndoArgs,
-    report: &mut Report,
-) -> Result<NamedTempFile, CliError> {
-    let Past { channel, header, .. } = past;
-    let mut old = past.scan(scope.range())?;
-    let range =
-        RangeRequest { revision: header.revision, keys_only: args.only_deleted, ..scope.range() };
-    let mut present = Scan::of_present(channel.clone(), range);
-    let head = Head {
-        cluster_id: header.cluster_id,
-        revision: header.revision,
-        is_for_api_server: true,
-        ..Head::default()
-    };
-    let mut plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
-    let progress = ProgressReporter::begin("compare", ProgressUnit::Items("keys"), None);
-    while let Some((key, then, now)) =
-        next_of_both(&mut old, &mut present, args.only_deleted).await?
-    {
-        progress.add(1);
-        if (args.only_deleted && now.is_some()) || !scope.covers(&key, then.as_ref()) {
-            continue;
-        }
-        let Some(mut then) = then else {
-            report.add(&key, Fate::Keep, "it was created since; kubectl can delete it");
-            continue;
-        };
-        let is_same = |then: &KeyValue| now.as_ref().is_some_and(|now| now.value == then.value);
-        if !is_same(&then) && past.rewinds_objects {
-            past.rewind(&mut then).await?;
-        }
-        if is_same(&then) {
-            continue;
-        }
-        if let Some(why) = reason_to_skip(&then, now.as_ref()) {
-            report.add(&key, Fate::Skip, why);
-            continue;
-        }
-        // A value that cannot be sent stays in the plan, which may be its last copy.
-        let rank = Manifest::of(&then.value).map_or(0, |it| it.rank());
-        plan.add(&Step { key, value: then.value, rank, ..Step::default() }.over(now.as_ref()))?;
-    }
-    progress.finish();
-    Ok(plan.finish()?)
-}
-
-fn reason_to_skip(then: &KeyValue, now: Option<&KeyValue>) -> Option<&'static str> {
-    if Object::of(&then.value).is_none() {
-        return Some("it is no object of Kubernetes");
-    }
-    if then.lease != 0 {
-        return Some("it expires by itself");
-    }
-    let versions = [Some(then), now].into_iter().flatten();
-    let versions: Vec<_> = versions.filter_map(|it| Manifest::of(&it.value).ok()).collect();
-    match versions.iter().find_map(Manifest::skip) {
-        Some(Skip::Controlled) => Some("a controller owns it"),
-        Some(Skip::Lock) => Some("it is a lock"),
-        Some(Skip::Terminating) => Some("its deletion has begun"),
-        // An old binding or reclaim policy could get a volume erased.
-        None => (now.is_some()
-            && versions.iter().any(|it| matches!(it.class(), Kind::Claim | Kind::Volume)))
-        .then_some("a claim or a volume that exists is never replaced"),
-    }
-}
-
 /// Sends the plan's open steps by their ranks, and marks those that need no repetition.
 async fn send(
     mut writer: Writer,
     plan: &mut Plan,
     report: &mut Report,
-    mut manifests: Option<&mut NamedTempFile>,
+    manifests: Option<&Manifests>,
 ) -> Result<(), CliError> {
     let progress =
         ProgressReporter::begin("send", ProgressUnit::Items("objects"), Some(plan.steps));
@@ -197,14 +107,12 @@ async fn send(
             if fate == Fate::Unchanged || (fate != Fate::Refused && !writer.is_dry) {
                 plan.mark_done(&entry)?;
             }
-            if let Some(file) = &mut manifests {
+            if let Some(manifests) = manifests {
                 if fate == Fate::Unchecked && objects.is_empty() {
                     fate = Fate::Refused;
                     note.push_str("; without a dry run there is no manifest");
                 }
-                for object in objects {
-                    writeln!(file, "---\n{object:#}").context("write the manifests")?;
-                }
+                objects.iter().try_for_each(|it| manifests.add(it))?;
             }
             report.add(&entry.step.key, fate, &note);
         }

@@ -125,9 +125,9 @@ impl Report {
         self.counts.contains_key(&Fate::Refused)
     }
 
-    /// Adds the command that writes the saved manifests.
-    pub(super) fn offer_manifests(&mut self, command: String) {
-        self.command = Some(command);
+    /// Adds the commands that write the saved manifests.
+    pub(super) fn offer_manifests(&mut self, commands: &[String]) {
+        self.command = (!commands.is_empty()).then(|| commands.join("\n  "));
     }
 }
 

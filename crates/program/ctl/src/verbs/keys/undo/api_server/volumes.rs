@@ -59,11 +59,7 @@ pub(super) async fn reserve(
     if !patched.status.is_success() {
         return refused(&patched.message());
     }
-    // `kubectl apply` changes only the fields that a manifest has.
-    let reserved = Manifest::of(patched.body.to_string().as_bytes()).and_then(|mut it| {
-        it.bind_to("")?;
-        Ok(it.to_json().unwrap_or_default())
-    });
+    let reserved = patched.as_replacement(version);
     reserved.map_or_else(|why| refused(&why), |it| Ok(Rebinding::Reserved(it)))
 }
 

@@ -72,6 +72,7 @@ pub(super) struct Writer {
     /// The namespaces and volumes that this run has created, or would have.
     new_namespaces: SortedSet<String>,
     new_volumes: SortedSet<String>,
+    has_new_accounts: bool,
 }
 
 impl Writer {
@@ -89,6 +90,7 @@ impl Writer {
             resources: Resources::default(),
             new_namespaces: SortedSet::new(),
             new_volumes: SortedSet::new(),
+            has_new_accounts: false,
         }
     }
 
@@ -101,7 +103,7 @@ impl Writer {
     }
 
     async fn try_write(&mut self, step: &Step) -> Result<Written, Stop> {
-        let object = Manifest::of(&step.value)
+        let mut object = Manifest::of(&step.value)
             .map_err(|why| format!("{why}: undo this key without --kubeconfig"))?;
         if !self.control_plane.has(&self.store, &step.key).await? {
             let why = "the kubeconfig leads to ANOTHER CLUSTER than this key's: check `kubectl \
@@ -116,14 +118,13 @@ impl Writer {
         if step.mod_revision == 0 {
             return self.bring_back(&resource, object).await;
         }
-        if read(&self.store, step.key.to_vec())
-            .await?
-            .is_some_and(|it| step.is_revision_reused(&it))
-        {
+        let now = read(&self.store, step.key.to_vec()).await?.unwrap_or_default();
+        if step.is_revision_reused(&now) {
             return Err("it has another value than was shown, as after a restore"
                 .to_owned()
                 .into());
         }
+        object.take_owners_of(&now.value)?;
         self.change_back(&resource, object, Some(&step.mod_revision.to_string())).await
     }
 
@@ -168,11 +169,13 @@ impl Writer {
             let present = self.proxy.get(&object_path(resource, &sent)).await?;
             reply = self.replace(resource, sent, version_of(&present), self.query()).await?;
         }
-        // The stand-in has other policies and accounts, and a dry run has served no definition.
-        let is_in_doubt = (has_stand_in && reply.status == StatusCode::FORBIDDEN)
+        // The stand-in has other policies, and a dry run has made no account and no definition.
+        let may_lack_account = self.is_dry && self.has_new_accounts && object.class() == Kind::Pod;
+        let is_in_doubt = ((has_stand_in || may_lack_account)
+            && reply.status == StatusCode::FORBIDDEN)
             || (self.is_dry && resource.is_new);
         if reply.status.is_success() {
-            let mut answered = answered(&reply)?;
+            let mut answered = reply.object()?;
             if has_stand_in {
                 answered.move_to(&namespace)?;
             }
@@ -188,7 +191,7 @@ impl Writer {
         } else if resource.is_new {
             written = Written::new(Fate::Unchecked, "its definition returns first");
         } else {
-            let why = format!("tried in {STAND_IN_NAMESPACE}: {}", reply.message());
+            let why = format!("other objects return first; without them: {}", reply.message());
             written = Written::new(Fate::Unchecked, why);
         }
         written.objects.extend(object.to_json().filter(|_| is_in_doubt));
@@ -203,6 +206,7 @@ impl Writer {
         created: &Reply,
         written: &mut Written,
     ) -> Result<(), Stop> {
+        self.has_new_accounts |= object.kind() == "ServiceAccount";
         if object.class() == Kind::Namespace {
             self.new_namespaces.insert(object.name());
         } else if object.class() == Kind::Volume {
@@ -228,17 +232,19 @@ impl Writer {
         let version = version_of(&present);
         // Stored values also differ in their status and their metadata, which are not written.
         let tried = self.replace(resource, object.clone(), version, DRY_RUN).await?;
-        if tried.status.is_success() && answered(&tried)?.to_json() == answered(&present)?.to_json()
-        {
+        if tried.status.is_success() && tried.object()?.to_json() == present.object()?.to_json() {
             return Ok(Written::new(Fate::Unchanged, ""));
         }
         if shown != Some(version) {
             let how = if shown.is_some() { "changed" } else { "created" };
-            return Err(format!("it was {how} after the preview: preview the undo again").into());
+            return Err(format!(
+                "it was {how} after the preview: preview it again, without --only-deleted"
+            )
+            .into());
         }
         let reply =
             if self.is_dry { tried } else { self.replace(resource, object, version, "").await? };
-        let objects = answered(&succeeded(reply)?)?.to_json().into_iter().collect();
+        let objects = vec![succeeded(reply)?.as_replacement(version)?];
         Ok(Written { objects, ..Written::new(Fate::ChangeBack, "") })
     }
 
@@ -265,8 +271,4 @@ fn version_of(object: &Reply) -> &str {
 
 fn succeeded(reply: Reply) -> Result<Reply, String> {
     if reply.status.is_success() { Ok(reply) } else { Err(reply.message()) }
-}
-
-fn answered(reply: &Reply) -> Result<Manifest, String> {
-    Manifest::of(reply.body.to_string().as_bytes())
 }
