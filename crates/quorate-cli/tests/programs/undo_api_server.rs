@@ -52,6 +52,9 @@ impl Api {
             (_, Some(present)) => {
                 let [sent, own] = [&body, present].map(|it| &it["metadata"]["resourceVersion"]);
                 assert_eq!(sent, own, "a write of {path} names no version");
+                if let Some(status) = present.get("status") {
+                    body["status"] = status.clone();
+                }
                 if method == "PATCH" {
                     assert_eq!(body["spec"]["claimRef"]["uid"], "");
                     body = present.clone();
@@ -296,24 +299,55 @@ fn objects_go_only_to_their_own_cluster_and_name() {
     assert!(plane.writes().is_empty());
 }
 
+/// Whatever owned a claim, and whether the workload was changed or deleted in one step or two.
 #[test]
-fn workload_returns_after_the_claims_that_went_with_it() {
+fn every_deleted_claim_returns_once_and_before_a_workload() {
     let plane = ControlPlane::start();
-    let owned_by = |uid| json!({ "metadata": { "ownerReferences": [{ "uid": uid }] } });
-    plane.put("databases/shop/db", json!({}));
-    plane.put("persistentvolumeclaims/shop/own", owned_by("databases/shop/db"));
-    plane.put("persistentvolumeclaims/shop/other", owned_by("other"));
-    let whole = plane.member.revision();
-    plane.put("databases/shop/db", json!({ "metadata": { "deletionTimestamp": "now" } }));
-    plane.delete("persistentvolumeclaims/shop/own");
-    plane.delete("persistentvolumeclaims/shop/other");
-    let last = plane.member.revision();
-    plane.delete("databases/shop/db");
-    assert_has(&plane.preview(whole, ""), &["Bring back: 3\n"]);
-    assert_has(&plane.preview(last, ""), &["Bring back: 2\n"]);
-    let shown =
-        plane.member.ctl(&format!("undo --kubeconfig --to {whole} /tenant/databases/shop/db"));
-    plane.member.ctl(command_of(&shown));
-    let expected = ["persistentvolumeclaims/own", "databases/db"];
-    assert_eq!(plane.writes(), expected.map(|it| format!("POST namespaces/shop/{it}")));
+    for seed in 1..=6_u64 {
+        let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut draw = |choices: u64| {
+            state ^= state << 13;
+            state ^= state >> 7;
+            state ^= state << 17;
+            state % choices
+        };
+        let space = format!("n{seed}");
+        let workload = format!("databases/{space}/db");
+        let claim = |number| format!("persistentvolumeclaims/{space}/{number}");
+        plane.put(&format!("namespaces/{space}"), json!({}));
+        plane.put(&workload, json!({ "data": "old" }));
+        for number in 0..3 {
+            let owners = json!([{ "uid": if draw(2) == 0 { workload.as_str() } else { "other" } }]);
+            plane.put(&claim(number), json!({ "metadata": { "ownerReferences": owners } }));
+        }
+        let mut to = plane.member.revision();
+        let is_marked = seed % 3 == 0;
+        if is_marked {
+            plane.put(&workload, json!({ "metadata": { "deletionTimestamp": "now" } }));
+        }
+        let deleted: Vec<_> = (0..3).filter(|number| *number == 0 || draw(2) == 0).collect();
+        for number in &deleted {
+            plane.delete(&claim(*number));
+        }
+        if is_marked {
+            to = plane.member.revision();
+        }
+        let is_changed = seed % 3 == 1;
+        if is_changed {
+            plane.put(&workload, json!({ "data": "new" }));
+        } else {
+            plane.delete(&workload);
+        }
+        let range = if seed % 2 == 0 {
+            format!("/tenant/{workload}")
+        } else {
+            format!("--prefix /tenant --kubernetes-namespace {space}")
+        };
+        let shown = plane.member.ctl(&format!("undo --kubeconfig --to {to} {range}"));
+        assert!(!plane.member.ctl(command_of(&shown)).contains("Already"), "seed {seed}");
+        let write = |verb, key: &str| format!("{verb} {}", ControlPlane::path(key));
+        let mut expected: Vec<_> = deleted.iter().map(|it| write("POST", &claim(*it))).collect();
+        expected.push(write(if is_changed { "PUT" } else { "POST" }, &workload));
+        assert_eq!(plane.writes(), expected, "seed {seed}");
+    }
 }

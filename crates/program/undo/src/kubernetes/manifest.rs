@@ -64,15 +64,6 @@ pub enum Skip {
     Terminating,
 }
 
-/// See [`Manifest::dependents`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dependents {
-    /// The beginning of their keys.
-    pub prefix: Vec<u8>,
-    /// The UID of their owner; `None` if all those keys count.
-    pub owner: Option<String>,
-}
-
 #[derive(Clone, Debug)]
 enum Body {
     Envelope(Vec<u8>),
@@ -136,9 +127,10 @@ impl Manifest {
         }
     }
 
-    /// The keys that Kubernetes may have deleted along with this object, which was at `key`, and
-    /// that no controller brings back: a definition's objects, or the claims of a workload.
-    pub fn dependents(&self, key: &[u8]) -> Option<Dependents> {
+    /// The prefix of the deleted keys that return along with this object, whose key is `key`: a
+    /// definition's objects, or for anything that a controller acts on, its namespace's claims.
+    /// Only that controller knows which claims it would otherwise create anew, and empty.
+    pub fn companions(&self, key: &[u8]) -> Option<Vec<u8>> {
         let parts: Vec<_> = key.split(|byte| *byte == b'/').collect();
         let below_root = |depth: usize, folders: [&str; 2]| {
             let root = parts.get(..parts.len().checked_sub(depth)?)?;
@@ -148,7 +140,7 @@ impl Manifest {
         let namespace = self.namespace();
         if self.former.kind == Kind::Definition {
             let (plural, group) = name.split_once('.')?;
-            return Some(Dependents { prefix: below_root(3, [group, plural])?, owner: None });
+            return below_root(3, [group, plural]);
         }
         if self.former.kind != Kind::Other || namespace.is_empty() {
             return None;
@@ -157,8 +149,7 @@ impl Manifest {
         let version = self.api_version();
         let group = version.split('/').next().map(str::as_bytes);
         let depth = if parts.iter().rev().nth(3).copied() == group { 4 } else { 3 };
-        let prefix = below_root(depth, ["persistentvolumeclaims", &namespace])?;
-        Some(Dependents { prefix, owner: Some(self.former.uid.clone()) })
+        below_root(depth, ["persistentvolumeclaims", &namespace])
     }
 
     /// Objects are written by ascending rank, so that each finds what it refers to.
@@ -263,11 +254,9 @@ impl Manifest {
         }
     }
 
-    /// The object for `kubectl`, without its status. Only kube-apiserver can convert protobuf.
+    /// The object for `kubectl`. Only kube-apiserver can convert protobuf.
     pub fn to_json(&self) -> Option<Value> {
-        let Body::Json(Value::Object(mut object)) = self.body.clone() else { return None };
-        object.remove("status");
-        Some(object.into())
+        if let Body::Json(object) = &self.body { Some(object.clone()) } else { None }
     }
 }
 

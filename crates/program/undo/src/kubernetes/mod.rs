@@ -22,7 +22,7 @@ use serde_json::Value;
 
 pub use self::{
     definition::Definition,
-    manifest::{Dependents, Manifest, Skip},
+    manifest::{Manifest, Skip},
     namespace::Namespace,
     object::{Kind, Object, is_terminating},
     view::View,

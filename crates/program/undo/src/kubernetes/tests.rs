@@ -251,6 +251,7 @@ fn definition_is_sent_in_the_version_that_is_served() {
     let stored = definition("v1beta1", stored).to_string();
     assert_eq!(Manifest::of(stored.as_bytes()).unwrap().to_json(), Some(definition("v1", served)));
     assert_eq!(Definition::of(stored.as_bytes()).unwrap().versions, ["v1", "v2"]);
+    assert_eq!(Definition::of(stored.replace("apiextensions", "other").as_bytes()), None);
 }
 
 #[test]
@@ -294,14 +295,14 @@ fn objects_are_skipped_whose_return_would_be_void_or_repeat_work() {
 }
 
 #[test]
-fn dependents_lie_below_the_same_prefix() {
+fn companions_lie_below_the_same_prefix() {
     let found = |key: &str, version, kind, metadata: Value| {
         let found =
-            manifest(version, kind, json!({ "metadata": metadata })).dependents(key.as_bytes());
-        found.map(|it| (String::from_utf8(it.prefix).unwrap(), it.owner))
+            manifest(version, kind, json!({ "metadata": metadata })).companions(key.as_bytes());
+        found.map(|it| String::from_utf8(it).unwrap())
     };
     let shop = || json!({ "namespace": "shop" });
-    let claims = Some(("/t/persistentvolumeclaims/shop/".to_owned(), Some("id".to_owned())));
+    let claims = Some("/t/persistentvolumeclaims/shop/".to_owned());
     assert_eq!(found("/t/statefulsets/shop/db", "apps/v1", "StatefulSet", shop()), claims);
     assert_eq!(found("/t/a.io/dbs/shop/db", "a.io/v1", "Db", shop()), claims);
     assert_eq!(found("/t/a.io/dbs/db", "a.io/v1", "Db", json!({})), None);
@@ -309,7 +310,7 @@ fn dependents_lie_below_the_same_prefix() {
     let key = "/t/apiextensions.k8s.io/customresourcedefinitions/dbs.a.io";
     let named = json!({ "name": "dbs.a.io" });
     let objects = found(key, "apiextensions.k8s.io/v1", "CustomResourceDefinition", named);
-    assert_eq!(objects, Some(("/t/a.io/dbs/".to_owned(), None)));
+    assert_eq!(objects, Some("/t/a.io/dbs/".to_owned()));
 }
 
 #[test]

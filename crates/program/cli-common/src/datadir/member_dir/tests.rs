@@ -244,7 +244,7 @@ fn log_on_another_disk_stays_there() {
 }
 
 fn links_in(dir: &Path) -> Vec<&'static str> {
-    linked().filter(|name| dir.join(name).is_symlink()).collect()
+    ENTRIES.into_iter().filter(|name| dir.join(name).is_symlink()).collect()
 }
 
 fn unlinked(dir: &Path, name: &str) {

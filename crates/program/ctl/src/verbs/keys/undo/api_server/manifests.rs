@@ -17,10 +17,8 @@ use tempfile::TempDir;
 
 use crate::{backup_file, verbs::keys::command::flag};
 
-/// Each file, with the arguments of `kubectl` that write it. `apply` also takes an object that the
-/// controllers of a new namespace have created first.
-const FILES: [(&str, &str); 2] =
-    [("create.json", "apply --server-side"), ("replace.json", "replace")];
+/// Each file, with the verb of `kubectl` that sends it as `--apply` would.
+const FILES: [(&str, &str); 2] = [("create.json", "create"), ("replace.json", "replace")];
 
 /// A directory in the making. Only its owner can enter it, since it may hold Secrets.
 pub(super) struct Manifests {

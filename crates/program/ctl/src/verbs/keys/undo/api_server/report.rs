@@ -116,6 +116,10 @@ impl Report {
         }
     }
 
+    pub(super) fn warn(&mut self, warning: String) {
+        self.warnings.push(warning);
+    }
+
     /// Whether anything is left to write. What is refused now may be accepted later.
     pub(super) fn has_steps(&self) -> bool {
         self.counts.keys().any(|fate| *fate <= Fate::Refused)

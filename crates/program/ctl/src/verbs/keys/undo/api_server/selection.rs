@@ -5,7 +5,8 @@ use quorate_cli_common::{
     progress::{ProgressReporter, ProgressUnit},
 };
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
-use quorate_undo::kubernetes::{Dependents, Kind, Manifest, Object, Skip};
+use quorate_sorted::SortedSet;
+use quorate_undo::kubernetes::{Kind, Manifest, Object, Skip};
 use tempfile::NamedTempFile;
 
 use super::report::{Fate, Report};
@@ -25,6 +26,8 @@ struct Selection<'a> {
     scope: &'a Scope,
     plan: PlanWriter,
     report: &'a mut Report,
+    /// The prefixes whose deleted keys return too, each with the revision to take them from.
+    companions: SortedSet<(Vec<u8>, i64)>,
 }
 
 /// Saves the old objects that differ from the present, and reports those that are left alone.
@@ -41,7 +44,7 @@ pub(super) async fn make_plan(
         ..Head::default()
     };
     let plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
-    let mut selection = Selection { past, scope, plan, report };
+    let mut selection = Selection { past, scope, plan, report, companions: SortedSet::new() };
     let mut old = past.scan(scope.range())?;
     let mut present =
         selection.present(RangeRequest { keys_only: args.only_deleted, ..scope.range() });
@@ -60,16 +63,11 @@ pub(super) async fn make_plan(
         let is_same = |then: &KeyValue| now.as_ref().is_some_and(|now| now.value == then.value);
         let is_rewound = !is_same(&then) && past.rewinds_objects;
         let before_deletion = if is_rewound { past.rewind(&mut then).await? } else { None };
-        if is_same(&then) || !selection.add(&then, now.as_ref())? || now.is_some() {
-            continue;
-        }
-        // A namespace has its claims already.
-        let has_all = before_deletion.is_none() && matches!(scope, Scope::Kubernetes(_));
-        let dependents = Manifest::of(&then.value).ok().and_then(|it| it.dependents(&key));
-        if let Some(dependents) = dependents.filter(|_| !has_all) {
-            selection.add_dependents(&dependents, before_deletion.unwrap_or(past.revision)).await?;
+        if !is_same(&then) {
+            selection.add(&then, now.as_ref(), before_deletion.unwrap_or(past.revision))?;
         }
     }
+    selection.add_companions().await?;
     progress.finish();
     Ok(selection.plan.finish()?)
 }
@@ -80,34 +78,55 @@ impl Selection<'_> {
         Scan::of_present(self.past.channel.clone(), range)
     }
 
-    /// Returns whether the object goes into the plan.
-    fn add(&mut self, then: &KeyValue, now: Option<&KeyValue>) -> Result<bool, CliError> {
+    /// Plans the write of an object as it was at `revision`, unless it is skipped.
+    fn add(
+        &mut self,
+        then: &KeyValue,
+        now: Option<&KeyValue>,
+        revision: i64,
+    ) -> anyhow::Result<()> {
         if let Some(why) = reason_to_skip(then, now) {
             self.report.add(&then.key, Fate::Skip, why);
-            return Ok(false);
+            return Ok(());
         }
         // A value that cannot be sent stays in the plan, which may be its last copy.
-        let rank = Manifest::of(&then.value).map_or(0, |it| it.rank());
+        let object = Manifest::of(&then.value).ok();
+        let companions = object.as_ref().and_then(|it| it.companions(&then.key));
+        self.companions.extend(companions.map(|prefix| (prefix, revision)));
+        let rank = object.map_or(0, |it| it.rank());
         let step =
             Step { key: then.key.clone(), value: then.value.clone(), rank, ..Step::default() };
-        self.plan.add(&step.over(now))?;
-        Ok(true)
+        self.plan.add(&step.over(now))
     }
 
-    /// Adds the absent ones as they were at `revision`, unless the undo's own range has them.
-    async fn add_dependents(&mut self, wanted: &Dependents, revision: i64) -> Result<(), CliError> {
-        let (key, range_end) = prefix_range(&wanted.prefix);
-        let range = RangeRequest { key, range_end, ..RangeRequest::default() };
-        let mut old = self.past.scan_at(range.clone(), revision)?;
-        let mut present = self.present(RangeRequest { keys_only: true, ..range });
-        while let Some((key, then, now)) = next_of_both(&mut old, &mut present, true).await? {
-            let (Some(mut then), None) = (then, now) else { continue };
-            let owner = Object::of(&then.value).and_then(|it| it.owner).map(|(_, uid)| uid);
-            let is_wanted = wanted.owner.is_none() || wanted.owner == owner;
-            if is_wanted && !(self.scope.has(&key, &then) && self.past.has(&key).await?) {
-                self.past.rewind(&mut then).await?;
-                self.add(&then, None)?;
+    /// Adds the deleted companions that the undo's own range lacks, and theirs in turn.
+    async fn add_companions(&mut self) -> Result<(), CliError> {
+        let mut added = SortedSet::new();
+        while !self.companions.is_empty() {
+            // The latest version of a key comes first.
+            for (prefix, revision) in std::mem::take(&mut self.companions).iter().rev() {
+                let (key, range_end) = prefix_range(prefix);
+                let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+                let mut old = self.past.scan_at(range.clone(), *revision)?;
+                let mut present = self.present(RangeRequest { keys_only: true, ..range });
+                while let Some((key, then, now)) =
+                    next_of_both(&mut old, &mut present, true).await?
+                {
+                    let (Some(mut then), None) = (then, now) else { continue };
+                    let is_in_range = self.scope.has(&key, &then) && self.past.has(&key).await?;
+                    if !is_in_range && added.insert(key.to_vec()) {
+                        let before_deletion = self.past.rewind(&mut then).await?;
+                        self.add(&then, None, before_deletion.unwrap_or(*revision))?;
+                    }
+                }
             }
+        }
+        if !added.is_empty() {
+            self.report.warn(format!(
+                "deleted objects beyond the given range that return too: {}. They are a \
+                 definition's objects, or claims that a controller might create anew and empty",
+                added.len()
+            ));
         }
         Ok(())
     }

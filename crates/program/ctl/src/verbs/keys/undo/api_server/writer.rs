@@ -230,7 +230,7 @@ impl Writer {
     ) -> Result<Written, Stop> {
         let present = succeeded(self.proxy.get(&object_path(resource, &object)).await?)?;
         let version = version_of(&present);
-        // Stored values also differ in their status and their metadata, which are not written.
+        // Stored values also differ in their metadata, and in a status that kube-apiserver keeps.
         let tried = self.replace(resource, object.clone(), version, DRY_RUN).await?;
         if tried.status.is_success() && tried.object()?.to_json() == present.object()?.to_json() {
             return Ok(Written::new(Fate::Unchanged, ""));
