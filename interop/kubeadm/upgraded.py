@@ -143,10 +143,9 @@ class Upgraded(New):
         text = self.admin(f"quorate ctl --endpoints {self.urls[0]} {self.ctl_flags} history /registry/namespaces/shop 2>&1")
         # The history in the archive, the preview, and the writes.
         for _ in range(3):
-            print(text, flush=True)
             command = next(line for line in text.splitlines() if line.startswith("  quorate ctl "))
             text = self.admin(re.sub(r"--decrypt-with \S+", "--decrypt-with prod/backup.key", command) + " --command-timeout=60s 2>&1")
-        print(text, flush=True)
+            print(*(line for line in text.splitlines() if '"progress"' not in line), sep="\n", flush=True)
         assert self.in_shop("echo $PASSWORD; cat /data/file").split() == ["sesame", "kept"]
         assert self.admin(shown) == before
         assert self.others() == others, self.others() ^ others

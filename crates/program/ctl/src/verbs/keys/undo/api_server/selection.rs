@@ -85,6 +85,10 @@ impl Selection<'_> {
         now: Option<&KeyValue>,
         revision: i64,
     ) -> anyhow::Result<()> {
+        // Events expire by themselves, and would crowd the other skipped objects out of the list.
+        if then.lease != 0 {
+            return Ok(());
+        }
         if let Some(why) = reason_to_skip(then, now) {
             self.report.add(&then.key, Fate::Skip, why);
             return Ok(());
@@ -135,9 +139,6 @@ impl Selection<'_> {
 fn reason_to_skip(then: &KeyValue, now: Option<&KeyValue>) -> Option<&'static str> {
     if Object::of(&then.value).is_none() {
         return Some("it is no object of Kubernetes");
-    }
-    if then.lease != 0 {
-        return Some("it expires by itself");
     }
     let versions = [Some(then), now].into_iter().flatten();
     let versions: Vec<_> = versions.filter_map(|it| Manifest::of(&it.value).ok()).collect();
