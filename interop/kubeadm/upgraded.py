@@ -124,6 +124,12 @@ class Upgraded(New):
         listed = self.admin(f"kubectl get configmaps,secrets,services,serviceaccounts,prices,namespaces -A -o custom-columns={columns}")
         return {" ".join(line.split()) for line in listed.splitlines() if "shop" not in line.split()}
 
+    def run_offered(self, text: str) -> str:
+        """Runs the first command that an output offers."""
+        commands = [line for line in text.splitlines() if line.startswith("  quorate ctl ")]
+        assert commands, text
+        return self.admin(commands[0].replace("KEY_FILE", "prod/backup.key") + " --command-timeout=60s 2>&1")
+
     def undoes(self) -> None:
         self.hosts.load(NODES[0], [software.CACHE / "base.tar"])
         self.hosts.sh(NODES[0], "mkdir -p /var/lib/volumes/shop")
@@ -141,10 +147,11 @@ class Upgraded(New):
         self.ctl(0, f"compact {revision}")
 
         text = self.admin(f"quorate ctl --endpoints {self.urls[0]} {self.ctl_flags} history /registry/namespaces/shop 2>&1")
+        # The archive lags by a moment.
+        wait_for(lambda: "undo --kubeconfig" in self.run_offered(text), "the deletion in the archive")
         # The history in the archive, the preview, and the writes.
         for _ in range(3):
-            command = next(line for line in text.splitlines() if line.startswith("  quorate ctl "))
-            text = self.admin(re.sub(r"--decrypt-with \S+", "--decrypt-with prod/backup.key", command) + " --command-timeout=60s 2>&1")
+            text = self.run_offered(text)
             print(*(line for line in text.splitlines() if '"progress"' not in line), sep="\n", flush=True)
         assert self.in_shop("echo $PASSWORD; cat /data/file").split() == ["sesame", "kept"]
         assert self.admin(shown) == before

@@ -4,6 +4,7 @@ use std::{ffi::OsString, path::PathBuf, sync::Arc};
 
 use anyhow::{Context, bail};
 use clap::Parser;
+use quorate_cli_common::datadir::member_dir;
 use quorate_cli_common::{CliError, output};
 use quorate_host::RecoveredIdentity;
 use quorate_keys::pki::certified_hosts;
@@ -56,7 +57,9 @@ pub fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 
 /// A restore or a replacement gives the member another id than its certificate may bind.
 fn check_certified_id(settings: &flags::Settings) -> anyhow::Result<()> {
-    let stored = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &settings.server.data_dir);
+    let identity = member_dir::find(&settings.server.data_dir, "identity");
+    let disk = Arc::new(RealVfs) as _;
+    let stored = identity.parent().and_then(|home| RecoveredIdentity::find(&disk, home));
     let (Some(stored), Some(plan)) = (stored, &settings.tls.peer) else { return Ok(()) };
     let own = stored.identity.me.0;
     for files in plan.config.identity.iter().chain(&plan.config.client_identity) {

@@ -237,9 +237,9 @@ fn directories(all: &Provoked) {
         |dir: &Path| format!("snapshot restore {} --data-dir {}", text(&backup), text(dir));
     let in_use = format!("{shown} is in use by another process");
     all.check(&start, &in_use, "directory-in-use");
-    for line in [format!("defrag --data-dir {shown}"), restore(&dir)] {
-        all.check(&line, &format!("Error: {in_use}\n"), "directory-in-use");
-    }
+    all.check(&restore(&dir), &format!("Error: {in_use}\n"), "directory-in-use");
+    let home_in_use = format!("Error: {shown}/member/quorate is in use by another process\n");
+    all.check(&format!("defrag --data-dir {shown}"), &home_in_use, "directory-in-use");
     all.check(&lone_member(&other, port), &(port + 1).to_string(), "address-unusable");
     // The address is reserved for documentation (RFC 5737).
     let foreign = format!("{} --listen-peer-urls http://192.0.2.1:1", lone_member(&other, port));

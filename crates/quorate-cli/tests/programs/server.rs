@@ -94,7 +94,7 @@ fn a_signal_keeps_a_flight_recording_that_can_be_played_again() {
     for count in 1..=2 {
         server.signal(Signal::USR1);
         lines_until(&mut server.stderr, "flight recording kept");
-        let file = home.path().join(format!("flight/{count:08}-asked.flight"));
+        let file = home.path().join(format!("member/quorate/flight/{count:08}-asked.flight"));
         let bytes = std::fs::read(file).unwrap();
         let recording = quorate_flight::Recording::read(&bytes).unwrap();
         assert_eq!(recording.damage, None);

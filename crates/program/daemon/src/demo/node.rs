@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::Context;
+use quorate_cli_common::datadir::member_dir;
 use quorate_sorted::SharedSort;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -100,11 +101,7 @@ impl Plan {
     /// (`docs/formats/identity.md`); `None` for an unused directory. A damaged directory is
     /// reported when the node starts.
     pub(super) fn remembered_ports(&self) -> Option<Vec<u16>> {
-        let text = std::fs::read_to_string(quorate_cli_common::datadir::member_dir::find(
-            &self.data_dir,
-            "identity",
-        ))
-        .ok()?;
+        let text = std::fs::read_to_string(member_dir::find(&self.data_dir, "identity")).ok()?;
         let members = text.lines().filter_map(|line| line.strip_prefix("peer "));
         let port = |member: &str| member.split(' ').nth(1)?.rsplit(':').next()?.parse().ok();
         let mut ports: Vec<u16> = members.filter_map(port).collect();
