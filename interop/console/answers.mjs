@@ -206,6 +206,6 @@ export default {
     await tab.open("keys", { prefix: "/claims/" });
     await tab.press(`Undo revision ${revision}`);
     await tab.press("Preview");
-    await tab.see("quorate ctl undo --prefix /claims/ --kubeconfig --to");
+    await tab.see(`quorate ctl undo --kubeconfig --to ${revision - 1} /claims/data`);
   },
 };
