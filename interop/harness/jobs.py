@@ -15,7 +15,7 @@ from pathlib import Path
 from .builds import BUILD, OUTER_NETWORK
 
 JOB_SECONDS_MAX = 3600
-# Before a release, `kubeadm` runs its three parts, `differential` ten times the requests against three releases, and `upgrade`
+# Before a release, `kubeadm` runs its four parts, `differential` ten times the requests against three releases, and `upgrade`
 # builds every earlier release.
 LONGER_SECONDS_MAX = dict.fromkeys(("kubeadm", "differential", "upgrade"), 3 * JOB_SECONDS_MAX)
 ISOLATED = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]

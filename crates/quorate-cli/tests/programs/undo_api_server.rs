@@ -1,5 +1,5 @@
-//! `ctl undo --kubeconfig` on a real member, below a scripted kube-apiserver. The jobs `kubelets` and
-//! `kubeadm` have a real one.
+//! `ctl undo --kubeconfig` on a real member, below a scripted kube-apiserver. The jobs `kubelets`
+//! and `kubeadm` have a real one.
 
 use std::{
     collections::BTreeMap,

@@ -21,9 +21,9 @@ families! {
     /// The server's own metrics. Clones share the counters.
     #[derive(Clone)]
     pub struct TransportMetrics {
-        /// Bytes received on the client and metrics ports, with any protocol's framing but without TLS's.
+        /// Bytes received on the client and metrics ports, with all framing except that of TLS.
         "quorate_client_received_bytes_total" received_bytes: Arc<Counter>;
-        /// Bytes sent on the client and metrics ports, with any protocol's framing but without TLS's.
+        /// Bytes sent on the client and metrics ports, with all framing except that of TLS.
         "quorate_client_sent_bytes_total" sent_bytes: Arc<Counter>;
         /// Open connections of clients.
         "quorate_client_connections" connections: Arc<Gauge>;

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `member/quorate/` | the member's files: the server's real data directory |
 //! | `member/snap`, `member/wal` | guard files on which etcd fails to start; they end with the token |
-//! | `identity`, `members`, `wal`, `state`, `flight` | links into `member/quorate/`, while release 0.1.3 may return |
+//! | `identity`, `members`, `wal`, `state`, `flight` | links, while 0.1.3 may return |
 //! | `identity.new/` | in place of the links: a guard on which 0.1.3 fails to start |
-//! | `member.token` | equals `member/quorate/token` while the links are there and `member/` has not been swapped |
+//! | `member.token` | equals `member/quorate/token` while the links lead to that member |
 //! | `superseded-N/` | files that a swap made obsolete; never read or removed |
 //!
 //! A restore and release 0.1.3 write real files at the top, also in place of links. These are

@@ -20,7 +20,7 @@ const KNOWN_FOLDERS_MAX: usize = 4_096;
 pub(super) struct ControlPlane {
     uid: String,
     revision: String,
-    /// For each folder, whether it is this control plane's prefix; `None` if it is nobody's.
+    /// For each folder, whether it is this control plane's prefix; `None` if it is no prefix.
     folders: SortedMap<Vec<u8>, Option<bool>>,
 }
 

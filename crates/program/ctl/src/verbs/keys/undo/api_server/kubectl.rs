@@ -1,7 +1,7 @@
 //! The connection to kube-apiserver: `kubectl proxy`, so that every kind of login works.
 //!
-//! The proxy lends the user's rights to whoever connects. So it listens on a Unix socket in a
-//! directory that only this user can enter, and ends with this command.
+//! The proxy lends the user's rights to any process that connects. So it listens on a Unix socket
+//! in a directory that only this user can enter, and ends with this command.
 
 use std::{
     fs::Permissions,
