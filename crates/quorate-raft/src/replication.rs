@@ -328,9 +328,10 @@ impl Core {
         }
         let Some((lead, replicator)) = self.leading() else { return };
         for peer in &mut lead.peers {
-            // A peer that is left behind must not conclude that it is caught up.
-            let has_all = peer.match_index == replicator.log.last().index;
-            replicator.heartbeat(peer, quiesce && has_all, ctx);
+            // A peer that is left behind must reply if it has returned, even if it has all entries.
+            // Otherwise a sole voter would never see it active again.
+            let is_level = peer.recent_active && peer.match_index == replicator.log.last().index;
+            replicator.heartbeat(peer, quiesce && is_level, ctx);
         }
         self.ask_witnesses(ctx);
         self.is_quiet = quiesce;

@@ -174,6 +174,25 @@ fn who_never_answers_is_left_behind() {
     assert!(solo.core.next_deadline().is_some(), "its answer was slow, and it is there");
 }
 
+#[test]
+fn a_peer_that_is_left_behind_with_all_entries_is_asked_to_reply() {
+    let mut solo = sleepy();
+    solo.lead();
+    solo.matched(2, 1);
+    solo.matched(3, 1);
+    let falls_silent = (1..100).any(|_| {
+        solo.wake();
+        let is_quiet = solo.core.view().is_quiet;
+        if !is_quiet {
+            solo.hear(2, Message::HeartbeatReply { term: Term(1), round: 0 });
+        }
+        is_quiet
+    });
+    assert!(falls_silent);
+    let is_last = |to| matches!(solo.sent(to).0, Message::Heartbeat { quiesce: true, .. });
+    assert_eq!([2, 3].map(is_last), [true, false]);
+}
+
 /// One faulted disk must not keep all of its node's groups awake.
 #[test]
 fn a_follower_whose_disk_is_full_falls_silent_with_the_others() {
