@@ -7,6 +7,7 @@ use crate::{
     clients::Client,
     failure::{Breach, Promise},
     machines::BUSY,
+    witness::BROKEN,
     world::World,
 };
 
@@ -20,7 +21,8 @@ impl<T: Test> World<'_, T> {
         };
         for status in running.member.group_statuses().into_iter().filter(|it| it.id != 0) {
             let (group, id) = (status.id, running.member.id());
-            if let Some(error) = status.failure.filter(|it| !it.to_string().contains(BUSY)) {
+            let is_drawn = |text: String| text.contains(BUSY) || text.contains(BROKEN);
+            if let Some(error) = status.failure.filter(|it| !is_drawn(it.to_string())) {
                 let evidence = format!("the replica at member {id} failed: {error}");
                 return Err(Breach::new(Promise::Survives, evidence).of_group(group));
             }

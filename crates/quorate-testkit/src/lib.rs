@@ -69,6 +69,9 @@
 //! Replicas are rebuilt too, and discarded groups return. Each run then ends in a disaster: members
 //! fail for good, and the operator forces one, restores a group from a stale backup, or removes a
 //! member during a move. An acknowledged command must survive, unless the call that lost it says so.
+//! Members return from a recovery with a backlog, and must not serve the old group. Groups whose
+//! replicas have failed are rolled back and the rollback is undone, with slow snapshots, with a
+//! backup that the state machine refuses, and with calls that are cut off and repeated.
 //!
 //! After each run its log is replayed in batches of other sizes. An on-disk state machine then also
 //! crashes inside `apply` and `restore`, at each [`crash_point`]. [`check_log_storage`] does the

@@ -11,7 +11,7 @@ use std::{
 use parking_lot::Mutex;
 use quorate::{BoxError, StateMachine};
 
-use crate::witness::{Held, Records, State, Witness};
+use crate::witness::{Bugs, Held, Records, State, Witness};
 
 /// The error of a factory that is told to fail.
 pub(crate) const BUSY: &str = "the simulated database is busy";
@@ -24,6 +24,7 @@ pub(crate) struct Machines<M: StateMachine> {
     records: BTreeMap<u64, Records<M::Answer>>,
     shelf: Mutex<Shelf<M>>,
     pub(crate) is_busy: AtomicBool,
+    pub(crate) bugs: Arc<Bugs>,
 }
 
 struct Shelf<M> {
@@ -41,14 +42,21 @@ impl<M: StateMachine> Machines<M> {
     ) -> Arc<Self> {
         let held = survivors.into_iter().map(|(group, it)| (group, Arc::new(Mutex::new(it))));
         let shelf = Mutex::new(Shelf { empty: Vec::new(), held: held.collect() });
-        Arc::new(Self { member, records, shelf, is_busy: AtomicBool::new(false) })
+        Arc::new(Self {
+            member,
+            records,
+            shelf,
+            is_busy: AtomicBool::new(false),
+            bugs: Arc::default(),
+        })
     }
 
-    /// Keeps an empty state machine ready for each group that has no state on disk.
+    /// Keeps an empty state machine ready for each group that has no state on disk, and one for a
+    /// state that is deleted.
     pub(crate) fn restock(&self, machine: impl Fn() -> M) {
         let Shelf { empty, held } = &mut *self.shelf.lock();
         let kept = held.values().filter(|it| it.lock().is_on_disk()).count();
-        empty.resize_with(self.records.len().saturating_sub(kept), machine);
+        empty.resize_with(self.records.len().saturating_sub(kept) + 1, machine);
     }
 
     /// The state on this member's disk, or else an empty one.
@@ -65,7 +73,8 @@ impl<M: StateMachine> Machines<M> {
             Arc::new(Mutex::new(State { machine, index: 0 }))
         };
         held.insert(group, Arc::clone(&state));
-        Ok(Witness::new(state, self.member, Arc::clone(records)))
+        let bugs = if group == 0 { Arc::default() } else { Arc::clone(&self.bugs) };
+        Ok(Witness::new(state, self.member, Arc::clone(records), bugs))
     }
 
     /// Deletes the state of a replica that is gone for good.

@@ -81,6 +81,12 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     pub(crate) paused_until: u64,
     /// The time until which its syncs are slow.
     pub(crate) slow_until: u64,
+    /// The time until which it applies nothing of group 0.
+    pub(crate) backlog_until: u64,
+    /// The time until which its background jobs, which write snapshots and copies, do not end.
+    pub(crate) busy_until: u64,
+    /// The time for which its next process keeps a deleted replica.
+    pub(crate) keeps_set_aside: Duration,
 }
 
 /// A member's running process.
@@ -127,6 +133,9 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             boots: 0,
             paused_until: 0,
             slow_until: 0,
+            backlog_until: 0,
+            busy_until: 0,
+            keeps_set_aside: SET_ASIDE,
         }
     }
 
@@ -144,7 +153,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         let (opens, deletes) = (Arc::clone(machines), Arc::clone(machines));
         simulation::with_groups(config, move |group| opens.open(group))
             .on_group_deleted(move |group| deletes.delete(group))
-            .keep_set_aside(SET_ASIDE)
+            .keep_set_aside(self.keeps_set_aside)
     }
 
     /// Replaces the disk with an empty one. The member must join to run again.

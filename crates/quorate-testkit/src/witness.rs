@@ -2,7 +2,10 @@
 
 use std::{
     io::{self, Read},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
 };
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -60,17 +63,34 @@ impl<M: StateMachine> State<M> {
 /// A state that the simulator shares with the library, since one on disk outlives its replica.
 pub(crate) type Held<M> = Arc<Mutex<State<M>>>;
 
+/// The error of a state machine that is told to fail.
+pub(crate) const BROKEN: &str = "the simulated state machine has a bug";
+
+/// The calls at which the state machines of a process's further groups fail.
+#[derive(Debug, Default)]
+pub(crate) struct Bugs {
+    pub(crate) in_apply: AtomicBool,
+    /// It strikes once, after the state was replaced.
+    pub(crate) in_restore: AtomicBool,
+}
+
 /// The recording wrapper of one replica's state machine.
 pub(crate) struct Witness<M: StateMachine> {
     pub(crate) state: Held<M>,
     member: usize,
     restored: Option<u64>,
     records: Records<M::Answer>,
+    bugs: Arc<Bugs>,
 }
 
 impl<M: StateMachine> Witness<M> {
-    pub(crate) fn new(state: Held<M>, member: usize, records: Records<M::Answer>) -> Self {
-        Self { state, member, restored: None, records }
+    pub(crate) fn new(
+        state: Held<M>,
+        member: usize,
+        records: Records<M::Answer>,
+        bugs: Arc<Bugs>,
+    ) -> Self {
+        Self { state, member, restored: None, records, bugs }
     }
 
     fn machine(&self) -> MappedMutexGuard<'_, M> {
@@ -118,6 +138,9 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
         batch: &[(u64, &[u8])],
         told: &mut Vec<Self::Answer>,
     ) -> Result<(), BoxError> {
+        if self.bugs.in_apply.load(SeqCst) {
+            return Err(BROKEN.into());
+        }
         let opened: Vec<_> = batch.iter().map(|(index, sealed)| (*index, open(sealed).1)).collect();
         let mut answers = Vec::new();
         self.machine().try_apply_batch(&opened, &mut answers)?;
@@ -159,7 +182,7 @@ impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
         self.machine().restore_from(last, &mut ShortReads { rest: snapshot, reads: 0 })?;
         self.restored = Some(index);
         self.note(index, What::Restored(snapshot.to_vec()), true);
-        Ok(())
+        if self.bugs.in_restore.swap(false, SeqCst) { Err(BROKEN.into()) } else { Ok(()) }
     }
 
     fn applied_on_disk(&self) -> Option<u64> {

@@ -355,9 +355,14 @@ impl<'a, T: Test> World<'a, T> {
                 Side::Log | Side::Beside => SYNC_NS,
                 Side::Raft | Side::Apply | Side::Groups => THREAD_DELAY_NS,
             };
+            let earliest = match side {
+                Side::Apply => member.backlog_until,
+                Side::Beside => member.busy_until,
+                Side::Raft | Side::Log | Side::Groups => 0,
+            };
             let Some(running) = &mut member.running else { return };
             let Some(due) = running.due(side, now) else { continue };
-            let at = due + self.random.below(lasts);
+            let at = due.max(earliest) + self.random.below(lasts);
             if running.plan(side, at) {
                 self.put(at, Event::Member(number, boot, Happening::Round(side)));
             }

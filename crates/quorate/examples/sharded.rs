@@ -16,7 +16,7 @@
 
 use std::{collections::BTreeMap, env, io};
 
-use quorate::{Batch, BoxError, Config, Error, Machine, MessagePack, Replica, Start};
+use quorate::{Batch, BoxError, Config, Error, Machine, MessagePack, Recovery, Replica, Start};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
@@ -104,7 +104,7 @@ impl Store {
             }
             ["recover", shard] => {
                 let shard = shard.parse()?;
-                self.cluster.recover_group(shard, self.file(shard)).await?;
+                self.cluster.recover(shard, Recovery::LostMajority, self.file(shard)).await?;
             }
             _ => {
                 return Err(

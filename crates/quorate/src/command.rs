@@ -23,7 +23,9 @@ pub(crate) const PLACING_VERSION: u8 = 3;
 pub(crate) const EPOCHS_VERSION: u8 = 4;
 /// The version of replicas with ids of their own, and of many ticks in one entry. The same holds.
 pub(crate) const LINEAGE_VERSION: u8 = 5;
-pub(crate) const NEWEST_VERSION: u8 = LINEAGE_VERSION;
+/// The version of recoveries that hold a group before they switch it. The same holds.
+pub(crate) const RESTORES_VERSION: u8 = 6;
+pub(crate) const NEWEST_VERSION: u8 = RESTORES_VERSION;
 
 /// The prefix of library commands. It is random, so that no command logged by a release without
 /// them begins with it.

@@ -53,7 +53,8 @@ pub struct Config {
 impl Config {
     /// Configures the founder `me`. `founders` lists the cluster's first members: their numbers,
     /// and the addresses (`host:port`) at which they listen for peers. The list must be the same on
-    /// every founder and at every start, except that addresses may change. Later members are
+    /// every founder and at every start, except that addresses may change: restart
+    /// the members with the new list, also those that were replaced. Later members are
     /// [added](crate::Member::add_voter), and then [join](Self::join).
     ///
     /// `data_dir` holds all durable state. An empty one founds the cluster only with
@@ -99,8 +100,8 @@ impl Config {
 
     /// Configures the member `me` at `address`, which was [added](crate::Member::add_voter) to a running
     /// cluster. `seeds` are addresses of other members; one that answers is enough. They are
-    /// contacted only while `data_dir` is empty or damaged, so the same configuration works at
-    /// every start.
+    /// contacted only while `data_dir` is empty or damaged, or a peer is out of reach. So the same
+    /// configuration works at every start, and one with new addresses finds a cluster that moved.
     pub fn join<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,

@@ -83,7 +83,8 @@ pub enum Error {
     /// The request timed out. A command may still be applied, now or later.
     #[error("request timed out")]
     Timeout,
-    /// The request timed out while there was no leader. It has no effect, now or later.
+    /// The request timed out while there was no leader, or while this member's replica of a further
+    /// group was not known to be current. It has no effect, now or later.
     #[error("there is no leader")]
     NoLeader,
     /// This member's queue is full, or it has more than 5,000 commands left to apply, as during a
@@ -140,10 +141,10 @@ pub enum Error {
         "this member's replica of the group has failed: use another member, or mend the cause that `Member::group_status` gives and open the group again, or call `Member::rebuild_group`"
     )]
     GroupFailed,
-    /// A forced cluster has no current replica of the group, or its restore has not ended. Nothing
-    /// was done.
+    /// A forced cluster has no current replica of the group, or a restore of an earlier release has
+    /// not ended. Nothing was done.
     #[error(
-        "the cluster has no current copy of the group: repeat an interrupted restore, or call `Member::restore_group`, `Member::give_up_group` or `Member::remove_group`"
+        "the cluster has no current copy of the group: call `Member::recover` with a backup, `Member::give_up_group` or `Member::remove_group`"
     )]
     GroupLost,
 }

@@ -67,7 +67,7 @@
 //! | a large state, or one in a database | [`Machine`], [`AsyncMachine`] |
 //! | the log in another database | [`LogStorage`] |
 //! | other members | [`Member::add_voter`], [`Member::replace_member`], [`Config::join`] |
-//! | disasters | [`Member::backup_all`], [`Start::Restore`], [`Start::Force`] |
+//! | disasters | [`Member::backup_all`], [`Start::Restore`], [`Start::Force`], [`Member::recover`] |
 //! | monitoring | [`Member::subscribe`], [`Member::status`], [`Member::metrics`], [`Member::compare_states`] |
 //! | many state machines | [`Config::groups`], [`Member::create_group`], [`Member::replica`] |
 //! | cheaper reads, or a cheaper third member | [`Config::read_leases`], [`Member::add_witness`] |
@@ -124,10 +124,11 @@ pub use machine::{
 };
 pub use member::{
     COMMAND_BYTES_MAX, ClusterView, GroupStatus, Member, MemberDetails, MemberRole, MemberStatus,
-    MetricKind, MetricSample, PeerLag, ReplicaState, RequestId, StateComparison, Subscription,
+    MetricKind, MetricSample, PeerLag, Recovery, RecoveryError, ReplicaState, RequestId,
+    StateComparison, Subscription,
 };
 pub use replica::{PendingRead, Proposal, Replica, Start};
-pub use startup::RestoreOptions;
+pub use startup::{BackupInfo, RestoreOptions};
 #[cfg(feature = "tls")]
 pub use transport::TlsFiles;
 pub use transport::{PeerInbox, PeerTransport};

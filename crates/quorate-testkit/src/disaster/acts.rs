@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::SeqCst};
 
-use quorate::ReplicaState;
+use quorate::{Recovery, ReplicaState};
 
 use super::{BRIEFLY, Backup, Disaster, FILE, PATIENTLY};
 use crate::{
@@ -10,14 +10,15 @@ use crate::{
     draft::{MS, SECOND},
     evidence::state_difference,
     failure::{Breach, Promise},
+    world::Event,
 };
 
 impl<T: Test> Disaster<'_, '_, T> {
-    fn all(&self) -> BTreeSet<usize> {
+    pub(super) fn all(&self) -> BTreeSet<usize> {
         (0..self.world.members.len()).collect()
     }
 
-    fn back_up_anywhere(&mut self) -> Result<Option<Backup>, Breach> {
+    pub(super) fn back_up_anywhere(&mut self) -> Result<Option<Backup>, Breach> {
         let at = self.one_of(&self.holders());
         self.back_up(at, false)
     }
@@ -78,8 +79,7 @@ impl<T: Test> Disaster<'_, '_, T> {
         }
         for (backup, time) in [(&older, self.random.below(300 * MS)), (&newer, PATIENTLY)] {
             self.bring(backup, at)?;
-            let call = (at, "restore_group", time);
-            if self.call(call, async |it, group| it.restore_group(group, FILE).await)?.is_some() {
+            if self.restore(at, Recovery::Create, FILE.into(), time)?.is_some() {
                 let own = self.applied.get(&at).copied().unwrap_or(0);
                 return self.expect(at, backup.holds.max(own)).map(drop);
             }
@@ -99,8 +99,8 @@ impl<T: Test> Disaster<'_, '_, T> {
         let mut time = self.random.below(2 * SECOND);
         self.bring(backup, at)?;
         self.insist("roll the group back", |this| {
-            let call = (at, "roll_back_group", std::mem::replace(&mut time, PATIENTLY));
-            let done = this.call(call, async |it, group| it.roll_back_group(group, FILE).await)?;
+            let time = std::mem::replace(&mut time, PATIENTLY);
+            let done = this.restore(at, Recovery::RollBack, FILE.into(), time)?;
             this.crash(at);
             this.start(at).map(|()| done)
         })?;
@@ -116,8 +116,7 @@ impl<T: Test> Disaster<'_, '_, T> {
         let (source, at) = (self.one_of(&self.holders()), self.one_of(&self.running()));
         let backup = self.back_up(source, true)?.unwrap_or(old);
         self.bring(&backup, at)?;
-        let call = (at, "recover_group", PATIENTLY);
-        if self.call(call, async |it, group| it.recover_group(group, FILE).await)?.is_some() {
+        if self.restore(at, Recovery::LostMajority, FILE.into(), PATIENTLY)?.is_some() {
             let applied = self.running().into_iter().filter_map(|it| self.applied.get(&it));
             self.expect(at, applied.copied().fold(backup.holds, u64::max))?;
         } else {
@@ -125,7 +124,7 @@ impl<T: Test> Disaster<'_, '_, T> {
         }
         self.insist("write", Self::write)?;
         let all = self.all();
-        all.iter().try_for_each(|member| self.start(*member))?;
+        self.return_with_backlog(&(&all - &self.running()))?;
         self.insist("move the group", |this| this.shift(&all, BRIEFLY))?;
         let right = self.expect(at, self.acknowledged)?;
         for member in all {
@@ -136,6 +135,33 @@ impl<T: Test> Disaster<'_, '_, T> {
                     state_difference(&place, ("its state", &found), ("restored", &right));
                 return Err(Breach::new(Promise::Durable, evidence));
             }
+        }
+        Ok(())
+    }
+
+    /// Members start, and need some seconds to catch up with group 0. Until then their records say
+    /// that the old incarnation runs. None of its replicas may answer.
+    fn return_with_backlog(&mut self, returning: &BTreeSet<usize>) -> Result<(), Breach> {
+        for &member in returning {
+            self.world.put(self.world.now + 25 * MS, Event::Start(member));
+        }
+        // They replay their own logs first.
+        let replay = self.random.below(10 * MS);
+        self.pass(25 * MS + replay)?;
+        let end = self.world.now + self.random.below(10 * SECOND);
+        let members = self.world.members.iter_mut().enumerate();
+        members.filter(|(at, _)| returning.contains(at)).for_each(|(_, it)| it.backlog_until = end);
+        while self.world.now < end && !returning.is_empty() {
+            let at = self.one_of(returning);
+            let stale = self.read(at, SECOND)?.filter(|(index, _)| *index < self.acknowledged);
+            if let Some((index, _)) = stale {
+                let evidence = format!(
+                    "member {} serves the incarnation that a recovery has ended, up to index {index}",
+                    at + 1
+                );
+                return Err(Breach::new(Promise::Linearizable, evidence));
+            }
+            self.pass(200 * MS)?;
         }
         Ok(())
     }

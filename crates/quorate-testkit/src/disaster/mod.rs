@@ -3,8 +3,13 @@
 //! An acknowledged command must survive, unless the call that lost it said so. Forcing and a stale
 //! backup say that they lose what never reached their member, and a recovery what no running member
 //! has. None may trust a replica that its group had left, and has not filled again.
+//!
+//! A recovery must also keep four rules: no replica of an ended incarnation serves; what that had
+//! is set aside; the group goes on as it was unless the new one serves; and a repeated call gives
+//! the same state.
 
 mod acts;
+mod rollback;
 
 use std::{
     cell::RefCell,
@@ -12,7 +17,7 @@ use std::{
     rc::Rc,
 };
 
-use quorate::{BoxError, Error, simulation};
+use quorate::{BoxError, Error, Recovery, simulation};
 use quorate_vfs::{CrashStyle, read_at_most, write_durably};
 
 use crate::{
@@ -57,13 +62,17 @@ pub(crate) fn play<T: Test>(world: &mut World<'_, T>) -> Result<(), Breach> {
     let (count, groups) = (world.members.len(), &world.operator.placement.groups);
     let mut random = Random::fork(world.draft.seed, 5);
     let chosen = groups.iter().nth(random.position(groups.len()));
-    let Some((&group, members)) = chosen.filter(|_| count > 1) else { return Ok(()) };
+    let rolls_back = world.draft.seed % 5 == 1;
+    let Some((&group, members)) = chosen.filter(|_| count > 1 || rolls_back) else { return Ok(()) };
     let outside = (0..count).filter(|it| !members.contains(it)).collect();
     let acknowledged = world.judges.of(group).acknowledged();
     world.story.tell(world.now, format!("a disaster begins for group {group}"));
     world.is_in_disaster = true;
     let (applied, awaited) = Default::default();
     let mut this = Disaster { world, random, group, acknowledged, applied, outside, awaited };
+    if rolls_back {
+        return this.roll_back_and_undo().map_err(|breach| breach.of_group(group));
+    }
     let outcome = match this.random.position(count.min(4) - 1) {
         _ if count > 2 && this.world.draft.seed % 7 == 5 => this.return_after_discard(),
         0 => this.force(),
@@ -222,14 +231,31 @@ impl<T: Test> Disaster<'_, '_, T> {
         copied.map_err(|error| Breach::new(Promise::Survives, error.to_string()))
     }
 
+    /// Calls [`quorate::Member::recover`] with the file at `path`, and cancels it after `time`.
+    fn restore(
+        &mut self,
+        at: usize,
+        how: Recovery,
+        path: String,
+        time: u64,
+    ) -> Result<Option<()>, Breach> {
+        let what = format!("{how:?} to {path}");
+        self.call((at, &what, time), async move |it, group| {
+            Ok(it.recover(group, how, path).await?)
+        })
+    }
+
+    /// The index of the group's last command and its state, by a linearizable read at a member.
+    fn read(&mut self, at: usize, time: u64) -> Result<Option<(u64, Vec<u8>)>, Breach> {
+        let replica = self.replica(at);
+        self.call((at, "read", time), async move |_, _| {
+            Ok(replica.ok_or(Error::NotHere)?.read(crate::witness::Witness::content).await?)
+        })
+    }
+
     /// Reads the group at a member, checks that it has the command at `owed`, and returns its state.
     fn expect(&mut self, at: usize, owed: u64) -> Result<Vec<u8>, Breach> {
-        let (index, state) = self.insist("read the group", |this| {
-            let replica = this.replica(at);
-            this.call((at, "read", BRIEFLY), async move |_, _| {
-                Ok(replica.ok_or(Error::NotHere)?.read(crate::witness::Witness::content).await?)
-            })
-        })?;
+        let (index, state) = self.insist("read the group", |this| this.read(at, BRIEFLY))?;
         if index < owed {
             let evidence = format!(
                 "member {} serves it up to index {index}. Index {owed} was acknowledged, and no \

@@ -47,6 +47,53 @@ impl Test for Counting {
     }
 }
 
+/// [`Count`] on a disk that loses nothing, with the index of its last command.
+struct StoredCount(u64, Count);
+
+impl StateMachine for StoredCount {
+    type Answer = u64;
+
+    fn apply(&mut self, index: u64, command: &[u8]) -> u64 {
+        self.0 = index;
+        self.1.apply(index, command)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.1.snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) {
+        self.1.restore(snapshot);
+    }
+
+    fn restore_from(
+        &mut self,
+        index: u64,
+        from: &mut dyn std::io::Read,
+    ) -> Result<(), quorate::BoxError> {
+        self.0 = index;
+        self.1.restore_from(index, from)
+    }
+
+    fn applied_on_disk(&self) -> Option<u64> {
+        Some(self.0)
+    }
+}
+
+struct Storing;
+
+impl Test for Storing {
+    type Machine = StoredCount;
+
+    fn machine(&self) -> StoredCount {
+        StoredCount(0, Count(0))
+    }
+
+    fn command(&self, _: &mut Random) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
 fn story(seed: u64) -> Story {
     let (outcome, story) = run(&Counting, &Draft::new(&Plan::default(), seed));
     assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
@@ -143,8 +190,8 @@ fn disasters_lose_nothing_unannounced() {
     for what in [
         "is forced",
         "backup_stale: done",
-        "restore_group",
-        "roll_back_group: done",
+        "Create to",
+        "RollBack to data/simulated-backup: done",
         "remove_member",
     ] {
         assert!(stories.iter().any(|story| story.tells(what)), "never: {what}");
@@ -159,4 +206,67 @@ fn rebuilds_meet_moves_and_power_cuts() {
         let (outcome, story) = run(&Counting, &Draft::new(&plan, seed).with_groups(2));
         assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
     }
+}
+
+/// A sole voter is cut off from its successor for so long that the successor is fenced.
+#[test]
+fn move_ends_after_the_new_replica_was_fenced() {
+    let plan = Plan { members: 1..=5, operations: 40, faults: 6, ..Plan::default() };
+    let (outcome, story) = run(&Counting, &Draft::new(&plan, 102).with_groups(2));
+    assert_eq!(outcome, Ok(()), "{story}");
+}
+
+/// Without the fence, the members that return in these serve the old incarnation.
+#[test]
+fn members_that_return_from_a_recovery_are_fenced() {
+    for seed in [34, 37] {
+        assert!(disaster(&Counting, seed).tells("LostMajority to"), "seed {seed}");
+    }
+}
+
+/// Each seed breaks a rule without one step: the copy of a failed replica, the trial, the return of
+/// a displaced state, or the fixed name of an undo (6); the name after a repeated rollback, or the
+/// release of a hold (16); the wait for peers after a start (21).
+#[test]
+fn rollbacks_keep_the_rules_of_a_recovery() {
+    let stories = [6, 16, 21].map(|seed| disaster(&Storing, seed));
+    for what in ["the state machines fail", "has a bug", "cancelled", "set-aside/group-1: done"] {
+        assert!(stories.iter().any(|story| story.tells(what)), "never: {what}");
+    }
+    disaster(&Counting, 6);
+}
+
+fn disaster(test: &impl Test, seed: u64) -> Story {
+    let plan = Plan { members: 1..=5, operations: 6, faults: 0, ..Plan::default() };
+    let draft = Draft { groups: 1, network: Network::CALM, ..Draft::new(&plan, seed) };
+    let (outcome, story) = run(test, &draft);
+    assert_eq!(outcome, Ok(()), "seed {seed}\n{story}");
+    story
+}
+
+/// A recovery may have happened meanwhile, so its groups wait for group 0.
+#[test]
+fn member_that_was_paused_for_long_is_fenced() {
+    let plan = Plan { members: 2..=2, faults: 0, operations: 1, ..Plan::default() };
+    let draft = Draft { groups: 1, network: Network::CALM, ..Draft::new(&plan, 0) };
+    let mut world = World::new(&Counting, &draft);
+    while !world.is_over() {
+        world.step().unwrap();
+    }
+    let holders = world.operator.placement.groups.get(&1).unwrap();
+    let at = *holders.first().unwrap();
+    let is_fenced = |world: &World<'_, Counting>| {
+        let member = world.members.get(at).unwrap();
+        member.tell_time(world.now);
+        let metrics = member.running.as_ref().unwrap().member.metrics();
+        metrics.iter().any(|it| it.name == "quorate_groups_fenced" && it.value > 0.0)
+    };
+    assert!(!is_fenced(&world));
+    world.crash(1 - at, CrashStyle::LoseAll, u64::MAX);
+    world.now += 5 * SECOND;
+    world.members.get_mut(at).unwrap().paused_until = world.now;
+    assert!(is_fenced(&world), "before its first tick");
+    let end = world.now + SECOND;
+    while world.advance(end).unwrap() {}
+    assert!(is_fenced(&world));
 }

@@ -52,7 +52,9 @@ impl<M: StateMachine> Member<M> {
     ///
     /// # Panics
     /// If the state machine calls it while applying a command or restoring a snapshot, which would
-    /// deadlock.
+    /// deadlock. Also if this is the first such call on the replica of a
+    /// [`Machine`](crate::Machine), and that has been closed or has failed, since its state is
+    /// dropped then.
     #[cfg_attr(not(quorate_api), doc(hidden))]
     #[deprecated = "blocks its thread: use `Replica::read`, and its option `local`"]
     pub fn read_stale<T>(&self, look: impl FnOnce(&M) -> T) -> T {

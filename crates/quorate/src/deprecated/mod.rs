@@ -9,6 +9,7 @@ mod asynchronous;
 mod batch;
 mod bytes;
 mod calls;
+mod recovery;
 mod start;
 mod streaming;
 #[cfg(feature = "serde")]

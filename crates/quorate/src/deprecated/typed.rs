@@ -90,8 +90,11 @@ impl<M: TypedStateMachine> StateMachine for Typed<M> {
     }
 
     fn restore_from(&mut self, _index: u64, from: &mut dyn Read) -> Result<(), BoxError> {
-        self.0 = <M as Provided<M>>::thaw(from)?;
-        Ok(())
+        <M as Provided<M>>::replace(&mut self.0, from)
+    }
+
+    fn is_too_deep_to_drop(&mut self) -> bool {
+        <M as Provided<M>>::is_too_deep(&mut self.0)
     }
 
     fn answer_codec(&self) -> Option<AnswerCodec<M::Answer>> {

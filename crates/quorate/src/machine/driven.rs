@@ -175,6 +175,18 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Whether the state is nested so deeply that dropping it could overflow the stack.
+    #[doc(hidden)]
+    fn is_too_deep_to_drop(&mut self) -> bool {
+        false
+    }
+
+    /// Whether a closed replica's handles keep it, as programs of release 0.2.0 expect.
+    #[doc(hidden)]
+    fn outlives_replica(&self) -> bool {
+        true
+    }
+
     /// The codec that stores answers for retries. [Sessions](crate::Member::open_session) need it.
     fn answer_codec(&self) -> Option<AnswerCodec<Self::Answer>> {
         None

@@ -3,7 +3,7 @@
 use std::{io::Read, ops::Deref};
 
 use super::{
-    AnswerCodec, Batch, BoxError, Codec, FrozenState, LogPosition, Machine, StateMachine,
+    AnswerCodec, Batch, BoxError, Codec, FrozenState, LogPosition, Machine, Provided, StateMachine,
     decode_command, encode_command, unstreamed,
 };
 use crate::Error;
@@ -94,6 +94,14 @@ impl<M: Machine> StateMachine for Hosted<M> {
 
     fn needs_executor(&self) -> bool {
         M::NEEDS_EXECUTOR
+    }
+
+    fn is_too_deep_to_drop(&mut self) -> bool {
+        M::Snapshot::is_too_deep(&mut self.machine)
+    }
+
+    fn outlives_replica(&self) -> bool {
+        false
     }
 
     fn answer_codec(&self) -> Option<AnswerCodec<M::Answer>> {

@@ -27,7 +27,7 @@ pub use self::{
 pub(crate) use self::{
     codec::{Encoded, decode_command, encode_command},
     driven::unstreamed,
-    snapshot::{Provided, TooDeep},
+    snapshot::{Provided, TooDeep, discard},
 };
 
 pub(crate) const DEFAULT_BATCH_COMMANDS: usize = 256;
@@ -130,8 +130,7 @@ pub trait Machine: Sized + Send + Sync + 'static {
     #[allow(unused_variables, reason = "the manual shows the name")]
     fn restore(&mut self, from: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
         const { assert!(<Self::Snapshot as Provided<Self>>::EXISTS, "{}", NOT_PROVIDED) };
-        *self = Self::Snapshot::thaw(from)?;
-        Ok(())
+        Self::Snapshot::replace(self, from)
     }
 
     /// For a state on disk, the position that it stored last, or the default one if it is empty.

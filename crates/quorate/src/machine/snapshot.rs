@@ -5,7 +5,9 @@ use std::{
     io::{Read, Write},
 };
 
-use super::BoxError;
+#[cfg(feature = "serde")]
+use super::message_pack::Survey;
+use super::{BoxError, StateMachine};
 
 type WriteState = dyn FnOnce(&mut dyn Write) -> Result<(), BoxError> + Send;
 
@@ -86,6 +88,34 @@ pub trait Provided<M> {
 
     /// Reads a snapshot.
     fn thaw(from: &mut dyn Read) -> Result<M, BoxError>;
+
+    /// Whether the state is nested too deeply for a snapshot.
+    fn is_too_deep(_machine: &mut M) -> bool {
+        false
+    }
+
+    /// Replaces the state with that of a snapshot.
+    fn replace(machine: &mut M, from: &mut dyn Read) -> Result<(), BoxError> {
+        let mut old = std::mem::replace(machine, Self::thaw(from)?);
+        if Self::is_too_deep(&mut old) {
+            leak(old);
+        }
+        Ok(())
+    }
+}
+
+/// Dropping a state recurses through all its levels, and a stack overflow aborts the process.
+#[allow(clippy::mem_forget, reason = "no stack is large enough for every state")]
+fn leak<M>(machine: M) {
+    tracing::warn!(error = %TooDeep, "the memory of a state is not freed");
+    std::mem::forget(machine);
+}
+
+/// Drops a state machine, unless that could overflow the stack.
+pub(crate) fn discard<M: StateMachine>(mut machine: M) {
+    if machine.is_too_deep_to_drop() {
+        leak(machine);
+    }
 }
 
 pub(super) const NOT_PROVIDED: &str =
@@ -116,8 +146,20 @@ impl<M: Clone + serde::Serialize + serde::de::DeserializeOwned + Send + 'static>
     const EXISTS: bool = true;
 
     fn freeze(machine: &M) -> Result<FrozenState, BoxError> {
-        let state = machine.clone();
-        Ok(FrozenState::new(move |to| super::message_pack::write(to, &state)))
+        // The survey comes first, since a clone would recurse without a limit.
+        let surveyed = Survey::of(machine).map(|survey| (survey, machine.clone()));
+        Ok(FrozenState::new(move |to| {
+            surveyed.and_then(|(survey, state)| survey.write(to, &state))
+        }))
+    }
+
+    /// The calling thread may be the program's, whose stack has no room for the survey.
+    fn is_too_deep(machine: &mut M) -> bool {
+        std::thread::scope(|scope| {
+            let survey = move || Survey::of(&*machine).is_err_and(|error| error.is::<TooDeep>());
+            let thread = crate::jobs::machine_thread("survey").spawn_scoped(scope, survey);
+            thread.is_ok_and(|thread| thread.join().unwrap_or(false))
+        })
     }
 
     fn thaw(from: &mut dyn Read) -> Result<M, BoxError> {

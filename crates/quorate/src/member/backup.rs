@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use quorate_host::SYSTEM_GROUP;
-use quorate_raft::GroupId;
+use quorate_raft::{GroupId, Index};
 use quorate_vfs::{RealVfs, Vfs};
 
 use super::Member;
@@ -35,6 +35,7 @@ impl<M: StateMachine> Member<M> {
         if process.records().is_none() && !process.first.records.load().groups.is_empty() {
             self.change(|| Ok(Change::Promote(self.id()))).await?;
         }
+        process.until_confirmed().await;
         let mut states = BTreeMap::new();
         for (id, state) in self.current_states().await {
             let state = state.map_err(|error| {
@@ -63,14 +64,16 @@ impl<M: StateMachine> Member<M> {
         dir: impl AsRef<Path>,
     ) -> Result<BTreeMap<u64, Result<u64, BoxError>>, BoxError> {
         // Group 0 may have no majority either, and its error is then among the results.
-        let _ = self.process().first.barrier().await;
+        if self.process().first.barrier().await.is_ok() {
+            self.process().until_confirmed().await;
+        }
         let (states, dir) = (self.current_states().await, dir.as_ref().to_owned());
         let call = self.process().draw()?;
         let write = move || {
             RealVfs.create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
             let write = |id, state: Result<Arc<dyn AnyState>, Error>| -> Result<u64, BoxError> {
                 Ok(state?
-                    .back_up(&backup_file(&dir, GroupId(id)), call)
+                    .back_up(Index(0), &backup_file(&dir, GroupId(id)), call)
                     .map_err(FatalError::new)?)
             };
             Ok(states.into_iter().map(|(id, state)| (id, write(id, state))).collect())
@@ -80,7 +83,7 @@ impl<M: StateMachine> Member<M> {
 
     /// As [`backup`](Self::backup), without a majority: of the state here, and the commands that
     /// follow it in this member's log. It lacks those that never reached this member, and may have
-    /// some that were never committed. It is for [`recover_group`](Self::recover_group).
+    /// some that were never committed. It is for [`Recovery::LostMajority`](crate::Recovery).
     /// It waits, without a timeout, for a state machine that is stalled.
     ///
     /// # Errors
@@ -124,8 +127,8 @@ impl<M: StateMachine> Member<M> {
     /// The state machine fails, or the file cannot be written.
     pub async fn backup_outdated(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
         let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
-        let (log, last) = (self.process().log.clone(), state.group.inspect().await?.durable);
-        let write = move || state.back_up_with_log(&log, last, &path);
+        let last = state.group.inspect().await?.durable;
+        let write = move || state.back_up(last, &path, 0);
         Ok(self.process().beside("backup", write).await.map_err(FatalError::new)?)
     }
 
@@ -172,7 +175,7 @@ fn write_all(
         RealVfs.create_dir_all(&draft)?;
         let mut indexes = BTreeMap::new();
         for (id, state) in states {
-            indexes.insert(id.0, state.back_up(&backup_file(&draft, *id), call)?);
+            indexes.insert(id.0, state.back_up(Index(0), &backup_file(&draft, *id), call)?);
             if *id == SYSTEM_GROUP {
                 let listed = &process.records().unwrap_or_default().groups;
                 let is_whole = listed.keys().all(|id| states.contains_key(&GroupId(*id)));

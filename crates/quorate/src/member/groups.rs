@@ -12,6 +12,7 @@ use quorate_raft::GroupId;
 use super::{Member, Running};
 use crate::{
     Error, FatalError, StateMachine,
+    command::RESTORES_VERSION,
     process::{Group, Life, Process, attach},
     replicated::{Change, GroupChange, Records, ReplicaChange},
     startup,
@@ -94,10 +95,14 @@ impl<M: StateMachine> Member<M> {
     ) -> Result<Member<G>, FatalError> {
         let failed =
             |error: anyhow::Error| FatalError::new(error.context(format!("open group {id}")));
+        let is_new = self.process().group(GroupId(id)).is_none();
         self.prepare_opening::<G>(id).await.map_err(failed)?;
         let process = Arc::clone(self.process());
         let opened = self.process().beside("open-group", move || open(&process, id, machine));
         let group = opened.await.map_err(failed)??;
+        if is_new {
+            self.process().until_confirmed().await;
+        }
         let look = || {
             if let Life::Failed { error, .. } = group.life() {
                 return Some(Err(error));
@@ -167,7 +172,12 @@ impl<M: StateMachine> Member<M> {
     /// the group exists with other members, a number is given twice, or too few of the members are
     /// voters with data.
     pub async fn create_group(&self, id: u64, members: &[u64]) -> Result<(), Error> {
-        self.change(|| Ok(Change::CreateGroup(id, self.members_for(id, members)?))).await
+        self.change(|| {
+            let counts = self.process().chooses(RESTORES_VERSION);
+            let create = if counts { Change::CreateCounted } else { Change::CreateGroup };
+            Ok(create(id, self.members_for(id, members)?))
+        })
+        .await
     }
 
     /// Moves the group `id` to these members, and returns once that is recorded. The new ones open
@@ -233,7 +243,7 @@ impl<M: StateMachine> Member<M> {
 
     /// Waits until the cluster has recorded that the group `id` has [moved](Self::group_moved) away
     /// from this member. Then it deletes the log here, and
-    /// [sets the last snapshot aside](crate::Config::keep_set_aside). If the group returns, this
+    /// [sets the replica aside](crate::Config::keep_set_aside). If the group returns, this
     /// member gets a new replica. The call is safe to repeat and to cancel.
     ///
     /// # Errors
@@ -247,23 +257,31 @@ impl<M: StateMachine> Member<M> {
         self.until_deleted(id).await
     }
 
-    /// Removes the group `id` from the cluster for good, and waits until its log is deleted here
-    /// and its last snapshot is [set aside](crate::Config::keep_set_aside). The other members do
-    /// the same when they learn of it, and their calls then return [`Error::GroupRemoved`]. The
-    /// group needs no majority for that. The id cannot be used again. The call is safe to repeat
-    /// and to cancel.
+    /// Removes the group `id` from the cluster for good. First the members that answer
+    /// [set a copy of their replica aside](crate::Config::keep_set_aside). The call returns when
+    /// the log is deleted here. The other members do the same when they learn of it, and their
+    /// calls then return [`Error::GroupRemoved`]. The group needs no majority for that. The id
+    /// cannot be used again. The call is safe to repeat and to cancel.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for group 0, or an unknown group.
+    /// [`Error::Invalid`] for group 0, for an unknown group, or if a member cannot write its copy.
     pub async fn remove_group(&self, id: u64) -> Result<(), Error> {
+        self.copy_before_removal(id).await?;
         self.change(|| Ok(Change::RemoveGroup(id))).await?;
         self.until_deleted(id).await
     }
 
+    /// The copy of a large replica takes as long as it needs.
     async fn until_deleted(&self, id: u64) -> Result<(), Error> {
         let process = self.process();
-        let is_gone = || process.group(GroupId(id)).is_none().then_some(());
-        process.until(process.config.call_timeout(), is_gone).await
+        let group = || process.group(GroupId(id));
+        loop {
+            let is_gone = || group().is_none().then_some(());
+            match process.until(process.config.call_timeout(), is_gone).await {
+                Err(Error::Timeout) if group().is_some_and(|it| it.is_copying()) => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// The id of this handle's group.

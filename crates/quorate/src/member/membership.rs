@@ -183,7 +183,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Records a member's new address. Restart it there next, with its directory. From then on, the
-    /// other members ignore the address that their configuration has for it.
+    /// other members try the address in their configuration only while it is not at this one.
     ///
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] for a bad or used address.

@@ -2,11 +2,14 @@
 
 use std::{
     fmt,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 use super::{GroupStatus, Member, ReplicaState};
-use crate::StateMachine;
+use crate::{StateMachine, process::Group};
 
 /// The current value of one metric. `Display` gives it in Prometheus's text format.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,6 +60,7 @@ impl<M: StateMachine> Member<M> {
             kind: MetricKind::Counter,
             ..gauge(name, help, count.load(Relaxed))
         };
+        let is_current = !group.is_fenced();
         let pending = state.pending.len() + state.pending_once.len();
         let syncing = counter(
             "quorate_log_sync_seconds_total",
@@ -67,9 +71,13 @@ impl<M: StateMachine> Member<M> {
             gauge(
                 "quorate_has_leader",
                 "1 if a leader is known.",
-                status.leader().is_some().into(),
+                (is_current && status.leader().is_some()).into(),
             ),
-            gauge("quorate_is_leader", "1 if this member leads.", status.leads().is_some().into()),
+            gauge(
+                "quorate_is_leader",
+                "1 if this member leads.",
+                (is_current && status.leads().is_some()).into(),
+            ),
             gauge("quorate_term", "The Raft term.", status.term().0),
             gauge("quorate_commit_index", "The last committed index.", status.commit()),
             gauge("quorate_applied_index", "The last applied index.", status.applied()),
@@ -131,7 +139,20 @@ impl<M: StateMachine> Member<M> {
         let groups = self.group_statuses();
         let count =
             |holds: fn(&GroupStatus) -> bool| groups.iter().filter(|it| holds(it)).count() as u64;
+        let replicas = self.process().groups();
+        let has_no_snapshot =
+            |it: &&Arc<Group>| it.too_deep_at.load(Relaxed) > it.store.applied().index.0;
         vec![
+            (
+                "quorate_groups_too_deep",
+                "Groups here whose state is nested too deeply for a snapshot, so their log grows.",
+                replicas.iter().filter(has_no_snapshot).count() as u64,
+            ),
+            (
+                "quorate_groups_fenced",
+                "Further groups whose replica here is not known to be current, and does not serve.",
+                replicas.iter().filter(|it| it.is_fenced()).count() as u64,
+            ),
             (
                 "quorate_groups_open",
                 "Further groups that are open here.",

@@ -1,11 +1,12 @@
 //! A program's handle on a running member.
 
 mod backup;
-mod group_recovery;
 mod group_status;
 mod groups;
 mod membership;
+mod mending;
 mod metrics;
+mod recovery;
 mod sessions;
 mod snapshots;
 mod status;
@@ -31,6 +32,7 @@ pub use self::{
     group_status::{GroupStatus, ReplicaState},
     membership::{MemberDetails, MemberRole},
     metrics::{MetricKind, MetricSample},
+    recovery::{Recovery, RecoveryError},
     sessions::RequestId,
     snapshots::StateComparison,
     status::{ClusterView, MemberStatus, PeerLag, Subscription},
@@ -125,10 +127,16 @@ impl<M: StateMachine> Member<M> {
     pub(crate) async fn submit(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
         let SharedState { group, pending, .. } = &*self.0.state;
         Self::check(command.as_ref())?;
+        self.until_unfenced().await?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
         group.replica.propose(pending, &command::plain(command.as_ref()), Scope::Anywhere, waiter);
         Ok(Wait(slot).await?)
+    }
+
+    /// Waits until this handle's replica is known to be current.
+    async fn until_unfenced(&self) -> Result<(), Error> {
+        self.process().until_unfenced(&self.0.state.group).await
     }
 
     /// Keeps a command out of the log if it would stop every member.
@@ -156,6 +164,7 @@ impl<M: StateMachine> Member<M> {
     #[cfg_attr(not(quorate_api), doc(hidden))]
     pub async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, Error> {
         let began = self.process().host.clock.now();
+        self.until_unfenced().await?;
         self.0.state.group.barrier().await?;
         self.look_when_free(began, 0, look).await
     }
@@ -177,6 +186,9 @@ impl<M: StateMachine> Member<M> {
             if self.applied() < index {
                 return None;
             }
+            let Some(machine) = machine.load_full() else {
+                return Some(Err(self.0.state.why_incomplete()));
+            };
             let looking = Looking::begin();
             let state =
                 if looking.is_nested { machine.try_read_recursive() } else { machine.try_read() }?;
@@ -197,8 +209,11 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Calls `look` with the local state, and blocks while that is changed.
+    #[allow(clippy::expect_used, reason = "the released signature has no other way to refuse")]
     pub(crate) fn look_blocking<T>(&self, look: impl FnOnce(&M) -> T) -> T {
-        let machine = &self.0.state.machine;
+        self.0.state.is_kept.store(true, SeqCst);
+        let machine = self.0.state.machine.load_full();
+        let machine = &machine.expect("the replica is closed: use `Replica::read`, which can fail");
         let is_changing = CHANGES.get() == address(machine);
         assert!(!is_changing, "a state machine cannot read its own member in apply or restore");
         let looking = Looking::begin();

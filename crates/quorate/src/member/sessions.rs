@@ -79,6 +79,7 @@ impl<M: StateMachine> Member<M> {
         let timeout = self.process().config.session_timeout;
         let ticks = timeout.as_secs().saturating_add((timeout.subsec_nanos() > 0).into());
         let open = Command::OpenSession { id: self.process().draw()?, ticks };
+        self.until_unfenced().await?;
         Ok(RequestId { session: self.0.state.group.control(&open).await?, sequence: 1 })
     }
 
@@ -90,6 +91,7 @@ impl<M: StateMachine> Member<M> {
     ) -> Result<M::Answer, Error> {
         let SharedState { group, pending_once, .. } = &*self.0.state;
         Self::check(command.as_ref())?;
+        self.until_unfenced().await?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
         let entry = Command::Once(request, command.as_ref()).encode();
@@ -106,6 +108,7 @@ impl<M: StateMachine> Member<M> {
     /// # Cancel safety
     /// If the future is dropped, the session may still be closed. The call can be repeated.
     pub async fn close_session(&self, request: RequestId) -> Result<(), Error> {
+        self.until_unfenced().await?;
         self.0.state.group.control(&Command::CloseSession(request.session)).await.map(drop)
     }
 }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_raft::NodeId;
+use quorate_raft::{Index, NodeId};
 
 use super::Member;
 use crate::{
@@ -78,8 +78,9 @@ impl<M: StateMachine> Member<M> {
     /// completed, and then replaces a later one.
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
         let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
+        self.until_unfenced().await?;
         state.group.barrier().await?;
-        let written = self.process().beside("backup", move || state.back_up(&path, 0));
+        let written = self.process().beside("backup", move || state.back_up(Index(0), &path, 0));
         Ok(written.await.map_err(FatalError::new)?)
     }
 
@@ -97,6 +98,7 @@ impl<M: StateMachine> Member<M> {
         if self.process().host.identity.me.is_witness() {
             return Err(Error::Invalid("a witness has no state: ask another member"));
         }
+        self.until_unfenced().await?;
         let index = self.0.state.group.control(&Command::Hash).await?;
         let mut found = StateComparison { index, hashes: BTreeMap::new(), missing: Vec::new() };
         for (node, member) in self.nodes().into_iter().filter(|(node, _)| !node.is_witness()) {

@@ -95,7 +95,8 @@ impl<M: StateMachine> Member<M> {
 
     fn view(&self) -> ClusterView {
         let known = self.0.state.group.replica.status.leadership();
-        let leader = known.leader.map(|it| self.process().node_with(&self.0.state.group, it));
+        let leader = known.leader.filter(|_| !self.0.state.group.is_fenced());
+        let leader = leader.map(|it| self.process().node_with(&self.0.state.group, it));
         let leader = leader.and_then(|node| self.process().number_of(node));
         ClusterView { leader, term: known.term.0, members: self.members() }
     }
@@ -135,6 +136,7 @@ impl<M: StateMachine> Member<M> {
     /// [`Error::Timeout`] if it did not take over, as when it is down or far behind.
     pub async fn try_transfer_leader(&self, to: u64) -> Result<(), Error> {
         let (process, group) = (self.process(), &self.0.state.group);
+        self.until_unfenced().await?;
         group.barrier().await?;
         let node = process.node_of(to).ok_or(Error::NotAMember(to))?;
         if !self.nodes().iter().any(|(it, member)| *it == node && member.role == MemberRole::Voter)

@@ -79,6 +79,7 @@ impl<M: StateMachine> Applier for ApplyLoop<Replicated<M>> {
         self.abandon();
         // The next state machine may need what this one holds, such as the lock of its files.
         let _ = catch(|| {
+            state.drop_machine();
             drop(state);
             Ok(())
         });

@@ -1,7 +1,8 @@
 //! Spreads the leaders of the further groups over the members.
 //!
 //! Each member hands over by itself, to voters that lead at least two groups fewer. The counts come
-//! from reports, so a round waits for those of the last one.
+//! from reports, so a round waits for those of the last one. A member whose state machine hangs
+//! gets no group, and neither does one that the program does not prefer.
 
 use std::sync::{Arc, atomic::Ordering::SeqCst};
 
@@ -9,7 +10,7 @@ use quorate_host::{Inspection, Waiter};
 use quorate_raft::{Mono, NodeId};
 
 use super::{Group, Process, leader};
-use crate::replicated::Records;
+use crate::{Config, replicated::Records};
 
 /// The time between two rounds.
 const ROUND_NS: u64 = 3_000_000_000;
@@ -23,30 +24,62 @@ pub(super) struct Rounds {
     next: usize,
 }
 
+impl Config {
+    /// Whether this member hands further groups over to voters that lead fewer; true by default. It
+    /// needs a [factory](Self::groups). Set it on all members.
+    #[must_use]
+    pub fn spread_leaders(mut self, spreads_leaders: bool) -> Self {
+        self.groups.spreads_leaders = spreads_leaders;
+        self
+    }
+
+    /// The numbers of the members that are to lead, such as those of the nearest site. Another
+    /// member that is elected hands each group over, group 0 too, as soon as one of them is a
+    /// healthy voter of it. Leaders are [spread](Self::spread_leaders) among these alone. Set it on
+    /// all members.
+    #[must_use]
+    pub fn prefer_leaders(mut self, members: impl IntoIterator<Item = u64>) -> Self {
+        self.groups.preferred_leaders = members.into_iter().collect();
+        self
+    }
+}
+
 impl Process {
-    pub(super) fn spread_leaders(&self, records: &Records, further: &[Arc<Group>]) {
-        let (now, mut rounds) = (self.host.clock.now(), self.rounds.lock());
-        if self.config.groups.factory.is_none() || now.since(rounds.began) < ROUND_NS {
+    /// `groups` begins with the first.
+    pub(super) fn spread_leaders(&self, records: &Records, groups: &[Arc<Group>]) {
+        let settings = &self.config.groups;
+        let preferred = &settings.preferred_leaders;
+        let is_preferred = |id: u64| preferred.is_empty() || preferred.contains(&id);
+        let gives_all = !is_preferred(self.config.me);
+        let spreads = settings.factory.is_some() && settings.spreads_leaders;
+        let now = self.host.clock.now();
+        let mut rounds = self.rounds.lock();
+        if !(gives_all || spreads) || now.since(rounds.began) < ROUND_NS {
             return;
         }
         rounds.began = now;
-        let led: Vec<_> = further.iter().filter(|it| it.replica.status.leads().is_some()).collect();
-        let (mut counts, mut handed) = (self.leader_counts(), 0);
+        let groups = groups.iter().skip(usize::from(!gives_all));
+        let led: Vec<_> = groups.filter(|it| it.replica.status.leads().is_some()).collect();
+        let able = self.known().into_iter().filter(|it| it.may_lead() && is_preferred(it.id));
+        let able: Vec<_> = able.map(|it| it.node).filter(|it| !self.has_stall(*it)).collect();
+        let mut counts = self.leader_counts();
+        let mut handed = 0;
         for group in led.iter().cycle().skip(rounds.next % led.len().max(1)).take(led.len()) {
             rounds.next += 1;
-            let (id, voters) = (group.replica.group, self.nodes_of(group).voters);
+            let id = group.replica.group;
             let is_chosen = group.replica.status.leadership().term.0 <= group.chosen.load(SeqCst);
             if is_chosen || records.is_moving(id.0) || records.lineage(id.0).is_filling {
                 continue;
             }
+            let voters = self.nodes_of(group).voters;
             let may_lead = |node: NodeId| {
                 voters.contains(&node)
-                    && self.may_have_open(node, id)
-                    && records.members.iter().any(|it| it.node == node && it.may_lead())
+                    && able.contains(&node)
+                    && (group.is_first() || self.may_have_open(node, id))
             };
-            let able = counts.iter_mut().filter(|(node, _)| may_lead(**node));
-            if let Some((node, count)) = able.min_by_key(|(_, count)| **count)
-                && *count + 2 <= led.len() - handed
+            let candidates = counts.iter_mut().filter(|(node, _)| may_lead(**node));
+            if let Some((node, count)) = candidates.min_by_key(|(_, count)| **count)
+                && (gives_all || *count + 2 <= led.len() - handed)
             {
                 hand_over(group, records.replica_on(id.0, *node));
                 *count += 1;

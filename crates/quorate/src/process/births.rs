@@ -10,10 +10,7 @@ use crate::{
     Error,
     fatal::catch,
     replicated::Records,
-    snapshot::{
-        self,
-        set_aside::{self, Rank},
-    },
+    snapshot::{self, set_aside},
     startup::Birth,
 };
 
@@ -42,7 +39,8 @@ impl Process {
 
     /// The node that leads `group`, if it is known.
     pub(crate) fn leader_of(&self, group: &Group) -> Option<NodeId> {
-        Some(self.node_with(group, group.replica.status.leader()?))
+        let leader = group.replica.status.leader().filter(|_| !group.is_fenced())?;
+        Some(self.node_with(group, leader))
     }
 
     pub(crate) fn node_with(&self, group: &Group, replica: NodeId) -> NodeId {
@@ -83,8 +81,11 @@ impl Process {
         if self.host.has_removed(group) {
             let _alone = self.deleting.lock();
             let path = snapshot::path(&self.config.data_dir, identity.me, group);
-            set_aside::put(&self.host, group, &path, Rank::Lesser)
-                .context("set the old snapshot aside")?;
+            if set_aside::exists(&self.host, &path) {
+                set_aside::put(&self.host, group, &path).context("set the old snapshot aside")?;
+            }
+            let displaced = snapshot::displaced_path(&self.host, group);
+            snapshot::remove_durably(&*self.host.vfs, &displaced)?;
             // Without a factory, the program has made the new state machine already.
             if self.config.groups.factory.is_some() {
                 self.delete_state(id)?;

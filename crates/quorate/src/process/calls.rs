@@ -9,6 +9,7 @@ use std::{
             Ordering::{Relaxed, SeqCst},
         },
     },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -17,7 +18,9 @@ use quorate_host::{Inspection, ServiceMessage, Waiter};
 use quorate_node::PeerMessage;
 use quorate_raft::{EntryId, GroupId, Index, NodeId, Role, Term};
 
-use super::{Group, Process, old_copy, reports};
+use super::{
+    Group, Process, addresses, notices, old_copy, reports, restoring, retirement::Purpose,
+};
 use crate::{
     codec::{Decoder, Encoder},
     replicated::StateHash,
@@ -36,6 +39,10 @@ pub(crate) enum Question {
     Standing,
     /// Says that the program has chosen this replica as the leader, up to this term.
     Chosen(u64),
+    /// Asks for the member's [progress](restoring::Progress) in the recovery with this number.
+    Recovery(u64),
+    /// The same for a removal, which is not recorded yet.
+    Removal(u64),
 }
 
 impl Question {
@@ -46,6 +53,8 @@ impl Question {
             Self::Hash(index) => (2, index),
             Self::Standing => (3, 0),
             Self::Chosen(term) => (4, term),
+            Self::Recovery(call) => (5, call),
+            Self::Removal(call) => (6, call),
         };
         Encoder::collect(|to| to.u8(kind).u64(group.0).u64(argument)).into()
     }
@@ -113,7 +122,8 @@ pub(crate) fn decode_hash(reply: &[u8]) -> Option<(StateHash, u64)> {
 }
 
 impl Process {
-    /// Asks a node, which may be this one. `None` if it gives no reply within an election timeout.
+    /// Asks a node, which may be this one. `None` if it gives no reply within an election timeout,
+    /// or a second if the reply waits for its tick.
     pub(crate) async fn ask(
         self: &Arc<Self>,
         node: NodeId,
@@ -128,7 +138,9 @@ impl Process {
             return None;
         }
         let reply = || self.calls.replies.lock().get_mut(&asked.1)?.take();
-        self.until(self.config.election_timeout, reply).await.ok()
+        let waits = matches!(question, Question::Recovery(_) | Question::Removal(_));
+        let least = Duration::from_secs(waits.into());
+        self.until(self.config.election_timeout.max(least), reply).await.ok()
     }
 
     /// Keeps the replica of `group` on `node` from handing over for balance, once it leads.
@@ -157,9 +169,17 @@ impl Process {
             Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&old_copy::KIND) => {
                 self.take_statement(from, &body);
             }
+            Some(ServiceMessage::Request { body, .. }) if body.first() == Some(&notices::KIND) => {
+                self.take_notice(from, &body);
+            }
+            Some(ServiceMessage::Request { body, .. })
+                if body.first() == Some(&addresses::KIND) =>
+            {
+                self.take_address(from, &body);
+            }
             Some(ServiceMessage::Request { id, body }) => {
                 let this = Arc::downgrade(self);
-                self.serve(&body, move |body| {
+                self.serve(from, &body, move |body| {
                     if let Some(this) = this.upgrade() {
                         this.send(from, PeerMessage::ServiceReply { id, body: body.into() });
                     }
@@ -173,10 +193,17 @@ impl Process {
     }
 
     /// Serves a request. An empty reply means that it cannot be answered here.
-    fn serve(&self, body: &[u8], reply: impl FnOnce(Vec<u8>) + Send + 'static) {
-        let question = Decoder::whole(body, |from| {
-            Some((from.u8()?, self.group(GroupId(from.u64()?))?, from.u64()?))
-        });
+    fn serve(&self, sender: NodeId, body: &[u8], reply: impl FnOnce(Vec<u8>) + Send + 'static) {
+        let question =
+            Decoder::whole(body, |from| Some((from.u8()?, GroupId(from.u64()?), from.u64()?)));
+        if let Some((kind @ (5 | 6), id @ GroupId(1..), call)) = question {
+            let purpose = if kind == 5 { Purpose::Recovery(call) } else { Purpose::Removal(call) };
+            let since = self.host.clock.now();
+            let asked = restoring::Asked { purpose, since, reply: Box::new(reply) };
+            return self.take_question(sender, id, asked);
+        }
+        let question =
+            question.and_then(|(kind, id, number)| Some((kind, self.group(id)?, number)));
         match question {
             Some((0, group, _)) => {
                 let seen = move |seen: Result<Inspection, _>| {

@@ -1,28 +1,139 @@
 //! The program's functions that open and delete the state machines of further groups.
 
 use std::{
-    fmt,
+    collections::BTreeSet,
+    fmt, io,
     panic::{RefUnwindSafe, UnwindSafe},
     sync::Arc,
     time::Duration,
 };
 
-use super::{Group, Process, appliers::Applier, replicas};
-use crate::{BoxError, Config, StateMachine, fatal::MachineCall};
+use anyhow::Context;
+use quorate_raft::GroupId;
+use quorate_vfs::Open;
 
-type Open = dyn Fn(&Process, &Arc<Group>) -> anyhow::Result<Box<dyn Applier>> + Send + Sync;
+use super::{Group, Process, appliers::Applier, replicas};
+use crate::{
+    BoxError, Config, FrozenState, StateMachine,
+    fatal::MachineCall,
+    machine::discard,
+    replicated::{Provenance, library_state, loading},
+    snapshot::{self, SnapshotFile},
+};
+
+type Factory = dyn Fn(u64) -> Result<Box<dyn Unopened>, BoxError> + Send + Sync;
+
+/// A state machine from the factory that no replica runs yet, whatever its type.
+pub(crate) trait Unopened: Send {
+    /// Restores it, and returns its apply loop.
+    fn attach(&mut self, process: &Process, group: &Arc<Group>)
+    -> anyhow::Result<Box<dyn Applier>>;
+    /// Gives a state on disk its `owner`, and returns the index and the owner that it has stored.
+    fn position(&mut self, owner: u64) -> Option<(u64, u64)>;
+    fn freeze(&mut self, group: GroupId, index: u64) -> anyhow::Result<FrozenState>;
+    /// Restores a snapshot and applies its tail.
+    fn try_file(&mut self, group: GroupId, file: &SnapshotFile) -> anyhow::Result<()>;
+    /// Makes the state in `file` durable as that of `index`.
+    fn put_back(&mut self, group: GroupId, file: &SnapshotFile, index: u64) -> anyhow::Result<()>;
+}
+
+/// `None` once it is attached.
+struct Fresh<M: StateMachine>(Option<M>);
+
+impl<M: StateMachine> Fresh<M> {
+    fn machine(&mut self) -> anyhow::Result<&mut M> {
+        self.0.as_mut().context("the state machine is in use")
+    }
+}
+
+impl<M: StateMachine> Drop for Fresh<M> {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(discard);
+    }
+}
+
+impl<M: StateMachine> Unopened for Fresh<M> {
+    fn attach(
+        &mut self,
+        process: &Process,
+        group: &Arc<Group>,
+    ) -> anyhow::Result<Box<dyn Applier>> {
+        replicas::attach(process, group, self.0.take().context("the state machine is in use")?)
+    }
+
+    fn position(&mut self, owner: u64) -> Option<(u64, u64)> {
+        let machine = self.0.as_mut()?;
+        let stored = machine.claim_on_disk(owner);
+        Some((machine.applied_on_disk()?, stored))
+    }
+
+    fn freeze(&mut self, group: GroupId, index: u64) -> anyhow::Result<FrozenState> {
+        let machine = self.machine()?;
+        MachineCall::snapshot(group, index).run(|| machine.freeze_state())
+    }
+
+    fn try_file(&mut self, group: GroupId, file: &SnapshotFile) -> anyhow::Result<()> {
+        loading::try_file(self.machine()?, group, file)
+    }
+
+    fn put_back(&mut self, group: GroupId, file: &SnapshotFile, index: u64) -> anyhow::Result<()> {
+        let machine = self.machine()?;
+        loading::restore_state(machine, group, file, index)?;
+        MachineCall { action: "sync its state at", group, index }.run(|| machine.sync_to_disk())
+    }
+}
+
+impl Process {
+    pub(super) fn call_factory(&self, group: GroupId) -> anyhow::Result<Box<dyn Unopened>> {
+        let factory = self.config.groups.factory.as_ref().context("the member has no factory")?;
+        if self.host.identity.me.is_witness() {
+            return Ok(Box::new(Fresh(Some(crate::Witness))));
+        }
+        let index = self.group(group).map_or(0, |it| it.store.applied().index.0);
+        MachineCall { action: "be opened at", group, index }.run(|| factory(group.0))
+    }
+
+    /// A state machine for `group`. A state on disk that a recovery's trial has displaced is put
+    /// back first. It blocks.
+    pub(super) fn make_machine(&self, group: GroupId) -> anyhow::Result<Box<dyn Unopened>> {
+        let path = snapshot::displaced_path(&self.host, group);
+        let displaced = match self.host.vfs.open(&path, Open::Read) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return self.call_factory(group);
+            }
+            opened => opened.with_context(|| format!("open {}", path.display()))?,
+        };
+        let machine = if displaced.size_bytes()? == 0 {
+            self.delete_state(group.0)?;
+            self.call_factory(group)?
+        } else {
+            let file = SnapshotFile::open(displaced, &path)?;
+            // The state has the commands that its snapshot knows of, and perhaps some of the tail.
+            let later = library_state::tail_start(&file.head.library);
+            let index = later.filter(|it| *it > file.head.applied.index.0);
+            let mut machine = self.call_factory(group)?;
+            machine.position(Provenance::owner(self, group));
+            machine.put_back(group, &file, index.unwrap_or(file.head.given))?;
+            machine
+        };
+        snapshot::remove_durably(&*self.host.vfs, &path)?;
+        Ok(machine)
+    }
+}
 
 /// The settings of further groups.
 #[derive(Clone)]
 pub(crate) struct GroupSettings {
-    /// Makes a replica's state machine, and restores it.
-    pub(crate) factory: Option<Arc<Open>>,
+    pub(crate) factory: Option<Arc<Factory>>,
     pub(super) on_deleted: Option<Arc<dyn Fn(u64) + Send + Sync>>,
     pub(super) keeps_set_aside: Duration,
     /// Damage to a group's snapshot fails that replica, and not the start.
     pub(crate) bears_damage: bool,
     /// The factory makes async state machines, and may itself wait for their runtime.
     pub(crate) needs_executor: bool,
+    pub(super) spreads_leaders: bool,
+    /// The numbers of the members that are to lead; empty for all.
+    pub(super) preferred_leaders: BTreeSet<u64>,
 }
 
 // `Config` promises these traits. A panic of either function concerns one group alone.
@@ -37,6 +148,8 @@ impl Default for GroupSettings {
             keeps_set_aside: Duration::from_hours(24),
             bears_damage: false,
             needs_executor: false,
+            spreads_leaders: true,
+            preferred_leaders: BTreeSet::new(),
         }
     }
 }
@@ -54,14 +167,7 @@ impl Config {
         mut self,
         open: impl Fn(u64) -> Result<G, BoxError> + Send + Sync + 'static,
     ) -> Self {
-        self.groups.factory = Some(Arc::new(move |process, group| {
-            let (group_id, index) = (group.replica.group, group.store.applied().index.0);
-            if process.host.identity.me.is_witness() {
-                return replicas::attach(process, group, crate::Witness);
-            }
-            let call = MachineCall { action: "be opened at", group: group_id, index };
-            replicas::attach(process, group, call.run(|| open(group_id.0))?)
-        }));
+        self.groups.factory = Some(Arc::new(move |id| Ok(Box::new(Fresh(Some(open(id)?))))));
         self
     }
 
@@ -75,9 +181,12 @@ impl Config {
         self
     }
 
-    /// How long the last snapshot of a removed or discarded replica stays in the folder `set-aside`
-    /// of the data directory; a day by default. The time begins again at each start. That of a
-    /// [lost](crate::Error::GroupLost) group stays until the group is restored, given up or removed.
+    /// How long the copy of a deleted replica stays in the folder `set-aside` of the data
+    /// directory; a day by default. The time begins again at each start, and with each new copy of
+    /// the group. That of a [lost](crate::Error::GroupLost) group stays until the group is
+    /// restored, given up or removed.
+    ///
+    /// A recovery or a removal fails if the copy cannot be written, unless this time is zero.
     #[must_use]
     pub fn keep_set_aside(mut self, time: Duration) -> Self {
         self.groups.keeps_set_aside = time;

@@ -8,6 +8,7 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
+    time::Duration,
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -20,32 +21,45 @@ use quorate_node::Scope;
 use quorate_raft::{EntryId, GroupId, Index, Membership, Mono, NodeId, SnapshotMeta};
 
 use super::{
-    Life, leader::Pause, log_budget::LogShare, session_clock::SessionClock, signal::News,
-    stall::Watchdog,
+    Life, fence::Fence, leader::Pause, log_budget::LogShare, retirement::Copying,
+    session_clock::SessionClock, signal::News, stall::Watchdog,
 };
 use crate::{
     Error, StateMachine,
-    command::Command,
+    command::{Command, RESTORES_VERSION},
     log::LogReader,
     replicated::{Hashes, Records, SharedState, replica_id},
     snapshot::{SnapshotStore, Stamp},
+    startup,
 };
 
 /// The [`SharedState`] of a group, whatever its state machine.
 pub(crate) trait AnyState: Any + Send + Sync {
-    /// Writes a backup of the applied state durably, and returns its index. `call` is that of its
-    /// [`Stamp`].
-    fn back_up(&self, path: &Path, call: u64) -> anyhow::Result<u64>;
+    /// Durably writes a backup of the applied state, and of the log up to `last`. Returns its last
+    /// index. `call` is that of its [`Stamp`].
+    fn back_up(&self, last: Index, path: &Path, call: u64) -> anyhow::Result<u64>;
+
+    /// Whether the state machine ends its present call within `timeout`. It blocks.
+    fn becomes_free(&self, timeout: Duration) -> bool;
 }
 
 impl<M: StateMachine> AnyState for SharedState<M> {
-    fn back_up(&self, path: &Path, call: u64) -> anyhow::Result<u64> {
-        self.group.check_has_data()?;
-        let (mut head, frozen) = self.freeze()?;
-        head.stamp = Some(self.group.stamp(head.applied, call));
-        let index = head.applied.index.0;
-        self.group.store.back_up(path, head, frozen).map(|()| index)
+    fn back_up(&self, last: Index, path: &Path, call: u64) -> anyhow::Result<u64> {
+        self.back_up_with_log(last, path, call)
     }
+
+    fn becomes_free(&self, timeout: Duration) -> bool {
+        self.machine.load_full().is_none_or(|machine| machine.try_read_for(timeout).is_some())
+    }
+}
+
+/// What the groups of a member share.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Surroundings<'a> {
+    pub(crate) host: &'a Arc<Host>,
+    pub(crate) news: &'a Arc<News>,
+    pub(crate) reader: &'a LogReader,
+    pub(crate) fence: &'a Arc<Fence>,
 }
 
 /// A group's replica, and the state that its apply loop publishes.
@@ -77,8 +91,11 @@ pub(crate) struct Group {
     pub(super) chosen: AtomicU64,
     /// Whether it ends because another replica may take its place.
     pub(crate) has_successor: AtomicBool,
-    /// The log and its last index, if it is to write a backup when it closes.
-    pub(crate) last_backup: OnceLock<(LogReader, Index)>,
+    /// Whether its state machine keeps the state on disk, once one was opened in this run.
+    pub(crate) is_on_disk: OnceLock<bool>,
+    pub(crate) reader: LogReader,
+    pub(super) fence: Arc<Fence>,
+    pub(super) copying: Mutex<Copying>,
     /// Whether the newest membership in that log had this member.
     pub(crate) began_as_member: AtomicBool,
     /// The program waits for a snapshot that holds this index.
@@ -103,12 +120,11 @@ impl Group {
     /// Creates the group. Also returns the snapshot that its state starts from, if a leader sent
     /// it. `number` is random.
     pub(crate) fn new(
-        host: &Arc<Host>,
+        Surroundings { host, news, reader, fence }: Surroundings<'_>,
         id: GroupId,
         birth: u64,
         membership: Membership,
         state: OpenState,
-        news: &Arc<News>,
         number: u64,
     ) -> anyhow::Result<(Arc<Self>, Option<SnapshotMeta>)> {
         let OpenState { dir, engine, installed } = state;
@@ -144,7 +160,10 @@ impl Group {
             forced_after: AtomicU64::new(u64::MAX),
             chosen: AtomicU64::new(0),
             has_successor: AtomicBool::new(false),
-            last_backup: OnceLock::new(),
+            is_on_disk: OnceLock::new(),
+            reader: reader.clone(),
+            fence: Arc::clone(fence),
+            copying: Mutex::default(),
             has_handle: AtomicBool::new(id == SYSTEM_GROUP),
             state: Mutex::default(),
             life: Mutex::new(Life::Closed),
@@ -164,11 +183,18 @@ impl Group {
     /// As [`Self::barrier`], but it begins before the first poll.
     pub(crate) fn begin_barrier(&self) -> impl Future<Output = Result<(), Error>> {
         let slot = Slot::anywhere();
-        let begun = self.check_open().map(|()| self.replica.read(Waiter::Task(Arc::clone(&slot))));
+        let begun =
+            self.check_serves().map(|()| self.replica.read(Waiter::Task(Arc::clone(&slot))));
         async move {
             begun?;
             Wait(slot).await.map_err(|error| self.check_open().err().unwrap_or(error.into()))
         }
+    }
+
+    /// A call that did not [wait for the fence](super::Process::until_unfenced) ends here.
+    fn check_serves(&self) -> Result<(), Error> {
+        self.check_open()?;
+        if self.is_fenced() { Err(Error::NoLeader) } else { Ok(()) }
     }
 
     /// Without a state machine, a request could only time out.
@@ -195,8 +221,16 @@ impl Group {
 
     /// The stamp of a backup of this replica, up to the entry `last`.
     pub(crate) fn stamp(&self, last: EntryId, call: u64) -> Stamp {
-        let identity = &self.replica.host.identity;
-        Stamp { cluster_id: identity.cluster_id, node: identity.me, birth: self.birth, last, call }
+        let host = &self.replica.host;
+        let has_time = host.command_version() >= RESTORES_VERSION;
+        Stamp {
+            cluster_id: host.identity.cluster_id,
+            node: host.identity.me,
+            birth: self.birth,
+            last,
+            call,
+            written_at: has_time.then(|| startup::micros(startup::wall_time(host))),
+        }
     }
 
     /// Its state, while it is open.
@@ -222,7 +256,7 @@ impl Group {
 
     /// Proposes one of the library's commands, and returns its index or the id of a new session.
     pub(crate) async fn control(&self, command: &Command<'_>) -> Result<u64, Error> {
-        self.check_open()?;
+        self.check_serves()?;
         let slot = Slot::anywhere();
         self.propose(command, Scope::Anywhere, Some(Waiter::Task(Arc::clone(&slot))));
         Wait(slot).await?

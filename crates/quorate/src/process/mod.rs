@@ -1,19 +1,24 @@
 //! The state that a member's groups share, whether threads or a simulator drive it.
 
+mod addresses;
 mod appliers;
 mod balance;
 mod births;
 mod calls;
 mod factory;
+mod fence;
 mod group;
 mod leader;
 mod log_budget;
+mod notices;
 mod old_copy;
 mod other_clusters;
 mod peers;
 mod removals;
 mod replicas;
 mod reports;
+mod restoring;
+mod retirement;
 mod roster;
 mod routes;
 mod session_clock;
@@ -42,25 +47,31 @@ use self::{
 pub(crate) use self::{
     calls::{Question, Standing, decode_hash, decode_progress},
     factory::GroupSettings,
-    group::{AnyState, Group},
+    group::{AnyState, Group, Surroundings},
     replicas::{Life, attach},
+    restoring::Progress,
+    retirement::HANGS,
     roster::{Roster, successor},
     routes::Router,
     signal::News,
 };
-use crate::{Config, Error, log::LogReader, replicated::Records, startup::LocalFile};
+use crate::{Config, Error, replicated::Records, startup::LocalFile};
 
 /// One member.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) config: Config,
     pub(crate) host: Arc<Host>,
-    pub(crate) log: LogReader,
     /// The group that holds the records.
     pub(crate) first: Arc<Group>,
     groups: RwLock<BTreeMap<GroupId, Arc<Group>>>,
     pub(crate) appliers: Arc<Appliers>,
     absent: Mutex<Absent>,
+    /// Since when each group has been set aside in this run.
+    set_aside: Mutex<BTreeMap<GroupId, Mono>>,
+    restores: Mutex<restoring::Restores>,
+    notices: Mutex<notices::Notices>,
+    addresses: Mutex<addresses::Addresses>,
     /// The groups whose messages are dropped, because this member has left them.
     muted: ArcSwap<BTreeSet<GroupId>>,
     /// Read-locked by jobs that change a replica's files, so that the member's end can wait.
@@ -98,20 +109,23 @@ impl Process {
         config: Config,
         groups: BTreeMap<GroupId, Arc<Group>>,
         local: LocalFile,
-        log: LogReader,
         router: Arc<Router>,
         counters: Arc<Counters>,
         number: u64,
     ) -> anyhow::Result<Self> {
         let first = Arc::clone(groups.get(&SYSTEM_GROUP).context("there is no first group")?);
+        let me = first.replica.host.identity.me;
         Ok(Self {
             needs_executor: AtomicBool::new(config.groups.needs_executor),
-            log,
+            addresses: Mutex::new(addresses::Addresses::new(&config, &local, me)),
             config,
             host: Arc::clone(&first.replica.host),
             news: Arc::clone(&first.news),
             appliers: Arc::new(Appliers::new(first.replica.host.clock.clone())),
             absent: Mutex::default(),
+            set_aside: Mutex::default(),
+            restores: Mutex::default(),
+            notices: Mutex::default(),
             muted: ArcSwap::default(),
             working: RwLock::default(),
             opening: Mutex::default(),
@@ -156,31 +170,38 @@ impl Process {
         self.host.tick();
         let groups = self.groups();
         let further = groups.get(1..).unwrap_or_default();
-        groups.iter().for_each(stall::tend);
+        let stalls = groups.iter().filter(|group| stall::tend(group)).count();
         log_budget::divide(&groups);
+        // The fence sees these records or later ones, before any step that relies on it.
+        let records = self.records();
+        self.tend_fence();
         self.update_routes(false);
         self.meet()?;
+        self.tell_own_address();
         self.tend_generation()?;
-        self.reconcile(self.host.clock.now(), further);
+        self.reconcile(self.host.clock.now(), records.as_ref(), further);
+        self.tend_restores(&records.unwrap_or_default());
+        self.exchange_notices(stalls > 0);
         self.exchange_reports();
         let records = self.records().unwrap_or_default();
         let mut turns = leader::MOVES_MAX;
         for group in further {
             if self.is_current(&records, group)
+                && !group.is_fenced()
                 && !records.retires(group.replica.group.0, self.host.identity.me)
             {
                 leader::tend(self, group, &records, false, &mut turns);
             }
         }
         leader::tend(self, &self.first, &records, self.needs_removed_nodes(&records), &mut 1);
-        self.spread_leaders(&records, further);
+        self.spread_leaders(&records, &groups);
         self.news.signal.fire();
         Ok(())
     }
 
     /// Whether this member proposes commands of `version` by itself. One without a factory does
     /// not, so that its cluster keeps the way back to an earlier release.
-    fn chooses(&self, version: u8) -> bool {
+    pub(crate) fn chooses(&self, version: u8) -> bool {
         self.config.groups.factory.is_some() && self.host.command_version() >= version
     }
 

@@ -1,5 +1,5 @@
 //! Encounters with another cluster that has this one's founders: the old one of a member that
-//! founded again, or an earlier restore of the same backup.
+//! founded again, an earlier restore of the same backup, or the restore of another one.
 
 use std::{
     collections::BTreeSet,
@@ -10,7 +10,7 @@ use quorate_host::Waiter;
 use quorate_raft::{Mono, NodeId};
 
 use super::{Process, Roster};
-use crate::{startup, transport::Link};
+use crate::{FatalKind, startup, transport::Link};
 
 /// The pause between two inquiries at refused callers.
 const INQUIRY_PAUSE_NS: u64 = 1_000_000_000;
@@ -26,6 +26,8 @@ pub(super) struct OtherClusters {
     old_member: Option<String>,
     /// The peers that know this member with another directory.
     refusers: BTreeSet<NodeId>,
+    /// The founders that await this one in a cluster of another id.
+    restored_otherwise: Vec<NodeId>,
 }
 
 impl Process {
@@ -58,9 +60,31 @@ impl Process {
         self.host.is_known_from_elsewhere(peer);
     }
 
+    /// Whether this is one of several founders, and has never met another.
+    fn is_unmet_founder(&self) -> bool {
+        self.first.replica.members().voters.len() > 1 && self.host.admitted_peers().is_empty()
+    }
+
+    /// The founders whose cluster has another id, and has never seen this member. One that has seen
+    /// it is of an earlier restore, and is about to be restored too. Blocks.
+    fn find_restored_otherwise(&self, link: &dyn Link) -> Vec<NodeId> {
+        let identity = &self.host.identity;
+        let awaits_me = |roster: Roster| {
+            roster.name_hash == self.config.name_hash()
+                && roster.cluster_id != identity.cluster_id
+                && roster.known.iter().any(|it| it.node == identity.me && it.is_live())
+                && !roster.started.contains(&identity.me)
+        };
+        let roster = |address| link.inquire(address, None).ok().and_then(|it| Roster::decode(&it));
+        let others = self.config.members.iter().filter(|(id, _)| **id != self.config.me);
+        let found = others.filter(|(_, address)| roster(address).is_some_and(awaits_me));
+        found.map(|(id, _)| NodeId(*id)).collect()
+    }
+
     /// Notes a caller that the transport refused.
     pub(crate) fn note_refused(&self, node: NodeId, address: &str) {
-        if self.is_founder() && self.has_founders_id() && self.config.is_address(address) {
+        let may_learn = self.has_founders_id() || self.is_unmet_founder();
+        if self.is_founder() && may_learn && self.config.is_address(address) {
             self.other_clusters.lock().caller = Some((node, address.to_owned()));
         }
     }
@@ -68,7 +92,8 @@ impl Process {
     /// Asks the last refused caller for its roster, in a job.
     ///
     /// # Errors
-    /// An earlier answer has shown that this member founded a second cluster.
+    /// An earlier answer has shown that this member founded a second cluster, or that too many
+    /// founders were restored from another backup.
     pub(crate) fn look_for_old_cluster(
         self: &Arc<Self>,
         link: &Arc<dyn Link>,
@@ -80,13 +105,25 @@ impl Process {
             startup::mark_founded_twice(&self.config)?;
             return startup::check_founded_once(&self.config);
         }
+        let others: Vec<_> = seen.restored_otherwise.iter().map(|node| node.0).collect();
+        anyhow::ensure!(
+            2 * others.len() < self.host.identity.members.len() || !self.is_unmet_founder(),
+            FatalKind::Mismatch.error(format!(
+                "the founders {others:?} were restored from another backup, or with other options, \
+                 so this member can have no majority: empty its directory, and restore it as they were"
+            ))
+        );
         let is_due = seen.next_inquiry <= self.host.clock.now();
         let Some((node, address)) = seen.caller.take_if(|_| is_due) else { return Ok(()) };
         let (this, link) = (Arc::clone(self), Arc::clone(link));
         let inquire = move || {
-            let roster = link.inquire(&address, None).ok().and_then(|it| Roster::decode(&it));
-            let is_old = roster.is_some_and(|roster| this.is_old_cluster(node, &roster));
+            let is_restored = !this.has_founders_id();
+            let roster = || link.inquire(&address, None).ok().and_then(|it| Roster::decode(&it));
+            let is_old = !is_restored && roster().is_some_and(|it| this.is_old_cluster(node, &it));
+            let others =
+                if is_restored { this.find_restored_otherwise(&*link) } else { Vec::new() };
             let mut seen = this.other_clusters.lock();
+            seen.restored_otherwise = others;
             seen.next_inquiry = this.host.clock.now().after(INQUIRY_PAUSE_NS);
             seen.old_member = is_old.then_some(address);
         };

@@ -152,6 +152,7 @@ impl Process {
     /// it dialled that one, the refusal would end it before its directory is marked as founded
     /// twice, and its next start would serve again.
     pub(crate) fn found_at(&self, node: NodeId, address: String) {
+        self.note_announced(node, &address);
         let has_hints = !self.local.lock().hints.is_empty();
         if self.first.replica.status.leader().is_none() && (has_hints || self.known().len() > 1) {
             self.peers.lock().note_caller(node, address);
@@ -179,7 +180,7 @@ impl Process {
         );
         let mut book = self.peers.lock();
         let mut peers = KnownMembers::default();
-        peers.members.extend(live.iter().map(|record| (record.node, record.address.clone())));
+        peers.members.extend(live.iter().map(|record| (record.node, self.address_to_dial(record))));
         // A removed node stays connected for a while, to learn of its removal from the log.
         let grace_ns = nanoseconds(self.config.election_timeout);
         book.needed_at.retain(|_, at| now.since(*at) < grace_ns);

@@ -1,4 +1,4 @@
-//! Creates, opens, closes and deletes this member's replicas, as the records ask.
+//! Creates, opens and closes this member's replicas, as the records ask.
 //!
 //! [`Process::reconcile`] only begins steps. Jobs do what may block, and the loops' callbacks end
 //! it, so a simulator can drive all of it. A replica's [`Life`] allows one step at a time.
@@ -10,17 +10,16 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_host::{Inspection, Waiter, nanoseconds};
-use quorate_node::{ProposeError, Scope};
+use quorate_host::{Waiter, nanoseconds};
+use quorate_node::Scope;
 use quorate_raft::{GroupId, Mono};
 
-use super::{Group, Process, appliers::Applier};
+use super::{Group, Process, Surroundings, appliers::Applier};
 use crate::{
     FatalError, StateMachine,
     command::Command,
     fatal::catch,
     replicated::{Change, Records},
-    snapshot::set_aside::{self, Rank},
     startup,
     threads::as_own,
 };
@@ -53,8 +52,6 @@ pub(crate) enum Life {
 pub(super) struct Absent {
     /// `None` while a job creates it; else its failure, and when it is tried again.
     creating: BTreeMap<u64, Option<(FatalError, Mono)>>,
-    /// Since when each group has been set aside in this run.
-    set_aside: BTreeMap<GroupId, Mono>,
     /// When a leader without records may next propose the first ones.
     seed_at: Mono,
 }
@@ -90,87 +87,44 @@ impl Process {
     }
 
     /// Begins the steps that are due at `now`.
-    pub(super) fn reconcile(self: &Arc<Self>, now: Mono, further: &[Arc<Group>]) {
+    pub(super) fn reconcile(
+        self: &Arc<Self>,
+        now: Mono,
+        records: Option<&Arc<Records>>,
+        further: &[Arc<Group>],
+    ) {
         self.appliers.wake_due(now);
         self.expire_set_aside(now);
         let has_factory = self.config.groups.factory.is_some();
-        let Some(records) = self.records() else {
+        let Some(records) = records else {
             if has_factory && !(further.is_empty() && self.first.records.load().groups.is_empty()) {
                 self.begin_records(now);
             }
             return;
         };
-        // First, so that a replica acknowledges nothing behind the end of its last backup.
-        let out = further.iter().filter(|group| self.is_out(&records, group));
+        let out = further.iter().filter(|group| self.is_out(records, group));
         let muted: BTreeSet<_> = out.map(|group| group.replica.group).collect();
         if **self.muted.load() != muted {
             self.muted.store(Arc::new(muted));
         }
         for group in further {
             let id = group.replica.group.0;
-            let (me, is_current) = (self.host.identity.me, self.is_current(&records, group));
-            if records.removed_groups.contains(&id) {
-                if !self.prepares_last_backup(now, group) {
-                    self.delete(group, Rank::Newest);
-                }
-            } else if is_current && records.retires(id, me) {
-                self.delete(group, Rank::Newest);
-            } else if self.is_superseded(&records, group) {
-                group.has_successor.store(true, SeqCst);
-                let has_served = !records.lineage(id).never_served(group.birth);
-                if has_served
-                    && group.birth < records.lineage(id).run
-                    && self.prepares_last_backup(now, group)
-                {
-                    continue;
-                }
-                group.close(quorate_host::Error::MachineClosed);
-                // Until a restore has ended, only its own member gives up the old replica.
-                if !records.is_lost(id) || records.places(id, self.config.me) {
-                    self.delete(group, if has_served { Rank::Newest } else { Rank::Lesser });
-                }
-            } else if has_factory && records.groups.contains_key(&id) {
-                self.open_or_close(now, group, self.needs_replica(&records, id));
+            if let Some(end) = self.end_of(records, group) {
+                self.retire(records, group, end);
+            } else if has_factory
+                && records.groups.contains_key(&id)
+                && !self.is_reserved(records, id)
+                && !group.is_copying()
+            {
+                self.open_or_close(now, group, self.needs_replica(records, id));
             }
         }
-        if has_factory {
-            self.create_missing(now, &records);
-        }
+        self.create_missing(now, records);
     }
 
-    /// A replica of a removed group or an earlier run may have commands that no other has. So it is
-    /// opened once more to save them. Returns whether its closing must wait for that.
-    fn prepares_last_backup(self: &Arc<Self>, now: Mono, group: &Arc<Group>) -> bool {
-        if group.last_backup.get().is_some() || self.host.identity.me.is_witness() {
-            return false;
-        }
-        let has_successor = group.has_successor.load(SeqCst);
-        let is_unsaved =
-            has_successor || group.log_end.load(SeqCst) > group.store.applied().index.0;
-        let pending = if has_successor {
-            quorate_host::Error::MachineClosed
-        } else {
-            ProposeError::GroupRemoved.into()
-        };
-        match group.life() {
-            Life::Closed if is_unsaved && self.config.groups.factory.is_some() => {
-                self.open_or_close(now, group, true);
-            }
-            Life::Opening | Life::Closing(_) => {}
-            Life::Open => {
-                let (log, closed) = (self.log.clone(), Arc::clone(group));
-                group.replica.inspect(Waiter::Call(Box::new(
-                    move |seen: Result<Inspection, _>| {
-                        if let Ok(seen) = seen {
-                            closed.last_backup.get_or_init(|| (log, seen.last.index));
-                            closed.close(pending);
-                        }
-                    },
-                )));
-            }
-            Life::Closed | Life::Failed { .. } | Life::Deleting | Life::Forgotten => return false,
-        }
-        true
+    /// Whether a recovery may use the place of the group's state machine.
+    fn is_reserved(&self, records: &Records, group: u64) -> bool {
+        records.holds.contains_key(&group) || self.is_trying(GroupId(group))
     }
 
     /// A forced or restored cluster has groups, and no records of them until its first change.
@@ -196,9 +150,6 @@ impl Process {
     /// member for as long as that answers.
     fn is_out(&self, records: &Records, group: &Group) -> bool {
         let (me, id) = (self.host.identity.me, group.replica.group);
-        if records.removed_groups.contains(&id.0) {
-            return true;
-        }
         if records.places(id.0, self.config.me) || self.was_removed(records) {
             return false;
         }
@@ -214,7 +165,7 @@ impl Process {
     }
 
     /// Runs `work` in a job, unless the member is ending. The member's end waits for it.
-    fn in_job(
+    pub(super) fn in_job(
         self: &Arc<Self>,
         name: &'static str,
         work: impl FnOnce(&Arc<Self>) + Send + 'static,
@@ -233,15 +184,18 @@ impl Process {
         }
     }
 
-    fn retry_at(&self) -> Mono {
+    pub(super) fn retry_at(&self) -> Mono {
         self.host.clock.now().after(nanoseconds(RETRY_AFTER))
     }
 
     fn create_missing(self: &Arc<Self>, now: Mono, records: &Arc<Records>) {
         // Under this lock a finished job's replica is either listed as in work, or in the process.
         let mut absent = self.absent.lock();
+        let has_factory = self.config.groups.factory.is_some();
         let needs = |id: &u64| {
-            self.group(GroupId(*id)).is_none()
+            (has_factory || records.origin_on(*id, self.host.identity.me).is_some())
+                && self.group(GroupId(*id)).is_none()
+                && !self.is_reserved(records, *id)
                 && self.needs_replica(records, *id)
                 && self.is_unborn(records, *id)
         };
@@ -254,7 +208,11 @@ impl Process {
         for id in due {
             let records = Arc::clone(records);
             self.in_job("create-group", move |this| {
-                let failure = this.create(&records, id).err().map(FatalError::new);
+                // Without a factory, a program's call may create it too.
+                let alone = (!has_factory).then(|| this.opening.lock());
+                let created = this.group(GroupId(id)).map_or_else(|| this.create(&records, id), Ok);
+                drop(alone);
+                let failure = created.err().map(FatalError::new);
                 let mut absent = this.absent.lock();
                 absent.creating.remove(&id);
                 if let Some(error) = failure {
@@ -270,8 +228,11 @@ impl Process {
         self.absent.lock().creating.get(&group).is_some_and(Option::is_none)
     }
 
-    /// Why the replica of `group` could not be created.
+    /// Why the replica of `group` could not be created, or its predecessor cannot end.
     pub(crate) fn creation_failure(&self, group: u64) -> Option<FatalError> {
+        if let Some(old) = self.group(GroupId(group)) {
+            return old.failure_to_end();
+        }
         self.absent.lock().creating.get(&group)?.as_ref().map(|(error, _)| error.clone())
     }
 
@@ -279,11 +240,13 @@ impl Process {
     /// group with the same first members, and its leader adds later ones. It blocks on the disk.
     pub(crate) fn create(&self, records: &Records, id: u64) -> anyhow::Result<Arc<Group>> {
         self.prepare_birth(records, id)?;
+        self.place_staged(records, GroupId(id))?;
         let (birth, first) =
             (records.birth(id, self.host.identity.me), records.first_membership(id));
         let (id, host, number) = (GroupId(id), &self.host, self.draw()?);
-        let (group, _) =
-            Group::new(host, id, birth, first, host.make_bare_state(id)?, &self.news, number)?;
+        let fence = &self.router.fence;
+        let shared = Surroundings { host, news: &self.news, reader: &self.first.reader, fence };
+        let (group, _) = Group::new(shared, id, birth, first, host.make_bare_state(id)?, number)?;
         let behind = Arc::clone(host);
         let added = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {
@@ -304,8 +267,7 @@ impl Process {
         } else if group.begin_opening(|retry_at| retry_at.is_some_and(|at| at <= now)) {
             let group = Arc::clone(group);
             self.in_job("open-group", move |this| {
-                let factory = this.config.groups.factory.as_ref();
-                let make = || factory.context("the member has no factory")?(this, &group);
+                let make = || this.make_machine(group.replica.group)?.attach(this, &group);
                 // The group's status has the error.
                 let _ = this.open(&group, make);
             });
@@ -339,72 +301,6 @@ impl Process {
         Ok(())
     }
 
-    /// Takes the next step in deleting a replica. It is closed first, for a last snapshot.
-    fn delete(self: &Arc<Self>, group: &Arc<Group>, rank: Rank) {
-        let (id, group) = (group.replica.group, Arc::clone(group));
-        group.close(ProposeError::GroupRemoved.into());
-        if group.change_life(Life::Deleting, |it| matches!(it, Life::Closed | Life::Failed { .. }))
-        {
-            let done = move |outcome: Result<(), _>| {
-                group.set_life(outcome.map_or(Life::Closed, |()| Life::Forgotten));
-            };
-            self.host.remove_group(id, Waiter::Call(Box::new(done)));
-        } else if group.change_life(Life::Deleting, |it| matches!(it, Life::Forgotten)) {
-            self.in_job("delete-group", move |this| {
-                group.replica.close();
-                let moved = group.store.set_aside(&this.host, rank).map_err(anyhow::Error::from);
-                if let Err(error) = moved.and_then(|()| this.host.remove_state(id)) {
-                    let (group, error) = (id.0, format!("{error:#}"));
-                    tracing::warn!(group, error, "a group's files stay until the next start");
-                }
-                this.absent.lock().set_aside.insert(id, this.host.clock.now());
-                this.groups.write().remove(&id);
-            });
-        }
-    }
-
-    /// Lists the groups that earlier runs have set aside.
-    pub(crate) fn find_set_aside(&self) -> anyhow::Result<()> {
-        let (found, now) = (set_aside::tidy(&self.host)?, self.host.clock.now());
-        self.absent.lock().set_aside = found.into_iter().map(|id| (id, now)).collect();
-        Ok(())
-    }
-
-    fn expire_set_aside(self: &Arc<Self>, now: Mono) {
-        let kept_ns = nanoseconds(self.config.groups.keeps_set_aside);
-        let is_over = |at: &Mono| now.since(*at) >= kept_ns;
-        let is_replayed = self.first.replica.status.applied() >= self.first.log_end.load(SeqCst);
-        if !is_replayed || self.absent.lock().set_aside.is_empty() {
-            return;
-        }
-        // The file may be the last copy of a lost group, and then the way to undo its restore.
-        let records = self.records_or_seed();
-        let expires = |id: &GroupId, at: &mut Mono| {
-            if records.is_lost(id.0) {
-                *at = now;
-                return false;
-            }
-            is_over(at)
-        };
-        let over: Vec<_> = self.absent.lock().set_aside.extract_if(.., expires).collect();
-        for (id, _) in over {
-            self.in_job("delete-group", move |this| {
-                let deleted = catch(|| {
-                    let _alone = this.deleting.lock();
-                    // A later replica may have taken its place.
-                    if this.group(id).is_none() {
-                        this.delete_state(id.0)?;
-                    }
-                    Ok(set_aside::delete(&this.host, id)?)
-                });
-                if let Err(error) = deleted {
-                    let (group, error) = (id.0, format!("{error:#}"));
-                    tracing::warn!(group, error, "a group stays set aside until the next start");
-                }
-            });
-        }
-    }
-
     /// Keeps the member's end from releasing the directory until the guard is dropped.
     pub(crate) fn hold(&self) -> anyhow::Result<parking_lot::RwLockReadGuard<'_, ()>> {
         let guard = self.working.read_recursive();
@@ -428,7 +324,7 @@ impl Group {
     }
 
     /// Goes on to `to` if the present state `allows` that. Returns whether it did.
-    fn change_life(&self, to: Life, allows: impl FnOnce(&Life) -> bool) -> bool {
+    pub(super) fn change_life(&self, to: Life, allows: impl FnOnce(&Life) -> bool) -> bool {
         let mut life = self.life.lock();
         if !allows(&life) {
             return false;
@@ -454,7 +350,7 @@ impl Group {
         self.change_life(Life::Closed, |life| matches!(life, Life::Failed { .. }));
     }
 
-    fn close(&self, pending: quorate_host::Error) {
+    pub(crate) fn close(&self, pending: quorate_host::Error) {
         if self.change_life(Life::Closing(pending), |life| matches!(life, Life::Open)) {
             self.replica.stop_apply();
         }

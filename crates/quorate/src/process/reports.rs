@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::atomic::Ordering::SeqCst};
 
 use bytes::Bytes;
-use quorate_host::Waiter;
+use quorate_host::{Waiter, nanoseconds};
 use quorate_node::{DirectoryId, PeerInfo, PeerMessage};
 use quorate_raft::{GroupId, Membership, Mono, NodeId};
 
@@ -17,7 +17,7 @@ use crate::codec::{Decoder, Encoder};
 /// The kind of the service request that carries a report. It has no reply.
 pub(super) const KIND: u8 = 16;
 /// An unchanged report is sent again after this time, and counts for three times as long.
-const INTERVAL_NS: u64 = 2_000_000_000;
+pub(super) const INTERVAL_NS: u64 = 2_000_000_000;
 /// A changed report waits this long for each group, so that its traffic does not grow with them.
 const GAP_PER_GROUP_NS: u64 = 250_000;
 
@@ -41,11 +41,18 @@ pub(super) struct Reports {
     /// The number of peers in that report.
     peers: usize,
     received: BTreeMap<NodeId, (Mono, BTreeMap<GroupId, GroupView>)>,
+    /// When each peer last reported, until it counts as down.
+    heard_at: BTreeMap<NodeId, Mono>,
+    /// The first and the last tick since this member's start, or since a pause.
+    awake: Option<(Mono, Mono)>,
 }
 
 impl Process {
     fn report(&self) -> Bytes {
-        let open: Vec<_> = self.groups().into_iter().skip(1).filter(|it| it.is_open()).collect();
+        // A quiet leader wakes for a replica that appears here, and a fenced one would not hear it.
+        let is_confirmed = self.router.fence.is_confirmed();
+        let further = self.groups().into_iter().skip(1);
+        let open: Vec<_> = further.filter(|it| it.is_open() && is_confirmed).collect();
         let report = Encoder::collect(|to| {
             to.u8(KIND).list(self.host.admitted_peers(), |to, (node, info)| {
                 to.u64(node.0).u64(info.directory.0).u8(info.command_version)
@@ -60,10 +67,12 @@ impl Process {
 
     /// Greets a peer with a report, and has the others told of that peer.
     pub(crate) fn peer_connected(&self, peer: NodeId) {
+        self.set_reached(peer, true);
+        self.send_notice(peer);
         self.send_statement(peer);
         self.host.send(peer, PeerMessage::ServiceRequest { id: 0, body: self.report() });
         self.host.peer_connected(peer);
-        self.news.ticker.get().into_iter().for_each(std::thread::Thread::unpark);
+        self.news.wake_ticker();
     }
 
     /// Sends a report to all peers if it has changed or is due, and forgets stale ones.
@@ -72,6 +81,9 @@ impl Process {
         let gap_ns = (self.group_count() as u64 - 1) * GAP_PER_GROUP_NS;
         let mut reports = self.reports.lock();
         reports.received.retain(|_, (at, _)| now.since(*at) < 3 * INTERVAL_NS);
+        reports.heard_at.retain(|_, at| now.since(*at) < self.down_after_ns());
+        let awake = reports.awake.filter(|(_, last)| now.since(*last) < INTERVAL_NS);
+        reports.awake = Some((awake.map_or(now, |(first, _)| first), now));
         let age_ns = now.since(reports.sent.0);
         let is_due = age_ns >= INTERVAL_NS || reports.peers != peers.len();
         if !is_due && age_ns < gap_ns {
@@ -115,6 +127,7 @@ impl Process {
         let mut reports = self.reports.lock();
         let before = reports.received.remove(&sender).unwrap_or_default().1;
         let opened: Vec<_> = groups.keys().filter(|id| !before.contains_key(id)).copied().collect();
+        reports.heard_at.insert(sender, self.host.clock.now());
         reports.received.insert(sender, (self.host.clock.now(), groups));
         drop(reports);
         for group in opened.into_iter().filter_map(|id| self.group(id)) {
@@ -129,6 +142,24 @@ impl Process {
     /// Whether `node` has sent no report of late.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         !self.reports.lock().received.contains_key(&node)
+    }
+
+    /// The silence after which a member that is paused or cut off has fenced its replicas, unless
+    /// they have a majority. It may have gone on for an interval after its last report, and needs
+    /// two election timeouts to miss its leaders.
+    pub(crate) fn down_after_ns(&self) -> u64 {
+        let elections = nanoseconds(self.config.election_timeout.saturating_mul(2));
+        self.doubt_ns().saturating_add(INTERVAL_NS).saturating_add(elections)
+    }
+
+    /// Whether a recovery may go on without `node`: this member has listened for long enough, and
+    /// has heard nothing.
+    pub(crate) fn is_down(&self, node: NodeId) -> bool {
+        let reports = self.reports.lock();
+        let listened_ns = reports.awake.map_or(0, |(first, last)| last.since(first));
+        node != self.host.identity.me
+            && listened_ns >= self.down_after_ns()
+            && !reports.heard_at.contains_key(&node)
     }
 
     /// Whether `node` has `group` open. A node of an older release does not report, and may have.

@@ -11,11 +11,11 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use quorate_host::{Peers, SYSTEM_GROUP, ServiceMessage};
+use quorate_host::{Clock, Peers, SYSTEM_GROUP, ServiceMessage};
 use quorate_node::PeerMessage;
 use quorate_raft::{GroupId, NodeId};
 
-use super::Process;
+use super::{Process, fence::Fence};
 use crate::replicated::{Records, mix};
 
 /// A group and a peer: as Raft knows them, or as the transport does.
@@ -26,6 +26,7 @@ type Address = (GroupId, NodeId);
 pub(crate) struct Router {
     transport: Arc<dyn Peers>,
     routes: RwLock<Routes>,
+    pub(crate) fence: Arc<Fence>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -88,22 +89,30 @@ fn group_of(message: &mut PeerMessage) -> Option<&mut GroupId> {
 }
 
 impl Router {
-    pub(crate) fn new(transport: Arc<dyn Peers>) -> Arc<Self> {
-        Arc::new(Self { transport, routes: RwLock::default() })
+    pub(crate) fn new(transport: Arc<dyn Peers>, clock: Clock) -> Arc<Self> {
+        Arc::new(Self { transport, routes: RwLock::default(), fence: Arc::new(Fence::new(clock)) })
+    }
+
+    /// Whether a message is for or from a replica that is fenced.
+    fn is_fenced(&self, message: &PeerMessage) -> bool {
+        message.group().is_some_and(|group| self.fence.holds_back(group))
     }
 }
 
 impl Peers for Router {
     fn send(&self, mut to: NodeId, mut message: PeerMessage) -> bool {
         let routes = self.routes.read_recursive();
-        let passes = routes.pass(&routes.outward, &mut to, &mut message);
+        let passes =
+            !self.is_fenced(&message) && routes.pass(&routes.outward, &mut to, &mut message);
         drop(routes);
         passes && self.transport.send(to, message)
     }
 
     fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<Address> {
         let routes = self.routes.read_recursive();
-        messages.retain_mut(|(to, message)| routes.pass(&routes.outward, to, message));
+        messages.retain_mut(|(to, message)| {
+            !self.is_fenced(message) && routes.pass(&routes.outward, to, message)
+        });
         drop(routes);
         let mut unsent = self.transport.send_all(messages);
         for address in &mut unsent {
@@ -151,6 +160,7 @@ impl Process {
         // No successor is made while the lock is held.
         let routes = self.router.routes.read_recursive();
         let passes = routes.pass(&routes.inward, &mut from, &mut message)
+            && !self.router.is_fenced(&message)
             && !self.muted.load().contains(&message.group()?);
         passes.then(|| self.host.take_peer_message(from, message))?
     }

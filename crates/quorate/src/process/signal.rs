@@ -83,11 +83,15 @@ impl News {
     /// Leaves it to the next tick to wake the tasks, once for the news of any number of groups.
     pub(crate) fn note(&self) {
         self.is_unreported.store(true, SeqCst);
+        self.wake_ticker();
+    }
+
+    pub(crate) fn wake_ticker(&self) {
         self.ticker.get().into_iter().for_each(Thread::unpark);
     }
 
     pub(crate) fn announce(&self) {
-        self.ticker.get().into_iter().for_each(Thread::unpark);
+        self.wake_ticker();
         self.signal.fire();
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use quorate_host::{Inspection, Waiter};
+use quorate_host::{Inspection, Waiter, nanoseconds};
 use quorate_raft::Mono;
 
 use super::Group;
@@ -22,7 +22,7 @@ const STALL_ELECTION_TIMEOUTS: u32 = 3;
 pub(crate) struct Watchdog {
     /// Counts the beginnings and ends of calls, so it is odd during one.
     edges: Arc<AtomicU64>,
-    /// The call that this leader's ticks have seen, and since when.
+    /// The call that the ticks have seen, and since when.
     seen: Mutex<Option<(u64, Mono)>>,
 }
 
@@ -42,20 +42,27 @@ impl Drop for Watched {
     }
 }
 
-/// One tick's look at a group.
-pub(super) fn tend(group: &Arc<Group>) {
-    let (host, mut seen) = (&group.replica.host, group.watchdog.seen.lock());
+/// One tick's look at a group. Returns whether a call has lasted for an election timeout.
+pub(super) fn tend(group: &Arc<Group>) -> bool {
+    let host = &group.replica.host;
     let call = group.watchdog.edges.load(Relaxed);
+    let mut seen = group.watchdog.seen.lock();
     let earlier = seen.take().filter(|(earlier, _)| *earlier == call);
-    if call.is_multiple_of(2) || group.replica.status.leads().is_none() {
-        return;
+    if call.is_multiple_of(2) {
+        return false;
     }
-    let since = earlier.map_or_else(|| host.clock.now(), |(_, since)| since);
+    let (_, since) = *seen.insert(earlier.unwrap_or_else(|| (call, host.clock.now())));
+    let lasted = host.clock.elapsed(since);
     let limit = host.config.election_timeout.saturating_mul(STALL_ELECTION_TIMEOUTS);
-    if host.clock.elapsed(since) < limit {
-        *seen = Some((call, since));
-        return;
+    if lasted >= limit && group.replica.status.leads().is_some() {
+        // The next attempt follows after another election timeout.
+        *seen = Some((call, since.after(nanoseconds(host.config.election_timeout))));
+        hand_over(group);
     }
+    lasted >= host.config.election_timeout
+}
+
+fn hand_over(group: &Group) {
     let (replica, me) = (Arc::clone(&group.replica), group.replica.id());
     let hand_over = move |seen: Result<Inspection, _>| {
         let Ok(Inspection { peers, voters, .. }) = seen else { return };

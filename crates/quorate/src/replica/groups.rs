@@ -11,7 +11,8 @@ impl Config {
     /// `open` gets a group's id, and returns its state machine before any command, or one on disk
     /// as it was left. It may block, and is called for several groups at a time. After its error or
     /// panic the replica has [failed](Error::GroupFailed), and is tried again five seconds later.
-    /// A witness never calls it.
+    /// A witness never calls it. A [recovery](Member::recover) also calls it to try a backup, but
+    /// never while a state machine on disk exists for that group.
     ///
     /// All groups share the member's log, its syncs and its connections, and idle ones send no
     /// heartbeats. Each has its own leader, sessions and snapshots. The state machine given to
@@ -29,7 +30,7 @@ impl Config {
 impl<M: StateMachine> Member<M> {
     /// Waits until the [factory](Config::groups) has opened this member's replica of the group
     /// `id`, and returns a handle. That is cheap once it is open. A handle lasts until the replica
-    /// is closed or fails, and keeps its state machine in memory. The call is safe to cancel.
+    /// is closed or fails, which drops its state machine. The call is safe to cancel.
     ///
     /// # Errors
     /// [`Error::NotHere`]; [`Error::GroupFailed`]; [`Error::GroupRemoved`]; [`Error::GroupLost`];

@@ -2,12 +2,19 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use super::{Answers, Records, SharedState, sessions::Admitted, shared::Position};
-use crate::{Error, StateMachine, command::Command, fatal::MachineCall};
+use quorate_raft::GroupId;
+
+use super::{Answers, Records, sessions::Admitted, shared::Position};
+use crate::{
+    AnswerCodec, Error, StateMachine, command::Command, fatal::MachineCall, process::Group,
+};
 
 /// The context in which the entries of one run are applied.
 pub(super) struct Applying<'a, M: StateMachine> {
-    pub(super) state: &'a SharedState<M>,
+    pub(super) id: GroupId,
+    /// `None` for the tail of a backup, whose commands concern only the state and the sessions.
+    pub(super) group: Option<&'a Arc<Group>>,
+    pub(super) codec: Option<&'a AnswerCodec<M::Answer>>,
     pub(super) machine: &'a mut M,
     pub(super) position: &'a mut Position,
     pub(super) answers: &'a mut Answers<M::Answer>,
@@ -67,12 +74,12 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                 return self.give(index, command, Origin { own, session: None });
             }
             Command::Once(request, command) => {
-                let (codec, session) = (self.state.codec.as_ref(), Some(request.session));
+                let session = Some(request.session);
                 let answer = match sessions.admit(index, request, command) {
                     Ok(Admitted::New) => return self.give(index, command, Origin { own, session }),
                     Ok(Admitted::Repeated(_)) if own.is_none() => return Ok(()),
                     Ok(Admitted::Repeated(answer)) => {
-                        codec.and_then(|it| it.decode(answer).ok()).ok_or(Error::AnswerLost)
+                        self.codec.and_then(|it| it.decode(answer).ok()).ok_or(Error::AnswerLost)
                     }
                     Err(error) => Err(error),
                 };
@@ -80,7 +87,9 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                 return Ok(());
             }
             Command::OpenSession { id, ticks } => {
-                self.state.group.shortest_session.fetch_min(ticks, Relaxed);
+                if let Some(group) = self.group {
+                    group.shortest_session.fetch_min(ticks, Relaxed);
+                }
                 Ok(sessions.open(index, id, ticks))
             }
             Command::CloseSession(id) => {
@@ -93,7 +102,9 @@ impl<'a, M: StateMachine> Applying<'a, M> {
             }
             Command::Ticks { count, after } => {
                 sessions.advance(count, after);
-                self.state.group.shortest_session.store(sessions.shortest(), Relaxed);
+                if let Some(group) = self.group {
+                    group.shortest_session.store(sessions.shortest(), Relaxed);
+                }
                 Ok(index)
             }
             Command::Hash => {
@@ -101,7 +112,8 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                 Ok(index)
             }
             Command::Change(seed, change) => {
-                let published = || Records::clone(&self.state.group.records.load());
+                let published =
+                    || self.group.map(|it| Records::clone(&it.records.load())).unwrap_or_default();
                 let outcome = self.batch.records.get_or_insert_with(published).apply(seed, change);
                 self.answers.is_news = true;
                 outcome.map(|()| index)
@@ -133,7 +145,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
             [(index, _)] => ("apply the command at", *index),
             [(index, _), ..] => ("apply the batch from", *index),
         };
-        MachineCall { action, group: self.state.group.replica.group, index }.run(|| {
+        MachineCall { action, group: self.id, index }.run(|| {
             self.machine.try_apply_batch(commands, answers)?;
             let (found, wanted) = (answers.len(), commands.len());
             if found != wanted {
@@ -146,7 +158,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
                     self.answers.plain.extend(own.map(|own| (own, answer)));
                     continue;
                 }
-                if let Some(Ok(encoded)) = self.state.codec.as_ref().map(|it| it.encode(&answer)) {
+                if let Some(Ok(encoded)) = self.codec.map(|it| it.encode(&answer)) {
                     self.position.sessions.keep(index, encoded);
                 }
                 self.answers.once.extend(own.map(|own| (own, Ok(answer))));
@@ -156,7 +168,7 @@ impl<'a, M: StateMachine> Applying<'a, M> {
     }
 
     fn hash(&self, index: u64) {
-        let group = &self.state.group;
+        let Some(group) = self.group else { return };
         if index <= self.position.on_disk || !group.hashes.begin(index) {
             return;
         }

@@ -14,6 +14,8 @@ const EPOCHS_VERSION: u8 = 3;
 const TAIL_VERSION: u8 = 4;
 /// The lineages, and then one of the first three versions. They need command version 5.
 const LINEAGES_VERSION: u8 = 5;
+/// Holds and origins, and then version 5 or one of the first three. They need command version 6.
+const RESTORES_VERSION: u8 = 6;
 
 /// Puts `tail` before an encoded state.
 pub(super) fn with_tail(tail: &Tail<'_>, state: &[u8]) -> Vec<u8> {
@@ -38,6 +40,9 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
     let Records { members, placements, removed_groups, .. } = records;
     let has_witness = members.iter().any(|record| record.node.is_witness());
     Encoder::collect(|to| {
+        if !records.holds.is_empty() || !records.origins.is_empty() {
+            records.encode_restores(to.u8(RESTORES_VERSION));
+        }
         if !records.lineages.is_empty() {
             to.u8(LINEAGES_VERSION).list(&records.lineages, |to, (id, it)| it.encode(to.u64(*id)));
         }
@@ -60,6 +65,17 @@ pub(super) fn encode(records: &Records, sessions: &Sessions) -> Vec<u8> {
 }
 
 pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
+    let Some(fields) = bytes.strip_prefix(&[RESTORES_VERSION]) else {
+        return decode_lineages(bytes);
+    };
+    let (Records { holds, origins, .. }, rest) =
+        Decoder::whole(fields, |from| Some((Records::decode_restores(from)?, from.rest())))
+            .context("the snapshot's records of recoveries are malformed")?;
+    let (records, sessions) = decode_lineages(rest)?;
+    Ok((Records { holds, origins, ..records }, sessions))
+}
+
+fn decode_lineages(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
     let Some(fields) = bytes.strip_prefix(&[LINEAGES_VERSION]) else { return decode_base(bytes) };
     let (lineages, rest) = Decoder::whole(fields, |from| {
         Some((from.list(|from| Some((from.u64()?, Lineage::decode(from)?)))?, from.rest()))
@@ -101,6 +117,11 @@ pub(crate) fn tail_summary(bytes: &[u8]) -> anyhow::Result<Option<[u64; 2]>> {
     Ok(last.map(|last| [last, crc32c::crc32c(bytes).into()]))
 }
 
+/// The index of the state that the tail of an encoded state follows, if it has a tail.
+pub(crate) fn tail_start(bytes: &[u8]) -> Option<u64> {
+    split_tail(bytes).ok()?.0.map(|tail| tail.state_index)
+}
+
 /// The records in an encoded state.
 pub(crate) fn records(bytes: &[u8]) -> anyhow::Result<Records> {
     Ok(decode(split_tail(bytes)?.1)?.0)
@@ -115,6 +136,8 @@ pub(crate) fn for_restore(bytes: &[u8], keeps: impl Fn(u64) -> bool) -> anyhow::
     records.groups.values_mut().for_each(std::collections::BTreeSet::clear);
     records.placements.clear();
     records.lineages.clear();
+    records.holds.clear();
+    records.origins.clear();
     let state = encode(&records, &sessions);
     Ok(tail.map(|tail| with_tail(&tail, &state)).unwrap_or(state))
 }

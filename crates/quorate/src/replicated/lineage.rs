@@ -59,6 +59,7 @@ pub(crate) enum ReplicaChange {
     /// The group has committed exactly the replicas of this epoch and these births.
     Filled { epoch: u64, births: u64, at: EntryId },
     /// Begins a run, in which the group is lost until `node` has restored a backup that ends `at`.
+    /// Only release 0.4.0 proposes it, and the next change, by themselves.
     Refound { node: NodeId, run: u64, at: EntryId },
     /// The first replica of this run is durable.
     Restored { run: u64 },
@@ -188,7 +189,7 @@ impl Records {
                 if self.lacks_source(group, &lineage) {
                     return Err(Error::Invalid(
                         "no other voter has this group: mend this replica and move the group to \
-                         more members, or call `Member::recover_group` with a backup",
+                         more members, or call `Member::recover` with a backup",
                     ));
                 }
             }
@@ -210,6 +211,7 @@ impl Records {
                 let is_repeated = self.is_lost(group) && lineage.run > 0;
                 let first_attempt = if is_repeated { lineage.first_attempt } else { run };
                 self.put_alone(group, node, [NOBODY, node].into())?;
+                self.origins.remove(&group);
                 self.placements.entry(group).and_modify(|it| it.discarded.clear());
                 lineage =
                     Lineage { births: run, run, first_attempt, floor: at, ..Lineage::default() };
@@ -269,9 +271,17 @@ mod tests {
             assert!(!apply(&mut records, refused));
         }
         assert!(change(&mut records, Filled { epoch: 1, births: 0, at: AT }));
-        assert!(records.has_filled(7, 1, ONE) && !records.has_filled(7, 2, TWO));
+        assert!(records.is_moving(7));
         assert!(change(&mut records, Vacated { node: TWO, birth: 0, at: AT }));
         records
+    }
+
+    #[test]
+    fn replica_that_is_being_rebuilt_is_not_filled() {
+        let mut records = rebuilt();
+        assert!(change(&mut records, Filled { epoch: 1, births: 1, at: AT }));
+        assert!(change(&mut records, Rebuild { node: TWO, birth: 1 }));
+        assert!(records.has_filled(7, 1, ONE) && !records.has_filled(7, 2, TWO));
     }
 
     #[test]

@@ -7,10 +7,12 @@ mod applying;
 mod hashes;
 pub(crate) mod library_state;
 mod lineage;
+pub(crate) mod loading;
 mod on_disk;
 mod placement;
 mod readers;
 mod records;
+mod restores;
 mod sessions;
 mod shared;
 mod tail;
@@ -36,16 +38,16 @@ use quorate_host::{Install, Job, Run, StateMachine as HostMachine, oneshot::Wake
 use quorate_node::{Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index};
 
-use self::{
-    applying::{Applying, Batch},
-    on_disk::Provenance,
-};
+use self::applying::{Applying, Batch};
 pub(crate) use self::{
     hashes::{Hashes, StateHash},
     lineage::{ReplicaChange, mix, replica_id},
+    on_disk::Provenance,
     placement::{GroupChange, NOBODY},
     records::{Change, Goal, Record, Records, later_node},
+    restores::{OVERTAKEN, Origin, RestoreChange},
     shared::SharedState,
+    tail::StoredCopy,
 };
 use crate::{
     Error, FrozenState, StateMachine,
@@ -127,9 +129,10 @@ impl<M: StateMachine> Replicated<M> {
         let (provenance, on_disk) = (Provenance::of(process, &group), machine.applied_on_disk());
         let owner = machine.claim_on_disk(provenance.owner);
         // A snapshot that holds a state replaces whatever is on disk.
-        if !group.store.newest_file().is_some_and(|file| file.has_state) {
+        if !group.store.newest_file().is_some_and(|file| file.replaces_state()) {
             provenance.check_start(on_disk.unwrap_or(0), owner)?;
         }
+        group.is_on_disk.get_or_init(|| on_disk.is_some());
         let stops_async = machine.needs_executor().then(|| Arc::clone(&process.stops_async));
         let state = Arc::new(SharedState::new(group, machine));
         state.position.lock().on_disk = on_disk.unwrap_or(0);
@@ -237,11 +240,15 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     fn apply(&mut self, mut run: Run) -> anyhow::Result<Run> {
         let state = &*self.state;
         let (host, _watched) = (&state.group.replica.host, state.group.watchdog.watch());
-        let _changing = Changing::begin(&state.machine);
-        let (machine, position) = (&mut *state.machine.write(), &mut *state.position.lock());
+        let machine = state.machine()?;
+        let _changing = Changing::begin(&machine);
+        let (machine, position) = (&mut *machine.write(), &mut *state.position.lock());
         state.is_incomplete.store(true, Relaxed);
         let (answers, batch) = (&mut self.answers, Batch::new());
-        let mut applying = Applying { state, machine, position, answers, batch };
+        let id = state.group.replica.group;
+        let codec = state.codec.as_ref();
+        let mut applying =
+            Applying { id, group: Some(&state.group), codec, machine, position, answers, batch };
         let (began, mut count, mut bytes) = (host.clock.now(), 0, 0);
         for &(index, ref entry) in &run {
             self.applied = EntryId { term: entry.meta.term, index };
@@ -300,7 +307,10 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// Writes a new snapshot, if one is due and none is being written, or the replica is closing.
     fn checkpoint(&mut self) -> anyhow::Result<Index> {
         let group = &self.state.group;
-        let is_last = group.is_closing() && self.applied.index > group.store.applied().index;
+        // A replica that is to be deleted has set its log aside already.
+        let is_last = group.is_closing()
+            && self.applied.index > group.store.applied().index
+            && (self.is_on_disk || !group.is_set_aside());
         if is_last || (self.writing.is_none() && self.is_due()) {
             let (head, state) = self.capture()?;
             match self.state.group.store.save(head, state, Pace::Full) {
@@ -318,10 +328,6 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
     /// The replay skips the commands that a state on disk has, so only a snapshot brings their
     /// answers back.
     fn finish(&mut self) -> anyhow::Result<()> {
-        // The files of a state on disk stay as long as a backup would, unless a successor comes.
-        if !self.is_on_disk || self.state.group.has_successor.load(SeqCst) {
-            self.state.write_last_backup();
-        }
         let store = Arc::clone(&self.state.group.store);
         // A blocking stop may hold the thread that an async `sync` needs.
         let can_sync = self.stops_async.as_ref().is_none_or(|it| it.load(SeqCst));

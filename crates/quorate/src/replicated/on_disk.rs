@@ -16,7 +16,7 @@ use crate::{
 
 /// The facts about a group's log that its state on disk must agree with.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Provenance {
+pub(crate) struct Provenance {
     group: GroupId,
     /// The number that the state stores beside its index.
     pub(super) owner: u64,
@@ -26,25 +26,33 @@ pub(super) struct Provenance {
     log_end: Option<u64>,
 }
 
+fn named(directory: NodeId, group: GroupId) -> u64 {
+    (directory.0 ^ group.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 1
+}
+
 impl Provenance {
-    pub(super) fn of(process: &Process, group: &Group) -> Self {
-        let (me, id) = (process.host.identity.me, group.replica.group);
+    /// The number that a state of `group` stores in this member's directory.
+    pub(crate) fn owner(process: &Process, group: GroupId) -> u64 {
         // A directory is named by the node id of its successor, which that successor knows too.
-        let owner = |name: NodeId| (name.0 ^ id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)) >> 1;
+        named(successor(process.host.identity.me, process.host.peer_info().directory), group)
+    }
+
+    pub(crate) fn of(process: &Process, group: &Group) -> Self {
+        let id = group.replica.group;
         let is_successor = process.local.lock().is_successor;
         // A successor was added after the last entry that its predecessor applied.
         let is_filling = is_successor && !group.began_as_member.load(SeqCst);
         Self {
             group: id,
-            owner: owner(successor(me, process.host.peer_info().directory)),
-            inherited: is_successor.then(|| owner(me)),
+            owner: Self::owner(process, id),
+            inherited: is_successor.then(|| named(process.host.identity.me, id)),
             log_end: (!is_filling)
                 .then(|| group.log_end.load(SeqCst).max(group.reached.load(SeqCst))),
         }
     }
 
     /// Checks the index and the owner that the state has stored.
-    pub(super) fn check_start(&self, index: u64, owner: u64) -> anyhow::Result<()> {
+    pub(crate) fn check_start(&self, index: u64, owner: u64) -> anyhow::Result<()> {
         if ![0, self.owner].contains(&owner) && self.inherited != Some(owner) {
             return Err(self.mismatch(index, "it belongs to another data directory or group"));
         }

@@ -47,7 +47,7 @@ pub(crate) enum GroupChange {
     Settle(u64),
     /// A node that has left the group deletes its replica.
     Discard(NodeId),
-    /// Reserves a new or lost group for a node that restores it.
+    /// Reserves a new or lost group for a node that restores it. Only earlier releases propose it.
     Claim(NodeId),
     /// A lost or claimed group goes on with what this node has of it.
     Found(NodeId),
@@ -106,10 +106,8 @@ impl Records {
     /// Whether the group is known to have filled the replica of `node`, whose number is `id`.
     /// During a move, that replica may be left from an earlier epoch.
     pub(crate) fn has_filled(&self, group: u64, id: u64, node: NodeId) -> bool {
-        let is_founder = self.placements.get(&group).is_some_and(|it| it.epoch == 1)
-            && self.groups.get(&group).is_some_and(|it| it.contains(&node));
         self.places(group, id)
-            && (!self.is_moving(group) || is_founder)
+            && !self.is_moving(group)
             && !self.lineage(group).rebuilding.contains(&node)
     }
 
@@ -117,14 +115,8 @@ impl Records {
     pub(crate) fn was_outside(&self, group: u64, id: u64) -> bool {
         // A move lists all earlier members as leaving, and a removal only the removed one.
         let stays = |id: &u64| self.members.iter().all(|it| it.id != *id || it.is_live());
-        let founded = |node| self.groups.get(&group).is_some_and(|it| it.contains(&node));
-        let is_founder =
-            self.members.iter().any(|it| it.id == id && it.is_live() && founded(it.node));
         let is_new = |it: &Placement| {
-            // The first epoch lists all other members as leaving, and a removal may begin the next
-            // before it has ended. In any later epoch, a founder may have left and returned.
-            let is_removal = is_founder && it.epoch == 2 && !it.leaving.iter().all(stays);
-            it.epoch > 1 && !is_removal && !it.leaving.contains(&id) && it.leaving.iter().any(stays)
+            it.epoch > 1 && !it.leaving.contains(&id) && it.leaving.iter().any(stays)
         };
         self.has_left(group, id) || self.placements.get(&group).is_some_and(is_new)
     }
@@ -177,6 +169,24 @@ impl Records {
         self.place_group(group, members)
     }
 
+    /// No move leads to a group's first members, so their epoch is settled. The group counts as
+    /// filling until its leader has confirmed them.
+    pub(super) fn create_counted(
+        &mut self,
+        group: u64,
+        members: BTreeSet<u64>,
+    ) -> Result<(), Error> {
+        let is_new = !self.groups.contains_key(&group);
+        self.create_group(group, members)?;
+        self.settle_placement(group)?;
+        if let Some(placement) = self.placements.get_mut(&group).filter(|_| is_new) {
+            placement.epoch = 1;
+            placement.is_settled = true;
+            self.lineages.entry(group).or_default().is_filling = true;
+        }
+        Ok(())
+    }
+
     pub(super) fn place_group(&mut self, group: u64, members: BTreeSet<u64>) -> Result<(), Error> {
         self.check_listed(group)?;
         if self.is_lost(group) && self.lineage(group).run > 0 {
@@ -215,6 +225,8 @@ impl Records {
             self.groups.remove(&group);
             self.placements.remove(&group);
             self.lineages.remove(&group);
+            self.holds.remove(&group);
+            self.origins.remove(&group);
             self.removed_groups.insert(group);
         }
         Ok(())
@@ -271,7 +283,7 @@ impl Records {
     fn refound(&mut self, group: u64, node: NodeId, voters: BTreeSet<NodeId>) -> Result<(), Error> {
         if !self.is_lost(group) {
             return Err(Error::Invalid(
-                "the group exists: take a new id, or call `Member::recover_group`",
+                "the group exists: take a new id, or call `Member::recover`",
             ));
         }
         if self.lineage(group).run > 0 {
@@ -408,7 +420,7 @@ mod tests {
         let steps: [(_, &[u64], &[u64]); 7] = [
             (Change::CreateGroup(7, [1].into()), &[1], &[]),
             (Change::PlaceGroup(7, [1, 2].into()), &[1, 2], &[]),
-            (Change::Group(7, Count), &[1], &[]),
+            (Change::Group(7, Count), &[], &[]),
             (Change::Group(7, Settle(1)), &[1, 2], &[3]),
             (Change::PlaceGroup(7, [1, 3].into()), &[], &[3]),
             (Change::Group(7, Settle(2)), &[1, 3], &[2]),
@@ -424,17 +436,17 @@ mod tests {
     }
 
     #[test]
-    fn removal_during_the_first_epoch_leaves_a_founder_inside() {
+    fn removal_leaves_the_first_members_inside_until_they_have_left() {
         let place = |members: &[u64]| Change::PlaceGroup(7, members.iter().copied().collect());
         let settle = |epoch| Change::Group(7, Settle(epoch));
-        // The founders, what follows the count, and whether 1 was outside once 3 is removed.
+        // The founders, what follows the creation, and whether 1 was outside once 3 is removed.
         for (founders, changes, is_outside) in [
             ([1, 3], vec![], false),
-            ([2, 3], vec![settle(1), place(&[1])], true),
-            ([1, 3], vec![settle(1), place(&[2, 3]), settle(2), place(&[1])], true),
+            ([2, 3], vec![place(&[1])], true),
+            ([1, 3], vec![place(&[2, 3]), settle(2), place(&[1])], true),
         ] {
             let mut records = three_members();
-            let begin = [Change::CreateGroup(7, founders.into()), Change::Group(7, Count)];
+            let begin = [Change::CreateCounted(7, founders.into())];
             for change in begin.into_iter().chain(changes).chain([Change::Remove(NodeId(3))]) {
                 assert!(apply(&mut records, change));
             }

@@ -12,6 +12,7 @@ use quorate_raft::{NodeId, VOTERS_MAX};
 use super::{
     lineage::{Lineage, ReplicaChange},
     placement::{GroupChange, Placement},
+    restores::{Hold, Origin, RestoreChange},
 };
 use crate::{
     Error,
@@ -57,6 +58,10 @@ pub(crate) struct Records {
     pub(crate) removed_groups: BTreeSet<u64>,
     /// The groups whose replicas have a record.
     pub(crate) lineages: BTreeMap<u64, Lineage>,
+    /// The groups that are being recovered, also those that are still to be created.
+    pub(crate) holds: BTreeMap<u64, Hold>,
+    /// The groups whose incarnation was restored from a backup.
+    pub(crate) origins: BTreeMap<u64, Origin>,
 }
 
 /// A change of the records.
@@ -87,6 +92,10 @@ pub(crate) enum Change {
     Group(u64, GroupChange),
     /// A change of one group's replicas, which needs command version 5.
     Replicas(u64, ReplicaChange),
+    /// A step of one group's recovery, which needs command version 6.
+    Restore(u64, RestoreChange),
+    /// As `CreateGroup`, with these members as the first epoch. It needs command version 6.
+    CreateCounted(u64, BTreeSet<u64>),
 }
 
 /// Derives a non-founder's node id from a random number. No store has such an id.
@@ -186,6 +195,8 @@ impl Records {
             Change::DiscardReplica(group, node) => self.discard_replica(group, node),
             Change::Group(group, change) => self.change_group(group, change),
             Change::Replicas(group, change) => self.change_replicas(group, change),
+            Change::Restore(group, change) => self.change_restore(group, change),
+            Change::CreateCounted(group, members) => self.create_counted(group, members),
         }
     }
 
@@ -277,6 +288,7 @@ impl Change {
             | Self::DiscardReplica(..) => command::PLACING_VERSION,
             Self::Group(..) => command::EPOCHS_VERSION,
             Self::Replicas(..) => command::LINEAGE_VERSION,
+            Self::Restore(..) | Self::CreateCounted(..) => command::RESTORES_VERSION,
         }
     }
 
@@ -295,6 +307,8 @@ impl Change {
             | Self::RemoveGroup(group)
             | Self::DiscardReplica(group, _)
             | Self::Group(group, _)
+            | Self::Restore(group, _)
+            | Self::CreateCounted(group, _)
             | Self::Replicas(group, _) => Some(*group),
         }
     }
@@ -314,6 +328,8 @@ impl Change {
             Self::DiscardReplica(group, node) => to.u8(10).u64(*group).u64(node.0),
             Self::Group(group, change) => change.encode(to.u8(11).u64(*group)),
             Self::Replicas(group, change) => change.encode(to.u8(12).u64(*group)),
+            Self::Restore(group, change) => change.encode(to.u8(13).u64(*group)),
+            Self::CreateCounted(group, members) => to.u8(14).u64(*group).numbers(members),
         }
     }
 
@@ -332,6 +348,8 @@ impl Change {
             10 => Self::DiscardReplica(from.u64()?, from.node()?),
             11 => Self::Group(from.u64()?, GroupChange::decode(from)?),
             12 => Self::Replicas(from.u64()?, ReplicaChange::decode(from)?),
+            13 => Self::Restore(from.u64()?, RestoreChange::decode(from)?),
+            14 => Self::CreateCounted(from.u64()?, from.list(Decoder::u64)?),
             _ => return None,
         })
     }

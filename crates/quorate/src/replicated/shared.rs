@@ -2,28 +2,38 @@
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicBool, Ordering::Relaxed},
+    atomic::{
+        AtomicBool,
+        Ordering::{Relaxed, SeqCst},
+    },
 };
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
+use arc_swap::ArcSwapOption;
 use parking_lot::{Mutex, RwLock};
 use quorate_host::Pending;
 use quorate_raft::{EntryId, Index};
 
-use super::{library_state, readers::Readers, sessions::Sessions};
+use super::{library_state, loading, readers::Readers, sessions::Sessions};
 use crate::{
-    AnswerCodec, Error, FatalError, FatalKind, FrozenState, StateMachine,
+    AnswerCodec, Error, FatalError, FrozenState, StateMachine,
     fatal::MachineCall,
+    machine::discard,
     member::Changing,
     process::Group,
     snapshot::{Head, SnapshotFile},
 };
 
+const NO_STATE: &str = "the state machine has failed, or is closed";
+
 /// The state of one open group.
 pub(crate) struct SharedState<M: StateMachine> {
     pub(crate) group: Arc<Group>,
     /// `position` and the group's records change only under this write lock, which is taken first.
-    pub(crate) machine: Arc<RwLock<M>>,
+    /// `None` once the replica of a further group is closed or has failed.
+    pub(crate) machine: ArcSwapOption<RwLock<M>>,
+    /// Whether the state machine stays for `Member::read_stale`, which cannot fail.
+    pub(crate) is_kept: AtomicBool,
     pub(crate) readers: Readers,
     pub(super) position: Mutex<Position>,
     /// A change of `machine` has begun and not ended. Written under its write lock, so a reader
@@ -55,7 +65,8 @@ impl<M: StateMachine> SharedState<M> {
         let (pending, pending_once) = group.waiters.open();
         Self {
             codec: machine.answer_codec(),
-            machine: Arc::new(RwLock::new(machine)),
+            is_kept: AtomicBool::new(machine.outlives_replica()),
+            machine: ArcSwapOption::from_pointee(RwLock::new(machine)),
             readers: Readers::default(),
             position: Mutex::default(),
             is_incomplete: AtomicBool::new(false),
@@ -64,6 +75,23 @@ impl<M: StateMachine> SharedState<M> {
             group,
             pending,
             pending_once,
+        }
+    }
+
+    pub(crate) fn machine(&self) -> anyhow::Result<Arc<RwLock<M>>> {
+        self.machine.load_full().context(NO_STATE)
+    }
+
+    /// Drops the state machine, whichever handles remain. It waits for the reads that have begun.
+    pub(crate) fn drop_machine(&self) {
+        if self.is_kept.load(SeqCst) {
+            return;
+        }
+        let mut machine = self.machine.swap(None);
+        while let Some(shared) = machine.take() {
+            drop(shared.write());
+            machine = Arc::try_unwrap(shared).map(|it| discard(it.into_inner())).err();
+            std::thread::yield_now();
         }
     }
 
@@ -81,8 +109,9 @@ impl<M: StateMachine> SharedState<M> {
     /// The same, where a state on disk may be ahead of the head up to `last`. Also returns the
     /// state's index.
     pub(super) fn freeze_within(&self, last: Index) -> anyhow::Result<(Head, FrozenState, u64)> {
-        let machine = self.machine.read();
-        ensure!(!self.is_incomplete.load(Relaxed), "the state machine has failed, or is closed");
+        let machine = self.machine()?;
+        let machine = machine.read();
+        ensure!(!self.is_incomplete.load(Relaxed), NO_STATE);
         let (head, on_disk) = (self.head(), self.position.lock().on_disk);
         let index = head.applied.index;
         ensure!(
@@ -95,7 +124,8 @@ impl<M: StateMachine> SharedState<M> {
 
     /// Syncs an on-disk state machine, and returns the library's state to be stored with it.
     pub(super) fn sync(&self) -> anyhow::Result<Head> {
-        let machine = self.machine.read();
+        let machine = self.machine()?;
+        let machine = machine.read();
         let (head, group) = (self.head(), self.group.replica.group);
         let call = MachineCall { action: "sync its state at", group, index: head.applied.index.0 };
         call.run(|| machine.sync_to_disk()).map(|()| head)
@@ -111,40 +141,24 @@ impl<M: StateMachine> SharedState<M> {
 
     /// Restores `file`. If it holds no state, the state machine must have its own on disk.
     pub(super) fn restore(&self, file: &SnapshotFile) -> anyhow::Result<()> {
-        let Head { applied, given, library, .. } = &file.head;
-        let (tail, library) = library_state::split_tail(library)?;
-        let (records, sessions) = library_state::decode(library)?;
-        let _changing = Changing::begin(&self.machine);
-        let mut machine = self.machine.write();
+        let machine = self.machine()?;
+        let _changing = Changing::begin(&machine);
+        let mut machine = machine.write();
         self.is_incomplete.store(true, Relaxed);
-        let (given, on_disk) = if file.has_state {
-            let group = self.group.replica.group;
-            let index = tail.as_ref().map_or(applied.index.0, |it| it.state_index);
-            let call = MachineCall { action: "restore the snapshot of", group, index };
-            file.read_state(|from| call.run(|| machine.restore_from(index, from)))?;
-            (index, 0)
-        } else {
-            let on_disk = machine.applied_on_disk().ok_or_else(|| {
-                FatalKind::Mismatch.error("this directory belongs to an on-disk state machine")
-            })?;
-            if on_disk < *given {
-                return Err(FatalKind::Mismatch.error(format!(
-                    "the state machine has applied index {on_disk}, but had synced index {given}, \
-                     and the log is cut there. Put its files back, or delete them and {}",
-                    crate::error::refill_advice(self.group.replica.group)
-                )));
-            }
-            (*given, on_disk)
-        };
-        let mut position = Position { applied: *applied, given, on_disk, sessions };
-        if let Some(tail) = tail {
-            self.apply_tail(&tail, &mut machine, &mut position)?;
-        }
+        let (records, position) = loading::load(&mut *machine, self.group.replica.group, file)?;
         self.group.sessions.store(position.sessions.len(), Relaxed);
         self.group.shortest_session.store(position.sessions.shortest(), Relaxed);
         self.group.records.store(Arc::new(records));
         *self.position.lock() = position;
         self.is_incomplete.store(false, Relaxed);
         Ok(())
+    }
+}
+
+impl<M: StateMachine> Drop for SharedState<M> {
+    fn drop(&mut self) {
+        if let Some(machine) = self.machine.swap(None).and_then(Arc::into_inner) {
+            discard(machine.into_inner());
+        }
     }
 }

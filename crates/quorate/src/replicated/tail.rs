@@ -1,22 +1,23 @@
-//! The commands that a backup without a majority carries behind its state.
+//! The commands that a backup carries behind its state, and the backups that are made with them.
 //!
 //! A member learns of a commit late, and forgets the newest ones in a restart. So an acknowledged
 //! command may be in its log and not in its state. The replica must not apply it, since its group
 //! may return. The restore does, at its old index.
 
-use std::path::Path;
+use std::{io, path::Path, sync::Arc};
 
 use anyhow::Context;
 use quorate_node::Envelope;
 use quorate_raft::{EntryId, EntryKind, EntryRange, Index};
 
-use super::{
-    Answers, Change, GroupChange, Records, SharedState,
-    applying::{Applying, Batch},
-    library_state,
-    shared::Position,
+use super::{Change, GroupChange, Records, RestoreChange, SharedState, library_state};
+use crate::{
+    FrozenState, StateMachine,
+    command::Command,
+    machine::TooDeep,
+    process::Group,
+    snapshot::{Head, SnapshotFile},
 };
-use crate::{StateMachine, command::Command, log::LogReader, snapshot::set_aside};
 
 /// The most bytes of entries behind the state.
 const BACKUP_TAIL_BYTES_MAX: u64 = 1 << 30;
@@ -30,66 +31,133 @@ pub(super) struct Tail<'a> {
 }
 
 impl<M: StateMachine> SharedState<M> {
-    /// Writes a backup of the state, and of the log up to `last`. Returns its last index.
+    /// Writes a backup of the state, and of the log up to `last`. Returns its last index. `call` is
+    /// that of its stamp.
     pub(crate) fn back_up_with_log(
         &self,
-        log: &LogReader,
         last: Index,
         path: &Path,
+        call: u64,
     ) -> anyhow::Result<u64> {
         self.group.check_has_data()?;
-        let (mut head, frozen, state_index) = self.freeze_within(last)?;
-        let first = head.applied.index.next();
-        let entries = log
-            .read(self.group.replica.group, EntryRange { first, last }, BACKUP_TAIL_BYTES_MAX)
-            .context("the entries that are not applied yet cannot be saved; try again later")?;
-        let mut tail = Tail { state_index, commands: Vec::new() };
-        let (mut records, sessions) = library_state::decode(&head.library)?;
-        for (index, entry) in (first.0..).zip(&entries) {
-            if entry.meta.kind == EntryKind::Normal {
-                let unreadable = || format!("entry {index} can't be read");
-                let command = Envelope::open(&entry.payload).with_context(unreadable)?.command;
-                let decoded = Command::decode(command).with_context(unreadable)?;
-                note_new_group(&mut records, &decoded);
-                tail.commands.extend(belongs(&decoded).then_some((index, command)));
+        let (head, state, state_index) = self.freeze_within(last)?;
+        let last = last.max(head.applied.index);
+        let copy = StoredCopy::read(&self.group, head, None, last)?;
+        match copy.write(&self.group, Some((state, state_index)), path, call) {
+            // Such a state has no snapshot, so the log still has its commands.
+            Err(error) if TooDeep::caused(&error) => {
+                let copy = StoredCopy::of(&self.group, EntryId::default(), last)?;
+                if copy.lacks_state() {
+                    return Err(error);
+                }
+                copy.write(&self.group, None, path, call)?;
+            }
+            written => written?,
+        }
+        Ok(state_index.max(last.0))
+    }
+}
+
+/// A position in a replica's log, and the commands that follow it.
+pub(crate) struct StoredCopy {
+    head: Head,
+    /// The snapshot at that position.
+    file: Option<Arc<SnapshotFile>>,
+    entries: Vec<quorate_node::Entry>,
+}
+
+impl StoredCopy {
+    /// The newest snapshot of `group`, and its log up to `last`. No state machine is needed. The
+    /// log begins after `base`, which counts only if there is no sound snapshot.
+    pub(crate) fn of(group: &Group, base: EntryId, last: Index) -> anyhow::Result<Self> {
+        loop {
+            let newest = group.store.applied();
+            let file = group.store.newest_file().filter(|_| group.store.check().is_ok());
+            let head = file.as_ref().map_or_else(
+                || Head { applied: base, given: base.index.0, ..Head::default() },
+                |file| Head { installed: None, ..file.head.clone() },
+            );
+            let copy = Self::read(group, head, file, last);
+            // A later snapshot may have cut the log meanwhile.
+            if copy.is_ok() || group.store.applied() == newest {
+                return copy;
             }
         }
-        head.library = library_state::encode(&records, &sessions).into();
-        if !tail.commands.is_empty() {
-            head.library = library_state::with_tail(&tail, &head.library).into();
-        }
-        let newest = entries.last().map(|it| EntryId { term: it.meta.term, index: last });
-        head.stamp = Some(self.group.stamp(newest.unwrap_or(head.applied), 0));
-        self.group.store.back_up(path, head, frozen).map(|()| state_index.max(last.0))
     }
 
-    /// Saves all that this replica has, if a restore or a removal ends it. Either may have
-    /// been needed because of a full disk or a bad state, so a failure does not stop it.
-    pub(super) fn write_last_backup(&self) {
-        let Some((log, last)) = self.group.last_backup.get() else { return };
-        let replica = &self.group.replica;
-        let path = set_aside::last_backup(&replica.host, replica.group).map_err(Into::into);
-        if let Err(error) = path.and_then(|path| self.back_up_with_log(log, *last, &path)) {
-            let (group, error) = (replica.group.0, format!("{error:#}"));
-            tracing::warn!(group, error, "a replica is set aside without its newest commands");
-        }
+    fn read(
+        group: &Group,
+        head: Head,
+        file: Option<Arc<SnapshotFile>>,
+        last: Index,
+    ) -> anyhow::Result<Self> {
+        let range = EntryRange { first: head.applied.index.next(), last };
+        let entries = (group.reader.read(group.replica.group, range, BACKUP_TAIL_BYTES_MAX))
+            .context("the entries that follow the state cannot be saved")?;
+        Ok(Self { head, file, entries })
     }
 
-    /// Applies `tail` to the state and the sessions that were restored with it.
-    pub(super) fn apply_tail(
+    /// The position that the commands follow.
+    pub(crate) fn head(&self) -> &Head {
+        &self.head
+    }
+
+    /// Whether the state at that position is on the state machine's own disk, or is lost.
+    pub(crate) fn lacks_state(&self) -> bool {
+        let has_state = self.file.as_ref().is_some_and(|file| file.replaces_state());
+        !has_state && self.head.applied.index.0 > 0
+    }
+
+    fn commands(&self) -> impl Iterator<Item = anyhow::Result<(u64, &[u8], Command<'_>)>> {
+        let entries = (self.head.applied.index.next().0..).zip(&self.entries);
+        entries.filter(|(_, entry)| entry.meta.kind == EntryKind::Normal).map(|(index, entry)| {
+            let unreadable = || format!("entry {index} can't be read");
+            let command = Envelope::open(&entry.payload).with_context(unreadable)?.command;
+            Ok((index, command, Command::decode(command).with_context(unreadable)?))
+        })
+    }
+
+    /// Writes it as a backup. `state` and its index take the place of the snapshot's state.
+    pub(crate) fn write(
         &self,
-        tail: &Tail<'_>,
-        machine: &mut M,
-        position: &mut Position,
+        group: &Group,
+        state: Option<(FrozenState, u64)>,
+        path: &Path,
+        call: u64,
     ) -> anyhow::Result<()> {
-        position.on_disk = tail.state_index;
-        let (answers, batch) = (&mut Answers::new(), Batch::new());
-        let mut applying = Applying { state: self, machine, position, answers, batch };
-        for &(index, command) in &tail.commands {
-            let command = Command::decode(command).filter(belongs);
-            applying.apply(index, None, command.context("the backup has an unknown command")?)?;
+        let applied = self.head.applied;
+        let (earlier, library) = library_state::split_tail(&self.head.library)?;
+        let mut tail =
+            earlier.unwrap_or(Tail { state_index: applied.index.0, commands: Vec::new() });
+        let (mut records, sessions) = library_state::decode(library)?;
+        for command in self.commands() {
+            let (index, command, decoded) = command?;
+            note_new_group(&mut records, &decoded);
+            tail.commands.extend(belongs(&decoded).then_some((index, command)));
         }
-        applying.flush()
+        let state = if let Some((state, index)) = state {
+            tail.state_index = index;
+            Some(state)
+        } else {
+            self.file.clone().filter(|file| file.has_state).map(|file| {
+                FrozenState::new(move |to| {
+                    Ok(file.read_state(|from| Ok(io::copy(from, to).map(drop)?))?)
+                })
+            })
+        };
+        let mut library = library_state::encode(&records, &sessions);
+        // Without a state, the tail says whether the commands are all that there ever were.
+        if !tail.commands.is_empty() || state.is_none() || tail.state_index < applied.index.0 {
+            library = library_state::with_tail(&tail, &library);
+        }
+        let index = Index(applied.index.0 + self.entries.len() as u64);
+        let last = self.entries.last().map_or(applied, |it| EntryId { term: it.meta.term, index });
+        let stamp = Some(group.stamp(last, call));
+        group.store.back_up(
+            path,
+            Head { library: library.into(), stamp, ..self.head.clone() },
+            state,
+        )
     }
 }
 
@@ -98,6 +166,8 @@ fn note_new_group(records: &mut Records, command: &Command<'_>) {
     if let Command::Change(
         _,
         Change::CreateGroup(id, _)
+        | Change::CreateCounted(id, _)
+        | Change::Restore(id, RestoreChange::Switch { .. })
         | Change::AddGroup(id, _)
         | Change::Group(id, GroupChange::Claim(_)),
     ) = command
@@ -109,7 +179,7 @@ fn note_new_group(records: &mut Records, command: &Command<'_>) {
 }
 
 /// Whether a command has a meaning outside of its cluster.
-fn belongs(command: &Command<'_>) -> bool {
+pub(super) fn belongs(command: &Command<'_>) -> bool {
     !matches!(command, Command::Change(..) | Command::Hash | Command::Tick | Command::Ticks { .. })
 }
 

@@ -56,7 +56,7 @@ pub(crate) fn write_frozen(state: FrozenState, to: &mut dyn Write) -> anyhow::Re
 
 /// A temporary name, which is removed when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Temporary(Arc<dyn Vfs>, PathBuf);
+pub(crate) struct Temporary(pub(super) Arc<dyn Vfs>, pub(super) PathBuf);
 
 impl Temporary {
     /// Gives the file its final name, durably.

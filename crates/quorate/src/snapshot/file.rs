@@ -4,6 +4,7 @@
 //! The host sends it as a [`View`] of two tables, which are those of earlier releases.
 
 use std::{
+    hash::Hasher,
     io::{self, Read},
     ops::{Bound, RangeBounds},
     path::{Path, PathBuf},
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use quorate_engine::{Direction, Error, KeyBounds, Table, View, Visitor};
 use quorate_raft::{EntryId, GroupId, Index, Membership, NodeId, Term};
 use quorate_vfs::VfsFile;
+use siphasher::sip::SipHasher13;
 
 use crate::{
     codec::{Decoder, Encoder, unseal},
@@ -70,16 +72,20 @@ pub(crate) struct Stamp {
     pub(crate) last: EntryId,
     /// A random number of the call that wrote it along with others; 0 if it was written alone.
     pub(crate) call: u64,
+    /// When it was written, in microseconds since 1970. Release 0.4.0 reads no stamp that has it.
+    pub(crate) written_at: Option<u64>,
 }
 
 impl Stamp {
     fn encode(self, to: &mut Encoder) -> &mut Encoder {
-        to.u64(self.cluster_id).u64(self.node.0).u64(self.birth).entry(self.last).u64(self.call)
+        to.u64(self.cluster_id).u64(self.node.0).u64(self.birth).entry(self.last).u64(self.call);
+        self.written_at.into_iter().fold(to, Encoder::u64)
     }
 
     fn decode(from: &mut Decoder<'_>) -> Option<Self> {
         let (cluster_id, node, birth) = (from.u64()?, from.node()?, from.u64()?);
-        Some(Self { cluster_id, node, birth, last: from.entry()?, call: from.u64()? })
+        let last = from.entry()?;
+        Some(Self { cluster_id, node, birth, last, call: from.u64()?, written_at: from.u64() })
     }
 }
 
@@ -180,6 +186,25 @@ impl SnapshotFile {
         };
         let (path, is_damaged) = (path.to_owned(), AtomicBool::new(false));
         Ok(Self { head, has_state, state_bytes, file, path, is_damaged })
+    }
+
+    /// Whether it makes a whole state: from the one in it, or from all commands.
+    pub(crate) fn replaces_state(&self) -> bool {
+        self.has_state || library_state::tail_start(&self.head.library) == Some(0)
+    }
+
+    /// The last entry that it holds, in its state or behind it.
+    pub(crate) fn last(&self) -> EntryId {
+        self.head.stamp.map_or(self.head.applied, |stamp| stamp.last)
+    }
+
+    /// Checks every piece, and returns a hash by which the file and its copies are known again.
+    pub(crate) fn fingerprint(&self) -> Result<u64, Error> {
+        let (header, trailer) = self.head.encode(Some(self.state_bytes));
+        let mut hasher = SipHasher13::new_with_keys(self.verify()?.into(), 0);
+        hasher.write(&header);
+        hasher.write(&trailer);
+        Ok(hasher.finish())
     }
 
     fn pieces(&self) -> u64 {

@@ -7,6 +7,7 @@ mod by_name;
 mod draft;
 mod file;
 mod incoming;
+mod link;
 pub(crate) mod set_aside;
 
 use std::{
@@ -36,17 +37,19 @@ use self::{
     by_name::ByName,
     draft::Temporary,
     file::{HEAD, PIECES, WITNESS_HEAD},
-    set_aside::Rank,
 };
 pub(crate) use self::{
     draft::{Draft, Pace, write_frozen},
     file::{Head, SnapshotFile, Stamp},
+    link::{link, remove_durably},
 };
 use crate::FrozenState;
 
 /// A replaced file is truncated in steps of this many bytes, since freeing it at once stalls the
 /// log.
 const FREED_BYTES: u64 = 4 << 20;
+
+const STAGED: &str = ".staged";
 
 type Export = dyn Fn() -> anyhow::Result<(Head, FrozenState)> + Send + Sync;
 
@@ -55,11 +58,35 @@ pub(crate) fn path(data_dir: &Path, node: NodeId, group: GroupId) -> PathBuf {
     data_dir.join("snapshots").join(format!("{:016x}-{}", node.0, group.0))
 }
 
-/// Whether the library gives a file this name: that of [`path`], or of a draft beside it.
+/// Where the recovery `call` keeps the first snapshot of a group's next incarnation.
+pub(crate) fn staged_path(host: &Host, group: GroupId, call: u64) -> PathBuf {
+    let path = path(&host.config.data_dir, host.identity.me, group);
+    path.with_added_extension(format!("{call:016x}{STAGED}"))
+}
+
+/// The groups and the calls of this node's [staged](staged_path) snapshots.
+pub(crate) fn find_staged(host: &Host) -> io::Result<BTreeSet<(GroupId, u64)>> {
+    let mine = format!("{:016x}-", host.identity.me.0);
+    let parse = |name: &String| {
+        let (group, call) = name.strip_prefix(&mine)?.strip_suffix(STAGED)?.split_once('.')?;
+        Some((GroupId(group.parse().ok()?), u64::from_str_radix(call, 16).ok()?))
+    };
+    let names = host.vfs.list(&host.config.data_dir.join("snapshots"))?;
+    Ok(names.iter().filter_map(parse).collect())
+}
+
+/// The file that exists while a recovery's trial has displaced a group's state on disk. It has that
+/// state, or is empty if there was none.
+pub(crate) fn displaced_path(host: &Host, group: GroupId) -> PathBuf {
+    path(&host.config.data_dir, host.identity.me, group).with_added_extension("displaced")
+}
+
+/// Whether the library gives a file this name: that of [`path`], or of a draft in its folder.
 fn is_own(name: &str) -> bool {
     let is_id = |text: &str| text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
     let draft = name.strip_suffix(".partial").and_then(|name| name.rsplit_once('.'));
-    let name = draft.filter(|(_, number)| is_id(number)).map_or(name, |(name, _)| name);
+    let stem = draft.filter(|(_, number)| is_id(number)).and_then(|_| name.split('.').next());
+    let name = stem.unwrap_or(name);
     name.split_once('-').is_some_and(|(node, group)| is_id(node) && group.parse::<u64>().is_ok())
 }
 
@@ -77,7 +104,7 @@ pub(crate) fn tidy(host: &Host, groups: &[GroupId]) -> anyhow::Result<()> {
             let path = dir.join(&name);
             match name.strip_prefix(&mine).and_then(|group| group.parse().ok()) {
                 _ if kept.contains(&path) => {}
-                Some(group) => set_aside::put(host, GroupId(group), &path, Rank::Lesser)?,
+                Some(group) => set_aside::put(host, GroupId(group), &path)?,
                 None => vfs.remove(&path)?,
             }
         }
@@ -231,11 +258,10 @@ impl SnapshotStore {
         &self,
         path: &Path,
         head: Head,
-        state: FrozenState,
+        state: Option<FrozenState>,
     ) -> anyhow::Result<()> {
         let head = Head { backup_of: Some(self.group), ..head };
-        let (mut file, name) =
-            self.draft(path, Pace::Background)?.fill(self.group, head, Some(state))?;
+        let (mut file, name) = self.draft(path, Pace::Background)?.fill(self.group, head, state)?;
         name.rename(&mut file, path)
     }
 
@@ -249,11 +275,16 @@ impl SnapshotStore {
         drop(self.writers.write());
     }
 
-    /// Sets the snapshot of a group aside that the log has forgotten.
-    pub(crate) fn set_aside(&self, host: &Host, rank: Rank) -> io::Result<()> {
+    /// Gives up the snapshot of a group that the log has forgotten. The file is set aside, unless
+    /// it is sound and `is_copied`.
+    pub(crate) fn retire(&self, host: &Host, is_copied: bool) -> io::Result<()> {
         self.close();
+        let is_spare = is_copied && self.loss.get().is_none() && !self.is_damaged();
         self.newest.store(None);
-        set_aside::put(host, self.group, &self.path, rank)
+        if is_spare {
+            return remove_durably(&*self.vfs, &self.path);
+        }
+        set_aside::put(host, self.group, &self.path)
     }
 
     fn draft(&self, path: &Path, pace: Pace) -> anyhow::Result<Draft> {

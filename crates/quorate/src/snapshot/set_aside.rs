@@ -1,106 +1,140 @@
-//! What is left of deleted replicas, which stays in `set-aside/` for a while. A group's newest file
-//! is `group-N`, and the others have a number after that name.
+//! The folder `set-aside/`, which keeps what deleted replicas had for a while.
+//!
+//! A replica's copy has a name that says what it holds, and is never written again. `group-N` is a
+//! second name of the copy that an undo needs. Other files of the group have a number after that.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
 };
 
 use quorate_host::Host;
-use quorate_raft::{GroupId, Index};
+use quorate_raft::{EntryId, GroupId};
 use quorate_vfs::Open;
 
-use super::SnapshotFile;
-use crate::startup::{backup_file, group_of_file};
+use super::{file::HEADER_BYTES, link};
+use crate::{
+    replicated::mix,
+    startup::{backup_file, group_of_file},
+};
 
-/// Whether a snapshot takes the place of the group's newest file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rank {
-    Newest,
-    /// It may be only the copy that an interrupted restore has made of its backup.
-    Lesser,
-}
+const FOLDER: &str = "set-aside";
+const INCARNATION: &str = "incarnation-";
+const DRAFT: &str = ".partial";
 
 fn dir(host: &Host) -> PathBuf {
-    host.config.data_dir.join("set-aside")
+    host.config.data_dir.join(FOLDER)
 }
 
-/// Where a replica writes its last backup before it is deleted. It creates the folder.
-pub(crate) fn last_backup(host: &Host, group: GroupId) -> io::Result<PathBuf> {
+/// The path for a copy of this node's replica, up to the entry `last`. `is_export` says that a
+/// state machine on disk is asked for the state. It creates the folder.
+pub(crate) fn copy_path(
+    host: &Host,
+    group: GroupId,
+    birth: u64,
+    last: EntryId,
+    is_export: bool,
+) -> io::Result<PathBuf> {
     host.vfs.create_dir_all(&dir(host))?;
-    Ok(backup_file(&dir(host), group).with_extension("last"))
+    // A forced cluster or a replacement counts incarnations anew, in the same directory.
+    let owner = mix(host.identity.cluster_id, host.identity.me.0, last.term.0);
+    let tag = mix(owner, is_export.into(), 0) >> 32;
+    let name = format!("{INCARNATION}{birth}.index-{}.{tag:08x}", last.index.0);
+    Ok(backup_file(&dir(host), group).with_added_extension(name))
 }
 
-fn last_index(host: &Host, path: &Path) -> Option<Index> {
-    let head = SnapshotFile::open(host.vfs.open(path, Open::Read).ok()?, path).ok()?.head;
-    Some(head.stamp.map_or(head.applied, |stamp| stamp.last).index)
+/// The path of `group-N` within a data directory.
+pub(crate) fn short_name(group: GroupId) -> PathBuf {
+    backup_file(Path::new(FOLDER), group)
 }
 
-/// Sets aside the replica's last backup if it wrote one, and the snapshot at `path` unless that
-/// backup has all of it.
-pub(crate) fn put(host: &Host, group: GroupId, path: &Path, rank: Rank) -> io::Result<()> {
-    let backup = last_backup(host, group)?;
-    if let Some(saved) = last_index(host, &backup) {
-        if last_index(host, path).is_some_and(|index| index <= saved) {
-            host.vfs.remove(path)?;
+fn short_path(host: &Host, group: GroupId) -> PathBuf {
+    host.config.data_dir.join(short_name(group))
+}
+
+pub(crate) fn exists(host: &Host, path: &Path) -> bool {
+    host.vfs.open(path, Open::Read).is_ok()
+}
+
+pub(crate) fn has_short_name(host: &Host, group: GroupId) -> bool {
+    exists(host, &short_path(host, group))
+}
+
+/// Makes `group-N` a name of `copy`. A file that has only this name gets a number.
+pub(crate) fn give_short_name(host: &Host, group: GroupId, copy: &Path) -> anyhow::Result<()> {
+    let short = short_path(host, group);
+    if exists(host, &short) {
+        let own = outline(host, &short).ok();
+        let mut others = files(host, group)?.into_iter().filter(|path| *path != short);
+        if own.is_none() || !others.any(|path| outline(host, &path).ok() == own) {
+            host.vfs.rename(&short, &numbered_path(host, group)?)?;
         }
-        take(host, group, &backup, Rank::Newest)?;
     }
-    take(host, group, path, rank)
+    link(host, copy, &short)
 }
 
-/// A replica without a file leaves an empty one, which stands for the files of its state machine.
-fn take(host: &Host, group: GroupId, path: &Path, rank: Rank) -> io::Result<()> {
-    let (vfs, dir) = (&host.vfs, dir(host));
-    let mut aside = backup_file(&dir, group);
-    if [path, &aside].iter().all(|it| vfs.open(it, Open::Read).is_ok()) {
-        let number = numbers(host, group)?.into_iter().max().unwrap_or(0).saturating_add(1);
-        let numbered = aside.with_extension(number.to_string());
-        match rank {
-            Rank::Newest => vfs.rename(&aside, &numbered)?,
-            Rank::Lesser => aside = numbered,
-        }
-    }
-    match vfs.rename(path, &aside) {
+/// The header of a file and the checksum of its trailer, which covers the stamp of a copy.
+fn outline(host: &Host, path: &Path) -> io::Result<([u8; HEADER_BYTES], [u8; 4])> {
+    let file = host.vfs.open(path, Open::Read)?;
+    let mut outline = ([0; HEADER_BYTES], [0; 4]);
+    file.read_exact_at(&mut outline.0, 0)?;
+    file.read_exact_at(&mut outline.1, file.size_bytes()?.saturating_sub(4))?;
+    Ok(outline)
+}
+
+/// Moves the snapshot at `path` here, as it is. A group without any file gets an empty one, which
+/// stands for the files of its state machine.
+pub(crate) fn put(host: &Host, group: GroupId, path: &Path) -> io::Result<()> {
+    host.vfs.create_dir_all(&dir(host))?;
+    let is_first = !has_short_name(host, group);
+    let aside = if is_first { short_path(host, group) } else { numbered_path(host, group)? };
+    match host.vfs.rename(path, &aside) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            vfs.open(&aside, Open::Create)?;
+            host.vfs.open(&short_path(host, group), Open::Create)?;
         }
         renamed => renamed?,
     }
-    vfs.sync_dir(&dir)?;
+    host.vfs.sync_dir(&dir(host))?;
     // A power cut must not bring it back under a later replica.
-    path.parent().map_or(Ok(()), |source| vfs.sync_dir(source))
+    path.parent().map_or(Ok(()), |source| host.vfs.sync_dir(source))
 }
 
-/// At a start, removes unfinished backups, and returns the groups that have a file there.
-pub(crate) fn tidy(host: &Host) -> io::Result<Vec<GroupId>> {
+fn numbered_path(host: &Host, group: GroupId) -> io::Result<PathBuf> {
+    let number = |path: &PathBuf| path.extension()?.to_str()?.parse::<u64>().ok();
+    let short = short_path(host, group);
+    let numbered = files(host, group)?.into_iter().filter(|it| it.with_extension("") == short);
+    let highest = numbered.filter_map(|path| number(&path)).max().unwrap_or(0);
+    Ok(short.with_added_extension(highest.saturating_add(1).to_string()))
+}
+
+/// The group of a file that the library has put here. Release 0.4.0 also wrote `group-N.last`.
+fn group_of(name: &str) -> Option<GroupId> {
+    let (stem, rest) = name.split_once('.').unwrap_or((name, "0"));
+    let is_own = rest.starts_with(INCARNATION) || rest == "last" || rest.parse::<u64>().is_ok();
+    group_of_file(stem).filter(|_| is_own && !name.ends_with(DRAFT))
+}
+
+fn files(host: &Host, group: GroupId) -> io::Result<Vec<PathBuf>> {
+    let names = host.vfs.list(&dir(host))?.into_iter();
+    Ok(names.filter(|name| group_of(name) == Some(group)).map(|it| dir(host).join(it)).collect())
+}
+
+/// At a start, removes unfinished copies, and returns the groups that have a file here.
+pub(crate) fn tidy(host: &Host) -> io::Result<BTreeSet<GroupId>> {
     let names = match host.vfs.list(&dir(host)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed?,
     };
-    for name in &names {
-        let draft = name.strip_suffix(".partial").and_then(|it| it.split_once(".last."));
-        if draft.is_some_and(|(stem, _)| group_of_file(stem).is_some()) {
+    for name in names.iter().filter(|name| name.ends_with(DRAFT)) {
+        if name.split('.').next().and_then(group_of_file).is_some() {
             host.vfs.remove(&dir(host).join(name))?;
         }
     }
-    Ok(names.iter().filter_map(|name| group_of_file(name)).collect())
-}
-
-/// The numbers of a group's other files.
-fn numbers(host: &Host, group: GroupId) -> io::Result<Vec<u64>> {
-    let number = |name: &String| {
-        let (stem, number) = name.split_once('.')?;
-        number.parse().ok().filter(|_| group_of_file(stem) == Some(group))
-    };
-    Ok(host.vfs.list(&dir(host))?.iter().filter_map(number).collect())
+    Ok(names.iter().filter_map(|name| group_of(name)).collect())
 }
 
 /// Deletes a group's files.
 pub(crate) fn delete(host: &Host, group: GroupId) -> io::Result<()> {
-    let newest = backup_file(&dir(host), group);
-    for number in numbers(host, group)? {
-        host.vfs.remove(&newest.with_extension(number.to_string()))?;
-    }
-    host.vfs.remove(&newest)
+    files(host, group)?.iter().try_for_each(|path| host.vfs.remove(path))
 }

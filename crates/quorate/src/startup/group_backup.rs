@@ -1,19 +1,16 @@
 //! The backup from which one group is restored in a running cluster.
 
-use std::{
-    path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use quorate_host::{Clock, Host, SYSTEM_GROUP};
+use quorate_host::{Host, SYSTEM_GROUP};
 use quorate_raft::{EntryId, GroupId, Index};
 use quorate_vfs::Vfs;
 
-use super::restore::{self, FILE_PREFIX, PLAUSIBLE_MICROS, RestoreOptions};
+use super::restore::{self, FILE_PREFIX, RestoreOptions};
 use crate::{
-    replicated::Records,
-    snapshot::{self, SnapshotFile},
+    replicated::{Origin, Records},
+    snapshot::{SnapshotFile, Stamp, set_aside},
 };
 
 /// A checked file. It stays open, since the restore may set another aside under its name.
@@ -21,6 +18,7 @@ use crate::{
 pub(crate) struct GroupBackup {
     file: SnapshotFile,
     path: PathBuf,
+    pub(crate) fingerprint: u64,
 }
 
 impl GroupBackup {
@@ -36,16 +34,16 @@ impl GroupBackup {
             "{} is a backup of group 0, which is restored as a new cluster",
             path.display()
         );
-        file.verify()?;
-        Ok(Self { file, path: path.to_owned() })
+        Ok(Self { fingerprint: file.fingerprint()?, file, path: path.to_owned() })
     }
 
     /// The last entry that it holds.
     pub(crate) fn last(&self) -> EntryId {
-        self.file.head.stamp.map_or(self.file.head.applied, |stamp| stamp.last)
+        self.file.last()
     }
 
-    /// Checks that it is not the file of another group of this cluster, which a typo would name.
+    /// Checks that it is not the file of another group of this cluster, which a typo would name,
+    /// nor an undo that a member has kept from an earlier recovery.
     pub(crate) fn check_group(&self, id: u64, records: &Records) -> anyhow::Result<()> {
         let held = self.file.head.backup_of.map_or(id, |group| group.0);
         ensure!(
@@ -53,7 +51,27 @@ impl GroupBackup {
             "{} is a backup of group {held}, which exists: name a file of group {id}",
             self.path.display()
         );
+        let stamp = self.file.head.stamp.filter(|it| it.cluster_id == records.cluster_id);
+        let is_earlier = |(stamp, origin): (Stamp, &Origin)| stamp.birth < origin.undo.0;
+        ensure!(
+            !(self.is_undo_of(id) && stamp.zip(records.origins.get(&id)).is_some_and(is_earlier)),
+            "{} is from before an earlier recovery than the last: take another member's file, or \
+             name this one by its long name",
+            self.path.display()
+        );
         Ok(())
+    }
+
+    /// The origin of the group `id`, if that is this backup and the group has not moved since.
+    pub(crate) fn origin_in(&self, id: u64, records: &Records) -> Option<Origin> {
+        let has_moved = records.is_moving(id) || records.lineage(id).floor != EntryId::default();
+        records.origins.get(&id).filter(|it| it.source == self.fingerprint && !has_moved).copied()
+    }
+
+    /// Whether it was opened as `set-aside/group-ID`, of any member.
+    pub(crate) fn is_undo_of(&self, id: u64) -> bool {
+        let path = std::path::absolute(&self.path);
+        path.is_ok_and(|path| path.ends_with(set_aside::short_name(GroupId(id))))
     }
 
     /// Why it cannot be the newest state of the group `id`, as far as `records` tell.
@@ -66,7 +84,7 @@ impl GroupBackup {
                     self.last() < lineage.floor || self.last().index < lineage.floor.index;
                 is_older.then_some("older than the one with which the interrupted restore began")
             }
-            None => Some("of an earlier release or was set aside, and does not say how old it is"),
+            None => Some("of an earlier release, and does not say how old it is"),
             Some(it) if it.cluster_id != records.cluster_id => Some("of another cluster"),
             Some(it) if it.birth < lineage.run => Some("from before the group's last restore"),
             Some(it) if it.last < lineage.floor => Some("from before the group's last move"),
@@ -74,29 +92,10 @@ impl GroupBackup {
         }
     }
 
-    /// Checks that an interrupted restore has made `snapshot` from this backup.
-    pub(crate) fn check_source_of(&self, snapshot: Option<&SnapshotFile>) -> anyhow::Result<()> {
-        let content = |it: &SnapshotFile| {
-            it.verify().map(|sum| (sum, it.state_bytes, it.head.given, it.head.library.clone()))
-        };
-        ensure!(
-            snapshot.map(content).transpose()? == Some(content(&self.file)?),
-            "this member has a replica of the group that is not from {}: repeat the restore with \
-             the file that it began with, or call `Member::roll_back_group`",
-            self.path.display()
-        );
-        Ok(())
-    }
-
-    /// Makes it the snapshot of `group`, which has no replica on `host`.
-    pub(crate) fn restore(self, host: &Host, group: GroupId) -> anyhow::Result<()> {
-        let now = if matches!(host.clock, Clock::System { .. }) {
-            SystemTime::now()
-        } else {
-            UNIX_EPOCH + Duration::from_micros(PLAUSIBLE_MICROS.start + host.clock.now().0 / 1000)
-        };
+    /// Copies it to `path`, as the first snapshot of a new incarnation.
+    pub(crate) fn stage(&self, host: &Host, path: &Path) -> anyhow::Result<SnapshotFile> {
+        let now = restore::wall_time(host);
         let index = restore::base_index(self.last().index.0, RestoreOptions::lenient(), true, now)?;
-        let path = snapshot::path(&host.config.data_dir, host.identity.me, group);
-        restore::copy(&host.vfs, (self.file, &self.path), &path, Index(index)).map(drop)
+        restore::copy(&host.vfs, (&self.file, &self.path), path, Index(index))
     }
 }

@@ -1,5 +1,6 @@
 //! Opens a member's directory, and recovers its groups.
 
+mod backup_info;
 mod founding;
 mod generations;
 mod group_backup;
@@ -21,20 +22,20 @@ use quorate_host::{
 };
 use quorate_vfs::Vfs;
 
-pub use self::restore::RestoreOptions;
+pub use self::{backup_info::BackupInfo, restore::RestoreOptions};
 pub(crate) use self::{
     founding::{bootstrap, check_founded_once, end_bootstrap, mark_founded_twice},
     generations::{Generation, Generations},
     group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
     local_file::{Birth, LocalFile},
-    restore::{backup_file, group_of_file, restore},
+    restore::{backup_file, group_of_file, micros, restore, wall_time},
 };
 use crate::{
     Config, FatalKind, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
     log::LogReader,
-    process::{Counters, Group, Life, Process, Router},
+    process::{Counters, Group, Life, Process, Router, Surroundings},
     replicated::{Replicated, SharedState},
     simulation::Sides,
     snapshot,
@@ -71,7 +72,8 @@ impl Recovered {
         let apply = attach(&process, &process.first, machine)?;
         process.first.set_life(Life::Open);
         let state = Arc::clone(apply.machine().state());
-        let (machine, pending) = (Arc::clone(&state.machine), Arc::clone(&state.pending));
+        let machine = state.machine()?;
+        let pending = Arc::clone(&state.pending);
         let replica = Arc::clone(&process.first.replica);
         Ok(Opened { sides: Sides { replica, machine, pending, raft, log, apply }, process, state })
     }
@@ -161,7 +163,7 @@ pub(crate) fn open(
     } else {
         stored.unwrap_or(configured)
     };
-    let router = Router::new(env.peers);
+    let router = Router::new(env.peers, env.clock.clone());
     let env = Env { peers: Arc::clone(&router) as _, ..env };
     let counters = Arc::<Counters>::default();
     let (host, observer) = (config.host(local.oldest_version), Arc::clone(&counters));
@@ -190,17 +192,18 @@ pub(crate) fn open(
     let is_new = !ids.contains(&SYSTEM_GROUP);
     let ids: Vec<_> = is_new.then_some(SYSTEM_GROUP).into_iter().chain(ids).collect();
     snapshot::tidy(&host, &ids)?;
-    let (mut groups, news) = (BTreeMap::new(), Arc::default());
+    let mut groups = BTreeMap::new();
+    let news = Arc::default();
+    let shared = Surroundings { host: &host, news: &news, reader: &reader, fence: &router.fence };
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
         let (state, number) = (opening.open_bare_state(id, config.uses_redb)?, opening.draw());
         let (group, mut installed) = Group::new(
-            &host,
+            shared,
             id,
             local.births.get(host.identity.cluster_id, host.identity.me, id.0).number,
             logged.unwrap_or_else(|| host.identity.membership()),
             state,
-            &news,
             number,
         )?;
         if id == SYSTEM_GROUP || !config.groups.bears_damage {
@@ -216,9 +219,9 @@ pub(crate) fn open(
         opening.add(&group.replica, applied, installed, config.group(id));
         groups.insert(id, group);
     }
-    let process =
-        Process::new(config.clone(), groups, local, reader, router, counters, opening.draw())?;
+    let process = Process::new(config.clone(), groups, local, router, counters, opening.draw())?;
     process.find_set_aside()?;
+    process.find_staged()?;
     process.update_routes(true);
     let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
     opening.free_inherited_ids()?;

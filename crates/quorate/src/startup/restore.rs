@@ -15,7 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use quorate_host::{Bootstrap, SYSTEM_GROUP};
+use quorate_host::{Bootstrap, Clock, Host, SYSTEM_GROUP};
 use quorate_raft::{EntryId, GroupId, Index, Term};
 use quorate_vfs::{Open, RealVfs, Vfs};
 
@@ -28,7 +28,7 @@ use crate::{
 
 /// The times that can be a base index: from the year 2005 to 2255. An earlier one is of a clock
 /// that was never set, and a later one is not exact as an `f64`.
-pub(super) const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
+const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
 /// A restore's time that is older than this is taken for that of an earlier restore.
 const RESTORE_AGE_MAX: Duration = Duration::from_hours(24);
 /// A restore's time may be this far ahead of a founder's clock.
@@ -101,7 +101,7 @@ pub(super) fn open_on(vfs: &dyn Vfs, path: &Path) -> anyhow::Result<SnapshotFile
         path.display()
     );
     let file = SnapshotFile::open(file, path)?;
-    ensure!(file.has_state, "{} is not a backup: it holds no state", path.display());
+    ensure!(file.replaces_state(), "{} is not a backup: it holds no state", path.display());
     Ok(file)
 }
 
@@ -179,7 +179,15 @@ fn mixture(stamps: &[(u64, Stamp)], records: &Records) -> Option<String> {
     })
 }
 
-fn micros(time: SystemTime) -> u64 {
+/// The time of day at `host`. A simulated clock begins at the first plausible time.
+pub(crate) fn wall_time(host: &Host) -> SystemTime {
+    if matches!(host.clock, Clock::System { .. }) {
+        return SystemTime::now();
+    }
+    UNIX_EPOCH + Duration::from_micros(PLAUSIBLE_MICROS.start + host.clock.now().0 / 1000)
+}
+
+pub(crate) fn micros(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros().try_into().unwrap_or(u64::MAX)
 }
 
@@ -220,13 +228,13 @@ pub(super) fn base_index(
     Ok(micros(began))
 }
 
-/// Copies a backup to `path`, as a snapshot at `index`. Returns its last entry.
+/// Copies a backup to `path`, as a snapshot at `index`.
 pub(super) fn copy(
     vfs: &Arc<dyn Vfs>,
-    (file, source): (SnapshotFile, &Path),
+    (file, source): (&SnapshotFile, &Path),
     path: &Path,
     index: Index,
-) -> anyhow::Result<EntryId> {
+) -> anyhow::Result<SnapshotFile> {
     if let Some(parent) = path.parent() {
         vfs.create_dir_all(parent).with_context(|| format!("create {}", parent.display()))?;
     }
@@ -236,11 +244,11 @@ pub(super) fn copy(
     // A state that had applied nothing has term 0, which no entry can have.
     let applied = EntryId { index, term: file.head.applied.term.max(Term(1)) };
     let (mut copy, name) = draft.finish(
-        Head { applied, installed: None, backup_of: None, stamp: None, ..file.head },
-        true,
+        Head { applied, installed: None, backup_of: None, stamp: None, ..file.head.clone() },
+        file.has_state,
     )?;
     name.rename(&mut copy, path)?;
-    Ok(applied)
+    Ok(copy)
 }
 
 /// The cluster's id derives from the backup and the base index, so its members refuse those of the
@@ -278,7 +286,7 @@ pub(crate) fn restore(
         let (mut file, path) = (open(source)?, snapshot::path(dir, identity.me, group));
         let keeps = |id| files.contains_key(&GroupId(id));
         file.head.library = library_state::for_restore(&file.head.library, keeps)?.into();
-        groups.push((group, copy(&vfs, (file, source), &path, index)?));
+        groups.push((group, copy(&vfs, (&file, source), &path, index)?.head.applied));
     }
     let local = LocalFile {
         id: config.me,
@@ -309,7 +317,7 @@ mod tests {
         let draft = Draft::create(&vfs, &path, Pace::Full, Arc::default()).unwrap();
         let installed = Some(quorate_raft::Membership::of_voters([quorate_raft::NodeId(1)]));
         let (file, _name) = draft.finish(Head { installed, ..Head::default() }, true).unwrap();
-        assert_eq!(copy(&vfs, (file, &path), &path, Index(9)).unwrap().term, Term(1));
+        assert_eq!(copy(&vfs, (&file, &path), &path, Index(9)).unwrap().last().term, Term(1));
         assert_eq!(open(&path).unwrap().head.installed, None);
     }
 

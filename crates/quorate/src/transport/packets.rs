@@ -244,7 +244,12 @@ impl Packets {
                 }
             }
             match host.admits(from, peer_info) {
-                Admission::Admitted => self.take_admitted(&process, from, &packet.slice_ref(body)),
+                Admission::Admitted => {
+                    self.take_admitted(&process, from, &packet.slice_ref(body));
+                    if kind == Kind::Greeting || !is_connected {
+                        process.set_reached(from, is_known);
+                    }
+                }
                 Admission::OtherDirectory => drop(reply(Kind::OtherDirectory, &[])),
                 Admission::Unavailable => {}
             }
@@ -321,6 +326,7 @@ impl Link for Packets {
         let addresses = peers.addresses.clone();
         drop(peers);
         for (node, _) in silent {
+            process.set_reached(node, false);
             process.host.peer_disconnected(node);
         }
         for (node, address) in

@@ -87,13 +87,15 @@ impl Link for Sockets {
     fn connect(&self, process: &Arc<Process>) -> anyhow::Result<()> {
         let host = &process.host;
         let live = process.known().into_iter().filter(crate::replicated::Record::is_live);
+        let dialled = |record| self.url(&process.address_to_dial(record));
+        let live: Vec<_> = live.collect();
         let config = quorate_net::Config {
             me: host.identity.me,
             cluster_id: host.identity.cluster_id,
             peer_info: host.peer_info(),
             address: String::new(),
             listen: Vec::new(),
-            peers: live.map(|record| (record.node, self.url(&record.address))).collect(),
+            peers: live.iter().map(|record| (record.node, dialled(record))).collect(),
             tls: self.tls.clone(),
             limits: limits(),
         };
@@ -148,7 +150,10 @@ fn take_in(process: &Arc<Process>, from: NodeId, event: PeerEvent) {
     match event {
         PeerEvent::Message(message) => as_own(|| process.take_message(from, message)),
         PeerEvent::Connected(_) => process.peer_connected(from),
-        PeerEvent::Disconnected(_) => host.peer_disconnected(from),
+        PeerEvent::Disconnected(_) => {
+            process.set_reached(from, false);
+            host.peer_disconnected(from);
+        }
         PeerEvent::Gone => host.peer_gone(from),
         PeerEvent::KnowsOtherDirectory => process.refused_by(from),
         PeerEvent::Removed => host.is_removed(from),

@@ -106,3 +106,32 @@ async fn a_member_that_was_away_finds_a_leader_that_it_never_knew() {
     add(&moved, 2..3).await;
     assert_eq!(members[0].members()[0].address, cluster.address(9));
 }
+
+#[tokio::test]
+async fn new_addresses_reach_members_that_were_replaced_or_added() {
+    let [old, new] = [28593, 28594].map(|port| Cluster::new(port, 3));
+    let mut members = old.start_all();
+    for id in 1..=3 {
+        members.remove(0);
+        std::fs::remove_dir_all(old.dir(id)).unwrap();
+        members[0].replace_member(id, old.address(id)).await.unwrap();
+        members.push(block_on(old.config(id).open(Start::Resume, Numbers::default())).unwrap());
+        voters(&members[2], &[1, 2, 3]).await;
+    }
+    members[0].add_voter(4, old.address(4)).await.unwrap();
+    members.push(old.start(4));
+    voters(&members[3], &[1, 2, 3, 4]).await;
+    add(&members[3], 0..1).await;
+    let stored = || std::fs::read(old.dir(4).join("library")).unwrap();
+    until(async || String::from_utf8_lossy(&stored()).contains(&old.address(4))).await;
+    members.clear();
+    for id in 1..=4 {
+        std::fs::rename(old.dir(id), new.dir(id)).unwrap();
+        members.push(new.start(id));
+    }
+    for member in &members {
+        has(member, 1).await;
+        let is_new = |it: &quorate::MemberDetails| it.address == new.address(it.id);
+        until(async || member.members().iter().all(is_new)).await;
+    }
+}

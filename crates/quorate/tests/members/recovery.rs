@@ -168,3 +168,19 @@ async fn damaged_member_keeps_a_group_that_later_members_have_not_opened() {
     damage_snapshot(&cluster.dir(1));
     has(&open(&cluster.start(1), 7).await, 1).await;
 }
+
+#[tokio::test]
+async fn founder_that_was_restored_from_another_file_ends() {
+    let [old, new] = [(28595, 1), (28596, 3)].map(|(port, founders)| Cluster::new(port, founders));
+    let member = old.start(1);
+    for (number, day) in (0..).zip(["monday", "friday"]) {
+        member.propose(&number).await.unwrap();
+        member.backup(old.root.path().join(day)).await.unwrap();
+    }
+    let options = RestoreOptions::default().began_at(SystemTime::now());
+    let members = [(1, "friday"), (2, "monday"), (3, "friday")]
+        .map(|(id, day)| restored(new.config(id), &old.root.path().join(day), options).unwrap());
+    let why = end_of(&members[1]).await;
+    assert!(why.contains("[1, 3] were restored from another backup"), "{why}");
+    has(&members[0], 2).await;
+}

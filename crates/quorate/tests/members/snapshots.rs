@@ -175,3 +175,30 @@ async fn state_that_is_too_deep_keeps_its_log_and_its_member() {
         member.stop().unwrap();
     }
 }
+
+/// A clone or a drop of this state would overflow the stack of any thread.
+#[tokio::test]
+async fn far_too_deep_state_is_backed_up_and_aborts_nothing() {
+    const DEPTH: usize = 2_000_000;
+    let cluster = Cluster::new(28592, 1);
+    let backup = cluster.root.path().join("backup");
+    let config = || cluster.config(1).groups(|_| Ok(Nested::default()));
+    let member = config().open(Start::Found, Nested::default()).await.unwrap();
+    member.create_group(7, &[1]).await.unwrap();
+    let shard = member.replica::<Nested>(7).await.unwrap();
+    for group in [&member, &shard] {
+        group.propose(&DEPTH).await.unwrap();
+        assert!(group.take_snapshot().await.is_err());
+    }
+    assert_eq!(metric(&member, "quorate_groups_too_deep"), 2);
+    member.backup_all(&backup).await.unwrap();
+    member.remove_group(7).await.unwrap();
+    drop((member, shard));
+    std::fs::remove_dir_all(cluster.dir(1)).unwrap();
+    let restore = Start::Restore(backup, quorate::RestoreOptions::default());
+    let member = config().open(restore, Nested::default()).await.unwrap();
+    for group in [&member, &member.replica::<Nested>(7).await.unwrap()] {
+        let depth = group.read(|it| std::iter::successors(Some(it), |it| it.0.first()).count());
+        assert_eq!(depth.await, Ok(DEPTH));
+    }
+}

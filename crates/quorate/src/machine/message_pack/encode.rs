@@ -11,6 +11,9 @@ use serde::{Serialize, Serializer, ser};
 use super::{SOME_NIL, VALUE_DEPTH_MAX};
 use crate::{BoxError, machine::TooDeep};
 
+/// The most `Some`s and newtypes around a value, at all its levels together.
+const WRAPPERS_MAX: usize = 4 * VALUE_DEPTH_MAX;
+
 /// An encoded value.
 pub(crate) struct Encoded {
     pub(crate) bytes: Vec<u8>,
@@ -29,11 +32,21 @@ pub(crate) fn to_vec(value: &impl Serialize) -> Result<Encoded, BoxError> {
     Ok(Encoded { bytes, has_extension: seen.extension.get(), depth: seen.deepest.get() })
 }
 
-/// A stream cannot be taken back, so a first pass only looks for skipped fields.
-pub(crate) fn write(to: &mut dyn Write, value: &impl Serialize) -> Result<(), BoxError> {
-    let seen = Seen::default();
-    pass(&mut io::sink(), value, &seen)?;
-    pass(to, value, &seen)
+/// What a pass over a value has found out. A stream cannot be taken back, so skipped fields must be
+/// known before it begins.
+pub(crate) struct Survey(Seen);
+
+impl Survey {
+    /// Visits `value` down to the greatest depth that is encoded, and no further.
+    pub(crate) fn of(value: &impl Serialize) -> Result<Self, BoxError> {
+        let seen = Seen::default();
+        pass(&mut io::sink(), value, &seen).map(|()| Self(seen))
+    }
+
+    /// Writes the value, or a clone of it.
+    pub(crate) fn write(&self, to: &mut dyn Write, value: &impl Serialize) -> Result<(), BoxError> {
+        pass(to, value, &self.0)
+    }
 }
 
 fn pass<W: Write + ?Sized>(
@@ -55,11 +68,29 @@ struct Seen {
     skipped_field: Cell<bool>,
     extension: Cell<bool>,
     deepest: Cell<usize>,
+    /// The `Some`s and newtypes around the value that is being written.
+    wrappers: Cell<usize>,
 }
 
 impl Seen {
     fn wrap<T>(&self, inner: T, depth: usize) -> Adapter<'_, T> {
         Adapter { inner, seen: self, somes: 0, depth }
+    }
+
+    /// Runs `write` inside a `Some` or a newtype. These take no level, but do take stack.
+    fn within_wrapper<T, E: ser::Error>(
+        &self,
+        write: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let outside = self.wrappers.replace(self.wrappers.get() + 1);
+        let written = if outside < WRAPPERS_MAX { write() } else { Err(self.too_deep()) };
+        self.wrappers.set(outside);
+        written
+    }
+
+    fn too_deep<E: ser::Error>(&self) -> E {
+        self.deepest.set(usize::MAX);
+        E::custom(TooDeep)
     }
 
     fn descend_to<E: ser::Error>(&self, depth: usize) -> Result<usize, E> {
@@ -145,7 +176,7 @@ impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
-        value.serialize(Self { somes: self.somes + 1, ..self })
+        self.seen.within_wrapper(|| value.serialize(Self { somes: self.somes + 1, ..self }))
     }
 
     fn serialize_none(self) -> Result<S::Ok, S::Error> {
@@ -157,7 +188,7 @@ impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
             return self.inner.serialize_unit();
         }
         self.seen.extension.set(true);
-        let too_deep = |_| ser::Error::custom("more than 255 `Some`s are nested");
+        let too_deep = |_| self.seen.too_deep::<S::Error>();
         let content = (SOME_NIL.cast_signed(), Count(self.somes.try_into().map_err(too_deep)?));
         self.inner.serialize_newtype_struct(rmp_serde::MSGPACK_EXT_STRUCT_NAME, &content)
     }
@@ -168,7 +199,7 @@ impl<'a, S: Serializer> Serializer for Adapter<'a, S> {
         value: &T,
     ) -> Result<S::Ok, S::Error> {
         let value = Adapter { inner: value, seen: self.seen, somes: self.somes, depth: self.depth };
-        self.inner.serialize_newtype_struct(name, &value)
+        self.seen.within_wrapper(|| self.inner.serialize_newtype_struct(name, &value))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(

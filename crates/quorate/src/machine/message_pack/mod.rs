@@ -15,7 +15,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 pub(super) use self::{
     decode::from_read,
-    encode::{to_vec, write},
+    encode::{Survey, to_vec},
 };
 use super::{BoxError, Codec};
 
@@ -36,7 +36,8 @@ const RELEASED_NESTING: usize = 1024;
 /// Values come back as serde described them, `Some(None)` and `skip_serializing_if` included. Serde
 /// does not describe fields with `#[serde(skip)]`, nor the variant of an untagged enum.
 ///
-/// A value may be nested 2,048 levels deep, and a command 1,023. A deeper one is not encoded.
+/// A value may be nested 2,048 levels deep, and a command 1,023. A deeper one is not encoded,
+/// nor is one inside more than 8,192 `Some`s and newtypes, or a nil directly inside 256 `Some`s.
 #[derive(Clone, Copy, Debug)]
 pub struct MessagePack;
 
@@ -97,7 +98,7 @@ mod tests {
 
     fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Vec<u8> {
         let (bytes, mut streamed) = (MessagePack::encode(value).unwrap(), Vec::new());
-        write(&mut streamed, value).unwrap();
+        Survey::of(value).unwrap().write(&mut streamed, value).unwrap();
         assert_eq!(streamed, bytes);
         assert_eq!(from_read::<T>(&mut &*bytes).unwrap(), *value);
         for length in 0..bytes.len() {
@@ -157,6 +158,25 @@ mod tests {
             assert!(MessagePack::encode_for_log(&list(command)).is_err());
         };
         crate::jobs::machine_thread("test").spawn(checks).unwrap().join().unwrap();
+    }
+
+    #[derive(Serialize)]
+    struct Link(Option<Box<Self>>);
+
+    #[test]
+    fn chain_without_levels_is_too_deep_too() {
+        let check = || {
+            for (length, is_too_deep) in [(255, false), (256, true), (1_000_000, true)] {
+                let chain = (0..length).fold(Link(None), |it, _| Link(Some(it.into())));
+                let error = Survey::of(&chain).err();
+                assert_eq!(
+                    error.map(|it| it.is::<crate::machine::TooDeep>()),
+                    is_too_deep.then_some(true)
+                );
+                let _ = Box::leak(Box::new(chain));
+            }
+        };
+        crate::jobs::machine_thread("test").spawn(check).unwrap().join().unwrap();
     }
 
     #[test]

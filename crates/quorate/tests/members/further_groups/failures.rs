@@ -104,9 +104,9 @@ async fn group_without_a_majority_blocks_nothing_and_is_restored_alone() {
     until(async || survivor.read(|it| it.0.all.len()).local().await == Ok(3)).await;
     let index = survivor.backup_stale(&file).await.unwrap();
     for (id, backup) in [(7, &file), (8, &file), (9, &cluster.path("each/group-0"))] {
-        assert!(members[0].restore_group(id, backup).await.is_err());
+        assert!(members[0].recover(id, Recovery::Create, backup).await.is_err());
     }
-    members[0].restore_group(9, &file).await.unwrap();
+    members[0].recover(9, Recovery::Create, &file).await.unwrap();
     members[0].set_group_members(9, &[1, 2]).await.unwrap();
     let restored = replica(&members[1], 9).await;
     has(&restored, 3).await;
@@ -135,7 +135,7 @@ async fn forced_cluster_answers_from_no_group_that_it_lacks() {
         assert_eq!(forced.replica::<Faulty>(group).await.unwrap_err(), Error::GroupLost);
         assert_eq!(forced.create_group(group, &[1]).await, Err(Error::GroupLost));
     }
-    forced.restore_group(7, cluster.path("each/group-7")).await.unwrap();
+    forced.recover(7, Recovery::Create, cluster.path("each/group-7")).await.unwrap();
     for group in [6, 8] {
         forced.give_up_group(group).await.unwrap();
     }
@@ -156,7 +156,8 @@ async fn restored_cluster_opens_its_groups_and_a_lone_first_group_names_the_way(
     for member in &members {
         member.backup_each(old.path("each")).await.unwrap();
     }
-    let why = members[0].restore_group(8, old.path("each")).await.unwrap_err().to_string();
+    let why =
+        members[0].recover(8, Recovery::Create, old.path("each")).await.unwrap_err().to_string();
     assert!(why.contains("name one group's file"), "{why}");
     let restore = |name| {
         new.config(1).open(Start::Restore(old.path(name), RestoreOptions::default()), sound())
@@ -184,7 +185,7 @@ async fn forced_member_keeps_a_lost_group_set_aside_and_takes_its_id_again() {
     until(async || !cluster.path("1/set-aside/group-8").exists()).await;
     forced.create_group(8, &[1]).await.unwrap();
     has(&replica(&forced, 8).await, 0).await;
-    forced.restore_group(7, cluster.path("1/set-aside/group-7")).await.unwrap();
+    forced.recover(7, Recovery::Create, cluster.path("1/set-aside/group-7")).await.unwrap();
     has(&replica(&forced, 7).await, 2).await;
 }
 

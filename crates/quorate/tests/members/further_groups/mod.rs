@@ -2,19 +2,23 @@
 
 mod by_hand;
 mod failures;
+mod fencing;
+mod leaders;
 mod moves;
 mod rebirths;
+mod rollbacks;
 mod survivors;
 
 use std::{
     collections::BTreeSet,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::{Arc, Condvar, Mutex},
     time::Duration,
 };
 
 use quorate::{
-    Batch, BoxError, Config, Error, Machine, MemberRole, MessagePack, Replica, ReplicaState, Start,
+    Batch, BoxError, Config, Error, Machine, MemberRole, MessagePack, Recovery, Replica,
+    ReplicaState, Start,
 };
 use quorate_test_support::{PATIENCE, Wait};
 use serde::{Deserialize, Serialize};
@@ -91,6 +95,15 @@ impl Cluster {
         self.root.path().join(name)
     }
 
+    /// The incarnation in the name of each copy that a member has of a group.
+    fn incarnations_set_aside(&self, id: u64, group: u64) -> Vec<u64> {
+        let prefix = format!("group-{group}.incarnation-");
+        let files = std::fs::read_dir(self.path(&format!("{id}/set-aside"))).unwrap();
+        let names = files.map(|it| it.unwrap().file_name().into_string().unwrap());
+        let parse = |name: String| name.strip_prefix(&prefix)?.split('.').next()?.parse().ok();
+        names.filter_map(parse).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
     /// A member without a factory.
     fn plain(&self, id: u64) -> Config {
         let founders = (1..=self.founders).map(|id| (id, self.address(id)));
@@ -125,6 +138,41 @@ impl Cluster {
             members.push(start(config(self, id)).await);
         }
         members
+    }
+}
+
+/// While it is shut, state machines wait at it.
+#[derive(Clone, Default)]
+struct Gate(Arc<(Mutex<bool>, Condvar)>);
+
+/// Opens its gate when it is dropped, so that a failed test can stop its members.
+struct Shut(Gate);
+
+impl Gate {
+    fn shut(&self) -> Shut {
+        *self.0.0.lock().unwrap() = true;
+        Shut(self.clone())
+    }
+
+    fn pass(&self) {
+        drop(self.0.1.wait_while(self.0.0.lock().unwrap(), |is_shut| *is_shut));
+    }
+
+    /// A state machine that waits before it applies or restores.
+    fn machine(&self) -> Faulty {
+        let gate = self.clone();
+        let waits = move || {
+            gate.pass();
+            false
+        };
+        Faulty(Numbers::default(), Box::new(waits))
+    }
+}
+
+impl Drop for Shut {
+    fn drop(&mut self) {
+        *self.0.0.0.lock().unwrap() = false;
+        self.0.0.1.notify_all();
     }
 }
 

@@ -83,7 +83,7 @@ async fn removed_group_is_set_aside_before_it_is_deleted() {
     member.remove_group(7).await.unwrap();
     while views.next().await.is_some() {}
     assert_eq!(group.propose(&9).await, Err(Error::GroupRemoved));
-    member.restore_group(8, &aside).await.unwrap();
+    member.recover(8, Recovery::Create, &aside).await.unwrap();
     add(&replica(&member, 8).await, 3..4).await;
     assert!(deleted.lock().unwrap().is_empty());
 

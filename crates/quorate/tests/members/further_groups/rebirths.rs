@@ -10,7 +10,7 @@ use super::{
 };
 
 #[track_caller]
-fn refuses<T: std::fmt::Debug>(outcome: Result<T, impl ToString>, why: &str) {
+pub(super) fn refuses<T: std::fmt::Debug>(outcome: Result<T, impl ToString>, why: &str) {
     let error = outcome.unwrap_err().to_string();
     assert!(error.contains(why), "{error}");
 }
@@ -79,7 +79,7 @@ async fn state_on_disk_is_deleted_for_its_successor_and_no_sooner() {
     shift(&members[0], 7, &[1]).await;
     members[1].discard_group(7).await.unwrap();
     let right = disks.lock().unwrap()[&2].all();
-    assert!(right.len() == 2 && cluster.path("2/set-aside/group-7.1").exists());
+    assert_eq!((right.len(), cluster.incarnations_set_aside(2, 7)), (2, vec![0, 1]));
     shift(&members[1], 7, &[2]).await;
     drop((old, members));
     let members = cluster.start_with(|it, id| config(it, id).keep_set_aside(Duration::ZERO)).await;
@@ -96,7 +96,7 @@ async fn state_on_disk_is_deleted_for_its_successor_and_no_sooner() {
     shard().await.propose(&7).await.unwrap();
     shard().await.take_snapshot().await.unwrap();
     for (file, count) in [("two", 2), ("2/set-aside/group-7", 3)] {
-        members[1].roll_back_group(7, cluster.path(file)).await.unwrap();
+        members[1].recover(7, Recovery::RollBack, cluster.path(file)).await.unwrap();
         assert_eq!(shard().await.read(|it| it.all().len()).await, Ok(count));
     }
 }
@@ -106,7 +106,8 @@ async fn recovery_takes_only_the_newest_copy_of_a_group_without_a_leader() {
     let cluster = Cluster::new(28543, 3);
     let mut members = cluster.start_with(Cluster::config).await;
     let first = members[0].clone();
-    let recover = async |file: &str| first.recover_group(7, cluster.path(file)).await;
+    let recover =
+        async |file: &str| first.recover(7, Recovery::LostMajority, cluster.path(file)).await;
     for (group, file) in [(7, "unmoved"), (8, "other")] {
         first.create_group(group, &[2]).await.unwrap();
         replica(&members[1], group).await.backup(cluster.path(file)).await.unwrap();
@@ -123,13 +124,10 @@ async fn recovery_takes_only_the_newest_copy_of_a_group_without_a_leader() {
     refuses(refused.1, "another group");
     refuses(refused.2, "member 2 has group 7");
     shard.backup_stale(cluster.path("stale")).await.unwrap();
-    refuses(first.roll_back_group(7, cluster.path("other")).await, "group 8, which exists");
-    // The restore fails after the survivor has given up its replica.
-    let obstacle = cluster.path("2/library.new");
-    fs::create_dir(&obstacle).unwrap();
-    assert!(members[1].roll_back_group(7, cluster.path("stale")).await.is_err());
-    fs::remove_dir(obstacle).unwrap();
-    refuses(first.restore_group(7, cluster.path("old")).await, "interrupted restore");
+    refuses(
+        first.recover(7, Recovery::RollBack, cluster.path("other")).await,
+        "group 8, which exists",
+    );
     recover("stale").await.unwrap();
     add(&replica(&first, 7).await, 3..4).await;
 
@@ -139,13 +137,13 @@ async fn recovery_takes_only_the_newest_copy_of_a_group_without_a_leader() {
     add(&replica(&third, 7).await, 4..5).await;
     drop(third);
     refuses(recover("stale").await, "last restore");
-    first.roll_back_group(7, cluster.path("stale")).await.unwrap();
+    first.recover(7, Recovery::RollBack, cluster.path("stale")).await.unwrap();
     has(&replica(&first, 7).await, 3).await;
 
     // A member that returns saves what it has only in its log.
     let _third = start(cluster.config(3)).await;
     shift(&first, 7, &[1, 3]).await;
-    first.roll_back_group(7, cluster.path("3/set-aside/group-7")).await.unwrap();
+    first.recover(7, Recovery::RollBack, cluster.path("3/set-aside/group-7")).await.unwrap();
     has(&replica(&first, 7).await, 5).await;
 }
 
@@ -161,17 +159,26 @@ async fn lost_group_is_restored_beside_an_older_replica_alone() {
     replica(&members[1], 7).await.backup(cluster.path("new")).await.unwrap();
     drop(members);
     let forced = cluster.config(1).open(Start::Force, sound()).await.unwrap();
-    refuses(forced.restore_group(7, cluster.path("old")).await, "give_up_group");
-    forced.restore_group(7, cluster.path("new")).await.unwrap();
+    refuses(forced.recover(7, Recovery::Create, cluster.path("old")).await, "give_up_group");
+    forced.recover(7, Recovery::Create, cluster.path("new")).await.unwrap();
     has(&replica(&forced, 7).await, 3).await;
-    // The replica that this call sets aside takes the name of its file.
+    // A file that has only this name is not written over.
+    fs::remove_file(cluster.path("1/set-aside/group-7")).unwrap();
     fs::copy(cluster.path("old"), cluster.path("1/set-aside/group-7")).unwrap();
-    forced.roll_back_group(7, cluster.path("1/set-aside/group-7")).await.unwrap();
+    forced.recover(7, Recovery::RollBack, cluster.path("1/set-aside/group-7")).await.unwrap();
     let shard = replica(&forced, 7).await;
     has(&shard, 0).await;
     cluster.set_fault(1, 7, true);
     assert_eq!(shard.propose(&0).await, Err(Error::GroupFailed));
-    refuses(forced.recover_group(7, cluster.path("new")).await, "another cluster");
+    refuses(
+        forced.recover(7, Recovery::LostMajority, cluster.path("new")).await,
+        "another cluster",
+    );
+    cluster.set_fault(1, 7, false);
+    forced.recover(7, Recovery::RollBack, cluster.path("new")).await.unwrap();
+    let [kept, old] =
+        ["1/set-aside/group-7.1", "old"].map(|it| fs::read(cluster.path(it)).unwrap());
+    assert_eq!(kept, old);
 }
 
 #[tokio::test]
@@ -183,7 +190,7 @@ async fn restore_refuses_files_that_do_not_belong_together() {
         add(&replica(&member, group).await, 0..2).await;
     }
     member.backup_each(cluster.path("old")).await.unwrap();
-    member.roll_back_group(8, cluster.path("old/group-8")).await.unwrap();
+    member.recover(8, Recovery::RollBack, cluster.path("old/group-8")).await.unwrap();
     replica(&member, 8).await;
     member.backup_all(cluster.path("new")).await.unwrap();
     drop(member);
@@ -205,7 +212,7 @@ async fn restore_refuses_files_that_do_not_belong_together() {
     let restored = restore(RestoreOptions::default().allow_mixed_files()).await.unwrap();
     has(&replica(&restored, 8).await, 2).await;
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/stamped-backup");
-    restored.restore_group(9, fixture).await.unwrap();
+    restored.recover(9, Recovery::Create, fixture).await.unwrap();
     has(&replica(&restored, 9).await, 2).await;
 }
 
@@ -259,7 +266,7 @@ async fn member_that_missed_a_removal_sets_all_its_commands_aside() {
     for group in [7, 8] {
         third.remove_group(group).await.unwrap();
         let file = cluster.path(&format!("3/set-aside/group-{group}"));
-        third.restore_group(group + 2, file).await.unwrap();
+        third.recover(group + 2, Recovery::Create, file).await.unwrap();
         has(&replica(&third, group + 2).await, 5).await;
     }
 }

@@ -3,7 +3,6 @@
 use std::{
     io::Read,
     sync::atomic::{AtomicBool, Ordering::SeqCst},
-    task::{Context, Waker},
 };
 
 use quorate::{FrozenState, LogChange, LogPosition, LogStorage, MemoryLog};
@@ -54,6 +53,13 @@ impl Machine for Stored {
 impl Stored {
     pub(super) fn on_disk() -> Self {
         Self { is_on_disk: true, ..Self::default() }
+    }
+
+    /// An empty state on disk that claims to have applied `index`.
+    pub(super) fn at(index: u64) -> Self {
+        let stored = Self::on_disk();
+        stored.content.lock().unwrap().0.index = index;
+        stored
     }
 
     pub(super) fn all(&self) -> Vec<(u64, u64)> {
@@ -133,7 +139,7 @@ async fn restarted_survivor_saves_all_that_it_acknowledged() {
 
         let (survivor, file) = (start(config(&cluster, 1)).await, cluster.path("stale"));
         survivor.replica::<Stored>(7).await.unwrap().backup_stale(&file).await.unwrap();
-        survivor.restore_group(8, &file).await.unwrap();
+        survivor.recover(8, Recovery::Create, &file).await.unwrap();
         survivor.replica::<Stored>(8).await.unwrap();
         drop(survivor);
         let survivor = start(config(&cluster, 1)).await;
@@ -230,37 +236,4 @@ async fn removal_returns_while_a_move_waits_for_another_member() {
     assert!(is_listed());
     shift(&members[0], 7, &[1, 2]).await;
     until(async || !is_listed()).await;
-}
-
-#[tokio::test]
-async fn interrupted_restore_goes_on_only_with_its_own_file() {
-    let cluster = Cluster::new(28537, 1);
-    let member = start(cluster.config(1)).await;
-    member.create_group(7, &[1]).await.unwrap();
-    let (group, files) =
-        (replica(&member, 7).await, ["monday", "friday"].map(|it| cluster.path(it)));
-    for (number, file) in (0..).zip(&files) {
-        group.propose(&number).await.unwrap();
-        group.backup(file).await.unwrap();
-    }
-    // One poll can take several steps, and so end the restore.
-    let mut id = 7;
-    until(async || {
-        id += 1;
-        let mut restore = Box::pin(member.restore_group(id, &files[0]));
-        let copy = cluster.path(&format!("1/snapshots/0000000000000001-{id}"));
-        until(async || {
-            copy.exists()
-                || restore.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
-        })
-        .await;
-        drop(restore);
-        member.propose(&0).await.unwrap();
-        member.group_status(id).unwrap().replica == ReplicaState::Lost
-    })
-    .await;
-    let why = member.restore_group(id, &files[1]).await.unwrap_err().to_string();
-    assert!(why.contains("the file that it began with"), "{why}");
-    member.restore_group(id, &files[0]).await.unwrap();
-    has(&replica(&member, id).await, 1).await;
 }

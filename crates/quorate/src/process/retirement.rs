@@ -1,0 +1,370 @@
+//! The end of a replica: it is copied into `set-aside/`, and only then deleted.
+//!
+//! The copy is the replica's snapshot and the commands in its log, so it needs no state machine. A
+//! state on a state machine's own disk is added, unless other members go on with it.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering::SeqCst},
+};
+
+use anyhow::Context;
+use quorate_host::{Inspection, Waiter, nanoseconds};
+use quorate_node::ProposeError;
+use quorate_raft::{EntryId, GroupId, Mono};
+
+use super::{Group, Life, Process};
+use crate::{
+    FatalError,
+    fatal::catch,
+    replicated::{Origin, Provenance, Records, StoredCopy},
+    snapshot::set_aside,
+};
+
+const NO_COPY: &str = "the replica needs a copy in `set-aside`, unless the member runs with \
+    `Config::keep_set_aside(Duration::ZERO)`, and that cannot be made";
+
+/// The error of a replica that a recovery could not close or save.
+pub(crate) const HANGS: &str = "the state machine of the old replica hangs: restart its member";
+
+/// Why a replica ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// Its group has moved away. Other members have all that it has.
+    Discarded,
+    /// A new replica takes its place. Other members have all that it has, or it has never served.
+    Replaced,
+    Removed,
+    /// A recovery has begun another incarnation. Release 0.4.0 records no origin for it.
+    Restored(Option<Origin>),
+}
+
+/// What a copy is made for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The recovery with this number, before its switch.
+    Recovery(u64),
+    /// The removal with this number, before it is recorded.
+    Removal(u64),
+    End(End),
+}
+
+/// The work on a replica's copy.
+#[derive(Debug, Default)]
+pub(super) enum Copying {
+    #[default]
+    Idle,
+    Running,
+    /// `None` if the replica may end without a copy.
+    Done(Purpose, Option<PathBuf>),
+    /// The failure, and when the end of the replica is tried again.
+    Failed(Purpose, FatalError, Mono),
+}
+
+impl Process {
+    /// Why the records put an end to `group`, if they do.
+    pub(super) fn end_of(&self, records: &Records, group: &Group) -> Option<End> {
+        let id = group.replica.group.0;
+        let lineage = records.lineage(id);
+        if records.removed_groups.contains(&id) {
+            Some(End::Removed)
+        } else if self.is_current(records, group) {
+            records.retires(id, self.host.identity.me).then_some(End::Discarded)
+        } else if group.birth < lineage.run && !lineage.never_served(group.birth) {
+            Some(End::Restored(records.origins.get(&id).copied()))
+        } else {
+            self.is_superseded(records, group).then_some(End::Replaced)
+        }
+    }
+
+    /// Takes the next step in the end of a replica. Without its copy it stays, fenced.
+    pub(super) fn retire(self: &Arc<Self>, records: &Records, group: &Arc<Group>, end: End) {
+        let id = group.replica.group;
+        let has_successor = matches!(end, End::Replaced | End::Restored(_));
+        group.has_successor.store(has_successor, SeqCst);
+        let Some(Ok(copy)) = self.copy_for(group, Purpose::End(end)) else { return };
+        group.close(if has_successor {
+            quorate_host::Error::MachineClosed
+        } else {
+            ProposeError::GroupRemoved.into()
+        });
+        // The restore of an interrupted call of release 0.4.0 must still hear of this replica.
+        if has_successor && records.is_lost(id.0) && !records.places(id.0, self.config.me) {
+            return;
+        }
+        let group = Arc::clone(group);
+        if group.change_life(Life::Deleting, |it| matches!(it, Life::Closed | Life::Failed { .. }))
+        {
+            let done = move |outcome: Result<(), _>| {
+                group.set_life(outcome.map_or(Life::Closed, |()| Life::Forgotten));
+            };
+            self.host.remove_group(id, Waiter::Call(Box::new(done)));
+        } else if group.change_life(Life::Deleting, |it| matches!(it, Life::Forgotten)) {
+            self.in_job("delete-group", move |this| {
+                group.replica.close();
+                let moved = group.store.retire(&this.host, copy.is_some());
+                if let Err(error) =
+                    moved.map_err(Into::into).and_then(|()| this.host.remove_state(id))
+                {
+                    let error = format!("{error:#}");
+                    tracing::warn!(
+                        group = id.0,
+                        error,
+                        "a group's files stay until the next start"
+                    );
+                }
+                this.set_aside.lock().insert(id, this.host.clock.now());
+                this.groups.write().remove(&id);
+            });
+        }
+    }
+
+    /// The copy of `group` for `purpose`, or `None` until it is made. Only the tick calls it.
+    pub(super) fn copy_for(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        purpose: Purpose,
+    ) -> Option<Result<Option<PathBuf>, FatalError>> {
+        let mut copying = group.copying.lock();
+        match &*copying {
+            Copying::Running => return None,
+            // The log may be gone by now, whatever the records have come to say.
+            Copying::Done(Purpose::End(_), path) => return Some(Ok(path.clone())),
+            Copying::Done(done, path) if *done == purpose => return Some(Ok(path.clone())),
+            Copying::Failed(failed, error, retry_at) if *failed == purpose => {
+                if !matches!(purpose, Purpose::End(_)) || self.host.clock.now() < *retry_at {
+                    return Some(Err(error.clone()));
+                }
+            }
+            Copying::Idle | Copying::Done(..) | Copying::Failed(..) => {}
+        }
+        let is_changing = matches!(group.life(), Life::Opening | Life::Closing(_));
+        if is_changing || self.is_trying(group.replica.group) {
+            return None;
+        }
+        *copying = Copying::Running;
+        drop(copying);
+        let this = Arc::clone(self);
+        let copied = Arc::clone(group);
+        let inspected = move |seen: Result<Inspection, quorate_host::Error>| {
+            this.in_job("set-aside", move |this| this.make_copy(&copied, purpose, seen));
+        };
+        group.replica.inspect(Waiter::Call(Box::new(inspected)));
+        None
+    }
+
+    fn make_copy(
+        &self,
+        group: &Group,
+        purpose: Purpose,
+        seen: Result<Inspection, quorate_host::Error>,
+    ) {
+        let id = group.replica.group;
+        let was_open = group.is_open();
+        let written = catch(|| {
+            let (base, last) = match seen {
+                Ok(seen) => (seen.base, seen.last),
+                // The log waits for a snapshot that a failed replica does not install.
+                Err(_) if !was_open && group.replica.receives_snapshot() => {
+                    (group.store.applied(), group.store.applied())
+                }
+                Err(error) => return Err(error.into()),
+            };
+            self.write_copy(group, purpose, base, last)
+        });
+        let is_needed = !matches!(purpose, Purpose::End(End::Discarded | End::Replaced))
+            && !self.config.groups.keeps_set_aside.is_zero();
+        *group.copying.lock() = match written.context(NO_COPY) {
+            Ok(path) => Copying::Done(purpose, path),
+            // Its state machine has failed meanwhile. The next attempt does without it.
+            Err(_) if was_open && !group.is_open() => Copying::Idle,
+            Err(error) => {
+                let error = FatalError::new(error);
+                tracing::error!(%error, group = id.0, is_needed, "a replica has no copy");
+                if is_needed {
+                    Copying::Failed(purpose, error, self.retry_at())
+                } else {
+                    Copying::Done(purpose, None)
+                }
+            }
+        };
+    }
+
+    /// Copies the replica, whose log has the entries after `base` up to `last`.
+    fn write_copy(
+        &self,
+        group: &Group,
+        purpose: Purpose,
+        base: EntryId,
+        last: EntryId,
+    ) -> anyhow::Result<Option<PathBuf>> {
+        let id = group.replica.group;
+        if self.host.identity.me.is_witness() {
+            return Ok(None);
+        }
+        let copy = StoredCopy::of(group, base, last.index)?;
+        let is_last = !matches!(purpose, Purpose::End(End::Discarded | End::Replaced));
+        let has_state = !copy.lacks_state() && copy.head().applied.index.0 > 0;
+        let is_export =
+            is_last && group.is_on_disk.get() != Some(&false) && (group.is_open() || !has_state);
+        // An expiry that has begun must not take the new file.
+        drop(self.deleting.lock());
+        self.set_aside.lock().insert(id, self.host.clock.now());
+        let write = |is_export| {
+            let path = set_aside::copy_path(&self.host, id, group.birth, last, is_export)?;
+            if set_aside::exists(&self.host, &path) {
+                return Ok(path);
+            }
+            match group.open_state().filter(|_| is_export) {
+                Some(state) => {
+                    anyhow::ensure!(state.becomes_free(self.config.call_timeout()), HANGS);
+                    state.back_up(last.index, &path, 0)?;
+                }
+                None if is_export => self.export_closed(group, &copy, &path)?,
+                None => copy.write(group, None, &path, 0)?,
+            }
+            Ok(path)
+        };
+        let path = match write(is_export) {
+            // The state machine's own files stay for as long as the copy.
+            Err(_)
+                if is_export
+                    && matches!(purpose, Purpose::Removal(_) | Purpose::End(End::Removed)) =>
+            {
+                write(false)?
+            }
+            written => written?,
+        };
+        if let Purpose::End(end) = purpose
+            && self.takes_short_name(group, end)
+        {
+            set_aside::give_short_name(&self.host, id, &path)?;
+        }
+        Ok(Some(path))
+    }
+
+    /// Writes `copy` with the state of a replica that is closed or has failed, if that is on disk.
+    fn export_closed(
+        &self,
+        group: &Group,
+        copy: &StoredCopy,
+        path: &std::path::Path,
+    ) -> anyhow::Result<()> {
+        let id = group.replica.group;
+        if self.config.groups.factory.is_none() {
+            // The next replica would overwrite the only copy of that state.
+            anyhow::ensure!(
+                !copy.lacks_state(),
+                "its state is on the disk of a state machine that is not open: open the group, or \
+                 give the member a factory with `Config::groups`"
+            );
+            return copy.write(group, None, path, 0);
+        }
+        let head = copy.head();
+        let export = || {
+            let mut machine = self.make_machine(id)?;
+            let Some((index @ 1.., owner)) = machine.position(Provenance::owner(self, id)) else {
+                return copy.write(group, None, path, 0);
+            };
+            Provenance::of(self, group).check_start(index, owner)?;
+            anyhow::ensure!(index >= head.given, "the state on disk is older than its log");
+            let state = (machine.freeze(id, index)?, index.max(head.applied.index.0));
+            copy.write(group, Some(state), path, 0)
+        };
+        match export() {
+            // The log has all commands.
+            Err(_) if !copy.lacks_state() => copy.write(group, None, path, 0),
+            exported => exported.context(
+                "its state on disk cannot be saved; if that is damaged, move its files away",
+            ),
+        }
+    }
+
+    /// Whether the copy of a replica that ends becomes `group-N`. That name must lead to the same
+    /// state when a rollback or its undo is repeated.
+    fn takes_short_name(&self, group: &Group, end: End) -> bool {
+        let id = group.replica.group;
+        let has_undo = self.records_or_seed().has_undo(id.0);
+        match end {
+            End::Removed | End::Restored(None) => true,
+            End::Restored(Some(Origin { undo, .. })) => (undo.0..undo.1).contains(&group.birth),
+            End::Discarded => !has_undo,
+            End::Replaced => !has_undo && !set_aside::has_short_name(&self.host, id),
+        }
+    }
+
+    /// Lists the groups that earlier runs have set aside.
+    pub(crate) fn find_set_aside(&self) -> anyhow::Result<()> {
+        let now = self.host.clock.now();
+        *self.set_aside.lock() = set_aside::tidy(&self.host)?.iter().map(|id| (*id, now)).collect();
+        Ok(())
+    }
+
+    /// Deletes the files that have been set aside for long enough.
+    pub(super) fn expire_set_aside(self: &Arc<Self>, now: Mono) {
+        let is_replayed = self.first.replica.status.applied() >= self.first.log_end.load(SeqCst);
+        if !is_replayed || self.set_aside.lock().is_empty() {
+            return;
+        }
+        let records = self.records_or_seed();
+        let expires = |id: &GroupId, at: &mut Mono| {
+            // The file may be the last copy of a lost group, or the one that a recovery relies on.
+            if records.is_lost(id.0) || self.relies_on_copy(&records, *id) {
+                *at = now;
+                return false;
+            }
+            now.since(*at) >= nanoseconds(self.config.groups.keeps_set_aside)
+        };
+        let over: Vec<_> = self.set_aside.lock().extract_if(.., expires).collect();
+        for (id, _) in over {
+            self.in_job("delete-group", move |this| {
+                let deleted = catch(|| {
+                    let _alone = this.deleting.lock();
+                    let is_renewed = this.set_aside.lock().contains_key(&id);
+                    if is_renewed || this.relies_on_copy(&this.records_or_seed(), id) {
+                        this.set_aside.lock().insert(id, now);
+                        return Ok(());
+                    }
+                    // A later replica may have taken its place.
+                    if this.group(id).is_none() {
+                        this.delete_state(id.0)?;
+                    }
+                    Ok(set_aside::delete(&this.host, id)?)
+                });
+                if let Err(error) = deleted {
+                    let error = format!("{error:#}");
+                    tracing::warn!(
+                        group = id.0,
+                        error,
+                        "a group stays set aside until the next start"
+                    );
+                }
+            });
+        }
+    }
+
+    fn relies_on_copy(&self, records: &Records, id: GroupId) -> bool {
+        let is_ending =
+            |group: Arc<Group>| group.is_copying() || self.end_of(records, &group).is_some();
+        records.holds.contains_key(&id.0)
+            || self.is_trying(id)
+            || self.group(id).is_some_and(is_ending)
+    }
+}
+
+impl Group {
+    pub(crate) fn is_copying(&self) -> bool {
+        matches!(*self.copying.lock(), Copying::Running)
+    }
+
+    /// Whether it ends, and its last copy is made.
+    pub(crate) fn is_set_aside(&self) -> bool {
+        matches!(*self.copying.lock(), Copying::Done(Purpose::End(_), Some(_)))
+    }
+
+    /// Why it cannot end.
+    pub(crate) fn failure_to_end(&self) -> Option<FatalError> {
+        let Copying::Failed(Purpose::End(_), error, _) = &*self.copying.lock() else { return None };
+        Some(error.clone())
+    }
+}

@@ -1,0 +1,98 @@
+//! Puts the content of a snapshot file into a state machine, with or without a replica.
+
+use anyhow::{Context, ensure};
+use quorate_raft::GroupId;
+
+use super::{
+    Answers, Records,
+    applying::{Applying, Batch},
+    library_state,
+    shared::Position,
+    tail::belongs,
+};
+use crate::{
+    FatalKind, StateMachine,
+    command::Command,
+    error::refill_advice,
+    fatal::MachineCall,
+    snapshot::{Head, SnapshotFile},
+};
+
+/// Gives `machine` the state in `file`, as that of `index`.
+pub(crate) fn restore_state<M: StateMachine>(
+    machine: &mut M,
+    group: GroupId,
+    file: &SnapshotFile,
+    index: u64,
+) -> anyhow::Result<()> {
+    let call = MachineCall { action: "restore the snapshot of", group, index };
+    file.read_state(|from| call.run(|| machine.restore_from(index, from)))
+}
+
+/// Checks that `machine` takes the state in `file`, and the commands behind it.
+pub(crate) fn try_file<M: StateMachine>(
+    machine: &mut M,
+    group: GroupId,
+    file: &SnapshotFile,
+) -> anyhow::Result<()> {
+    load(machine, group, file).map(drop)
+}
+
+/// Restores `file`, and applies its tail. If it has neither a state nor a tail, the state machine
+/// must have the state on its own disk.
+pub(super) fn load<M: StateMachine>(
+    machine: &mut M,
+    group: GroupId,
+    file: &SnapshotFile,
+) -> anyhow::Result<(Records, Position)> {
+    let Head { applied, given, library, .. } = &file.head;
+    let (tail, library) = library_state::split_tail(library)?;
+    let (records, sessions) = library_state::decode(library)?;
+    let mut position = Position { applied: *applied, given: *given, on_disk: 0, sessions };
+    if file.has_state {
+        position.given = tail.as_ref().map_or(applied.index.0, |it| it.state_index);
+        position.on_disk = tail.as_ref().map_or(0, |it| it.state_index);
+        restore_state(machine, group, file, position.given)?;
+    } else if let Some(tail) = &tail {
+        // The tail has all commands. A state on disk has some if an earlier attempt was cut off.
+        position.on_disk = machine.applied_on_disk().unwrap_or(0);
+        ensure!(
+            position.on_disk == 0 || tail.commands.iter().any(|it| it.0 == position.on_disk),
+            FatalKind::Mismatch.error(format!(
+                "the backup begins with an empty state, and the state machine of group {} has \
+                 applied index {}: move its files away, or delete them in `on_group_deleted`",
+                group.0, position.on_disk
+            ))
+        );
+    } else {
+        position.on_disk = machine.applied_on_disk().ok_or_else(|| {
+            FatalKind::Mismatch.error("this directory belongs to an on-disk state machine")
+        })?;
+        ensure!(
+            position.on_disk >= *given,
+            FatalKind::Mismatch.error(format!(
+                "the state machine has applied index {}, but had synced index {given}, and the \
+                 log is cut there. Put its files back, or delete them and {}",
+                position.on_disk,
+                refill_advice(group)
+            ))
+        );
+    }
+    let codec = machine.answer_codec();
+    let mut applying = Applying {
+        id: group,
+        group: None,
+        codec: codec.as_ref(),
+        machine,
+        position: &mut position,
+        answers: &mut Answers::new(),
+        batch: Batch::new(),
+    };
+    for &(index, command) in tail.iter().flat_map(|tail| &tail.commands) {
+        let command = Command::decode(command).filter(belongs);
+        applying.apply(index, None, command.context("the backup has an unknown command")?)?;
+    }
+    applying.flush()?;
+    drop(applying);
+    Ok((records, position))
+}

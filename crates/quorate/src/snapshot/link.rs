@@ -1,0 +1,56 @@
+//! Durable changes of a finished file's names.
+
+use std::{io, path::Path, sync::Arc};
+
+use anyhow::Context;
+use quorate_host::{Clock, Host};
+use quorate_vfs::{Open, Vfs};
+
+use super::draft::Temporary;
+
+/// The bytes that a copy reads at a time.
+const COPY_BYTES: usize = 1 << 20;
+
+fn sync_parent(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |dir| vfs.sync_dir(dir))
+}
+
+/// Gives the file at `from` the second name `to`, in place of any file there. It is a hard link, or
+/// a copy where the file system has none.
+pub(crate) fn link(host: &Host, from: &Path, to: &Path) -> anyhow::Result<()> {
+    let vfs = &host.vfs;
+    let link = || {
+        let draft = to.with_added_extension(format!("{:016x}.partial", vfs.random()?));
+        let _name = Temporary(Arc::clone(vfs), draft.clone());
+        let is_real = matches!(host.clock, Clock::System { .. });
+        if !is_real || std::fs::hard_link(from, &draft).is_err() {
+            copy(&**vfs, from, &draft)?;
+        }
+        vfs.rename(&draft, to)?;
+        sync_parent(&**vfs, to)
+    };
+    link().with_context(|| format!("copy {} to {}", from.display(), to.display()))
+}
+
+fn copy(vfs: &dyn Vfs, from: &Path, to: &Path) -> io::Result<()> {
+    let source = vfs.open(from, Open::Read)?;
+    let target = vfs.open(to, Open::CreateNew)?;
+    let mut room = vec![0; COPY_BYTES];
+    let mut offset = 0;
+    loop {
+        let count = source.read_at(&mut room, offset)?;
+        if count == 0 {
+            return target.sync_data();
+        }
+        target.write_all_at(room.split_at(count).0, offset)?;
+        offset += count as u64;
+    }
+}
+
+/// Removes the file at `path` if there is one, so that no power cut brings it back.
+pub(crate) fn remove_durably(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
+    match vfs.remove(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => sync_parent(vfs, path),
+    }
+}
