@@ -153,9 +153,13 @@ impl Core {
     ) -> Result<DrainStatus, PdError> {
         self.take_catalog(self.read(PlacementQuery::Catalog).await?)?;
         // A store is listed from its first heartbeat, but the leader records it a little later.
-        let is_recorded = self.state.lock().catalog.stores.contains_key(&store);
-        let is_new = |it: &StoreView| !is_recorded && it.info.id == store && !it.is_removed;
-        if let Some(new) = self.stores().into_iter().find(is_new) {
+        // A drain counts the other stores on record, so they are recorded too.
+        let is_new = |it: &StoreView| {
+            let is_wanted = !it.is_removed && (it.info.id == store || it.down_for.is_none());
+            is_wanted && !self.state.lock().catalog.stores.contains_key(&it.info.id)
+        };
+        let unrecorded: Vec<_> = self.stores().into_iter().filter(is_new).collect();
+        for new in unrecorded {
             self.write(PlacementCommand::PutStore(new.info)).await?;
             self.take_catalog(self.read(PlacementQuery::Catalog).await?)?;
         }

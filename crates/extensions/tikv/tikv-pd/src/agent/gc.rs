@@ -16,6 +16,11 @@ use crate::PdError;
 const STEPS_PER_LIFE_TIME: u32 = 10;
 /// It advances at least so often, so that restarts can't keep a long life time from passing.
 const STEP_INTERVAL_MAX: Duration = Duration::from_mins(1);
+/// With this many services that hold a safe point, a client's new one is refused. The rest of
+/// placement's table stays free for backups and the archive.
+const CLIENT_SERVICES_MAX: usize = 960;
+/// The start of the service ids of backups and the archive.
+const OWN_SERVICES: &[u8] = b"quorate-";
 /// A message of resolved ranges ends with the range that takes it over this size.
 const RESOLVED_BYTES_MAX: usize = 256 << 10;
 
@@ -72,8 +77,12 @@ impl Core {
         safe_points(self.read(PlacementQuery::Catalog).await?)
     }
 
-    /// Announces a client's safe point. From now on it does not advance automatically.
+    /// Announces a client's safe point. From now on it does not advance automatically. Programs
+    /// read the safe point by announcing 0, so that changes nothing.
     pub(crate) async fn announce(self: &Arc<Self>, point: u64) -> Result<SafePoints, PdError> {
+        if point == 0 {
+            return self.safe_points().await;
+        }
         self.check_past("safe point", point).await?;
         let now_s = self.proven_seconds();
         let command = PlacementCommand::AnnounceSafePoint { point, is_by_client: true, now_s };
@@ -87,6 +96,21 @@ impl Core {
         point: u64,
         ttl_s: u64,
     ) -> Result<SafePoints, PdError> {
+        let known = self.safe_points().await?;
+        if !known.services.contains_key(&service) {
+            // Recording the collector's name would end automatic collection.
+            if ttl_s == 0 && service == GC_WORKER {
+                return Ok(known);
+            }
+            let now_s = self.proven_seconds();
+            let live = known.services.values().filter(|it| it.expires_s > now_s).count();
+            if ttl_s > 0 && live >= CLIENT_SERVICES_MAX && !service.starts_with(OWN_SERVICES) {
+                return Err(PdError::Invalid(format!(
+                    "{live} services hold a safe point: release those that have ended, with \
+                     `pd-ctl service-gc-safepoint delete`"
+                )));
+            }
+        }
         let start_s = self.steady.read().latest_ms(self.wall_clocks()) / 1_000;
         let expires_s = if ttl_s == 0 { 0 } else { start_s.saturating_add(ttl_s) };
         let (point, now_s) = (ServiceSafePoint { point, expires_s }, self.proven_seconds());

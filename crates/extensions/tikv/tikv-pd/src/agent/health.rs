@@ -170,6 +170,13 @@ fn too_few_replicas(
     })
 }
 
+/// The finding of a cluster whose regions need both of its stores. A witness has no store.
+fn only_two_stores() -> HealthFinding {
+    let what = "There are only two stores, so the loss of either stops every region.";
+    let remedy = "Add a member with --tikv, or a store with --tikv-join. A witness has no store.";
+    NO_REDUNDANCY.finding(Warning, what).with_remedy(remedy)
+}
+
 impl PdAgent {
     /// Adds the findings about regions, stores, placement and clocks. It needs no quorum.
     pub fn examine(&self, report: &mut HealthReport) {
@@ -205,7 +212,11 @@ impl PdAgent {
         let wanted = if is_settled { wanted } else { wanted.min(REDUNDANT_MIN) };
         report
             .check("number of stores", core.too_few_stores(&state, &stores).filter(|_| is_settled));
-        report.check("redundancy of regions", too_few_replicas(core.replicas_in(&state), &stores));
+        // A cluster that starts has two stores for a moment.
+        let is_pair = stores.len() == 2
+            && stores.values().all(|it| it.condition.is_up && age(it) >= DOWN_GRACE);
+        let fragile = too_few_replicas(core.replicas_in(&state), &stores);
+        report.check("redundancy of regions", fragile.or_else(|| is_pair.then(only_two_stores)));
         let rules = state.catalog.rules.clone();
         drop(state);
         if is_settled && stores.values().any(|it| !it.location.zone().is_empty()) {

@@ -115,7 +115,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
 
         R::Regions => return Ok(listings::text(core, &listings::all(core).await?)),
         R::ScanRegions => return listings::scan(core, head).await,
-        R::StoreRegions => return listings::on_store(core, store()?).await,
+        R::StoreRegions => return listings::on_store(core, head, store()?).await,
         R::CheckRegions => return listings::check(core, argument).await,
         R::RegionById => region(core, Lookup::Id(RegionId(parse(argument)?))).await?,
         R::RegionByKey => region(core, Lookup::Key(&key(head, argument)?)).await?,

@@ -80,7 +80,7 @@ routes! {
     CancelOperators: "DELETE" "v1/operators" | "v1/operators/*" [Root Always];
     Regions: "GET" "v1/regions" [StoreLookup Never];
     ScanRegions: "GET" "v1/regions/key", "key" "end_key" "limit" "format" [StoreLookup Never];
-    StoreRegions: "GET" "v1/regions/store/*" [StoreLookup Never];
+    StoreRegions: "GET" "v1/regions/store/*", "type" [StoreLookup Never];
     CheckRegions: "GET" "v1/regions/check/*" [StoreLookup Never];
     RegionById: "GET" "v1/region/id/*" [StoreLookup Never];
     RegionByKey: "GET" "v1/region/key/**", "format" [StoreLookup Never];

@@ -301,6 +301,36 @@ fn client_that_takes_over_the_safe_point_is_reported() {
 }
 
 #[test]
+fn reading_the_safe_point_does_not_take_it_over() {
+    let mut cluster = Cluster::new(1, 1);
+    let read = cluster.run(cluster.core(1).announce(0)).unwrap();
+    let released = cluster.run(cluster.core(1).hold_safe_point("gc_worker".into(), 0, 0)).unwrap();
+    assert!(!read.is_managed && !released.is_managed);
+}
+
+#[test]
+fn clients_leave_room_for_the_safe_points_of_backups() {
+    let mut cluster = Cluster::new(1, 1);
+    let now = cluster.timestamp(1);
+    let mut hold = |service: &str, ttl_s| {
+        cluster.run(cluster.core(1).hold_safe_point(service.to_owned().into(), now, ttl_s)).is_ok()
+    };
+    assert_eq!((0..970).filter(|run| hold(&format!("job-{run}"), 3_600)).count(), 960);
+    assert!(hold("job-0", 7_200) && hold("absent", 0) && hold("quorate-backup-1", 600));
+    assert!(hold("job-0", 0) && hold("job-1", 0) && hold("new", 600));
+}
+
+#[test]
+fn two_stores_survive_no_loss() {
+    let mut cluster = Cluster::new(2, 1);
+    cluster.pass(10);
+    let (codes, text) = examine(&cluster, 1);
+    assert!(codes == ["no-redundancy"] && text.contains("only two stores"), "{text}");
+    cluster.start(3);
+    cluster.until("the finding's end", |it| !examine(it, 1).1.contains("only two stores"));
+}
+
+#[test]
 fn replicas_that_survive_no_loss_are_reported() {
     let mut cluster = Cluster::with(3, 1, |config| config.replicas = 2);
     cluster.pass(2);

@@ -119,6 +119,8 @@ fn deleted_store_drains_at_the_move_rate_and_ends_as_a_tombstone() {
     cluster.pass(20);
     assert_eq!(cluster.running[&4].store.replicas().count(), 2);
     assert_eq!(get(cluster, "v1/regions/check/offline-peer"), get(cluster, "v1/regions/store/3"));
+    assert_eq!(get(cluster, "v1/regions/store/3?type=all"), get(cluster, "v1/regions/store/3"));
+    assert_eq!(status(cluster, "GET", "v1/regions/store/3?type=leader"), 400);
     assert_eq!(store_ids(cluster, "v1/stores?state=1"), json!([3]));
     assert_eq!(store_ids(cluster, "v1/stores?state=2"), json!([]));
     cluster.until("a tombstone", |it| !it.running[&2].agent.retired_stores().is_empty());

@@ -12,7 +12,9 @@ use crate::{
     agent::{Core, Lookup, Route, StoreView},
     service::{
         json as shapes,
-        request::{Failure, key, not_found, number_parameter, parameter, parameters, parse},
+        request::{
+            Failure, chosen, key, not_found, number_parameter, parameter, parameters, parse,
+        },
     },
 };
 
@@ -42,7 +44,8 @@ pub(crate) async fn scan(core: &Core, head: &Parts) -> Result<String, Failure> {
     Ok(text(core, &core.regions(Lookup::Ranges(&[(&start, &end)], limit)).await?))
 }
 
-pub(crate) async fn on_store(core: &Core, store: StoreId) -> Result<String, Failure> {
+pub(crate) async fn on_store(core: &Core, head: &Parts, store: StoreId) -> Result<String, Failure> {
+    chosen(head, "type", &["all"])?;
     let mut routes = all(core).await?;
     routes.retain(|route| route.region.replica_on(store).is_some());
     Ok(text(core, &routes))
