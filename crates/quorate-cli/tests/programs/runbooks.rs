@@ -87,6 +87,10 @@ fn lost_password_of_root_is_replaced_through_one_member() {
             command.stdin(fs::File::open(home.join("password")).unwrap()).output().unwrap();
         output.status.success().then_some(()).ok_or_else(|| format!("{output:?}"))
     });
+    let mut empty = as_root("rescue");
+    empty.args(["user", "passwd", "root", "--interactive=false"]);
+    let refusal = empty.stdin(std::process::Stdio::null()).output().unwrap();
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("empty password"), "{refusal:?}");
     let mut stranger = as_root("stranger");
     assert!(!stranger.args(["--dial-timeout=1s", "get", "k"]).output().unwrap().status.success());
     assert!(ctl(&other, &["get", "k"]).unwrap_err().contains("user name is empty"));

@@ -91,6 +91,11 @@ impl PasswordInput {
             let line = input_line()?;
             let mut words = line.split_whitespace();
             let password = words.next().unwrap_or_default().to_owned();
+            if password.is_empty() && !terminal::stands_in_for_etcd() {
+                return Err(bad_arguments(
+                    "empty password: give it on the first line of the input",
+                ));
+            }
             if words.next().is_some() && !terminal::stands_in_for_etcd() {
                 output::complain("Warning: the password ends at its first space, as in etcdctl");
             }
