@@ -255,6 +255,29 @@ mod tests {
     }
 
     #[test]
+    fn newest_whole_copy_survives_any_later_copies_with_gaps() {
+        for has_gaps in 0..32 {
+            let home = tempfile::tempdir().unwrap();
+            let target = &Directory::new(home.path().into());
+            let mut whole = None;
+            for day in 1..=5 {
+                let gaps =
+                    vec!["a region".to_owned(); usize::from((has_gaps >> (day - 1)) % 2 == 1)];
+                let facts =
+                    FullCopy { cluster_id: 1, ended_ms: day * DAY_MS, gaps, ..FullCopy::default() };
+                let name = copies::new_name(facts.ended_ms, 1, 0);
+                let copy = CopyWriter::begin(target, name, false).finish(facts).unwrap();
+                if copy.gaps.is_empty() {
+                    whole = Some(copy.name);
+                }
+            }
+            let expired = expired_copies(target, DAY_MS, 5 * DAY_MS).unwrap();
+            assert!(!expired.is_empty(), "{has_gaps:05b}");
+            assert!(whole.is_none_or(|it| !expired.contains(&it)), "{has_gaps:05b}");
+        }
+    }
+
+    #[test]
     fn a_few_long_pauses_are_jumps_and_many_are_the_schedule() {
         let first = |days: &[u64]| {
             let times: Vec<_> = days.iter().map(|day| day * DAY_MS).collect();
