@@ -196,7 +196,7 @@ fn timestamps_skip_to_those_of_a_backup() {
 
 #[test]
 fn held_safe_point_is_reported_and_released() {
-    let mut cluster = Cluster::with(2, 8, |config| config.gc_life_time = Duration::from_secs(1));
+    let mut cluster = Cluster::with(3, 8, |config| config.gc_life_time = Duration::from_secs(1));
     let point = cluster.timestamp(1);
     cluster.run(cluster.core(1).hold_safe_point("old job".into(), point, 3_600)).unwrap();
     assert_eq!(examine(&cluster, 2).1, "");
