@@ -256,24 +256,26 @@ mod tests {
 
     #[test]
     fn newest_whole_copy_survives_any_later_copies_with_gaps() {
-        for has_gaps in 0..32 {
+        for has_gaps in 0..8 {
             let home = tempfile::tempdir().unwrap();
             let target = &Directory::new(home.path().into());
+            let series = CopySeries { cluster_id: 1, writer: 0, keep: NonZeroUsize::MIN };
             let mut whole = None;
-            for day in 1..=5 {
+            for day in 1..=3 {
                 let gaps =
                     vec!["a region".to_owned(); usize::from((has_gaps >> (day - 1)) % 2 == 1)];
                 let facts =
-                    FullCopy { cluster_id: 1, ended_ms: day * DAY_MS, gaps, ..FullCopy::default() };
-                let name = copies::new_name(facts.ended_ms, 1, 0);
+                    FullCopy { cluster_id: 1, is_scheduled: true, gaps, ..FullCopy::default() };
+                let name = series.next_name(target, day * DAY_MS).unwrap();
                 let copy = CopyWriter::begin(target, name, false).finish(facts).unwrap();
+                series.prune(target, &copy).unwrap();
                 if copy.gaps.is_empty() {
-                    whole = Some(copy.name);
+                    whole = Some(copy.name.clone());
                 }
+                let mut kept: Vec<_> = whole.iter().cloned().chain([copy.name]).collect();
+                kept.dedup();
+                assert_eq!(series.names(target).unwrap(), kept, "{has_gaps:03b}");
             }
-            let expired = expired_copies(target, DAY_MS, 5 * DAY_MS).unwrap();
-            assert!(!expired.is_empty(), "{has_gaps:05b}");
-            assert!(whole.is_none_or(|it| !expired.contains(&it)), "{has_gaps:05b}");
         }
     }
 
