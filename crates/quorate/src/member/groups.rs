@@ -128,7 +128,9 @@ impl<M: StateMachine> Member<M> {
         let voters = || process.first.replica.members().voters;
         let is_needed = || process.records().is_some_and(|it| process.needs_replica(&it, id));
         let is_clear = || process.living(id).is_some() || process.group(GroupId(id)).is_none();
-        process.until(process.config.call_timeout(), || is_clear().then_some(())).await?;
+        let obstacle = || process.group(GroupId(id)).and_then(|old| old.failure_to_end());
+        let look = || if is_clear() { Some(Ok(())) } else { obstacle().map(Err) };
+        process.until(process.config.call_timeout(), look).await??;
         let is_new = process.group(GroupId(id)).is_none();
         if is_new && !is_needed() {
             self.change(|| Ok(Change::AddGroup(id, voters()))).await?;

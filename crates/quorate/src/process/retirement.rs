@@ -255,8 +255,8 @@ impl Process {
             // The next replica would overwrite the only copy of that state.
             anyhow::ensure!(
                 !copy.lacks_state(),
-                "its state is on the disk of a state machine that is not open: open the group, or \
-                 give the member a factory with `Config::groups`"
+                "its state is on the disk of a state machine that is not open: open the group \
+                 before a recovery, or start the member with a factory, from `Config::groups`"
             );
             return copy.write(group, None, path, 0);
         }

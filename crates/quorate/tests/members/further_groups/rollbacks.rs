@@ -357,6 +357,26 @@ async fn member_without_a_factory_keeps_a_state_on_disk_that_it_cannot_save() {
 }
 
 #[tokio::test]
+async fn member_that_returns_without_a_factory_says_why_it_keeps_its_replica() {
+    let cluster = Cluster::new(28579, 3);
+    let mut members = cluster.start_with(Cluster::plain).await;
+    let disk = Stored::on_disk();
+    let open = async |member: &Node| member.open_group(7, quorate::Hosted::new(disk.clone())).await;
+    members[2].create_group(7, &[3]).await.unwrap();
+    let shard = Replica::<Stored>::from(open(&members[2]).await.unwrap());
+    shard.backup(cluster.path("empty")).await.unwrap();
+    shard.propose(&0).await.unwrap();
+    shard.take_snapshot().await.unwrap();
+    drop((shard, members.pop()));
+    members[0].recover(7, Recovery::RollBack, cluster.path("empty")).await.unwrap();
+
+    let returned = start(cluster.plain(3)).await;
+    until(async || returned.group_status(7).is_some_and(|it| it.failure.is_some())).await;
+    refuses(open(&returned).await.map(drop), "with a factory");
+    assert_eq!(disk.all().len(), 1);
+}
+
+#[tokio::test]
 async fn short_name_is_the_state_before_the_last_rollback_at_every_member() {
     let cluster = Cluster::new(28590, 2);
     let members = with_backup(&cluster, Cluster::config).await;
