@@ -38,7 +38,8 @@ impl<M: StateMachine> Member<M> {
         let process = self.process();
         // The records refuse a group's only voter.
         let has_source = || {
-            let (records, holders) = (process.records_or_seed(), process.holders(GroupId(id)));
+            let records = process.records_or_seed();
+            let holders = process.holders(GroupId(id));
             let mut others =
                 records.voters(id).filter(|it| it.may_lead() && it.id != self.id()).peekable();
             !holders.contains(&self.node())
@@ -53,7 +54,8 @@ impl<M: StateMachine> Member<M> {
             ));
         }
         self.change(|| {
-            let (records, node) = (self.process().records_or_seed(), self.node());
+            let records = self.process().records_or_seed();
+            let node = self.node();
             let rebuild = ReplicaChange::Rebuild { node, birth: records.birth(id, node) };
             let change = Change::Replicas(id, rebuild);
             records.places(id, self.id()).then_some(change).ok_or(Error::NotHere)

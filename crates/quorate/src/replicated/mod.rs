@@ -242,7 +242,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
         let (host, _watched) = (&state.group.replica.host, state.group.watchdog.watch());
         let machine = state.machine()?;
         let _changing = Changing::begin(&machine);
-        let (machine, position) = (&mut *machine.write(), &mut *state.position.lock());
+        let machine = &mut *machine.write();
+        let position = &mut *state.position.lock();
         state.is_incomplete.store(true, Relaxed);
         let (answers, batch) = (&mut self.answers, Batch::new());
         let id = state.group.replica.group;
