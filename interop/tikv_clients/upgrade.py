@@ -114,13 +114,13 @@ class Upgrade:
 
     def finalize(self, level: int) -> None:
         """A store of the earlier build keeps the level down, and is refused once it has risen."""
-        self.expect(f"supports level {level} at most", "upgrade", "finalize", "6")
+        self.expect(f"supports level {level} at most", "upgrade", "finalize", "7")
         self.roll(self.binary, [JOINED])
-        self.expect("feature level 6\n", "upgrade", "finalize", "6")
+        self.expect("feature level 7\n", "upgrade", "finalize", "7")
 
         self.restart(self.before, JOINED)
         assert self.cluster.processes[JOINED].wait(WAIT_SECONDS) != 0, "a store of the earlier build has joined"
-        assert "supports feature level 6" in (self.cluster.home / f"n{JOINED}.log").read_text()
+        assert "supports feature level 7" in (self.cluster.home / f"n{JOINED}.log").read_text()
         self.restart(self.binary, JOINED)
         self.cluster.await_health(JOINED)
 

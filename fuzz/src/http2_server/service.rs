@@ -86,7 +86,7 @@ pub(crate) struct Mirror;
 
 impl Service for Mirror {
     fn spec(&self) -> ServiceSpec {
-        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local Exempt);
         let methods =
             vec![MethodSpec::unary("/f.F/One", rules), MethodSpec::bidi_stream("/f.F/Each", rules)];
         ServiceSpec { methods, http_prefixes: vec![""], ..ServiceSpec::default() }

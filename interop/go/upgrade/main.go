@@ -72,7 +72,7 @@ func main() {
 		t.roll(*binary, t.Members[:1])
 	}
 	if *level < 6 {
-		t.expect("feature level 6\n", "upgrade", "finalize", "6")
+		t.expect("feature level 7\n", "upgrade", "finalize", "7")
 	}
 	t.roll(*binary, t.Members[:1])
 

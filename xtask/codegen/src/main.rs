@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "etcdserverpb/rpc.proto",
     "v3lockpb/v3lock.proto",
     "v3electionpb/v3election.proto",
@@ -24,6 +24,7 @@ const FILES: [&str; 10] = [
     "quorate/clients.proto",
     "quorate/inspect.proto",
     "quorate/keys.proto",
+    "quorate/tenants.proto",
     "quorate/upgrade.proto",
 ];
 

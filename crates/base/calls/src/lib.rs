@@ -22,13 +22,15 @@ pub struct Rules {
     pub witness: Witness,
     /// Its handling by a site or a parent.
     pub site: Site,
+    /// What it counts as against its user's rate.
+    pub rate: Rate,
 }
 
 /// Makes [`Rules`] from one variant for each field, in the fields' order.
 #[macro_export]
 macro_rules! rules {
     ($permission:ident $audit:ident $signing:ident $(($why:expr))? $namespace:ident $witness:ident
-     $site:ident) => {
+     $site:ident $rate:ident) => {
         $crate::Rules {
             permission: $crate::Permission::$permission,
             audit: $crate::Audit::$audit,
@@ -36,6 +38,7 @@ macro_rules! rules {
             namespace: $crate::Namespace::$namespace,
             witness: $crate::Witness::$witness,
             site: $crate::Site::$site,
+            rate: $crate::Rate::$rate,
         }
     };
 }
@@ -45,7 +48,7 @@ macro_rules! rules {
 #[macro_export]
 macro_rules! store_rules {
     ($permission:ident $audit:ident) => {
-        $crate::rules!($permission $audit Believes NotProxied Refuses Local)
+        $crate::rules!($permission $audit Believes NotProxied Refuses Local Exempt)
     };
 }
 
@@ -58,6 +61,12 @@ pub enum Permission {
     User,
     /// The role `root`.
     Root,
+    /// `root`, or the built-in role for backups.
+    Backup,
+    /// `root`, or the built-in role for maintenance.
+    Maintenance,
+    /// `root`, or any built-in role. The handler requires `root` for a request that changes state.
+    Monitoring,
     /// It depends on the keys, lease, user, site or signature in the request: the handler checks.
     ByRequest,
     /// Admission to TiKV's API, which has no users.
@@ -117,4 +126,17 @@ pub enum Site {
     Levels,
     /// It takes no level: the cluster that is asked answers, within the grants that it holds.
     Local,
+}
+
+/// What a call counts as against the rate of its user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rate {
+    /// Nothing: it has no user, keeps a session alive, or is the way to change a rate.
+    Exempt,
+    /// One request.
+    Request,
+    /// One request, and its size as written bytes.
+    Write,
+    /// A write if it may put a key, and otherwise a request.
+    ByRequest,
 }

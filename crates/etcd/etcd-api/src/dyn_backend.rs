@@ -8,7 +8,10 @@ use std::{fmt, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_etcd_kv::{Command, HashKv, Reader, Reply, auth::Caller};
+use quorate_etcd_kv::{
+    Command, HashKv, Reader, Reply,
+    auth::{Caller, Privilege},
+};
 use quorate_etcd_proto::{
     etcdserverpb::Member,
     inspect::{MemberBuild, RaftResponse},
@@ -72,7 +75,9 @@ dyn_backend! {
     fn leaderless_for() -> Option<Duration>;
     fn is_witness() -> bool;
     fn members() -> Vec<Member>;
+    fn has_rates() -> bool;
     fn lease_count() -> usize;
+    fn lease_count_of(user: &str) -> usize;
     fn alarms() -> Result<Vec<quorate_etcd_proto::etcdserverpb::AlarmMember>, ServerError>;
     fn key_count() -> Option<i64>;
     fn watches() -> &Arc<Watches>;
@@ -84,6 +89,7 @@ dyn_backend! {
     ---
     async fn ready() -> Result<(), ServerError>;
     async fn confirm_root(caller: Option<&'a Caller>) -> Result<(), ServerError>;
+    async fn confirm(caller: Option<&'a Caller>, privilege: Privilege) -> Result<(), ServerError>;
     async fn propose(command: &'a Command, admit: Admit<'a>) -> Result<Reply, ServerError>;
     async fn read_barrier() -> Result<(), ServerError>;
     async fn raft() -> Result<RaftResponse, ServerError>;

@@ -129,6 +129,13 @@ fn auth_refusal(error: AuthError) -> Status {
             return Status::unknown(error.to_string());
         }
         AuthError::PasswordTooShort(_) => return Status::invalid_argument(error.to_string()),
+        AuthError::QuotaPrefix
+        | AuthError::QuotaOverlaps
+        | AuthError::TooManyQuotas
+        | AuthError::QuotaNotFound
+        | AuthError::RootHasNoRate => {
+            return Status::failed_precondition(format!("etcdserver: {error}"));
+        }
         AuthError::Full => return Status::resource_exhausted(format!("etcdserver: {error}")),
     })
 }

@@ -10,10 +10,14 @@ use quorate_duties::{
     codes::{
         members::{CATCHING_UP, CORRUPT_ALARM, MEMBER_WIPED, PEER_REFUSED, QUOTA_ALARM, QUOTA_LOW},
         setup::COMPACTION_OFF,
+        space::{TENANT_LIMITS_DORMANT, TENANT_QUOTA_LOW},
     },
 };
-use quorate_etcd_kv::StoredSetting;
-use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType, Member};
+use quorate_etcd_kv::{StoredSetting, auth::Tenants};
+use quorate_etcd_proto::{
+    etcdserverpb::{AlarmMember, AlarmType, Member},
+    inspect::QuotaUsage,
+};
 
 use crate::{dyn_backend::DynBackend, metrics::Metrics};
 
@@ -21,6 +25,11 @@ use crate::{dyn_backend::DynBackend, metrics::Metrics};
 pub const REPORT_QUESTION: &[u8] = b"\x01report";
 /// A peer's question for the wall clock, which is answered as eight bytes, big-endian.
 pub const CLOCK_QUESTION: &[u8] = b"\x01clock";
+
+/// A quota is reported from this share on.
+const QUOTA_LOW_PERCENT: u64 = 80;
+/// The most prefixes that one report names; it takes the fullest.
+const TENANT_FINDINGS_MAX: usize = 20;
 
 /// The wall clock in milliseconds since 1970. It is only reported: no decision depends on it.
 pub fn wall_clock_ms() -> u64 {
@@ -110,6 +119,40 @@ pub fn examine_key_space(
     };
     report.check("alarms", backend.alarms().unwrap_or_default().iter().map(alarm));
     report.check("quota", quota(status.db_size_bytes, status.quota_bytes));
+    examine_tenants(backend.reader().auth().tenants(), report);
+}
+
+/// A tenant at its limit is no danger to the cluster, so no finding is critical.
+fn examine_tenants(tenants: &Tenants, report: &mut HealthReport) {
+    let what =
+        "The data has quotas, rates or a setting of tenants that this cluster does not obey.";
+    let dormant = tenants.is_dormant().then(|| TENANT_LIMITS_DORMANT.finding(Warning, what));
+    if dormant.is_none() && !tenants.has_limits() {
+        return;
+    }
+    let mut low: Vec<_> = tenants.quotas().filter_map(|usage| tenant_quota(&usage)).collect();
+    low.sort_by_key(|(percent, _)| std::cmp::Reverse(*percent));
+    let fullest = low.into_iter().take(TENANT_FINDINGS_MAX);
+    let findings = fullest.map(|(_, what)| TENANT_QUOTA_LOW.finding(Warning, what));
+    report.check("the tenants' quotas", findings.chain(dormant));
+}
+
+/// The share in percent and its description, for a prefix that is close to one of its limits.
+fn tenant_quota(usage: &QuotaUsage) -> Option<(u64, String)> {
+    let quota = usage.quota.as_ref()?;
+    let share = |used: u64, most: u64| used.saturating_mul(100).checked_div(most).unwrap_or(0);
+    let of_bytes = share(usage.live_bytes + usage.history_bytes, quota.bytes_max);
+    let of_keys = share(usage.keys, quota.keys_max);
+    let prefix = quota.prefix.escape_ascii();
+    let what = if of_keys > of_bytes {
+        format!("The prefix {prefix} has {} of its {} keys.", usage.keys, quota.keys_max)
+    } else {
+        let history = share(usage.history_bytes, quota.bytes_max);
+        format!(
+            "The prefix {prefix} takes {of_bytes} % of its quota, its history alone {history} %."
+        )
+    };
+    Some((of_bytes.max(of_keys), what)).filter(|(percent, _)| *percent >= QUOTA_LOW_PERCENT)
 }
 
 fn refusal(name: &str, kind: &str) -> HealthFinding {
@@ -123,12 +166,28 @@ fn refusal(name: &str, kind: &str) -> HealthFinding {
 fn quota(used_bytes: u64, quota_bytes: u64) -> Option<HealthFinding> {
     let percent = used_bytes.saturating_mul(100).checked_div(quota_bytes)?;
     let what = format!("The data takes {percent} % of its quota; at 100 % writes stop.");
-    (percent >= 80).then(|| QUOTA_LOW.finding(if percent >= 95 { Critical } else { Warning }, what))
+    (percent >= QUOTA_LOW_PERCENT)
+        .then(|| QUOTA_LOW.finding(if percent >= 95 { Critical } else { Warning }, what))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tenant_is_reported_from_four_fifths_of_either_limit() {
+        let percent = |live_bytes, history_bytes, keys| {
+            let quota = quorate_etcd_proto::inspect::Quota {
+                prefix: "/a/".into(),
+                bytes_max: 1_000,
+                keys_max: 10,
+            };
+            let usage = QuotaUsage { live_bytes, history_bytes, keys, ..QuotaUsage::default() };
+            tenant_quota(&QuotaUsage { quota: Some(quota), ..usage }).map(|(percent, _)| percent)
+        };
+        let found = [percent(400, 399, 7), percent(400, 400, 7), percent(0, 0, 9)];
+        assert_eq!(found, [None, Some(80), Some(90)]);
+    }
 
     #[test]
     fn quota_warns_from_four_fifths() {

@@ -91,6 +91,8 @@ methods! {
     "/quorate.Keys/History": inspect::HistoryRequest => inspect::HistoryResponse;
     "/quorate.Keys/RevisionAt": inspect::RevisionAtRequest => inspect::RevisionAtResponse;
     "/quorate.Keys/Usage": inspect::UsageRequest => inspect::UsageResponse;
+    "/quorate.Tenants/List": inspect::TenantsRequest => inspect::TenantsResponse;
+    "/quorate.Tenants/Change": inspect::TenantChange => inspect::TenantsResponse;
     "/quorate.Upgrade/Status": inspect::UpgradeStatusRequest => inspect::UpgradeResponse;
     "/quorate.Upgrade/Finalize": inspect::UpgradeFinalizeRequest => inspect::UpgradeResponse;
     "/v3electionpb.Election/Campaign":

@@ -66,121 +66,132 @@ macro_rules! methods {
     };
 }
 
-// In brackets: permission, audit, signing client, namespace, witness, site.
+// In brackets: permission, audit, signing client, namespace, witness, site, rate.
 methods! {
     "etcdserverpb.KV" {
-        Range "Range" unary [ByRequest Never Confirms Prefixed Refuses Levels];
-        Put "Put" unary [ByRequest Never Confirms Prefixed Refuses Levels];
-        Txn "Txn" unary [ByRequest Never Confirms Prefixed Refuses Levels];
-        DeleteRange "DeleteRange" unary [ByRequest Never Confirms Prefixed Refuses Levels];
-        Compact "Compact" unary [Root Always Confirms Passed Refuses Local];
-        RangeStream "RangeStream" server_stream [ByRequest Never Confirms Prefixed Refuses Local];
+        Range "Range" unary [ByRequest Never Confirms Prefixed Refuses Levels Request];
+        Put "Put" unary [ByRequest Never Confirms Prefixed Refuses Levels Write];
+        Txn "Txn" unary [ByRequest Never Confirms Prefixed Refuses Levels ByRequest];
+        DeleteRange "DeleteRange" unary [ByRequest Never Confirms Prefixed Refuses Levels Request];
+        Compact "Compact" unary [Maintenance Always Confirms Passed Refuses Local Request];
+        RangeStream "RangeStream" server_stream
+            [ByRequest Never Confirms Prefixed Refuses Local Request];
     }
     "etcdserverpb.Watch" {
-        Watch "Watch" bidi_stream [ByRequest Never Confirms Prefixed Refuses Local];
+        Watch "Watch" bidi_stream [ByRequest Never Confirms Prefixed Refuses Local Exempt];
     }
     "etcdserverpb.Lease" {
-        LeaseGrant "LeaseGrant" unary [User Never Confirms Passed Refuses Local];
-        LeaseRevoke "LeaseRevoke" unary [ByRequest Never Confirms Passed Refuses Local];
-        LeaseKeepAlive "LeaseKeepAlive" bidi_stream [ByRequest Never Confirms Passed Refuses Local];
-        LeaseTimeToLive "LeaseTimeToLive" unary [ByRequest Never Confirms Prefixed Refuses Local];
-        LeaseLeases "LeaseLeases" unary [ByRequest Never Confirms Passed Refuses Local];
+        LeaseGrant "LeaseGrant" unary [User Never Confirms Passed Refuses Local Write];
+        LeaseRevoke "LeaseRevoke" unary [ByRequest Never Confirms Passed Refuses Local Request];
+        LeaseKeepAlive "LeaseKeepAlive" bidi_stream
+            [ByRequest Never Confirms Passed Refuses Local Exempt];
+        LeaseTimeToLive "LeaseTimeToLive" unary
+            [ByRequest Never Confirms Prefixed Refuses Local Request];
+        LeaseLeases "LeaseLeases" unary [ByRequest Never Confirms Passed Refuses Local Request];
     }
     "etcdserverpb.Maintenance" {
-        Status "Status" unary [User Never Believes Passed Serves Local];
-        Alarm "Alarm" unary [ByRequest Changes Confirms Passed Serves Local];
-        Defragment "Defragment" unary [Root Always Believes Passed Refuses Local];
-        Hash "Hash" unary [Root Changes Believes Passed Refuses Local];
-        HashKv "HashKV" unary [Root Changes Believes Passed Refuses Local];
-        Snapshot "Snapshot" server_stream [Root Always Believes Passed Refuses Local];
-        MoveLeader "MoveLeader" unary [Root Always Believes Passed Refuses Local];
-        Downgrade "Downgrade" unary [Root Always Believes Passed Refuses Local];
+        Status "Status" unary [User Never Believes Passed Serves Local Request];
+        Alarm "Alarm" unary [ByRequest Changes Confirms Passed Serves Local Request];
+        Defragment "Defragment" unary [Maintenance Always Believes Passed Refuses Local Request];
+        Hash "Hash" unary [Monitoring Changes Believes Passed Refuses Local Request];
+        HashKv "HashKV" unary [Monitoring Changes Believes Passed Refuses Local Request];
+        Snapshot "Snapshot" server_stream [Backup Always Believes Passed Refuses Local Request];
+        MoveLeader "MoveLeader" unary [Maintenance Always Believes Passed Refuses Local Request];
+        Downgrade "Downgrade" unary [Root Always Believes Passed Refuses Local Request];
     }
     "etcdserverpb.Cluster" {
-        MemberList "MemberList" unary [User Never Confirms Passed Serves Local];
-        MemberAdd "MemberAdd" unary [Root Always Confirms Passed Refuses Local];
-        MemberRemove "MemberRemove" unary [Root Always Confirms Passed Refuses Local];
-        MemberUpdate "MemberUpdate" unary [Root Always Confirms Passed Refuses Local];
-        MemberPromote "MemberPromote" unary [Root Always Confirms Passed Refuses Local];
+        MemberList "MemberList" unary [User Never Confirms Passed Serves Local Request];
+        MemberAdd "MemberAdd" unary [Root Always Confirms Passed Refuses Local Request];
+        MemberRemove "MemberRemove" unary [Root Always Confirms Passed Refuses Local Request];
+        MemberUpdate "MemberUpdate" unary [Root Always Confirms Passed Refuses Local Request];
+        MemberPromote "MemberPromote" unary [Root Always Confirms Passed Refuses Local Request];
     }
     "etcdserverpb.Auth" {
-        AuthEnable "AuthEnable" unary [Root Always Confirms Passed Refuses Local];
-        AuthDisable "AuthDisable" unary [Root Always Confirms Passed Refuses Local];
-        AuthStatus "AuthStatus" unary [Anybody Never Confirms Passed Refuses Local];
-        Authenticate "Authenticate" unary [Anybody Changes Refuses(NO_LOGINS) Passed Refuses Local];
-        UserAdd "UserAdd" unary [Root Always Confirms Passed Refuses Local];
-        UserGet "UserGet" unary [ByRequest Never Confirms Passed Refuses Local];
-        UserList "UserList" unary [Root Changes Confirms Passed Refuses Local];
-        UserDelete "UserDelete" unary [Root Always Confirms Passed Refuses Local];
-        UserChangePassword "UserChangePassword" unary [Root Always Confirms Passed Refuses Local];
-        UserGrantRole "UserGrantRole" unary [Root Always Confirms Passed Refuses Local];
-        UserRevokeRole "UserRevokeRole" unary [Root Always Confirms Passed Refuses Local];
-        RoleAdd "RoleAdd" unary [Root Always Confirms Passed Refuses Local];
-        RoleGet "RoleGet" unary [ByRequest Never Confirms Passed Refuses Local];
-        RoleList "RoleList" unary [Root Changes Confirms Passed Refuses Local];
-        RoleDelete "RoleDelete" unary [Root Always Confirms Passed Refuses Local];
-        RoleGrantPermission "RoleGrantPermission" unary [Root Always Confirms Passed Refuses Local];
+        AuthEnable "AuthEnable" unary [Root Always Confirms Passed Refuses Local Request];
+        AuthDisable "AuthDisable" unary [Root Always Confirms Passed Refuses Local Request];
+        AuthStatus "AuthStatus" unary [Anybody Never Confirms Passed Refuses Local Exempt];
+        Authenticate "Authenticate" unary
+            [Anybody Changes Refuses(NO_LOGINS) Passed Refuses Local Exempt];
+        UserAdd "UserAdd" unary [Root Always Confirms Passed Refuses Local Request];
+        UserGet "UserGet" unary [ByRequest Never Confirms Passed Refuses Local Request];
+        UserList "UserList" unary [Root Changes Confirms Passed Refuses Local Request];
+        UserDelete "UserDelete" unary [Root Always Confirms Passed Refuses Local Request];
+        UserChangePassword "UserChangePassword" unary
+            [Root Always Confirms Passed Refuses Local Request];
+        UserGrantRole "UserGrantRole" unary [Root Always Confirms Passed Refuses Local Request];
+        UserRevokeRole "UserRevokeRole" unary [Root Always Confirms Passed Refuses Local Request];
+        RoleAdd "RoleAdd" unary [Root Always Confirms Passed Refuses Local Request];
+        RoleGet "RoleGet" unary [ByRequest Never Confirms Passed Refuses Local Request];
+        RoleList "RoleList" unary [Root Changes Confirms Passed Refuses Local Request];
+        RoleDelete "RoleDelete" unary [Root Always Confirms Passed Refuses Local Request];
+        RoleGrantPermission "RoleGrantPermission" unary
+            [Root Always Confirms Passed Refuses Local Request];
         RoleRevokePermission "RoleRevokePermission" unary
-            [Root Always Confirms Passed Refuses Local];
+            [Root Always Confirms Passed Refuses Local Request];
     }
     "v3lockpb.Lock" {
-        Lock "Lock" unary blocking [ByRequest Never Confirms Prefixed Refuses Local];
-        Unlock "Unlock" unary [ByRequest Never Confirms Prefixed Refuses Local];
+        Lock "Lock" unary blocking [ByRequest Never Confirms Prefixed Refuses Local Write];
+        Unlock "Unlock" unary [ByRequest Never Confirms Prefixed Refuses Local Request];
     }
     "v3electionpb.Election" {
-        Campaign "Campaign" unary blocking [ByRequest Never Confirms Prefixed Refuses Local];
-        Proclaim "Proclaim" unary [ByRequest Never Confirms Prefixed Refuses Local];
-        Leader "Leader" unary [ByRequest Never Confirms Prefixed Refuses Local];
-        Observe "Observe" server_stream [ByRequest Never Confirms Prefixed Refuses Local];
-        Resign "Resign" unary [ByRequest Never Confirms Prefixed Refuses Local];
+        Campaign "Campaign" unary blocking [ByRequest Never Confirms Prefixed Refuses Local Write];
+        Proclaim "Proclaim" unary [ByRequest Never Confirms Prefixed Refuses Local Write];
+        Leader "Leader" unary [ByRequest Never Confirms Prefixed Refuses Local Request];
+        Observe "Observe" server_stream [ByRequest Never Confirms Prefixed Refuses Local Request];
+        Resign "Resign" unary [ByRequest Never Confirms Prefixed Refuses Local Request];
     }
     "grpc.health.v1.Health" {
-        HealthCheck "Check" unary [Anybody Never Believes Passed Serves Local];
-        HealthList "List" unary [Anybody Never Believes Passed Serves Local];
-        HealthWatch "Watch" server_stream [Anybody Never Believes Passed Serves Local];
+        HealthCheck "Check" unary [Anybody Never Believes Passed Serves Local Exempt];
+        HealthList "List" unary [Anybody Never Believes Passed Serves Local Exempt];
+        HealthWatch "Watch" server_stream [Anybody Never Believes Passed Serves Local Exempt];
     }
     "grpc.reflection.v1.ServerReflection" {
         Reflection "ServerReflectionInfo" bidi_stream
-            [Anybody Never Believes NotProxied Serves Local];
+            [Anybody Never Believes NotProxied Serves Local Exempt];
     }
     "grpc.reflection.v1alpha.ServerReflection" {
         ReflectionAlpha "ServerReflectionInfo" bidi_stream
-            [Anybody Never Believes NotProxied Serves Local];
+            [Anybody Never Believes NotProxied Serves Local Exempt];
     }
     "quorate.Feed" {
-        FeedRead "Read" unary blocking [Root Changes Believes NotProxied Refuses Local];
+        FeedRead "Read" unary blocking [Backup Changes Believes NotProxied Refuses Local Request];
     }
     "quorate.Advice" {
-        AdviceRead "Read" unary [User Never Believes Passed Serves Local];
-        AdviceChange "Change" unary [Root Always Believes Passed Refuses Local];
+        AdviceRead "Read" unary [User Never Believes Passed Serves Local Exempt];
+        AdviceChange "Change" unary [Root Always Believes Passed Refuses Local Request];
     }
     "quorate.Upgrade" {
-        UpgradeStatus "Status" unary [User Never Believes Passed Serves Local];
-        UpgradeFinalize "Finalize" unary [Root Always Believes Passed Refuses Local];
+        UpgradeStatus "Status" unary [User Never Believes Passed Serves Local Request];
+        UpgradeFinalize "Finalize" unary [Root Always Believes Passed Refuses Local Request];
     }
     "quorate.Standby" {
-        StandbyCall "Call" unary [Root Changes Believes NotProxied Refuses Local];
+        StandbyCall "Call" unary [Monitoring Changes Believes NotProxied Refuses Local Request];
     }
     "quorate.Sites" {
-        SitesAdmin "Admin" unary [Root Changes Believes NotProxied Refuses Local];
+        SitesAdmin "Admin" unary [Root Changes Believes NotProxied Refuses Local Request];
     }
     "quorate.Inspect" {
-        InspectRaft "Raft" unary [User Never Believes Passed Serves Local];
-        InspectNetwork "Network" unary [User Never Believes Passed Serves Local];
+        InspectRaft "Raft" unary [User Never Believes Passed Serves Local Request];
+        InspectNetwork "Network" unary [User Never Believes Passed Serves Local Request];
     }
     "quorate.Clients" {
-        ClientsList "List" unary [Root Changes Believes Refused Refuses Local];
+        ClientsList "List" unary [Monitoring Changes Believes Refused Refuses Local Request];
     }
     "quorate.Keys" {
-        KeysHistory "History" unary [ByRequest Never Believes Prefixed Refuses Local];
-        KeysRevisionAt "RevisionAt" unary [User Never Refuses(NO_TIMES) Passed Refuses Local];
-        KeysUsage "Usage" unary [ByRequest Never Believes Prefixed Refuses Local];
+        KeysHistory "History" unary [ByRequest Never Believes Prefixed Refuses Local Request];
+        KeysRevisionAt "RevisionAt" unary
+            [User Never Refuses(NO_TIMES) Passed Refuses Local Request];
+        KeysUsage "Usage" unary [ByRequest Never Believes Prefixed Refuses Local Request];
     }
     "quorate.Settings" {
-        SettingsCall "Call" unary [Root Changes Believes NotProxied Refuses Local];
+        SettingsCall "Call" unary [Monitoring Changes Believes NotProxied Refuses Local Request];
     }
     "quorate.Timeline" {
-        TimelineCall "Call" unary [Root Changes Believes NotProxied Refuses Local];
+        TimelineCall "Call" unary [Monitoring Changes Believes NotProxied Refuses Local Request];
+    }
+    "quorate.Tenants" {
+        TenantsList "List" unary [User Never Believes Refused Refuses Local Request];
+        TenantsChange "Change" unary [Root Always Believes NotProxied Refuses Local Exempt];
     }
 }
 
@@ -247,7 +258,9 @@ mod tests {
     /// A witness has no users, so it would take every caller for root.
     #[test]
     fn methods_for_root_are_audited_and_refused_by_a_witness() {
-        for method in Method::ALL.iter().filter(|it| it.rules().permission == Permission::Root) {
+        use Permission::{Backup, Maintenance, Monitoring, Root};
+        let roles = [Root, Backup, Maintenance, Monitoring];
+        for method in Method::ALL.iter().filter(|it| roles.contains(&it.rules().permission)) {
             assert!(method.is_audited(), "{method:?}");
             assert_eq!(method.rules().witness, Witness::Refuses, "{method:?}");
         }

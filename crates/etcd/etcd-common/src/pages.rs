@@ -32,21 +32,21 @@ macro_rules! pages {
     };
 }
 
-// In brackets: permission, audit, signing client, namespace, witness, site.
+// In brackets: permission, audit, signing client, namespace, witness, site, rate.
 pages! {
-    Health "/health" [Anybody Never Believes Passed Serves Local];
-    Metrics "/metrics" [Anybody Never Believes Passed Serves Local];
-    Live "/livez" [Anybody Never Believes NotProxied Serves Local];
-    Ready "/readyz" [Anybody Never Believes NotProxied Serves Local];
-    Check "/livez/*" | "/readyz/*" [Anybody Never Believes NotProxied Serves Local];
-    Version "/version" [Anybody Never Believes NotProxied Serves Local];
-    Variables "/debug/vars" [Anybody Never Believes NotProxied Serves Local];
+    Health "/health" [Anybody Never Believes Passed Serves Local Exempt];
+    Metrics "/metrics" [Anybody Never Believes Passed Serves Local Exempt];
+    Live "/livez" [Anybody Never Believes NotProxied Serves Local Exempt];
+    Ready "/readyz" [Anybody Never Believes NotProxied Serves Local Exempt];
+    Check "/livez/*" | "/readyz/*" [Anybody Never Believes NotProxied Serves Local Exempt];
+    Version "/version" [Anybody Never Believes NotProxied Serves Local Exempt];
+    Variables "/debug/vars" [Anybody Never Believes NotProxied Serves Local Exempt];
     // Each of the console's calls also declares whether it needs the role `root`.
-    ConsoleCall "/ui/api" [User Changes Believes NotProxied Refuses Local];
-    ConsoleFindings "/ui/findings" [Anybody Never Believes NotProxied Serves Local];
-    ConsoleFile "/ui" | "/ui/*" | "/" [Anybody Never Believes NotProxied Serves Local];
-    ProxyHealth "/proxy/health" [Anybody Never Believes Passed Refuses Local];
-    ProxyMetrics "/proxy/metrics" [Anybody Never Believes Passed Refuses Local];
+    ConsoleCall "/ui/api" [User Changes Believes NotProxied Refuses Local Exempt];
+    ConsoleFindings "/ui/findings" [Anybody Never Believes NotProxied Serves Local Exempt];
+    ConsoleFile "/ui" | "/ui/*" | "/" [Anybody Never Believes NotProxied Serves Local Exempt];
+    ProxyHealth "/proxy/health" [Anybody Never Believes Passed Refuses Local Exempt];
+    ProxyMetrics "/proxy/metrics" [Anybody Never Believes Passed Refuses Local Exempt];
 }
 
 impl Page {

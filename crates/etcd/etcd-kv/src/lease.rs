@@ -21,12 +21,15 @@ struct Stored {
     ttl: i64,
     #[prost(int64, tag = "2")]
     remaining_ttl: i64,
+    #[prost(uint32, tag = "3")]
+    owner: u32,
 }
 
 /// Grants a lease; the time to live is raised to the minimum (etcd-semantics#lease-ttl).
 pub(crate) fn grant(
     staged: &mut Staged,
     request: pb::LeaseGrantRequest,
+    owner: u32,
 ) -> Result<LeaseChange, ReadError> {
     let id = request.id;
     if id == 0 {
@@ -36,8 +39,8 @@ pub(crate) fn grant(
         return Err(RequestError::LeaseExists.into());
     }
     let ttl = request.ttl.max(LEASE_TTL_MIN_SECONDS);
-    put(staged, id, LeaseRecord { ttl, remaining_ttl: 0 });
-    Ok(LeaseChange::Granted { id, ttl })
+    put(staged, id, LeaseRecord { ttl, remaining_ttl: 0, owner });
+    Ok(LeaseChange::Granted { id, ttl, owner })
 }
 
 /// Removes a lease. The caller deletes its keys.
@@ -153,7 +156,8 @@ pub(crate) fn first_key_from(
 }
 
 fn put(staged: &mut Staged, id: i64, record: LeaseRecord) {
-    let stored = Stored { ttl: record.ttl, remaining_ttl: record.remaining_ttl };
+    let LeaseRecord { ttl, remaining_ttl, owner } = record;
+    let stored = Stored { ttl, remaining_ttl, owner };
     staged.put(LEASE, Bytes::copy_from_slice(&schema::lease_key(id)), stored.encode_to_vec());
 }
 
@@ -165,7 +169,7 @@ pub(crate) fn parse(key: &[u8], value: &[u8]) -> Result<(i64, LeaseRecord), Erro
 
 fn decode(key: &[u8], value: &[u8]) -> Result<LeaseRecord, Error> {
     let stored = Stored::decode(value).map_err(|_| schema::malformed(LEASE, "lease", key))?;
-    Ok(LeaseRecord { ttl: stored.ttl, remaining_ttl: stored.remaining_ttl })
+    Ok(LeaseRecord { ttl: stored.ttl, remaining_ttl: stored.remaining_ttl, owner: stored.owner })
 }
 
 /// Collects until the first error.

@@ -16,6 +16,7 @@
 //! | `reader`, `read`, `cache` | [`Reader`], and the reads of keys |
 //! | `mvcc`, `schema`, `purge` | the versions of keys, their rows, and their removal after a compaction |
 //! | [`watch`], [`lessor`], [`auth`] | watches, the expiry of leases, users and roles |
+//! | `quotas` | the usage of each prefix that has a quota |
 //! | `cluster` | members, stores, alarms, settings, the feature level |
 //! | `questions` | who changed what, and what takes space |
 //! | [`transfer`], [`feed`], [`standby`] | a whole state or its changes, to and from elsewhere |
@@ -45,6 +46,7 @@ pub mod lessor;
 mod mvcc;
 mod purge;
 mod questions;
+mod quotas;
 mod read;
 mod reader;
 mod schema;
@@ -66,7 +68,7 @@ pub use budget::Budget;
 pub use cluster::account::AccountRecords;
 pub use cluster::feature_level::{
     FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES,
-    stored_feature_level,
+    FEATURE_LEVEL_TENANTS, stored_feature_level,
 };
 pub use cluster::member::{MemberDirectories, MemberDirectory};
 pub use cluster::member_info::{MemberAttributes, MemberInfo};
@@ -94,6 +96,7 @@ pub use lessor::Lessor;
 pub use mvcc::change_search::{ChangeSearch, LargeRevision, TakeEvent};
 pub use purge::PURGE_CHANGE_STEPS;
 pub use questions::{Dated, LongHistory, LongUsage};
+pub use quotas::VERSION_OVERHEAD_BYTES;
 pub use read::get::{GetResponse, is_get};
 pub use read::long_read::{LongHash, LongRange, LongTxn};
 pub use read::stream::{RangeStream, StreamStep};

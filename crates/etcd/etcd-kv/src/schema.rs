@@ -9,13 +9,14 @@
 //! | | `chain`, `signing_keys` | [`AccountRecords`](crate::AccountRecords) |
 //! | `rev` | main 8 bytes, sub 4 bytes, big-endian, then `t` if a deletion | protobuf `KeyValue`, byte for byte etcd's |
 //! | `idx` | escaped user key, `00 00`, inverted main 8 bytes big-endian | [`KeyMeta`]: flags, sub, create revision, version, lease, size; the author |
-//! | `lease` | id, sign flipped, 8 bytes big-endian | protobuf `{1: ttl, 2: remaining_ttl}` |
+//! | `lease` | id, sign flipped, 8 bytes big-endian | protobuf `{1: ttl, 2: remaining_ttl, 3: owner}` |
 //! | `lease_key` | lease id as above, user key | nothing |
 //! | `alarm` | kind 4 bytes, member 8 bytes, big-endian | nothing |
 //! | `member` | id 8 bytes, big-endian | data directory 8 bytes, big-endian |
 //! | `member_info` | id 8 bytes, big-endian | protobuf [`MemberInfo`](crate::MemberInfo) |
 //! | `site` | see `docs/formats/sites.md` | the records of `quorate-sites` |
 //! | `auth`, `auth_user`, `auth_role` | as in etcd's buckets | byte for byte etcd's |
+//! | `auth` | `quorate/` and a name | the [tenants' records](crate::auth::Tenants) |
 //! | `auth_token` | `key`; `from`, `from/` and a user | the secret of simple tokens; the first revision whose tokens are valid |
 //!
 //! Each change is written to two tables. `rev` is history in revision order (watches, hashes,
@@ -112,6 +113,9 @@ quorate_engine::replicated_tables! {
             backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
         AUTH_REVISION_ROW = b"authRevision" =>
             backup: Raised, archive: Raised, standby: Raised, recovery: Copied;
+        /// Quotas, rates, deleted users, and whether TiKV's API enforces roles. etcd ignores them.
+        TENANT_ROWS = b"quorate/" =>
+            backup: Copied, archive: Copied, standby: Copied, recovery: Copied;
     }
 
     pub(crate) const AUTH_USER = "auth_user" {

@@ -313,7 +313,8 @@ fn published(config: &ServerConfig, store: &Store) -> Result<Published, ServerSt
     let level = store.feature_level().into();
     let reader = store.reader();
     let quota_bytes = config.quota_in_force(reader.storage_settings()).into();
-    Ok(Published { reader: NewestReader::new(reader), sizes, level, quota_bytes })
+    let has_rates = reader.auth().tenants().paces().next().is_some().into();
+    Ok(Published { reader: NewestReader::new(reader), sizes, level, quota_bytes, has_rates })
 }
 
 fn share(
@@ -346,6 +347,7 @@ fn share(
     }
     // A build that lacks the level cannot open the state, so no absent member can be too old.
     host.require_command_version(state.level.load(std::sync::atomic::Ordering::Relaxed));
+    let lessor = Lessor::new(leases, checkpoint_seconds);
     Ok(Shared {
         feed,
         standby_seen: crate::shared::standby_seen::StandbySeen::load(&host),
@@ -368,7 +370,8 @@ fn share(
         hashes_compared: 0.into(),
         watches: Arc::new(Watches::new(reader.revision(), watch_limits)),
         views: Arc::default(),
-        lessor: Mutex::new(Lessor::new(leases, checkpoint_seconds)),
+        lease_holdings: lessor.holdings(),
+        lessor: Mutex::new(lessor),
         readiness,
         founding: Mutex::default(),
         joined_levels: Mutex::default(),

@@ -117,7 +117,7 @@ const CODES: &[ErrorCode] = &[
         name: "out-of-quota",
         page: include_str!("../errors/out-of-quota.md"),
         signs: &["database space exceeded"],
-        help: "compact the history or delete keys, or raise the quota with quorate ctl settings set",
+        help: "delete keys and compact the history, or raise the quota: see quorate ctl quota list for a prefix's, and quorate ctl settings for the cluster's",
     },
     ErrorCode {
         name: "members-differ",

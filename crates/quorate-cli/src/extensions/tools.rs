@@ -124,7 +124,7 @@ const HEADINGS: &[Group<'static>] = &[
     ("Cluster", &["member", "endpoint", "move-leader", "settings", "upgrade", "downgrade"]),
     ("Maintenance", &["doctor", "support-bundle", "alarm", "compaction", "defrag", "check"]),
     ("Backups", &["backup", "archive", "snapshot", "make-mirror", "standby"]),
-    ("Security", &["auth", "user", "role", "apply"]),
+    ("Security", &["auth", "user", "role", "quota", "apply"]),
     ("TiKV API", &["raw", "transaction", "region", "store"]),
     ("Sites and placement", &["site", "device", "place"]),
     ("Advice", &["advice", "recovery"]),

@@ -34,7 +34,7 @@
 //!
 //! impl Service for Echo {
 //!     fn spec(&self) -> ServiceSpec {
-//!         let rules = quorate_calls::rules!(ByRequest Never Believes NotProxied Serves Local);
+//!         let rules = quorate_calls::rules!(ByRequest Never Believes NotProxied Serves Local Exempt);
 //!         ServiceSpec {
 //!             methods: vec![
 //!                 MethodSpec::unary("/demo.Echo/Once", rules),

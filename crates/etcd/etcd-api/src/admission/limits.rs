@@ -12,6 +12,7 @@ use quorate_rpc::{
     admission::{FairSemaphore, Load},
 };
 
+use super::logins::LoginQueues;
 use super::{long_work::LARGE_BYTES, readers::Readers};
 
 /// The limits of everything that clients make a member hold or do. Tests lower them to reach them.
@@ -264,6 +265,7 @@ pub(crate) struct Admission {
     /// Long reads that need the disk.
     pub(crate) cold: Lane,
     pub(crate) passwords: FairSemaphore,
+    pub(crate) logins: LoginQueues,
     pub(crate) gateway_calls: FairSemaphore,
     pub(crate) client_lists: FairSemaphore,
     pub(crate) hashes: FairSemaphore,
@@ -287,6 +289,7 @@ impl Admission {
             warm: Lane::new(limits),
             cold: Lane::new(limits),
             passwords: FairSemaphore::new(limits.passwords_max, limits.passwords_waiting_max),
+            logins: LoginQueues::new(limits),
             gateway_calls: FairSemaphore::new(
                 limits.concurrent_streams_max.into(),
                 limits.gateway_calls_waiting_max,
@@ -313,6 +316,8 @@ impl Admission {
 
     /// The load of each queue, by its name.
     pub(crate) fn loads(&self, transport: &ClientTransport) -> Vec<(&'static str, Load)> {
+        let mut passwords = self.passwords.load();
+        passwords.waiting += self.logins.waiting();
         vec![
             ("client_bytes", transport.memory_load()),
             ("slices", self.slices.load()),
@@ -320,7 +325,7 @@ impl Admission {
             ("long_readers", self.long_readers.load()),
             ("long_reads", self.warm.open.load()),
             ("cold_long_reads", self.cold.open.load()),
-            ("passwords", self.passwords.load()),
+            ("passwords", passwords),
             ("gateway_calls", self.gateway_calls.load()),
             ("partial_bytes", transport.partial_bytes().load()),
             ("hashes", self.hashes.load()),

@@ -14,7 +14,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_etcd_kv::{
     Command, HashKv, Reader, Reply, Requester,
-    auth::{Caller, ROOT},
+    auth::{Caller, Privilege, ROOT},
 };
 use quorate_etcd_proto::{
     etcdserverpb::Member,
@@ -84,6 +84,28 @@ pub trait Backend: Clone + Send + Sync + 'static {
                 self.read_barrier().await?;
             }
             Ok(self.reader().access(caller)?.root()?)
+        }
+    }
+
+    /// Whether any user has a rate. Every call with a user asks, so a server makes it cheap.
+    fn has_rates(&self) -> bool {
+        self.reader().auth().tenants().paces().next().is_some()
+    }
+
+    /// As [`Backend::confirm_root`], for work that a built-in role allows too.
+    ///
+    /// # Errors
+    /// The caller is refused; those of a read barrier.
+    fn confirm(
+        &self,
+        caller: Option<&Caller>,
+        privilege: Privilege,
+    ) -> impl Future<Output = Result<(), ServerError>> + Send {
+        async move {
+            if self.reader().auth().is_enabled() || self.receives_snapshot() {
+                self.read_barrier().await?;
+            }
+            Ok(self.reader().access(caller)?.privilege(privilege)?)
         }
     }
 
@@ -234,6 +256,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// The number of leases.
     fn lease_count(&self) -> usize;
+
+    /// The number of leases that `user` holds; 0 where their owners are not recorded.
+    fn lease_count_of(&self, _user: &str) -> usize {
+        0
+    }
 
     /// The alarms in force, as of the newest applied state.
     ///

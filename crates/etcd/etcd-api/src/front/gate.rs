@@ -7,7 +7,7 @@ use quorate_calls::{Permission, Rules, Witness};
 use quorate_etcd_common::{methods::Method, pages::Page};
 use quorate_etcd_kv::{
     ReadError, Reader,
-    auth::{Access, Caller},
+    auth::{Access, Caller, Privilege},
 };
 use quorate_rpc::{ClientInfo, grpc::metadata_value};
 
@@ -105,14 +105,18 @@ impl Front {
     }
 
     async fn require(&self, permission: Permission) -> Result<(), ServerError> {
-        match permission {
-            Permission::Anybody | Permission::ByRequest => Ok(()),
-            Permission::User => self.permit(|_| Ok(())).await,
-            // Only a store's gate admits TiKV's clients.
-            Permission::Root | Permission::StoreClient | Permission::StoreLookup => {
-                self.permit(|access| access.root()).await
-            }
+        if matches!(permission, Permission::Anybody | Permission::ByRequest) {
+            return Ok(());
         }
+        self.permit(|access| match permission {
+            Permission::Anybody | Permission::ByRequest | Permission::User => Ok(()),
+            Permission::Backup => access.privilege(Privilege::Backup),
+            Permission::Maintenance => access.privilege(Privilege::Maintenance),
+            Permission::Monitoring => access.privilege(Privilege::Monitoring),
+            // Only a store's gate admits TiKV's clients.
+            Permission::Root | Permission::StoreClient | Permission::StoreLookup => access.root(),
+        })
+        .await
     }
 
     /// Refuses a call that a witness does not serve, if this member is one.
@@ -157,6 +161,12 @@ impl Front {
     /// [`Backend::confirm_root`](crate::backend::Backend::confirm_root).
     pub(crate) async fn confirm_root(&self) -> Result<(), ServerError> {
         self.backend.confirm_root(self.caller.as_ref()).await?;
+        self.check_token()
+    }
+
+    /// The same for work that a built-in role allows too.
+    pub(crate) async fn confirm(&self, privilege: Privilege) -> Result<(), ServerError> {
+        self.backend.confirm(self.caller.as_ref(), privilege).await?;
         self.check_token()
     }
 

@@ -3,6 +3,7 @@
 //! | File | Step |
 //! |---|---|
 //! | `gate`, `passwords`, `audit` | identifies the caller, checks its permissions, logs what it changes |
+//! | `rates` | holds a call to its user's rate |
 //! | `layers` | asks the optional features around a request for keys |
 //! | `freshness` | bounds the age of what a serializable read sees |
 //! | `answers`, `lookups`, `stream_work` | admits a read: of keys, of anything else, for a stream |
@@ -15,6 +16,7 @@ pub(crate) mod gate;
 pub(crate) mod layers;
 mod lookups;
 pub(crate) mod passwords;
+mod rates;
 mod slices;
 pub(crate) mod stream_work;
 

@@ -1,5 +1,5 @@
 //! Hashes and checks passwords with bcrypt: off the serving threads, a few at a time, and fairly
-//! across connections.
+//! across connections and across users.
 
 use std::{sync::Arc, time::Instant};
 
@@ -54,6 +54,8 @@ pub(crate) async fn fits(
     let digest = shared.passwords.digest(hash.as_deref().unwrap_or_default(), &password)?;
     let address = front.connection.info.remote.map(|remote| remote.ip().to_canonical());
     let guesser = Guesser::new(address, user, front.settings.limits.failed_logins_max);
+    // Many connections that retry one user's old password hold only that user's place in the queue.
+    let _own_turn = front.admission.logins.of(user).acquire(front.client, 1)?.await;
     // The whole check runs in turn: an earlier answer would let a client that fills the queue try
     // passwords at no cost.
     let verdict = aside(front, move || {

@@ -35,7 +35,7 @@ use crate::{
         lease::{self, KeepAlives},
         lock, maintenance, questions, range_stream,
         reflection::Reflection,
-        settings, sites, snapshot, standby, tikv_clients, timeline, upgrade,
+        settings, sites, snapshot, standby, tenants, tikv_clients, timeline, upgrade,
         watch::WatchSession,
     },
     sites::LevelMetadata,
@@ -237,6 +237,8 @@ impl EtcdCall<'_, '_> {
             Method::StandbyCall => done(&standby::call(front, self.message().await?).await?),
             Method::TimelineCall => done(&timeline::call(front, self.message().await?).await?),
             Method::SettingsCall => done(&settings::call(front, self.message().await?).await?),
+            Method::TenantsList => done(&tenants::list(front, self.message().await?).await?),
+            Method::TenantsChange => done(&tenants::change(front, self.message().await?).await?),
             Method::SitesAdmin => sites::admin(front, self.message().await?).await?,
             Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
             Method::MoveLeader => {
@@ -370,6 +372,7 @@ impl EtcdCall<'_, '_> {
             noting_waits.await?
         };
         sampled::describe(front, timed, &message);
+        front.pace(method.rules().rate, &message, timed.bytes)?;
         has_waited &= !injected!(front.backend.makes(HandlerBug::CheckedAtHeadersOnly));
         if has_waited && front.backend.reader().auth().is_enabled() {
             Box::pin(front.enter_again(method)).await?;

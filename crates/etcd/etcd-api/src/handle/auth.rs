@@ -1,7 +1,9 @@
 //! Users, roles and logging in. Changes go through the log; queries are linearizable reads.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, ROOT};
+use quorate_etcd_kv::auth::{AuthChange, AuthError, Caller, Privilege, ROOT};
 use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 
 use crate::{
@@ -19,7 +21,17 @@ pub type Changed = pb::AuthEnableResponse;
 /// Those of a proposal.
 pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, ServerError> {
     front.audit(format_args!("{change:?}"));
-    front.propose(change.into()).await?;
+    // A member that lags behind a raise of the feature level would choose the earlier form.
+    let has_later_form = matches!(change, AuthChange::UserDelete(_))
+        || matches!(&change, AuthChange::UserGrantRole(it) if Privilege::of_role(&it.role).is_some());
+    if has_later_form && !front.backend.reader().auth().tenants().is_in_force() {
+        front.backend.read_barrier().await?;
+    }
+    let auth = Arc::clone(front.backend.reader().auth());
+    if matches!(&change, AuthChange::RoleAdd(name) if auth.is_built_in(name)) {
+        return Err(AuthError::RoleExists.into());
+    }
+    front.propose(auth.proposed_form(change).into()).await?;
     Ok(Changed { header: Some(front.header()) })
 }
 

@@ -11,8 +11,9 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-pub use quorate_etcd_common::LISTED_CLIENTS_MAX;
+use quorate_etcd_common::LISTED_CLIENTS_MAX;
 use quorate_etcd_common::methods::Method;
+pub use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_proto::{
     inspect::{
         Client, ClientCall, ClientRefusals, ClientsRequest, ClientsResponse, clients_request::Order,
@@ -39,7 +40,7 @@ pub(crate) async fn list(
     let order = Order::try_from(request.order).map_err(|_| ServerError::Refused(ORDERS.into()))?;
     // A state that is known to be old may lack the users.
     if front.backend.receives_snapshot() {
-        front.confirm_root().await?;
+        front.confirm(Privilege::Monitoring).await?;
     }
     let turn = front.admission.client_lists.acquire(front.client, 1)?.await;
     let own = Arc::clone(front);

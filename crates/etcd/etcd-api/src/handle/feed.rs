@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_duties::Feature;
+use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_kv::feed::{FeedMiss, FeedOutcome, FeedReply, FeedRequest, FeedSlice};
 use tonic::Status;
 
@@ -39,7 +40,8 @@ pub async fn read(front: &Front, request: FeedRequest) -> Result<FeedReply, Stat
         front.backend.read_barrier().await?;
     }
     front.check_token()?;
-    let reader = front.permitted(|access| access.root()).map_err(ServerError::from)?;
+    let reader =
+        front.permitted(|access| access.privilege(Privilege::Backup)).map_err(ServerError::from)?;
     let features = front.look_up(&reader, |_, reader| stored_features(reader)).await?;
     let features = features.map_err(ServerError::from)?;
     if features.admit(Feature::StandbySource).is_ok() {

@@ -79,12 +79,21 @@ async fn check_lease_count(front: &Front) -> Result<(), ServerError> {
             own.remove(place);
         }
     }
-    if own.len() >= limits.leases_of_client_max || front.backend.lease_count() >= limits.leases_max
-    {
+    if own.len() >= limits.leases_of_client_max || !has_share(front) {
         front.metrics.hit("leases");
         return Err(ServerError::TooManyLeases);
     }
     Ok(())
+}
+
+/// Whether the cluster has room for another lease of this user. Once tenants have limits, a user may
+/// hold only as many leases as are still free, so that it never takes the last ones.
+fn has_share(front: &Front) -> bool {
+    let count = front.backend.lease_count();
+    let free = front.settings.limits.leases_max.saturating_sub(count);
+    let is_shared =
+        || front.caller.is_some() && front.backend.reader().auth().tenants().has_limits();
+    free > 0 && (free > count || !is_shared() || free > front.backend.lease_count_of(front.user()))
 }
 
 fn ended_leases(front: &Front, ids: &[i64]) -> Result<Vec<i64>, ReadError> {

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use quorate_etcd_kv::auth::Privilege::{Maintenance, Monitoring};
 use quorate_etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
     DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
@@ -59,7 +60,7 @@ pub fn status(front: &Front, _: StatusRequest) -> Result<StatusResponse, ServerE
 /// Those of a proposal; [`ServerError::TooManyAlarms`].
 pub async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmResponse, ServerError> {
     if request.action() != AlarmAction::Get {
-        front.permit(|access| access.root()).await?;
+        front.permit(|access| access.privilege(Maintenance)).await?;
         front.audit(format_args!(
             "alarm {} {} of {:x}",
             request.action().as_str_name().to_lowercase(),
@@ -85,7 +86,7 @@ pub async fn defragment(
     _: DefragmentRequest,
 ) -> Result<DefragmentResponse, ServerError> {
     front.backend.defragment_idle().await;
-    front.confirm_root().await?;
+    front.confirm(Maintenance).await?;
     front.backend.defragment().await?;
     Ok(DefragmentResponse { header: None })
 }
@@ -133,7 +134,7 @@ pub async fn move_leader(
     if front.backend.status().leader != Some(front.backend.identity().member_id) {
         return Err(ServerError::NotLeader);
     }
-    front.confirm_root().await?;
+    front.confirm(Maintenance).await?;
     front.backend.move_leader_for(front.caller.as_ref(), request.target_id).await?;
     Ok(MoveLeaderResponse { header: None })
 }
@@ -145,13 +146,13 @@ pub async fn move_leader(
 /// too many wait.
 pub async fn hash(front: &Front, _: HashRequest) -> Result<HashResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
-    front.confirm_root().await?;
+    front.confirm(Monitoring).await?;
     let reader = front.backend.reader();
     let revision = reader.revision();
     let begun = Instant::now();
     let hash = front.in_turn(reader.long_hash()?).await?.hash;
     front.metrics.hash_seconds.observe(begun.elapsed());
-    front.permitted(|access| access.root())?;
+    front.permitted(|access| access.privilege(Monitoring))?;
     Ok(HashResponse { header: Some(front.header_at(revision)), hash })
 }
 
@@ -162,7 +163,7 @@ pub async fn hash(front: &Front, _: HashRequest) -> Result<HashResponse, ServerE
 /// Those of [`Reader::hash_kv`](quorate_etcd_kv::Reader::hash_kv), and as [`hash`].
 pub async fn hash_kv(front: &Front, request: HashKvRequest) -> Result<HashKvResponse, ServerError> {
     let _open = front.admission.hashes.acquire(front.client, 1)?.await;
-    front.confirm_root().await?;
+    front.confirm(Monitoring).await?;
     let reader = front.backend.reader();
     let revision = reader.revision();
     let begun = Instant::now();
@@ -171,7 +172,7 @@ pub async fn hash_kv(front: &Front, request: HashKvRequest) -> Result<HashKvResp
         None => front.in_turn(reader.long_hash_kv(request.revision)?).await?,
     };
     front.metrics.hash_kv_seconds.observe(begun.elapsed());
-    front.permitted(|access| access.root())?;
+    front.permitted(|access| access.privilege(Monitoring))?;
     Ok(HashKvResponse {
         header: Some(front.header_at(revision)),
         hash: hashed.hash,

@@ -24,6 +24,7 @@ pub(crate) mod sites;
 pub mod snapshot;
 pub mod stall;
 pub mod standby;
+pub mod tenants;
 pub(crate) mod tikv_clients;
 pub mod timeline;
 pub mod upgrade;

@@ -2,17 +2,20 @@
 
 use quorate_etcd_kv::{
     COMPACTION_SETTING, Command, FEATURE_LEVEL_PROMISES, QUOTA_SETTING, Setting, SettingChange,
-    SettingRequest,
+    SettingRequest, auth::Privilege,
 };
 
 use crate::{backend::ServerError, front::Front};
 
-/// Reads a setting, after the request's change if it has one. The caller needs the role `root`.
+/// Reads a setting, after the request's change if it has one. A change needs the role `root`.
 ///
 /// # Errors
 /// The feature level is too low, the change is beyond a limit, and those of a proposal.
 pub async fn call(front: &Front, request: SettingRequest) -> Result<Setting, ServerError> {
-    front.confirm_root().await?;
+    match request.replace {
+        Some(_) => front.confirm_root().await?,
+        None => front.confirm(Privilege::Monitoring).await?,
+    }
     if let SettingRequest { name, replace: Some(Setting { value, .. }) } = &request {
         if [QUOTA_SETTING, COMPACTION_SETTING].contains(&&**name) {
             let text = String::from_utf8_lossy(value);

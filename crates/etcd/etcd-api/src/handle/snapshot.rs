@@ -19,6 +19,7 @@ use std::{
 
 use aws_lc_rs::digest::{self, SHA256};
 use bytes::{Bytes, BytesMut};
+use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use quorate_probe::injected;
 use quorate_rpc::admission::Permit;
@@ -38,7 +39,7 @@ const PIECE_BYTES: usize = 32 * 1024;
 type Item = Result<SnapshotResponse, ServerError>;
 
 /// Opens a snapshot that holds every write acknowledged before this call, so it needs a quorum.
-/// The stream ends if its caller loses the role `root`.
+/// The stream ends if its caller loses the right to take backups.
 ///
 /// # Errors
 /// Those of a read barrier and of [`Backend::snapshot`](crate::backend::Backend::snapshot); the
@@ -55,7 +56,7 @@ pub async fn snapshot(
     let source = front.backend.snapshot()?;
     // Checked second, so the state that permits the call is not older than the one that is sent.
     front.check_token()?;
-    front.permitted(|access| access.root())?;
+    front.permitted(|access| access.privilege(Privilege::Backup))?;
     let cutter = Cutter {
         version: front.settings.minor_version(),
         size_bytes: 0,
@@ -100,7 +101,9 @@ impl Stream for SnapshotPieces {
         let this = &mut *self;
         loop {
             if let Some(piece) = this.ready.pop_front() {
-                if let Err(error) = this.front.permitted(|access| access.root()) {
+                if let Err(error) =
+                    this.front.permitted(|access| access.privilege(Privilege::Backup))
+                {
                     this.cutter = None;
                     this.ready.clear();
                     return Poll::Ready(Some(Err(error.into())));

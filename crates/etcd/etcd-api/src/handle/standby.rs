@@ -1,10 +1,13 @@
 //! Quorate's own request to a standby.
 
-use quorate_etcd_kv::standby::{StandbyCall, StandbyRequest, StandbyStatus};
+use quorate_etcd_kv::{
+    auth::{Access, Privilege},
+    standby::{StandbyCall, StandbyRequest, StandbyStatus},
+};
 
 use crate::{backend::ServerError, front::Front, standby::StandbyLayer};
 
-/// Serves the call of an operator with the `root` role.
+/// Serves an operator's call. All but the status need the role `root`.
 pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatus, ServerError> {
     let refused = |why: &str| ServerError::Refused(why.to_owned());
     let layer = front.settings.layer::<dyn StandbyLayer>().cloned();
@@ -13,13 +16,18 @@ pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatu
         None => refused("a standby needs --consensus raft"),
     })?;
     let call = request.call.ok_or_else(|| refused("this call of a standby is not known"))?;
-    front.confirm_root().await?;
+    let is_status = matches!(call, StandbyCall::Status(_));
+    let wanted = |access: Access<'_>| {
+        if is_status { access.privilege(Privilege::Monitoring) } else { access.root() }
+    };
+    front.confirm(Privilege::Monitoring).await?;
+    front.permitted(wanted)?;
     let is_read = matches!(call, StandbyCall::Status(_) | StandbyCall::Probe(_));
     if !is_read {
         front.audit(format_args!("standby take-over"));
     }
     let status = layer.answer(call).await?;
-    let permitted = front.permitted(|access| access.root()).map_err(ServerError::from);
+    let permitted = front.permitted(wanted).map_err(ServerError::from);
     permitted.map_err(|error| if is_read { error } else { error.after_apply() })?;
     Ok(status)
 }

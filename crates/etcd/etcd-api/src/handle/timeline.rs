@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use quorate_etcd_kv::{TimelineReply, TimelineRequest};
+use quorate_etcd_kv::{TimelineReply, TimelineRequest, auth::Privilege};
 
 use crate::{
     backend::{ServerError, layers::LayerFuture},
@@ -15,12 +15,16 @@ pub trait TimelineLayer: Debug + Send + Sync {
     fn answer(&self, request: TimelineRequest) -> LayerFuture<'_, TimelineReply>;
 }
 
-/// Serves the call of an operator with the `root` role.
+/// Serves an operator's call. A claim needs the role `root`.
 pub(crate) async fn call(
     front: &Front,
     request: TimelineRequest,
 ) -> Result<TimelineReply, ServerError> {
-    front.confirm_root().await?;
+    if request.claims {
+        front.confirm_root().await?;
+    } else {
+        front.confirm(Privilege::Monitoring).await?;
+    }
     let Some(layer) = front.settings.layer::<dyn TimelineLayer>() else {
         let why = "this member was built without the extension `backups`";
         return Err(ServerError::Refused(why.to_owned()));

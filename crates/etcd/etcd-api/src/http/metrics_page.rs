@@ -27,6 +27,7 @@ pub(crate) async fn render(front: &Front) -> String {
     cluster(&mut page, &members, &alarms, me);
     features(&mut page, &front.settings.reporting.features);
     key_space(&mut page, front, &status);
+    crate::metrics::tenants::write(&mut page, front.backend.reader().auth().tenants());
     watches(&mut page, front);
     front.backend.write_metrics(&mut page);
     front.metrics.write(&mut page);

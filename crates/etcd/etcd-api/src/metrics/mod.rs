@@ -18,6 +18,7 @@ mod calls;
 mod families;
 mod findings;
 pub(crate) mod process;
+pub(crate) mod tenants;
 pub(crate) mod tls;
 
 use std::{sync::Arc, time::Duration};

@@ -163,7 +163,12 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
             Needed::Anybody => (Vec::new(), "nobody forger deleted owner reader writer stranger"),
             Needed::User => (Vec::new(), "owner reader writer stranger"),
             Needed::Root if name == "UserAdd" => ("new".to_owned().encode_to_vec(), ""),
-            Needed::Root | Needed::StoreClient | Needed::StoreLookup => (Vec::new(), ""),
+            Needed::Root
+            | Needed::Backup
+            | Needed::Maintenance
+            | Needed::Monitoring
+            | Needed::StoreClient
+            | Needed::StoreLookup => (Vec::new(), ""),
             Needed::ByRequest => by_request(name),
         };
         for (caller, is_on) in cases.clone() {

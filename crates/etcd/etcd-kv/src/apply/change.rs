@@ -19,6 +19,7 @@ use crate::{
         index::{self, IndexRange, Scan},
         read_view::{self, ReadView},
     },
+    quotas::{self, Claim},
     read::{
         point,
         range::{self, RangeWork},
@@ -90,6 +91,8 @@ pub(crate) struct Change<'r> {
     staged: &'r mut Staged,
     writer: &'r mut Writer,
     known: &'r mut Known,
+    /// The log index of its command.
+    index: u64,
     /// The revision before this change.
     begin: i64,
     compact_revision: i64,
@@ -119,6 +122,7 @@ impl<'r> Change<'r> {
             staged,
             writer,
             known,
+            index: state.applied.index + 1,
             begin: state.revision,
             compact_revision: state.compact_revision,
             made: RevisionEvents::new(state.revision + 1, Vec::new()),
@@ -161,8 +165,8 @@ impl<'r> Change<'r> {
     }
 
     /// Checks a put against the stored state: first that its lease exists, then that the key exists
-    /// if a flag needs it.
-    pub(crate) fn check_put(&self, request: &pb::PutRequest) -> Result<(), ReadError> {
+    /// if a flag needs it, then that its quota has room.
+    pub(crate) fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
         if request.lease != 0 && lease::get(&*self.staged, request.lease)?.is_none() {
             return Err(RequestError::LeaseNotFound.into());
         }
@@ -170,7 +174,33 @@ impl<'r> Change<'r> {
         if needs_key && self.live(&request.key)?.is_none() {
             return Err(RequestError::KeyNotFound.into());
         }
-        Ok(())
+        if self.known.accounts.is_enforcing { self.claim_room(request) } else { Ok(()) }
+    }
+
+    fn claim_room(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
+        let key = &request.key;
+        let Some(limits_keys) = self.known.accounts.limits_keys(key) else { return Ok(()) };
+        let old = if limits_keys || request.ignore_value { self.live(key)? } else { None };
+        let bytes = match old.filter(|_| request.ignore_value) {
+            Some(old) => quotas::version_bytes(&*self.staged, key.len(), &old)?,
+            None => quotas::put_bytes(key.len(), request.value.len()),
+        };
+        let claim = Claim { index: self.index, keys: (limits_keys && old.is_none()).into(), bytes };
+        self.known.accounts.claim(&*self.staged, self.compact_revision, key, claim)
+    }
+
+    /// Counts a change of `key` against its quota. A put has a value of `value_bytes`.
+    #[inline]
+    fn account(
+        &mut self,
+        key: &[u8],
+        old: Option<&KeyMeta>,
+        value_bytes: Option<usize>,
+    ) -> Result<(), Error> {
+        if self.known.accounts.is_empty() {
+            return Ok(());
+        }
+        self.known.accounts.changed(&*self.staged, key, self.begin + 1, old, value_bytes)
     }
 
     /// Applies a put. The request has been checked.
@@ -193,6 +223,7 @@ impl<'r> Change<'r> {
         let old_lease = old.map_or(0, |old| old.lease);
         let lease = if request.ignore_lease { old_lease } else { request.lease };
         self.move_lease(&request.key, old_lease, lease);
+        self.account(&request.key, old.as_ref(), Some(value.len()))?;
         let key = self.known.event_bytes.keep(request.key);
         self.set(key, value, lease, old);
         Ok(pb::PutResponse {
@@ -228,7 +259,7 @@ impl<'r> Change<'r> {
         if let Some(old) = self.live(&key)? {
             let rev = self.next_rev();
             let key = self.known.event_bytes.keep(key);
-            let kv = self.remove(key, old, rev);
+            let kv = self.remove(key, old, rev)?;
             self.made.push(history::event(rev, true, kv), Some(predecessor(old)));
         }
         Ok(())
@@ -249,7 +280,7 @@ impl<'r> Change<'r> {
             let versions = deletion::live_versions(&*self.staged, fresh, |key| self.live(key))?;
             for (key, old) in fresh.iter().zip(versions) {
                 if let Some(old) = old {
-                    self.remove(key.clone(), old, behind(first, &deletions));
+                    self.remove(key.clone(), old, behind(first, &deletions))?;
                     deletions.push(key, &mut self.key_room);
                 }
             }
@@ -325,10 +356,13 @@ impl<'r> Change<'r> {
         let (first, mut deletions) = (self.next_rev(), Deletions::default());
         let (mut scan, mut has_ended) = (Scan::new(range, i64::MAX), false);
         while !has_ended {
-            let number = |key: &[u8]| {
+            let number = |key: &[u8], old: &KeyMeta| {
                 let rev = behind(first, &deletions);
                 deletions.push(key, &mut self.key_room);
-                rev
+                if !self.known.accounts.is_empty() {
+                    self.known.accounts.changed(&*self.staged, key, rev.main, Some(old), None)?;
+                }
+                Ok(rev)
             };
             let writes;
             (writes, has_ended) = deletion::next_slice(
@@ -403,11 +437,12 @@ impl<'r> Change<'r> {
 
     /// Deletes a key that is alive. The next put of it starts at version 1
     /// (etcd-semantics#delete-resets-key).
-    fn remove(&mut self, key: Bytes, old: KeyMeta, rev: Rev) -> KeyValue {
+    fn remove(&mut self, key: Bytes, old: KeyMeta, rev: Rev) -> Result<KeyValue, Error> {
+        self.account(&key, Some(&old), None)?;
         self.move_lease(&key, old.lease, 0);
         let kv = KeyValue { key, ..KeyValue::default() };
         self.write(&kv, KeyMeta::deletion(rev), Some(old));
-        kv
+        Ok(kv)
     }
 
     /// Writes a change that replaces the live version `old`. Returns the value of that, if it was

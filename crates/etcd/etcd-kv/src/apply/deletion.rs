@@ -68,23 +68,25 @@ impl Deletions {
     }
 }
 
-/// Deletes the next live keys of `scan` until the writes have about `bytes`. `number` gives each
-/// key its revision. Returns the writes, and whether the range has ended.
+/// Deletes the next live keys of `scan` until the writes have about `bytes`. `number` sees each
+/// key with its live version, and gives it its revision. Returns the writes, and whether the range
+/// has ended.
 pub(crate) fn next_slice(
     view: &dyn View,
     scan: &mut Scan,
     mut bytes: usize,
     author: &[u8],
-    mut number: impl FnMut(&[u8]) -> Rev,
+    mut number: impl FnMut(&[u8], &KeyMeta) -> Result<Rev, Error>,
 ) -> Result<(Batch, bool), Error> {
     let (mut pair, mut index_key, mut value) = (Vec::new(), Vec::new(), Vec::new());
     // A batch with one table finds that table faster, and this runs for every key.
     let (mut writes, mut entries, mut attachments) = (Batch::new(), Batch::new(), Batch::new());
     let pause = scan.advance(view, None, &mut Budget::unlimited(), &mut |found, _| {
-        let (key, lease) = (schema::user_key(found.prefix)?, found.meta()?.lease);
-        let rev = number(&key);
-        if lease != 0 {
-            attachments.delete(LEASE_KEY, schema::attachment_key(lease, &key));
+        let key = schema::user_key(found.prefix)?;
+        let old = found.meta()?;
+        let rev = number(&key, &old)?;
+        if old.lease != 0 {
+            attachments.delete(LEASE_KEY, schema::attachment_key(old.lease, &key));
         }
         pair.clear();
         pair.push(KEY_FIELD);

@@ -141,7 +141,7 @@ mod tests {
         let command = Command::Txn(pb::TxnRequest { success, ..Default::default() }).encode();
         let entry = Committed { index: 1, term: 1, command: Some(&command), reply_bytes_max: 0 };
         let mut writer = Writer::open(Box::new(MemoryEngine::new())).unwrap();
-        let mut known = Known::new(1, StoreLimits::default());
+        let mut known = Known::new(1, StoreLimits::default(), &<_>::default());
         Run::new(&mut writer, &mut known, State::default())
             .entry(&entry, EntrySource::default(), layer)
             .unwrap();

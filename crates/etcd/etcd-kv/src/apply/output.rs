@@ -192,6 +192,8 @@ pub enum LeaseChange {
         id: i64,
         /// Its time to live in seconds, as granted.
         ttl: i64,
+        /// See [`LeaseRecord::owner`].
+        owner: u32,
     },
     /// The lease and its keys are gone.
     Revoked {
@@ -214,6 +216,8 @@ pub struct LeaseRecord {
     pub ttl: i64,
     /// Seconds left at the last checkpoint; 0 means the whole time to live.
     pub remaining_ttl: i64,
+    /// [Stands for the user](crate::lessor::lease_owner) that asked for it; 0 if that is not known.
+    pub owner: u32,
 }
 
 /// The result of applying a run of entries.

@@ -28,6 +28,8 @@ pub(crate) struct Run<'s> {
     pub(crate) state: State,
     /// The output names every deleted key, however many there are.
     pub(crate) keeps_deleted_keys: bool,
+    /// The [owner](crate::lessor::lease_owner) of the lease that the current entry grants.
+    pub(crate) lease_owner: u32,
     pub(crate) output: ApplyOutput,
     /// Accounts for the reads for the current entry's reply.
     pub(crate) reply: ReplyRoom,
@@ -53,6 +55,7 @@ impl<'s> Run<'s> {
             known,
             state,
             keeps_deleted_keys: false,
+            lease_owner: 0,
             output: ApplyOutput::default(),
             reply: ReplyRoom::default(),
             replies_bytes: 0,
@@ -217,6 +220,7 @@ impl<'s> Run<'s> {
             return Err(RequestError::FutureRevision);
         }
         self.state.compact_revision = request.revision;
+        self.known.accounts.compact(request.revision);
         self.output.compacted = Some(request.revision);
         Ok(pb::CompactionResponse { header: Some(self.header()) })
     }
@@ -225,7 +229,7 @@ impl<'s> Run<'s> {
         &mut self,
         request: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, ReadError> {
-        let granted = lease::grant(&mut self.staged, request)?;
+        let granted = lease::grant(&mut self.staged, request, self.lease_owner)?;
         self.output.leases.push(granted);
         let ttl = request.ttl.max(crate::LEASE_TTL_MIN_SECONDS);
         Ok(pb::LeaseGrantResponse {

@@ -11,7 +11,9 @@ use quorate_etcd_proto::etcdserverpb::{
     self as pb, alarm_request::AlarmAction, request_op::Request,
 };
 
-use super::{AuthError, AuthStore, Caller, Grants, ROOT, User, spans::End, steps::name_steps};
+use super::{
+    AuthError, AuthStore, Caller, Grants, Privilege, ROOT, User, spans::End, steps::name_steps,
+};
 use crate::{Command, KeyRange, ReadError, check::Keys, lease};
 
 /// The kind of access to a key.
@@ -74,6 +76,12 @@ impl<'a> Access<'a> {
             (false, Some(_)) => Err(AuthError::PermissionDenied.into()),
             (false, None) => Err(AuthError::UserNotFound.into()),
         }
+    }
+
+    /// Requires the `root` role, or a built-in role with this privilege.
+    pub fn privilege(&self, wanted: Privilege) -> Result<(), ReadError> {
+        let is_held = self.user.is_some_and(|user| self.store.has_privilege(user, wanted));
+        if is_held { Ok(()) } else { self.root() }
     }
 
     /// Checks read access to a user. Every user may read its own record.
@@ -164,6 +172,7 @@ impl<'a> Access<'a> {
             Command::LeaseGrant(_) => Ok(()),
             Command::LeaseRevoke(revoke) => self.lease(Right::Write, revoke.id),
             Command::Alarm(alarm) if alarm.action == i32::from(AlarmAction::Get) => Ok(()),
+            Command::Alarm(_) | Command::Compaction(_) => self.privilege(Privilege::Maintenance),
             Command::By(_, inner) => self.command(inner),
             _ => self.root(),
         }

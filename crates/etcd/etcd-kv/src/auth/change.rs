@@ -8,10 +8,11 @@ use quorate_engine::Staged;
 use quorate_etcd_proto::{
     authpb::{self, Permission},
     etcdserverpb as pb,
+    inspect::{Quota, Rate},
 };
 
-use super::{AuthError, AuthStore, MergedGrants, ROOT, User};
-use crate::{Command, KeyRange};
+use super::{AuthError, AuthStore, MergedGrants, Privilege, ROOT, User};
+use crate::{COMMAND_VERSION_FIRST, Command, FEATURE_LEVEL_TENANTS, KeyRange};
 
 /// The size limit for users and roles, which every member holds in memory. Additions beyond it are
 /// refused.
@@ -23,7 +24,10 @@ const RECORD_BYTES: usize = 192;
 #[derive(Clone, PartialEq, Message)]
 pub struct AuthCommand {
     /// Always set in a decoded command.
-    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "AuthChange",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+    )]
     pub change: Option<AuthChange>,
 }
 
@@ -66,6 +70,43 @@ pub enum AuthChange {
     /// Revokes the permission for exactly these keys.
     #[prost(message, tag = "11")]
     RoleRevokePermission(pb::AuthRoleRevokePermissionRequest),
+    /// Adds or replaces a quota. This and the following changes exist from version 7 on.
+    #[prost(message, tag = "12")]
+    QuotaSet(Quota),
+    /// Removes the quota of this prefix.
+    #[prost(bytes = "bytes", tag = "13")]
+    QuotaRemove(Bytes),
+    /// Replaces a user's rate.
+    #[prost(message, tag = "14")]
+    RateSet(Rate),
+    /// Sets whether TiKV's API enforces users and roles.
+    #[prost(bool, tag = "15")]
+    TikvAuth(bool),
+    /// Removes the user of this name, and records that it was one.
+    #[prost(string, tag = "16")]
+    UserRetire(String),
+    /// Gives a user a built-in role.
+    #[prost(message, tag = "17")]
+    UserGrantBuiltIn(pb::AuthUserGrantRoleRequest),
+}
+
+impl AuthCommand {
+    /// The first version of commands that has this change.
+    pub(crate) fn version(&self) -> u8 {
+        use AuthChange::{QuotaRemove, QuotaSet, RateSet, TikvAuth, UserGrantBuiltIn, UserRetire};
+        let is_of_tenants = matches!(
+            self.change,
+            Some(
+                QuotaSet(_)
+                    | QuotaRemove(_)
+                    | RateSet(_)
+                    | TikvAuth(_)
+                    | UserRetire(_)
+                    | UserGrantBuiltIn(_)
+            )
+        );
+        if is_of_tenants { FEATURE_LEVEL_TENANTS } else { COMMAND_VERSION_FIRST }
+    }
 }
 
 impl From<AuthChange> for Command {
@@ -84,9 +125,11 @@ impl fmt::Debug for AuthChange {
             Self::Enable(false) => write!(f, "auth disable"),
             Self::TokenKey(_) => write!(f, "key for tokens"),
             Self::UserAdd(user) => write!(f, "user add {}", user.name.escape_ascii()),
-            Self::UserDelete(name) => write!(f, "user delete {name}"),
+            Self::UserDelete(name) | Self::UserRetire(name) => write!(f, "user delete {name}"),
             Self::UserChangePassword(user) => write!(f, "user passwd {}", user.name.escape_ascii()),
-            Self::UserGrantRole(it) => write!(f, "user grant-role {} {}", it.user, it.role),
+            Self::UserGrantRole(it) | Self::UserGrantBuiltIn(it) => {
+                write!(f, "user grant-role {} {}", it.user, it.role)
+            }
             Self::UserRevokeRole(it) => write!(f, "user revoke-role {} {}", it.name, it.role),
             Self::RoleAdd(name) => write!(f, "role add {name}"),
             Self::RoleDelete(name) => write!(f, "role delete {name}"),
@@ -98,6 +141,21 @@ impl fmt::Debug for AuthChange {
             }
             Self::RoleRevokePermission(it) => {
                 write!(f, "role revoke-permission {} {}", it.role, keys(&it.key, &it.range_end))
+            }
+            Self::QuotaSet(Quota { prefix, bytes_max, keys_max }) => {
+                let prefix = prefix.escape_ascii();
+                write!(f, "quota set {prefix} --bytes {bytes_max} --keys {keys_max}")
+            }
+            Self::QuotaRemove(prefix) => write!(f, "quota remove {}", prefix.escape_ascii()),
+            Self::RateSet(Rate {
+                user,
+                requests_per_second: requests,
+                bytes_per_second: bytes,
+            }) => {
+                write!(f, "quota rate {user} --requests {requests} --bytes {bytes}")
+            }
+            Self::TikvAuth(is_on) => {
+                write!(f, "settings set tikv-auth {}", if *is_on { "on" } else { "off" })
             }
         }
     }
@@ -124,6 +182,21 @@ impl AuthStore {
         (!self.is_enabled).then_some(change)
     }
 
+    /// The form in which a requested change is proposed at this state's feature level. Its effect
+    /// then depends on the command alone, also where an archive is replayed at another level.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all other changes have one form")]
+    pub fn proposed_form(&self, change: AuthChange) -> AuthChange {
+        match change {
+            AuthChange::UserDelete(name) if self.tenants.is_in_force() => {
+                AuthChange::UserRetire(name)
+            }
+            AuthChange::UserGrantRole(it) if self.is_built_in(&it.role) => {
+                AuthChange::UserGrantBuiltIn(it)
+            }
+            other => other,
+        }
+    }
+
     /// Applies a change to this store and to `staged`.
     pub(crate) fn apply(
         &mut self,
@@ -147,6 +220,25 @@ impl AuthStore {
             AuthChange::RoleDelete(name) => self.delete_role(staged, &name),
             AuthChange::RoleGrantPermission(it) => self.grant_permission(staged, &it.name, it.perm),
             AuthChange::RoleRevokePermission(it) => self.revoke_permission(staged, &it),
+            AuthChange::QuotaSet(quota) => self.tenants.set_quota(staged, quota).map(|()| false),
+            AuthChange::QuotaRemove(prefix) => {
+                self.tenants.remove_quota(staged, &prefix).map(|()| false)
+            }
+            AuthChange::RateSet(rate) => self.set_rate(staged, rate).map(|()| true),
+            AuthChange::TikvAuth(is_on) => {
+                self.tenants.set_tikv_auth(staged, is_on);
+                Ok(true)
+            }
+            AuthChange::UserRetire(name) => {
+                self.delete_user(staged, &name)?;
+                self.tenants.retire(staged, name.as_bytes());
+                Ok(true)
+            }
+            AuthChange::UserGrantBuiltIn(it) => {
+                refuse_if(Privilege::of_role(&it.role).is_none(), AuthError::RoleNotFound)?;
+                let user = self.copy_of_user(it.user.as_bytes())?;
+                self.give_role(staged, user, it.role)
+            }
         }?;
         if counts {
             self.revision = self.next_revision();
@@ -173,6 +265,7 @@ impl AuthStore {
         refuse_if(record.name.is_empty(), AuthError::UserEmpty)?;
         refuse_if(self.users.contains_key(&record.name), AuthError::UserExists)?;
         self.check_room()?;
+        self.tenants.reinstate(staged, &record.name);
         self.put_user(staged, User { record, tokens_from: self.next_revision() });
         Ok(true)
     }
@@ -194,9 +287,13 @@ impl AuthStore {
     }
 
     fn grant_role(&mut self, staged: &mut Staged, name: &str, role: String) -> Counts {
-        let mut user = self.copy_of_user(name.as_bytes())?;
+        let user = self.copy_of_user(name.as_bytes())?;
         let exists = role == ROOT || self.roles.contains_key(role.as_bytes());
         refuse_if(!exists, AuthError::RoleNotFound)?;
+        self.give_role(staged, user, role)
+    }
+
+    fn give_role(&mut self, staged: &mut Staged, mut user: User, role: String) -> Counts {
         let Err(at) = user.record.roles.binary_search(&role) else { return Ok(false) };
         self.check_room()?;
         user.record.roles.insert(at, role);

@@ -16,9 +16,13 @@ mod access;
 mod change;
 mod etcd_access;
 mod merged;
+mod pace;
+mod privilege;
 mod spans;
 mod steps;
 mod stored;
+mod tenants;
+mod tikv_grant;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -27,8 +31,13 @@ use bytes::Bytes;
 pub use change::{AUTH_BYTES_MAX, AuthChange, AuthCommand};
 pub(crate) use etcd_access::EtcdAccess;
 use merged::MergedGrants;
+pub use pace::{Demand, Pace};
+pub use privilege::Privilege;
 use quorate_etcd_proto::authpb::{self, Permission, permission::Type};
 use spans::Spans;
+pub(crate) use tenants::Gauges;
+pub use tenants::{QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Tenants};
+pub use tikv_grant::TikvGrant;
 
 /// The user that must exist, and the role that may do everything.
 pub const ROOT: &str = "root";
@@ -126,6 +135,21 @@ pub enum AuthError {
     /// See [`AUTH_BYTES_MAX`].
     #[error("users and roles take more than {AUTH_BYTES_MAX} bytes")]
     Full,
+    /// A quota's prefix is empty, or longer than [`QUOTA_PREFIX_BYTES_MAX`].
+    #[error("the prefix of a quota has 1 to {QUOTA_PREFIX_BYTES_MAX} bytes")]
+    QuotaPrefix,
+    /// One key would count against two quotas.
+    #[error("the prefix lies within another quota's, or contains it: remove that quota first")]
+    QuotaOverlaps,
+    /// See [`QUOTAS_MAX`].
+    #[error("a cluster has at most {QUOTAS_MAX} quotas: remove one first")]
+    TooManyQuotas,
+    /// No quota has this prefix.
+    #[error("no quota has this prefix: see `quorate ctl quota list`")]
+    QuotaNotFound,
+    /// The user `root` must stay able to repair everything.
+    #[error("the user root cannot have a rate: give its clients a user of their own")]
+    RootHasNoRate,
 }
 
 /// All users and roles of one applied state.
@@ -142,6 +166,7 @@ pub struct AuthStore {
     /// 0.1.4 granted its range, so all members change that at one entry: the raise to level 5.
     ignores_empty_keys: bool,
     merged: MergedGrants,
+    tenants: Tenants,
 }
 
 #[derive(Clone)]
@@ -196,7 +221,10 @@ impl AuthStore {
 
     /// A role's permissions, sorted by key. The `root` role has all, whatever it was granted.
     pub fn permissions(&self, role: &str) -> Option<Vec<Permission>> {
-        let granted = &self.roles.get(role.as_bytes())?.record.key_permission;
+        let Some(stored) = self.roles.get(role.as_bytes()) else {
+            return self.is_built_in(role).then(Vec::new);
+        };
+        let granted = &stored.record.key_permission;
         let (key, range_end) = (Bytes::new(), Bytes::from_static(&[0]));
         let everything = Permission { perm_type: Type::Readwrite.into(), key, range_end };
         Some(if role == ROOT { vec![everything] } else { granted.clone() })

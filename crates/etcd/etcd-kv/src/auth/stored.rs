@@ -8,7 +8,7 @@ use prost::Message;
 use quorate_engine::{Direction, Staged, Table, View};
 use quorate_etcd_proto::authpb;
 
-use super::{AuthStore, MergedGrants, Role, User};
+use super::{AuthStore, MergedGrants, Role, Tenants, User};
 use crate::{
     Error, FEATURE_LEVEL_RECOVERY,
     cluster::feature_level,
@@ -31,6 +31,7 @@ impl AuthStore {
             revision,
             tokens_from: number(view, AUTH_TOKEN, TOKENS_FROM)?.unwrap_or(revision),
             token_key: view.get(AUTH_TOKEN, TOKEN_KEY)?,
+            tenants: Tenants::load(view)?,
             ..Self::default()
         };
         store.note_level(feature_level::read(view)?);
@@ -47,6 +48,7 @@ impl AuthStore {
 
     /// Takes on the rules of a feature level that the group has reached.
     pub(crate) fn note_level(&mut self, level: u8) {
+        self.tenants.note_level(level);
         if level >= FEATURE_LEVEL_RECOVERY && !self.ignores_empty_keys {
             self.ignores_empty_keys = true;
             self.merged = MergedGrants::default();

@@ -145,7 +145,7 @@ pub fn is_serializable(request: &pb::TxnRequest) -> bool {
 }
 
 /// Whether a transaction may take space: it holds a put, at any depth.
-pub(crate) fn takes_space(request: &pb::TxnRequest) -> bool {
+pub fn takes_space(request: &pb::TxnRequest) -> bool {
     ops(request).any(|op| match &op.request {
         Some(Request::RequestPut(_)) => true,
         Some(Request::RequestTxn(nested)) => takes_space(nested),

@@ -28,6 +28,10 @@ pub const FEATURE_LEVEL_RECOVERY: u8 = 5;
 /// that release cannot read are written only from this level on.
 pub const FEATURE_LEVEL_PROMISES: u8 = 6;
 
+/// The first level that release 0.4.0 does not support. Quotas, rates, built-in roles and the
+/// records of deleted users and of leases' owners count only from this level on.
+pub const FEATURE_LEVEL_TENANTS: u8 = 7;
+
 /// The level of a state.
 pub(crate) fn read(view: &dyn View) -> Result<u8, Error> {
     parse(view.get(META, SCHEMA_KEY)?)

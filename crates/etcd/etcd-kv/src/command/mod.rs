@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
-pub const COMMAND_VERSION: u8 = 6;
+pub const COMMAND_VERSION: u8 = 7;
 
 /// The first version, whose commands every member can apply.
 pub const COMMAND_VERSION_FIRST: u8 = 1;
@@ -178,8 +178,8 @@ impl Command {
             | Self::LeaseRevoke(_)
             | Self::LeaseCheckpoint(_)
             | Self::Alarm(_)
-            | Self::Auth(_)
             | Self::MemberInfo(_) => COMMAND_VERSION_FIRST,
+            Self::Auth(command) => command.version(),
             Self::Accountable(_) => FEATURE_LEVEL_STORES,
             Self::MemberDirectories(_) => 2,
             Self::RaiseLevel(level) => *level,

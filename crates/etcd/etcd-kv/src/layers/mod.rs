@@ -10,6 +10,7 @@
 pub(crate) mod alarms;
 mod members;
 mod permissions;
+mod quotas;
 pub mod sites;
 mod standby;
 
@@ -21,6 +22,7 @@ use self::{
     alarms::{Alarms, Raised},
     members::Members,
     permissions::{Permissions, Users},
+    quotas::Quotas,
     sites::{SiteState, Sites},
     standby::Standby,
 };
@@ -30,7 +32,7 @@ use crate::{
 };
 
 /// All layers, the outermost first.
-pub(crate) type Stack = Permissions<Standby<Validation<Alarms<Sites<Admitted>>>>>;
+pub(crate) type Stack = Permissions<Standby<Validation<Alarms<Sites<Quotas<Admitted>>>>>>;
 
 /// The layers below every gate. A standby enters here with the commands that its source admitted.
 pub(crate) type Admitted = Users<Members<Plain>>;

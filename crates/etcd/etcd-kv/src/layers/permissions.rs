@@ -6,6 +6,7 @@ use super::{Applier, Applying};
 use crate::{
     Command, ReadError, Reader, Reply,
     auth::{Access, AuthStore, Caller},
+    lessor::lease_owner,
 };
 
 /// Checks the caller, and passes the command on without it.
@@ -21,6 +22,12 @@ impl<Next: Applier> Applier for Permissions<Next> {
         if command.needs_caller() {
             Access::new(&cx.layers.auth, &cx.run.staged, caller.as_ref())?.command(&command)?;
         }
+        if matches!(command, Command::LeaseGrant(_)) && cx.layers.auth.tenants().is_in_force() {
+            cx.run.lease_owner = caller.map_or(0, |caller| lease_owner(&caller.user));
+            let reply = Next::apply(cx, command);
+            cx.run.lease_owner = 0;
+            return reply;
+        }
         Next::apply(cx, command)
     }
 }
@@ -32,10 +39,12 @@ impl<Next: Applier> Applier for Users<Next> {
     fn apply(cx: &mut Applying<'_, '_>, command: Command) -> Result<Reply, ReadError> {
         if let Command::RaiseLevel(level) = command {
             Arc::make_mut(&mut cx.layers.auth).note_level(level);
+            cx.run.known.accounts.follow(cx.layers.auth.tenants());
         }
         let Command::Auth(command) = command else { return Next::apply(cx, command) };
         if let Some(change) = command.change {
             Arc::make_mut(&mut cx.layers.auth).apply(&mut cx.run.staged, change)?;
+            cx.run.known.accounts.follow(cx.layers.auth.tenants());
         }
         Ok(Reply::Auth)
     }

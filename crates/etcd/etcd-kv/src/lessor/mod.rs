@@ -29,27 +29,29 @@
 //!
 //! ## After an election
 //! Every lease restarts its TTL, so leases that had drifted apart would expire together.
-//! [`Lessor::promote`] spreads them out: at most [`PILE_UP_MAX`] expire within one second, and none
-//! earlier than it otherwise would.
+//! [`Lessor::promote`] spreads them out: at most [`PILE_UP_MAX`] of one owner expire within one
+//! second, and none earlier than it otherwise would.
 //!
 //! Left out: forwarding renewals to the leader (done by the node), choosing ids (by the API layer),
 //! and the keys (by the store).
 //!
 //! Sources: etcd `server/lease/lessor.go`; its issues 13294, 15247.
 
+mod owners;
 mod queue;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use self::queue::Queue;
+pub use self::owners::{Holdings, lease_owner};
+use self::{owners::OwnerQueues, queue::Queue};
 use crate::{LEASE_TTL_MAX_SECONDS, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseRecord};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// The maximum number of leases that expire within one second after a promotion: three quarters of
-/// the revoke rate.
+/// The maximum number of one owner's leases that expire within one second after a promotion:
+/// three quarters of the revoke rate.
 pub const PILE_UP_MAX: usize = 750;
 
 /// The maximum number of leases revoked per batch, every 500 ms.
@@ -133,7 +135,8 @@ pub struct Lessor {
     leases: BTreeMap<i64, Lease>,
     /// The term in which it was promoted, while it is primary.
     primary_term: Option<u64>,
-    revokes: Queue,
+    revokes: OwnerQueues,
+    holdings: Holdings,
     checkpoints: Queue,
     checkpoint_interval_seconds: u32,
 }
@@ -143,7 +146,8 @@ impl Default for Lessor {
         Self {
             leases: BTreeMap::new(),
             primary_term: None,
-            revokes: Queue::default(),
+            revokes: OwnerQueues::default(),
+            holdings: Holdings::default(),
             checkpoints: Queue::default(),
             checkpoint_interval_seconds: CHECKPOINT_INTERVAL_SECONDS,
         }
@@ -168,23 +172,28 @@ impl Lessor {
         self.demote();
         let leases = leases.into_iter();
         self.leases = leases.map(|(id, record)| (id, Lease::uncounted(record))).collect();
+        self.holdings.clear();
+        self.leases.values().for_each(|lease| self.holdings.add(lease.record.owner));
+    }
+
+    /// The number of leases of each owner, which stays up to date.
+    pub fn holdings(&self) -> Holdings {
+        self.holdings.clone()
     }
 
     /// Records an applied change.
     pub fn apply(&mut self, now_ns: u64, change: &LeaseChange) {
         match *change {
-            LeaseChange::Granted { id, ttl } => {
-                let record = LeaseRecord { ttl, remaining_ttl: 0 };
+            LeaseChange::Granted { id, ttl, owner } => {
+                self.forget(id);
+                let record = LeaseRecord { ttl, remaining_ttl: 0, owner };
                 self.leases.insert(id, Lease::uncounted(record));
+                self.holdings.add(owner);
                 if self.is_primary() {
                     self.start(id, now_ns, 0);
                 }
             }
-            LeaseChange::Revoked { id } => {
-                self.leases.remove(&id);
-                self.revokes.remove(id);
-                self.checkpoints.remove(id);
-            }
+            LeaseChange::Revoked { id } => self.forget(id),
             LeaseChange::Checkpointed { id, remaining_ttl } => {
                 if let Some(lease) = self.leases.get_mut(&id) {
                     lease.record.remaining_ttl = remaining_ttl;
@@ -202,14 +211,12 @@ impl Lessor {
     pub fn promote(&mut self, now_ns: u64, extend_ns: u64, term: u64) {
         self.demote();
         self.primary_term = Some(term);
-        let ends: Vec<(u64, i64)> = self
-            .leases
-            .iter()
-            .map(|(id, lease)| {
-                (after_seconds(now_ns, lease.seconds_left()).saturating_add(extend_ns), *id)
-            })
-            .collect();
-        for (end, id) in move_apart(ends) {
+        let mut ends = BTreeMap::<u32, Vec<(u64, i64)>>::new();
+        for (id, lease) in &self.leases {
+            let end = after_seconds(now_ns, lease.seconds_left()).saturating_add(extend_ns);
+            ends.entry(lease.record.owner).or_default().push((end, *id));
+        }
+        for (end, id) in ends.into_values().flat_map(move_apart) {
             self.set_end(id, now_ns, end);
         }
     }
@@ -260,16 +267,10 @@ impl Lessor {
         Renewal::Renewed { ttl }
     }
 
-    /// Returns expired leases to revoke, the longest overdue first. Each is returned once, and
-    /// again only if it still exists some seconds later.
+    /// Returns expired leases to revoke. Owners take turns, each with its longest overdue lease.
+    /// A lease is returned once, and again only if it still exists some seconds later.
     pub fn expired(&mut self, now_ns: u64, leases_max: usize) -> Vec<i64> {
-        let mut ids = Vec::new();
-        while ids.len() < leases_max {
-            let Some(id) = self.revokes.pop_due(now_ns) else { break };
-            self.revokes.set(id, now_ns.saturating_add(REVOKE_RETRY_NS));
-            ids.push(id);
-        }
-        ids
+        self.revokes.take_due(now_ns, leases_max, now_ns.saturating_add(REVOKE_RETRY_NS))
     }
 
     /// Returns the leases whose checkpoint is due, with their remaining seconds, rounded up; to be
@@ -319,6 +320,13 @@ impl Lessor {
         self.leases.is_empty()
     }
 
+    fn forget(&mut self, id: i64) {
+        let Some(lease) = self.leases.remove(&id) else { return };
+        self.holdings.remove(lease.record.owner);
+        self.revokes.remove(lease.record.owner, id);
+        self.checkpoints.remove(id);
+    }
+
     /// Resetting a checkpoint restores a lease's whole TTL, if it had less and has not expired.
     fn take_back(&mut self, id: i64, now_ns: u64, remaining_ttl: i64) {
         let Some(lease) = self.leases.get(&id).filter(|_| remaining_ttl == 0) else { return };
@@ -341,7 +349,7 @@ impl Lessor {
     fn set_end(&mut self, id: i64, now_ns: u64, end: u64) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.expires_at_ns = Some(end);
-        self.revokes.set(id, end);
+        self.revokes.set(lease.record.owner, id, end);
         let interval = i64::from(self.checkpoint_interval_seconds);
         if lease.seconds_left() > interval && !self.checkpoints.contains(id) {
             self.checkpoints.set(id, after_seconds(now_ns, interval));
@@ -358,7 +366,7 @@ fn after_seconds(now_ns: u64, seconds: i64) -> u64 {
 /// order.
 fn move_apart(mut ends: Vec<(u64, i64)>) -> Vec<(u64, i64)> {
     ends.sort_unstable();
-    let mut window: VecDeque<u64> = VecDeque::with_capacity(PILE_UP_MAX);
+    let mut window: VecDeque<u64> = VecDeque::new();
     for (end, _) in &mut ends {
         if window.len() == PILE_UP_MAX {
             let earliest = window.pop_front().unwrap_or(0).saturating_add(SECOND_NS);

@@ -10,7 +10,7 @@ use super::*;
 const EXTEND_NS: u64 = SECOND_NS;
 
 fn granted(lessor: &mut Lessor, now_ns: u64, id: i64, ttl: i64) {
-    lessor.apply(now_ns, &LeaseChange::Granted { id, ttl });
+    lessor.apply(now_ns, &LeaseChange::Granted { id, ttl, owner: 0 });
 }
 
 fn of(leases: impl IntoIterator<Item = (i64, LeaseRecord)>) -> Lessor {
@@ -74,7 +74,7 @@ fn no_more_leases_are_named_than_asked_for() {
 /// etcd-semantics#lease-new-leader
 #[test]
 fn a_new_leader_gives_the_whole_time_and_an_election() {
-    let record = LeaseRecord { ttl: 10, remaining_ttl: 0 };
+    let record = LeaseRecord { ttl: 10, remaining_ttl: 0, owner: 0 };
     let mut lessor = of([(1, record)]);
     assert!(lessor.expired(u64::MAX, 500).is_empty(), "a follower ends nothing");
     assert_eq!((lessor.remaining(0, 1), lessor.renew(0, 1)), (None, Renewal::NotPrimary));
@@ -88,7 +88,7 @@ fn a_new_leader_gives_the_whole_time_and_an_election() {
 /// etcd-semantics#lease-checkpoint
 #[test]
 fn a_new_leader_goes_by_the_checkpoint() {
-    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 0 })]);
+    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 0, owner: 0 })]);
     lessor.apply(0, &LeaseChange::Checkpointed { id: 1, remaining_ttl: 600 });
     lessor.promote(0, EXTEND_NS, 1);
     assert_eq!(lessor.remaining(0, 1), Some(601));
@@ -97,7 +97,7 @@ fn a_new_leader_goes_by_the_checkpoint() {
 /// etcd-semantics#lease-checkpoint
 #[test]
 fn a_renewal_takes_the_checkpoint_back_first() {
-    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 600 })]);
+    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 600, owner: 0 })]);
     lessor.promote(0, EXTEND_NS, 1);
     assert_eq!(lessor.renew(0, 1), Renewal::ResetCheckpointFirst);
     assert_eq!(lessor.remaining(0, 1), Some(601), "nothing changed");
@@ -137,7 +137,7 @@ fn a_checkpoint_on_its_way_is_taken_back_before_a_renewal() {
 /// log, and undo an acknowledged renewal.
 #[test]
 fn no_checkpoint_is_named_while_one_is_being_taken_back() {
-    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 3000 })]);
+    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 3000, owner: 0 })]);
     lessor.promote(0, EXTEND_NS, 1);
     assert_eq!(lessor.renew(seconds(299), 1), Renewal::ResetCheckpointFirst);
     assert_eq!(lessor.checkpoints(seconds(300)), []);
@@ -148,11 +148,11 @@ fn no_checkpoint_is_named_while_one_is_being_taken_back() {
 
 #[test]
 fn a_checkpoint_taken_back_begins_the_time_anew() {
-    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 600 })]);
+    let mut lessor = of([(1, LeaseRecord { ttl: 3600, remaining_ttl: 600, owner: 0 })]);
     lessor.promote(0, EXTEND_NS, 1);
     lessor.apply(seconds(10), &LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 });
     assert_eq!(lessor.remaining(seconds(10), 1), Some(3600));
-    let whole = LeaseRecord { ttl: 3600, remaining_ttl: 0 };
+    let whole = LeaseRecord { ttl: 3600, remaining_ttl: 0, owner: 0 };
     let mut lessor = of([(1, whole)]);
     lessor.promote(0, EXTEND_NS, 1);
     lessor.apply(0, &LeaseChange::Checkpointed { id: 1, remaining_ttl: 0 });
@@ -162,7 +162,7 @@ fn a_checkpoint_taken_back_begins_the_time_anew() {
 /// etcd-semantics#lease-one-leadership
 #[test]
 fn time_is_kept_for_one_leadership() {
-    let mut lessor = of([(1, LeaseRecord { ttl: 10, remaining_ttl: 0 })]);
+    let mut lessor = of([(1, LeaseRecord { ttl: 10, remaining_ttl: 0, owner: 0 })]);
     lessor.promote(0, EXTEND_NS, 5);
     assert!(lessor.demote_unless(Some(5)));
     assert_eq!(lessor.primary_term(), Some(5));
@@ -184,7 +184,7 @@ fn checkpoints_come_in_bounded_batches() {
 /// etcd-semantics#lease-expiry
 #[test]
 fn a_pile_up_is_moved_apart_and_nothing_ends_earlier() {
-    let record = LeaseRecord { ttl: 10, remaining_ttl: 0 };
+    let record = LeaseRecord { ttl: 10, remaining_ttl: 0, owner: 0 };
     let mut lessor = of((0..3000).map(|id| (id, record)));
     lessor.promote(0, EXTEND_NS, 1);
     let mut revoke = |second| {
@@ -263,7 +263,7 @@ impl Pair {
             Step::Pass(ns) => self.now_ns += ns,
             Step::Grant(id, ttl) if !self.ttl.contains_key(&id) => {
                 self.ttl.insert(id, ttl);
-                self.replicate(&LeaseChange::Granted { id, ttl });
+                self.replicate(&LeaseChange::Granted { id, ttl, owner: 0 });
                 self.promise(id);
             }
             Step::Grant(..) => {}
@@ -334,4 +334,24 @@ proptest! {
         pair.step(&Step::Expire);
         prop_assert!(pair.ttl.is_empty());
     }
+}
+
+#[test]
+fn owner_with_many_leases_delays_no_other() {
+    let record = |owner, ttl| LeaseRecord { ttl, remaining_ttl: 0, owner };
+    let crowd = (1..=20_000).map(|id| (id, record(7, 10)));
+    let mut lessor = of(crowd.chain([(-1, record(3, 11)), (-2, record(9, 11))]));
+    lessor.promote(0, 0, 1);
+    assert_eq!(lessor.remaining(0, -1), Some(11), "it is not spread out behind the crowd");
+    let now_ns = 12 * SECOND_NS;
+    assert_eq!([2, 2].map(|most| lessor.expired(now_ns, most)), [[-1, 1], [-2, 2]]);
+    assert_eq!(lessor.expired(now_ns, 3), [3, 4, 5]);
+
+    let holdings = lessor.holdings();
+    lessor.apply(now_ns, &LeaseChange::Revoked { id: 1 });
+    lessor.apply(now_ns, &LeaseChange::Revoked { id: -1 });
+    lessor.apply(now_ns, &LeaseChange::Granted { id: -3, ttl: 5, owner: 9 });
+    assert_eq!([3, 7, 9].map(|owner| holdings.of(owner)), [0, 19_999, 2]);
+    lessor.load([(1, record(3, 10))]);
+    assert_eq!([3, 7].map(|owner| holdings.of(owner)), [1, 0]);
 }

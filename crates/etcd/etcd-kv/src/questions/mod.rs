@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// One entry of the index.
-struct Version<'a> {
+pub(crate) struct Version<'a> {
     /// The part of the entry's key that all versions of the user's key share.
-    prefix: &'a [u8],
-    meta: KeyMeta,
+    pub(crate) prefix: &'a [u8],
+    pub(crate) meta: KeyMeta,
     /// Empty if it is not known.
     author: &'a [u8],
     entry_bytes: usize,
@@ -44,19 +44,19 @@ type VisitVersion<'a> = dyn FnMut(&Version<'_>, &mut Budget) -> Result<ControlFl
 
 /// A scan over all versions of a range: by key, and each key's newest first.
 #[derive(Debug)]
-struct Versions {
+pub(crate) struct Versions {
     /// `None` after the end.
     next: Option<Bound<Vec<u8>>>,
     high: Option<Vec<u8>>,
 }
 
 impl Versions {
-    fn new(range: IndexRange) -> Self {
+    pub(crate) fn new(range: IndexRange) -> Self {
         Self { next: (!range.is_empty()).then_some(Bound::Included(range.low)), high: range.high }
     }
 
     /// Continues within `budget`. Returns whether the range has ended, or `visit` has ended it.
-    fn advance(
+    pub(crate) fn advance(
         &mut self,
         view: &dyn View,
         budget: &mut Budget,

@@ -57,7 +57,8 @@ impl Applying<'_, '_> {
         if compacted > self.run.state.compact_revision.max(0) {
             self.run.state.compact_revision = compacted;
         }
-        *self.run.known = Known::new(self.run.state.revision, self.run.known.limits);
+        let tenants = self.layers.auth.tenants();
+        *self.run.known = Known::new(self.run.state.revision, self.run.known.limits, tenants);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use super::{
     require,
 };
 use crate::{
-    Command, Error, FEATURE_LEVEL_PROMISES, ReadError, RequestError,
+    Command, Error, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_TENANTS, ReadError, RequestError,
     apply::change::ReplyRoom,
     auth::{AuthChange, AuthCommand, AuthError, EtcdAccess},
     check,
@@ -63,7 +63,14 @@ impl Applying<'_, '_> {
         rules: Option<EtcdRules>,
         entry: &FollowedEntry,
     ) -> Result<Option<String>, Error> {
-        let (caller, command) = match Command::decode(&entry.command) {
+        let decoded = match entry.command.first() {
+            // Below that level a member of release 0.4.0 may apply this too, and halts so.
+            Some(&found @ FEATURE_LEVEL_TENANTS..) if !self.layers.auth.tenants().is_in_force() => {
+                Err(Error::CommandVersion { found, supported: FEATURE_LEVEL_PROMISES })
+            }
+            Some(_) | None => Command::decode(&entry.command),
+        };
+        let (caller, command) = match decoded {
             Ok(Command::By(caller, inner)) => (caller, *inner),
             Ok(command) => (crate::auth::Caller::default(), command),
             Err(error) => return Ok(Some(format!("cannot be read: {error}"))),

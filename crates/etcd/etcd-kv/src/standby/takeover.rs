@@ -178,7 +178,7 @@ impl Applying<'_, '_> {
         transfer::load_change(&mut self.run.staged, &transfer::revision_bytes(revision), &[])?;
         (self.run.state.revision, self.run.state.compact_revision) = (revision, revision);
         Arc::make_mut(&mut self.layers.auth).skip_revisions(&mut self.run.staged, count);
-        *self.run.known = Known::new(revision, self.run.known.limits);
+        *self.run.known = Known::new(revision, self.run.known.limits, self.layers.auth.tenants());
         (self.run.output.compacted, self.run.output.is_rebased) = (Some(revision), true);
         Ok(())
     }

@@ -7,7 +7,9 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use super::event_bytes::EventBytes;
 use crate::{
     StoreLimits,
+    auth::Tenants,
     cache::KeyCache,
+    quotas::Accounts,
     read::{key_counts::KeyCounts, page_counts::PageCounts, point::Resident},
 };
 
@@ -34,6 +36,7 @@ impl Caches {
 pub(crate) struct Known {
     pub(crate) caches: Arc<Caches>,
     pub(crate) limits: StoreLimits,
+    pub(crate) accounts: Accounts,
     /// An estimate of the bytes that the rest of the run adds to the history.
     pub(crate) coming_bytes: usize,
     /// A buffer for encoding.
@@ -46,8 +49,10 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// Empty caches for a store at `revision`.
-    pub(crate) fn new(revision: i64, limits: StoreLimits) -> Self {
+    /// Empty caches and uncounted quotas for a store at `revision`.
+    pub(crate) fn new(revision: i64, limits: StoreLimits, tenants: &Tenants) -> Self {
+        let mut accounts = Accounts::default();
+        accounts.follow(tenants);
         let caches = Caches {
             keys: KeyCache::new(revision, limits.key_cache_bounds(0)),
             counts: KeyCounts::new(revision, &limits),
@@ -57,6 +62,7 @@ impl Known {
         Self {
             caches: Arc::new(caches),
             limits,
+            accounts,
             coming_bytes: 0,
             scratch: Vec::new(),
             event_bytes: EventBytes::default(),

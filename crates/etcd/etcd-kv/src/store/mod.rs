@@ -130,10 +130,11 @@ impl Store {
         let writer = Writer::open(engine)?;
         let stored = writer.view.get(META, STATE_KEY)?;
         let state = stored.map(|bytes| State::decode(&bytes)).transpose()?.unwrap_or_default();
+        let layers = LayerState::load(&*writer.view)?;
         Ok(Self {
             state,
-            layers: LayerState::load(&*writer.view)?,
-            known: Known::new(state.revision, StoreLimits::default()),
+            known: Known::new(state.revision, StoreLimits::default(), layers.auth.tenants()),
+            layers,
             purge: Purge::default(),
             purged_versions: 0,
             writer,
@@ -143,7 +144,7 @@ impl Store {
     /// Returns the store with other limits.
     #[must_use]
     pub fn with_limits(self, limits: StoreLimits) -> Self {
-        Self { known: Known::new(self.state.revision, limits), ..self }
+        Self { known: Known::new(self.state.revision, limits, self.layers.auth.tenants()), ..self }
     }
 
     /// Sizes the cache of newest versions for `live_bytes` of data: half of it for keys and a
@@ -243,6 +244,20 @@ impl Store {
             }
         }
         Ok(output)
+    }
+
+    /// Whether the usage of a prefix with a quota may still have to be counted.
+    pub fn is_counting_usage(&self) -> bool {
+        self.known.accounts.is_counting()
+    }
+
+    /// Continues to count the usage of such prefixes, within `budget`. No reply depends on these
+    /// steps: a write that needs a count finishes it.
+    ///
+    /// # Errors
+    /// [`Error::Engine`], [`Error::Malformed`].
+    pub fn count_usage_within(&mut self, budget: &mut Budget) -> Result<(), Error> {
+        self.known.accounts.count_within(&self.writer.view, self.state.compact_revision, budget)
     }
 
     /// Removes what compaction made unreachable, within `budget`, which bounds the bytes that are

@@ -375,7 +375,10 @@ impl Loader {
         changes: Vec<crate::auth::AuthChange>,
     ) -> Result<Result<(), crate::auth::AuthError>, Error> {
         let mut auth = AuthStore::load(&self.staged)?;
-        Ok(changes.into_iter().try_for_each(|change| auth.apply(&mut self.staged, change)))
+        // The level is raised after the data is loaded.
+        auth.note_level(crate::COMMAND_VERSION);
+        let apply = |change| auth.apply(&mut self.staged, auth.proposed_form(change));
+        Ok(changes.into_iter().try_for_each(apply))
     }
 
     /// Deletes the user `name`, if there is one.
@@ -384,7 +387,7 @@ impl Loader {
     /// [`Error::Engine`], [`Error::Malformed`]. The inner error is the refusal to delete `root`.
     pub fn drop_user(&mut self, name: &str) -> Result<Result<(), crate::auth::AuthError>, Error> {
         let mut auth = AuthStore::load(&self.staged)?;
-        let change = crate::auth::AuthChange::UserDelete(name.to_owned());
+        let change = crate::auth::AuthChange::UserRetire(name.to_owned());
         Ok(match auth.apply(&mut self.staged, change) {
             Ok(()) | Err(crate::auth::AuthError::UserNotFound) => Ok(()),
             Err(refusal) => Err(refusal),
@@ -513,7 +516,7 @@ pub(crate) fn load_lease(staged: &mut Staged, key: &[u8], value: &[u8]) -> Resul
     let LeaseRow { id, ttl } = LeaseRow::decode(value).map_err(|_| malformed())?;
     let request = pb::LeaseGrantRequest { ttl, id };
     check::lease_grant(&request).map_err(|_| malformed())?;
-    split(lease::grant(staged, request))?.map(drop).map_err(|_| malformed())
+    split(lease::grant(staged, request, 0))?.map(drop).map_err(|_| malformed())
 }
 
 #[cfg(test)]

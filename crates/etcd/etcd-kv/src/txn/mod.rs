@@ -148,7 +148,7 @@ fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
 /// Checks the operations that will run, in order. All checks, including those of range revisions,
 /// use the state before the transaction, whatever it will write.
 fn check_ops(
-    change: &Change<'_>,
+    change: &mut Change<'_>,
     request: &pb::TxnRequest,
     path: &mut dyn Iterator<Item = bool>,
 ) -> Result<(), ReadError> {

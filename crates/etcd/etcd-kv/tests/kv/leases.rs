@@ -84,12 +84,12 @@ fn a_checkpoint_keeps_the_remaining_time_and_passes_over_ended_leases() {
     let request = pb::LeaseCheckpointRequest { checkpoints: checkpoints.to_vec() };
     world.apply(&Command::LeaseCheckpoint(request)).unwrap();
     let changes = [
-        LeaseChange::Granted { id: 7, ttl: 10 },
+        LeaseChange::Granted { id: 7, ttl: 10, owner: 0 },
         LeaseChange::Checkpointed { id: 7, remaining_ttl: 4 },
     ];
     assert_eq!(world.leases, changes);
     let world = world.reopen();
-    let record = LeaseRecord { ttl: 10, remaining_ttl: 4 };
+    let record = LeaseRecord { ttl: 10, remaining_ttl: 4, owner: 0 };
     assert_eq!(world.reader().lease(7).unwrap(), Some(record));
 }
 

@@ -26,6 +26,7 @@ mod model;
 mod previous_values;
 mod props;
 mod purge;
+mod quotas;
 mod ranges;
 mod resident;
 mod slices;

@@ -489,6 +489,101 @@ pub struct KeyUsage {
     #[prost(message, optional, tag = "3")]
     pub author: ::core::option::Option<Author>,
 }
+/// The limits of the keys with one prefix. 0 means no limit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Quota {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Live keys and their history together. Each version counts its key, its value and 64 bytes.
+    #[prost(uint64, tag = "2")]
+    pub bytes_max: u64,
+    /// Live keys.
+    #[prost(uint64, tag = "3")]
+    pub keys_max: u64,
+}
+/// The limits of one user at each member. 0 means no limit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rate {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub requests_per_second: u64,
+    /// The size of the requests that put keys.
+    #[prost(uint64, tag = "3")]
+    pub bytes_per_second: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaUsage {
+    #[prost(message, optional, tag = "1")]
+    pub quota: ::core::option::Option<Quota>,
+    /// While the member is still counting, the next three fields are 0.
+    #[prost(bool, tag = "2")]
+    pub is_counted: bool,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    #[prost(uint64, tag = "4")]
+    pub live_bytes: u64,
+    /// Overwritten and deleted versions that are not compacted yet.
+    #[prost(uint64, tag = "5")]
+    pub history_bytes: u64,
+    /// The writes that were refused since the member loaded its state.
+    #[prost(uint64, tag = "6")]
+    pub refused: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RateUsage {
+    #[prost(message, optional, tag = "1")]
+    pub rate: ::core::option::Option<Rate>,
+    /// What this member has admitted and refused since it loaded its state.
+    #[prost(uint64, tag = "2")]
+    pub requests: u64,
+    #[prost(uint64, tag = "3")]
+    pub written_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub refused: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TenantsRequest {
+    /// Answer from the member's own state, without a quorum.
+    #[prost(bool, tag = "1")]
+    pub serializable: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TenantChange {
+    #[prost(oneof = "tenant_change::Change", tags = "1, 2, 3, 4")]
+    pub change: ::core::option::Option<tenant_change::Change>,
+}
+/// Nested message and enum types in `TenantChange`.
+pub mod tenant_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// Adds or replaces a quota. One without limits only measures its prefix.
+        #[prost(message, tag = "1")]
+        SetQuota(super::Quota),
+        /// Removes the quota of this prefix.
+        #[prost(bytes, tag = "2")]
+        RemoveQuota(::prost::bytes::Bytes),
+        /// Replaces a user's rate. One without limits removes it.
+        #[prost(message, tag = "3")]
+        SetRate(super::Rate),
+        /// Whether TiKV's API enforces users and roles.
+        #[prost(bool, tag = "4")]
+        TikvAuth(bool),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TenantsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// By prefix.
+    #[prost(message, repeated, tag = "2")]
+    pub quotas: ::prost::alloc::vec::Vec<QuotaUsage>,
+    /// By user.
+    #[prost(message, repeated, tag = "3")]
+    pub rates: ::prost::alloc::vec::Vec<RateUsage>,
+    #[prost(bool, tag = "4")]
+    pub tikv_auth: bool,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpgradeStatusRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

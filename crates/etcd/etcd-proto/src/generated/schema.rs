@@ -737,6 +737,45 @@ static QUORATE_KEYUSAGE: MessageType = MessageType { name: "quorate.KeyUsage", f
     Field { number: 2, name: "usage", json_name: "usage", kind: FieldKind::Message(&QUORATE_USAGE), is_repeated: false, oneof: None },
     Field { number: 3, name: "author", json_name: "author", kind: FieldKind::Message(&QUORATE_AUTHOR), is_repeated: false, oneof: None },
 ] };
+static QUORATE_QUOTA: MessageType = MessageType { name: "quorate.Quota", fields: &[
+    Field { number: 1, name: "prefix", json_name: "prefix", kind: FieldKind::Bytes, is_repeated: false, oneof: None },
+    Field { number: 2, name: "bytes_max", json_name: "bytesMax", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "keys_max", json_name: "keysMax", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_RATE: MessageType = MessageType { name: "quorate.Rate", fields: &[
+    Field { number: 1, name: "user", json_name: "user", kind: FieldKind::String, is_repeated: false, oneof: None },
+    Field { number: 2, name: "requests_per_second", json_name: "requestsPerSecond", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "bytes_per_second", json_name: "bytesPerSecond", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_QUOTAUSAGE: MessageType = MessageType { name: "quorate.QuotaUsage", fields: &[
+    Field { number: 1, name: "quota", json_name: "quota", kind: FieldKind::Message(&QUORATE_QUOTA), is_repeated: false, oneof: None },
+    Field { number: 2, name: "is_counted", json_name: "isCounted", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+    Field { number: 3, name: "keys", json_name: "keys", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "live_bytes", json_name: "liveBytes", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 5, name: "history_bytes", json_name: "historyBytes", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 6, name: "refused", json_name: "refused", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_RATEUSAGE: MessageType = MessageType { name: "quorate.RateUsage", fields: &[
+    Field { number: 1, name: "rate", json_name: "rate", kind: FieldKind::Message(&QUORATE_RATE), is_repeated: false, oneof: None },
+    Field { number: 2, name: "requests", json_name: "requests", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 3, name: "written_bytes", json_name: "writtenBytes", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+    Field { number: 4, name: "refused", json_name: "refused", kind: FieldKind::Uint64, is_repeated: false, oneof: None },
+] };
+static QUORATE_TENANTSREQUEST: MessageType = MessageType { name: "quorate.TenantsRequest", fields: &[
+    Field { number: 1, name: "serializable", json_name: "serializable", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+] };
+static QUORATE_TENANTCHANGE: MessageType = MessageType { name: "quorate.TenantChange", fields: &[
+    Field { number: 1, name: "set_quota", json_name: "setQuota", kind: FieldKind::Message(&QUORATE_QUOTA), is_repeated: false, oneof: Some(0) },
+    Field { number: 2, name: "remove_quota", json_name: "removeQuota", kind: FieldKind::Bytes, is_repeated: false, oneof: Some(0) },
+    Field { number: 3, name: "set_rate", json_name: "setRate", kind: FieldKind::Message(&QUORATE_RATE), is_repeated: false, oneof: Some(0) },
+    Field { number: 4, name: "tikv_auth", json_name: "tikvAuth", kind: FieldKind::Bool, is_repeated: false, oneof: Some(0) },
+] };
+static QUORATE_TENANTSRESPONSE: MessageType = MessageType { name: "quorate.TenantsResponse", fields: &[
+    Field { number: 1, name: "header", json_name: "header", kind: FieldKind::Message(&ETCDSERVERPB_RESPONSEHEADER), is_repeated: false, oneof: None },
+    Field { number: 2, name: "quotas", json_name: "quotas", kind: FieldKind::Message(&QUORATE_QUOTAUSAGE), is_repeated: true, oneof: None },
+    Field { number: 3, name: "rates", json_name: "rates", kind: FieldKind::Message(&QUORATE_RATEUSAGE), is_repeated: true, oneof: None },
+    Field { number: 4, name: "tikv_auth", json_name: "tikvAuth", kind: FieldKind::Bool, is_repeated: false, oneof: None },
+] };
 static QUORATE_UPGRADESTATUSREQUEST: MessageType = MessageType { name: "quorate.UpgradeStatusRequest", fields: &[
 ] };
 static QUORATE_UPGRADEFINALIZEREQUEST: MessageType = MessageType { name: "quorate.UpgradeFinalizeRequest", fields: &[
@@ -1090,6 +1129,26 @@ pub(super) static FILES: &[File] = &[
             Rpc { path: "/quorate.Keys/Usage", request: &QUORATE_USAGEREQUEST, response: &QUORATE_USAGERESPONSE },
         ],
         descriptor: b"\n\x12quorate/keys.proto\x12\x07quorate\x1a\x16etcdserverpb/rpc.proto\"\x93\x01\n\x06Author\x12\x17\n\x07time_ms\x18\x01 \x01(\x04R\x06timeMs\x12\x12\n\x04user\x18\x02 \x01(\tR\x04user\x12%\n\x0eis_certificate\x18\x03 \x01(\x08R\risCertificate\x12\x18\n\x07address\x18\x04 \x01(\tR\x07address\x12\x1b\n\tis_expiry\x18\x05 \x01(\x08R\x08isExpiry\"\xe9\x01\n\x0eHistoryRequest\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x1b\n\trange_end\x18\x02 \x01(\x0cR\x08rangeEnd\x12*\n\x04from\x18\x03 \x01(\x0b2\x16.quorate.HistoryCursorR\x04from\x12\x14\n\x05limit\x18\x04 \x01(\rR\x05limit\x12\x1f\n\x0bwith_values\x18\x05 \x01(\x08R\nwithValues\x12!\n\x0cmin_revision\x18\x06 \x01(\x03R\x0bminRevision\x12\"\n\x0cserializable\x18\x07 \x01(\x08R\x0cserializable\"=\n\rHistoryCursor\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x1a\n\x08revision\x18\x02 \x01(\x03R\x08revision\"\xcc\x01\n\x0fHistoryResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12,\n\x07changes\x18\x02 \x03(\x0b2\x12.quorate.KeyChangeR\x07changes\x12*\n\x04next\x18\x03 \x01(\x0b2\x16.quorate.HistoryCursorR\x04next\x12)\n\x10compact_revision\x18\x04 \x01(\x03R\x0fcompactRevision\"\xdf\x01\n\tKeyChange\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x1a\n\x08revision\x18\x02 \x01(\x03R\x08revision\x12\x1f\n\x0bis_deletion\x18\x03 \x01(\x08R\nisDeletion\x12\x18\n\x07version\x18\x04 \x01(\x03R\x07version\x12\x14\n\x05lease\x18\x05 \x01(\x03R\x05lease\x12\x14\n\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x14\n\x05value\x18\x07 \x01(\x0cR\x05value\x12\'\n\x06author\x18\x08 \x01(\x0b2\x0f.quorate.AuthorR\x06author\"P\n\x11RevisionAtRequest\x12\x17\n\x07time_ms\x18\x01 \x01(\x04R\x06timeMs\x12\"\n\x0cserializable\x18\x02 \x01(\x08R\x0cserializable\"\x7f\n\x12RevisionAtResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12\x1a\n\x08revision\x18\x02 \x01(\x03R\x08revision\x12\x17\n\x07time_ms\x18\x03 \x01(\x04R\x06timeMs\"\x98\x01\n\x0cUsageRequest\x12\x16\n\x06prefix\x18\x01 \x01(\x0cR\x06prefix\x12\x1c\n\tseparator\x18\x02 \x01(\x0cR\tseparator\x12\x14\n\x05depth\x18\x03 \x01(\rR\x05depth\x12!\n\x0cprefixes_max\x18\x04 \x01(\rR\x0bprefixesMax\x12\x19\n\x08keys_max\x18\x05 \x01(\rR\x07keysMax\"\xda\x02\n\rUsageResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12$\n\x05total\x18\x02 \x01(\x0b2\x0e.quorate.UsageR\x05total\x120\n\x08prefixes\x18\x03 \x03(\x0b2\x14.quorate.PrefixUsageR\x08prefixes\x12+\n\x07largest\x18\x04 \x03(\x0b2\x11.quorate.KeyUsageR\x07largest\x128\n\x0emost_rewritten\x18\x05 \x03(\x0b2\x11.quorate.KeyUsageR\rmostRewritten\x12)\n\x10compact_revision\x18\x06 \x01(\x03R\x0fcompactRevision\x12)\n\x10prefixes_omitted\x18\x07 \x01(\x04R\x0fprefixesOmitted\"\x83\x01\n\x05Usage\x12\x1b\n\tlive_keys\x18\x01 \x01(\x04R\x08liveKeys\x12\x1d\n\nlive_bytes\x18\x02 \x01(\x04R\tliveBytes\x12!\n\x0cold_versions\x18\x03 \x01(\x04R\x0boldVersions\x12\x1b\n\told_bytes\x18\x04 \x01(\x04R\x08oldBytes\"a\n\x0bPrefixUsage\x12\x16\n\x06prefix\x18\x01 \x01(\x0cR\x06prefix\x12\x14\n\x05depth\x18\x02 \x01(\rR\x05depth\x12$\n\x05usage\x18\x03 \x01(\x0b2\x0e.quorate.UsageR\x05usage\"k\n\x08KeyUsage\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12$\n\x05usage\x18\x02 \x01(\x0b2\x0e.quorate.UsageR\x05usage\x12\'\n\x06author\x18\x03 \x01(\x0b2\x0f.quorate.AuthorR\x06author2\xc3\x01\n\x04Keys\x12<\n\x07History\x12\x17.quorate.HistoryRequest\x1a\x18.quorate.HistoryResponse\x12E\n\nRevisionAt\x12\x1a.quorate.RevisionAtRequest\x1a\x1b.quorate.RevisionAtResponse\x126\n\x05Usage\x12\x15.quorate.UsageRequest\x1a\x16.quorate.UsageResponseb\x06proto3",
+    },
+    File {
+        name: "quorate/tenants.proto",
+        imports: &["etcdserverpb/rpc.proto"],
+        services: &["quorate.Tenants"],
+        enums: &[],
+        messages: &[
+            &QUORATE_QUOTA,
+            &QUORATE_RATE,
+            &QUORATE_QUOTAUSAGE,
+            &QUORATE_RATEUSAGE,
+            &QUORATE_TENANTSREQUEST,
+            &QUORATE_TENANTCHANGE,
+            &QUORATE_TENANTSRESPONSE,
+        ],
+        rpcs: &[
+            Rpc { path: "/quorate.Tenants/List", request: &QUORATE_TENANTSREQUEST, response: &QUORATE_TENANTSRESPONSE },
+            Rpc { path: "/quorate.Tenants/Change", request: &QUORATE_TENANTCHANGE, response: &QUORATE_TENANTSRESPONSE },
+        ],
+        descriptor: b"\n\x15quorate/tenants.proto\x12\x07quorate\x1a\x16etcdserverpb/rpc.proto\"W\n\x05Quota\x12\x16\n\x06prefix\x18\x01 \x01(\x0cR\x06prefix\x12\x1b\n\tbytes_max\x18\x02 \x01(\x04R\x08bytesMax\x12\x19\n\x08keys_max\x18\x03 \x01(\x04R\x07keysMax\"t\n\x04Rate\x12\x12\n\x04user\x18\x01 \x01(\tR\x04user\x12.\n\x13requests_per_second\x18\x02 \x01(\x04R\x11requestsPerSecond\x12(\n\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\"\xc3\x01\n\nQuotaUsage\x12$\n\x05quota\x18\x01 \x01(\x0b2\x0e.quorate.QuotaR\x05quota\x12\x1d\n\nis_counted\x18\x02 \x01(\x08R\tisCounted\x12\x12\n\x04keys\x18\x03 \x01(\x04R\x04keys\x12\x1d\n\nlive_bytes\x18\x04 \x01(\x04R\tliveBytes\x12#\n\rhistory_bytes\x18\x05 \x01(\x04R\x0chistoryBytes\x12\x18\n\x07refused\x18\x06 \x01(\x04R\x07refused\"\x89\x01\n\tRateUsage\x12!\n\x04rate\x18\x01 \x01(\x0b2\r.quorate.RateR\x04rate\x12\x1a\n\x08requests\x18\x02 \x01(\x04R\x08requests\x12#\n\rwritten_bytes\x18\x03 \x01(\x04R\x0cwrittenBytes\x12\x18\n\x07refused\x18\x04 \x01(\x04R\x07refused\"4\n\x0eTenantsRequest\x12\"\n\x0cserializable\x18\x01 \x01(\x08R\x0cserializable\"\xb7\x01\n\x0cTenantChange\x12-\n\tset_quota\x18\x01 \x01(\x0b2\x0e.quorate.QuotaH\x00R\x08setQuota\x12#\n\x0cremove_quota\x18\x02 \x01(\x0cH\x00R\x0bremoveQuota\x12*\n\x08set_rate\x18\x03 \x01(\x0b2\r.quorate.RateH\x00R\x07setRate\x12\x1d\n\ttikv_auth\x18\x04 \x01(\x08H\x00R\x08tikvAuthB\x08\n\x06change\"\xbb\x01\n\x0fTenantsResponse\x124\n\x06header\x18\x01 \x01(\x0b2\x1c.etcdserverpb.ResponseHeaderR\x06header\x12+\n\x06quotas\x18\x02 \x03(\x0b2\x13.quorate.QuotaUsageR\x06quotas\x12(\n\x05rates\x18\x03 \x03(\x0b2\x12.quorate.RateUsageR\x05rates\x12\x1b\n\ttikv_auth\x18\x04 \x01(\x08R\x08tikvAuth2\x7f\n\x07Tenants\x129\n\x04List\x12\x17.quorate.TenantsRequest\x1a\x18.quorate.TenantsResponse\x129\n\x06Change\x12\x15.quorate.TenantChange\x1a\x18.quorate.TenantsResponseb\x06proto3",
     },
     File {
         name: "quorate/upgrade.proto",

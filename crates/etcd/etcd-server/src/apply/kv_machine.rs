@@ -38,6 +38,8 @@ const PURGE_STEPS: usize = 4_096;
 const PURGE_SHARE: usize = 2;
 /// The largest budget of one step of purging between two runs: 32 MiB.
 const PURGE_BUSY_STEPS_MAX: usize = 65_536;
+/// The [`Budget`] of one step of counting a prefix for its quota: about a third of a millisecond.
+const COUNT_STEPS: usize = 2_048;
 
 /// The remedy for an entry that this version cannot apply.
 const LATER_VERSION: &str =
@@ -305,6 +307,10 @@ impl StateMachine for KvMachine {
         if std::mem::take(&mut self.owes_checkpoint) {
             return Ok(true);
         }
+        if self.store.is_counting_usage() {
+            let counted = self.store.count_usage_within(&mut Budget::new(COUNT_STEPS));
+            counted.context("count the usage of a quota")?;
+        }
         let has_turn = std::mem::take(&mut self.owes_rewrite_step) || is_idle;
         if has_turn && self.publications.is_empty() && self.rewrite()? {
             return Ok(true);
@@ -335,6 +341,7 @@ impl StateMachine for KvMachine {
 
     fn has_work(&self) -> bool {
         self.purges_at_rest()
+            || self.store.is_counting_usage()
             || !self.publications.is_empty()
             || self.must_migrate()
             || self.must_defragment()

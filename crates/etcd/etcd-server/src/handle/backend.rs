@@ -23,6 +23,7 @@ use quorate_etcd_kv::{
     Command, HashKv, Reader, Reply, RequestError,
     auth::{Caller, ROOT},
 };
+use quorate_etcd_kv::{auth::Privilege, lessor::lease_owner};
 use quorate_etcd_member::{Bug, later_member_id};
 use quorate_etcd_proto::{
     etcdserverpb::Member,
@@ -37,7 +38,7 @@ use quorate_raft::NodeId;
 use super::forwarding::ASK_AGAIN_AFTER;
 use super::{Handle, layers::grows};
 use crate::maintenance::{defragment, space_alarm};
-use crate::members::{health_check, promotion, require_root, strict_reconfig};
+use crate::members::{health_check, promotion, strict_reconfig};
 use crate::messages::{Answer, Call, ChangeOutcome, ForwardedChange, Requester, TimeLeft};
 use crate::peer_calls::inspection;
 use crate::shared::{MachineInput, Shared, key_count, reply, server_error};
@@ -228,7 +229,7 @@ impl Backend for Handle {
             return Err(ServerError::BadLeaderTransferee);
         }
         health_check::transferee(&self.0, to).await?;
-        require_root(&self.reader(), caller)?;
+        self.reader().access(caller)?.privilege(Privilege::Maintenance)?;
         replica.transfer_leader(to);
         let wait = config.election_timeout * TRANSFER_ELECTIONS_MAX;
         let deadline = clock.now().after(nanoseconds(wait));
@@ -376,6 +377,14 @@ impl Backend for Handle {
             remaining_ttl,
             granted_ttl,
         }))
+    }
+
+    fn has_rates(&self) -> bool {
+        self.0.state.has_rates.load(Relaxed)
+    }
+
+    fn lease_count_of(&self, user: &str) -> usize {
+        self.0.lease_holdings.of(lease_owner(user))
     }
 
     fn lease_count(&self) -> usize {

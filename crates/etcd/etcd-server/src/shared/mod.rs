@@ -53,6 +53,7 @@ use quorate_etcd_kv::{
     AUTHOR_FIELD_BYTES_MAX, Command, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, Lessor, Reader,
     Reply, RequestError, Requester, WITNESS_TABLES,
     auth::{Caller, ROOT},
+    lessor::Holdings,
 };
 use quorate_etcd_member::{
     AutoCompaction, Bug, Respondent, ServerConfig,
@@ -107,6 +108,7 @@ pub(crate) struct Shared {
     pub(crate) feed: quorate_etcd_api::feed::Feed,
     pub(crate) standby_seen: standby_seen::StandbySeen,
     pub(crate) lessor: Mutex<Lessor>,
+    pub(crate) lease_holdings: Holdings,
     pub(crate) readiness: Readiness,
     pub(crate) founding: Mutex<Founding>,
     /// The highest feature level that each connected joined store supports, by the store's id.
@@ -276,6 +278,8 @@ pub(crate) struct Published {
     pub(crate) level: AtomicU8,
     /// The quota in force in that state.
     pub(crate) quota_bytes: AtomicU64,
+    /// Whether any user has a rate in that state.
+    pub(crate) has_rates: AtomicBool,
 }
 
 /// How large the state is, as the apply side last saw it, in bytes.

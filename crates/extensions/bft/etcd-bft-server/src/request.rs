@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_bft::REQUEST_BYTES_MAX;
 use quorate_etcd_kv::{
-    Command,
+    COMMAND_VERSION_FIRST, Command,
     auth::{AuthChange, AuthCommand},
 };
 use quorate_etcd_proto::{
@@ -172,7 +172,8 @@ impl Traits {
             return None;
         }
         let key_bytes = longest_put_key(command);
-        if key_bytes > Some(PUT_KEY_BYTES_MAX) {
+        // This mode has no feature levels, so any member may lack a later version of commands.
+        if key_bytes > Some(PUT_KEY_BYTES_MAX) || command.version() > COMMAND_VERSION_FIRST {
             return None;
         }
         let (is_alarm, is_auth) =

@@ -7,13 +7,16 @@ use std::{
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
-use quorate_ctl::client::{channel::Channel, session::Session};
+use quorate_ctl::client::{channel::Channel, rpc::NO_TIMEOUT, session::Session};
 use quorate_description::{Access, RECORD_ROLE, Record, reconcile, summary};
 use quorate_etcd_kv::{
     TimelineRequest,
     auth::{AuthChange, ROOT},
 };
-use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_etcd_proto::{
+    etcdserverpb as pb,
+    inspect::{TenantChange, tenant_change::Change},
+};
 
 /// The longest wait for the backup that follows a change, and the pause between two questions.
 const BACKUP_WAIT_MAX: Duration = Duration::from_mins(10);
@@ -72,6 +75,9 @@ async fn read_access(channel: &Channel, record: &Record) -> Result<Access, CliEr
 }
 
 async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> {
+    let limit = async |change| {
+        channel.unary_within(NO_TIMEOUT, &TenantChange { change: Some(change) }).await.map(drop)
+    };
     let outcome = match change {
         AuthChange::Enable(true) => channel.unary(&pb::AuthEnableRequest {}).await.map(drop),
         AuthChange::UserAdd(user) => {
@@ -80,16 +86,22 @@ async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> 
                 pb::AuthUserAddRequest { name, options: user.options, ..Default::default() };
             channel.unary(&request).await.map(drop)
         }
-        AuthChange::UserDelete(name) => {
+        AuthChange::UserDelete(name) | AuthChange::UserRetire(name) => {
             channel.unary(&pb::AuthUserDeleteRequest { name }).await.map(drop)
         }
-        AuthChange::UserGrantRole(request) => channel.unary(&request).await.map(drop),
+        AuthChange::UserGrantRole(request) | AuthChange::UserGrantBuiltIn(request) => {
+            channel.unary(&request).await.map(drop)
+        }
         AuthChange::UserRevokeRole(request) => channel.unary(&request).await.map(drop),
         AuthChange::RoleAdd(name) => {
             channel.unary(&pb::AuthRoleAddRequest { name }).await.map(drop)
         }
         AuthChange::RoleGrantPermission(request) => channel.unary(&request).await.map(drop),
         AuthChange::RoleRevokePermission(request) => channel.unary(&request).await.map(drop),
+        AuthChange::QuotaSet(quota) => limit(Change::SetQuota(quota)).await,
+        AuthChange::QuotaRemove(prefix) => limit(Change::RemoveQuota(prefix)).await,
+        AuthChange::RateSet(rate) => limit(Change::SetRate(rate)).await,
+        AuthChange::TikvAuth(is_on) => limit(Change::TikvAuth(is_on)).await,
         other @ (AuthChange::Enable(false)
         | AuthChange::TokenKey(_)
         | AuthChange::UserChangePassword(_)

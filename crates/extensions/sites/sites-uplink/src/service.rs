@@ -27,7 +27,7 @@ const NEWS_WAIT: Duration = Duration::from_millis(400);
 
 /// The method by which a site calls its parent.
 pub const LINK_METHOD: MethodSpec =
-    MethodSpec::unary(LINK_PATH, rules!(ByRequest Never Believes NotProxied Refuses Local))
+    MethodSpec::unary(LINK_PATH, rules!(ByRequest Never Believes NotProxied Refuses Local Exempt))
         .blocking();
 
 impl Service for SiteDriver {

@@ -34,6 +34,11 @@ pub(super) const DU: &str = "Examples:
   quorate ctl du
   quorate ctl du /app/ --depth 3 --top 10";
 
+pub(super) const QUOTA: &str = "Examples:
+  quorate ctl quota set /app/ --bytes 2GiB --keys 100000
+  quorate ctl quota rate app --requests 500 --bytes 1MiB
+  quorate ctl quota list";
+
 pub(super) const LEASE: &str = "Examples:
   quorate ctl lease grant 60
   quorate ctl lease list";

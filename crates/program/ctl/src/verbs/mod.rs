@@ -28,7 +28,7 @@ use quorate_cli_common::{
 };
 
 use self::{
-    auth::{role, user},
+    auth::{quota, role, user},
     cluster::{clients, endpoint, member, move_leader, upgrade},
     keys::{concurrency, du, history, kv, lease, mirror, txn, undo, watch},
     maintenance::{alarm, check, snapshot},
@@ -200,6 +200,9 @@ enum Verb {
     /// Manage roles and their permissions
     #[command(subcommand, alias = "r")]
     Role(role::RoleVerb),
+    /// Limit tenants: the space of a prefix, and the rate of a user
+    #[command(subcommand, after_help = examples::QUOTA)]
+    Quota(quota::QuotaVerb),
     /// Check the cluster's performance and memory use under load
     #[command(subcommand)]
     Check(check::CheckVerb),
@@ -302,6 +305,7 @@ fn dispatch(session: &Session, verb: Verb) -> Work<'_> {
         Verb::Auth(verb) => Box::pin(auth::run(session, verb)),
         Verb::User(verb) => Box::pin(user::run(session, verb)),
         Verb::Role(verb) => Box::pin(role::run(session, verb)),
+        Verb::Quota(verb) => Box::pin(quota::run(session, verb)),
         Verb::Check(verb) => Box::pin(check::run(session, verb)),
         Verb::MakeMirror(args) => Box::pin(mirror::run(session, args)),
         Verb::Settings(args) => Box::pin(settings::run(session, args)),

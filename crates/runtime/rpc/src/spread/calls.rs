@@ -198,7 +198,8 @@ mod tests {
 
     impl Service for Aborting {
         fn spec(&self) -> ServiceSpec {
-            let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+            let rules =
+                quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local Exempt);
             ServiceSpec {
                 methods: vec![MethodSpec::unary("/t.T/Abort", rules)],
                 ..ServiceSpec::default()

@@ -50,7 +50,7 @@ fn here() -> String {
 
 impl Service for Where {
     fn spec(&self) -> ServiceSpec {
-        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local Exempt);
         let methods = vec![
             MethodSpec::unary("/t.Where/Burn", rules).blocking(),
             MethodSpec::unary("/t.Where/Echo", rules),

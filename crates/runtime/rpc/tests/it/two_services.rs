@@ -30,7 +30,7 @@ struct Spell;
 
 impl Service for Spell {
     fn spec(&self) -> ServiceSpec {
-        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local Exempt);
         ServiceSpec {
             methods: vec![
                 MethodSpec::unary("/toy.Spell/Upper", rules),
@@ -68,7 +68,7 @@ struct Measure;
 
 impl Service for Measure {
     fn spec(&self) -> ServiceSpec {
-        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local Exempt);
         ServiceSpec {
             methods: vec![
                 MethodSpec::unary("/toy.Measure/One", rules),

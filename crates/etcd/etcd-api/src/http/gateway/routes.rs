@@ -65,6 +65,8 @@ pub(super) fn method(route: &str) -> Option<Method> {
         "quorate/keys/history" => Method::KeysHistory,
         "quorate/keys/revision-at" => Method::KeysRevisionAt,
         "quorate/keys/usage" => Method::KeysUsage,
+        "quorate/tenants/list" => Method::TenantsList,
+        "quorate/tenants/change" => Method::TenantsChange,
         _ => return None,
     })
 }

@@ -229,8 +229,14 @@ impl SignedService {
 /// The methods of signing clients. The state machine checks each signed operation, and logs an
 /// administrator's changes.
 pub const SIGNED_METHODS: [MethodSpec; 2] = [
-    MethodSpec::unary(SUBMIT_PATH, rules!(ByRequest Changes Confirms NotProxied Refuses Local)),
-    MethodSpec::bidi_stream(WATCH_PATH, rules!(ByRequest Never Confirms NotProxied Refuses Local)),
+    MethodSpec::unary(
+        SUBMIT_PATH,
+        rules!(ByRequest Changes Confirms NotProxied Refuses Local Exempt),
+    ),
+    MethodSpec::bidi_stream(
+        WATCH_PATH,
+        rules!(ByRequest Never Confirms NotProxied Refuses Local Exempt),
+    ),
 ];
 
 impl Service for SignedService {

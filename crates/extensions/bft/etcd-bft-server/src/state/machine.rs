@@ -445,7 +445,7 @@ impl Machine {
             self.keys += self.metrics.count_applied(&output);
             for change in output.leases {
                 match change {
-                    LeaseChange::Granted { id, ttl } => self.leases.grant(id, ttl),
+                    LeaseChange::Granted { id, ttl, .. } => self.leases.grant(id, ttl),
                     LeaseChange::Revoked { id } => self.leases.remove(id),
                     LeaseChange::Checkpointed { .. } => {}
                 }

@@ -1,5 +1,6 @@
 //! Authentication: the verbs of `auth` here, and the verbs [`user`] and [`role`].
 
+pub(super) mod quota;
 pub(super) mod role;
 pub(super) mod user;
 

@@ -37,7 +37,7 @@ struct Echo;
 
 impl Service for Echo {
     fn spec(&self) -> ServiceSpec {
-        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local);
+        let rules = quorate_calls::rules!(Anybody Never Believes NotProxied Serves Local Exempt);
         let unary = ["/t.Echo/One", "/t.Echo/Panic", "/t.Echo/Never"]
             .map(|path| MethodSpec::unary(path, rules));
         let methods =

@@ -1,0 +1,54 @@
+//! Holds each call to the rate of its user.
+
+use std::{any::Any, sync::LazyLock, time::Instant};
+
+use quorate_calls::Rate;
+use quorate_etcd_kv::{
+    auth::{Caller, Demand},
+    check,
+};
+use quorate_etcd_proto::etcdserverpb::TxnRequest;
+
+use super::Front;
+use crate::backend::ServerError;
+
+/// The origin of the clock by which rates are measured.
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+impl Front {
+    /// Counts a call whose `message` has `bytes`, or refuses it if its user is above its rate.
+    #[inline]
+    pub(crate) fn pace(
+        &self,
+        rate: Rate,
+        message: &dyn Any,
+        bytes: usize,
+    ) -> Result<(), ServerError> {
+        let Some(caller) = self.caller.as_ref().filter(|_| rate != Rate::Exempt) else {
+            return Ok(());
+        };
+        self.pace_caller(caller, || {
+            let txn = message.downcast_ref::<TxnRequest>();
+            let writes = rate == Rate::Write || txn.is_some_and(check::takes_space);
+            if writes { Demand::Write(bytes as u64) } else { Demand::Request }
+        })
+    }
+
+    fn pace_caller(
+        &self,
+        caller: &Caller,
+        demand: impl FnOnce() -> Demand,
+    ) -> Result<(), ServerError> {
+        if !self.backend.has_rates() {
+            return Ok(());
+        }
+        let reader = self.backend.reader();
+        let Some(pace) = reader.auth().tenants().pace(&caller.user) else { return Ok(()) };
+        // The holder of a token that has ended must not use up the rate of its former user.
+        if !caller.is_certified() && reader.access(Some(caller)).is_err() {
+            return Ok(());
+        }
+        let now_ns = u64::try_from(EPOCH.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        if pace.admit(now_ns, demand()) { Ok(()) } else { Err(ServerError::TooManyRequests) }
+    }
+}

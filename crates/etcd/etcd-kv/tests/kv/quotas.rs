@@ -1,0 +1,321 @@
+//! Quotas, built-in roles and the other records of tenants.
+
+use std::collections::BTreeMap;
+
+use quorate_engine::MemoryEngine;
+use quorate_etcd_kv::{
+    Applied, Budget, Command, FEATURE_LEVEL_TENANTS, RequestError, Store, StoreLimits,
+    auth::{AuthChange, AuthError, Caller, Privilege, ROOT},
+    lessor::lease_owner,
+    transfer::{Dump, Loader},
+};
+use quorate_etcd_proto::{
+    authpb::User,
+    etcdserverpb::{self as pb, request_op::Request},
+    inspect::{Quota, Rate},
+};
+use quorate_test_support::cases;
+
+use crate::world::{World, delete_request, put};
+
+const PREFIXES: [&str; 3] = ["a/", "b\0", "c/"];
+
+fn at_level(level: u8) -> World {
+    // Deletions of ranges and leases then take several slices.
+    let limits = StoreLimits { deletion_part_bytes: 400, ..StoreLimits::default() };
+    let mut world = World::with_limits(limits);
+    world.apply(&Command::RaiseLevel(level)).unwrap();
+    world
+}
+
+fn quota(prefix: &str, bytes_max: u64, keys_max: u64) -> Command {
+    AuthChange::QuotaSet(Quota { prefix: prefix.to_owned().into(), bytes_max, keys_max }).into()
+}
+
+fn op(request: Request) -> pb::RequestOp {
+    pb::RequestOp { request: Some(request) }
+}
+
+fn txn(success: Vec<pb::RequestOp>) -> Command {
+    Command::Txn(pb::TxnRequest { success, ..pb::TxnRequest::default() })
+}
+
+/// Keys, live bytes and bytes of history, once everything is counted.
+fn usage(store: &mut Store, prefix: &str) -> Option<[u64; 3]> {
+    while store.is_counting_usage() {
+        store.count_usage_within(&mut Budget::new(7)).unwrap();
+    }
+    let usage = store.reader().auth().tenants().quota(prefix.as_bytes())?;
+    assert!(usage.is_counted);
+    Some([usage.keys, usage.live_bytes, usage.history_bytes])
+}
+
+/// The same figures from reads of the prefix at every revision that can still be read.
+fn recount(store: &Store, prefix: &str) -> [u64; 3] {
+    let reader = store.reader();
+    let (key, range_end) = quorate_etcd_kv::KeyRange::of_prefix(prefix.as_bytes());
+    let read = |revision| {
+        let (key, range_end) = (key.clone(), range_end.clone());
+        let request = pb::RangeRequest { key, range_end, revision, ..<_>::default() };
+        let pairs = reader.range(&request).unwrap().kvs.into_iter();
+        pairs.map(|it| {
+            ((it.key.clone(), it.mod_revision), (it.key.len() + it.value.len()) as u64 + 64)
+        })
+    };
+    let revisions = reader.compact_revision().max(1)..=reader.revision();
+    let all: BTreeMap<_, _> = revisions.flat_map(read).collect();
+    let live_bytes: u64 = read(0).map(|(_, bytes)| bytes).sum();
+    [read(0).count() as u64, live_bytes, all.values().sum::<u64>() - live_bytes]
+}
+
+fn restored(store: &Store, level: u8) -> Store {
+    let mut loader = Loader::open(Box::new(MemoryEngine::new())).unwrap();
+    let mut visit = |bucket, key: &[u8], value: &[u8]| loader.put(bucket, key, value).unwrap();
+    assert!(Dump::new(store.reader()).advance(&mut Budget::unlimited(), &mut visit).unwrap());
+    loader.compact(store.reader().compact_revision());
+    loader.raise_level(level).unwrap();
+    loader.finish(Applied { index: 1, term: 1 }).unwrap()
+}
+
+fn any_command(rng: &mut fastrand::Rng, revision: i64) -> Command {
+    let key = |rng: &mut fastrand::Rng| {
+        format!("{}{}", ["a/", "a0", "b\0", "c/"][rng.usize(..4)], rng.u8(..6))
+    };
+    let any_put = |rng: &mut fastrand::Rng| {
+        let ignore_value = rng.u8(..8) == 0;
+        let value = if ignore_value { String::new() } else { "v".repeat(rng.usize(..200)) };
+        pb::PutRequest { ignore_value, ..put(&key(rng), &value) }
+    };
+    let any_delete = |rng: &mut fastrand::Rng| {
+        let end = if rng.bool() { key(rng) } else { String::new() };
+        delete_request(&key(rng), &end)
+    };
+    let prefix = PREFIXES[rng.usize(..3)];
+    match rng.u8(..24) {
+        0..=7 => Command::Put(any_put(rng)),
+        8..=9 => Command::Put(pb::PutRequest { lease: rng.i64(1..3), ..any_put(rng) }),
+        10..=11 => Command::DeleteRange(any_delete(rng)),
+        12..=14 => {
+            let inner = pb::TxnRequest {
+                success: vec![op(Request::RequestPut(any_put(rng)))],
+                ..<_>::default()
+            };
+            txn(vec![
+                op(Request::RequestPut(any_put(rng))),
+                op(Request::RequestDeleteRange(any_delete(rng))),
+                op(Request::RequestTxn(inner)),
+            ])
+        }
+        15..=16 => Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id: rng.i64(1..3) }),
+        17 => Command::LeaseRevoke(pb::LeaseRevokeRequest { id: rng.i64(1..3) }),
+        18..=19 => {
+            let revision = revision - rng.i64(0..8);
+            Command::Compaction(pb::CompactionRequest { revision, physical: false })
+        }
+        20 => AuthChange::QuotaRemove(prefix.into()).into(),
+        21 => quota(prefix, 0, 0),
+        _ => quota(prefix, rng.u64(..4) * 600, rng.u64(..5)),
+    }
+}
+
+/// One member counts at once. The other counts, purges and restarts at random, and must give the
+/// same replies.
+#[test]
+fn usage_equals_a_recount_whenever_a_member_counts() {
+    let mut refused = 0;
+    for seed in 0..cases(60, 600) {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut eager = at_level(FEATURE_LEVEL_TENANTS);
+        let mut lazy = at_level(FEATURE_LEVEL_TENANTS);
+        for _ in 0..60 {
+            let revision = eager.revision();
+            let run: Vec<_> = (0..rng.u8(1..4)).map(|_| any_command(&mut rng, revision)).collect();
+            let replies: Vec<_> = run.iter().map(|command| eager.apply(command).err()).collect();
+            let at_once = lazy.apply_run(&run).replies.into_iter().map(Result::err);
+            assert_eq!(at_once.collect::<Vec<_>>(), replies, "seed {seed}");
+            refused += replies.iter().filter(|it| **it == Some(RequestError::NoSpace)).count();
+            for prefix in PREFIXES {
+                let Some(found) = usage(&mut eager.store, prefix) else { continue };
+                assert_eq!(found, recount(&eager.store, prefix), "seed {seed}");
+            }
+            match rng.u8(..10) {
+                0 => lazy = lazy.reopen(),
+                1..=2 => drop(lazy.store.purge_within(&mut Budget::new(rng.usize(..90))).unwrap()),
+                3..=6 => lazy.store.count_usage_within(&mut Budget::new(rng.usize(..4))).unwrap(),
+                _ => {}
+            }
+        }
+        let mut copy = restored(&lazy.store, FEATURE_LEVEL_TENANTS);
+        for prefix in PREFIXES {
+            let expected = usage(&mut eager.store, prefix);
+            assert_eq!(usage(&mut lazy.store, prefix), expected, "seed {seed}");
+            assert_eq!(usage(&mut copy, prefix), expected, "seed {seed}, restored");
+        }
+    }
+    assert!(refused > 0);
+}
+
+#[test]
+fn full_prefix_refuses_only_its_own_puts_until_its_history_is_compacted() {
+    let mut world = at_level(FEATURE_LEVEL_TENANTS);
+    world.apply(&quota("a/", 300, 0)).unwrap();
+    // Each version counts 100 bytes.
+    let value = "v".repeat(33);
+    let rewrites = [(); 4].map(|()| world.try_put(put("a/1", &value)).err());
+    assert_eq!(rewrites, [None, None, None, Some(RequestError::NoSpace)]);
+    assert_eq!(usage(&mut world.store, "a/"), Some([1, 100, 200]));
+    assert_eq!(world.reader().auth().tenants().quota(b"a/").unwrap().refused, 1);
+    let revision = world.put("b/1", &value.repeat(99));
+    assert!(!world.reader().is_out_of_space());
+
+    world.compact(revision).unwrap();
+    let keeps = pb::PutRequest { ignore_value: true, ..put("a/1", "") };
+    let with =
+        |other| txn(vec![op(Request::RequestPut(keeps.clone())), op(Request::RequestPut(other))]);
+    assert_eq!(world.apply(&with(put("a/22", &value))), Err(RequestError::NoSpace));
+    assert_eq!(world.revision(), revision, "a refused transaction writes nothing");
+    world.apply(&with(put("a/2", &value))).unwrap();
+    assert_eq!(world.delete("a/", "a0").deleted, 2);
+    assert_eq!(usage(&mut world.store, "a/"), Some([0, 0, 300]));
+}
+
+#[test]
+fn prefix_above_its_limit_of_keys_may_still_overwrite_them() {
+    let mut world = at_level(FEATURE_LEVEL_TENANTS);
+    for key in ["a/1", "a/2", "a/3"] {
+        world.put(key, "");
+    }
+    world.apply(&quota("a/", 0, 2)).unwrap();
+    world.put("a/1", "new");
+    assert_eq!(world.try_put(put("a/4", "")), Err(RequestError::NoSpace));
+    world.delete("a/2", "a0");
+    let both = ["a/4", "a/5"].map(|key| op(Request::RequestPut(put(key, ""))));
+    assert_eq!(world.apply(&txn(both.into())), Err(RequestError::NoSpace));
+    world.put("a/4", "");
+}
+
+#[test]
+fn setting_a_quota_reads_nothing_and_a_slice_only_its_budget() {
+    let mut world = at_level(FEATURE_LEVEL_TENANTS);
+    for number in 0..100 {
+        world.put(&format!("a/{number}"), "");
+    }
+    world.apply(&quota("a/", 0, 0)).unwrap();
+    world.put("a/new", "");
+    let slices = (1..).find(|_| {
+        world.store.count_usage_within(&mut Budget::new(10)).unwrap();
+        !world.store.is_counting_usage()
+    });
+    assert_eq!(slices, Some(11));
+}
+
+fn with_users(level: u8) -> World {
+    let mut world = at_level(level);
+    for name in ["ann", "bob"] {
+        let user = User { name: name.into(), ..User::default() };
+        world.apply(&AuthChange::UserAdd(user).into()).unwrap();
+    }
+    while let Some(change) = world.reader().auth().next_to_enable() {
+        world.apply(&change.into()).unwrap();
+    }
+    world
+}
+
+fn by(world: &mut World, user: &str, command: Command) -> Result<(), RequestError> {
+    world.apply(&Command::By(Caller::certified(user), command.into())).map(drop)
+}
+
+fn change(world: &mut World, change: AuthChange) -> Result<(), RequestError> {
+    let change = world.reader().auth().proposed_form(change);
+    by(world, ROOT, change.into())
+}
+
+fn grant(user: &str, privilege: Privilege) -> AuthChange {
+    let request = pb::AuthUserGrantRoleRequest { user: user.into(), role: privilege.role().into() };
+    AuthChange::UserGrantRole(request)
+}
+
+fn privileges(store: &Store, user: &str) -> [bool; 3] {
+    let reader = store.reader();
+    let access = reader.access(Some(&Caller::certified(user))).unwrap();
+    assert!(access.root().is_err());
+    Privilege::ALL.map(|privilege| access.privilege(privilege).is_ok())
+}
+
+#[test]
+fn built_in_role_gives_its_own_privilege_and_monitoring() {
+    let expected = [[true, false, true], [false, true, true], [false, false, true]];
+    for (privilege, expected) in Privilege::ALL.into_iter().zip(expected) {
+        let mut world = with_users(FEATURE_LEVEL_TENANTS);
+        change(&mut world, grant("ann", privilege)).unwrap();
+        assert_eq!(privileges(&world.store, "ann"), expected);
+        assert_eq!(privileges(&world.store, "bob"), [false; 3]);
+        let compaction =
+            Command::Compaction(pb::CompactionRequest { revision: 1, physical: false });
+        let alarm = Command::Alarm(pb::AlarmRequest { action: 2, member_id: 1, alarm: 1 });
+        for command in [compaction, alarm] {
+            assert_eq!(by(&mut world, "ann", command).is_ok(), privilege == Privilege::Maintenance);
+        }
+        for command in [quota("a/", 1, 1), Command::Put(put("a", ""))] {
+            assert_eq!(by(&mut world, "ann", command), Err(AuthError::PermissionDenied.into()));
+        }
+    }
+}
+
+#[test]
+fn earlier_role_with_a_built_in_name_gains_nothing() {
+    let mut world = with_users(FEATURE_LEVEL_TENANTS - 1);
+    let backup = grant("ann", Privilege::Backup);
+    assert_eq!(change(&mut world, backup.clone()), Err(AuthError::RoleNotFound.into()));
+    change(&mut world, AuthChange::RoleAdd(Privilege::Backup.role().into())).unwrap();
+    change(&mut world, backup).unwrap();
+    world.apply(&Command::RaiseLevel(FEATURE_LEVEL_TENANTS)).unwrap();
+    assert_eq!(privileges(&world.store, "ann"), [false; 3]);
+    let request = pb::AuthUserGrantRoleRequest { user: "ann".into(), role: "missing".into() };
+    let refusal = change(&mut world, AuthChange::UserGrantBuiltIn(request));
+    assert_eq!(refusal, Err(AuthError::RoleNotFound.into()));
+}
+
+#[test]
+fn deleted_user_is_recorded_and_loses_its_rate() {
+    let mut world = with_users(FEATURE_LEVEL_TENANTS);
+    let rate = |user: &str, requests_per_second| {
+        AuthChange::RateSet(Rate { user: user.into(), requests_per_second, bytes_per_second: 0 })
+    };
+    assert_eq!(change(&mut world, rate(ROOT, 5)), Err(AuthError::RootHasNoRate.into()));
+    assert_eq!(change(&mut world, rate("eve", 5)), Err(AuthError::UserNotFound.into()));
+    for step in [rate("ann", 5), rate("bob", 5), rate("bob", 0)] {
+        change(&mut world, step).unwrap();
+    }
+    world = world.reopen();
+    assert_eq!(world.reader().auth().tenants().paces().count(), 1);
+    change(&mut world, AuthChange::UserDelete("ann".into())).unwrap();
+    world = world.reopen();
+    let auth = world.reader().auth().clone();
+    assert_eq!(["ann", "bob", "eve"].map(|name| auth.is_retired(name)), [true, false, false]);
+    assert_eq!(auth.tenants().paces().count(), 0);
+    change(&mut world, AuthChange::UserAdd(User { name: "ann".into(), ..<_>::default() })).unwrap();
+    assert_eq!(world.reopen().reader().auth().tenants().retired_names().unwrap().count(), 0);
+}
+
+/// A member of release 0.4.0 may apply the same log.
+#[test]
+fn restored_records_count_only_from_their_level() {
+    let mut world = with_users(FEATURE_LEVEL_TENANTS);
+    by(&mut world, ROOT, quota("a/", 1, 0)).unwrap();
+    change(&mut world, grant("ann", Privilege::Maintenance)).unwrap();
+    world.store = restored(&world.store, FEATURE_LEVEL_TENANTS - 1);
+    let owner = |world: &mut World, id| {
+        by(world, "ann", Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id })).unwrap();
+        world.reader().lease(id).unwrap().unwrap().owner
+    };
+    assert!(world.reader().auth().tenants().is_dormant());
+    assert_eq!(privileges(&world.store, "ann"), [false; 3]);
+    assert_eq!(owner(&mut world, 1), 0);
+    by(&mut world, ROOT, Command::Put(put("a/1", ""))).unwrap();
+
+    world.apply(&Command::RaiseLevel(FEATURE_LEVEL_TENANTS)).unwrap();
+    assert_eq!(privileges(&world.store, "ann"), [false, true, true]);
+    assert_eq!(owner(&mut world, 2), lease_owner("ann"));
+    assert_eq!(by(&mut world, ROOT, Command::Put(put("a/1", ""))), Err(RequestError::NoSpace));
+}
