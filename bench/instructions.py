@@ -11,6 +11,9 @@ bytes, with a prev_kv watch on each member. An aged list reads 100 of 300 keys t
 lock takes and releases Go's mutex after 3,000 earlier sessions. Not counted: TLS, the kernel, the threads of periodic tasks, and the engine's
 flushes and compactions, which run by the clock. Nor are the cross-checks of a build with debug assertions.
 
+With --tenants N, authentication is on and the load is one user's. That user and N - 1 others have a rate, and N prefixes
+of the puts' keys have a quota; no limit is reached. Compare it with --tenants 0, which logs in and sets no limit.
+
 --check compares the counts with those that --record has written, and fails if one has risen by more than 5 % in each of
 three samples. A sample that other work or a slow disk has disturbed is marked, and may be 25 % higher. An aged load
 may be a further 25 % higher, since a checkpoint during its fill leaves one more sorted run for each scan to merge.
@@ -138,6 +141,24 @@ class Clients:
             [stream] = connection.send(b"Watch/Watch", [create], ends=False)
             connection.message(stream)
             self.watches.append((connection, stream))
+
+    def add_tenants(self, count: int) -> None:
+        admin, roomy = self.connections[0], 1 << 40
+        users = [b"tenant-%04d" % number for number in range(KEYS)]
+        own = users[count // 2]
+        admin.calls(b"Auth/UserAdd", [field(1, name) + field(2, b"secret") for name in (b"root", own)])
+        admin.calls(b"Auth/UserAdd", [field(1, name) + field(3, field(1, 1)) for name in users if name != own])
+        admin.calls(b"Auth/RoleAdd", [field(1, b"tenant")])
+        admin.calls(b"Auth/RoleGrantPermission", [field(1, b"tenant") + field(2, field(1, 2) + field(2, b"/") + field(3, b"0"))])
+        admin.calls(b"Auth/UserGrantRole", [field(1, b"root") + field(2, b"root"), field(1, own) + field(2, b"tenant")])
+        changes = [field(1, field(1, b"/bench/%010d/" % number) + field(2, roomy) + field(3, roomy)) for number in range(count)]
+        changes += [field(3, field(1, name) + field(2, 1 << 20) + field(3, roomy)) for name in users[:count]]
+        for first in range(0, len(changes), 100):
+            admin.calls(b"/quorate.Tenants/Change", changes[first:first + 100])
+        admin.calls(b"Auth/AuthEnable", [b""])
+        [login] = admin.calls(b"Auth/Authenticate", [field(1, own) + field(2, b"secret")])
+        for connection in self.connections:
+            connection.metadata = [(b"token", login[2][0])]
 
     def fill(self) -> None:
         for request in (self.put, self.swap):
@@ -287,6 +308,7 @@ def main() -> None:
     parser.add_argument("loads", nargs="*", metavar="LOAD", help=f"of {', '.join(LOADS)}; all by default")
     parser.add_argument("--top", type=int, default=0, metavar="N", help="list the N functions that take the most")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="keep the profiles there, for callgrind_annotate")
+    parser.add_argument("--tenants", type=int, choices=range(KEYS + 1), metavar="N", help="log in, and give N tenants limits")
     baseline = parser.add_mutually_exclusive_group()
     baseline.add_argument("--record", type=Path, metavar="FILE", help="write the counts there")
     baseline.add_argument("--check", type=Path, metavar="FILE", help="fail if a count has risen above that file's")
@@ -302,6 +324,8 @@ def main() -> None:
     with ExitStack() as stack:
         cluster = Cluster(options.program, stack)
         clients = Clients(cluster.connections)
+        if options.tenants is not None:
+            clients.add_tenants(options.tenants)
         clients.fill()
         cluster.tell_callgrind("instrumentation", "on")
         print(f"{'instructions per':<17}{'all three':>10}{'leader':>10}{'follower':>10}{'cores':>7}")

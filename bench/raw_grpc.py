@@ -65,19 +65,21 @@ class Connection:
         self.table: list[tuple[bytes, bytes]] = []
         self.data: dict[int, bytes] = defaultdict(bytes)
         self.ended: set[int] = set()
+        self.metadata: list[tuple[bytes, bytes]] = []
 
     def header(self, name: bytes, value: bytes) -> bytes:
         if (name, value) in self.table:
             return bytes([128 | 62 + self.table.index((name, value))])
         self.table.insert(0, (name, value))
-        return bytes([64, len(name)]) + name + bytes([len(value)]) + value
+        return bytes([64, len(name)]) + name + (bytes([len(value)]) if len(value) < 127 else b"\x7f" + varint(len(value) - 127)) + value
 
     def send(self, method: bytes, messages: Sequence[bytes], ends: bool = True) -> list[int]:
         """Begins a call for each message, in one write, and returns their streams."""
         while self.window < sum(len(message) + MESSAGE_HEAD_BYTES for message in messages):
             self.read()
-        headers = [(b":path", b"/etcdserverpb." + method), (b":authority", b"localhost"),
-                   (b"content-type", b"application/grpc"), (b"te", b"trailers")]
+        path = method if method.startswith(b"/") else b"/etcdserverpb." + method
+        headers = [(b":path", path), (b":authority", b"localhost"),
+                   (b"content-type", b"application/grpc"), (b"te", b"trailers"), *self.metadata]
         output, streams = b"", []
         for message in messages:
             self.last_stream += 2
