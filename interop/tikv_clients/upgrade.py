@@ -106,7 +106,7 @@ class Upgrade:
         self.cluster.merge(account(50), account(100))
         self.roll(self.before, [1, 2])
         self.roll(self.binary, [0, 1, 2])
-        if level < 6:
+        if level < 7:
             self.finalize(level)
         else:
             self.roll(self.binary, [JOINED])

@@ -71,7 +71,7 @@ func main() {
 		t.roll(*before, t.Members[:1])
 		t.roll(*binary, t.Members[:1])
 	}
-	if *level < 6 {
+	if *level < 7 {
 		t.expect("feature level 7\n", "upgrade", "finalize", "7")
 	}
 	t.roll(*binary, t.Members[:1])
