@@ -114,6 +114,9 @@ mod sites;
 #[path = "../../extensions/stories/stories/tests/programs/stories.rs"]
 mod stories;
 #[cfg(test)]
+#[path = "programs/tenants.rs"]
+mod tenants;
+#[cfg(test)]
 #[path = "programs/terminal.rs"]
 mod terminal;
 #[cfg(test)]

@@ -319,3 +319,24 @@ fn restored_records_count_only_from_their_level() {
     assert_eq!(owner(&mut world, 2), lease_owner("ann"));
     assert_eq!(by(&mut world, ROOT, Command::Put(put("a/1", ""))), Err(RequestError::NoSpace));
 }
+
+/// The commands of version 7, as this release writes them to logs and archives.
+#[test]
+fn commands_of_version_seven_keep_their_bytes() {
+    let rate = Rate { user: "u".into(), requests_per_second: 1, bytes_per_second: 2 };
+    let role = pb::AuthUserGrantRoleRequest { user: "u".into(), role: "r".into() };
+    let fixtures: [(Command, &[u8]); 6] = [
+        (quota("p", 1, 2), b"\x62\x07\x0a\x01p\x10\x01\x18\x02"),
+        (AuthChange::QuotaRemove("p".into()).into(), b"\x6a\x01p"),
+        (AuthChange::RateSet(rate).into(), b"\x72\x07\x0a\x01u\x10\x01\x18\x02"),
+        (AuthChange::TikvAuth(true).into(), b"\x78\x01"),
+        (AuthChange::UserRetire("u".into()).into(), b"\x82\x01\x01u"),
+        (AuthChange::UserGrantBuiltIn(role).into(), b"\x8a\x01\x06\x0a\x01u\x12\x01r"),
+    ];
+    for (command, change) in fixtures {
+        let bytes =
+            [b"\x07\xd2\xea\x30", &[u8::try_from(change.len()).unwrap()][..], change].concat();
+        assert_eq!(command.encode(), bytes);
+        assert_eq!(Command::decode(&bytes).unwrap(), command);
+    }
+}
