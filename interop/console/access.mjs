@@ -82,7 +82,7 @@ async function checkTurns(demo, { root, reader }) {
   await Promise.allSettled(flood);
 }
 
-async function logIn(tab, user, password) {
+export async function logIn(tab, user, password) {
   await tab.type("User", user);
   await tab.front.getByLabel("Password").fill(password);
   await tab.press("Log in");

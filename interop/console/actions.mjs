@@ -5,7 +5,7 @@ import { createHash } from "node:crypto";
 import { ctl, until, withServer } from "./demo.mjs";
 
 /** Opens a dialog by its button, fills its fields, confirms it, and waits until it has gone. */
-async function act(tab, button, verb, fields = {}) {
+export async function act(tab, button, verb, fields = {}) {
   await tab.press(button);
   const dialog = await tab.page.locator("dialog[open]").elementHandle();
   for (const [label, text] of Object.entries(fields)) await tab.front.getByLabel(label, { exact: true }).fill(text);

@@ -18,6 +18,7 @@ import overview from "./overview.mjs";
 import regions from "./regions.mjs";
 import selection from "./selection.mjs";
 import { Tab, launch } from "./tab.mjs";
+import tenants from "./tenants.mjs";
 import workload from "./workload.mjs";
 
 const names = ["binary", "etcd", "port", "keys", "only", "screenshots", "assets", "first-page-ms"];
@@ -54,7 +55,7 @@ try {
   demo.load();
   await tab.start(browser, demo, options);
   await tab.page.goto(demo.console);
-  const steps = [keys, answers, selection, importFile, monitoring, overview, workload, clients, actions, regions, access, failures];
+  const steps = [keys, answers, selection, importFile, monitoring, overview, workload, clients, actions, regions, access, tenants, failures];
   for (const [name, step] of steps.flatMap(Object.entries)) {
     if (name.match(options.only)) await run(name, step);
   }

@@ -46,7 +46,7 @@ const SECTIONS = [
     {
         title: "Administration",
         icon: "M2 4h12M2 8h12M2 12h12M5 2.5v3M11 6.5v3M7 10.5v3",
-        pages: { maintenance: "Maintenance", users: "Users and roles", settings: "Settings" },
+        pages: { maintenance: "Maintenance", users: "Users and roles", tenants: "Tenants", settings: "Settings" },
     },
 ];
 

@@ -21,6 +21,9 @@ export async function refreshState() {
     updates.dispatchEvent(new Event("update"));
 }
 
+/** Whether root or a built-in role allows the visitor "backup", "maintenance" or "monitoring". */
+export const may = (work) => state.visitor.privileges.includes(`builtin:${work}`);
+
 export const members = () => state.cluster.members;
 export const answering = () => members().filter((member) => member.report);
 export const nameOf = (id) => members().find((member) => member.id === id)?.name ?? id;

@@ -66,8 +66,11 @@ export function troubles() {
     ].filter(Boolean);
 }
 
-/** For the findings whose cause the Space page shows, a link to it. */
-export const spaceLink = (code) => ["quota-low", "quota-alarm"].includes(code) && h("p", link("See what takes the space", "space"));
+/** For a finding whose cause another page shows, a link to it. */
+export function causeLink(code) {
+    if (code === "tenant-quota-low") return h("p", link("See the tenants' quotas", "tenants"));
+    return ["quota-low", "quota-alarm"].includes(code) && h("p", link("See what takes the space", "space"));
+}
 
 /** What the members have examined. */
 export const checked = () => [...new Set(answering().flatMap(({ report }) => report.health?.checked ?? []))];

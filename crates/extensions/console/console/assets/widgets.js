@@ -35,6 +35,7 @@ export const stat = (label, value, detail) => h("div", h("dt", label), h("dd.val
 /** A bar that is filled to `share`, and its text. */
 export const meter = (share, text) => h("span.meter", { style: `--share: ${100 * share}%` }, text);
 export const rootOnly = () => h("p.notice", "This page needs the role root.");
+export const needsRole = (work) => h("p.notice", `This page needs the role root or builtin:${work}.`);
 
 export function heading(title, subtitle, ...actions) {
     return h("div.heading", h("div", h("h1", { tabindex: -1 }, title), h("div.quiet", subtitle)), h("div.row", actions));

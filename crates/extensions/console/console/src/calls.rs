@@ -6,6 +6,7 @@ use std::sync::Arc;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_cli_common::lacks;
 use quorate_etcd_api::{ConsoleVisitor, backend::Backend, errors::EtcdError};
+use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_server::invariants::{Ruling, judge};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -60,7 +61,7 @@ impl Call {
         })
     }
 
-    /// Keys, client names and all changes need the `root` role.
+    /// Keys, client names and all changes need the `root` role, or else [`Self::privilege`].
     fn needs_root(&self) -> bool {
         match self {
             Self::Cluster
@@ -80,6 +81,14 @@ impl Call {
         }
     }
 
+    /// The built-in role that may make the call in place of `root`.
+    fn privilege(&self) -> Option<Privilege> {
+        if let Self::Ask { question, .. } = self {
+            return question.privilege();
+        }
+        matches!(self, Self::MoveLeader { .. }).then_some(Privilege::Maintenance)
+    }
+
     /// Whether the call needs a read barrier. Regions may still serve a member that is cut off from
     /// etcd's majority, and so has not learned that authentication was turned on. It must neither
     /// read their keys nor change them.
@@ -93,20 +102,39 @@ pub(crate) fn member_id(text: &str) -> Result<u64, Status> {
     u64::from_str_radix(text, 16).map_err(unknown)
 }
 
+/// Whether the caller is `root` or has a built-in role with this privilege, in this member's state.
+fn holds(handle: &impl Backend, visitor: &ConsoleVisitor, privilege: Privilege) -> bool {
+    let reader = handle.reader();
+    let access = reader.access(visitor.caller.as_ref());
+    visitor.is_root || access.is_ok_and(|access| access.privilege(privilege).is_ok())
+}
+
 /// The caller's own permissions, as `user get` and `role get` would show them. Pages use them to
 /// offer only allowed actions; the gateway enforces them.
 pub(crate) fn rights(handle: &impl Backend, visitor: &ConsoleVisitor) -> Value {
     let reader = handle.reader();
     let auth = reader.auth();
     let roles = visitor.user.iter().filter_map(|name| auth.user(name)).flat_map(|user| &user.roles);
-    let permissions = roles.filter_map(|role| auth.permissions(role)).flatten().map(|granted| {
+    let granted = roles.filter_map(|role| auth.permissions(role)).flatten();
+    // `perm_type()` gives READ for a type that etcd does not have, such as that of a TiKV grant.
+    let of_etcd = granted.filter(|granted| i32::from(granted.perm_type()) == granted.perm_type);
+    let permissions = of_etcd.map(|granted| {
         json!({
             "kind": granted.perm_type().as_str_name(),
             "key": BASE64_STANDARD.encode(&granted.key),
             "range_end": BASE64_STANDARD.encode(&granted.range_end),
         })
     });
-    json!({ "user": visitor.user, "is_root": visitor.is_root, "permissions": permissions.collect::<Value>() })
+    let held = Privilege::ALL.into_iter().filter(|privilege| holds(handle, visitor, *privilege));
+    let built_in =
+        Privilege::ALL.into_iter().filter(|privilege| auth.is_built_in(privilege.role()));
+    json!({
+        "user": visitor.user,
+        "is_root": visitor.is_root,
+        "permissions": permissions.collect::<Value>(),
+        "privileges": held.map(Privilege::role).collect::<Value>(),
+        "built_in_roles": built_in.map(Privilege::role).collect::<Value>(),
+    })
 }
 
 /// Logs a line in the format of the API's audit log.
@@ -124,7 +152,9 @@ impl Console {
         body: &[u8],
     ) -> Result<Value, Status> {
         let (user, call) = (visitor.user.as_deref(), Call::parse(body)?);
-        if call.needs_root() && !visitor.is_root {
+        let privilege = call.privilege();
+        let is_allowed = privilege.map_or(visitor.is_root, |it| holds(&self.handle, visitor, it));
+        if call.needs_root() && !is_allowed {
             return Err(EtcdError::PermissionDenied.into());
         }
         // Awaited only when the call leaves the queue, since the role may be revoked while it
@@ -136,7 +166,11 @@ impl Console {
                 if needs_majority {
                     handle.read_barrier().await?;
                 }
-                if needs_root { handle.confirm_root(caller.as_ref()).await } else { Ok(()) }
+                match privilege {
+                    Some(privilege) => handle.confirm(caller.as_ref(), privilege).await,
+                    None if needs_root => handle.confirm_root(caller.as_ref()).await,
+                    None => Ok(()),
+                }
             }
         };
         match call {
@@ -235,15 +269,16 @@ impl Console {
 
     async fn invariants(self: Arc<Self>, visitor: ConsoleVisitor) -> Result<Value, Status> {
         let mut survey = self.handle.survey().await;
-        if visitor.is_root {
-            match self.handle.confirm_root(visitor.caller.as_ref()).await {
+        if holds(&self.handle, &visitor, Privilege::Monitoring) {
+            match self.handle.confirm(visitor.caller.as_ref(), Privilege::Monitoring).await {
                 Ok(()) => self.handle.add_hashes(&mut survey).await,
                 Err(error) => {
-                    survey.hashes_missing.push(format!("the role root is not confirmed: {error}"));
+                    survey.hashes_missing.push(format!("the role is not confirmed: {error}"));
                 }
             }
         } else {
-            survey.hashes_missing.push("hashing the state needs the role root".into());
+            let why = "hashing the state needs the role root or builtin:monitoring";
+            survey.hashes_missing.push(why.into());
         }
         if survey.members.is_empty() {
             return Err(Status::unavailable(survey.missing.join("; ")));
@@ -292,6 +327,21 @@ mod tests {
         assert!(needs(json!({ "locks": { "from": "" } })));
         assert!(needs(json!({ "placement": { "route": route, "body": {} } })));
         assert!(!needs(json!({ "placement": { "route": route } })) && !needs(json!("stores")));
+    }
+
+    #[test]
+    fn built_in_roles_open_no_call_that_shows_keys_or_names_another_user() {
+        let privilege = |call: Value| Call::parse(call.to_string().as_bytes()).unwrap().privilege();
+        let ask = |question: Value| json!({ "ask": { "member": "1", "question": question } });
+        assert_eq!(privilege(ask(json!("settings"))), Some(Privilege::Monitoring));
+        assert_eq!(
+            privilege(json!({ "move_leader": { "to": "1" } })),
+            Some(Privilege::Maintenance)
+        );
+        let hand_over = ask(json!({ "hand_over": { "to": 1, "caller": ["root", 1] } }));
+        for call in [hand_over, ask(json!("lock_waits")), json!({ "regions": {} })] {
+            assert_eq!(privilege(call), None);
+        }
     }
 
     #[test]

@@ -70,6 +70,7 @@ const FILES: &[(&str, &str)] = embedded![
     "pages/sites.js",
     "pages/space.js",
     "pages/stores.js",
+    "pages/tenants.js",
     "pages/transactions.js",
     "pages/users.js",
     "pages/watch.js",

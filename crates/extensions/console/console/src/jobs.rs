@@ -1,5 +1,5 @@
-//! Runs expensive questions such as replays and rankings, which only `root` can ask: a few at a
-//! time, each on its own thread.
+//! Runs expensive questions such as replays and rankings, which need `root` or a built-in role: a
+//! few at a time, each on its own thread.
 
 use std::{sync::Arc, thread};
 

@@ -2,7 +2,7 @@
 //! leader, which a browser cannot reach from another member's page.
 
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_kv::auth::Caller;
+use quorate_etcd_kv::auth::{Caller, Privilege};
 use serde_json::Value;
 use tonic::Status;
 
@@ -30,7 +30,7 @@ impl Console {
         let caller = caller.map(|(user, revision)| Caller { user, revision });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let transfer = async {
-            self.handle.confirm_root(caller.as_ref()).await?;
+            self.handle.confirm(caller.as_ref(), Privilege::Maintenance).await?;
             self.handle.move_leader_for(caller.as_ref(), to).await
         };
         let outcome = runtime.map_err(|error| error.to_string())?.block_on(transfer);

@@ -12,6 +12,7 @@ use quorate_etcd_api::{
     handle::clients,
     metrics::{Gauge, Labelled, Metrics, PeerMetrics},
 };
+use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Respond, Respondent};
 use serde::{Deserialize, Serialize};
@@ -63,6 +64,11 @@ impl Question {
     /// Anything that neither a member's status nor `/metrics` exposes needs the `root` role.
     pub(crate) fn needs_root(&self) -> bool {
         !matches!(self, Self::Report | Self::History { .. } | Self::Advice | Self::Events)
+    }
+
+    /// The built-in role that may ask it in place of `root`.
+    pub(crate) fn privilege(&self) -> Option<Privilege> {
+        matches!(self, Self::Settings | Self::Clients { .. }).then_some(Privilege::Monitoring)
     }
 
     /// The timeout for its answer.

@@ -3,7 +3,7 @@
 import { ask } from "../api.js";
 import { h } from "../dom.js";
 import { leader, state } from "../state.js";
-import { spaceLink } from "../troubles.js";
+import { causeLink } from "../troubles.js";
 import { badge, card, empty, heading, memberChoice, polled, prose, table } from "../widgets.js";
 
 /**
@@ -39,7 +39,7 @@ const tag = (word) => badge(TONES[word] ?? "neutral", word);
 function doctor(findings) {
     const rows = findings.map(({ code, severity, what, remedy }) => [
         tag(severity),
-        [h("p.prose", prose(what)), h("small.prose", prose(remedy)), spaceLink(code)],
+        [h("p.prose", prose(what)), h("small.prose", prose(remedy)), causeLink(code)],
     ]);
     return card("Doctor", rows.length ? table("Findings", ["Severity", "Finding"], rows) : empty("Nothing is wrong."));
 }

@@ -3,8 +3,8 @@
 import { etcd } from "../api.js";
 import { bundleButton } from "../bundle.js";
 import { h } from "../dom.js";
-import { state } from "../state.js";
-import { checked, spaceLink, troubles } from "../troubles.js";
+import { may } from "../state.js";
+import { causeLink, checked, troubles } from "../troubles.js";
 import { badge, button, card, dialog, heading, live, prose } from "../widgets.js";
 
 export default (_, signal) => {
@@ -20,13 +20,13 @@ function raised({ tone, code, title, detail, effect, remedy, command, alarm }) {
         [
             title,
             badge(tone, tone === "bad" ? "Critical" : "Warning"),
-            alarm && state.visitor.is_root && button("Disarm", () => disarm(alarm)),
+            alarm && may("maintenance") && button("Disarm", () => disarm(alarm)),
         ],
         h(
             "div.padded.stack",
             h("p", prose(`${detail} ${effect}`)),
             h("p", h("strong", "What to do: "), prose(remedy)),
-            spaceLink(code),
+            causeLink(code),
             command && h("pre", command),
         ),
     );

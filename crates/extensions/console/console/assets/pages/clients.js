@@ -4,8 +4,8 @@ import { ask } from "../api.js";
 import { fromText, spell } from "../bytes.js";
 import { h, patch } from "../dom.js";
 import { NONE, duration, latency, plural, whole } from "../format.js";
-import { members, state } from "../state.js";
-import { badge, button, card, empty, field, go, heading, memberName, note, repeat, rootOnly, select, table, textInput, warning } from "../widgets.js";
+import { may, members } from "../state.js";
+import { badge, button, card, empty, field, go, heading, memberName, needsRole, note, repeat, select, table, textInput, warning } from "../widgets.js";
 
 /**
  * @typedef {Record<string, any>} Client A `quorate.Client` or a sum of them, with its `members`, its `agents` and its `age_ms`.
@@ -32,7 +32,7 @@ const ORDERS = {
 export default ({ sort, filter = "" }, signal) => {
     const order = Object.hasOwn(ORDERS, sort) ? sort : "calls";
     const title = heading("Clients", "Who is connected, watching, slow or refused?");
-    if (!state.visitor.is_root) return [title, rootOnly()];
+    if (!may("monitoring")) return [title, needsRole("monitoring")];
     const area = h("div.stack.clients", empty("Loading…"));
     let answers;
     const view = { order, filter, expanded: new Set(), draw: () => answers && patch(area, lists(answers, view)) };

@@ -17,7 +17,7 @@ const MEANINGS = {
 
 export default () => {
     const explanation =
-        "Every member is asked twice what its Raft core knows. For root, each also reads its whole state to hash it. Nothing is changed.";
+        "Every member is asked twice what its Raft core knows. For root and the built-in roles, each also reads its whole state to hash it. Nothing is changed.";
     const result = h("div", { "aria-live": "polite" }, card("Not checked yet", empty(explanation)));
     const check = async () => {
         fill(result, card("Checking…", empty(explanation)));

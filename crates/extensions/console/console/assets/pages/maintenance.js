@@ -5,8 +5,8 @@ import { bundleButton } from "../bundle.js";
 import { toArray } from "../bytes.js";
 import { h } from "../dom.js";
 import { dateTime, size, whole } from "../format.js";
-import { answering, refreshState, state } from "../state.js";
-import { action, card, download, field, heading, live, rootOnly, stat, textInput, toast } from "../widgets.js";
+import { answering, may, refreshState, state } from "../state.js";
+import { action, card, download, field, heading, live, stat, textInput, toast } from "../widgets.js";
 
 /** The last piece of a backup is the SHA-256 of those before. */
 const DIGEST_BYTES = 32;
@@ -16,8 +16,15 @@ const BLOB_PIECES = 256;
 /** @type {(params: object, signal: AbortSignal) => unknown[]} */
 export default (_, signal) => [
     heading("Maintenance", "Backup and compaction of etcd's keys.", bundleButton()),
-    live(signal, () => [summary(), state.visitor.is_root ? h("div.pair", backupCard(), compactionCard()) : rootOnly()]),
+    live(signal, () => [summary(), actions()]),
 ];
+
+/** @type {() => Node} */
+function actions() {
+    const cards = [may("backup") && backupCard(), may("maintenance") && compactionCard()].filter(Boolean);
+    if (!cards.length) return h("p.notice", "This page needs the role root, builtin:backup or builtin:maintenance.");
+    return h("div.pair", cards);
+}
 
 /** @type {() => Node} */
 function summary() {

@@ -3,7 +3,7 @@
 import { call, etcd } from "../api.js";
 import { h } from "../dom.js";
 import { plural } from "../format.js";
-import { leader, members, refreshState, state } from "../state.js";
+import { leader, may, members, refreshState, state } from "../state.js";
 import {
     action,
     badge,
@@ -47,20 +47,21 @@ export default (_, signal) => {
 /** @type {() => Node} */
 function list() {
     const { is_root } = state.visitor;
+    const mayAct = may("maintenance");
     const rows = members().map((member) => [
         [h("strong", memberName(member.id)), h("small", h("code", member.id))],
         member.has_started || member.report ? roleOf(member) : badge("warn", "Not started"),
         member.peer_urls.map((url) => h("div", url)),
         member.client_urls.map((url) => h("div", url)),
-        ...(is_root ? [h("div.chips.end", buttons(member))] : []),
+        ...(mayAct ? [h("div.chips.end", buttons(member))] : []),
     ]);
-    const columns = ["Member", "Role", "Peer URLs", "Client URLs", ...(is_root ? [">Actions"] : [])];
+    const columns = ["Member", "Role", "Peer URLs", "Client URLs", ...(mayAct ? [">Actions"] : [])];
     const voters = members().filter((member) => !member.is_learner).length;
     const ids = members().map(({ id }) => id);
     return card(
         "Members",
         table("Members", columns, rows, ids),
-        note(tolerance(voters), !is_root && " Changes need the role root."),
+        note(tolerance(voters), !is_root && " Changes of members need the role root."),
     );
 }
 
@@ -73,14 +74,15 @@ function buttons(member) {
     const { id, name, is_learner, is_witness, report } = member;
     const lead = { title: `Make ${name} the leader`, submit: () => call({ move_leader: { to: id } }).then(refreshState) };
     const promote = { title: `Promote ${name}`, submit: () => etcd("cluster/member/promote", idOf(member)).then(refreshState) };
+    const { is_root } = state.visitor;
     const mayLead = Boolean(report) && id !== leader() && !is_learner && !is_witness;
     return [
         mayLead &&
             action("Make leader", lead, () => h("p", "The leader hands over without an outage. Writes wait for a moment.")),
-        is_learner && action("Promote", promote, () => h("p", "It gets a vote, if it has caught up with the leader.")),
+        is_root && is_learner && action("Promote", promote, () => h("p", "It gets a vote, if it has caught up with the leader.")),
         // The serving member would end before it could add its successor.
-        id !== state.cluster.serving && replaceButton(member),
-        members().length > 1 && removeButton(member),
+        is_root && id !== state.cluster.serving && replaceButton(member),
+        is_root && members().length > 1 && removeButton(member),
     ];
 }
 

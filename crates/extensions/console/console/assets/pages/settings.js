@@ -3,8 +3,8 @@
 import { ask } from "../api.js";
 import { fill, h } from "../dom.js";
 import { plural } from "../format.js";
-import { state } from "../state.js";
-import { badge, button, card, empty, heading, memberChoice, note, problem, prose, rootOnly, table, textInput } from "../widgets.js";
+import { may, state } from "../state.js";
+import { badge, button, card, empty, heading, memberChoice, needsRole, note, problem, prose, table, textInput } from "../widgets.js";
 
 const SHARED = new Map([
     ["cluster", "The cluster (ctl settings)"],
@@ -16,7 +16,7 @@ const CHANGING = "`quorate ctl settings set NAME VALUE` changes the quota and th
 
 export default async ({ member = state.cluster.serving }) => [
     heading("Settings", "The values in force at this member.", memberChoice("settings", member)),
-    state.visitor.is_root ? await ask(member, "settings").then(filtered, problem) : rootOnly(),
+    may("monitoring") ? await ask(member, "settings").then(filtered, problem) : needsRole("monitoring"),
 ];
 
 /** @typedef {{name: string, value: string | null, origin?: string, help: string}} Setting */

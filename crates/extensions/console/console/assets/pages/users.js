@@ -1,7 +1,7 @@
 // Users, roles and their permissions, and switching authentication on and off.
 
 import { etcd } from "../api.js";
-import { END, prefixEnd, spell, unspell } from "../bytes.js";
+import { END, hexOf, prefixEnd, spell, unspell } from "../bytes.js";
 import { h } from "../dom.js";
 import { plural } from "../format.js";
 import { state } from "../state.js";
@@ -21,13 +21,21 @@ import {
     textInput,
 } from "../widgets.js";
 
-/** @typedef {{permType?: string, key?: string, range_end?: string}} Permission Its keys are Base64. */
+/** @typedef {{permType?: string | number, key?: string, range_end?: string}} Permission Its keys are Base64. */
 /** @typedef {(route: string, request?: object) => Promise<void>} Change Calls a route under `auth/`, and draws the page again. */
 /** @typedef {{users?: string, roles?: string}} Offsets */
 
 const REFRESH_MS = 5000;
 const PAGE_ROWS = 25;
 const RIGHTS = { READ: "Read", WRITE: "Write", READWRITE: "Read and write" };
+/** The types of the permissions for TiKV's keys, whose bounds have a prefix. See `TikvGrant`. */
+const TIKV_RIGHTS = { 100: RIGHTS.READ, 101: RIGHTS.WRITE, 102: RIGHTS.READWRITE };
+const TIKV_PREFIX = "\0tikv:";
+const BUILT_IN = {
+    "builtin:backup": "Takes backups, which hold every key and password hash. Includes monitoring.",
+    "builtin:maintenance": "Compacts, defragments, disarms alarms and moves the leader. Includes monitoring.",
+    "builtin:monitoring": "Reads hashes, settings, limits and the list of clients.",
+};
 const SCOPES = [
     ["prefix", "All keys with this prefix"],
     ["key", "This key alone"],
@@ -115,8 +123,9 @@ function credentials({ name, password, again }) {
 /** @type {(name: string, allRoles: string[], change: Change) => Promise<unknown[]>} */
 async function userRow(name, allRoles, change) {
     const { roles = [] } = await etcd("auth/user/get", { name });
-    // The role root can be granted without having been added.
-    const offered = [...new Set(["root", ...allRoles])];
+    const { built_in_roles } = state.visitor;
+    // The role root and the built-in ones can be granted without having been added.
+    const offered = [...new Set(["root", ...built_in_roles, ...allRoles, ...roles])];
     /** @type {(values: object) => Promise<void>} */
     const setRoles = async (values) => {
         const chosen = Object.keys(values).map((index) => offered[index]);
@@ -126,7 +135,13 @@ async function userRow(name, allRoles, change) {
     const setPassword = (values) => change("user/changepw", credentials({ ...values, name }));
     const buttons = [
         action("Roles", { title: `Roles of ${name}`, verb: "Save", submit: setRoles }, () =>
-            offered.map((role, index) => checkbox(role, { name: index, checked: roles.includes(role) })),
+            offered.map((role, index) =>
+                h(
+                    "div",
+                    checkbox(role, { name: index, checked: roles.includes(role) }),
+                    built_in_roles.includes(role) && h("small", BUILT_IN[role]),
+                ),
+            ),
         ),
         action("Password", { title: `Password of ${name}`, verb: "Change", submit: setPassword }, passwordFields),
         action(
@@ -142,9 +157,26 @@ async function userRow(name, allRoles, change) {
 /** @type {(permission: Permission) => string} */
 function described({ permType = "READ", key = "", range_end = "" }) {
     const [start, end] = [atob(key), atob(range_end)];
+    if (permType in TIKV_RIGHTS && start.startsWith(TIKV_PREFIX)) return `TiKV: ${TIKV_RIGHTS[permType]} ${tikvKeys(start, end)}`;
+    if (!(permType in RIGHTS)) return `No right: the unknown type ${permType}, from ${spell(start)}`;
     if (!end) return `${RIGHTS[permType]} the key ${spell(start)}`;
     if (end === "\0") return `${RIGHTS[permType]} all keys${start > "\0" ? ` from ${spell(start)} on` : ""}`;
     return `${RIGHTS[permType]} ${end === prefixEnd(start) ? `the prefix ${spell(start)}` : `from ${spell(start)} up to ${spell(end)}`}`;
+}
+
+/**
+ * The keys between the stored bounds of a grant for TiKV's API.
+ * @type {(key: string, rangeEnd: string) => string}
+ */
+function tikvKeys(key, rangeEnd) {
+    const [start, end] = [key, rangeEnd].map((bound) => bound.slice(TIKV_PREFIX.length));
+    if (!end) return `all keys${start && ` from ${spell(start)} on`}`;
+    // A key of API V2 begins with its mode, and its keyspace's id in three bytes.
+    const [first, next] = [start, end].map((bound) => (bound.length === 4 ? parseInt([...bound].map(hexOf).join(""), 16) : NaN));
+    const mode = { r: "raw", x: "transactional" }[start[0]];
+    if (mode && next === first + 1) return `the ${mode} keys of keyspace ${first % 2 ** 24}`;
+    if (end === prefixEnd(start)) return `the prefix ${spell(start)}`;
+    return `from ${spell(start) || "the first key"} up to ${spell(end)}`;
 }
 
 /** @type {(values: Record<string, string>) => Permission} */
