@@ -61,6 +61,15 @@ class Scraped:
     def use(self):
         return [fetch(f"http://{member}/v3/kv/{verb}", key("scraped")) for member in self.members for verb in ("put", "range")]
 
+    def limit_tenant(self) -> None:
+        """Without a quota and a rate, the metrics of tenants have no series."""
+        until(self.use, "the demo")
+        api = f"http://{self.members[0]}/v3"
+        quota = {"prefix": key("scraped")["key"], "bytes_max": 1 << 30, "keys_max": 100}
+        until(lambda: fetch(f"{api}/quorate/tenants/change", {"set_quota": quota}), "a quota")
+        fetch(f"{api}/auth/user/add", {"name": "tenant", "options": {"no_password": True}})
+        fetch(f"{api}/quorate/tenants/change", {"set_rate": {"user": "tenant", "requests_per_second": 100}})
+
     def await_alert(self, name):
         until(lambda: self.has_data(f'ALERTS{{alertname="{name}"}}'), name)
 
@@ -114,6 +123,7 @@ def check_scrape(binary, port):
             running(home / "demo.log", binary, "demo", "--tikv", "--port", port, "--data-dir", home / "demo") as demo,
             running(home / "prometheus.log", "prometheus", *flags),
         ):
+            scraped.limit_tenant()
             scraped.dashboard_has_data()
             scraped.metrics_are_well_formed()
             scraped.alarms_alert()
