@@ -38,6 +38,7 @@ Jobs, all by default:
   takeover       a standby takes over by force, and by --seed from etcd or Quorate under the Go client, or below kube-apiserver; --takeover-all: each, killed at every step
   kubelets       --nodes leases are renewed through kube-apiserver while each of three members restarts: no new list, no missed event;
                  deleted ConfigMaps return by `ctl undo`, and an open watch sees it
+  tenants        two kube-apiservers share a cluster: one fills its quota, rewrites, floods and lets its leases expire; no call of the other fails
   packages       a release made twice, its unit judged by systemd; with --clean-root installed, run, upgraded and purged, and the image
   life           with --clean-root: hosts with systemd and sshd are set up, and then grown, shrunk, replaced, rotated, upgraded and restored, as --seed draws
   migrate        with --clean-root: three hosts move from etcd's units under writes, and go on as after a set-up; then from kubeadm's static pods
@@ -366,6 +367,13 @@ def job_kubelets(options):
     yield "kubelets/undo", passes(undo.check, options.binary, etcdctl())
 
 
+def job_tenants(options: argparse.Namespace) -> Iterator[tuple[str, bool]]:
+    with tempfile.TemporaryDirectory(prefix="quorate-tenants-") as home:
+        line = [go_program("kubelets", "go", "./kubelets"), "-tenants", "-binary", options.binary, "-dir", home, "-port", options.port + 20,
+                "-rate", options.renewals or 100, "-leases", options.tenant_leases, f"-timely={options.timely}"]
+        yield "tenants", subprocess.run([str(part) for part in line], timeout=1200, check=False).returncode == 0
+
+
 def job_book(options):
     programs = {
         "quorate": lambda: options.binary,
@@ -531,13 +539,14 @@ JOBS["migrate"] = job_migrate
 JOBS["kubeadm"] = functools.partial(kubeadm.job, etcd=etcd)
 JOBS["sharded"] = job_sharded
 JOBS["kubelets"] = job_kubelets
+JOBS["tenants"] = job_tenants
 JOBS["archive"] = lambda options: archive.run(options.binary, options.port + 180, options.seed)
 JOBS["recovery"] = job_recovery
 JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_only, options.mishap_parts, options.seed)
 
 # These keep the processors busy, or check how soon something happens.
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
-         "quake-tikv", "balance", "recovery", "kubelets", "kubeadm", "sharded", "restarts"}
+         "quake-tikv", "balance", "recovery", "kubelets", "tenants", "kubeadm", "sharded", "restarts"}
 
 # Continuous integration runs these at every commit, and those of one turn. The jobs of a turn share their builds.
 EVERY_TURN = ["suite", "kill"]
@@ -546,7 +555,7 @@ TURNS = {
     "tools": ["ctl", "gateway", "h2spec", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
-    "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "archive", "buckets"],
+    "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "tenants", "archive", "buckets"],
     "shipping": ["packages", "life", "chart", "monitoring", "console"],
     "fuzz": ["kubeadm"],
 }
@@ -595,7 +604,9 @@ def main():
     parser.add_argument("--ycsb-etcd", action="store_true", help="measure etcd 3.7.2 with the same workloads")
     parser.add_argument("--takeover-all", action="store_true", help="every source and every step, and a pause under 3 s")
     parser.add_argument("--nodes", type=int, default=50, help="how many Node objects and leases the kubelets job has")
-    parser.add_argument("--renewals", type=int, default=0, help="how many of those leases it renews a second; by default a tenth, and at least 20")
+    parser.add_argument("--renewals", type=int, default=0, help="how many of those leases it renews a second; by default a tenth, and at least 20; 100 in the tenants job")
+    parser.add_argument("--tenant-leases", type=int, default=20_000, help="how many leases of one tenant expire together in the tenants job")
+    parser.add_argument("--timely", action="store_true", help="the tenants job fails if the neighbour's p99 doubles, or its lease or login is a second late")
     parser.add_argument("--region-restores", type=int, default=0, help="the tikv-go job also archives its bank, and restores it to so many random times")
     parser.add_argument("--balance-full", action="store_true", help="two minutes of skewed load, 48 regions, and a move of 256 MiB")
     parser.add_argument("--without", action="append", default=[], choices=JOBS, metavar="JOB", help="leave this job out; may be repeated")

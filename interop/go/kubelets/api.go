@@ -38,17 +38,19 @@ type object struct {
 	}
 }
 
-func startAPIServer(s *store) *apiServer {
-	api := &apiServer{url: fmt.Sprintf("https://127.0.0.1:%d", *port+6)}
+// startAPIServer starts one that shows the store the certificate of `user`.
+func startAPIServer(s *store, user string, port int, flags ...string) *apiServer {
+	api := &apiServer{url: fmt.Sprintf("https://127.0.0.1:%d", port)}
 	api.client.Transport = &http.Transport{TLSClientConfig: s.tls, MaxIdleConnsPerHost: workersMax}
 	// With the feature gate, it is ready only when every cache has made its first list.
 	api.Process = exec.Command("kube-apiserver", strings.Fields(fmt.Sprintf(`--etcd-servers=https://%s
-		--etcd-cafile=ca.pem --etcd-certfile=host.pem --etcd-keyfile=host.key --bind-address=127.0.0.1 --secure-port=%d
+		--etcd-cafile=ca.pem --etcd-certfile=%s.pem --etcd-keyfile=%[2]s.key --bind-address=127.0.0.1 --secure-port=%d
 		--advertise-address=10.1.0.1 --service-cluster-ip-range=10.2.0.0/24 --endpoint-reconciler-type=none
 		--tls-cert-file=host.pem --tls-private-key-file=host.key --client-ca-file=ca.pem
 		--service-account-key-file=host.pem --service-account-signing-key-file=host.key --service-account-issuer=%s
-		--feature-gates=WatchCacheInitializationPostStartHook=true`, strings.Join(s.Endpoints(), ",https://"), *port+6, api.url))...)
-	log := must(os.Create("apiserver.log"))
+		--feature-gates=WatchCacheInitializationPostStartHook=true`, strings.Join(s.Endpoints(), ",https://"), user, port, api.url))...)
+	api.Process.Args = append(api.Process.Args, flags...)
+	log := must(os.Create("apiserver-" + user + ".log"))
 	defer log.Close()
 	api.Process.Stdout, api.Process.Stderr = log, log
 	// Trades memory for CPU, which it shares with the members.

@@ -2,6 +2,8 @@
 //
 // The API server must not list again, and a client's watches must report every acknowledged write.
 // At the end a compaction forces new lists, to show that they would have been noticed.
+//
+// With -tenants no member restarts, and a second API server shares the cluster: see tenants.go.
 package main
 
 import (
@@ -21,9 +23,15 @@ const patience = 3 * time.Minute
 var (
 	binary = flag.String("binary", "", "quorate or etcd")
 	dir    = flag.String("dir", "", "an empty directory")
-	port   = flag.Int("port", 25740, "the first of 7 ports")
+	port   = flag.Int("port", 25740, "the first of 8 ports")
 	nodes  = flag.Int("nodes", 50, "the number of Node objects, and of their leases")
 	rate   = flag.Int("rate", 0, "renewals a second; by default a tenth of the nodes, and at least 20")
+
+	tenants   = flag.Bool("tenants", false, "a second tenant exceeds its limits, in place of the restarts")
+	leases    = flag.Int("leases", 20000, "with -tenants: the number of its leases that expire together")
+	floodRate = flag.Int("flood", 1000, "with -tenants: its direct writes a second; a tenth as many go through its API server")
+	samples   = flag.Int("samples", 1000, "with -tenants: the least number of renewals behind each p99 that is compared")
+	timely    = flag.Bool("timely", false, "with -tenants: fail if the neighbour is delayed; needs a quiet machine")
 )
 
 // check ends the program. The servers end with it, by their parent-death signal.
@@ -49,16 +57,20 @@ func await(what string, holds func() bool) {
 
 func main() {
 	flag.Parse()
-	if *binary == "" || *dir == "" || *nodes < 1 || *rate < 0 {
+	if *binary == "" || *dir == "" || *nodes < 1 || *rate < 0 || *floodRate < 10*requestsPerSecond {
 		flag.Usage()
 		os.Exit(2)
 	}
 	if *rate == 0 {
 		*rate = max(*nodes/10, 20)
 	}
+	if *tenants {
+		shareCluster()
+		return
+	}
 	store := startStore()
 	defer store.KillAll()
-	api := startAPIServer(store)
+	api := startAPIServer(store, "host", *port+6)
 	defer api.Kill()
 
 	kubelets := register(api)

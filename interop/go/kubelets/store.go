@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,28 +25,25 @@ const memberFlags = `--cert-file=host.pem --key-file=host.key --trusted-ca-file=
 	--peer-cert-file=host.pem --peer-key-file=host.key --peer-trusted-ca-file=ca.pem --peer-client-cert-auth
 	--snapshot-count=10000 --watch-progress-notify-interval=5s`
 
-// store is three members. One certificate serves them, the API server and all clients.
+// store is three members. One certificate serves them, and all clients that are no tenants.
 type store struct {
 	*cluster.Cluster
-	tls *tls.Config
+	tls     *tls.Config
+	program string
 }
 
 // startStore also makes -dir the working directory.
-func startStore() *store {
+func startStore(flags ...string) *store {
 	program := must(filepath.Abs(*binary))
 	succeed(os.Chdir(*dir))
 	// Under this name Quorate takes etcd's flags without a command.
 	succeed(os.Symlink(program, "etcd"))
-	for _, line := range []string{
-		"-subj /CN=ca -keyout ca.key -out ca.pem",
-		"-subj /CN=host/O=system:masters -keyout host.key -out host.pem -CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
-	} {
-		succeed(exec.Command("openssl", strings.Fields("req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 "+line)...).Run())
-	}
-	files := transport.TLSInfo{CertFile: "host.pem", KeyFile: "host.key", TrustedCAFile: "ca.pem"}
-	s := &store{cluster.New("./etcd", ".", *port), must(files.ClientConfig())}
+	newCertificate("-subj /CN=ca -keyout ca.key -out ca.pem")
+	certify("host", "/CN=host/O=system:masters")
+	s := &store{cluster.New("./etcd", ".", *port), credentials("host"), program}
 	for _, member := range s.Members {
 		member.Args = strings.Fields(strings.ReplaceAll(strings.Join(member.Args, " "), "http://", "https://") + " " + memberFlags)
+		member.Args = append(member.Args, flags...)
 	}
 	succeed(s.StartAll())
 	for _, member := range s.Members {
@@ -54,8 +52,26 @@ func startStore() *store {
 	return s
 }
 
+func newCertificate(options string) {
+	succeed(exec.Command("openssl", strings.Fields("req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 "+options)...).Run())
+}
+
+// certify writes NAME.pem and NAME.key.
+func certify(name, subject string) {
+	newCertificate(fmt.Sprintf(`-subj %s -keyout %s.key -out %[2]s.pem -CA ca.pem -CAkey ca.key
+		-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE`, subject, name))
+}
+
+func credentials(name string) *tls.Config {
+	return must(transport.TLSInfo{CertFile: name + ".pem", KeyFile: name + ".key", TrustedCAFile: "ca.pem"}.ClientConfig())
+}
+
+func connectWith(identity *tls.Config, endpoints ...string) *clientv3.Client {
+	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: identity, Logger: zap.NewNop()}))
+}
+
 func (s *store) connect(endpoints ...string) *clientv3.Client {
-	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: s.tls, Logger: zap.NewNop()}))
+	return connectWith(s.tls, endpoints...)
 }
 
 // stop ends a member as a supervisor does.
