@@ -44,11 +44,14 @@ macro_rules! rules {
 }
 
 /// Makes the [`Rules`] of a call of TiKV's or PD's API. Regions are outside etcd's key space, so
-/// these calls differ only in their permission and their audit.
+/// these calls differ only in their permission, their audit and, if they name keys, their rate.
 #[macro_export]
 macro_rules! store_rules {
     ($permission:ident $audit:ident) => {
-        $crate::rules!($permission $audit Believes NotProxied Refuses Local Exempt)
+        $crate::store_rules!($permission $audit Exempt)
+    };
+    ($permission:ident $audit:ident $rate:ident) => {
+        $crate::rules!($permission $audit Believes NotProxied Refuses Local $rate)
     };
 }
 
@@ -69,10 +72,18 @@ pub enum Permission {
     Monitoring,
     /// It depends on the keys, lease, user, site or signature in the request: the handler checks.
     ByRequest,
-    /// Admission to TiKV's API, which has no users.
+    /// Admission to TiKV's API: a certificate, which must be a user's while `tikv-auth` is on.
     StoreClient,
     /// The same, for a read of placement that a member without a leader still answers.
     StoreLookup,
+    /// Such a read about all tenants. While `tikv-auth` is on it needs a built-in role.
+    StoreMonitor,
+    /// Admission, and the rights for the keys or the safe point that the request names.
+    StoreByRequest,
+    /// Admission, and while `tikv-auth` is on, the built-in role for maintenance.
+    StoreMaintenance,
+    /// Admission as a member, or with the built-in role for backups.
+    StoreBackup,
 }
 
 /// The calls of a method or route that leave a line in the audit log.

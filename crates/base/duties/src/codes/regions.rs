@@ -61,6 +61,10 @@ codes! {
         "A service safe point has stopped garbage collection.",
         "Let that service finish, or end its claim with `quorate ctl region safe-point release SERVICE`.";
 
+    TIKV_AUTH_OFF = "tikv-auth-off",
+        "TiKV's API does not enforce users and roles, so its clients can read and delete each other's keys.",
+        "Grant each client's role its keys with `quorate ctl role grant-permission --tikv`, then run `quorate ctl settings set tikv-auth on`. That needs authentication and --client-cert-auth.";
+
     STORES_SHARE_ADDRESS = "stores-share-address",
         "Several stores advertise one client address, so clients cannot reach each region's leader.",
         "Give each store its own --advertise-client-urls.";

@@ -114,7 +114,13 @@ impl Front {
             Permission::Maintenance => access.privilege(Privilege::Maintenance),
             Permission::Monitoring => access.privilege(Privilege::Monitoring),
             // Only a store's gate admits TiKV's clients.
-            Permission::Root | Permission::StoreClient | Permission::StoreLookup => access.root(),
+            Permission::Root
+            | Permission::StoreClient
+            | Permission::StoreLookup
+            | Permission::StoreMonitor
+            | Permission::StoreByRequest
+            | Permission::StoreMaintenance
+            | Permission::StoreBackup => access.root(),
         })
         .await
     }
@@ -292,6 +298,11 @@ impl CallUser for Front {
 
     fn check_root(&self) -> Result<(), ServerError> {
         self.permitted(|access| access.root())?;
+        self.check_token()
+    }
+
+    fn check_privilege(&self, privilege: Privilege) -> Result<(), ServerError> {
+        self.permitted(|access| access.privilege(privilege))?;
         self.check_token()
     }
 }

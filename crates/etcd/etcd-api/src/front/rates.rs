@@ -1,6 +1,6 @@
 //! Holds each call to the rate of its user.
 
-use std::{any::Any, sync::LazyLock, time::Instant};
+use std::any::Any;
 
 use quorate_calls::Rate;
 use quorate_etcd_kv::{
@@ -10,10 +10,7 @@ use quorate_etcd_kv::{
 use quorate_etcd_proto::etcdserverpb::TxnRequest;
 
 use super::Front;
-use crate::backend::ServerError;
-
-/// The origin of the clock by which rates are measured.
-static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+use crate::{backend::ServerError, tikv::rate_clock_ns};
 
 impl Front {
     /// Counts a call whose `message` has `bytes`, or refuses it if its user is above its rate.
@@ -48,7 +45,7 @@ impl Front {
         if !caller.is_certified() && reader.access(Some(caller)).is_err() {
             return Ok(());
         }
-        let now_ns = u64::try_from(EPOCH.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let now_ns = rate_clock_ns();
         if pace.admit(now_ns, demand()) { Ok(()) } else { Err(ServerError::TooManyRequests) }
     }
 }

@@ -1,12 +1,14 @@
 //! The entry points for the program's store of regions.
 
+use std::sync::Arc;
+
 use quorate_etcd_api::{
     backend::{Backend, MembersChange, ServerError},
     handle::cluster::{check_member_loss, other_store_members},
 };
 use quorate_etcd_kv::{
     Command, StoreChange, StoreCommand,
-    auth::{Caller, ROOT},
+    auth::{AuthStore, Caller, ROOT},
 };
 use quorate_host::Waiter;
 use quorate_node::Scope;
@@ -40,6 +42,11 @@ impl Handle {
     /// Whether etcd's authentication is on, as this member has applied it.
     pub fn has_auth(&self) -> bool {
         self.0.state.reader.load().auth().is_enabled()
+    }
+
+    /// The users and roles in the newest applied state.
+    pub fn users(&self) -> Arc<AuthStore> {
+        Arc::clone(self.0.state.reader.load().auth())
     }
 
     /// Refuses to let `member` go if a subsystem needs it. `is_rebuilt`: a successor goes on in its

@@ -23,6 +23,8 @@ pub(crate) struct SafePointArgs {
 enum SafePointVerb {
     /// Release a service's safe point, so that the old versions that it kept are collected
     Release { service: String },
+    /// Collect old versions by tikv-gc-life-time again, after a client has taken that over
+    Resume,
 }
 
 #[derive(Deserialize)]
@@ -38,7 +40,7 @@ struct ServiceRow {
     expired_at: i64,
 }
 
-/// Shows the cluster's and the services' safe points, optionally after releasing one.
+/// Shows the cluster's and the services' safe points, optionally after a change.
 pub(crate) async fn run(
     session: &Session,
     pd: &PdHttp,
@@ -48,6 +50,7 @@ pub(crate) async fn run(
         Some(SafePointVerb::Release { service }) => {
             pd.post("quorate/safe-points/release", &json!({ "service_id": service })).await?
         }
+        Some(SafePointVerb::Resume) => pd.post("quorate/safe-points/resume", &Value::Null).await?,
         None => pd.get("gc/safepoint").await?,
     };
     let points = SafePointRows::deserialize(&json).context("read the safe points")?;

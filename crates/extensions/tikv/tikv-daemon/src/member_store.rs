@@ -26,8 +26,9 @@ pub struct StorePart {
 pub(crate) fn attach(member: &mut Member) {
     let regions = Regions::of_member(&member.process, &member.handle);
     let ports = member.process.ports.clone();
+    let tls = member.process.config.client_tls.clone();
     let admission =
-        Arc::new(StoreAdmission::new(&ports.runtime, member.handle.clone(), regions.as_ref()));
+        Arc::new(StoreAdmission::new(&ports.runtime, member.handle.clone(), regions.as_ref(), tls));
     member.store_answers = Some(Arc::new(move |question| {
         let admission = Arc::clone(&admission);
         Box::pin(async move { admission.answer(&question).await })

@@ -11,11 +11,12 @@
 //! | `service` | `pdpb.PD`, `keyspacepb.Keyspace` and PD's HTTP routes, as [`pd_service`] |
 //!
 //! The agent has no thread, runtime or clock of its own. It acts in the store's callbacks and in
-//! [`PdAgent::tick`], so a simulator can run it. The service does not authenticate.
+//! [`PdAgent::tick`], so a simulator can run it. The service asks a [`StoreAccess`] for rights.
 
 mod agent;
 mod config;
 mod error;
+mod rights;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,10 @@ pub use config::{DiskGauge, PdClock, PdConfig, SystemPdClock};
 pub use error::PdError;
 pub use quorate_tikv_placement::{
     LoadRates, SchedulerChange, SchedulerMode, SettingName, StoreInfo,
+};
+pub use rights::{
+    ClientRights, Duty, KeyRanges, KeyRight, RateLimit, RoleGrants, StoreAccess, key_refusal,
+    shown_key,
 };
 pub use service::bounds::{ROUNDED_PEER, round_bound, rounded_region};
 pub use service::routes::{ROUTES, RouteSpec};

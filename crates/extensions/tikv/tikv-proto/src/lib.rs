@@ -17,6 +17,9 @@ pub mod methods;
 /// raw and transactional keys over one connection, and round plain bounds themselves.
 pub const EXACT_BOUNDS_SENDER: u64 = u64::from_be_bytes(*b"\0quorate");
 
+/// The raw key of API V1 that marks an unfinished restore of regions.
+pub const RESTORE_MARKER_KEY: &[u8] = b"!quorate/unfinished-restore";
+
 /// Modules of generated code, which is exempt from lints.
 macro_rules! generated {
     ($($(#[$about:meta])* $name:ident = $file:literal;)*) => {$(

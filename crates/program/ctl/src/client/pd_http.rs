@@ -77,7 +77,7 @@ impl PdHttp {
         Self { timeout: self.timeout.max(timeout), ..self }
     }
 
-    /// Gets the JSON at `path`, relative to `/pd/api/v1/`.
+    /// Gets the JSON at `path`, which is absolute or relative to `/pd/api/v1/`.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let body = self.accepted(Method::GET, path, Bytes::new()).await?;
         serde_json::from_slice(&body).with_context(|| format!("read PD's answer for {path}"))
@@ -118,7 +118,8 @@ impl PdHttp {
         path: &str,
         body: Bytes,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let request = Request::builder().method(method).uri(format!("/pd/api/v1/{path}"));
+        let base = if path.starts_with('/') { "" } else { "/pd/api/v1/" };
+        let request = Request::builder().method(method).uri(format!("{base}{path}"));
         let request = request.header(CONTENT_TYPE, "application/json");
         let mut request = request.body(Body::new(Full::new(body)))?;
         let mut connection = self.connection.clone();

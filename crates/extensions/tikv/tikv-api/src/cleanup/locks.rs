@@ -77,7 +77,7 @@ impl TikvStore {
     }
 
     /// The commit timestamp of the lock's transaction, or 0 once it is rolled back.
-    async fn outcome_of(&self, lock: &LockInfo) -> Option<u64> {
+    pub(crate) async fn outcome_of(&self, lock: &LockInfo) -> Option<u64> {
         let mut status = self.check_primary(lock, false).await?;
         if let Some(primary) = status.lock_info.as_ref().filter(|primary| primary.use_async_commit)
         {

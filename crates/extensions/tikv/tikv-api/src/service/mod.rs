@@ -1,9 +1,12 @@
 //! The gRPC service `tikvpb.Tikv`, and the status route `/config`.
 
+mod audit;
 mod batch;
 mod changes;
+pub(crate) mod confined;
 mod inline;
 mod locate;
+pub(crate) mod permissions;
 mod refusals;
 mod sampled;
 mod split;
@@ -21,6 +24,7 @@ use quorate_rpc::{
     ServiceSpec, Status,
     grpc::{CallReply, GrpcCall, MethodSpec, PREFIX_BYTES, Segments, put_prefix},
 };
+use quorate_tikv_pd::StoreAccess;
 use quorate_tikv_proto::changes::{LOCATE_PATH, MARK_PATH, READ_PATH};
 use quorate_tikv_proto::fields::MessageFields;
 use quorate_tikv_proto::kvrpcpb::{
@@ -54,55 +58,19 @@ enum Handler {
 }
 
 impl Handler {
-    /// The store's gate enforces them. It does not look into a batch, so a method that can be
-    /// batched has the rules of `BatchCommands`.
+    /// The store's gate enforces them. It does not look into a request, so the service checks keys,
+    /// rates and the deletions of ranges.
     fn rules(self) -> Rules {
         match self {
-            Self::Kv(KvMethod::UnsafeDestroyRange) => store_rules!(StoreClient Always),
-            Self::Kv(
-                KvMethod::Get
-                | KvMethod::Scan
-                | KvMethod::Prewrite
-                | KvMethod::Commit
-                | KvMethod::Cleanup
-                | KvMethod::BatchGet
-                | KvMethod::BatchRollback
-                | KvMethod::ScanLock
-                | KvMethod::ResolveLock
-                | KvMethod::Gc
-                | KvMethod::DeleteRange
-                | KvMethod::RawGet
-                | KvMethod::RawBatchGet
-                | KvMethod::RawPut
-                | KvMethod::RawBatchPut
-                | KvMethod::RawDelete
-                | KvMethod::RawBatchDelete
-                | KvMethod::RawScan
-                | KvMethod::RawDeleteRange
-                | KvMethod::RawBatchScan
-                | KvMethod::PessimisticLock
-                | KvMethod::PessimisticRollback
-                | KvMethod::CheckTxnStatus
-                | KvMethod::TxnHeartBeat
-                | KvMethod::CheckSecondaryLocks
-                | KvMethod::Flush
-                | KvMethod::BufferBatchGet
-                | KvMethod::RawGetKeyTtl
-                | KvMethod::RawCas
-                | KvMethod::RawChecksum
-                | KvMethod::MvccGetByKey
-                | KvMethod::MvccGetByStartTs,
-            )
-            | Self::BatchCommands
-            | Self::SplitRegion
-            | Self::SafeTs
-            | Self::LockWaitInfo
-            | Self::HealthFeedback
-            | Self::TxnStatus
-            | Self::MarkJournal
-            | Self::LocateChanges
-            | Self::ReadChanges
-            | Self::Refused => store_rules!(StoreClient Never),
+            Self::Kv(method) => permissions::rules(method),
+            Self::BatchCommands | Self::SplitRegion => store_rules!(StoreByRequest Never),
+            Self::MarkJournal | Self::LocateChanges | Self::ReadChanges => {
+                store_rules!(StoreBackup Never)
+            }
+            Self::LockWaitInfo => store_rules!(StoreMaintenance Never),
+            Self::SafeTs | Self::HealthFeedback | Self::TxnStatus | Self::Refused => {
+                store_rules!(StoreClient Never)
+            }
         }
     }
 }
@@ -129,14 +97,15 @@ static METHODS: LazyLock<Vec<(String, Handler)>> = LazyLock::new(|| {
     names.map(|name| (format!("/tikvpb.Tikv/{name}"), handler(name))).chain(own).collect()
 });
 
-/// TiKV's service for the client port. It does not authenticate.
-pub fn tikv_service(store: Arc<TikvStore>) -> Arc<dyn Service> {
-    Arc::new(TikvService { store, feedbacks: AtomicU64::new(0) })
+/// TiKV's service for the client port. It holds each request to the rights that `access` gives.
+pub fn tikv_service(store: Arc<TikvStore>, access: Arc<dyn StoreAccess>) -> Arc<dyn Service> {
+    Arc::new(TikvService { store, access, feedbacks: AtomicU64::new(0) })
 }
 
 #[derive(Debug)]
 struct TikvService {
     store: Arc<TikvStore>,
+    access: Arc<dyn StoreAccess>,
     feedbacks: AtomicU64,
 }
 
@@ -178,7 +147,7 @@ impl Service for TikvService {
             Handler::SplitRegion => {
                 return Box::pin(async move {
                     let request = self.store.agent.checked_request(&mut call).await?;
-                    Ok(CallReply::message(&self.store.split(request).await))
+                    Ok(CallReply::message(&self.split(&call.connection().info, request).await?))
                 });
             }
             Handler::MarkJournal => {

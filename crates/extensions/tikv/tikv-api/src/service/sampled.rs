@@ -1,19 +1,66 @@
-//! Executes a client's request, and reports it to the log, the list of clients and the request
-//! sampler.
+//! Executes a client's request within its rights, and reports it to the log, the list of clients
+//! and the request sampler.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use quorate_rpc::{ClientConnection, activity::RefusalKind, sampling::SampledApi};
-use quorate_tikv_pd::LoadRates;
+use quorate_calls::Rate;
+use quorate_rpc::{
+    ClientConnection, ClientInfo, Code, activity::RefusalKind, sampling::SampledApi,
+};
+use quorate_tikv_pd::{ClientRights, LoadRates};
 use quorate_tikv_proto::{errorpb, kvrpcpb as pb};
 use quorate_tikv_region::RegionId;
 use quorate_tikv_txn::{KvRequest, KvResponse};
 
-use super::TikvService;
-use crate::{UnknownOutcome, budget::ClientBudget};
+use super::{
+    TikvService,
+    audit::AuditedDeletion,
+    confined::{self, Confined},
+    permissions,
+};
+use crate::{UnknownOutcome, budget::ClientBudget, errors::described};
+
+/// The reason why a client's request is not executed.
+enum Denial {
+    /// Its user lacks a right.
+    Forbidden(String),
+    /// Its user is above its rate, or this store cannot know the user's rights now.
+    Later(String),
+}
 
 impl TikvService {
+    /// The rights that `request` is executed with; `None` for all.
+    async fn admit(
+        &self,
+        client: &ClientInfo,
+        request: &KvRequest,
+        request_bytes: usize,
+    ) -> Result<Option<Arc<ClientRights>>, Denial> {
+        let rights = self.access.rights(client).map_err(|status| {
+            let why = status.message().to_owned();
+            if status.code() == Code::Unavailable {
+                Denial::Later(why)
+            } else {
+                Denial::Forbidden(why)
+            }
+        });
+        let Some(rights) = rights? else { return Ok(None) };
+        if let Err(why) = permissions::permit(&rights, request) {
+            let is_member = self.access.is_member(client).await;
+            return if is_member { Ok(None) } else { Err(Denial::Forbidden(why)) };
+        }
+        if let Some(limit) = &rights.rate {
+            let rate = permissions::rules(request.method()).rate;
+            let written_bytes = (rate == Rate::Write).then_some(request_bytes as u64);
+            if rate != Rate::Exempt && !limit.admit(written_bytes) {
+                let why = "this user is above its rate: slow down, or see `quorate ctl quota rate`";
+                return Err(Denial::Later(why.to_owned()));
+            }
+        }
+        Ok(Some(rights))
+    }
+
     /// A region error counts as a failure; a key error, such as a conflict, is an answer.
     pub(super) async fn execute(
         &self,
@@ -28,7 +75,39 @@ impl TikvService {
         (timed.is_write, timed.bytes) = (!method.is_read(), request_bytes);
         timed.may_wait = matches!(request, KvRequest::PessimisticLock(_));
         let region = RegionId(request.context().map_or(0, |context| context.region_id));
-        let Ok(response) = self.store.execute_within(request, Some(budget)).await else {
+        let mut audited = AuditedDeletion::of(connection, &request);
+        let rights = match self.admit(&connection.info, &request, request_bytes).await {
+            Ok(rights) => rights,
+            Err(denial) => {
+                let (kind, why, response) = match &denial {
+                    Denial::Forbidden(why) => (RefusalKind::Denied, why, method.refusal(why)),
+                    Denial::Later(why) => {
+                        (RefusalKind::TooMany, why, method.region_error(busy(why)))
+                    }
+                };
+                match &mut audited {
+                    Some(audited) => {
+                        audited.refuse(why);
+                        connection.activity.record_refusal(kind, timed.facts(), why);
+                    }
+                    None => connection.report_refusal(kind, timed.facts(), why),
+                }
+                timed.fail(why);
+                return Ok(response);
+            }
+        };
+        let response = match rights.filter(|rights| confined::is_needed(rights, &request)) {
+            Some(rights) => {
+                let confined =
+                    Confined { store: &self.store, rights: &rights, budget: Some(budget) };
+                Box::pin(confined.execute(request)).await
+            }
+            None => self.store.execute_within(request, Some(budget)).await,
+        };
+        if let Some(audited) = &mut audited {
+            audited.end(response.as_ref().ok());
+        }
+        let Ok(response) = response else {
             timed.fail("the outcome is unknown");
             return Err(UnknownOutcome);
         };
@@ -52,6 +131,12 @@ impl TikvService {
         timed.succeed(response.encoded_len());
         Ok(response)
     }
+}
+
+/// The region error on which clients back off.
+fn busy(why: &str) -> errorpb::Error {
+    let busy = errorpb::ServerIsBusy { reason: why.to_owned(), ..Default::default() };
+    errorpb::Error { server_is_busy: Some(busy), ..described(why.to_owned()) }
 }
 
 /// `None` for an error that only makes the client look for the region again.

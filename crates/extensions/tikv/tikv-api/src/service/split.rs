@@ -1,6 +1,7 @@
 //! `SplitRegion`.
 
 use bytes::Bytes;
+use quorate_rpc::{ClientInfo, Status};
 use quorate_tikv_pd::{region_meta, rounded_region};
 use quorate_tikv_proto::{
     errorpb,
@@ -9,11 +10,49 @@ use quorate_tikv_proto::{
 };
 use quorate_tikv_txn::memcomparable;
 
+use super::TikvService;
 use crate::{
     TikvStore,
     bounds::SenderBounds,
     errors::{described, region_error},
 };
+
+impl TikvService {
+    pub(super) async fn split(
+        &self,
+        client: &ClientInfo,
+        request: SplitRegionRequest,
+    ) -> Result<SplitRegionResponse, Status> {
+        if let Some(rights) = self.access.rights(client)?
+            && let Err(why) = rights.require_bounds(&boundaries(&request))
+            && !self.access.is_member(client).await
+        {
+            let region_error = Some(final_error(why).into());
+            return Ok(SplitRegionResponse { region_error, ..Default::default() });
+        }
+        Ok(self.store.split(request).await)
+    }
+}
+
+/// The one region error that clients hand to the program at once.
+fn final_error(why: String) -> errorpb::Error {
+    let raft_entry_too_large = Some(errorpb::RaftEntryTooLarge::default());
+    errorpb::Error { raft_entry_too_large, ..described(why) }
+}
+
+/// The request's keys as bounds of regions, ascending.
+fn boundaries(request: &SplitRegionRequest) -> Vec<Bytes> {
+    let is_plain = SenderBounds::of(request.is_raw_kv, request.context.as_ref()).is_plain;
+    let single = [&request.split_key].into_iter().filter(|key| !key.is_empty());
+    let is_ready =
+        |key: &Bytes| is_plain || (request.is_raw_kv && memcomparable::decode(key).is_some());
+    let boundary =
+        |key: &Bytes| if is_ready(key) { key.clone() } else { memcomparable::encode(key).into() };
+    let mut keys: Vec<_> = request.split_keys.iter().chain(single).map(boundary).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}
 
 impl TikvStore {
     pub(crate) async fn split(&self, request: SplitRegionRequest) -> SplitRegionResponse {
@@ -40,20 +79,8 @@ impl TikvStore {
         }
         let route = self.route(request.context.as_ref())?;
         self.view(route).await.map_err(|error| region_error(&error, route.region))?;
-        let single = [request.split_key].into_iter().filter(|key| !key.is_empty());
-        let is_ready = |key: &Bytes| {
-            bounds.is_plain || (request.is_raw_kv && memcomparable::decode(key).is_some())
-        };
-        let boundary =
-            |key: Bytes| if is_ready(&key) { key } else { memcomparable::encode(&key).into() };
-        let mut keys: Vec<_> = request.split_keys.into_iter().chain(single).map(boundary).collect();
-        keys.sort_unstable();
-        keys.dedup();
-        // The one region error that clients hand to the program at once.
-        self.agent.check_split_keys(&keys).map_err(|error| errorpb::Error {
-            raft_entry_too_large: Some(errorpb::RaftEntryTooLarge::default()),
-            ..described(error.to_string())
-        })?;
+        let keys = boundaries(&request);
+        self.agent.check_split_keys(&keys).map_err(|error| final_error(error.to_string()))?;
         let parts = self.agent.split(route.region, keys).await;
         let parts = parts.map_err(|error| described(error.to_string()))?;
         let parts = parts.iter().map(region_meta);

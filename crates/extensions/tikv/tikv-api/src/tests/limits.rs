@@ -192,10 +192,30 @@ fn response_over_128_mib_is_an_error() {
     });
 }
 
+#[derive(Debug)]
+struct OpenAccess;
+
+impl quorate_tikv_pd::StoreAccess for OpenAccess {
+    fn rights(
+        &self,
+        _: &quorate_rpc::ClientInfo,
+    ) -> Result<Option<Arc<quorate_tikv_pd::ClientRights>>, quorate_rpc::Status> {
+        Ok(None)
+    }
+
+    fn is_member<'a>(
+        &'a self,
+        _: &'a quorate_rpc::ClientInfo,
+    ) -> futures_util::future::BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
+    }
+}
+
 /// Serves the first store on a socket. The cluster is paused meanwhile, so no request that needs
 /// the store is answered.
 fn over_grpc(cluster: &Cluster, test: impl AsyncFnOnce(SendRequest<Bytes>)) {
-    let service = tikv_service(second_service(cluster, TikvConfig::default()));
+    let service =
+        tikv_service(second_service(cluster, TikvConfig::default()), Arc::new(OpenAccess));
     let listen = vec!["127.0.0.1:0".parse().unwrap()];
     let config = ListenConfig { listen, threads: 1, ..ListenConfig::default() };
     let running = serve(&Arc::new(ClientTransport::default()), vec![service], &config).unwrap();

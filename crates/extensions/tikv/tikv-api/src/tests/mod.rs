@@ -8,7 +8,7 @@
 //! | `simulation` | seeded runs of bank and list-append transactions under faults |
 //! | `history` | the checks of such a run |
 //! | `locate` | the regions that the archive may leave out, in directed and seeded runs |
-//! | `leader`, `follower`, `cleanup`, `cleanup_guards`, `features`, `ranges`, `limits`, `space` | directed tests |
+//! | `leader`, `follower`, `cleanup`, `cleanup_guards`, `features`, `ranges`, `limits`, `rights`, `space` | directed tests |
 
 mod cleanup;
 mod cleanup_guards;
@@ -21,6 +21,7 @@ mod leader;
 mod limits;
 mod locate;
 mod ranges;
+mod rights;
 mod simulation;
 mod space;
 mod transaction;

@@ -11,7 +11,7 @@ use quorate_tikv_proto::kvrpcpb as pb;
 use super::ClusterClient;
 use crate::{DataSpace, Error, error::Result};
 
-const KEY: &[u8] = b"!quorate/unfinished-restore";
+const KEY: &[u8] = quorate_tikv_proto::RESTORE_MARKER_KEY;
 const SPACE: DataSpace = DataSpace::RawV1;
 /// In the key's value, between the origin and the timestamp of the run.
 const SEPARATOR: &str = ", begun at timestamp ";

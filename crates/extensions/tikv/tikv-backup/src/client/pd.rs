@@ -64,7 +64,13 @@ impl ClusterClient {
 
     /// Sets this backup's service safe point. Returns the lowest safe point of all services.
     async fn claim_safe_point(&self, safe_point: u64, ttl: i64) -> Result<u64> {
-        self.claim_for(format!("quorate-backup-{safe_point}").into(), safe_point, ttl).await
+        let claim =
+            |name: &str| self.claim_for(format!("{name}-{safe_point}").into(), safe_point, ttl);
+        match claim("quorate-backup").await {
+            // The reserved name needs a role of the certificate, and a password does not count.
+            Err(Error::Request(ClientError::Refused(_))) => claim("backup").await,
+            claimed => claimed,
+        }
     }
 
     /// The same for any service.

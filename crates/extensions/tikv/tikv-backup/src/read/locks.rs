@@ -1,7 +1,8 @@
 //! Resolves the locks that block a reader: Percolator's lock resolution, with TiKV's async commit.
 //!
-//! The primary key decides a transaction's fate. A transaction that is alive is never rolled back:
-//! it is pushed to commit above the reader's timestamp if it allows that, and else waited for.
+//! The primary key decides a transaction's fate. A transaction that is alive is pushed to commit
+//! above the reader's timestamp if it allows that, and else waited for. Only the archive ends that
+//! wait, since one lock with a long TTL would stop it for all keys.
 
 use bytes::Bytes;
 use quorate_sorted::{SharedSort, SortedMap};
@@ -9,6 +10,20 @@ use quorate_tikv_client::{Error, Region, Router, physical_ms};
 use quorate_tikv_proto::kvrpcpb::{self as pb, Action, LockInfo};
 
 use crate::error::Result;
+
+/// The time after which the archive takes a lock for expired. A read gives up after two minutes.
+const ARCHIVE_LOCK_WAIT_MS_MAX: u64 = 100_000;
+
+/// The timestamp at which the archive first met each transaction that blocks a page.
+#[derive(Default)]
+pub(crate) struct Blockers(SortedMap<u64, u64>);
+
+impl Blockers {
+    fn is_overdue(&mut self, start_ts: u64, now: u64) -> bool {
+        let met_at = *self.0.entry(start_ts).or_insert(now);
+        physical_ms(now).saturating_sub(physical_ms(met_at)) >= ARCHIVE_LOCK_WAIT_MS_MAX
+    }
+}
 
 enum Fate {
     /// Committed at this timestamp, or rolled back if it is 0.
@@ -24,6 +39,8 @@ pub(crate) struct Resolver<'c> {
     pub(crate) timestamp: u64,
     /// The transactions whose locks the reader may pass.
     pub(crate) commit_later: Vec<u64>,
+    /// `None` for a reader that respects every TTL.
+    pub(crate) blockers: Option<Blockers>,
 }
 
 impl Resolver<'_> {
@@ -36,7 +53,9 @@ impl Resolver<'_> {
         }
         let now = self.router.pd().timestamp().await?;
         for (start_ts, (lock, keys)) in transactions {
-            match self.fate(&lock, now).await? {
+            let is_overdue = self.blockers.as_mut().is_some_and(|it| it.is_overdue(start_ts, now));
+            // The greatest timestamp is later than every TTL.
+            match self.fate(&lock, if is_overdue { u64::MAX } else { now }).await? {
                 Fate::Decided(commit_ts) => self.finish(start_ts, commit_ts, &keys).await?,
                 Fate::CommitsLater => self.commit_later.push(start_ts),
                 Fate::Pending => {}
@@ -46,8 +65,10 @@ impl Resolver<'_> {
     }
 
     async fn fate(&self, lock: &LockInfo, now: u64) -> Result<Fate> {
-        let has_outlived =
-            |ttl_ms| physical_ms(lock.lock_version).saturating_add(ttl_ms) < physical_ms(now);
+        let has_outlived = |ttl_ms| {
+            now == u64::MAX
+                || physical_ms(lock.lock_version).saturating_add(ttl_ms) < physical_ms(now)
+        };
         let mut request = pb::CheckTxnStatusRequest {
             primary_key: lock.primary_lock.clone(),
             lock_ts: lock.lock_version,
@@ -141,4 +162,18 @@ impl Resolver<'_> {
 /// Splits sorted keys that begin in `region` at the region's end.
 fn split<'k>(keys: &'k [Bytes], region: &Region) -> (&'k [Bytes], &'k [Bytes]) {
     keys.split_at(keys.iter().take_while(|key| region.contains(key)).count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archive_waits_for_each_transaction_for_a_limited_time() {
+        let mut blockers = Blockers::default();
+        let limit = ARCHIVE_LOCK_WAIT_MS_MAX;
+        let met = [(7, 5), (7, limit + 4), (8, limit + 5), (7, limit + 5)];
+        let overdue = met.map(|(start_ts, now_ms)| blockers.is_overdue(start_ts, now_ms << 18));
+        assert_eq!(overdue, [false, false, false, true]);
+    }
 }

@@ -5,6 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Context;
+use bytes::Bytes;
 use prost::Message;
 use quorate_cli_common::flags::values;
 use quorate_etcd_api::backend::Backend;
@@ -12,19 +13,24 @@ use quorate_etcd_kv::{JOINED_STORES_MAX, StoreTable};
 use quorate_etcd_server::Handle;
 use quorate_tasks::Runtime;
 use quorate_tikv_lifecycle::{JoinDecision, JoinRequest, decide_join};
+use quorate_tls::Tls;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{
     Regions,
     gate::Gate,
+    member_certificates::own_certificate,
     need,
-    questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
+    questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion, UsersPage},
+    users::{Derived, UserList},
 };
 
 /// The time that a request waits for etcd's Raft group. The store's own timeout is longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The longest peer URL of a joined store.
 const PEER_URL_BYTES_MAX: usize = 512;
+/// The bytes of the list of users in one answer: half of what the peer port takes.
+const USERS_PAGE_BYTES: usize = 128 << 10;
 
 /// Answers the questions about stores that reach a member's peer port.
 #[derive(Debug)]
@@ -35,12 +41,27 @@ pub(crate) struct StoreAdmission {
     gate: Option<Arc<Gate>>,
     /// Each store has at most one request in flight.
     slots: Semaphore,
+    client_tls: Option<Arc<Tls>>,
+    /// The encoded [`UserList`].
+    users: Derived<Bytes>,
 }
 
 impl StoreAdmission {
-    pub(crate) fn new(runtime: &Runtime, handle: Handle, regions: Option<&Regions>) -> Self {
+    pub(crate) fn new(
+        runtime: &Runtime,
+        handle: Handle,
+        regions: Option<&Regions>,
+        client_tls: Option<Arc<Tls>>,
+    ) -> Self {
         let gate = regions.map(|regions| Arc::clone(&regions.0.gate));
-        Self { runtime: runtime.clone(), handle, gate, slots: Semaphore::new(JOINED_STORES_MAX) }
+        Self {
+            runtime: runtime.clone(),
+            handle,
+            gate,
+            slots: Semaphore::new(JOINED_STORES_MAX),
+            client_tls,
+            users: Derived::new(),
+        }
     }
 
     /// The encoded answer to an encoded question. It takes a bounded time.
@@ -52,6 +73,10 @@ impl StoreAdmission {
 
     async fn answer_in_time(&self, question: &[u8]) -> anyhow::Result<StoreAnswer> {
         let question = StoreQuestion::decode(question)?;
+        if question.wants_certificate {
+            let own = own_certificate(self.client_tls.as_deref());
+            return Ok(StoreAnswer::Certificate(own.unwrap_or_default()));
+        }
         let _slot = self.slots.try_acquire().context("too many stores are asking")?;
         anyhow::ensure!(!self.handle.is_witness(), "a witness has no store table");
         anyhow::ensure!(self.handle.serves(), "the member is catching up");
@@ -82,11 +107,20 @@ impl StoreAdmission {
                     outcome.await?;
                 }
                 JoinDecision::Admit => {
-                    let (members, is_auth_off) = (handle.members(), !handle.has_auth());
-                    let feature_level = handle.reader().feature_level()?.into();
-                    let view =
-                        ClusterView { cluster_id, table, members, is_auth_off, feature_level };
-                    return Ok(StoreAnswer::View(view));
+                    let auth = handle.users();
+                    if let Some(from) = question.users_from {
+                        let list =
+                            self.users.get(&auth, || UserList::of(&auth).encode_to_vec().into());
+                        return Ok(StoreAnswer::Users(page(&list, auth.revision(), from)));
+                    }
+                    return Ok(StoreAnswer::View(ClusterView {
+                        cluster_id,
+                        table,
+                        members: handle.members(),
+                        is_auth_off: !auth.is_enabled(),
+                        feature_level: handle.reader().feature_level()?.into(),
+                        auth_revision: auth.revision(),
+                    }));
                 }
                 JoinDecision::Refuse(reason) => return Ok(StoreAnswer::Refused(reason)),
                 JoinDecision::Retired => return Ok(StoreAnswer::Retired(question.store)),
@@ -94,6 +128,12 @@ impl StoreAdmission {
             }
         }
     }
+}
+
+fn page(list: &Bytes, revision: u64, from: u64) -> UsersPage {
+    let start = usize::try_from(from).map_or(list.len(), |from| from.min(list.len()));
+    let end = list.len().min(start + USERS_PAGE_BYTES);
+    UsersPage { revision, bytes: list.slice(start..end), is_last: end == list.len() }
 }
 
 /// The refusal of a store whose build could not read what the others send at this `level`.
@@ -129,6 +169,14 @@ mod tests {
         assert_eq!(too_old(&earlier, 4), None);
         assert!(too_old(&earlier, 5).unwrap().contains("supports feature level 5"));
         assert_eq!(too_old(&StoreQuestion { feature_level_max: 5, ..earlier }, 5), None);
+    }
+
+    #[test]
+    fn long_list_of_users_goes_in_pages_that_the_peer_port_takes() {
+        let list = Bytes::from(vec![0; USERS_PAGE_BYTES + 1]);
+        let pages = [0, USERS_PAGE_BYTES as u64, u64::MAX].map(|from| page(&list, 1, from));
+        let pages = pages.map(|page| (page.bytes.len(), page.is_last));
+        assert_eq!(pages, [(USERS_PAGE_BYTES, false), (1, true), (0, true)]);
     }
 
     #[test]

@@ -1,13 +1,16 @@
 //! The state of etcd's Raft group that a store needs. A member reads it locally; a joined store
 //! queries the members.
 
-use std::{fmt::Debug, time::Duration};
+use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use quorate_etcd_kv::StoreTable;
+use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_tikv_region::StoreId;
 
+use super::users::Policy;
+
 /// The time for which a process that is cut off from etcd's majority assumes that authentication is
-/// still off.
+/// still off, or that a role still has its grants.
 pub(super) const AUTH_STATE_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Whether etcd's authentication is on.
@@ -27,6 +30,24 @@ pub(super) enum AuthState {
 pub(super) trait StoreCluster: Debug + Send + Sync {
     /// The authentication state. Called for every client request.
     fn auth(&self) -> AuthState;
+
+    /// The rights of all names, unless authentication was off at the last update. Called for every
+    /// client request.
+    fn policy(&self) -> Option<Arc<Policy>>;
+
+    /// Whether this process has had contact with etcd's majority within [`AUTH_STATE_AGE_MAX`].
+    fn is_confirmed(&self) -> bool;
+
+    /// Whether the feature level has tenants. Called for every client request.
+    fn has_tenants(&self) -> bool;
+
+    /// Whether `tikv-auth` is on while authentication is off, if this process can know it.
+    fn has_idle_setting(&self) -> bool {
+        false
+    }
+
+    /// etcd's members.
+    fn members(&self) -> Vec<Member>;
 
     /// The cluster's feature level, as far as this process knows it. Runs at every tick.
     fn feature_level(&self) -> u8;

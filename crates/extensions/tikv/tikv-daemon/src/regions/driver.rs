@@ -197,8 +197,8 @@ impl Driver {
         self.gate.open(Backends {
             store: handle.clone(),
             agent: Arc::clone(&agent),
-            pd: pd_service(Arc::clone(&agent)),
-            tikv: tikv_service(Arc::clone(&tikv)),
+            pd: pd_service(Arc::clone(&agent), Arc::clone(&self.gate.access) as _),
+            tikv: tikv_service(Arc::clone(&tikv), Arc::clone(&self.gate.access) as _),
             regions: Arc::clone(&tikv),
         });
         self.cluster.opened();

@@ -52,7 +52,14 @@ impl Subsystem for RegionDuties {
 
     fn examine(&self, report: &mut HealthReport) {
         match self.agent() {
-            Ok(agent) => agent.examine(report),
+            Ok(agent) => {
+                agent.examine(report);
+                if let Some(driver) = self.driver.upgrade() {
+                    report.check("roles on TiKV's API", driver.gate.access.finding());
+                    let members = driver.cluster.members().len();
+                    report.check("redundancy of regions", agent.lone_store_among(members));
+                }
+            }
             Err(why) => {
                 let is_late = self.runtime.elapsed(self.started_at) >= OPENING_GRACE;
                 let severity = if is_late { Severity::Critical } else { Severity::Note };

@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use http::{HeaderMap, Method, Request, Response, StatusCode, header::ORIGIN, request::Parts};
-use quorate_calls::{Audit, Permission, Rules, store_rules};
+use quorate_calls::{Audit, MethodKind, MethodSpec, Permission, Rules, store_rules};
 use quorate_etcd_api::CallUser;
 use quorate_rpc::{
     CallFuture, ClientConnection, ClientInfo, Code, HttpFuture, ReplyBody, RequestBody, Service,
@@ -12,7 +12,7 @@ use quorate_rpc::{
     activity::{AuditLine, CLIENT_GONE, RefusalKind, RequestFacts},
     grpc::{CallReply, GrpcCall},
 };
-use quorate_tikv_pd::{PdAccessCheck, RouteSpec};
+use quorate_tikv_pd::{PdAccessCheck, RouteSpec, StoreAccess};
 
 use super::gate::{Backends, Gate};
 
@@ -51,9 +51,18 @@ struct Gated {
     route: fn(&Parts) -> (&'static str, Rules),
 }
 
+/// Whether a call is an operator's change, which needs a role in every cluster, and takes a token.
 /// A permission that TiKV's API does not know counts as the strictest.
-fn needs_root(rules: Rules) -> bool {
-    !matches!(rules.permission, Permission::StoreClient | Permission::StoreLookup)
+fn is_change(rules: Rules) -> bool {
+    !matches!(
+        rules.permission,
+        Permission::StoreClient
+            | Permission::StoreLookup
+            | Permission::StoreMonitor
+            | Permission::StoreByRequest
+            | Permission::StoreMaintenance
+            | Permission::StoreBackup
+    )
 }
 
 impl Gated {
@@ -70,6 +79,10 @@ impl Gated {
         let again = Arc::clone(&checked);
         call.check_each_message(move || again.check());
         let reply = Arc::clone((self.pick)(backends)).call(call).await;
+        if let Some(denial) = reply.as_ref().err().filter(|it| it.code() == Code::PermissionDenied)
+        {
+            checked.refusal.get_or_init(|| denial.clone());
+        }
         checked.end(reply.as_ref().err().map(Status::message));
         reply
     }
@@ -106,17 +119,18 @@ impl Service for Gated {
     }
 
     fn call(self: Arc<Self>, mut call: GrpcCall) -> CallFuture {
-        let rules = call.method().rules;
-        let is_lookup = rules.permission == Permission::StoreLookup;
+        let MethodSpec { rules, kind, .. } = *call.method();
         // An admitted client's usual call needs neither a user nor a future of its own.
         if let Some(backends) = self.gate.opened()
-            && !needs_root(rules)
+            && !is_change(rules)
             && rules.audit == Audit::Never
-            && self.gate.check(&call.connection().info, is_lookup).is_ok()
+            && self.gate.access.check(&call.connection().info, rules.permission).is_ok()
         {
-            if !self.gate.always_admits(&call.connection().info) {
-                let gate = Arc::clone(&self.gate);
-                call.check_each_message(move || gate.check(&ClientInfo::default(), is_lookup));
+            // The service itself checks the client again when such a request is complete.
+            if rules.permission != Permission::StoreByRequest || kind != MethodKind::Unary {
+                let access = Arc::clone(&self.gate.access);
+                let connection = Arc::clone(call.connection());
+                call.check_each_message(move || access.check(&connection.info, rules.permission));
             }
             return Arc::clone((self.pick)(backends)).call(call);
         }
@@ -178,9 +192,13 @@ impl CheckedCall {
 
     async fn admit(&self, headers: &HeaderMap) -> Result<(), Status> {
         let client = &self.connection.info;
+        let access = &self.gate.access;
+        if access.check(client, self.rules.permission).is_err() {
+            access.is_member(client).await;
+        }
         let mut user = None;
-        if needs_root(self.rules) {
-            self.noting(self.gate.check(client, false))?;
+        if is_change(self.rules) {
+            self.noting(access.check(client, self.rules.permission))?;
             user = self.noting(self.gate.identify(client, headers).await)?;
         }
         self.user.get_or_init(|| user);
@@ -191,9 +209,9 @@ impl CheckedCall {
     fn check(&self) -> Result<(), Status> {
         let anonymous = ClientInfo::default();
         let client = if self.is_page { &anonymous } else { &self.connection.info };
-        self.noting(self.gate.check(client, self.rules.permission == Permission::StoreLookup))?;
-        if needs_root(self.rules) {
-            self.noting(self.gate.check_root(client, self.user()))?;
+        self.noting(self.gate.access.check(client, self.rules.permission))?;
+        if is_change(self.rules) {
+            self.noting(self.gate.access.check_change(client, self.user(), self.rules.permission))?;
         }
         Ok(())
     }
@@ -213,7 +231,11 @@ impl Drop for CheckedCall {
         let method = self.method;
         let request = RequestFacts { method, user, ..RequestFacts::default() };
         let refusal = self.refusal.get();
-        let is_audited = self.rules.audit != Audit::Never;
+        let is_audited = match self.rules.audit {
+            Audit::Never => false,
+            Audit::Changes => refusal.is_some(),
+            Audit::Always => true,
+        };
         if let Some(denial) = refusal.filter(|it| it.code() == Code::PermissionDenied) {
             if is_audited {
                 self.connection.activity.record_refusal(

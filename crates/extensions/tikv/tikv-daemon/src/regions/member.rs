@@ -8,6 +8,7 @@ use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{
     FEATURE_LEVEL_STORES, StoreAdoption, StoreChange, StoreFounding, StoreStart, StoreTable,
 };
+use quorate_etcd_proto::{etcdserverpb::Member, inspect::Rate};
 use quorate_etcd_server::Handle;
 use quorate_host::is_damage;
 use quorate_net::{Lane, StorePacket, store_node};
@@ -20,6 +21,7 @@ use super::{
     cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
     driver::{Driver, Opened},
     forced, need,
+    users::{Derived, Policy, UserList},
 };
 use quorate_assembly::{Directories, StorePeers};
 
@@ -273,13 +275,14 @@ impl MemberStore<'_> {
 pub(super) struct AppliedState {
     handle: Handle,
     peers: Arc<dyn StorePeers>,
-    /// The applied index at the last check, and whether authentication was on.
-    seen: Mutex<(u64, bool)>,
+    /// The applied index at the last check, whether authentication was on, and its revision.
+    seen: Mutex<(u64, (bool, u64))>,
+    policy: Derived<Arc<Policy>>,
 }
 
 impl AppliedState {
     pub(super) fn new(handle: Handle, peers: Arc<dyn StorePeers>) -> Self {
-        Self { handle, peers, seen: Mutex::default() }
+        Self { handle, peers, seen: Mutex::default(), policy: Derived::new() }
     }
 }
 
@@ -287,11 +290,34 @@ impl StoreCluster for AppliedState {
     fn auth(&self) -> AuthState {
         if self.handle.has_auth() {
             AuthState::On
-        } else if self.handle.leaderless_for().is_some_and(|time| time >= AUTH_STATE_AGE_MAX) {
-            AuthState::OffWithoutLeader
-        } else {
+        } else if self.is_confirmed() {
             AuthState::Off
+        } else {
+            AuthState::OffWithoutLeader
         }
+    }
+
+    fn policy(&self) -> Option<Arc<Policy>> {
+        let auth = self.handle.has_auth().then(|| self.handle.users())?;
+        let pace = |rate: Rate| auth.tenants().pace(&rate.user).cloned();
+        Some(self.policy.get(&auth, || Arc::new(Policy::new(UserList::of(&auth), pace))))
+    }
+
+    fn is_confirmed(&self) -> bool {
+        self.handle.leaderless_for().is_none_or(|time| time < AUTH_STATE_AGE_MAX)
+    }
+
+    fn has_tenants(&self) -> bool {
+        self.handle.users().tenants().is_in_force()
+    }
+
+    fn has_idle_setting(&self) -> bool {
+        let auth = self.handle.users();
+        auth.tenants().tikv_auth() && !auth.is_enabled()
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.handle.members()
     }
 
     fn feature_level(&self) -> u8 {
@@ -324,10 +350,10 @@ impl StoreCluster for AppliedState {
         Ok(self.handle.reader().store_table()?)
     }
 
-    /// Also prompts the joined stores to poll, if the table or the authentication has changed.
+    /// Also prompts the joined stores to poll, if the table or the users have changed.
     fn newer_table(&self, known: &StoreTable) -> anyhow::Result<Option<StoreTable>> {
         let reader = self.handle.reader();
-        let now = (reader.applied().index, reader.auth().is_enabled());
+        let now = (reader.applied().index, (reader.auth().is_enabled(), reader.auth().revision()));
         let before = std::mem::replace(&mut *self.seen.lock(), now);
         if before == now {
             return Ok(None);

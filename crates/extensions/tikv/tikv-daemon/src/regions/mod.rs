@@ -14,11 +14,13 @@
 //! | `sizes` | the sizes of its files on a small disk |
 //! | `placement` | the store's labels and disk, for the scheduler |
 //! | `links` | packets between stores, over the peer connections |
-//! | `gate` | access control, and the errors while the store is not open |
+//! | `access`, `users`, `member_certificates` | which clients are served, and their rights |
+//! | `gate` | the errors while the store is not open |
 //! | `gated` | the services behind the gate: each call's declared permission and audit |
 //! | `duties` | the store as a subsystem: findings, safe removals, space, settings |
 //! | `metrics` | the store's part of `/metrics` |
 
+mod access;
 mod admission;
 mod checked_file;
 mod cluster;
@@ -31,12 +33,14 @@ mod gated;
 pub(super) mod joined;
 mod links;
 mod member;
+mod member_certificates;
 mod metrics;
 mod need;
 mod placement;
 mod questions;
 mod runner;
 mod sizes;
+mod users;
 
 use std::{path::Path, sync::Arc};
 
@@ -106,7 +110,7 @@ impl Regions {
             cluster: Arc::clone(&cluster),
             directory: StoreDirectory::of(&ports.volumes, home),
             links: Arc::new(Links::new(Arc::clone(&ports.stores))),
-            gate: Arc::new(Gate::new(&ports.runtime, cluster, config)),
+            gate: Arc::new(Gate::new(ports, cluster, config)),
             wakeups: Wakeups::new(&ports.runtime),
         });
         duties::register(&metrics.subsystems, &driver);

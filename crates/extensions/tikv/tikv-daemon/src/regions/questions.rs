@@ -1,5 +1,6 @@
 //! A joined store's request to a member, and the reply. Format: `docs/formats/stores.md`.
 
+use bytes::Bytes;
 use quorate_etcd_kv::StoreTable;
 use quorate_etcd_proto::etcdserverpb::Member;
 
@@ -30,6 +31,12 @@ pub(super) struct StoreQuestion {
     /// If not 0, a member asks whether the regions need this store; then only `nonce` is also read.
     #[prost(uint32, tag = "8")]
     pub(super) about: u32,
+    /// A store asks only for the certificate that the member shows as a client.
+    #[prost(bool, tag = "9")]
+    pub(super) wants_certificate: bool,
+    /// If set, the store asks for the encoded list of users from this byte on, instead of a view.
+    #[prost(uint64, optional, tag = "10")]
+    pub(super) users_from: Option<u64>,
     /// The highest feature level that it supports; 0 from a build that knows only the first with
     /// stores.
     #[prost(uint32, tag = "15")]
@@ -57,6 +64,24 @@ pub(super) enum StoreAnswer {
     /// The answer to a question about a store.
     #[prost(message, tag = "6")]
     Need(NeedAnswer),
+    /// The certificate that this member shows as a client; empty if it has none.
+    #[prost(bytes = "bytes", tag = "7")]
+    Certificate(Bytes),
+    /// A part of the list of users.
+    #[prost(message, tag = "8")]
+    Users(UsersPage),
+}
+
+/// A part of an encoded list of users.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct UsersPage {
+    /// The auth revision of the list.
+    #[prost(uint64, tag = "1")]
+    pub(super) revision: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) bytes: Bytes,
+    #[prost(bool, tag = "3")]
+    pub(super) is_last: bool,
 }
 
 /// Whether the regions need a store.
@@ -85,11 +110,14 @@ pub(super) struct ClusterView {
     /// The cluster's feature level; 0 from a member that knows only the first with stores.
     #[prost(uint32, tag = "5")]
     pub(super) feature_level: u32,
+    /// The revision of the users and roles; 0 from a member that does not send them.
+    #[prost(uint64, tag = "6")]
+    pub(super) auth_revision: u64,
 }
 
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct StoreAnswerFrame {
-    #[prost(oneof = "StoreAnswer", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "StoreAnswer", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub(super) answer: Option<StoreAnswer>,
 }

@@ -1,5 +1,8 @@
 //! Which clients may use TiKV's API while etcd's authentication is on.
 
+#[path = "tikv_gate/roles.rs"]
+mod roles;
+
 use quorate_etcd_proto::{
     etcdserverpb::{MemberListRequest, RangeRequest},
     grpc::{cluster_client::ClusterClient, kv_client::KvClient},

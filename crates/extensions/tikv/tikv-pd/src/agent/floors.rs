@@ -203,3 +203,24 @@ impl Core {
         highest.keyspace
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_tikv_region::RegionEpoch;
+
+    use super::*;
+
+    #[test]
+    fn search_reads_the_tombstones_of_a_store_without_a_replica() {
+        let search = FloorSearch::new(&RecoveryFacts {
+            replicas: Vec::new(),
+            stores: [1, 2].map(StoreId).into(),
+            known_epoch: RegionEpoch { version: 1, conf_version: 1 },
+            known_term: quorate_raft::Term(1),
+            first_free_id: 0,
+            gives_up_damage: false,
+        });
+        let spans: Vec<_> = search.unread.iter().map(|(store, it)| (store.0, it.len())).collect();
+        assert_eq!(spans, [(1, 1), (2, 1)]);
+    }
+}

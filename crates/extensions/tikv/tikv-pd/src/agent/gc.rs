@@ -20,7 +20,9 @@ const STEP_INTERVAL_MAX: Duration = Duration::from_mins(1);
 /// placement's table stays free for backups and the archive.
 const CLIENT_SERVICES_MAX: usize = 960;
 /// The start of the service ids of backups and the archive.
-const OWN_SERVICES: &[u8] = b"quorate-";
+pub(crate) const OWN_SERVICES: &[u8] = b"quorate-";
+/// The feature level from which all replicas of placement know [`PlacementCommand::ResumeGc`].
+const RESUME_LEVEL: u8 = 7;
 /// A message of resolved ranges ends with the range that takes it over this size.
 const RESOLVED_BYTES_MAX: usize = 256 << 10;
 
@@ -87,6 +89,16 @@ impl Core {
         let now_s = self.proven_seconds();
         let command = PlacementCommand::AnnounceSafePoint { point, is_by_client: true, now_s };
         safe_points(self.write(command).await?)
+    }
+
+    /// Takes the safe point back from a client, so that it follows the life time again.
+    pub(crate) async fn resume_collection(self: &Arc<Self>) -> Result<SafePoints, PdError> {
+        if self.store()?.feature_level() < RESUME_LEVEL {
+            return Err(PdError::Invalid(format!(
+                "this needs feature level {RESUME_LEVEL}: see `quorate ctl upgrade status`"
+            )));
+        }
+        safe_points(self.write(PlacementCommand::ResumeGc).await?)
     }
 
     /// Holds the safe point at `point` for `ttl_s` seconds; 0 releases it.

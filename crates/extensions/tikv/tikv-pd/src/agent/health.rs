@@ -92,8 +92,8 @@ impl State {
                 ),
                 SettingName::GcLifeTime if self.catalog.gc.is_managed => (
                     "has no effect, since a client has taken over the safe point.",
-                    "Keep that client's garbage collection running, and set the life time there: \
-                     old versions go only when it advances the safe point.",
+                    "Keep that client's garbage collection running, and set the life time there. \
+                     If it was a mistake, run `quorate ctl region safe-point resume`.",
                 ),
                 SettingName::RawSplits
                 | SettingName::GcLifeTime
@@ -170,9 +170,11 @@ fn too_few_replicas(
     })
 }
 
-/// The finding of a cluster whose regions need both of its stores. A witness has no store.
-fn only_two_stores() -> HealthFinding {
-    let what = "There are only two stores, so the loss of either stops every region.";
+/// The finding of regions that the loss of one store stops, while there are too few stores for more
+/// replicas. A witness has no store.
+fn too_few_stores_for(regions: &str, stores: usize) -> HealthFinding {
+    let stores = if stores == 1 { "is only one store" } else { "are only two stores" };
+    let what = format!("There {stores}, so the loss of one stops these regions: {regions}.");
     let remedy = "Add a member with --tikv, or a store with --tikv-join. A witness has no store.";
     NO_REDUNDANCY.finding(Warning, what).with_remedy(remedy)
 }
@@ -212,13 +214,16 @@ impl PdAgent {
         let wanted = if is_settled { wanted } else { wanted.min(REDUNDANT_MIN) };
         report
             .check("number of stores", core.too_few_stores(&state, &stores).filter(|_| is_settled));
-        // A cluster that starts has two stores for a moment.
-        let is_pair = stores.len() == 2
-            && stores.values().all(|it| it.condition.is_up && age(it) >= DOWN_GRACE);
+        // A cluster that starts has two stores for a moment. One that is drained still counts
+        // while regions have replicas on it.
+        let serving = stores.values().filter(|it| it.stage == StoreStage::Serving).count();
+        let is_pair =
+            serving == 2 && stores.values().all(|it| it.condition.is_up && age(it) >= DOWN_GRACE);
         let fragile = too_few_replicas(core.replicas_in(&state), &stores);
-        report.check("redundancy of regions", fragile.or_else(|| is_pair.then(only_two_stores)));
         let rules = state.catalog.rules.clone();
         drop(state);
+        let fragile = fragile.or_else(|| is_pair.then(|| self.fragile_regions(serving))?);
+        report.check("redundancy of regions", fragile);
         if is_settled && stores.values().any(|it| !it.location.zone().is_empty()) {
             report.check("zones of regions", self.misplaced_regions(&stores, &rules));
         }
@@ -229,6 +234,33 @@ impl PdAgent {
             findings.push(codes::REGION_NO_MAJORITY.finding(Critical, what));
         }
         report.check("majorities of regions", findings);
+    }
+
+    /// The finding of a cluster of several `members` of which only one has a store. etcd's keys
+    /// have copies there, so an operator expects them of the regions too.
+    pub fn lone_store_among(&self, members: usize) -> Option<HealthFinding> {
+        let state = self.core.state.lock();
+        let stores = self.core.known_profiles(&state);
+        let is_lone = stores.values().filter(|it| it.stage != StoreStage::Retired).count() == 1
+            && members > 1
+            && self.core.replicas_in(&state) > 1
+            && self.core.now() >= state.peers.started_at + LEADERLESS_GRACE;
+        drop(state);
+        is_lone.then(|| self.fragile_regions(1))?
+    }
+
+    /// The regions whose voters are too few to survive the loss of one.
+    fn fragile_regions(&self, stores: usize) -> Option<HealthFinding> {
+        let mut fragile = Examples::default();
+        let mut judge = |region: &RegionDescriptor| {
+            if region.members.voters.len() < REDUNDANT_MIN {
+                fragile.add(region.id);
+            }
+            ControlFlow::Continue(())
+        };
+        _ = self.region_overview(PLACEMENT_REGION).map(|found| judge(&found.region));
+        self.walk_regions(&[], |found| judge(&found.region));
+        fragile.text().map(|regions| too_few_stores_for(&regions, stores))
     }
 
     /// The regions outside their rule's zones, and those without a rule that need one zone.

@@ -33,6 +33,8 @@ mod task;
 mod time;
 mod timestamps;
 
+pub(crate) use gc::OWN_SERVICES;
+
 use std::{
     collections::BTreeSet,
     fmt,

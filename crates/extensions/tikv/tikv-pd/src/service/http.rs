@@ -175,6 +175,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
             let admin::ServiceName { service_id } = from_json(body)?;
             admin::release(core, service_id.as_bytes()).await?
         }
+        R::ResumeGc => admin::safe_points(core, &core.resume_collection().await?),
         R::Scheduler => balance::settings(core.settings().await?),
         R::SetScheduler => balance::settings(core.set_settings(from_json(body)?).await?),
         R::DrainStatus => balance::drain(store()?, &core.drain_status(store()?).await?),

@@ -15,6 +15,7 @@ mod locality;
 mod meta;
 mod metrics;
 mod operators;
+mod permissions;
 mod recovery;
 pub(crate) mod regions;
 mod request;
@@ -39,14 +40,14 @@ pub use self::{
     meta::{peer_meta, region_meta},
     request::PdAccessCheck,
 };
-use crate::{PdAgent, PdError, agent::Core};
+use crate::{PdAgent, PdError, StoreAccess, agent::Core};
 
 const TSO: &str = "/pdpb.PD/Tso";
 const QUERY_REGION: &str = "/pdpb.PD/QueryRegion";
 
 /// `pdpb.PD`, `keyspacepb.Keyspace`, `meta_storagepb.MetaStorage` and the HTTP routes under `/pd/`.
-pub fn pd_service(agent: Arc<PdAgent>) -> Arc<dyn Service> {
-    Arc::new(PdService { agent, views: Mutex::default() })
+pub fn pd_service(agent: Arc<PdAgent>, access: Arc<dyn StoreAccess>) -> Arc<dyn Service> {
+    Arc::new(PdService { agent, access, views: Mutex::default() })
 }
 
 /// The methods of [`pd_service`], for a server that listens before its store is open.
@@ -70,20 +71,38 @@ impl PdAgent {
 #[derive(Debug)]
 struct PdService {
     agent: Arc<PdAgent>,
+    access: Arc<dyn StoreAccess>,
     views: Mutex<bounds::ClientViews>,
+}
+
+/// Checks a request if its permission depends on it. The gate enforces all other permissions.
+macro_rules! permit {
+    (StoreByRequest, $service:ident, $call:ident, $handler:path, $request:ident) => {
+        let $request = request_of($handler, $request);
+        let client = &$call.connection().info;
+        permissions::check(&*$service.access, &$service.agent, client, &$request).await?;
+    };
+    ($other:ident, $service:ident, $call:ident, $handler:path, $request:ident) => {};
+}
+
+/// Gives a request the type that its handler takes.
+fn request_of<'c, Q, A>(_: impl Fn(&'c Arc<Core>, Q) -> A, request: Q) -> Q {
+    request
 }
 
 /// Lists the unary methods once, for the spec and for the dispatch. A lookup also gets its
 /// client's view.
 macro_rules! unary_methods {
-    ($($path:literal [$($rule:tt)+] => $handler:path $(| $view:ident)?,)*) => {
-        const UNARY: &[MethodSpec] = &[$(MethodSpec::unary($path, store_rules!($($rule)+))),*];
+    ($($path:literal [$permission:ident $audit:ident] => $handler:path $(| $view:ident)?,)*) => {
+        const UNARY: &[MethodSpec] =
+            &[$(MethodSpec::unary($path, store_rules!($permission $audit))),*];
 
         async fn unary(service: &PdService, call: &mut GrpcCall) -> Result<CallReply, Status> {
             let agent = &service.agent;
             match call.method().path {
                 $($path => {
                     let request = agent.checked_request(call).await?;
+                    permit!($permission, service, call, $handler, request);
                     $(let $view = service.views.lock().of(call.connection());)?
                     Ok(CallReply::message(&$handler(&agent.core, $(&$view,)? request).await?))
                 })*
@@ -93,7 +112,7 @@ macro_rules! unary_methods {
     };
 }
 
-// In brackets: permission, audit. Applications split regions and collect garbage themselves.
+// In brackets: permission, audit. Applications split their own regions.
 unary_methods! {
     "/pdpb.PD/GetMembers" [StoreLookup Never] => cluster::get_members,
     "/pdpb.PD/GetClusterInfo" [StoreLookup Never] => cluster::get_cluster_info,
@@ -102,32 +121,33 @@ unary_methods! {
     "/pdpb.PD/GetStore" [StoreLookup Never] => cluster::get_store,
     "/pdpb.PD/GetAllStores" [StoreLookup Never] => cluster::get_all_stores,
     "/pdpb.PD/GetGCSafePoint" [StoreLookup Never] => cluster::get_gc_safe_point,
-    "/pdpb.PD/UpdateGCSafePoint" [StoreClient Always] => cluster::update_gc_safe_point,
-    "/pdpb.PD/UpdateServiceGCSafePoint" [StoreClient Never]
+    "/pdpb.PD/UpdateGCSafePoint" [StoreByRequest Always] => cluster::update_gc_safe_point,
+    "/pdpb.PD/UpdateServiceGCSafePoint" [StoreByRequest Changes]
         => cluster::update_service_gc_safe_point,
     "/pdpb.PD/GetMinTS" [StoreLookup Never] => tso::get_min_ts,
     "/pdpb.PD/GetExternalTimestamp" [StoreLookup Never] => tso::get_external_timestamp,
-    "/pdpb.PD/SetExternalTimestamp" [StoreClient Never] => tso::set_external_timestamp,
+    "/pdpb.PD/SetExternalTimestamp" [StoreMaintenance Never] => tso::set_external_timestamp,
     "/pdpb.PD/GetRegion" [StoreLookup Never] => regions::get_region | view,
     "/pdpb.PD/GetPrevRegion" [StoreLookup Never] => regions::get_prev_region | view,
     "/pdpb.PD/GetRegionByID" [StoreLookup Never] => regions::get_region_by_id | view,
     "/pdpb.PD/ScanRegions" [StoreLookup Never] => regions::scan_regions | view,
     "/pdpb.PD/BatchScanRegions" [StoreLookup Never] => regions::batch_scan_regions | view,
-    "/pdpb.PD/SplitRegions" [StoreClient Never] => regions::split_regions,
-    "/pdpb.PD/ScatterRegion" [StoreClient Never] => regions::scatter_region,
-    "/pdpb.PD/SplitAndScatterRegions" [StoreClient Never] => regions::split_and_scatter_regions,
+    "/pdpb.PD/SplitRegions" [StoreByRequest Changes] => regions::split_regions,
+    "/pdpb.PD/ScatterRegion" [StoreByRequest Changes] => regions::scatter_region,
+    "/pdpb.PD/SplitAndScatterRegions" [StoreByRequest Changes]
+        => regions::split_and_scatter_regions,
     "/pdpb.PD/GetOperator" [StoreLookup Never] => regions::get_operator,
     "/keyspacepb.Keyspace/LoadKeyspace" [StoreLookup Never] => keyspaces::load_keyspace,
     "/keyspacepb.Keyspace/GetAllKeyspaces" [StoreLookup Never] => keyspaces::get_all_keyspaces,
     "/keyspacepb.Keyspace/UpdateKeyspaceState" [Root Always] => keyspaces::update_keyspace_state,
     "/pdpb.PD/GetGCState" [StoreLookup Never] => gc_state::get,
     "/pdpb.PD/GetAllKeyspacesGCStates" [StoreLookup Never] => gc_state::get_all,
-    "/pdpb.PD/AdvanceTxnSafePoint" [StoreClient Always] => gc_state::advance_txn_safe_point,
-    "/pdpb.PD/AdvanceGCSafePoint" [StoreClient Always] => gc_state::advance_gc_safe_point,
-    "/pdpb.PD/SetGCBarrier" [StoreClient Never] => gc_state::set_barrier,
-    "/pdpb.PD/DeleteGCBarrier" [StoreClient Always] => gc_state::delete_barrier,
-    "/pdpb.PD/SetGlobalGCBarrier" [StoreClient Never] => gc_state::set_global_barrier,
-    "/pdpb.PD/DeleteGlobalGCBarrier" [StoreClient Always] => gc_state::delete_global_barrier,
+    "/pdpb.PD/AdvanceTxnSafePoint" [StoreMaintenance Always] => gc_state::advance_txn_safe_point,
+    "/pdpb.PD/AdvanceGCSafePoint" [StoreMaintenance Always] => gc_state::advance_gc_safe_point,
+    "/pdpb.PD/SetGCBarrier" [StoreByRequest Changes] => gc_state::set_barrier,
+    "/pdpb.PD/DeleteGCBarrier" [StoreByRequest Always] => gc_state::delete_barrier,
+    "/pdpb.PD/SetGlobalGCBarrier" [StoreByRequest Changes] => gc_state::set_global_barrier,
+    "/pdpb.PD/DeleteGlobalGCBarrier" [StoreByRequest Always] => gc_state::delete_global_barrier,
     "/meta_storagepb.MetaStorage/Get" [StoreLookup Never] => cluster::find_microservice,
 }
 

@@ -54,7 +54,7 @@ routes! {
     ClusterStatus: "GET" "v1/cluster/status" [StoreLookup Never];
     Members: "GET" "v1/members" [StoreLookup Never];
     Leader: "GET" "v1/leader" [StoreLookup Never];
-    MoveLeader: "POST" "v1/leader/resign" | "v1/leader/transfer/*" [Root Always];
+    MoveLeader: "POST" "v1/leader/resign" | "v1/leader/transfer/*" [Maintenance Always];
     Config: "GET" "v1/config" | "v1/config/*" [StoreLookup Never];
     SetConfig: "POST" "v1/config" | "v1/config/schedule" | "v1/config/replicate" [Root Always];
     Stores: "GET" "v1/stores", "state" [StoreLookup Never];
@@ -70,22 +70,23 @@ routes! {
     LabelledStores: "GET" "v1/labels/stores", "name" "value" [StoreLookup Never];
     Schedulers: "GET" "v1/schedulers", "status" [StoreLookup Never];
     AddScheduler: "POST" "v1/schedulers" | "v1/scheduler-config/evict-leader-scheduler/config"
-        [Root Always];
-    RemoveScheduler: "DELETE" "v1/schedulers/*" [Root Always];
+        [Maintenance Always];
+    RemoveScheduler: "DELETE" "v1/schedulers/*" [Maintenance Always];
     EvictedStores: "GET" "v1/scheduler-config/evict-leader-scheduler/list" [StoreLookup Never];
-    EndEviction: "DELETE" "v1/scheduler-config/evict-leader-scheduler/delete/*" [Root Always];
-    Operators: "GET" "v1/operators", "kind" [StoreLookup Never];
+    EndEviction: "DELETE" "v1/scheduler-config/evict-leader-scheduler/delete/*"
+        [Maintenance Always];
+    Operators: "GET" "v1/operators", "kind" [StoreMonitor Never];
     Operator: "GET" "v1/operators/*" [StoreLookup Never];
     AddOperator: "POST" "v1/operators" [Root Always];
-    CancelOperators: "DELETE" "v1/operators" | "v1/operators/*" [Root Always];
-    Regions: "GET" "v1/regions" [StoreLookup Never];
+    CancelOperators: "DELETE" "v1/operators" | "v1/operators/*" [Maintenance Always];
+    Regions: "GET" "v1/regions" [StoreMonitor Never];
     ScanRegions: "GET" "v1/regions/key", "key" "end_key" "limit" "format" [StoreLookup Never];
-    StoreRegions: "GET" "v1/regions/store/*", "type" [StoreLookup Never];
-    CheckRegions: "GET" "v1/regions/check/*" [StoreLookup Never];
+    StoreRegions: "GET" "v1/regions/store/*", "type" [StoreMonitor Never];
+    CheckRegions: "GET" "v1/regions/check/*" [StoreMonitor Never];
     RegionById: "GET" "v1/region/id/*" [StoreLookup Never];
     RegionByKey: "GET" "v1/region/key/**", "format" [StoreLookup Never];
-    HotRegions: "GET" "v1/hotspot/regions/*", "store_id" [StoreLookup Never];
-    HotStores: "GET" "v1/hotspot/stores" [StoreLookup Never];
+    HotRegions: "GET" "v1/hotspot/regions/*", "store_id" [StoreMonitor Never];
+    HotStores: "GET" "v1/hotspot/stores" [StoreMonitor Never];
     MinResolvedTs: "GET" "v1/min-resolved-ts", "scope" [StoreLookup Never];
     SafePoints: "GET" "v1/gc/safepoint" [StoreLookup Never];
     DeleteSafePoint: "DELETE" "v1/gc/safepoint/**" [Root Always];
@@ -95,13 +96,13 @@ routes! {
     Keyspace: "GET" "v2/keyspaces/*", "force_refresh_group_id" [StoreLookup Never];
     KeyspaceById: "GET" "v2/keyspaces/id/*" [StoreLookup Never];
     SetKeyspaceState: "PUT" "v2/keyspaces/*/state" [Root Always];
-    Load: "GET" "v1/quorate/load", "limit" [StoreLookup Never];
-    Plans: "GET" "v1/quorate/plans" [StoreLookup Never];
-    ApprovePlan: "POST" "v1/quorate/plans/*/approve" [Root Always];
-    CancelPlan: "POST" "v1/quorate/plans/*/cancel" [Root Always];
-    Origins: "GET" "v1/quorate/origins" [StoreLookup Never];
+    Load: "GET" "v1/quorate/load", "limit" [StoreMonitor Never];
+    Plans: "GET" "v1/quorate/plans" [StoreMonitor Never];
+    ApprovePlan: "POST" "v1/quorate/plans/*/approve" [Maintenance Always];
+    CancelPlan: "POST" "v1/quorate/plans/*/cancel" [Maintenance Always];
+    Origins: "GET" "v1/quorate/origins" [StoreMonitor Never];
     PlanRecovery: "GET" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point"
-        [StoreLookup Never];
+        [StoreMonitor Never];
     Recover: "POST" "v1/quorate/recovery", "lost" "damaged" "keyspaces" "keep_safe_point"
         [Root Always];
     Rules: "GET" "v1/quorate/rules" [StoreLookup Never];
@@ -109,14 +110,15 @@ routes! {
     Settings: "GET" "v1/quorate/settings" [StoreLookup Never];
     SetSetting: "POST" "v1/quorate/settings" [Root Always];
     ReleaseSafePoint: "POST" "v1/quorate/safe-points/release" [Root Always];
+    ResumeGc: "POST" "v1/quorate/safe-points/resume" [Root Always];
     Scheduler: "GET" "v1/quorate/scheduler" [StoreLookup Never];
-    SetScheduler: "POST" "v1/quorate/scheduler" [Root Always];
+    SetScheduler: "POST" "v1/quorate/scheduler" [Maintenance Always];
     DrainStatus: "GET" "v1/quorate/stores/*/drain" [StoreLookup Never];
     Drain: "POST" "v1/quorate/stores/*/drain" [Root Always];
     Undrain: "POST" "v1/quorate/stores/*/undrain" [Root Always];
     EvictionStatus: "GET" "v1/quorate/stores/*/evict" [StoreLookup Never];
-    Evict: "POST" "v1/quorate/stores/*/evict" [Root Always];
-    Unevict: "POST" "v1/quorate/stores/*/unevict" [Root Always];
+    Evict: "POST" "v1/quorate/stores/*/evict" [Maintenance Always];
+    Unevict: "POST" "v1/quorate/stores/*/unevict" [Maintenance Always];
 }
 
 impl RouteSpec {

@@ -298,6 +298,23 @@ fn client_that_takes_over_the_safe_point_is_reported() {
     cluster.run(cluster.core(1).hold_safe_point("gc_worker".into(), now, u64::MAX)).unwrap();
     let (codes, text) = examine(&cluster, 1);
     assert!(codes == ["setting-overridden"] && text.contains("tikv-gc-life-time"), "{text}");
+    let gc = cluster.run(cluster.core(1).resume_collection()).unwrap();
+    assert!(!gc.is_managed && gc.services.is_empty());
+    cluster.until("the finding's end", |it| examine(it, 1).1.is_empty());
+
+    let mut earlier = Cluster::at_level(6, 1, 1, |_| {});
+    let refusal = earlier.run(earlier.core(1).resume_collection()).unwrap_err();
+    assert!(refusal.to_string().contains("feature level 7"));
+}
+
+#[test]
+fn lone_store_is_reported_only_among_several_members() {
+    let mut cluster = Cluster::new(1, 1);
+    let agent = std::sync::Arc::clone(&cluster.running[&1].agent);
+    assert!(agent.lone_store_among(3).is_none(), "the other stores may be starting");
+    cluster.pass(10);
+    assert!(agent.lone_store_among(1).is_none());
+    assert!(agent.lone_store_among(3).unwrap().what.contains("only one store"));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use http::Request;
 use http_body_util::Empty;
+use quorate_calls::store_rules;
 use quorate_rpc::{RequestBody, Status};
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
 use quorate_tikv_store::RegionRoute;
@@ -68,7 +69,8 @@ fn every_change_checks_its_permission_after_its_body() {
     let cluster = &mut started(2);
     let denied = PdAccessCheck(Arc::new(|_| Err(Status::permission_denied("revoked"))));
     for spec in ROUTES.iter().filter(|spec| spec.method != "GET") {
-        assert_eq!(spec.rules, quorate_calls::store_rules!(Root Always), "{}", spec.name);
+        let strict = [store_rules!(Root Always), store_rules!(Maintenance Always)];
+        assert!(strict.contains(&spec.rules), "{}", spec.name);
         let uri = format!("/pd/api/{}", spec.paths[0].replace('*', "1"));
         let request = Request::builder().method(spec.method).uri(&uri).extension(denied.clone());
         let request = request.body(RequestBody::new(Empty::new())).unwrap();

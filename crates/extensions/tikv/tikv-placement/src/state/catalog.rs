@@ -183,6 +183,12 @@ impl SafePoints {
         }
     }
 
+    /// The collector's claim goes too, since it usually never expires.
+    pub(super) fn resume(&mut self) {
+        self.is_managed = false;
+        self.services.remove(GC_WORKER);
+    }
+
     /// Announces `point` whatever the services claim. Each sees its raised point in its next reply.
     pub(super) fn skip_to(&mut self, point: u64) {
         self.announced = self.announced.max(point);

@@ -165,6 +165,8 @@ pub enum PlacementCommand {
         /// Their new mark, or none.
         mark: Option<StoreMark>,
     },
+    /// Lets the safe point advance automatically again. It needs feature level 7.
+    ResumeGc,
 }
 
 /// A read of the placement region.
@@ -253,6 +255,10 @@ pub fn apply(command: &Bytes, state: &mut Staged) -> Result<PlacementReply, Erro
         }
         PlacementCommand::AllowCollection(point) => edit_catalog(state, |it| {
             it.gc.collectable = it.gc.collectable.max(point.min(it.gc.announced));
+            Ok(())
+        }),
+        PlacementCommand::ResumeGc => edit_catalog(state, |it| {
+            it.gc.resume();
             Ok(())
         }),
         PlacementCommand::SetServiceSafePoint { service, point, now_s } => {

@@ -2,6 +2,7 @@
 
 pub(super) mod quota;
 pub(super) mod role;
+mod tikv_keys;
 pub(super) mod user;
 
 use clap::Subcommand;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use prost::Message;
 use quorate_cli_common::{CliError, terminal};
+use quorate_etcd_kv::auth::TikvGrant;
 use quorate_etcd_proto::{
     authpb::{Permission, permission::Type},
     etcdserverpb::{
@@ -16,7 +17,10 @@ use quorate_etcd_proto::{
 };
 use serde::Serialize;
 
-use super::ROOT;
+use super::{
+    ROOT,
+    tikv_keys::{self, TikvKeys},
+};
 use crate::{
     args::{bad_arguments, bytes, exactly, no_end, prefix_end},
     client::session::Session,
@@ -40,6 +44,8 @@ pub(crate) enum RoleVerb {
         arguments: Vec<OsString>,
         #[command(flatten)]
         extent: Extent,
+        #[command(flatten)]
+        tikv: TikvKeys,
     },
     /// Revoke a permission from a role
     RevokePermission {
@@ -47,6 +53,8 @@ pub(crate) enum RoleVerb {
         arguments: Vec<OsString>,
         #[command(flatten)]
         extent: Extent,
+        #[command(flatten)]
+        tikv: TikvKeys,
     },
 }
 
@@ -108,8 +116,16 @@ pub(crate) async fn run(session: &Session, verb: RoleVerb) -> Result<(), CliErro
         RoleVerb::Delete(args) => delete(session, args.name("delete")?).await,
         RoleVerb::Get(args) => get(session, args.name("get")?).await,
         RoleVerb::List => list(session).await,
-        RoleVerb::GrantPermission { arguments, extent } => grant(session, &arguments, extent).await,
-        RoleVerb::RevokePermission { arguments, extent } => {
+        RoleVerb::GrantPermission { arguments, extent, tikv } if tikv.is_chosen() => {
+            grant_tikv(session, &arguments, extent, &tikv).await
+        }
+        RoleVerb::RevokePermission { arguments, extent, tikv } if tikv.is_chosen() => {
+            revoke_tikv(session, &arguments, extent, &tikv).await
+        }
+        RoleVerb::GrantPermission { arguments, extent, .. } => {
+            grant(session, &arguments, extent).await
+        }
+        RoleVerb::RevokePermission { arguments, extent, .. } => {
             revoke(session, &arguments, extent).await
         }
     }
@@ -143,9 +159,8 @@ async fn grant(session: &Session, arguments: &[OsString], extent: Extent) -> Res
             "role grant command requires role name, permission type, and key [endkey] as its argument",
         ));
     };
-    let (name, kind) = (role_name(name)?, kind.display().to_string());
-    let kind = Type::from_str_name(&kind.to_uppercase())
-        .ok_or_else(|| bad_arguments(format!("invalid permission type: {kind}")))?;
+    let name = role_name(name)?;
+    let kind = permission_type(kind)?;
     let (key, range_end) = extent.range(key, end)?;
     let text = format!("Role {name} updated");
     let perm = Some(Permission { perm_type: kind.into(), key, range_end });
@@ -168,6 +183,62 @@ async fn revoke(session: &Session, arguments: &[OsString], extent: Extent) -> Re
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
     let header = session.unary(&request).await?.header;
     session.show(&Done { text, header })
+}
+
+async fn grant_tikv(
+    session: &Session,
+    arguments: &[OsString],
+    extent: Extent,
+    tikv: &TikvKeys,
+) -> Result<(), CliError> {
+    let [name, kind, keys @ ..] = arguments else {
+        return Err(bad_arguments("role grant command requires role name and permission type"));
+    };
+    let name = role_name(name)?;
+    let kind = permission_type(kind)?;
+    let mut header = None;
+    for grant in tikv.grants(session, kind, keys, [extent.prefix, extent.from_key]).await? {
+        let perm = Some(grant.to_permission());
+        let request = AuthRoleGrantPermissionRequest { name: name.clone(), perm };
+        header = session.unary(&request).await?.header;
+    }
+    session.show(&Done { text: format!("Role {name} updated"), header })
+}
+
+async fn revoke_tikv(
+    session: &Session,
+    arguments: &[OsString],
+    extent: Extent,
+    tikv: &TikvKeys,
+) -> Result<(), CliError> {
+    let [role, keys @ ..] = arguments else {
+        return Err(bad_arguments("role revoke-permission command requires role name"));
+    };
+    let role = role_name(role)?;
+    let grants = tikv.grants(session, Type::Read, keys, [extent.prefix, extent.from_key]).await?;
+    // A keyspace has two grants. An interrupted command may have left only one of them.
+    let held = session.unary(&AuthRoleGetRequest { role: role.clone() }).await?.perm;
+    let held: Vec<_> = held.iter().filter_map(TikvGrant::of).collect();
+    let is_held =
+        |grant: &TikvGrant| held.iter().any(|it| it.start == grant.start && it.end == grant.end);
+    let holds_any = grants.iter().any(is_held);
+    let mut header = None;
+    let mut revoked = Vec::new();
+    for grant in grants.iter().filter(|grant| !holds_any || is_held(grant)) {
+        let Permission { key, range_end, .. } = grant.to_permission();
+        let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end };
+        header = session.unary(&request).await?.header;
+        revoked.push(tikv_keys::described(grant));
+    }
+    let keys = revoked.join(" and ");
+    let text = format!("Permission of TiKV's keys {keys} is revoked from role {role}");
+    session.show(&Done { text, header })
+}
+
+fn permission_type(argument: &OsStr) -> Result<Type, CliError> {
+    let kind = argument.display().to_string();
+    Type::from_str_name(&kind.to_uppercase())
+        .ok_or_else(|| bad_arguments(format!("invalid permission type: {kind}")))
 }
 
 fn role_name(argument: &OsStr) -> Result<String, CliError> {
@@ -208,10 +279,20 @@ impl Answer for Role {
             if self.name == ROOT && self.answer.perm.is_empty() {
                 out.line(format_args!("\t{}", keys(b"", &no_end())));
             }
-            for permission in &self.answer.perm {
+            for permission in self.answer.perm.iter().filter(|it| TikvGrant::of(it).is_none()) {
                 if [kind, Type::Readwrite].contains(&permission.perm_type()) {
                     out.line(format_args!("\t{}", described(permission)));
                 }
+            }
+        }
+        let grants: Vec<_> = self.answer.perm.iter().filter_map(TikvGrant::of).collect();
+        if grants.is_empty() {
+            return;
+        }
+        for (title, kind) in [("TiKV Read:", Type::Read), ("TiKV Write:", Type::Write)] {
+            out.line(title);
+            for grant in grants.iter().filter(|it| [kind, Type::Readwrite].contains(&it.kind)) {
+                out.line(format_args!("\t{}", tikv_keys::described(grant)));
             }
         }
     }
@@ -219,6 +300,12 @@ impl Answer for Role {
     fn fields(&self, out: &mut Lines) {
         out.header(self.answer.header.as_ref());
         for permission in &self.answer.perm {
+            if let Some(TikvGrant { kind, start, end }) = TikvGrant::of(permission) {
+                out.field("PermType", format_args!(" TIKV_{}", kind.as_str_name()));
+                out.quoted("Key", &start);
+                out.quoted("RangeEnd", &end);
+                continue;
+            }
             // etcdctl prints a second space here.
             out.field("PermType", format_args!(" {}", permission.perm_type().as_str_name()));
             out.quoted("Key", &permission.key);

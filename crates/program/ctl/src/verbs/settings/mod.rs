@@ -6,6 +6,7 @@
 
 mod safety;
 pub mod storage;
+mod tikv_auth;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
@@ -120,6 +121,12 @@ pub(crate) async fn run(session: &Session, args: SettingsArgs) -> Result<(), Cli
     };
     if name == "archive-retention" {
         return Err(bad_arguments(ARCHIVE_RETENTION));
+    }
+    if name == tikv_auth::NAME {
+        tikv_auth::change(session, value.as_deref(), is_forced).await?;
+        // The change is made, so placement's trouble must not fail the command.
+        let of_tikv = of_placement(session).await.unwrap_or_default();
+        return show(session, ask(session).await, Some(of_tikv)).await;
     }
     let Some(flag) = StorageFlag::named(&name) else {
         return change_in_placement(session, &name, value.as_deref(), is_forced).await;
@@ -253,6 +260,9 @@ async fn show(
             Some(PdError::Rejected { .. }) | None => return Err(error.into()),
         },
     };
+    if report.as_ref().is_ok_and(has_regions) {
+        settings.extend(tikv_auth::row(session).await);
+    }
     settings.extend(own);
     let report = report.unwrap_or_else(|error| {
         output::complain(format_args!("Warning: etcd's settings are left out: {}", error.text));

@@ -2,11 +2,13 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use quorate_cli_common::logging::names;
-use quorate_etcd_kv::StoreTable;
+use quorate_etcd_kv::{FEATURE_LEVEL_TENANTS, StoreTable, auth::Pace};
+use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::dial_address;
 use quorate_net::store_node;
 use quorate_raft::NodeId;
@@ -20,6 +22,7 @@ use crate::regions::{
     cluster::{AUTH_STATE_AGE_MAX, AuthState, StoreCluster},
     gate::Gate,
     questions::{ClusterView, StoreAnswer, StoreAnswerFrame, StoreQuestion},
+    users::{Policy, UserList},
 };
 use quorate_assembly::{
     Ports, StorePeers,
@@ -60,6 +63,8 @@ pub(super) struct Follower {
     question: Mutex<StoreQuestion>,
     /// The last view, and the time at which it was requested.
     view: RwLock<Option<(Arc<ClusterView>, Moment)>>,
+    /// The last users. They are never older than the view, unless that has authentication off.
+    policy: RwLock<Arc<Policy>>,
     hurried: Notify,
     ports: Ports,
     /// Called when the store begins to serve.
@@ -80,6 +85,7 @@ impl Follower {
             tls,
             question,
             view: RwLock::default(),
+            policy: RwLock::new(Arc::new(Policy::before_tenants())),
             hurried: Notify::new(),
             ports,
             on_open,
@@ -158,7 +164,10 @@ impl Follower {
             let asked_at = self.ports.runtime.now();
             let reason = match self.ask_one(&address, &question).await {
                 Ok(StoreAnswer::View(view)) => {
-                    return Ok(Ok((address, self.adopt(view, asked_at)?)));
+                    match self.follow_users(&address, &question, &view).await {
+                        Ok(()) => return Ok(Ok((address, self.adopt(view, asked_at)?))),
+                        Err(error) => format!("its users can't be read: {error:#}"),
+                    }
                 }
                 Ok(StoreAnswer::Refused(reason)) => {
                     bail!("the cluster refuses this store: {}", reason.escape_debug())
@@ -177,7 +186,9 @@ impl Follower {
                 }
                 Ok(StoreAnswer::Foreign(cluster)) => format!("it belongs to cluster {cluster:x}"),
                 Ok(StoreAnswer::Later(reason)) => reason,
-                Ok(StoreAnswer::Need(_)) => "it sent an unexpected reply".to_owned(),
+                Ok(StoreAnswer::Need(_) | StoreAnswer::Certificate(_) | StoreAnswer::Users(_)) => {
+                    "it sent an unexpected reply".to_owned()
+                }
                 Err(error) => error.root_cause().to_string(),
             };
             reasons.push(format!("{address}: {reason}"));
@@ -195,6 +206,36 @@ impl Follower {
             .await?;
         let answer = StoreAnswerFrame::decode(answer.as_slice())?.answer;
         answer.ok_or_else(|| anyhow::anyhow!("its answer is of a later version"))
+    }
+
+    /// Fetches the users of the member that has sent `view`, if they have changed.
+    async fn follow_users(
+        &self,
+        address: &str,
+        question: &StoreQuestion,
+        view: &ClusterView,
+    ) -> anyhow::Result<()> {
+        if view.is_auth_off || [0, self.policy.read().revision].contains(&view.auth_revision) {
+            return Ok(());
+        }
+        let mut list = Vec::new();
+        let mut revision = None;
+        loop {
+            let question =
+                StoreQuestion { users_from: Some(list.len() as u64), ..question.clone() };
+            let StoreAnswer::Users(page) = self.ask_one(address, &question).await? else {
+                bail!("it has sent none")
+            };
+            ensure!(*revision.get_or_insert(page.revision) == page.revision, "they are changing");
+            list.extend_from_slice(&page.bytes);
+            if page.is_last {
+                break;
+            }
+        }
+        let list = UserList::decode(Bytes::from(list))?;
+        let policy = Policy::new(list, |rate| Some(Arc::new(Pace::new(rate))));
+        *self.policy.write() = Arc::new(policy);
+        Ok(())
     }
 
     /// From its first view on, the store names its id, so that no other cluster can admit it.
@@ -238,6 +279,23 @@ impl StoreCluster for Follower {
             }
             Some(_) | None => AuthState::Unknown,
         }
+    }
+
+    fn policy(&self) -> Option<Arc<Policy>> {
+        let is_on = self.view.read().as_ref().is_some_and(|(view, _)| !view.is_auth_off);
+        is_on.then(|| Arc::clone(&self.policy.read()))
+    }
+
+    fn is_confirmed(&self) -> bool {
+        self.age().is_some_and(|age| age < AUTH_STATE_AGE_MAX)
+    }
+
+    fn has_tenants(&self) -> bool {
+        self.feature_level() >= FEATURE_LEVEL_TENANTS
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.view().map(|view| view.members.clone()).unwrap_or_default()
     }
 
     fn own(&self, store: StoreId) -> (u64, Vec<String>) {

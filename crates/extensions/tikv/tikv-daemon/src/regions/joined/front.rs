@@ -88,9 +88,9 @@ impl StoreFront {
                 {
                     return Err(refusal());
                 }
-                // A store has no users. A client that the gate refuses gets only what `/metrics`
-                // shows.
-                let is_admitted = self.gate.check(&call.connection().info, true).is_ok();
+                // A client that may not monitor the stores gets only what `/metrics` shows.
+                let client = &call.connection().info;
+                let is_admitted = self.gate.access.check(client, Permission::StoreMonitor).is_ok();
                 let health = self.health();
                 let is_whole = is_admitted && request.call == HEALTH_CALL;
                 let health = if is_whole { health } else { health.codes_only() };
@@ -113,7 +113,7 @@ impl StoreFront {
 
     /// The view, for a client that may use TiKV's API.
     fn view_for(&self, call: &GrpcCall) -> Result<Arc<ClusterView>, Status> {
-        self.gate.check(&call.connection().info, true)?;
+        self.gate.access.check(&call.connection().info, Permission::StoreLookup)?;
         let view = self.follower.view().filter(|_| self.gate.agent().is_some());
         view.ok_or_else(|| Status::unavailable("this store is starting"))
     }
@@ -130,7 +130,7 @@ impl StoreFront {
     fn page(&self, path: &str) -> Response<ReplyBody> {
         let status =
             |is_good| if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        // A store has no users.
+        // A store has no logins.
         match Page::from_path(path).filter(|it| it.rules().permission == Permission::Anybody) {
             Some(Page::Metrics) => {
                 let mut page = MetricsPage::default();
