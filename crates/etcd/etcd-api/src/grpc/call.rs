@@ -240,7 +240,7 @@ impl EtcdCall<'_, '_> {
             Method::TenantsList => done(&tenants::list(front, self.message().await?).await?),
             Method::TenantsChange => done(&tenants::change(front, self.message().await?).await?),
             Method::SitesAdmin => sites::admin(front, self.message().await?).await?,
-            Method::Downgrade => done(&maintenance::downgrade(front, &self.message().await?)?),
+            Method::Downgrade => done(&maintenance::downgrade(front, self.message().await?).await?),
             Method::MoveLeader => {
                 done(&maintenance::move_leader(front, self.message().await?).await?)
             }

@@ -22,8 +22,10 @@ pub type Changed = pb::AuthEnableResponse;
 pub async fn change(front: &Front, change: AuthChange) -> Result<Changed, ServerError> {
     front.audit(format_args!("{change:?}"));
     // A member that lags behind a raise of the feature level would choose the earlier form.
+    let is_reserved = |role: &str| Privilege::of_role(role).is_some();
     let has_later_form = matches!(change, AuthChange::UserDelete(_))
-        || matches!(&change, AuthChange::UserGrantRole(it) if Privilege::of_role(&it.role).is_some());
+        || matches!(&change, AuthChange::UserGrantRole(it) if is_reserved(&it.role))
+        || matches!(&change, AuthChange::RoleAdd(name) if is_reserved(name));
     if has_later_form && !front.backend.reader().auth().tenants().is_in_force() {
         front.backend.read_barrier().await?;
     }

@@ -11,9 +11,9 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_etcd_common::LISTED_CLIENTS_MAX;
+pub use quorate_etcd_common::LISTED_CLIENTS_MAX;
 use quorate_etcd_common::methods::Method;
-pub use quorate_etcd_kv::auth::Privilege;
+use quorate_etcd_kv::auth::Privilege;
 use quorate_etcd_proto::{
     inspect::{
         Client, ClientCall, ClientRefusals, ClientsRequest, ClientsResponse, clients_request::Order,
@@ -50,8 +50,18 @@ pub(crate) async fn list(
     });
     let failed = |_| ServerError::Internal("the list of clients was not finished".into());
     let response = gathering.await.map_err(failed)?;
+    catch_up_briefly(front).await;
     front.enter_again(Method::ClientsList).await?;
     Ok(ClientsResponse { header: Some(front.header()), ..response })
+}
+
+/// Applies the revocations that this member lacks, if a quorum confirms them within an election
+/// timeout. The list serves diagnosis, so otherwise the local state judges the caller.
+async fn catch_up_briefly(front: &Front) {
+    if front.backend.reader().auth().is_enabled() && front.backend.leaderless_for().is_none() {
+        let barrier = front.backend.read_barrier();
+        let _ = tokio::time::timeout(front.settings.election_timeout, barrier).await;
+    }
 }
 
 /// The list as the gateway spells it, for the console. It blocks, and checks no permission.

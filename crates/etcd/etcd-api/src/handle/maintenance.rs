@@ -95,8 +95,12 @@ pub async fn defragment(
 /// start on these files, or talk to these members.
 ///
 /// # Errors
-/// For every action but cancel.
-pub fn downgrade(front: &Front, request: &DowngradeRequest) -> Result<DowngradeResponse, Status> {
+/// For every action but cancel; the caller lacks the role `root`.
+pub async fn downgrade(
+    front: &Front,
+    request: DowngradeRequest,
+) -> Result<DowngradeResponse, Status> {
+    front.confirm_root().await?;
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Cancel) => Ok(DowngradeResponse {
             header: Some(front.header()),

@@ -15,12 +15,12 @@ pub trait TimelineLayer: Debug + Send + Sync {
     fn answer(&self, request: TimelineRequest) -> LayerFuture<'_, TimelineReply>;
 }
 
-/// Serves an operator's call. A claim needs the role `root`.
+/// Serves an operator's call. A claim and a backup of the users need the role `root`.
 pub(crate) async fn call(
     front: &Front,
     request: TimelineRequest,
 ) -> Result<TimelineReply, ServerError> {
-    if request.claims {
+    if request.claims || request.saves_users {
         front.confirm_root().await?;
     } else {
         front.confirm(Privilege::Monitoring).await?;
