@@ -5,6 +5,7 @@ mod differential;
 mod endings;
 mod limits;
 mod traffic;
+mod windows;
 mod wire;
 
 use std::{fmt::Write, sync::Arc, time::Duration};

@@ -66,6 +66,8 @@ pub(super) struct Heard {
     pub(super) is_closed: bool,
     /// The type, flags and payload of the other frames.
     pub(super) others: Vec<(u8, u8, Vec<u8>)>,
+    /// The sum of the window updates of each stream, and of the connection as stream 0.
+    pub(super) credit: BTreeMap<u32, usize>,
     decoder: Decoder,
 }
 
@@ -94,6 +96,9 @@ impl Heard {
 
     fn take(&mut self, head: FrameHead, payload: &[u8]) {
         let word = |at: usize| u32::from_be_bytes(payload[at..at + 4].try_into().unwrap());
+        if head.kind == WINDOW_UPDATE {
+            *self.credit.entry(head.stream).or_default() += word(0) as usize;
+        }
         match head.kind {
             GOAWAY => {
                 self.reason = payload[8..].escape_ascii().to_string();
