@@ -6,6 +6,7 @@
 //! | `config` | [`ServerConfig`], the parsed settings |
 //! | `identity` | member and cluster ids, computed as etcd does |
 //! | `in_force` | the quota and the retention: the cluster's, or else the flags' |
+//! | `initial_auth` | the changes of `--initial-auth` |
 //! | [`account`] | the port of accountable mode |
 //! | `auto_compaction` | when old revisions are compacted |
 //! | `backup_metrics` | the metrics of scheduled backups |
@@ -19,6 +20,7 @@ mod backup_metrics;
 mod config;
 mod identity;
 mod in_force;
+mod initial_auth;
 mod respondent;
 
 pub use auto_compaction::AutoCompactor;
@@ -31,6 +33,7 @@ pub use config::{
 };
 pub use identity::identity;
 pub use in_force::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG, quota_text};
+pub use initial_auth::{INITIAL_AUTH_IS_OFF, next_initial_change};
 pub use quorate_etcd_disk::identity::{
     InitialClusterError, later_member_id, replacement_id, same_urls,
 };

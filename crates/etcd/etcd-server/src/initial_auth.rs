@@ -1,48 +1,48 @@
-//! `--initial-auth`: turns authentication on before a cluster serves its first client.
+//! `--initial-auth` and `--initial-tikv-auth`: protect a cluster before it serves its first client.
 //!
-//! A member adds the user `root`, without a password, and enables authentication, on the server's
-//! own authority. Any member may take the next step. A restored cluster is a new one, whatever users
-//! its backup had. One that has served is left alone once its users were changed otherwise, or
-//! authentication was disabled.
+//! TiKV's setting needs a feature level that a new cluster reaches only once all its founders have
+//! connected. If a member has served before that, the member that raises the level makes the
+//! change. An existing or restored cluster never gets it from the flag.
 
-use quorate_etcd_kv::auth::{AuthChange, AuthStore};
+use quorate_etcd_kv::{
+    Command,
+    auth::{AuthChange, Caller, ROOT},
+};
+use quorate_etcd_member::{INITIAL_AUTH_IS_OFF, next_initial_change};
 
 use crate::{members, shared::Shared};
 
-/// The change that must be applied before this member serves. It must have caught up.
-pub(crate) fn due(shared: &Shared) -> Option<AuthChange> {
+/// The command that must be applied before this member serves. It must have caught up.
+pub(crate) fn due(shared: &Shared) -> Option<Command> {
     if !is_asked(shared) {
         return None;
     }
     // A member publishes its client URLs only once no change is due.
     let has_served = members::list(shared).iter().any(|member| !member.client_ur_ls.is_empty());
-    next_change(shared.state.reader.load().auth(), has_served)
+    let reader = shared.state.reader.load();
+    let is_new = !has_served && reader.revision() == 1;
+    let change = next_initial_change(reader.auth(), has_served).map(Command::from);
+    change.or_else(|| due_for_tikv(shared).filter(|_| is_new))
+}
+
+/// The command that protects TiKV's API, for a cluster that the caller knows to be new.
+pub(crate) fn due_for_tikv(shared: &Shared) -> Option<Command> {
+    let reader = shared.state.reader.load();
+    let tenants = reader.auth().tenants();
+    // Authentication comes first, since its steps count the revisions.
+    let is_possible = reader.auth().is_enabled() && tenants.is_in_force();
+    (shared.config.has_initial_tikv_auth && is_possible && !tenants.tikv_auth())
+        .then(|| Command::By(Caller::certified(ROOT), Box::new(AuthChange::TikvAuth(true).into())))
 }
 
 /// Warns if a member that has no change due will serve without authentication.
 pub(crate) fn warn_if_off(shared: &Shared) {
     if is_asked(shared) && !shared.state.reader.load().auth().is_enabled() {
-        tracing::warn!(
-            "authentication is off in spite of --initial-auth, since the users were changed: run \
-             `quorate ctl auth enable`"
-        );
+        tracing::warn!("{INITIAL_AUTH_IS_OFF}");
     }
 }
 
 /// A witness has no users.
 fn is_asked(shared: &Shared) -> bool {
     shared.config.has_initial_auth && !shared.host.identity.me.is_witness()
-}
-
-/// The revision counts every change of users and roles, and `auth disable`, from 1.
-fn next_change(auth: &AuthStore, has_served: bool) -> Option<AuthChange> {
-    let change = auth.next_to_enable()?;
-    let untouched_revision = if let AuthChange::UserAdd(_) = change {
-        1
-    } else if let AuthChange::UserGrantRole(_) = change {
-        2
-    } else {
-        3
-    };
-    (!has_served || auth.revision() == untouched_revision).then_some(change)
 }

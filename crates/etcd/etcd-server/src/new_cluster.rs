@@ -13,7 +13,10 @@ use quorate_host::Waiter;
 use quorate_node::{PeerInfo, Scope};
 use quorate_raft::NodeId;
 
-use crate::shared::{Founding, Shared};
+use crate::{
+    initial_auth,
+    shared::{Founding, Shared},
+};
 
 /// Notes how this process starts.
 pub(crate) fn begin(shared: &Shared) {
@@ -66,12 +69,18 @@ pub(crate) fn raise(shared: &Arc<Shared>, then: Box<dyn FnOnce(bool) + Send>) {
     step(shared, level, then);
 }
 
+/// The step after the last level protects TiKV's API, if that is asked.
 fn step(shared: &Arc<Shared>, level: u8, then: Box<dyn FnOnce(bool) + Send>) {
     let level_max = shared.founding.lock().level_max;
-    if level >= level_max {
+    let command = if level < level_max {
+        Command::RaiseLevel(level + 1)
+    } else if let Some(command) = initial_auth::due_for_tikv(shared).filter(|_| level == level_max)
+    {
+        command
+    } else {
         *shared.founding.lock() = Founding::default();
         return then(true);
-    }
+    };
     let server = Arc::clone(shared);
     let applied = move |outcome: Result<_, _>| {
         if outcome.is_ok() {
@@ -82,5 +91,5 @@ fn step(shared: &Arc<Shared>, level: u8, then: Box<dyn FnOnce(bool) + Send>) {
         server.host.beside(then);
     };
     let waiter = Waiter::Call(Box::new(applied));
-    shared.propose(&Command::RaiseLevel(level + 1), Scope::Anywhere, Some(waiter));
+    shared.propose(&command, Scope::Anywhere, Some(waiter));
 }

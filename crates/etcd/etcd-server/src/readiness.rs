@@ -155,14 +155,15 @@ fn publish(shared: &Arc<Shared>) {
 
 /// Proposes the changes of `--initial-auth` one by one, and then publishes.
 fn enable_auth(shared: &Arc<Shared>) {
-    let Some(change) = initial_auth::due(shared) else {
+    let Some(command) = initial_auth::due(shared) else {
         initial_auth::warn_if_off(shared);
         return publish_attributes(shared);
     };
-    let (server, command) = (Arc::clone(shared), Command::from(change.clone()));
+    let server = Arc::clone(shared);
+    let proposed = command.clone();
     let then = move |applied: Result<_, _>| {
         // The change is refused if another member was quicker, so only the state tells of progress.
-        if applied.is_ok() && initial_auth::due(&server) != Some(change) {
+        if applied.is_ok() && initial_auth::due(&server) != Some(proposed) {
             return enable_auth(&server);
         }
         server.readiness.is_busy.store(false, SeqCst);

@@ -1,5 +1,6 @@
 //! `description.yaml`, and the check that it may follow a cluster's record.
 
+use quorate_etcd_kv::FEATURE_LEVEL_TENANTS;
 use serde::{Deserialize, Serialize};
 
 use crate::{Access, Past, Record};
@@ -64,10 +65,36 @@ pub enum Refusal {
          without --description"
     )]
     Unreadable,
+    /// The declaration has tenants, and the cluster cannot enforce them.
+    #[error(
+        "`tenants` and `tikv-auth` need feature level {FEATURE_LEVEL_TENANTS}, which --consensus \
+         bft does not have. Upgrade all members and run `quorate ctl upgrade finalize`, or restore \
+         without --feature-level; or take those keys out of cluster.yaml, and run `quorate init`"
+    )]
+    LevelTooLow,
+    /// A described quota overlaps one that the operator has set.
+    #[error(
+        "the quota of {described:?} would overlap that of \"{other}\", which is not described: \
+         remove that with `quorate ctl quota remove`, or take this one out of cluster.yaml, and \
+         run `quorate init`"
+    )]
+    QuotaOverlaps {
+        /// The prefix in the declaration.
+        described: String,
+        /// The prefix in the cluster.
+        other: String,
+    },
+    /// An ordinary role has the name of this built-in role, and would be granted in its place.
+    #[error(
+        "an ordinary role hides the built-in role {0}: delete it with `quorate ctl role delete`, \
+         or take the built-in role out of cluster.yaml, and run `quorate init`"
+    )]
+    HiddenRole(String),
 }
 
 impl Refusal {
-    /// Words that the message of every refusal has, by which a script tells it from other failures.
+    /// Words in the message of every refusal that the cluster's record causes, by which a script
+    /// tells it from other failures.
     pub const WORDS: &str = "description in force";
 }
 
@@ -115,6 +142,14 @@ impl Declaration {
             }
         }
         Ok(records)
+    }
+
+    /// Checks that this declaration may follow the cluster's record.
+    ///
+    /// # Errors
+    /// It may not.
+    pub fn check_order(&self, access: &Access) -> Result<(), Refusal> {
+        self.predecessors(access).map(drop)
     }
 
     /// Checks that the cluster wrote its backups to the declared repository.

@@ -10,16 +10,20 @@
 
 mod access;
 mod declaration;
+mod limits;
 mod past;
 mod reconcile;
 mod record;
+mod tenant;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
     access::Access,
     declaration::{DECLARATION_BYTES_MAX, Declaration, Refusal},
+    limits::Limits,
     past::Past,
     reconcile::{reconcile, summary},
     record::{RECORD_ROLE, Record},
+    tenant::{Tenant, TikvKeys, TikvRights},
 };

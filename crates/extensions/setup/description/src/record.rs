@@ -5,12 +5,24 @@ use quorate_sorted::{SharedSort, SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::{Access, Refusal};
+use crate::{Access, Refusal, Tenant, TikvKeys, TikvRights};
 
 /// The role that holds the record. No user of a description can have this name.
 pub const RECORD_ROLE: &str = "quorate/description";
 /// The start of the permission's key, before the record's JSON. It names the format.
 const KEY_START: &str = "quorate/description/1:";
+
+/// The start of the role that holds a user's described rights on TiKV's API, before the user's name.
+const TIKV_ROLE_START: &str = "quorate/tikv/";
+
+pub(crate) fn tikv_role(user: &str) -> String {
+    format!("{TIKV_ROLE_START}{user}")
+}
+
+/// Whether descriptions own the role of this name.
+pub(crate) fn is_reserved(role: &str) -> bool {
+    role == RECORD_ROLE || role.starts_with(TIKV_ROLE_START)
+}
 
 /// The part of a description that decides who may enter, and where the backups are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +38,12 @@ pub struct Record {
     pub repository: String,
     /// The users other than root, each with its prefix unless its rights are given by hand.
     pub users: SortedMap<String, Option<String>>,
+    /// The limits and further rights of some of those users.
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub tenants: SortedMap<String, Tenant>,
+    /// Whether TiKV's API enforces users and roles. `None` leaves that to the operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tikv_auth: Option<bool>,
     /// The users that an earlier description had.
     pub retired_users: SortedSet<String>,
     /// The fingerprints of the trusted CAs, by their numbers.
@@ -52,10 +70,32 @@ impl Record {
         self.users.get(user)?.as_ref()
     }
 
+    /// Whether it has anything that needs the feature level of tenants.
+    pub fn has_tenants(&self) -> bool {
+        !self.tenants.is_empty() || self.tikv_auth.is_some()
+    }
+
+    /// The user's described rights on TiKV's API. With `tikv-auth`, the default is its prefix.
+    pub(crate) fn tikv_rights(&self, user: &str) -> Option<TikvRights> {
+        self.tenants.get(user).and_then(|it| it.tikv.clone()).or_else(|| {
+            let prefix = self.tikv_auth.and(self.prefix_of(user))?.clone();
+            Some(TikvRights { readwrite: vec![TikvKeys::Prefix(prefix)], ..TikvRights::default() })
+        })
+    }
+
+    /// The user's described roles, but for that of its prefix.
+    pub(crate) fn further_roles(&self, user: &str) -> Vec<String> {
+        let built_in = self.tenants.get(user).into_iter().flat_map(|it| &it.roles).cloned();
+        built_in.chain(self.tikv_rights(user).map(|_| tikv_role(user))).collect()
+    }
+
     /// The value of `--supersede` for `change`, if that had this record's users and repository. Its
     /// checksum lets `init` verify that `cluster.yaml` agrees with a record which it cannot read.
     pub fn supersede_id(&self, change: &str) -> String {
-        let agreed = serde_json::json!([self.token, change, self.users, self.repository]);
+        let mut agreed = serde_json::json!([self.token, change, self.users, self.repository]);
+        if self.has_tenants() {
+            agreed = serde_json::json!([agreed, self.tenants, self.tikv_auth]);
+        }
         format!("{change}_{:.12x}", Sha256::digest(agreed.to_string()))
     }
 
@@ -83,6 +123,12 @@ impl Record {
         let users: Vec<_> = self.users.iter().map(user).collect();
         let authorities: Vec<_> = self.authorities.keys().collect();
         let repository = &self.repository;
-        format!("  users: {users:?}\n  authorities: {authorities:?}\n  backup-to: {repository:?}")
+        let mut lines = vec![format!("  users: {users:?}")];
+        if !self.tenants.is_empty() {
+            lines.push(format!("  tenants: {}", serde_json::json!(self.tenants)));
+        }
+        lines.extend(self.tikv_auth.map(|it| format!("  tikv-auth: {it}")));
+        lines.push(format!("  authorities: {authorities:?}\n  backup-to: {repository:?}"));
+        lines.join("\n")
     }
 }

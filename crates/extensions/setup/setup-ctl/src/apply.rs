@@ -1,4 +1,5 @@
-//! `ctl apply`: reconciles a running cluster by etcd's own calls, which every release serves.
+//! `ctl apply`: reconciles a running cluster by etcd's own calls, which every release serves. Only
+//! tenants need Quorate's.
 
 use std::{
     path::PathBuf,
@@ -8,14 +9,16 @@ use std::{
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
 use quorate_ctl::client::{channel::Channel, rpc::NO_TIMEOUT, session::Session};
-use quorate_description::{Access, RECORD_ROLE, Record, reconcile, summary};
+use quorate_description::{Access, Limits, Record, reconcile, summary};
+use quorate_etcd_client::Cause;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_kv::{
     TimelineRequest,
     auth::{AuthChange, ROOT},
 };
 use quorate_etcd_proto::{
     etcdserverpb as pb,
-    inspect::{TenantChange, tenant_change::Change},
+    inspect::{TenantChange, TenantsRequest, tenant_change::Change},
 };
 
 /// The longest wait for the backup that follows a change, and the pause between two questions.
@@ -66,12 +69,24 @@ async fn read_access(channel: &Channel, record: &Record) -> Result<Access, CliEr
         access.users.insert(name, roles);
     }
     for role in channel.unary(&pb::AuthRoleListRequest {}).await?.roles {
-        if role == RECORD_ROLE || record.users.contains_key(&role) {
+        if Access::needs_role(&role) || record.users.contains_key(&role) {
             let found = channel.unary(&pb::AuthRoleGetRequest { role: role.clone() }).await?;
             access.roles.insert(role, found.perm);
         }
     }
+    if record.has_tenants() || access.records_tenants(&record.token) {
+        access.limits = read_limits(channel, &access).await?;
+    }
     Ok(access)
+}
+
+async fn read_limits(channel: &Channel, access: &Access) -> Result<Option<Limits>, CliError> {
+    let Some(role) = access.role_of_tenants_level() else { return Ok(None) };
+    match channel.unary(&pb::AuthRoleGetRequest { role: role.to_owned() }).await {
+        Ok(_) => Ok(Some(channel.unary(&TenantsRequest::default()).await?.into())),
+        Err(error) if error.cause == Cause::Etcd(EtcdError::RoleNotFound) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> {
@@ -96,6 +111,9 @@ async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> 
         AuthChange::RoleAdd(name) => {
             channel.unary(&pb::AuthRoleAddRequest { name }).await.map(drop)
         }
+        AuthChange::RoleDelete(role) => {
+            channel.unary(&pb::AuthRoleDeleteRequest { role }).await.map(drop)
+        }
         AuthChange::RoleGrantPermission(request) => channel.unary(&request).await.map(drop),
         AuthChange::RoleRevokePermission(request) => channel.unary(&request).await.map(drop),
         AuthChange::QuotaSet(quota) => limit(Change::SetQuota(quota)).await,
@@ -104,8 +122,7 @@ async fn propose(channel: &Channel, change: AuthChange) -> Result<(), CliError> 
         AuthChange::TikvAuth(is_on) => limit(Change::TikvAuth(is_on)).await,
         other @ (AuthChange::Enable(false)
         | AuthChange::TokenKey(_)
-        | AuthChange::UserChangePassword(_)
-        | AuthChange::RoleDelete(_)) => {
+        | AuthChange::UserChangePassword(_)) => {
             return Err(anyhow!("a description never asks for `{other:?}`").into());
         }
     };

@@ -14,6 +14,7 @@ use clap::Subcommand;
 use quorate_ctl::{
     Extension,
     extension::{CtlVerbs, Hook, Place},
+    offline::restore::RestoreTerms,
 };
 use quorate_description::{Access, DECLARATION_BYTES_MAX, Declaration, reconcile};
 use quorate_etcd_kv::auth::{AuthChange, AuthStore};
@@ -46,11 +47,12 @@ fn read(file: &Path) -> anyhow::Result<Declaration> {
 fn reconcile_backup(
     file: &Path,
     backup: &AuthStore,
-    checks_repository: bool,
+    terms: RestoreTerms,
 ) -> anyhow::Result<Vec<AuthChange>> {
     let declared = read(file)?;
-    let access = Access::from(backup);
-    if checks_repository {
+    let mut access = Access::from(backup);
+    access.limits = terms.has_tenants.then(|| access.limits.take().unwrap_or_default());
+    if terms.checks_repository {
         declared.check_repository(&access)?;
     }
     Ok(reconcile(&declared, &access)?)

@@ -26,8 +26,8 @@ use quorate_etcd_disk::{
     identity::initial_identity,
 };
 use quorate_etcd_kv::{
-    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES, Store,
-    Timeline,
+    COMMAND_VERSION, FEATURE_LEVEL_FIRST, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES,
+    FEATURE_LEVEL_TENANTS, Store, Timeline,
     auth::{AuthChange, AuthStore},
     transfer::Loader,
 };
@@ -53,8 +53,17 @@ pub(crate) static KEY_REGISTRY: Slot<CertifiesCommits> = Slot::new();
 pub(crate) static DESCRIPTION: Slot<ReconcileAuth> = Slot::new();
 
 /// Returns the changes that give a backup's users and roles the rights of the description in a
-/// file, or refuses that description. The last argument is `--check-repository`.
-pub type ReconcileAuth = fn(&Path, &AuthStore, bool) -> anyhow::Result<Vec<AuthChange>>;
+/// file, or refuses that description.
+pub type ReconcileAuth = fn(&Path, &AuthStore, RestoreTerms) -> anyhow::Result<Vec<AuthChange>>;
+
+/// The flags of a restore that bear on its description.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreTerms {
+    /// `--check-repository`
+    pub checks_repository: bool,
+    /// Whether the new cluster has the feature level of quotas, rates and built-in roles.
+    pub has_tenants: bool,
+}
 
 /// Whether an encoded key registry says that its cluster certifies commits.
 pub type CertifiesCommits = fn(&[u8]) -> bool;
@@ -77,8 +86,8 @@ pub struct RestoreArgs {
     /// Forget the backup's revoked keys, and that it required signatures or certified commits
     #[arg(long)]
     drop_protections: bool,
-    /// Turn authentication on if the backup has it off, with root known by its certificate. For the
-    /// signing modes, whose members have no --initial-auth
+    /// Turn authentication on if the backup has it off, with root known by its certificate. For
+    /// members without --initial-auth
     #[arg(long)]
     enable_auth: bool,
     /// Leave out this user, such as one that was deleted after the backup; may be repeated
@@ -165,7 +174,7 @@ impl RestoreArgs {
         slot::refuse_absent(&format!("--consensus {}", self.consensus))?;
         if let Some(file) = &self.described.description {
             // A file that cannot be used is refused before the backup is loaded.
-            DESCRIPTION.require(DESCRIPTION_FLAG)?(file, &AuthStore::default(), false)?;
+            DESCRIPTION.require(DESCRIPTION_FLAG)?(file, &AuthStore::default(), self.terms())?;
         }
         if self.mark_compacted == Some(true) && self.bump_revision == 0 {
             return Err(bad_arguments("--mark-compacted needs --bump-revision above 0"));
@@ -264,11 +273,24 @@ impl RestoreArgs {
         Ok(loader.finish(applied)?)
     }
 
-    fn with_description(&self, loaded: Store) -> anyhow::Result<Store> {
+    fn terms(&self) -> RestoreTerms {
+        RestoreTerms {
+            checks_repository: self.described.check_repository,
+            has_tenants: !self.is_for_bft() && self.member.feature_level() >= FEATURE_LEVEL_TENANTS,
+        }
+    }
+
+    fn with_description(&self, mut loaded: Store) -> anyhow::Result<Store> {
         let Some(file) = &self.described.description else { return Ok(loaded) };
         let reconcile = DESCRIPTION.require(DESCRIPTION_FLAG)?;
-        let changes = reconcile(file, loaded.reader().auth(), self.described.check_repository)?;
         let applied = loaded.applied();
+        if self.terms().has_tenants {
+            // A backup has no level, and its limits show only from this one on.
+            let mut loader = Loader::open(loaded.into_engine())?;
+            loader.raise_level(FEATURE_LEVEL_TENANTS)?;
+            loaded = loader.finish(applied)?;
+        }
+        let changes = reconcile(file, loaded.reader().auth(), self.terms())?;
         let mut loader = Loader::open(loaded.into_engine())?;
         loader.change_auth(changes)?.with_context(|| format!("apply {}", file.display()))?;
         Ok(loader.finish(applied)?)

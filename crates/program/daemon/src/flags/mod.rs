@@ -47,7 +47,7 @@ use crate::{
 };
 use command_line::Given;
 use config_file::Setting;
-pub use config_file::{read_text, yaml_documents};
+pub use config_file::{read_text, repeated_yaml_key, yaml_documents};
 pub use configured_member::configured_member;
 pub use effective::EffectiveSetting;
 pub use help::grammar;

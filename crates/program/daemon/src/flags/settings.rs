@@ -58,6 +58,7 @@ pub struct Draft {
     /// Whether `--initial-cluster-state` is `existing`.
     pub(super) existing: bool,
     pub(super) has_initial_auth: bool,
+    pub(super) has_initial_tikv_auth: bool,
     pub(super) forces_new_cluster: bool,
     pub(super) forced_bump_revisions: u64,
     pub(super) replaces_damaged: bool,
@@ -128,6 +129,7 @@ impl Default for Draft {
             initial_cluster_token: server.initial_cluster_token,
             existing: false,
             has_initial_auth: false,
+            has_initial_tikv_auth: false,
             forces_new_cluster: false,
             forced_bump_revisions: 0,
             replaces_damaged: server.replaces_damaged,
@@ -246,6 +248,7 @@ impl Draft {
             is_accountable: false,
             account_mode: None,
             has_initial_auth: self.has_initial_auth,
+            has_initial_tikv_auth: self.has_initial_tikv_auth,
             forces_new_cluster: self.forces_new_cluster,
             forced_bump_revisions: self.forced_bump_revisions,
             replaces_damaged: self.replaces_damaged,

@@ -5,10 +5,11 @@
 //! clients are answered. A block whose purge is large takes several rounds; meanwhile the member
 //! votes, and later blocks wait. `catch_up` fetches and serves snapshots; `waiters` holds this
 //! member's requests; `clock` gives the time of its votes; `keys` acts on revocations,
-//! `settings` on changed settings, and `space` on a full disk.
+//! `settings` on changed settings, and `space` on a full disk; `initial_auth` precedes serving.
 
 mod catch_up;
 mod clock;
+mod initial_auth;
 mod keys;
 mod settings;
 mod signed;
@@ -45,7 +46,8 @@ use quorate_storage::{WalConfig, wal::SyncObserver};
 use tokio::sync::watch;
 
 use self::{
-    catch_up::CatchUp, clock::VoteClock, keys::KeyGossip, space::SpaceUpkeep, waiters::Waiters,
+    catch_up::CatchUp, clock::VoteClock, initial_auth::InitialAuth, keys::KeyGossip,
+    space::SpaceUpkeep, waiters::Waiters,
 };
 use crate::{
     approvals::Approvals,
@@ -96,6 +98,7 @@ pub struct BftNode {
     /// The members as of the last applied block.
     members: Vec<bft::Member>,
     waiters: Waiters,
+    initial_auth: InitialAuth,
     space: SpaceUpkeep,
     catch_up: CatchUp,
     compactor: AutoCompactor,
@@ -220,6 +223,7 @@ impl BftNode {
             machine,
             members: Vec::new(),
             waiters: Waiters::default(),
+            initial_auth: InitialAuth::default(),
             catch_up: CatchUp::default(),
             compactor: AutoCompactor::new(config.auto_compaction, Mono(0)),
             next_tick: Instant::now(),
@@ -354,7 +358,8 @@ impl BftNode {
         }
         // A snapshot shows only the last start that executed, so this one would hide a lost one.
         let follows = status.is_member && status.height > self.start_height;
-        if follows && !*shared.is_ready.borrow() && self.waiters.announcement.is_none() {
+        let is_unannounced = !*shared.is_ready.borrow() && self.waiters.announcement.is_none();
+        if follows && is_unannounced && self.settle_initial_auth()? {
             let request = Request::Announce(self.announcement());
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
@@ -470,6 +475,7 @@ impl BftNode {
                 self.publish_report();
                 shared.is_ready.send_replace(true);
             }
+            self.initial_auth.note_applied(number);
             self.waiters.answer(number, answer);
         }
         Ok(())

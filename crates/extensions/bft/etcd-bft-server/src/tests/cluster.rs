@@ -24,7 +24,7 @@ use super::{apply, empty_machine, put, request};
 use crate::{
     BftChannel, BftDirectory, BftFounding, BftHandle, BftNode, BftOrigin, BftPeers, BftStop,
     log::RecordLog,
-    request::PUT_KEY_BYTES_MAX,
+    request::{PUT_KEY_BYTES_MAX, Request},
     shared::{CONSOLE_MESSAGE_BYTES_MAX, PEER_INBOX_BYTES_MAX},
 };
 
@@ -367,4 +367,52 @@ fn foreign_hellos_and_a_lost_directory_are_refused_by_name() {
     assert!(wiped.origin().unwrap().is_none(), "one member may lie");
     wiped.take("c", &origin("c").hello(&keys("c"), vec![id], 0, &[]).unwrap()).unwrap();
     assert!(wiped.origin().unwrap_err().to_string().starts_with("this member has served before"));
+}
+
+#[tokio::test]
+async fn initial_auth_is_on_before_any_member_serves_and_a_late_member_leaves_it_off() {
+    fn asking(name: &str) -> ServerConfig {
+        ServerConfig { has_initial_auth: true, snapshot_count: 100_000, ..config(name) }
+    }
+    let network = Network::default();
+    let start = |name| {
+        Running::run(node_with(name, asking, &Arc::new(MemoryVfs::new()), &network), &network)
+    };
+    let first = ["a", "b", "c"].map(start);
+    for Running(member, _) in &first {
+        member.ready().await.unwrap();
+        assert!(member.reader().auth().is_enabled());
+    }
+    let disable = quorate_etcd_kv::auth::AuthChange::Enable(false).into();
+    let disable = Command::By(Caller::certified("root"), Box::new(disable));
+    first[0].0.order(Request::Command(disable.encode()), async { Ok(None) }).await.unwrap();
+    let late = start("d");
+    late.0.ready().await.unwrap();
+    assert!(!late.0.reader().auth().is_enabled());
+    first.into_iter().chain([late]).for_each(|member| member.stop(&network));
+}
+
+#[test]
+fn initial_auth_stops_a_new_cluster_that_takes_only_signed_changes() {
+    let network = Network::default();
+    let signed = |name: &str| founding(name).requiring_signatures(true);
+    let members = NAMES.map(|name| {
+        let mut own = signed(name);
+        for (other, _) in own.others() {
+            own.take(&other, &signed(&other).hello().unwrap()).unwrap();
+        }
+        let origin = own.origin().unwrap().unwrap();
+        let directory = BftDirectory::open(Arc::new(MemoryVfs::new()), "/member".as_ref()).unwrap();
+        let link = Arc::new(Link(origin.member_id(), Arc::clone(&network)));
+        let config = ServerConfig { has_initial_auth: true, ..config(name) };
+        let node = BftNode::start(&config, keys(name), origin, directory, link, Arc::default());
+        Running::run(node.unwrap(), &network)
+    });
+    quorate_test_support::wait_until("a stop", || members.iter().any(|it| it.1.is_finished()));
+    let ends = members.map(|Running(member, thread)| {
+        assert!(member.catching_up().is_some());
+        member.stop();
+        thread.join().unwrap()
+    });
+    assert!(ends.iter().any(|it| format!("{it:?}").contains("takes only signed changes")));
 }

@@ -123,6 +123,7 @@ impl Arguments {
     fn description(&self) -> Option<Description> {
         let mode = self.consensus.as_deref().and_then(Mode::parse);
         Some(Description {
+            tikv_auth: self.tikv.then_some(true),
             users: self.clients.clone(),
             mode: mode.unwrap_or(if self.tikv { Mode::Tikv } else { Mode::Raft }),
             shared_hosts: self.shared_hosts.clone(),

@@ -190,6 +190,54 @@ fn restore_brings_the_description_into_force_and_refuses_an_older_copy() {
 }
 
 #[test]
+fn tenants_come_into_force_while_serving_and_in_a_restore() {
+    let scratch = tempfile::tempdir().unwrap();
+    let home = scratch.path();
+    let flags = format!("--hosts=a=127.0.0.1:{} --backup-to={}/backups", free_ports(), text(home));
+    let line = format!("init prod --in-place --tikv --clients=app=/app/,ops {flags}");
+    run(home, &line).unwrap();
+    let members = start(home, &["a"]);
+    let listing = || wait_for(|| ctl(home, "quota list -w json"));
+    assert!(listing().contains(r#""tikv_auth":true"#), "{}", listing());
+
+    let path = home.join("prod/cluster.yaml");
+    let first = fs::read_to_string(&path).unwrap();
+    // The same flags fit a directory of a release that did not write this key.
+    fs::write(&path, first.replace("tikv-auth: true", "")).unwrap();
+    run(home, &line).unwrap();
+    let describe = |tenants: &str| fs::write(&path, format!("{first}tenants: {tenants}\n")).unwrap();
+    describe("{app: {quota-keys: 1, requests-per-second: 900}, ops: {roles: [builtin:backup]}}");
+    ctl(home, "quota set /hand/ --keys 7").unwrap();
+    take_steps(home, "").unwrap();
+    assert!(!run(home, "init prod").unwrap().contains("quorate ctl"));
+    let by = |user: &str, line: &str| {
+        let files = format!("prod/clients/{user}/tls");
+        ctl(home, &format!("--cert={files}.crt --key={files}.key {line}"))
+    };
+    by("app", "put /app/a b").unwrap();
+    by("app", "put /app/b b").unwrap_err();
+    by("ops", "snapshot save limited.db").unwrap();
+
+    describe("{}");
+    assert!(take_steps(home, "").unwrap().contains("lift a limit"));
+    let check = || {
+        let listed = wait_for(|| ctl(home, "quota list"));
+        assert!(listed.contains("/hand/") && !listed.contains("app"), "{listed}");
+        by("ops", "snapshot save refused.db").unwrap_err();
+    };
+    check();
+    drop(members);
+    fs::remove_dir_all(home.join("prod/hosts/a/data")).unwrap();
+    let restore = "backup restore limited.db --config-file=prod/hosts/a/quorate.yaml \
+                   --description=prod/description.yaml";
+    let refusal = run(home, &format!("{restore} --feature-level=6")).unwrap_err();
+    assert!(refusal.contains("need feature level 7"), "{refusal}");
+    run(home, restore).unwrap();
+    let _members = start(home, &["a"]);
+    check();
+}
+
+#[test]
 fn drill_serves_productions_data_beside_it() {
     let scratch = tempfile::tempdir().unwrap();
     let home = init(scratch.path(), &["a"]);
@@ -253,16 +301,22 @@ fn signing_modes_are_restored_with_authentication() {
         let flags = format!("--consensus={mode} --hosts={hosts} --backup-to={backups}");
         run(home, &format!("init prod --in-place {flags}")).unwrap();
         let members = start(home, names);
+        assert!(wait_for(|| ctl(home, "auth status")).contains("Status: true"), "{mode}");
         wait_for(|| ctl(home, "put greeting hello"));
         for user in ["kept", "retired"] {
             ctl(home, &format!("user add {user} --no-password")).unwrap();
         }
+        ctl(home, "auth disable").unwrap();
         // That member may not have applied those yet.
         wait_for(|| ctl(home, &format!("--endpoints={first} get greeting")));
         ctl(home, &format!("--endpoints={first} snapshot save open.db")).unwrap();
         drop(members);
         for name in names {
             fs::remove_dir_all(home.join(format!("prod/hosts/{name}/data"))).unwrap();
+            // Without the flag, only the restore turns authentication on.
+            let path = home.join(format!("prod/hosts/{name}/quorate.yaml"));
+            let own = fs::read_to_string(&path).unwrap();
+            fs::write(path, own.replace("initial-auth: true", "")).unwrap();
             let file = format!("--config-file=prod/hosts/{name}/quorate.yaml");
             let line = format!("backup restore open.db --enable-auth {file} --drop-user=absent");
             assert!(
@@ -312,6 +366,7 @@ fn check_names_what_would_stop_the_start_and_writes_nothing() {
         ("a/backup.pub", "a/ca.crt", "--backup-encrypt-to"),
         ("/backups\"", "/file/backups\"", "would serve, but cannot use --archive-to"),
         ("client-cert-auth: true", "client-cert-auth: false", "--initial-auth needs"),
+        ("initial-auth: true", "initial-tikv-auth: true", "--initial-tikv-auth needs"),
     ] {
         let refusal = check(from, to).unwrap_err();
         assert!(refusal.contains(words), "{to}: {refusal}");

@@ -116,6 +116,20 @@ pub fn yaml_documents(text: &str, name: &str) -> Result<Vec<serde_json::Value>, 
     Ok(documents.iter().map(|document| convert(document)).collect())
 }
 
+/// A key that some map of a well-formed YAML file has twice. [`yaml_documents`] keeps the later one.
+pub fn repeated_yaml_key(text: &str) -> Option<String> {
+    fn within(node: &Node) -> Option<String> {
+        match &node.value {
+            Value::Null | Value::Plain(_) | Value::Text(_) => None,
+            Value::List(items) => items.iter().find_map(|item| within(item)),
+            Value::Map(entries) => entries.iter().find_map(|it| {
+                it.is_replaced.then(|| it.key.to_string()).or_else(|| within(&it.node))
+            }),
+        }
+    }
+    yaml::documents(text).ok()?.iter().find_map(|document| within(document))
+}
+
 pub(super) fn parse(text: &str, name: &str) -> Result<File, String> {
     let documents =
         yaml::documents(text).map_err(|(line, what)| format!("{name}:{line}: {what}"))?;

@@ -16,11 +16,21 @@ pub(super) const FLAGS: &[Flag] = &[
     switch(
         "initial-auth",
         "'false'",
-        Modes::RAFT,
+        Modes::MEMBERS,
         Protects::Access,
         |draft, value| values::boolean(value).map(|is_on| draft.has_initial_auth = is_on),
         "In a new or restored cluster, add root without a password and enable \
          authentication. Needs --client-cert-auth, since root is known by its certificate.",
+    )
+    .per_member()
+    .own(),
+    switch(
+        "initial-tikv-auth",
+        "'false'",
+        Modes::RAFT,
+        Protects::Access,
+        |draft, value| values::boolean(value).map(|is_on| draft.has_initial_tikv_auth = is_on),
+        "In a new cluster, also enforce users and roles on TiKV's API. Needs --initial-auth.",
     )
     .per_member()
     .own(),
@@ -89,10 +99,17 @@ pub(in crate::flags) fn check_initial_auth(
     server: &ServerConfig,
     mode: Modes,
 ) -> Result<(), String> {
+    if server.has_initial_tikv_auth && !(server.has_initial_auth && mode == Modes::RAFT) {
+        return Err(
+            "--initial-tikv-auth needs --initial-auth, at a member with --consensus raft: \
+                    add that, or leave it out"
+                .to_owned(),
+        );
+    }
     let problem = if !server.has_initial_auth {
         return Ok(());
-    } else if mode != Modes::RAFT {
-        "is for members with --consensus raft: leave it out, and run `quorate ctl auth enable`"
+    } else if mode == Modes::JOINED_STORE {
+        "is for members: leave it out at a joined store"
     } else if server.features().has(quorate_duties::Feature::Standby) {
         "is not for a standby, which has its source's users: leave it out"
     } else if !server.auth.client_cert_auth || !server.requires_client_certs {

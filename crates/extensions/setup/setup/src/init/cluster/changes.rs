@@ -61,9 +61,9 @@ impl Changes {
             ensure!(
                 superseded == Some(&self.declare(directory, next)?.record.supersede_id(change)),
                 "--supersede: cluster.yaml does not agree with that change, so it could bring back \
-                 retired users and former rights. Give it exactly the users and the backup-to that \
-                 the refusal showed, and copy the whole id. To see the refusal again, leave out \
-                 --supersede. Make other edits after this run"
+                 retired users and former rights. Give it exactly the users, tenants, tikv-auth and \
+                 backup-to that the refusal showed, and copy the whole id. To see the refusal \
+                 again, leave out --supersede. Make other edits after this run"
             );
             self.ids.push(change.to_owned());
             // The lost directory may have changed any of these prefixes.
@@ -105,6 +105,8 @@ impl Changes {
             change: self.ids.last().cloned().unwrap_or_default(),
             repository: repository::place(&wanted.backup_to).map_err(|why| anyhow!(why))?,
             users: users.map(|it| (it.name.clone(), it.prefix.clone())).collect(),
+            tenants: wanted.tenants.clone(),
+            tikv_auth: wanted.tikv_auth,
             retired_users: written.retired_users.iter().cloned().collect(),
             ..Record::default()
         };

@@ -133,8 +133,10 @@ impl Configuration {
             file("ca.crt")
         );
         let mode = written.wanted.mode;
-        let (auth, of_mode) = if mode.signs() {
-            let lines = format!(
+        let tikv_auth =
+            if written.wanted.tikv_auth == Some(true) { "initial-tikv-auth: true\n" } else { "" };
+        let of_mode = if mode.signs() {
+            format!(
                 "consensus: {}\ntrusted-root-file: {}\nsigning-cert-file: {}\nsigning-key-file: {}\n\n\
                  backup-dir: {}\nbackup-interval: 1h\nbackup-keep: 24\nbackup-encrypt-to: {}\n",
                 mode.name(),
@@ -143,14 +145,10 @@ impl Configuration {
                 file("signing.key"),
                 yaml(&backups.url()),
                 file("backup.pub"),
-            );
-            ("", lines)
+            )
         } else {
             let tikv = if mode == Mode::Tikv { "tikv: true\n\n" } else { "" };
-            (
-                "initial-auth: true\n",
-                format!("{tikv}{}", backups.settings(&format!("{files}/backup.pub"))),
-            )
+            format!("{tikv}{}", backups.settings(&format!("{files}/backup.pub")))
         };
         let content = format!(
             "# Keys are the flags of `quorate server --help`. After a change: quorate check-config FILE
@@ -169,7 +167,8 @@ initial-advertise-peer-urls: {peer}
 initial-cluster: {members}
 initial-cluster-token: {token}
 initial-cluster-state: new
-{auth}
+initial-auth: true
+{tikv_auth}
 client-transport-security:
 {tls}
 peer-transport-security:

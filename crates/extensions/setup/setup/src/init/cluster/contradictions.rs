@@ -222,6 +222,9 @@ fn check_record(Situation { act, seen, declared, .. }: &Situation<'_>) -> Result
     let Some(Cluster { access, .. }) = &seen.cluster else { return Ok(()) };
     let checked = if act.restores_own_backups() {
         declared.check_repository(access)
+    } else if matches!(act, Act::Restore { .. } | Act::Renew { .. }) {
+        // A restore replaces this cluster's limits and level, and a renewal applies nothing.
+        declared.check_order(access)
     } else {
         reconcile(declared, access).map(drop)
     };

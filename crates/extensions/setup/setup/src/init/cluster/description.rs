@@ -5,10 +5,11 @@
 use std::{ops::RangeInclusive, path::Path};
 
 use anyhow::anyhow;
-use quorate_daemon::flags::{read_text, yaml_documents};
+use quorate_daemon::flags::{read_text, repeated_yaml_key, yaml_documents};
 use quorate_etcd_kv::auth::ROOT;
 use serde_json::{Map, Value};
 
+use super::tenants::{self, Tenants};
 use crate::init::{
     hosts::{self, Host},
     target::Backups,
@@ -47,7 +48,7 @@ impl Mode {
         }
     }
 
-    /// Such members have signing keys, and neither archive nor enable authentication by themselves.
+    /// Such members have signing keys, and do not archive.
     pub(super) fn signs(self) -> bool {
         matches!(self, Self::Accountable | Self::Bft)
     }
@@ -102,6 +103,9 @@ impl User {
 pub(in crate::init) struct Description {
     pub(in crate::init) hosts: Vec<Host>,
     pub(in crate::init) users: Vec<User>,
+    pub(in crate::init) tenants: Tenants,
+    /// Whether TiKV's API enforces users and roles. `None` leaves that to the operator.
+    pub(in crate::init) tikv_auth: Option<bool>,
     pub(in crate::init) backup_to: String,
     pub(in crate::init) mode: Mode,
     pub(in crate::init) shared_hosts: Vec<String>,
@@ -117,6 +121,8 @@ impl Description {
         Self {
             hosts,
             users: Vec::new(),
+            tenants: Tenants::default(),
+            tikv_auth: None,
             backup_to,
             mode: Mode::Raft,
             shared_hosts: Vec::new(),
@@ -146,6 +152,9 @@ impl Description {
         Ok(Self {
             hosts: keys.list("hosts", Host::parse)?,
             users: keys.list("users", User::parse)?,
+            tenants: keys.optional("tenants", tenants::parse)?.unwrap_or_default(),
+            tikv_auth: keys
+                .optional("tikv-auth", |it| it.as_bool().ok_or("give true or false".into()))?,
             backup_to: keys.text("backup-to", |it| Ok(it.to_owned()))?,
             mode: keys.text("mode", mode)?,
             shared_hosts: keys.list("shared-hosts", |it| Ok(it.to_owned()))?,
@@ -185,6 +194,7 @@ impl Description {
                 "{other:?} is not a host name or IP address; give it without scheme and port"
             ));
         }
+        tenants::check(self)?;
         hosts::check(&self.hosts, &users)?;
         if !is_in_place {
             hosts::check_installed(&self.hosts)?;
@@ -214,7 +224,7 @@ impl Description {
 hosts: {hosts}
 # NAME, or NAME=PREFIX for a user that may read and write that prefix and nothing else.
 users: {users}
-backup-to: {backup_to}
+{tenants}backup-to: {backup_to}
 # raft, tikv, accountable or bft. Later, only raft can become tikv.
 mode: {mode}
 # Further names of any member, such as a load balancer's.
@@ -229,6 +239,7 @@ authorities: {authorities:?}
 ",
             hosts = list(self.hosts.iter().map(Host::text)),
             users = list(self.users.iter().map(User::text)),
+            tenants = tenants::to_yaml(self),
             backup_to = yaml(&self.backup_to),
             mode = mode.name(),
             shared_hosts = list(self.shared_hosts.iter().cloned()),
@@ -308,8 +319,8 @@ fn list(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.map(word).collect::<Vec<_>>().join(", "))
 }
 
-/// The keys of a file that have not been read yet. All are required: a lost line must not retire
-/// every user.
+/// The keys of a file that have not been read yet. Those of the first release are required: a lost
+/// line must not retire every user.
 struct Keys(Map<String, Value>);
 
 impl Keys {
@@ -323,10 +334,7 @@ impl Keys {
         let Ok([Value::Object(map)]) = <[Value; 1]>::try_from(documents) else {
             anyhow::bail!("{name} is not one map of keys: delete it, and it is written again");
         };
-        let spelled = text.lines().filter_map(|it| it.split_once(':'));
-        let spelled = spelled.map(|it| it.0.trim().trim_matches(['"', '\'']));
-        let count = |key: &str| spelled.clone().filter(|it| *it == key).count();
-        if let Some(key) = map.keys().find(|key| count(key) > 1) {
+        if let Some(key) = repeated_yaml_key(&text) {
             anyhow::bail!("{name}: {key} is given twice: keep one");
         }
         let mut keys = Self(map);
@@ -341,6 +349,14 @@ impl Keys {
 
     fn take(&mut self, key: &str) -> Result<Value, String> {
         self.0.remove(key).ok_or_else(|| format!("{key} is missing: put it back"))
+    }
+
+    fn optional<T>(
+        &mut self,
+        key: &str,
+        parse: impl Fn(&Value) -> Result<T, String>,
+    ) -> Result<Option<T>, String> {
+        self.0.remove(key).map(|it| parse(&it).map_err(|why| format!("{key}: {why}"))).transpose()
     }
 
     fn text<T>(

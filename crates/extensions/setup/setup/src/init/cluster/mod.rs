@@ -18,6 +18,7 @@ mod keys;
 mod probe;
 mod repository;
 mod steps;
+mod tenants;
 #[cfg(test)]
 mod tests;
 
@@ -77,7 +78,9 @@ pub(super) fn create(
     wanted.check(is_in_place).map_err(CliError::Usage)?;
     if directory.join(WRITTEN).exists() {
         let written = Written::read(&directory.join(WRITTEN))?;
-        let is_same = Description::read(&directory.join(DESCRIPTION))? == wanted;
+        let described = Description::read(&directory.join(DESCRIPTION))?;
+        // No flag chooses it, and an earlier release did not write it.
+        let is_same = described == Description { tikv_auth: described.tikv_auth, ..wanted };
         if is_same && written.is_in_place == is_in_place {
             return update(directory, &Act::Update, None);
         }

@@ -4,18 +4,22 @@ use std::{io, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::join_all;
-use quorate_description::{Access, RECORD_ROLE};
-use quorate_dial::{Target, grpc::Channel};
+use quorate_description::{Access, Limits};
+use quorate_dial::{
+    Target,
+    grpc::{CallError, Channel, Code},
+};
 use quorate_etcd_client::Unary;
 use quorate_etcd_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
     AuthUserListRequest, Member, MemberListRequest,
 };
+use quorate_etcd_proto::inspect::TenantsRequest;
 use quorate_keys::pki::last_certificate;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 use rustls::CertificateError;
 
-use super::{description::Written, keys::authority_path};
+use super::{Mode, description::Written, keys::authority_path};
 use crate::init::hosts::Host;
 
 /// The time for a connection, and for each call. It covers an election.
@@ -182,11 +186,33 @@ async fn access(channel: &Channel, next: &Written) -> Result<Access> {
         access.users.insert(name, roles);
     }
     let roles = call(channel, AuthRoleListRequest {}).await?.roles;
-    for role in roles.into_iter().filter(|it| it == RECORD_ROLE || is_described(it)) {
+    for role in roles.into_iter().filter(|it| Access::needs_role(it) || is_described(it)) {
         let permissions = call(channel, AuthRoleGetRequest { role: role.clone() }).await?.perm;
         access.roles.insert(role, permissions);
     }
+    let wanted = &next.wanted;
+    if wanted.mode == Mode::Tikv
+        || !wanted.tenants.is_empty()
+        || access.records_tenants(&next.token)
+    {
+        access.limits = limits(channel, &access).await?;
+    }
     Ok(access)
+}
+
+async fn limits(channel: &Channel, access: &Access) -> Result<Option<Limits>> {
+    let Some(role) = access.role_of_tenants_level() else { return Ok(None) };
+    let is_unknown = |error: &anyhow::Error| {
+        matches!(
+            error.downcast_ref(),
+            Some(CallError::Status { code: Code::FailedPrecondition, .. })
+        )
+    };
+    match call(channel, AuthRoleGetRequest { role: role.to_owned() }).await {
+        Ok(_) => Ok(Some(call(channel, TenantsRequest::default()).await?.into())),
+        Err(error) if is_unknown(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 async fn call<R: Unary>(channel: &Channel, request: R) -> Result<R::Response> {

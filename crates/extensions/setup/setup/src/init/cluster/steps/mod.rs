@@ -239,7 +239,8 @@ impl<'a> Writer<'a> {
         self.heading("Start the members.");
         self.lines.push(format!("touch {}/{FOUNDED}", self.at));
         self.start_all();
-        self.apply();
+        // A new cluster raises its feature level shortly after the last founder has started.
+        self.apply(if self.situation.declared.record.has_tenants() { "retry " } else { "" });
         self.heading("Then check the cluster: quorate ctl doctor --production");
     }
 
@@ -464,9 +465,9 @@ impl<'a> Writer<'a> {
         self.ctl("", "auth enable");
     }
 
-    fn apply(&mut self) {
+    fn apply(&mut self, prefix: &str) {
         self.heading("Give the users their rights, and record the description in the cluster.");
-        self.ctl("", &format!("apply {}/{DECLARATION}", self.at));
+        self.ctl(prefix, &format!("apply {}/{DECLARATION}", self.at));
     }
 
     /// Applies the description unless it is in force, and warns of all that this takes away.
@@ -480,17 +481,39 @@ impl<'a> Writer<'a> {
         {
             self.warn(&format!("{name} was retired. Its former certificates count again, unless the authority was replaced since."));
         }
+        let is_enforced = access.limits.as_ref().is_some_and(|it| it.tikv_auth);
+        if self.mode() == Mode::Tikv && next.wanted.tikv_auth.is_none() && !is_enforced {
+            self.warn(&format!(
+                "Any certificate may use all of TiKV's API. To enforce users and roles there, add \
+                 `tikv-auth: true` to {DESCRIPTION}."
+            ));
+        }
         // A refusal has ended this run already, and `ctl apply` would repeat it.
         let changes = reconcile(declared, access);
         for change in changes.iter().flatten() {
             match (change, summary(change)) {
-                (AuthChange::UserDelete(name), _) => self.warn_of_retired_user(name),
+                (AuthChange::UserDelete(name), _) => self.warn_of_retired_user(name, access),
                 (
-                    AuthChange::UserRevokeRole(_) | AuthChange::RoleRevokePermission(_),
+                    AuthChange::UserRevokeRole(_)
+                    | AuthChange::RoleRevokePermission(_)
+                    | AuthChange::RoleDelete(_),
                     Some(line),
                 ) => {
                     self.warn(&format!(
                         "The steps take away a right that is not described: {line}"
+                    ));
+                }
+                (AuthChange::TikvAuth(true), _) => self.warn(
+                    "The steps close TiKV's API to all but root and the users with rights there.",
+                ),
+                (AuthChange::TikvAuth(false), _) => {
+                    self.warn("The steps open all of TiKV's API to every certificate.");
+                }
+                (_, Some(line))
+                    if access.limits.as_ref().is_some_and(|it| it.is_lifted_by(change)) =>
+                {
+                    self.warn(&format!(
+                        "The steps lift a limit that is no longer described: {line}"
                     ));
                 }
                 (_, Some(line)) => self.comment(&line),
@@ -498,15 +521,16 @@ impl<'a> Writer<'a> {
             }
         }
         if !changes.is_ok_and(|it| it.is_empty()) {
-            self.apply();
+            self.apply("");
         }
     }
 
-    fn warn_of_retired_user(&mut self, name: &str) {
+    fn warn_of_retired_user(&mut self, name: &str, access: &Access) {
         self.warn(&format!("The steps delete the user {name}."));
-        if self.mode() == Mode::Tikv {
+        if self.mode() == Mode::Tikv && access.limits.is_none() {
             self.warn(&format!(
-                "{name}'s certificate still opens TiKV's API, until the authority is replaced."
+                "At this feature level, {name}'s certificate still opens TiKV's API: first run \
+                 `quorate ctl upgrade finalize`, or replace the authority."
             ));
         }
     }

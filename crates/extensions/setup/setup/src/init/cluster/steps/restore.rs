@@ -156,7 +156,7 @@ impl Writer<'_> {
         let confined = listed(record.users.iter().filter(|it| it.1.is_some()).map(|it| it.0));
         if !confined.is_empty() {
             self.warn(&format!(
-                "The restore leaves these users no right but their prefixes: {confined}."
+                "The restore leaves these users no right but the described ones and their prefixes: {confined}."
             ));
         }
     }

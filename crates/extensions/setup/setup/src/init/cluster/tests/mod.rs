@@ -4,6 +4,7 @@ mod drill;
 mod first_release;
 mod record;
 mod restore;
+mod tenants;
 mod untaken_steps;
 
 use std::{fs, path::PathBuf, process::Command};

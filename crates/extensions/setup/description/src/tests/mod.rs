@@ -1,5 +1,7 @@
 //! Reconciliations, applied to a real key space.
 
+mod tenants;
+
 use quorate_engine::MemoryEngine;
 use quorate_etcd_kv::{Applied, Store, auth::AuthChange, transfer::Loader};
 use quorate_etcd_proto::{
@@ -31,6 +33,7 @@ fn declared(changes: &str, users: &str) -> Declaration {
 fn store_after(changes: &[AuthChange]) -> Store {
     let mut loader = Loader::open(Box::new(MemoryEngine::new())).unwrap();
     loader.change_auth(changes.to_vec()).unwrap().unwrap();
+    loader.raise_level(quorate_etcd_kv::FEATURE_LEVEL_TENANTS).unwrap();
     loader.finish(Applied { index: 1, term: 1 }).unwrap()
 }
 
