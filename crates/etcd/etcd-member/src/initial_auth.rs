@@ -1,9 +1,9 @@
 //! The changes by which `--initial-auth` turns authentication on, in every mode of consensus.
 //!
 //! A member adds the user `root`, without a password, and enables authentication, on the server's
-//! own authority. Any member may take the next step. A restored cluster is a new one, whatever users
-//! its backup had. One that has served is left alone once its users were changed otherwise, or
-//! authentication was disabled.
+//! own authority. Any member may take the next step. A restored cluster is a new one, whatever
+//! users its backup had. One that has served is left alone once its users were changed otherwise,
+//! or authentication was disabled.
 
 use quorate_etcd_kv::auth::{AuthChange, AuthStore};
 

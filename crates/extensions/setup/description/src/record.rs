@@ -12,7 +12,7 @@ pub const RECORD_ROLE: &str = "quorate/description";
 /// The start of the permission's key, before the record's JSON. It names the format.
 const KEY_START: &str = "quorate/description/1:";
 
-/// The start of the role that holds a user's described rights on TiKV's API, before the user's name.
+/// Precedes a user's name, in the role that holds its described rights on TiKV's API.
 const TIKV_ROLE_START: &str = "quorate/tikv/";
 
 pub(crate) fn tikv_role(user: &str) -> String {

@@ -116,7 +116,7 @@ pub fn yaml_documents(text: &str, name: &str) -> Result<Vec<serde_json::Value>, 
     Ok(documents.iter().map(|document| convert(document)).collect())
 }
 
-/// A key that some map of a well-formed YAML file has twice. [`yaml_documents`] keeps the later one.
+/// A key that a map of a well-formed YAML file has twice. [`yaml_documents`] keeps the later one.
 pub fn repeated_yaml_key(text: &str) -> Option<String> {
     fn within(node: &Node) -> Option<String> {
         match &node.value {

@@ -1,4 +1,4 @@
-//! The key `tenants` of `cluster.yaml`: each user's limits, built-in roles and rights on TiKV's API.
+//! `tenants` in `cluster.yaml`: each user's limits, built-in roles and rights on TiKV's API.
 
 use quorate_cli_common::flags::sizes;
 use quorate_description::{Tenant, TikvKeys, TikvRights};
