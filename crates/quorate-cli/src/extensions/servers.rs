@@ -9,6 +9,8 @@ const PRESENT: &[&dyn DaemonExtension] = &[
     &quorate_advice_daemon::Advice,
     #[cfg(feature = "backups")]
     &quorate_backups_daemon::Backups,
+    #[cfg(feature = "playground")]
+    &quorate_playground_daemon::Playground,
     #[cfg(feature = "console")]
     &quorate_console_daemon::WebConsole,
     #[cfg(feature = "tikv")]
@@ -133,6 +135,7 @@ const CLAIMS: &[AbsentExtension] = &[
         flags: &[],
         files: &[],
     },
+    AbsentExtension { name: "playground", commands: &[], flags: &[], files: &[] },
     AbsentExtension { name: "stories", commands: &[], flags: &[], files: &[] },
 ];
 

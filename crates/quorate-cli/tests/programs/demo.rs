@@ -26,6 +26,7 @@ impl Demo {
         let endpoints = [0, 100, 200].map(|more| format!("127.0.0.1:{}", port + more));
         assert_eq!(ready, format!("ready endpoints={}", endpoints.join(",")));
         assert_eq!(lines.pop().unwrap(), format!("console http://127.0.0.1:{port}/ui"));
+        assert!(lines.pop().unwrap().starts_with("playground http://127.0.0.1:"));
         Self { program, port, nodes: lines.iter().map(|line| node(line)).collect() }
     }
 

@@ -1,0 +1,251 @@
+// The page's controls, its clock and its address.
+
+import { assign, byId, html, setText } from "./dom.js";
+import { drawLogs } from "./logs.js";
+import { drawDetails, drawEvents, drawSafety } from "./panels.js";
+import { drawRing } from "./ring.js";
+import { Session } from "./session.js";
+import { fetchCounterexample, fetchMenu, isLive } from "./source.js";
+import { sentenceOf } from "./timeline.js";
+
+/** Simulated milliseconds in a second at the speed 1×. */
+const PACE_MS = 30;
+/** Time runs this much faster while no message is in flight. */
+const IDLE_FACTOR = 3;
+/** A longer gap between frames, as in a hidden tab, counts as this long. */
+const FRAME_MS_MAX = 100;
+const FREE_PLAY =
+  "Write, crash a node, cut a link or drop a message, and try to break a safety property. " +
+  "Rewind to try something else. The address of this page replays your run. New to Raft? Choose a lesson above.";
+
+const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+const menu = /** @type {HTMLSelectElement} */ (document.getElementById("menu"));
+const setup = /** @type {HTMLDialogElement} */ (document.getElementById("setup"));
+
+/** @type {Session | undefined} */
+let session;
+let selection = "";
+let isPlaying = false;
+/** The time of the last frame, while another is requested. */
+let frameTime = 0;
+/** Requests run one at a time, and the clock waits for them. */
+let queue = Promise.resolve();
+let pending = 0;
+
+/** @param {() => Promise<void>} task */
+function enqueue(task) {
+  pending++;
+  assign(document.body, { "aria-busy": "true" });
+  queue = queue
+    .then(task)
+    .catch((error) => {
+      isPlaying = false;
+      setText(byId("error"), `Error: ${error.message}`);
+      byId("error").scrollIntoView({ block: "nearest" });
+    })
+    .then(() => {
+      pending--;
+      draw();
+      assign(document.body, { "aria-busy": String(pending > 0) });
+    });
+}
+
+/**
+ * @param {() => Promise<Session>} open
+ * @param {boolean} autoplay
+ */
+function load(open, autoplay) {
+  enqueue(async () => {
+    session = await open();
+    selection = "";
+    setText(byId("error"), "");
+    menu.value = session.lesson ?? "";
+    setPlaying(autoplay && !reducedMotion.matches);
+  });
+}
+
+/** An address that names a time opens paused. */
+function loadAddress() {
+  const hash = location.hash.slice(1);
+  load(() => Session.open(hash), !new URLSearchParams(hash).has("at"));
+}
+
+/** @param {string} hash */
+function navigate(hash) {
+  history.pushState(null, "", `#${hash}`);
+  loadAddress();
+}
+
+function saveAddress() {
+  history.replaceState(null, "", `#${session.hash}`);
+}
+
+/** @param {boolean} value */
+function setPlaying(value) {
+  isPlaying = value;
+  if (isPlaying && !frameTime) {
+    frameTime = performance.now();
+    requestAnimationFrame(onFrame);
+  }
+  draw();
+}
+
+/** @param {number} now */
+function onFrame(now) {
+  if (isPlaying && !pending) {
+    const isIdle = session.timeline.at(session.time).messages.size === 0;
+    const pace = PACE_MS * Number(byId("speed").value) * (isIdle ? IDLE_FACTOR : 1);
+    const seconds = Math.max(Math.min(now - frameTime, FRAME_MS_MAX), 0) / 1000;
+    const stop = session.chapters.find(({ end }) => end > session.time)?.end ?? Infinity;
+    session.seek(Math.min(session.time + pace * seconds, stop));
+    if (session.time === stop || session.isOver) pauseAfter(() => {});
+    else if (session.needsSteps) enqueue(() => session.fetchSteps());
+    draw();
+  }
+  frameTime = isPlaying ? now : 0;
+  if (isPlaying) requestAnimationFrame(onFrame);
+}
+
+/**
+ * Moves in time, and stays there.
+ * @param {() => void} move
+ */
+function pauseAfter(move) {
+  if (!session) return;
+  move();
+  setPlaying(false);
+  saveAddress();
+  if (session.needsSteps) enqueue(() => session.fetchSteps());
+}
+
+function togglePlaying() {
+  if (isPlaying || !session) return pauseAfter(() => {});
+  if (session.isOver) session.seek(0);
+  setPlaying(true);
+}
+
+/** Plays the next chapter. With reduced motion, it shows that chapter's end. */
+function nextChapter() {
+  if (session.isOver) return navigate(lessonHash(menu.options[menu.selectedIndex + 1]?.value ?? ""));
+  const end = session.chapters.find(({ end }) => end > session.time).end;
+  if (reducedMotion.matches) return pauseAfter(() => session.seek(end));
+  if (isPlaying) session.seek(end);
+  setPlaying(!session.isOver);
+}
+
+/** @param {string} name */
+function lessonHash(name) {
+  return name && `lesson=${name}`;
+}
+
+/** @param {Event} event */
+function select(event) {
+  const subject = /** @type {Element} */ (event.target).closest("[data-subject]");
+  selection = subject?.getAttribute("data-subject") ?? "";
+  // The message would be gone before its details are read.
+  if (selection.startsWith("message")) pauseAfter(() => {});
+  draw();
+}
+
+/** @param {Event} event */
+function act(event) {
+  const action = /** @type {Element} */ (event.target).getAttribute("data-action");
+  if (!action) return;
+  enqueue(async () => {
+    await session.act(action);
+    menu.value = "";
+    setText(byId("error"), "");
+    saveAddress();
+  });
+}
+
+/** @param {KeyboardEvent} event */
+function onKey(event) {
+  const target = /** @type {Element} */ (event.target);
+  if (event.altKey || event.ctrlKey || event.metaKey || target.closest("input, select, dialog, #logs")) return;
+  if (target.closest("[data-subject]") && ["Enter", " "].includes(event.key)) select(event);
+  else if (event.key === " " && !target.closest("button")) togglePlaying();
+  else if (event.key === "ArrowRight") pauseAfter(() => session.stepForward());
+  else if (event.key === "ArrowLeft") pauseAfter(() => session.stepBack());
+  else return;
+  event.preventDefault();
+}
+
+function draw() {
+  if (!session) return;
+  const { timeline, time, chapters, chapter } = session;
+  const state = timeline.at(time);
+  // With reduced motion, the picture changes only at steps.
+  drawRing(state, reducedMotion.matches ? state.last.at : time, selection, timeline.steps[state.count]);
+  drawLogs(state);
+  drawDetails(timeline, state, selection, session.mayAct);
+  drawSafety(timeline, time);
+  drawEvents(timeline, state);
+
+  const query = new URLSearchParams(session.run);
+  const bug = query.has("bug") ? ` · with the bug ${query.get("bug")}` : "";
+  setText(byId("title"), session.title ?? "Free play");
+  setText(byId("progress"), chapter < 0 ? `seed ${query.get("seed")}${bug}` : `${chapter + 1} of ${chapters.length}`);
+  setText(byId("narration"), chapters[chapter]?.text ?? FREE_PLAY);
+  byId("chapters").hidden = chapter < 0;
+  const isLast = menu.selectedIndex === menu.options.length - 1;
+  const onward = isLast ? menu.options[0].text : "Next lesson";
+  setText(byId("next"), session.isOver ? onward : "Next");
+  setText(byId("play"), isPlaying ? "Pause" : "Play");
+  // Sentences pass too quickly for a screen reader while time runs.
+  setText(assign(byId("rule"), { "aria-live": isPlaying ? "off" : "polite" }), currentRule(state.count));
+  setText(byId("clock"), `${Math.floor(time)} ms`);
+  assign(byId("time"), { min: timeline.base.at, max: timeline.end }).value = String(Math.floor(time));
+}
+
+/**
+ * The sentence about the last of `count` steps. While time runs, routine steps are passed over.
+ * @param {number} count
+ */
+function currentRule(count) {
+  const { steps } = session.timeline;
+  const at = steps[count - 1]?.at;
+  const event = steps.findLast((step, place) => place < count && step.event !== undefined);
+  const step = event && (isPlaying || event.at === at) ? event : steps[count - 1];
+  return step ? sentenceOf(step) : "";
+}
+
+document.body.classList.toggle("recorded", !isLive);
+byId("play").addEventListener("click", togglePlaying);
+byId("forward").addEventListener("click", () => pauseAfter(() => session.stepForward()));
+byId("back").addEventListener("click", () => pauseAfter(() => session.stepBack()));
+byId("next").addEventListener("click", nextChapter);
+byId("previous").addEventListener("click", () => pauseAfter(() => session.seek(session.chapters[session.chapter - 1]?.end ?? 0)));
+byId("time").addEventListener("input", () => {
+  session?.seek(byId("time").valueAsNumber);
+  setPlaying(false);
+});
+byId("time").addEventListener("change", () => pauseAfter(() => {}));
+// A message moves on between the press and the release.
+byId("ring").addEventListener("pointerdown", select);
+// A screen reader's click comes without a pointer.
+byId("ring").addEventListener("click", (event) => event.detail || select(event));
+byId("tools").addEventListener("click", act);
+byId("actions").addEventListener("click", act);
+menu.addEventListener("change", () => navigate(lessonHash(menu.value)));
+byId("new").addEventListener("click", () => setup.showModal());
+setup.addEventListener("submit", (event) => {
+  if (event.submitter.getAttribute("value") !== "start") return;
+  const form = new FormData(setup.querySelector("form"));
+  navigate(`nodes=${Number(form.get("nodes"))}&seed=${Number(form.get("seed"))}&bug=${form.get("bug")}`);
+});
+byId("open").addEventListener("click", () => byId("file").click());
+byId("file").addEventListener("change", () => {
+  const [file] = byId("file").files;
+  if (file) load(async () => new Session(await fetchCounterexample(file)), true);
+  byId("file").value = "";
+});
+addEventListener("keydown", onKey);
+addEventListener("hashchange", loadAddress);
+
+enqueue(async () => {
+  const lessons = (await fetchMenu()).map(([name, title], place) => [name, `${place + 1}. ${title}`]);
+  const choices = isLive ? [["", "Free play"], ...lessons] : lessons;
+  menu.append(...choices.map(([value, text]) => html("option", { value }, text)));
+});
+loadAddress();

@@ -1,0 +1,70 @@
+//! The lessons as golden scripts.
+
+use std::{error::Error, fmt::Write};
+
+use goldenscript::{Block, Command, Context, Runner};
+use serde_json::Value;
+
+use super::{get, items, path, text};
+use crate::{
+    entry::voters_text,
+    lesson::{LESSONS, Player},
+};
+
+#[derive(Default)]
+struct Script(Player);
+
+impl Runner for Script {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
+        self.0.command(&command.to_string())?;
+        Ok(String::new())
+    }
+
+    /// The block's events, and each node's state.
+    fn end_block(&mut self, _: &Block) -> Result<String, Box<dyn Error>> {
+        let world = &mut self.0.world;
+        assert_eq!(world.violation, None);
+        let mut output = String::new();
+        let trace = Value::from(world.trace.take().unwrap_or_default().finish(0, None));
+        world.begin_trace();
+        for step in items(&trace["steps"]) {
+            let replies = items(&step["replies"]).iter().filter_map(Value::as_str);
+            for sentence in text(&trace, &step["event"]).into_iter().chain(replies) {
+                writeln!(output, "{} ms: {sentence}", step["at"])?;
+            }
+        }
+        for node in &world.nodes {
+            let state = node.view().map_or("Down".to_owned(), |view| {
+                let voters = voters_text(view.membership);
+                format!("{:?} term={} commit={} voters={voters}", view.role, view.term, view.commit)
+            });
+            let log: Vec<_> = node.log.iter().map(ToString::to_string).collect();
+            writeln!(output, "{} {state} log=[{}]", node.id, log.join(" "))?;
+        }
+        Ok(output)
+    }
+}
+
+#[test]
+fn lessons_do_what_their_scripts_show() {
+    for lesson in LESSONS {
+        let file = path(&format!("lessons/{}.txt", lesson.name));
+        goldenscript::run(&mut Script::default(), file)
+            .unwrap_or_else(|error| panic!("{}: {error}", lesson.name));
+    }
+}
+
+#[test]
+fn run_of_a_lesson_replays_it() {
+    for lesson in LESSONS {
+        let recorded = get(&format!("/lessons/{}", lesson.name));
+        let run = recorded["run"].as_str().unwrap();
+        let start = &recorded["base"]["at"];
+        let played = get(&format!("/run?{run}&after={start}&until={}", recorded["end"]));
+        for part in ["base", "steps", "texts"] {
+            assert_eq!(recorded[part], played[part], "{}", lesson.name);
+        }
+    }
+}
