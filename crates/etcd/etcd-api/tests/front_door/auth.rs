@@ -168,6 +168,10 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
             | Needed::Maintenance
             | Needed::Monitoring
             | Needed::StoreClient
+            | Needed::StoreMonitor
+            | Needed::StoreByRequest
+            | Needed::StoreMaintenance
+            | Needed::StoreBackup
             | Needed::StoreLookup => (Vec::new(), ""),
             Needed::ByRequest => by_request(name),
         };

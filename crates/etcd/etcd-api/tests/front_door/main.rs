@@ -12,6 +12,7 @@
 
 mod abuse;
 mod auth;
+mod callers;
 mod cold_reads;
 mod counts;
 mod crowd_of_watches;
@@ -24,10 +25,13 @@ mod kv;
 mod lease;
 mod limits;
 mod maintenance;
+mod privileges;
+mod rates;
 mod raw;
 mod reflection;
 mod server;
 mod stalled;
+mod tenants;
 mod turns;
 mod waiting_calls;
 mod watch;

@@ -16,19 +16,24 @@ use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_api::{
     Settings,
     backend::{
-        Admitted, Backend, Identity, LeaseTimeToLive, ServerError, SnapshotStream,
+        Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, ServerError, SnapshotStream,
         Status as ServerStatus,
     },
+    feed::Feed,
     layers::{BackendLayers, LeaseClock},
     open_views::OpenViews,
     serve::{ListenAddress, Running, ServeConfig, serve},
     watches::Watches,
 };
 use quorate_etcd_kv::{
-    Command, Committed, HashKv, Lessor, Reader, Reply, Store, lessor::Renewal, watch::WatchLimits,
+    Budget, Command, Committed, HashKv, Lessor, Reader, Reply, Store,
+    auth::Caller,
+    feed::FeedPosition,
+    lessor::{Renewal, lease_owner},
+    watch::WatchLimits,
 };
 use quorate_etcd_proto::{etcdserverpb::Member, inspect::RaftResponse};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tonic::{Code, Status, transport::Channel};
 
 pub(crate) const IDENTITY: Identity = Identity { cluster_id: 0xc1, member_id: 0xa1 };
@@ -54,6 +59,12 @@ struct Inner {
     proposals_kept: Mutex<Option<Vec<Admitted>>>,
     /// Proposals wait while this is locked for writing.
     proposal_gate: tokio::sync::RwLock<()>,
+    /// Committed, and applied at a later wait for the quorum: after so many others.
+    unapplied: Mutex<Option<(usize, Command)>>,
+    /// The next wait for the quorum lasts until this is closed.
+    stall: Mutex<Option<oneshot::Receiver<()>>>,
+    defragmenting: tokio::sync::Mutex<()>,
+    feed: Feed,
     started: Instant,
     /// The number of renewal batches.
     renewals: AtomicU64,
@@ -88,6 +99,10 @@ impl Memory {
             before_next_write: Mutex::new(None),
             proposals_kept: Mutex::new(None),
             proposal_gate: tokio::sync::RwLock::new(()),
+            unapplied: Mutex::new(None),
+            stall: Mutex::new(None),
+            defragmenting: tokio::sync::Mutex::new(()),
+            feed: Feed::new(FeedPosition::default(), 0),
             started: Instant::now(),
             renewals: AtomicU64::new(0),
             reading_threads: Mutex::default(),
@@ -116,6 +131,48 @@ impl Memory {
     /// Proposals wait until the guard is dropped, and are applied then.
     pub(crate) fn delay_proposals(&self) -> tokio::sync::RwLockWriteGuard<'_, ()> {
         self.0.proposal_gate.try_write().unwrap()
+    }
+
+    /// Commits `command` elsewhere during the wait for the quorum that follows `skipped` others.
+    /// With 0 the member lags: it applies the command at its next read barrier or proposal.
+    pub(crate) fn lag_behind(&self, command: Command, skipped: usize) {
+        *self.0.unapplied.lock().unwrap() = Some((skipped, command));
+    }
+
+    /// Whether that command is still not applied.
+    pub(crate) fn lags(&self) -> bool {
+        self.0.unapplied.lock().unwrap().is_some()
+    }
+
+    /// The next wait for the quorum lasts until the result is dropped.
+    pub(crate) fn stall_next_wait(&self) -> oneshot::Sender<()> {
+        let (release, released) = oneshot::channel();
+        *self.0.stall.lock().unwrap() = Some(released);
+        release
+    }
+
+    /// A defragmentation is under way until the guard is dropped.
+    pub(crate) fn begin_defragmenting(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.defragmenting.try_lock().unwrap()
+    }
+
+    async fn wait_for_quorum(&self) {
+        let stall = self.0.stall.lock().unwrap().take();
+        if let Some(released) = stall {
+            let _ = released.await;
+        }
+        let unapplied = self.0.unapplied.lock().unwrap().take();
+        match unapplied {
+            Some((0, command)) => drop(self.apply(&command).unwrap()),
+            Some((skipped, command)) => self.lag_behind(command, skipped - 1),
+            None => {}
+        }
+    }
+
+    /// The check that a leader makes of a forwarded request.
+    async fn check_root_at_leader(&self, caller: Option<&Caller>) -> Result<(), ServerError> {
+        self.wait_for_quorum().await;
+        Ok(self.reader().access(caller)?.root()?)
     }
 
     fn keeps(&self, admitted: Admitted) -> bool {
@@ -184,6 +241,9 @@ impl Memory {
         let bytes = command.encode();
         let entry = Committed { index, term: TERM, command: Some(&bytes), reply_bytes_max };
         let mut output = store.apply(&[entry], Durability::Relaxed).unwrap();
+        while store.is_counting_usage() {
+            store.count_usage_within(&mut Budget::unlimited()).unwrap();
+        }
         *self.0.reader.write().unwrap() = store.reader();
         self.0.watches.publish(&output.revisions);
         let now = self.now_ns();
@@ -193,6 +253,10 @@ impl Memory {
 }
 
 impl BackendLayers for Memory {
+    fn feed(&self) -> Option<&Feed> {
+        Some(&self.0.feed)
+    }
+
     fn lease_clock(&self) -> Option<&dyn LeaseClock> {
         Some(self)
     }
@@ -244,6 +308,7 @@ impl Backend for Memory {
         admit: impl Future<Output = Result<Admitted, ServerError>> + Send,
     ) -> Result<Reply, ServerError> {
         let admitted = admit.await?;
+        self.wait_for_quorum().await;
         let reply_bytes_max = admitted.reply_bytes_max();
         if self.keeps(admitted) {
             return std::future::pending().await;
@@ -260,6 +325,7 @@ impl Backend for Memory {
 
     async fn read_barrier(&self) -> Result<(), ServerError> {
         self.0.reading_threads.lock().unwrap().insert(thread::current().id());
+        self.wait_for_quorum().await;
         self.needs_leader()
     }
 
@@ -300,6 +366,24 @@ impl Backend for Memory {
         vec![Member { id: IDENTITY.member_id, name: "a".into(), ..Member::default() }]
     }
 
+    async fn change_members_for(
+        &self,
+        caller: Option<&Caller>,
+        _: MembersChange,
+    ) -> Result<u64, ServerError> {
+        self.check_root_at_leader(caller).await?;
+        Err(ServerError::Unimplemented("this server does not support membership changes"))
+    }
+
+    async fn raise_level(&self, caller: Option<&Caller>, level: u32) -> Result<(), ServerError> {
+        self.check_root_at_leader(caller).await?;
+        Err(ServerError::LevelRefused(level, "this server does not support feature levels".into()))
+    }
+
+    async fn defragment_idle(&self) {
+        drop(self.0.defragmenting.lock().await);
+    }
+
     async fn leases_renew(&self, ids: Vec<i64>) -> Result<Vec<Option<i64>>, ServerError> {
         self.needs_leader()?;
         self.0.renewals.fetch_add(1, Relaxed);
@@ -325,6 +409,10 @@ impl Backend for Memory {
 
     fn lease_count(&self) -> usize {
         self.0.lessor.lock().unwrap().len()
+    }
+
+    fn lease_count_of(&self, user: &str) -> usize {
+        self.0.lessor.lock().unwrap().holdings().of(lease_owner(user))
     }
 
     fn watches(&self) -> &Arc<Watches> {
