@@ -99,6 +99,9 @@ mod release_modes;
 #[path = "programs/releases.rs"]
 mod releases;
 #[cfg(test)]
+#[path = "programs/restore_flags.rs"]
+mod restore_flags;
+#[cfg(test)]
 #[path = "programs/runbooks.rs"]
 mod runbooks;
 #[cfg(test)]

@@ -8,14 +8,22 @@ use std::{fs, path::Path, sync::Arc, time::SystemTime};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{HeaderMap, Request};
-use quorate_calls::{Audit, MethodSpec, Namespace, Permission, Rules, Signing, Site, Witness};
+use prost::Message;
+use quorate_calls::{
+    Audit, MethodSpec, Namespace, Permission, Rate, Rules, Signing, Site, Witness,
+};
 use quorate_dial::{Connector, Target};
 use quorate_etcd_bft_server::SIGNED_METHODS;
 use quorate_etcd_common::{
     methods::{Method, NO_LOGINS, UNCONFIRMED_HEADER},
     pages::Page,
 };
-use quorate_etcd_proto::{etcdserverpb::AuthenticateRequest, grpc::auth_client::AuthClient};
+use quorate_etcd_kv::auth::Privilege;
+use quorate_etcd_proto::{
+    etcdserverpb::{AuthUserGrantRoleRequest, AuthenticateRequest},
+    grpc::auth_client::AuthClient,
+    inspect::{self, TenantChange, tenant_change::Change},
+};
 use quorate_sites_uplink::LINK_METHOD;
 use quorate_test_support::{PATIENCE, Wait, wait_for, wait_until};
 use quorate_tls::{Tls, TlsConfig};
@@ -33,6 +41,8 @@ const MALFORMED: &[u8] = &[0, 0, 0, 0, 1, 0xff];
 const EMPTY: &[u8] = &[0; 5];
 /// The call of the site `a`. A link decodes its message before it applies any rule.
 const LINK_CALL: &[u8] = b"\0\0\0\0\x05\x0a\x01a\x12\0";
+
+const DENIED: &[&str] = &["user name is empty", "permission denied"];
 
 /// A row of one of the tables.
 #[derive(Debug)]
@@ -117,10 +127,11 @@ impl Client {
     }
 
     /// The headers of a response, and the text of its error; empty if it has none.
-    async fn send(&self, call: &Call, message: &'static [u8]) -> (HeaderMap, String) {
+    async fn send(&self, call: &Call, message: &[u8]) -> (HeaderMap, String) {
         let kind = if call.verb.is_some() { "application/json" } else { "application/grpc" };
         let request = Request::builder().method(call.verb.unwrap_or("POST")).uri(&call.path);
-        let mut request = request.body(Body::new(Full::new(Bytes::from(message)))).unwrap();
+        let mut request =
+            request.body(Body::new(Full::new(Bytes::copy_from_slice(message)))).unwrap();
         let Self { mut channel, headers } = self.with("content-type", kind);
         *request.headers_mut() = headers;
         std::future::poll_fn(|context| channel.poll_ready(context)).await.unwrap();
@@ -135,6 +146,13 @@ impl Client {
             }
         };
         (head.headers, error)
+    }
+
+    /// The text of the error of a call with `message`.
+    async fn ask(&self, method: Method, message: &impl Message) -> String {
+        let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
+        let framed = [&[0], &length[..], &message.encode_to_vec()].concat();
+        self.send(&Call::from(*method.spec()), &framed).await.1
     }
 
     /// Asserts that the call's error has one of `texts` if and only if that `is_expected`.
@@ -162,8 +180,8 @@ fn run_in(home: &Path, line: &str) {
 }
 
 /// Turns authentication on with `flags`, and makes each call as no user, as a user and as root.
-async fn walk_permissions(url: &str, flags: &str) {
-    const DENIED: &[&str] = &["user name is empty", "permission denied"];
+/// Returns the clients of root and of the user `app`.
+async fn walk_permissions(url: &str, flags: &str) -> (Client, Client) {
     for line in ["user add root:secret", "user add app:secret", "auth enable"] {
         run(url, &format!("{flags} {line}"));
     }
@@ -179,9 +197,61 @@ async fn walk_permissions(url: &str, flags: &str) {
             continue;
         }
         anonymous.expect(&call, DENIED, call.rules.permission != Permission::Anybody).await;
-        app.expect(&call, DENIED, call.rules.permission == Permission::Root).await;
+        app.expect(&call, DENIED, needs_role(&call)).await;
         root.expect(&call, DENIED, false).await;
     }
+    (root, app)
+}
+
+fn needs_role(call: &Call) -> bool {
+    ![Permission::Anybody, Permission::User, Permission::ByRequest].contains(&call.rules.permission)
+}
+
+fn rate_of_app(requests_per_second: u64, bytes_per_second: u64) -> TenantChange {
+    let rate = inspect::Rate { user: "app".into(), requests_per_second, bytes_per_second };
+    TenantChange { change: Some(Change::SetRate(rate)) }
+}
+
+/// The same walk in a mode that has the limits of tenants, with each built-in role and with rates.
+async fn walk_permissions_and_rates(url: &str) {
+    const TOO_MANY: &str = "etcdserver: too many requests";
+    let (root, app) = walk_permissions(url, "").await;
+    for (privilege, own) in [
+        (Privilege::Backup, Permission::Backup),
+        (Privilege::Maintenance, Permission::Maintenance),
+        (Privilege::Monitoring, Permission::Monitoring),
+    ] {
+        let role = AuthUserGrantRoleRequest { user: "app".into(), role: privilege.role().into() };
+        assert_eq!(root.ask(Method::UserGrantRole, &role).await, "");
+        for call in etcd_calls().filter(needs_role) {
+            let is_allowed = [own, Permission::Monitoring].contains(&call.rules.permission);
+            app.expect(&call, DENIED, !is_allowed).await;
+        }
+        assert_eq!(root.ask(Method::UserRevokeRole, &role).await, "");
+    }
+
+    // A stream of requests is exempt, and may not answer an empty one.
+    let is_open = |it: &Method| !needs_role(&Call::from(*it.spec())) && !it.is_request_stream();
+    let open = || Method::ALL.iter().copied().filter(is_open);
+    assert_eq!(root.ask(Method::TenantsChange, &rate_of_app(0, 1)).await, "");
+    // This put is denied, and uses up the bytes of hours.
+    assert_ne!(app.ask(Method::Put, &"k".repeat(10_000)).await, TOO_MANY);
+    for method in open() {
+        let is_refused = app.ask(method, &()).await == TOO_MANY;
+        assert_eq!(is_refused, method.rules().rate == Rate::Write, "{method:?}");
+    }
+    assert_eq!(root.ask(Method::TenantsChange, &rate_of_app(1, 0)).await, "");
+    for method in open() {
+        if method.rules().rate == Rate::Exempt {
+            assert_ne!(app.ask(method, &()).await, TOO_MANY, "{method:?}");
+            continue;
+        }
+        let wait = Wait::begin();
+        while app.ask(method, &()).await != TOO_MANY {
+            wait.pause_async(method.path()).await;
+        }
+    }
+    assert_eq!(root.ask(Method::TenantsChange, &rate_of_app(0, 0)).await, "");
 }
 
 fn start_proxy(home: &Path, flags: &str) -> (Program, String) {
@@ -208,7 +278,7 @@ async fn member_and_store_keep_to_permissions_and_audit() {
         format!("--tikv --bcrypt-cost=4 --advertise-client-urls={secure} --log-outputs=@/log");
     let _member = site.start("alone", &format!("{secure},{plain}"), listeners::PEER, &flags);
     run(&plain, "settings set tikv-move-rate 7");
-    walk_permissions(&plain, "").await;
+    walk_permissions_and_rates(&plain).await;
 
     let anonymous = Client::connect(&plain, None).await;
     let app = Client::connect(&secure, Some(site.issue("app", &[], &[]))).await;
@@ -219,7 +289,8 @@ async fn member_and_store_keep_to_permissions_and_audit() {
         anonymous.expect(&call, &["has no users"], true).await;
         let denied = ["needs the role root", "has no users"];
         for client in [&app, &app_by_token] {
-            client.expect(&call, &denied, call.rules.permission == Permission::Root).await;
+            let changes = [Permission::Root, Permission::Maintenance];
+            client.expect(&call, &denied, changes.contains(&call.rules.permission)).await;
         }
         root.expect(&call, &denied, false).await;
         web_page.expect(&call, &["has no users", "--cors"], call.verb.is_some()).await;
@@ -269,7 +340,7 @@ async fn witness_and_namespace_serve_what_is_declared() {
     let _members = [0, 1].map(|at| start(at, &cluster_flag(ports[..2].iter().copied())));
     let url = local_url(ports[0].1);
     let (_proxy, proxy) = start_proxy(home.path(), &format!("--endpoints={url} --namespace=n/"));
-    let absent = ["unknown service", "404 page", "Method Not Allowed"];
+    let absent = ["unknown service", "404 page", "Method Not Allowed", "unknown method"];
     let proxy = Client::connect(&proxy, None).await;
     for call in etcd_calls().chain(store_calls()).chain(mode_calls()) {
         let rule = call.rules.namespace;
@@ -322,7 +393,7 @@ async fn site_and_parent_take_declared_levels_and_date_each_others_changes() {
                 .await;
         }
     }
-    walk_permissions(&site, "").await;
+    walk_permissions_and_rates(&site).await;
 }
 
 #[tokio::test]
@@ -332,7 +403,7 @@ async fn accountable_member_keeps_to_permissions() {
     let flags =
         |name: &str| format!("--consensus=accountable --bcrypt-cost=4 {}", signing_flags(name));
     let (_member, url) = cluster(home.path(), &["a"], flags);
-    walk_permissions(&url, "").await;
+    walk_permissions_and_rates(&url).await;
 }
 
 #[tokio::test]
@@ -385,5 +456,12 @@ async fn signing_clients_confirm_refuse_or_warn_as_declared() {
             assert!(!status.success() && errors.contains("cannot confirm"), "{line}: {errors}");
         }
     }
-    walk_permissions(&all, &keys).await;
+    let (root, _) = walk_permissions(&all, &keys).await;
+    let wait = Wait::begin();
+    while !root.ask(Method::TenantsChange, &rate_of_app(1, 0)).await.contains("feature level 7") {
+        wait.pause_async("the change of a rate is not refused for its level").await;
+    }
+    let grant = format!("ctl --endpoints={all} {keys} user grant-role app builtin:monitoring");
+    let (_, errors) = Program::start_in(home, &grant).ended();
+    assert!(errors.contains("role name not found"), "{errors}");
 }
