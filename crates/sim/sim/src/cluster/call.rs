@@ -17,9 +17,15 @@ use quorate_etcd_api::{
     handle::{kv, lease, maintenance, upgrade},
 };
 use quorate_etcd_kv::{COMMAND_VERSION, auth::AuthChange};
-use quorate_etcd_proto::{etcdserverpb as pb, inspect::UpgradeFinalizeRequest};
+use quorate_etcd_proto::{
+    etcdserverpb as pb,
+    inspect::{Quota, UpgradeFinalizeRequest},
+};
 
-use super::{wire, workloads::warden};
+use super::{
+    wire,
+    workloads::{landlord, warden},
+};
 
 /// A client's request.
 #[derive(Clone, Debug)]
@@ -42,6 +48,10 @@ pub(super) enum Ask {
     Revoke(i64),
     /// A change of users or roles.
     Auth(AuthChange),
+    /// Adds or replaces a quota.
+    SetQuota(Quota),
+    /// Removes the quota of this prefix, to see whether the feature level allows it.
+    RemoveQuota(&'static str),
     /// A transaction of a user with few permissions, to see whether it is allowed.
     AsGuest(pb::TxnRequest),
 }
@@ -131,6 +141,8 @@ async fn serve(front: Arc<Front>, ask: Ask) -> Outcome {
     front.ready().await?;
     match ask {
         Ask::Auth(change) => warden::change(&front, change).await,
+        Ask::SetQuota(quota) => landlord::set(&front, quota).await,
+        Ask::RemoveQuota(prefix) => landlord::remove(&front, prefix).await,
         Ask::AsGuest(txn) => warden::as_guest(&front, txn).await,
         Ask::Keys(request, lease) => keys(&front, request, lease).await.map(Answer::Keys),
         Ask::Compact(revision) => {

@@ -5,7 +5,7 @@ use super::{
     plan::{MS, Plan},
     session::Session,
     watcher::Watcher,
-    workloads::{Keys, Large, Leases, Lists, Who, Workload, warden::Warden},
+    workloads::{Keys, Large, Leases, Lists, Who, Workload, landlord::Landlord, warden::Warden},
     world::{Event, World},
 };
 use crate::{
@@ -166,11 +166,13 @@ pub(super) fn sessions(plan: &Plan) -> Vec<Session> {
     let leases = (0..load.lessees).map(|_| Box::new(Leases::new(load.renewals_max)) as _);
     let large = (0..load.askers_of_much).map(|_| Box::new(Large::default()) as _);
     let warden = load.has_warden.then(|| Box::new(Warden::default()) as _);
+    let landlord = load.has_landlord.then(|| Box::new(Landlord::default()) as _);
     let session = |(client, workload)| {
         let who = Who::new(client, Rng::fork(plan.seed, 0x5e55 + client));
         Session::new(who, plan.everybody(), load.pause_ns, workload)
     };
-    (0..).zip(keys.chain(lists).chain(leases).chain(large).chain(warden)).map(session).collect()
+    let workloads = keys.chain(lists).chain(leases).chain(large).chain(warden).chain(landlord);
+    (0..).zip(workloads).map(session).collect()
 }
 
 /// The watchers of a plan.

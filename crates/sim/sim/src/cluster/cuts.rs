@@ -13,7 +13,7 @@ pub const HEAD: &str = "quorate-sim full 1";
 
 /// The settings that can be simplified, with their simplest values. They are tried in this order,
 /// and the first value that still fails is kept.
-pub(super) const SIMPLER: [(&str, u64); 35] = [
+pub(super) const SIMPLER: [(&str, u64); 36] = [
     ("operates", 0),
     ("seconds", 2),
     ("seconds", 5),
@@ -36,6 +36,7 @@ pub(super) const SIMPLER: [(&str, u64); 35] = [
     ("defragments", 0),
     ("migrates", 0),
     ("warden", 0),
+    ("landlord", 0),
     ("lost-ppm", 0),
     ("twice-ppm", 0),
     ("overtakes", 0),
@@ -71,6 +72,7 @@ impl Plan {
             "askers-of-much" => self.load.askers_of_much = count,
             "keys" => self.load.keys = value.max(1),
             "warden" => self.load.has_warden = value > 0,
+            "landlord" => self.load.has_landlord = value > 0,
             "defragments" => self.load.defragments = value > 0,
             "migrates" => {
                 if value == 0 {

@@ -7,6 +7,7 @@
 //! | durable quorum | every entry known to be committed is on a quorum's disks |
 //! | log and state agree | the log's entry at a member's applied index has the term of the entry that was applied |
 //! | state machine safety | the same applied index shows the same state, every revision the same events, on every member |
+//! | exact usage | the usage of each quota equals a recount of its prefix |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use quorate_etcd_kv::{ReadError, Reader, RequestError};
 use quorate_etcd_server::SYSTEM_GROUP;
 use quorate_raft::{Index, Membership, NodeId, Role, View};
 
-use super::{member::Member, wire};
+use super::{member::Member, usage, wire};
 use crate::core::world::{Judge, Violation};
 
 /// States are compared in full once in this many applied entries.
@@ -35,6 +36,8 @@ pub(super) struct Checker {
     hashes: BTreeMap<u64, u32>,
     /// Every revision, as the first member to apply it produced it.
     revisions: Vec<RevisionEvents>,
+    /// The number of states whose usage was compared with a recount.
+    pub(super) recounts: u64,
 }
 
 type State = (u64, i64, i64);
@@ -59,6 +62,8 @@ struct Seen {
     vote: Option<NodeId>,
     applied: u64,
     revision: i64,
+    /// The last entry after which all its quotas were counted and compared.
+    recounted: u64,
 }
 
 impl Checker {
@@ -98,7 +103,7 @@ impl Checker {
             self.look_at_log(member, &view)?;
         }
         look_at_both(member)?;
-        match self.look_at_state(member) {
+        match self.look_at_state(member).and_then(|()| self.look_at_usage(member)) {
             Err(Look::Unreadable(_)) if excused => Ok(()),
             looked => looked.map_err(Look::into_violation),
         }
@@ -175,6 +180,20 @@ impl Checker {
         self.look_at_revisions(number, from, &reader)?;
         if applied.index.is_multiple_of(HASH_EVERY) {
             self.look_at_hash(number, &reader)?;
+        }
+        Ok(())
+    }
+
+    /// Compares the usage of the quotas with a recount, once for each state.
+    fn look_at_usage(&mut self, member: &Member) -> Result<(), Look> {
+        let Some(seen) = self.seen.get_mut(member.number) else { return Ok(()) };
+        if seen.recounted == seen.applied {
+            return Ok(());
+        }
+        let Some(reader) = usage::newest_with_quotas(member) else { return Ok(()) };
+        if usage::compare(member.number, &reader)? {
+            seen.recounted = seen.applied;
+            self.recounts += 1;
         }
         Ok(())
     }

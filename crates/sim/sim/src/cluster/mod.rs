@@ -29,6 +29,7 @@
 //! | `operations` | optional features, restores and recoveries, on clusters of their own |
 //! | `history`, `wire` | the clients' histories, for the checkers |
 //! | `judge`, `patience`, `conservation` | invariants, responsiveness and leak checks |
+//! | `usage` | the recount of the prefixes that have quotas |
 //!
 //! Not simulated: disks that lie about syncs. A majority of them loses data under any protocol.
 
@@ -64,6 +65,7 @@ mod store_limits;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod watcher;
 mod wire;
 mod workloads;
@@ -329,6 +331,7 @@ impl World {
             self.checker.look_at_hash(member.number, &reader).map_err(Look::into_violation)?;
         }
         self.members.iter().try_for_each(returned)?;
+        self.members.iter().try_for_each(usage::check_counted)?;
         self.access.check()?;
         let early = 11 * SECOND * self.plan.drift_ppm / 1_000_000 + 2 * MS;
         self.history.judge(self.checker.revisions(), Bounds { early, late: LATE_NS })

@@ -149,6 +149,8 @@ pub(super) struct Load {
     pub(super) askers_of_much: usize,
     /// Whether a client turns authentication on. All others then call as root.
     pub(super) has_warden: bool,
+    /// Whether a client sets, changes and removes the quotas of the others' prefixes.
+    pub(super) has_landlord: bool,
     /// The mean time between an answer and the next request.
     pub(super) pause_ns: u64,
     /// The number of keys.
@@ -338,6 +340,9 @@ impl Plan {
         plan.faults = bugs::faults(options.mutant).unwrap_or(plan.faults);
         plan.concentrate();
         plan.choose_levels();
+        // Compactions keep the recounts short.
+        let may_have_quotas = options.mutant == 0 && plan.load.compacts && !plan.is_far();
+        plan.load.has_landlord = may_have_quotas && Rng::fork(seed, 0x9_07a5).chance(500_000);
         if plan.is_far() {
             // Distant members can carry little load besides the key space.
             (plan.groups, plan.joins) = (0, 0);
@@ -523,6 +528,7 @@ impl Plan {
             slow_readers: 0,
             askers_of_much: 0,
             has_warden: false,
+            has_landlord: false,
             defragments: false,
             finalizes: false,
             lessees: rng.position(4),

@@ -1,8 +1,9 @@
 //! Tests of the cluster world: correct runs pass, have plenty of activity, and are reproducible.
 
+use quorate_etcd_kv::Reader;
 use quorate_test_support::{cases, sweep};
 
-use super::{World, chronicle::Chronicle, focus::Focus, plan::Plan, run, run_seed};
+use super::{Member, World, chronicle::Chronicle, focus::Focus, plan::Plan, run, run_seed};
 use crate::{core::Options, core::world::Counts};
 
 fn short() -> Options {
@@ -80,6 +81,19 @@ fn each_focus_reaches_its_boundary() {
     for focus in sweep(all, 4) {
         assert!(focused(focus, 8).any(|world| world.boundaries.hits > 0), "{focus:?}");
     }
+}
+
+#[test]
+fn quotas_refuse_writes_and_their_usage_is_recounted() {
+    let plans = (0..).map(|seed| Plan::new(seed, &short()));
+    let is_refused = plans.filter(|plan| plan.load.has_landlord).take(8).any(|plan| {
+        let (outcome, world) = run(plan, Chronicle::default());
+        assert_eq!(outcome.failure, None, "seed {}", outcome.seed);
+        let has_refused = |state: Reader| state.auth().tenants().quotas().any(|it| it.refused > 0);
+        world.checker.recounts > 50
+            && world.members.iter().filter_map(Member::reader).any(has_refused)
+    });
+    assert!(is_refused);
 }
 
 #[test]

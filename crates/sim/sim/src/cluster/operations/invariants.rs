@@ -4,6 +4,7 @@
 //! |---|---|
 //! | history | every member has every acknowledged write |
 //! | monotonicity | no level, revision, timestamp or id goes back |
+//! | usage | every member and the standby have each quota, and its usage equals a recount |
 //! | protection | authentication, an archive, a standby and a site's uplink stay in force, until the operator ends that very one |
 
 use std::{
@@ -15,7 +16,10 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_etcd_api::{Front, backend::Backend, handle::kv};
 use quorate_etcd_archive::{Catalog, histories};
 use quorate_etcd_kv::Reader;
-use quorate_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_etcd_proto::{
+    etcdserverpb::{PutRequest, RangeRequest},
+    inspect::Quota,
+};
 
 use super::{Deployment, flags::ARCHIVE, offers::ToldWrite};
 use crate::core::world::{Judge, Violation, hold};
@@ -44,6 +48,8 @@ pub(super) struct Expected {
     pub(super) keyspaces: BTreeSet<u32>,
     pub(super) floors: BTreeMap<Counter, u64>,
     pub(super) has_auth: bool,
+    /// By prefix. They outlast a restore at a level at which they do not count.
+    pub(super) quotas: BTreeMap<&'static str, Quota>,
 }
 
 impl Expected {
@@ -101,6 +107,10 @@ pub(super) async fn put(front: &Front, key: &str) -> Result<i64> {
 impl Deployment {
     /// Writes to every API, and checks all invariants.
     pub(super) fn check(&mut self) -> Result<()> {
+        if self.sets_quotas {
+            // The writes that follow show that a copy has these changes.
+            self.change_quotas()?;
+        }
         self.write()?;
         for member in self.members.clone() {
             let state = self.current_state(member)?;
@@ -123,6 +133,9 @@ impl Deployment {
                 ensure!(record.is_loaded() && record.halt.is_empty(), "{record:?}");
                 this.expected.check_copy(&state)
             })?;
+        }
+        if self.sets_quotas {
+            self.check_quotas()?;
         }
         if self.flags.has_archive {
             self.current_archive()?;

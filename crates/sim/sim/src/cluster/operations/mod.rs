@@ -12,6 +12,7 @@
 //! | `acts` | the choice of acts, and those that keep the cluster |
 //! | `disasters` | restores, forced clusters and take-overs |
 //! | `regions` | TiKV's clients, and the recovery of stores |
+//! | `quotas` | changes of quotas, and the check of their usage |
 //! | `invariants` | what no act may break |
 //! | `faulty_target`, `offers` | a run with a faulty archive's target; the archive's invariant |
 
@@ -25,6 +26,7 @@ mod idle_tests;
 mod invariants;
 mod node;
 mod offers;
+mod quotas;
 mod regions;
 #[cfg(test)]
 mod tests;
@@ -52,6 +54,8 @@ use crate::{
 const ACTS: usize = 6;
 /// The share of the runs that have a faulty target in place of those acts, in a million.
 const FAULTY_TARGET_SHARE: u32 = 125_000;
+/// The share of the other runs in which quotas change after each act.
+const QUOTAS_SHARE: u32 = 500_000;
 /// The time in which a request must succeed, or a copy catch up.
 const PATIENCE_NS: u64 = 90 * SECOND;
 /// The pause between two attempts.
@@ -70,6 +74,8 @@ struct Deployment {
     is_degraded: bool,
     standby: Option<usize>,
     site: Option<usize>,
+    /// Whether quotas change after each act.
+    sets_quotas: bool,
     expected: Expected,
     told: Told,
     /// The errors from which a member's clock is set at a start.
@@ -86,6 +92,9 @@ impl World {
             0 => Rng::fork(self.plan.seed, 0xa2c1).chance(FAULTY_TARGET_SHARE),
             mutant => bugs::OF_ARCHIVES.contains(&mutant),
         };
+        deployment.sets_quotas = self.plan.mutant == 0
+            && !has_faulty_target
+            && Rng::fork(self.plan.seed, 0x9_07a6).chance(QUOTAS_SHARE);
         let outcome =
             if has_faulty_target { deployment.run_on_faulty_target() } else { deployment.run() };
         let Deployment { datacenter, acts, flags, .. } = deployment;
@@ -119,6 +128,7 @@ impl Deployment {
             is_degraded: false,
             standby: None,
             site: None,
+            sets_quotas: false,
             expected: Expected::default(),
             told: Told::default(),
             clock_errors_ms: &[],

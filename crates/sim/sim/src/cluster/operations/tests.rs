@@ -1,7 +1,7 @@
 //! Fixed sequences of acts: they pass on the shipped code, and expose the injected bugs.
 
 use anyhow::Result;
-use quorate_etcd_kv::COMMAND_VERSION;
+use quorate_etcd_kv::{COMMAND_VERSION, FEATURE_LEVEL_PROMISES};
 
 use super::{Act, Deployment};
 
@@ -27,6 +27,30 @@ fn keys_and_auth_outlive_restore_and_takeover_and_the_run_repeats() {
     ];
     let hash = || run(1, 0, &acts).unwrap().datacenter.hash.value();
     assert_eq!(hash(), hash());
+}
+
+#[test]
+fn usage_stays_exact_over_restarts_restores_a_takeover_and_a_sites_writes() {
+    let mut deployment = Deployment::new(0, 0);
+    deployment.sets_quotas = true;
+    deployment.flags.size = 1;
+    deployment.flags.level = FEATURE_LEVEL_PROMISES;
+    deployment.flags.has_archive = true;
+    deployment.flags.has_regions = false;
+    deployment.found().unwrap();
+    for act in [
+        Act::Finalize,
+        Act::PowerCut,
+        Act::RestoreArchive,
+        Act::Finalize,
+        Act::StartStandby,
+        Act::Compact,
+        Act::TakeOver,
+        Act::AddSite,
+    ] {
+        deployment.perform(act).unwrap();
+    }
+    assert!(deployment.site.is_some() && !deployment.expected.quotas.is_empty());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The clients' workloads.
 
 mod keys;
+pub(super) mod landlord;
 mod large;
 mod leases;
 mod lists;
