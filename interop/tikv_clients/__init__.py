@@ -12,7 +12,7 @@ from harness.builds import BUILD, build
 from harness.processes import until
 from shipping.programs import passes, run
 
-from . import archive, balance, bench, faults, fields, followers, sharing, upgrade, ycsb
+from . import archive, balance, bench, faults, fields, followers, restricted, sharing, upgrade, ycsb
 from .cluster import RAW, TXN, Cluster, stores
 
 HERE = Path(__file__).resolve().parent
@@ -24,7 +24,7 @@ Results = Iterator[tuple[str, bool]]
 
 
 def rust_programs() -> dict[str, Path]:
-    """The two test programs of the crate tikv-client, the bank, that of sharing.py and the book's program."""
+    """The two test programs of the crate tikv-client, the bank, those of sharing.py and restricted.py, and the book's program."""
     tests = BUILD / "crates" / "tikv-client" / "tests"
     if not tests.exists():
         packages = json.loads(build(HERE / "rust", "cargo", "metadata", "--locked", "--format-version", "1"))["packages"]
@@ -91,6 +91,7 @@ def job_rust(options: argparse.Namespace) -> Results:
     yield "tikv-rust/founding regions", passes(check_rust, options.binary, programs, port, False)
     yield "tikv-rust/split regions", passes(check_rust, options.binary, programs, port, True)
     yield "tikv-rust/sharing", passes(sharing.check, options.binary, port, [programs["sharing"]])
+    yield "tikv-rust/restricted", passes(restricted.check, options.binary, port, programs["restricted"])
     yield "tikv-rust/bank", passes(faults.check, options.binary, [programs["bank"]], port, False)
 
 
@@ -118,6 +119,7 @@ def job_go(options: argparse.Namespace) -> Results:
     kvproto = build(HERE.parent / "go", "go", "list", "-m", "-f", "{{.Dir}}", "github.com/pingcap/kvproto").strip()
     yield "tikv-go/fields", passes(fields.check, Path(kvproto) / "proto")
     yield "tikv-go/sharing", passes(sharing.check, options.binary, port, [program, "hold"], [go_program("sharing")], [go_program("sharing", "oldest")])
+    yield "tikv-go/restricted", passes(restricted.check, options.binary, port, go_program("restricted"))
     yield "tikv-go/followers", passes(followers.check, options.binary, port, True, program, "followers")
     yield "tikv-go/bank", passes(faults.check, options.binary, [program, "bank"], port, True)
     if options.region_restores:
