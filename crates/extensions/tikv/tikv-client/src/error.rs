@@ -75,6 +75,8 @@ impl Error {
     pub(crate) fn of_region(place: impl Display, error: &errorpb::Error) -> Self {
         if error.disk_full.is_some() {
             Self::Refused(format!("{place}: its disk is full: delete data, or give it more space"))
+        } else if error.message.starts_with("permission denied") {
+            Self::Refused(format!("a store refuses: {}", error.message))
         } else if error.raft_entry_too_large.is_some() {
             Self::Refused(format!("{place}: the request is too large for its log"))
         } else if error.server_is_busy.is_some() {

@@ -19,14 +19,12 @@ pub(super) struct AuditedDeletion<'a> {
 
 impl<'a> AuditedDeletion<'a> {
     /// `None` if the request deletes no range.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "no other request of a batch deletes a range"
-    )]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other request deletes a range")]
     pub(super) fn of(connection: &'a ClientConnection, request: &KvRequest) -> Option<Box<Self>> {
         let range = match request {
             KvRequest::DeleteRange(it) => shown_range(&it.start_key, &it.end_key),
             KvRequest::RawDeleteRange(it) => shown_range(&it.start_key, &it.end_key),
+            KvRequest::UnsafeDestroyRange(it) => shown_range(&it.start_key, &it.end_key),
             _ => return None,
         };
         let method = request.method().name();
@@ -46,6 +44,7 @@ impl<'a> AuditedDeletion<'a> {
             (Some(error), _) => &error.message,
             (None, Some(KvResponse::DeleteRange(it))) => &it.error,
             (None, Some(KvResponse::RawDeleteRange(it))) => &it.error,
+            (None, Some(KvResponse::UnsafeDestroyRange(it))) => &it.error,
             _ => "the outcome is unknown",
         };
         self.error = (region_error.is_some() || !error.is_empty()).then(|| error.to_owned());
@@ -61,5 +60,27 @@ impl Drop for AuditedDeletion<'_> {
             error: self.error.as_deref(),
             is_refused: self.is_refused,
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_calls::Audit;
+    use quorate_rpc::{ClientInfo, ClientTransport};
+    use quorate_tikv_txn::KvMethod;
+
+    use super::{super::permissions::rules, *};
+
+    #[test]
+    fn every_method_that_declares_an_audit_has_a_line() {
+        let connection = Arc::new(ClientTransport::default()).connect(ClientInfo::default());
+        for method in KvMethod::ALL {
+            let line =
+                AuditedDeletion::of(&connection, &method.decode(bytes::Bytes::new()).unwrap());
+            assert_eq!(line.is_some(), rules(*method).audit != Audit::Never, "{method:?}");
+            assert_eq!(line.is_some(), method.name().ends_with("Range"), "{method:?}");
+        }
     }
 }

@@ -17,8 +17,9 @@ use quorate_tikv_txn::{KvMethod, KvRequest};
 pub(crate) const fn rules(method: KvMethod) -> Rules {
     use KvMethod as M;
     match method {
-        M::UnsafeDestroyRange => store_rules!(StoreByRequest Always Request),
-        M::DeleteRange | M::RawDeleteRange => store_rules!(StoreByRequest Changes Request),
+        M::DeleteRange | M::RawDeleteRange | M::UnsafeDestroyRange => {
+            store_rules!(StoreByRequest Changes Request)
+        }
         M::Prewrite | M::Flush | M::RawPut | M::RawBatchPut | M::RawCas => {
             store_rules!(StoreByRequest Never Write)
         }

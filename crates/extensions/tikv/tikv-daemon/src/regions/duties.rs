@@ -56,7 +56,8 @@ impl Subsystem for RegionDuties {
                 agent.examine(report);
                 if let Some(driver) = self.driver.upgrade() {
                     report.check("roles on TiKV's API", driver.gate.access.finding());
-                    let members = driver.cluster.members().len();
+                    let members =
+                        driver.cluster.members().iter().filter(|it| !it.is_learner).count();
                     report.check("redundancy of regions", agent.lone_store_among(members));
                 }
             }
