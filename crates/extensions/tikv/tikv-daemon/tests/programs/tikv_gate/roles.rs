@@ -202,7 +202,7 @@ async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
     assert!(root("settings set tikv-auth on").contains("tikv-auth, value on"));
     assert!(cluster.refusal("stranger", "raw get other").contains("is no user"));
     assert!(cluster.refusal("app", "raw get other").contains("may not read \"other\""));
-    assert!(cluster.refusal("app", "raw scan").contains("to the end of all keys"));
+    assert!(cluster.refusal("app", "raw scan").contains("may not read from"));
     cluster.run("app", "raw put app/1 v");
     cluster.run("app", "raw get --api-version=2 key");
     for (nth, stream) in streams.iter_mut().enumerate() {
