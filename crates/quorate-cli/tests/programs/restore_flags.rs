@@ -57,7 +57,7 @@ fn backup() -> Vec<u8> {
     let mut loader = Loader::open(Box::new(MemoryEngine::new())).unwrap();
     loader.change_auth(changes).unwrap().unwrap();
     let store = loader.finish(Applied { index: 1, term: 1 }).unwrap();
-    let protections = [([PROTECTION_PREFIX, b"any/row"].concat(), vec![1].into())].into();
+    let protections = [([PROTECTION_PREFIX, b"any/row"].concat(), vec![1])].into();
     let mut content = Vec::new();
     let export = Export::new(store.reader(), Provenance { protections, ..Provenance::default() });
     export.write_to(&mut content).unwrap();
@@ -126,7 +126,9 @@ fn every_flag_of_a_restore_is_in_that_walk() {
         options.filter_map(|line| line.split(' ').find(|it| it.starts_with("--"))).collect();
     let walked = EFFECTS.iter().filter_map(|(flag, _)| flag.split('=').next());
     let mut known: Vec<_> = walked.chain(OTHER_FLAGS).collect();
-    offered.iter_mut().for_each(|flag| *flag = flag.split('[').next().unwrap());
+    for flag in &mut offered {
+        *flag = flag.split('[').next().unwrap();
+    }
     offered.sort_unstable();
     known.sort_unstable();
     assert_eq!(offered, known);

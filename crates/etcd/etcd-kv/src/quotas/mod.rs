@@ -35,8 +35,7 @@ const URGENT_SLICE_STEPS: usize = 65_536;
 /// The accounts of all prefixes that have a quota.
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
-    /// By prefix.
-    accounts: Vec<Account>,
+    by_prefix: Vec<Account>,
     /// The position of the account that was used last.
     last: usize,
     /// The accounts before this position are counted.
@@ -97,12 +96,12 @@ impl Usage {
 impl Accounts {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.accounts.is_empty()
+        self.by_prefix.is_empty()
     }
 
     /// Takes on the quotas of `tenants`. A prefix that stays keeps its usage.
     pub(crate) fn follow(&mut self, tenants: &Tenants) {
-        let mut earlier = std::mem::take(&mut self.accounts).into_iter().peekable();
+        let mut earlier = std::mem::take(&mut self.by_prefix).into_iter().peekable();
         for (quota, gauges) in tenants.gauged_quotas() {
             while earlier.next_if(|it| it.quota.prefix < quota.prefix).is_some() {}
             let kept = earlier.next_if(|it| it.quota.prefix == quota.prefix);
@@ -118,7 +117,7 @@ impl Accounts {
                 claim: Claim::default(),
             };
             account.publish();
-            self.accounts.push(account);
+            self.by_prefix.push(account);
         }
         self.next_to_count = 0;
         self.skip_counted();
@@ -126,7 +125,7 @@ impl Accounts {
 
     /// Whether a prefix may still have to be counted.
     pub(crate) fn is_counting(&self) -> bool {
-        self.next_to_count < self.accounts.len()
+        self.next_to_count < self.by_prefix.len()
     }
 
     /// Continues to count within `budget`. `view` must have all changes so far.
@@ -137,7 +136,7 @@ impl Accounts {
         budget: &mut Budget,
     ) -> Result<(), Error> {
         self.skip_counted();
-        while let Some(account) = self.accounts.get_mut(self.next_to_count) {
+        while let Some(account) = self.by_prefix.get_mut(self.next_to_count) {
             if matches!(account.progress, Progress::NotBegun) {
                 let count = Box::new(Count::new(&account.quota.prefix));
                 account.progress = Progress::Counting(count, Arc::clone(view));
@@ -217,7 +216,7 @@ impl Accounts {
 
     /// Frees the history that a compaction at `revision` makes unreachable.
     pub(crate) fn compact(&mut self, revision: i64) {
-        for account in &mut self.accounts {
+        for account in &mut self.by_prefix {
             account.usage.history.compact(revision);
             account.publish();
         }
@@ -226,16 +225,16 @@ impl Accounts {
     /// Prefixes do not overlap, so only the last one before `key` can hold it.
     fn find(&mut self, key: &[u8]) -> Option<&mut Account> {
         let holds = |account: &Account| key.starts_with(&account.quota.prefix);
-        if !self.accounts.get(self.last).is_some_and(holds) {
-            let before = self.accounts.partition_point(|it| *it.quota.prefix <= *key);
+        if !self.by_prefix.get(self.last).is_some_and(holds) {
+            let before = self.by_prefix.partition_point(|it| *it.quota.prefix <= *key);
             self.last = before.checked_sub(1)?;
-            self.accounts.get(self.last).filter(|it| holds(it))?;
+            self.by_prefix.get(self.last).filter(|it| holds(it))?;
         }
-        self.accounts.get_mut(self.last)
+        self.by_prefix.get_mut(self.last)
     }
 
     fn skip_counted(&mut self) {
-        let rest = self.accounts.iter().skip(self.next_to_count);
+        let rest = self.by_prefix.iter().skip(self.next_to_count);
         self.next_to_count +=
             rest.take_while(|it| matches!(it.progress, Progress::Counted)).count();
     }

@@ -202,11 +202,15 @@ fn setting_a_quota_reads_nothing_and_a_slice_only_its_budget() {
     }
     world.apply(&quota("a/", 0, 0)).unwrap();
     world.put("a/new", "");
-    let slices = (1..).find(|_| {
+    let slices = (1..99).find(|_| {
         world.store.count_usage_within(&mut Budget::new(10)).unwrap();
         !world.store.is_counting_usage()
     });
     assert_eq!(slices, Some(11));
+
+    world.apply(&quota("0/", 0, 0)).unwrap();
+    world.apply(&AuthChange::QuotaRemove("0/".into()).into()).unwrap();
+    assert!(!world.store.is_counting_usage(), "other quotas come and go without a new count");
 }
 
 fn with_users(level: u8) -> World {

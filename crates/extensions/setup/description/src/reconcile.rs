@@ -41,7 +41,9 @@ pub fn reconcile(declared: &Declaration, access: &Access) -> Result<Vec<AuthChan
     let recorded = [record.permission()];
     plan.grant(RECORD_ROLE, &recorded);
     record.retired_users.iter().for_each(|name| plan.delete_user(name));
-    records.iter().for_each(|earlier| plan.withdraw(earlier));
+    for earlier in &records {
+        plan.withdraw(earlier);
+    }
     plan.revoke_others(RECORD_ROLE, &recorded, |_| false);
     // A new user has its limits before it has a right.
     record.tenants.keys().for_each(|name| plan.add_user(name));

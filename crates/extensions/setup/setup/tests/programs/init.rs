@@ -205,7 +205,8 @@ fn tenants_come_into_force_while_serving_and_in_a_restore() {
     // The same flags fit a directory of a release that did not write this key.
     fs::write(&path, first.replace("tikv-auth: true", "")).unwrap();
     run(home, &line).unwrap();
-    let describe = |tenants: &str| fs::write(&path, format!("{first}tenants: {tenants}\n")).unwrap();
+    let describe =
+        |tenants: &str| fs::write(&path, format!("{first}tenants: {tenants}\n")).unwrap();
     describe("{app: {quota-keys: 1, requests-per-second: 900}, ops: {roles: [builtin:backup]}}");
     ctl(home, "quota set /hand/ --keys 7").unwrap();
     take_steps(home, "").unwrap();

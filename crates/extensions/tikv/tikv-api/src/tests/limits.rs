@@ -199,7 +199,7 @@ impl quorate_tikv_pd::StoreAccess for OpenAccess {
     fn rights(
         &self,
         _: &quorate_rpc::ClientInfo,
-    ) -> Result<Option<Arc<quorate_tikv_pd::ClientRights>>, quorate_rpc::Status> {
+    ) -> Result<Option<Arc<quorate_tikv_pd::ClientRights>>, Status> {
         Ok(None)
     }
 

@@ -27,7 +27,7 @@ pub(crate) enum QuotaVerb {
         /// The prefix, which must not overlap that of another quota
         prefix: OsString,
         /// Limit for live keys and their history together, such as 2GiB; 0 means none
-        #[arg(long, value_name = "SIZE", value_parser = byte_count)]
+        #[arg(long, value_name = "SIZE", value_parser = sizes::bytes::<u64>)]
         bytes: Option<u64>,
         /// Limit for live keys; 0 means none
         #[arg(long, value_name = "COUNT")]
@@ -48,13 +48,9 @@ pub(crate) enum QuotaVerb {
         #[arg(long, value_name = "COUNT", group = "limits")]
         requests: Option<u64>,
         /// Written bytes per second, such as 1MiB; 0 means no limit
-        #[arg(long, value_name = "SIZE", group = "limits", value_parser = byte_count)]
+        #[arg(long, value_name = "SIZE", group = "limits", value_parser = sizes::bytes::<u64>)]
         bytes: Option<u64>,
     },
-}
-
-fn byte_count(text: &str) -> Result<u64, String> {
-    sizes::bytes(text).map_err(|why| why.to_string())
 }
 
 /// Runs a verb of `quota`. A limit whose flag is not given stays as it is.

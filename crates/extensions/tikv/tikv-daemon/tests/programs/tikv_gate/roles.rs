@@ -104,7 +104,7 @@ fn batch(cmd: Cmd) -> BatchCommandsRequest {
 impl Batches {
     async fn open(channel: Channel) -> Self {
         let (requests, queued) = unbounded_channel();
-        requests.send(batch(Cmd::Empty(Default::default()))).unwrap();
+        requests.send(batch(Cmd::Empty(<_>::default()))).unwrap();
         let mut client = Grpc::new(channel);
         client.ready().await.unwrap();
         let path = PathAndQuery::from_static("/tikvpb.Tikv/BatchCommands");
@@ -135,7 +135,7 @@ impl Batches {
             if error.contains(text) {
                 return;
             }
-            wait.pause_async(&format!("{error:?} lacks {text:?}")).await;
+            wait.pause_async(format!("{error:?} lacks {text:?}")).await;
         }
     }
 }

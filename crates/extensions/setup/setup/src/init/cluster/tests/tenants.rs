@@ -84,7 +84,7 @@ fn mistakes_in_tenants_are_named() {
 fn tenants_fit_the_mode_and_the_limits_of_quotas() {
     let check = |mode, prefixes: &[String], tenant: &str, tikv_auth| {
         let mut wanted =
-            Description { mode, tikv_auth, ..Description::new(hosts("a"), "/b".into()) };
+            Description { tikv_auth, mode, ..Description::new(hosts("a"), "/b".into()) };
         for (number, prefix) in prefixes.iter().enumerate() {
             wanted.users.push(User::parse(&format!("u{number}={prefix}")).unwrap());
             wanted.tenants.insert(format!("u{number}"), serde_json::from_str(tenant).unwrap());
