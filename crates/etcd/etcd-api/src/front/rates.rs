@@ -12,6 +12,9 @@ use quorate_etcd_proto::etcdserverpb::TxnRequest;
 use super::Front;
 use crate::{backend::ServerError, tikv::rate_clock_ns};
 
+/// A larger deletion counts as a write, since it fills the log as one does.
+const DELETION_BYTES_FREE: usize = 4 << 10;
+
 impl Front {
     /// Counts a call whose `message` has `bytes`, or refuses it if its user is above its rate.
     #[inline]
@@ -26,7 +29,11 @@ impl Front {
         };
         self.pace_caller(caller, || {
             let txn = message.downcast_ref::<TxnRequest>();
-            let writes = rate == Rate::Write || txn.is_some_and(check::takes_space);
+            let writes = rate == Rate::Write
+                || txn.is_some_and(check::takes_space)
+                || (rate == Rate::ByRequest
+                    && bytes > DELETION_BYTES_FREE
+                    && !txn.is_some_and(check::is_read_only));
             if writes { Demand::Write(bytes as u64) } else { Demand::Request }
         })
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate_etcd_kv::{
-    ReadError,
+    ReadError, RequestError,
     auth::{Access, Right},
     check,
     lessor::ttl_min_seconds,
@@ -24,6 +24,7 @@ use tokio_stream::Stream;
 
 use crate::{
     admission::long_work::{Listing, Paced, PermittedResponse},
+    auth::random,
     backend::ServerError,
     front::{Front, proposed},
 };
@@ -46,13 +47,29 @@ pub async fn grant(
     let election_millis =
         u64::try_from(front.settings.election_timeout.as_millis()).unwrap_or(u64::MAX);
     request.ttl = request.ttl.max(ttl_min_seconds(election_millis));
-    if request.id == 0 {
+    let picks_id = request.id == 0;
+    if picks_id {
         request.id = front.next_lease_id();
     }
     check_lease_count(front).await?;
-    let granted = proposed!(front, LeaseGrant, request);
+    let granted = loop {
+        match propose_grant(front, request).await {
+            // The next ids can be predicted, so another client may have taken them.
+            Err(ServerError::Request(RequestError::LeaseExists)) if picks_id => {
+                request.id = (i64::from_be_bytes(random()?) & i64::MAX).max(1);
+            }
+            outcome => break outcome?,
+        }
+    };
     front.leases.lock().push_back(granted.id);
     Ok(granted)
+}
+
+async fn propose_grant(
+    front: &Front,
+    request: LeaseGrantRequest,
+) -> Result<LeaseGrantResponse, ServerError> {
+    Ok(proposed!(front, LeaseGrant, request))
 }
 
 /// Refuses a grant if the cluster, or this connection, has reached its limit of leases. Grants in

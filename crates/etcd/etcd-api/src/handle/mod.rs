@@ -30,3 +30,4 @@ pub mod timeline;
 pub mod upgrade;
 mod wait_queue;
 pub mod watch;
+mod watch_admission;

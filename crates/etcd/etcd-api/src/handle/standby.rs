@@ -1,7 +1,8 @@
 //! Quorate's own request to a standby.
 
 use quorate_etcd_kv::{
-    auth::{Access, Privilege},
+    RequestError,
+    auth::{Access, AuthError, Privilege},
     standby::{StandbyCall, StandbyRequest, StandbyStatus},
 };
 
@@ -27,7 +28,12 @@ pub async fn call(front: &Front, request: StandbyRequest) -> Result<StandbyStatu
         front.audit(format_args!("standby take-over"));
     }
     let status = layer.answer(call).await?;
-    let permitted = front.permitted(wanted).map_err(ServerError::from);
-    permitted.map_err(|error| if is_read { error } else { error.after_apply() })?;
+    match front.permitted(wanted).map_err(ServerError::from) {
+        Ok(_) => {}
+        Err(error) if is_read => return Err(error),
+        // A take-over that skips revisions ends every token, including its caller's.
+        Err(ServerError::Request(RequestError::Auth(AuthError::InvalidToken))) => {}
+        Err(error) => return Err(error.after_apply()),
+    }
     Ok(status)
 }

@@ -57,8 +57,9 @@ pub async fn change(front: &Front, request: TenantChange) -> Result<TenantsRespo
     front.settle(false).await?;
     if !front.permitted(|access| access.root())?.auth().tenants().is_in_force() {
         return Err(ServerError::Refused(format!(
-            "the limits of tenants need feature level {FEATURE_LEVEL_TENANTS}, which \
-             --consensus bft does not have: see `quorate ctl upgrade status`"
+            "the limits of tenants need feature level {FEATURE_LEVEL_TENANTS}: upgrade all members, \
+             and run `quorate ctl upgrade finalize {FEATURE_LEVEL_TENANTS}`. With --consensus bft \
+             they are not available"
         )));
     }
     if let AuthChange::QuotaSet(quota) = &change {

@@ -23,22 +23,20 @@ use std::{
 
 use prost::Message;
 use quorate_etcd_kv::{
-    ReadError, Reader,
-    auth::Right,
+    ReadError,
     watch::{EventPart, StreamId, WatchMessage, WatchStream},
 };
-use quorate_etcd_proto::etcdserverpb::{
-    WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
-};
+use quorate_etcd_proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
 use quorate_etcd_proto::mvccpb::Event;
 use quorate_probe::injected;
 use quorate_rpc::{
-    activity::{RefusalKind, RequestFacts},
+    activity::RefusalKind,
     admission::{Charge, MemoryAccount, SHARED_BYTES_MIN, yield_to_io},
 };
 use tokio::time::Sleep;
 use tokio_stream::Stream;
 
+use super::watch_admission::{cancel_forbidden, refusal, report_refusal};
 use crate::{
     HandlerBug,
     admission::{
@@ -47,7 +45,6 @@ use crate::{
         readers::{ReadJob, ReaderQueue},
     },
     backend::ServerError,
-    errors::status_of,
     front::Front,
     watches::{WakeSlot, listing::StreamSummary, shares::Share},
 };
@@ -111,6 +108,8 @@ pub struct WatchSession<R> {
     held_bytes: usize,
     /// The number of its watchers that are counted as catching up.
     behind: usize,
+    /// The number of its watchers that are counted against its user's share.
+    held_watchers: usize,
     turns: Turns,
     /// The next poll runs on a reader.
     is_cold: bool,
@@ -155,6 +154,7 @@ impl<R> WatchSession<R> {
             share,
             held_bytes: 0,
             behind: 0,
+            held_watchers: 0,
             turns: Turns::default(),
             is_cold: false,
             reader: ReaderQueue::default(),
@@ -177,49 +177,6 @@ impl<R> WatchSession<R> {
 
 /// See [`WatchSession::into_messages`].
 pub(crate) struct WatchMessages<R>(WatchSession<R>);
-
-/// The reason why the caller may not create this watch.
-fn refusal(front: &Front, create: &WatchCreateRequest) -> Option<String> {
-    let key: &[u8] = if create.key.is_empty() { &[0] } else { &create.key };
-    let error = front.permitted(|access| access.keys(Right::Read, key, &create.range_end)).err()?;
-    let status = status_of(&error.into());
-    report_refusal(front, RefusalKind::Denied, create, status.message());
-    Some(cancel_reason(&status))
-}
-
-/// A status as Go formats it: clients compare the text.
-fn cancel_reason(status: &tonic::Status) -> String {
-    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
-}
-
-fn report_refusal(front: &Front, kind: RefusalKind, create: &WatchCreateRequest, error: &str) {
-    let WatchCreateRequest { key, range_end, .. } = create;
-    let request = RequestFacts { method: "Watch", user: front.user(), key, range_end };
-    front.connection.report_refusal(kind, request, error);
-}
-
-/// Cancels the watches whose keys the caller may no longer read. Returns whether any was.
-///
-/// # Errors
-/// The caller's login has ended. A token that has only expired ends nothing.
-fn cancel_forbidden(
-    front: &Front,
-    reader: &Reader,
-    stream: &mut WatchStream,
-) -> Result<bool, ReadError> {
-    let mut forbidden = Vec::new();
-    for (id, (key, end)) in stream.watched() {
-        if let Err(error) = reader.access(front.caller.as_ref())?.keys(Right::Read, &key, &end) {
-            forbidden.push((id, error));
-        }
-    }
-    let has_canceled = !forbidden.is_empty();
-    for (id, error) in forbidden {
-        let reason = cancel_reason(&status_of(&error.into()));
-        front.backend.watches().with_hub(|hub| stream.cancel_for(hub, id, &reason));
-    }
-    Ok(has_canceled)
-}
 
 fn events_in(messages: &VecDeque<WatchMessage>) -> usize {
     messages.iter().map(WatchMessage::events).sum()
@@ -260,6 +217,7 @@ impl<R> Drop for WatchSession<R> {
         let watches = self.front.backend.watches();
         watches.shares().hold(&self.share, self.held_bytes, 0);
         watches.shares().close(self.front.client);
+        watches.holdings.update(self.front.user(), &mut self.held_watchers, 0);
         watches.unlist(self.front.client, self.id);
         self.front.metrics.watchers_behind.shift(self.behind, 0);
         self.front.metrics.watch_events_pending.shift(events_in(&self.ready), 0);
@@ -325,6 +283,8 @@ where
             stream.handle(hub, request);
             limit
         });
+        let holdings = &self.front.backend.watches().holdings;
+        holdings.update(self.front.user(), &mut self.held_watchers, stream.living_watchers());
         if stream.living_watchers() != living {
             self.summary.note_watchers(stream);
         } else if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
@@ -336,6 +296,10 @@ where
 
     fn update_charge(&mut self) {
         let watchers = self.stream.as_ref().map_or(0, WatchStream::watchers);
+        if let Some(stream) = self.stream.as_ref().filter(|_| self.held_watchers > watchers) {
+            let holdings = &self.front.backend.watches().holdings;
+            holdings.update(self.front.user(), &mut self.held_watchers, stream.living_watchers());
+        }
         self.watched.all = self.watched.all.min(watchers.saturating_mul(self.watched.longest));
         let events: usize = self.ready.iter().map(|message| message.parts().len()).sum();
         let ready = self.ready.capacity() * size_of::<WatchMessage>() + events * size_of::<Event>();

@@ -8,6 +8,7 @@
 //! answers the writes of that state. Nothing here waits for a client.
 
 mod history;
+mod holdings;
 pub(crate) mod listing;
 pub(crate) mod shares;
 
@@ -27,6 +28,7 @@ use quorate_rpc::admission::ClientId;
 
 use self::{
     history::{CachedHistory, HistoryCache},
+    holdings::Holdings,
     listing::{ClientWatches, StreamList, StreamSummary},
     shares::Shares,
 };
@@ -38,6 +40,7 @@ pub struct Watches {
     history: HistoryCache,
     shares: Shares,
     listed: StreamList,
+    pub(crate) holdings: Holdings,
 }
 
 /// The size of the cache shared by watches that read the same previous values or the same part of
@@ -69,6 +72,7 @@ impl Watches {
     pub fn new(revision: i64, limits: WatchLimits) -> Self {
         Self {
             shares: Shares::new(HELD_BYTES_MAX, limits.pull_bytes_max as u64),
+            holdings: Holdings::new(limits.watchers_max),
             hub: Mutex::new(WatchHub::new(revision, limits)),
             slots: Mutex::default(),
             listed: StreamList::default(),

@@ -39,7 +39,11 @@ pub(crate) const BOB: &str = "bob";
 
 /// A member at `level`, with authentication on, and the users `root`, [`ANN`] and [`BOB`].
 pub(crate) fn member_at(level: u8) -> Memory {
-    let server = Memory::new(WatchLimits::default());
+    member_with(level, WatchLimits::default())
+}
+
+pub(crate) fn member_with(level: u8, limits: WatchLimits) -> Memory {
+    let server = Memory::new(limits);
     server.apply(&Command::RaiseLevel(level)).unwrap();
     for name in [ROOT, ANN, BOB] {
         let perm = Some(Permission {

@@ -109,6 +109,24 @@ async fn transaction_is_a_write_only_if_it_may_put_a_key() {
 }
 
 #[tokio::test]
+async fn large_deletion_counts_as_a_write() {
+    let front = front(&exhausted(0, 1));
+    let ops = |request| vec![pb::RequestOp { request: Some(request) }];
+    for (key_bytes, error) in [(4_000, ""), (4_100, TOO_MANY)] {
+        let delete = pb::DeleteRangeRequest { key: vec![1; key_bytes].into(), ..<_>::default() };
+        let range = pb::RangeRequest { key: delete.key.clone(), ..<_>::default() };
+        assert_eq!(error_of(call(&front, ANN, Method::DeleteRange, &delete)).await, error);
+        assert_eq!(error_of(call(&front, ANN, Method::Range, &range)).await, "");
+        for (request, error) in
+            [(Request::RequestDeleteRange(delete), error), (Request::RequestRange(range), "")]
+        {
+            let txn = pb::TxnRequest { success: ops(request), ..Default::default() };
+            assert_eq!(error_of(call(&front, ANN, Method::Txn, &txn)).await, error);
+        }
+    }
+}
+
+#[tokio::test]
 async fn token_that_has_ended_uses_up_nothing() {
     let home = home();
     as_root(&home.server, Command::RaiseLevel(FEATURE_LEVEL_TENANTS));

@@ -29,7 +29,7 @@ use tokio::task::unconstrained;
 use crate::{
     auth::{as_root, home},
     callers::{
-        ANN, BOB, call, error_of, front, front_of, grant, member_at, narrow_runtime,
+        ANN, BOB, call, error_of, front, front_of, grant, member_at, member_with, narrow_runtime,
         occupy_blocking_thread, settings,
     },
     http::ask,
@@ -125,6 +125,40 @@ async fn user_never_takes_the_last_leases_once_tenants_have_limits() {
             assert!(matches!(refused, Err(ServerError::TooManyLeases)), "{user}: {refused:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn lease_is_granted_although_another_user_has_taken_the_next_ids() {
+    let front = front(&member_at(FEATURE_LEVEL_TENANTS));
+    let grant = async |user, id| {
+        lease::grant(&front_of(&front, user), pb::LeaseGrantRequest { ttl: 600, id }).await
+    };
+    let first = grant(ANN, 0).await.unwrap().id;
+    grant(ANN, first + 1).await.unwrap();
+    assert!(grant(BOB, 0).await.unwrap().id > 0);
+    grant(BOB, first + 1).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn user_never_takes_the_last_watchers_once_tenants_have_limits() {
+    let server =
+        member_with(FEATURE_LEVEL_TENANTS, WatchLimits { watchers_max: 4, ..<_>::default() });
+    let front = front(&server);
+    let watch = async |user: &str| {
+        let create = pb::WatchCreateRequest { key: format!("{user}/").into(), ..<_>::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let request = pb::WatchRequest { request_union };
+        let mut events = call(&front, user, Method::Watch, &request).await.unwrap();
+        let first = events.message::<pb::WatchResponse>().await.unwrap().unwrap();
+        (!first.canceled).then_some(events)
+    };
+    let mut held = vec![watch(ANN).await.unwrap(), watch(ANN).await.unwrap()];
+    assert!(watch(ANN).await.is_some(), "without limits there are no shares");
+    as_root(&server, AuthChange::QuotaSet(quota("any/", 0, 0)));
+    assert!(watch(ANN).await.is_none());
+    assert!(watch(BOB).await.is_some());
+    held.pop();
+    assert!(watch(ANN).await.is_some());
 }
 
 #[test]

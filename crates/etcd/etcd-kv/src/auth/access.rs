@@ -14,7 +14,7 @@ use quorate_etcd_proto::etcdserverpb::{
 use super::{
     AuthError, AuthStore, Caller, Grants, Privilege, ROOT, User, spans::End, steps::name_steps,
 };
-use crate::{Command, KeyRange, ReadError, check::Keys, lease};
+use crate::{Command, KeyRange, ReadError, check::Keys, lease, lessor::lease_owner};
 
 /// The kind of access to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,17 +109,32 @@ impl<'a> Access<'a> {
     }
 
     /// Checks every key attached to a lease. Takes one seek per permitted span that has such keys,
-    /// however many keys there are.
+    /// however many keys there are. A lease without keys is checked by its owner.
     pub fn lease(&self, right: Right, id: i64) -> Result<(), ReadError> {
         if self.is_unlimited || id == 0 {
             return Ok(());
         }
         let mut next: &[u8] = &[];
         while let Some(key) = lease::first_key_from(self.view, id, next)? {
-            let End::Before(behind) = self.reach(right, &key)? else { break };
+            let End::Before(behind) = self.reach(right, &key)? else { return Ok(()) };
             next = behind;
         }
-        Ok(())
+        if next.is_empty() && right == Right::Write { self.empty_lease(id) } else { Ok(()) }
+    }
+
+    /// In etcd, any user may revoke a lease without keys, or take it over by attaching a key. Once
+    /// tenants have limits, only the user that asked for the lease may, unless that was `root` or
+    /// is not recorded.
+    fn empty_lease(&self, id: i64) -> Result<(), ReadError> {
+        if !self.store.tenants.has_limits() {
+            return Ok(());
+        }
+        let owner = lease::get(self.view, id)?.map_or(0, |lease| lease.owner);
+        let own = self.user.map(|user| lease_owner(&user.record.name));
+        if owner == 0 || Some(owner) == own || owner == lease_owner(ROOT) {
+            return Ok(());
+        }
+        Err(AuthError::PermissionDenied.into())
     }
 
     /// Checks every operation of a transaction, in both branches and at every depth.

@@ -8,10 +8,10 @@ use std::{
 
 use super::queue::Queue;
 
-/// The number that stands for a user in its leases' records. No permission depends on it: two users
-/// with the same number merely share their turns.
-pub fn lease_owner(user: &str) -> u32 {
-    crc32c::crc32c(user.as_bytes())
+/// The number that stands for a user in its leases' records. Only `root` chooses names, so two
+/// users have the same number only by a rare chance; they then count as one owner.
+pub fn lease_owner(user: impl AsRef<[u8]>) -> u32 {
+    crc32c::crc32c(user.as_ref())
 }
 
 /// The number of leases of each owner. Clones share the numbers, and have a lock of their own,

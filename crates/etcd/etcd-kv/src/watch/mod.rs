@@ -79,6 +79,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use quorate_etcd_proto::mvccpb::KeyValue;
 
+pub use self::stream::MEMBER_IS_FULL;
 pub use self::{
     encoded::is_shared_encoded,
     hub::{StreamId, WatchHub, WatchStats},

@@ -30,7 +30,7 @@ const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream
 /// Cancel reason beyond [`WatchLimits::stream_watchers_max`]; etcd has no such limit.
 const TOO_MANY_WATCHERS: &str = "etcdserver: too many watchers on the watch stream";
 /// The same beyond [`WatchLimits::watchers_max`].
-const MEMBER_IS_FULL: &str = "etcdserver: too many watchers on the member";
+pub const MEMBER_IS_FULL: &str = "etcdserver: too many watchers on the member";
 
 /// The watchers of one client stream; see the [module](super) for how it is driven.
 ///

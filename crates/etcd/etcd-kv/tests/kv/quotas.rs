@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use quorate_engine::MemoryEngine;
 use quorate_etcd_kv::{
     Applied, Budget, Command, FEATURE_LEVEL_TENANTS, RequestError, Store, StoreLimits,
-    auth::{AuthChange, AuthError, Caller, Privilege, ROOT},
+    auth::{AuthChange, AuthError, Caller, Privilege, ROOT, Right},
     lessor::lease_owner,
     transfer::{Dump, Loader},
 };
 use quorate_etcd_proto::{
-    authpb::User,
+    authpb::{Permission, User},
     etcdserverpb::{self as pb, request_op::Request},
     inspect::{Quota, Rate},
 };
@@ -343,4 +343,33 @@ fn commands_of_version_seven_keep_their_bytes() {
         assert_eq!(command.encode(), bytes);
         assert_eq!(Command::decode(&bytes).unwrap(), command);
     }
+}
+
+#[test]
+fn lease_without_keys_belongs_to_its_user_once_tenants_have_limits() {
+    let mut world = with_users(FEATURE_LEVEL_TENANTS);
+    let perm = Some(Permission { perm_type: 2, key: "a".into(), range_end: "b".into() });
+    let permit = pb::AuthRoleGrantPermissionRequest { name: "shared".into(), perm };
+    change(&mut world, AuthChange::RoleAdd("shared".into())).unwrap();
+    change(&mut world, AuthChange::RoleGrantPermission(permit)).unwrap();
+    for (id, user) in (1..).zip(["ann", "bob", ROOT]) {
+        let role = pb::AuthUserGrantRoleRequest { user: user.into(), role: "shared".into() };
+        change(&mut world, AuthChange::UserGrantRole(role)).unwrap();
+        by(&mut world, user, Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id })).unwrap();
+    }
+    let may = |world: &World, right| {
+        let reader = world.reader();
+        let access = reader.access(Some(&Caller::certified("bob"))).unwrap();
+        [1, 2, 3, 4].map(|id| access.lease(right, id).is_ok())
+    };
+    assert_eq!(may(&world, Right::Write), [true; 4], "as in etcd");
+    by(&mut world, ROOT, quota("z/", 0, 0)).unwrap();
+    assert_eq!(may(&world, Right::Write), [false, true, true, true]);
+    assert_eq!(may(&world, Right::Read), [true; 4]);
+    let attach = Command::Put(pb::PutRequest { lease: 1, ..put("a", "") });
+    for command in [attach.clone(), Command::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 })] {
+        assert_eq!(by(&mut world, "bob", command), Err(AuthError::PermissionDenied.into()));
+    }
+    by(&mut world, "ann", attach).unwrap();
+    assert_eq!(may(&world, Right::Write), [true; 4], "its keys decide from now on");
 }

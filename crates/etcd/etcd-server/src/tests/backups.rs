@@ -260,6 +260,7 @@ fn forced_cluster_carries_each_kind_of_row_as_declared() {
         Command::Put(PutRequest { key: "k".into(), lease: 7, ..PutRequest::default() }),
         AuthChange::RoleAdd("role".into()).into(),
         AuthChange::UserAdd(User { name: "user".into(), ..User::default() }).into(),
+        AuthChange::TikvAuth(true).into(),
         Command::Alarm(AlarmRequest { action, member_id: 0, alarm: AlarmType::Corrupt.into() }),
     ] {
         cluster.propose(leader, &command).unwrap();

@@ -48,6 +48,20 @@ pub(crate) fn is_needed(rights: &ClientRights, request: &KvRequest) -> bool {
     }
 }
 
+/// Removes from the report of a deadlock the keys that the client has no right to. The chain of waits
+/// can lead through any transaction whose timestamp the client has used as its own.
+pub(crate) fn hide_foreign_keys(rights: &ClientRights, response: &mut KvResponse) {
+    let KvResponse::PessimisticLock(response) = response else { return };
+    let is_foreign = |key: &Bytes| !rights.covers_key(Read, key) && !rights.covers_key(Write, key);
+    for deadlock in response.errors.iter_mut().filter_map(|error| error.deadlock.as_mut()) {
+        deadlock.wait_chain.retain(|wait| !is_foreign(&wait.key));
+        if is_foreign(&deadlock.deadlock_key) {
+            deadlock.deadlock_key = Bytes::new();
+            deadlock.deadlock_key_hash = 0;
+        }
+    }
+}
+
 /// The reason why a request ends before its last step.
 enum Halt {
     Region(Box<errorpb::Error>),

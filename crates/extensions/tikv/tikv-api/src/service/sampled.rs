@@ -96,10 +96,10 @@ impl TikvService {
                 return Ok(response);
             }
         };
-        let response = match rights.filter(|rights| confined::is_needed(rights, &request)) {
+        let response = match rights.as_ref().filter(|rights| confined::is_needed(rights, &request))
+        {
             Some(rights) => {
-                let confined =
-                    Confined { store: &self.store, rights: &rights, budget: Some(budget) };
+                let confined = Confined { store: &self.store, rights, budget: Some(budget) };
                 Box::pin(confined.execute(request)).await
             }
             None => self.store.execute_within(request, Some(budget)).await,
@@ -107,10 +107,13 @@ impl TikvService {
         if let Some(audited) = &mut audited {
             audited.end(response.as_ref().ok());
         }
-        let Ok(response) = response else {
+        let Ok(mut response) = response else {
             timed.fail("the outcome is unknown");
             return Err(UnknownOutcome);
         };
+        if let Some(rights) = &rights {
+            confined::hide_foreign_keys(rights, &mut response);
+        }
         if let Some(error) = response.region_error() {
             if let Some(kind) = refusal_kind(error) {
                 connection.report_refusal(kind, timed.facts(), &error.message);

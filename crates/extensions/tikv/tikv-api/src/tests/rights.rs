@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_tikv_pd::{ClientRights, RoleGrants};
-use quorate_tikv_proto::{RESTORE_MARKER_KEY, kvrpcpb as pb};
-use quorate_tikv_txn::{KvMethod, KvRequest};
+use quorate_tikv_proto::{RESTORE_MARKER_KEY, deadlock::WaitForEntry, kvrpcpb as pb};
+use quorate_tikv_txn::{KvMethod, KvRequest, KvResponse};
 
 use super::{
     cleanup::stored,
@@ -238,4 +238,23 @@ fn reader_completes_an_async_commit_that_has_expired() {
         assert_eq!(locked(client).await, "");
         assert_eq!(client.get(&key("b"), client.timestamp().await).await, Some(key("new")));
     });
+}
+
+#[test]
+fn report_of_a_deadlock_names_only_keys_within_the_grants() {
+    let report = |held: &str, chain: &[&str]| {
+        let wait = |name: &&str| WaitForEntry { key: key(name), ..Default::default() };
+        let deadlock = pb::Deadlock {
+            deadlock_key: key(held),
+            wait_chain: chain.iter().map(wait).collect(),
+            ..Default::default()
+        };
+        let errors = vec![pb::KeyError { deadlock: Some(deadlock), ..Default::default() }];
+        KvResponse::from(pb::PessimisticLockResponse { errors, ..Default::default() })
+    };
+    for (held, shown) in [("a", ""), ("c", "c")] {
+        let mut response = report(held, &["a", "b", "d"]);
+        confined::hide_foreign_keys(&rights(false, true), &mut response);
+        assert_eq!(response, report(shown, &["b"]));
+    }
 }

@@ -37,7 +37,7 @@ use crate::{
     ClusterClient, DataSpace, Error,
     client::is_marker,
     error::Result,
-    read::{Blockers, LockWait, Resolver},
+    read::{LockWait, Resolver},
 };
 
 /// The pages of changes that are read at a time. Each has about 2 MiB at most.
@@ -231,9 +231,7 @@ impl IncrementWriter {
             while reads.len() < CONCURRENT_PAGES
                 && let Some(scope) = scopes.pop()
             {
-                let blockers = Some(Blockers::default());
-                let resolver =
-                    Resolver { router, timestamp: to, commit_later: Vec::new(), blockers };
+                let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
                 reads.push(read_page(cluster, tip, scope, resolver));
             }
             let Some(page) = reads.next().await.transpose()? else { return Ok(has_states) };

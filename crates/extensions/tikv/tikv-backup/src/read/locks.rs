@@ -1,8 +1,8 @@
 //! Resolves the locks that block a reader: Percolator's lock resolution, with TiKV's async commit.
 //!
 //! The primary key decides a transaction's fate. A transaction that is alive is pushed to commit
-//! above the reader's timestamp if it allows that, and else waited for. Only the archive ends that
-//! wait, since one lock with a long TTL would stop it for all keys.
+//! above the reader's timestamp if it allows that, and else waited for. That wait ends at one
+//! deadline for all locks, since a client could otherwise stop a backup or the archive for all keys.
 
 use bytes::Bytes;
 use quorate_sorted::{SharedSort, SortedMap};
@@ -11,18 +11,14 @@ use quorate_tikv_proto::kvrpcpb::{self as pb, Action, LockInfo};
 
 use crate::error::Result;
 
-/// The time after which the archive takes a lock for expired. A read gives up after two minutes.
-const ARCHIVE_LOCK_WAIT_MS_MAX: u64 = 100_000;
+/// The age of a reader's timestamp from which it takes every lock that blocks it for expired. A read
+/// gives up after two minutes at one lock.
+const LOCK_WAIT_MS_MAX: u64 = 100_000;
 
-/// The timestamp at which the archive first met each transaction that blocks a page.
-#[derive(Default)]
-pub(crate) struct Blockers(SortedMap<u64, u64>);
-
-impl Blockers {
-    fn is_overdue(&mut self, start_ts: u64, now: u64) -> bool {
-        let met_at = *self.0.entry(start_ts).or_insert(now);
-        physical_ms(now).saturating_sub(physical_ms(met_at)) >= ARCHIVE_LOCK_WAIT_MS_MAX
-    }
+/// Whether a reader at `timestamp` has waited long enough. Only a transaction that began before that
+/// timestamp can block it, so each has had at least this time.
+fn is_overdue(timestamp: u64, now: u64) -> bool {
+    physical_ms(now).saturating_sub(physical_ms(timestamp)) >= LOCK_WAIT_MS_MAX
 }
 
 enum Fate {
@@ -39,8 +35,6 @@ pub(crate) struct Resolver<'c> {
     pub(crate) timestamp: u64,
     /// The transactions whose locks the reader may pass.
     pub(crate) commit_later: Vec<u64>,
-    /// `None` for a reader that respects every TTL.
-    pub(crate) blockers: Option<Blockers>,
 }
 
 impl Resolver<'_> {
@@ -53,9 +47,12 @@ impl Resolver<'_> {
         }
         let now = self.router.pd().timestamp().await?;
         for (start_ts, (lock, keys)) in transactions {
-            let is_overdue = self.blockers.as_mut().is_some_and(|it| it.is_overdue(start_ts, now));
-            // The greatest timestamp is later than every TTL.
-            match self.fate(&lock, if is_overdue { u64::MAX } else { now }).await? {
+            let mut fate = self.fate(&lock, now).await?;
+            if matches!(fate, Fate::Pending) && is_overdue(self.timestamp, now) {
+                // The greatest timestamp is later than every TTL.
+                fate = self.fate(&lock, u64::MAX).await?;
+            }
+            match fate {
                 Fate::Decided(commit_ts) => self.finish(start_ts, commit_ts, &keys).await?,
                 Fate::CommitsLater => self.commit_later.push(start_ts),
                 Fate::Pending => {}
@@ -169,11 +166,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn archive_waits_for_each_transaction_for_a_limited_time() {
-        let mut blockers = Blockers::default();
-        let limit = ARCHIVE_LOCK_WAIT_MS_MAX;
-        let met = [(7, 5), (7, limit + 4), (8, limit + 5), (7, limit + 5)];
-        let overdue = met.map(|(start_ts, now_ms)| blockers.is_overdue(start_ts, now_ms << 18));
+    fn reader_waits_for_all_locks_together_for_a_limited_time() {
+        let times_ms = [0, 5, LOCK_WAIT_MS_MAX + 4, LOCK_WAIT_MS_MAX + 5];
+        let overdue = times_ms.map(|now_ms| is_overdue(5 << 18, now_ms << 18));
         assert_eq!(overdue, [false, false, false, true]);
     }
 }

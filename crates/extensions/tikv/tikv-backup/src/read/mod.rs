@@ -22,7 +22,7 @@ use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
 pub use self::space::read_snapshot;
 use self::{ahead::ReadAhead, space::SpaceReader};
 pub(crate) use self::{
-    locks::{Blockers, Resolver},
+    locks::Resolver,
     scan::{LockWait, Scanner},
 };
 use crate::{

@@ -104,7 +104,7 @@ impl<'c> Scanner<'c> {
     /// can block it, so new ones do not starve it.
     async fn snapshot_page(&self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
         let Self { router, timestamp, ref end, .. } = *self;
-        let mut resolver = Resolver { router, timestamp, commit_later: Vec::new(), blockers: None };
+        let mut resolver = Resolver { router, timestamp, commit_later: Vec::new() };
         let mut wait = LockWait::default();
         loop {
             let request = |context: Option<Context>, region: &Region| {

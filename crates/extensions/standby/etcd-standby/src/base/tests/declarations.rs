@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 
 use quorate_engine::{Batch, Carry, ReplicatedRows, Table, assert_carried};
 use quorate_etcd_kv::{
-    COMMAND_VERSION, MemberDirectories, MemberDirectory, MemberInfo, REPLICATED, SettingChange,
-    StoreChange, StoreCommand, StoreFounding,
+    COMMAND_VERSION, FEATURE_LEVEL_TENANTS, MemberDirectories, MemberDirectory, MemberInfo,
+    REPLICATED, SettingChange, StoreChange, StoreCommand, StoreFounding,
     feed::{FeedBuffer, FeedEntry, FeedPosition},
     standby::{Advance, FollowedBatch, FollowedEntry, Takeover, TakeoverStage},
 };
@@ -35,6 +35,7 @@ fn source() -> KeySpace {
     for key in ["chain", "signing_keys", "protection/mode/key"] {
         batch.put(Table("meta"), key, "value");
     }
+    batch.put(Table("auth"), "quorate/tikv-auth", [1]);
     let mut engine = source.0.into_engine();
     engine.commit(batch, Durability::Relaxed).unwrap();
     KeySpace(Store::open(engine).unwrap())
@@ -136,6 +137,23 @@ fn standby_carries_each_kind_of_row_as_declared() {
     for mut standby in [following, late] {
         take_over(&mut standby);
         check(|rows| rows.standby, &source, &standby);
+    }
+}
+
+/// Below that level, a member of release 0.4.0 may apply the same batch.
+#[test]
+fn standby_follows_the_changes_of_tenants_only_at_their_level() {
+    for level in [FEATURE_LEVEL_TENANTS - 1, FEATURE_LEVEL_TENANTS] {
+        let mut standby = KeySpace::standby();
+        assert!(standby.apply(Command::RaiseLevel(level)));
+        let command = Command::from(AuthChange::TikvAuth(true)).encode();
+        let entries = vec![FollowedEntry { index: 1, command, ..<_>::default() }];
+        let batch = FollowedBatch { source_id: 1, last_index: 1, entries, ..<_>::default() };
+        assert!(standby.apply(StandbyChange::Follow(batch)));
+        let reader = standby.0.reader();
+        let has_level = level == FEATURE_LEVEL_TENANTS;
+        assert_eq!(reader.auth().tenants().tikv_auth(), has_level);
+        assert_eq!(reader.standby().unwrap().unwrap().halt.is_empty(), has_level);
     }
 }
 
