@@ -69,7 +69,7 @@ fn limits_and_built_in_roles_outlast_a_restart_and_a_restore() {
     let peer = local_url(port + 1);
     let restore = format!(
         "snapshot restore backup.db --name b --data-dir b.etcd --initial-cluster b={peer} \
-         --initial-advertise-peer-urls {peer}"
+         --initial-advertise-peer-urls {peer} --bump-revision 0"
     );
     assert!(Program::start_in(home.path(), &restore).ended().0.success());
     let _server = Program::server(home.path(), "b", port, "");
