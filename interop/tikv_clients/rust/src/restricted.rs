@@ -1,4 +1,5 @@
-//! The Rust program of `restricted.py`. Its user may read and write the keys that begin with `app/`.
+//! The Rust program of `restricted.py`. Its user may read and write the keys that begin with
+//! `app/`.
 //!
 //! usage: restricted HOST:PORT DIRECTORY-OF-THE-CERTIFICATE
 

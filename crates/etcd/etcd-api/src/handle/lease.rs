@@ -103,8 +103,8 @@ async fn check_lease_count(front: &Front) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Whether the cluster has room for another lease of this user. Once tenants have limits, a user may
-/// hold only as many leases as are still free, so that it never takes the last ones.
+/// Whether the cluster has room for another lease of this user. Once tenants have limits, a user
+/// may hold only as many leases as are still free, so that it never takes the last ones.
 fn has_share(front: &Front) -> bool {
     let count = front.backend.lease_count();
     let free = front.settings.limits.leases_max.saturating_sub(count);

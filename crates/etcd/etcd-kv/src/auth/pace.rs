@@ -1,7 +1,7 @@
 //! The rate of one user at one member.
 //!
-//! The limits are replicated. Their use is not: each member paces the calls that it takes, before it
-//! proposes anything, so no reply of the state machine depends on it.
+//! The limits are replicated. Their use is not: each member paces the calls that it takes, before
+//! it proposes anything, so no reply of the state machine depends on it.
 //!
 //! Each limit is a token bucket, kept as the time at which it is full again. Time is an argument.
 

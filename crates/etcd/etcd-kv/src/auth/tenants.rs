@@ -3,7 +3,8 @@
 //!
 //! They are rows of etcd's bucket `auth`, so backups, archives and standbys carry them with the
 //! users, and etcd ignores them. A restore can therefore put them into a cluster of any feature
-//! level. Below [`FEATURE_LEVEL_TENANTS`] they have no effect, since an older member would not obey.
+//! level. Below [`FEATURE_LEVEL_TENANTS`] they have no effect, since an older member would not
+//! obey.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,9 +1,9 @@
 //! The usage of each prefix that has a quota, and the refusal of writes beyond it.
 //!
-//! Usage is a function of the replicated state: the live keys of the prefix, and their versions that
-//! were replaced after the compacted revision. It is not stored, so no snapshot, restore or upgrade
-//! can leave it wrong. A member counts a prefix once, in slices over one view, and meanwhile adds
-//! each change as it is applied.
+//! Usage is a function of the replicated state: the live keys of the prefix, and their versions
+//! that were replaced after the compacted revision. It is not stored, so no snapshot, restore or
+//! upgrade can leave it wrong. A member counts a prefix once, in slices over one view, and
+//! meanwhile adds each change as it is applied.
 //!
 //! Invariant: a write is judged only by complete usage, so every member judges it alike. A member
 //! that is still counting when a write needs the result finishes the count first. To avoid that
@@ -157,8 +157,8 @@ impl Accounts {
         (bytes_max > 0 || keys_max > 0).then_some(keys_max > 0)
     }
 
-    /// Refuses a put that exceeds a limit together with the earlier puts of its command. `view` must
-    /// have all changes so far, and none of this command.
+    /// Refuses a put that exceeds a limit together with the earlier puts of its command. `view`
+    /// must have all changes so far, and none of this command.
     pub(crate) fn claim(
         &mut self,
         view: &dyn View,

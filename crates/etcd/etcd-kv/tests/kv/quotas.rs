@@ -55,7 +55,8 @@ fn recount(store: &Store, prefix: &str) -> [u64; 3] {
     let reader = store.reader();
     let (key, range_end) = quorate_etcd_kv::KeyRange::of_prefix(prefix.as_bytes());
     let read = |revision| {
-        let (key, range_end) = (key.clone(), range_end.clone());
+        let key = key.clone();
+        let range_end = range_end.clone();
         let request = pb::RangeRequest { key, range_end, revision, ..<_>::default() };
         let pairs = reader.range(&request).unwrap().kvs.into_iter();
         pairs.map(|it| {

@@ -48,8 +48,8 @@ pub(crate) fn is_needed(rights: &ClientRights, request: &KvRequest) -> bool {
     }
 }
 
-/// Removes from the report of a deadlock the keys that the client has no right to. The chain of waits
-/// can lead through any transaction whose timestamp the client has used as its own.
+/// Removes from the report of a deadlock the keys that the client has no right to. The chain of
+/// waits can lead through any transaction whose timestamp the client has used as its own.
 pub(crate) fn hide_foreign_keys(rights: &ClientRights, response: &mut KvResponse) {
     let KvResponse::PessimisticLock(response) = response else { return };
     let is_foreign = |key: &Bytes| !rights.covers_key(Read, key) && !rights.covers_key(Write, key);
@@ -217,7 +217,8 @@ impl Confined<'_> {
         Ok(())
     }
 
-    /// The outcome of the lock's transaction, if it has one, or is an async commit that has expired.
+    /// The outcome of the lock's transaction, if it has one, or is an async commit that has
+    /// expired.
     async fn decided(&self, lock: &LockInfo) -> Option<u64> {
         let request = |context| CheckTxnStatusRequest {
             context,

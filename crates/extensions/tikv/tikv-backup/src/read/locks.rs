@@ -2,7 +2,8 @@
 //!
 //! The primary key decides a transaction's fate. A transaction that is alive is pushed to commit
 //! above the reader's timestamp if it allows that, and else waited for. That wait ends at one
-//! deadline for all locks, since a client could otherwise stop a backup or the archive for all keys.
+//! deadline for all locks, since a client could otherwise stop a backup or the archive for all
+//! keys.
 
 use bytes::Bytes;
 use quorate_sorted::{SharedSort, SortedMap};
@@ -11,12 +12,12 @@ use quorate_tikv_proto::kvrpcpb::{self as pb, Action, LockInfo};
 
 use crate::error::Result;
 
-/// The age of a reader's timestamp from which it takes every lock that blocks it for expired. A read
-/// gives up after two minutes at one lock.
+/// The age of a reader's timestamp from which it takes every lock that blocks it for expired. A
+/// read gives up after two minutes at one lock.
 const LOCK_WAIT_MS_MAX: u64 = 100_000;
 
-/// Whether a reader at `timestamp` has waited long enough. Only a transaction that began before that
-/// timestamp can block it, so each has had at least this time.
+/// Whether a reader at `timestamp` has waited long enough. Only a transaction that began before
+/// that timestamp can block it, so each has had at least this time.
 fn is_overdue(timestamp: u64, now: u64) -> bool {
     physical_ms(now).saturating_sub(physical_ms(timestamp)) >= LOCK_WAIT_MS_MAX
 }

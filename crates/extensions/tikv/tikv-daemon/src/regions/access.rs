@@ -2,8 +2,8 @@
 //!
 //! While etcd's authentication is on, TiKV's API is served only to clients that had to present a
 //! certificate, unless the operator has opened it to all. The certificate's common name is the
-//! user. A deleted user is always refused. With the setting `tikv-auth`, so is every other name that
-//! is not a user's, and a user has only the rights of its roles.
+//! user. A deleted user is always refused. With the setting `tikv-auth`, so is every other name
+//! that is not a user's, and a user has only the rights of its roles.
 //!
 //! The store opens after the process has caught up, so no check sees a state older than its start.
 //! A process that is cut off from etcd's majority can't know that authentication is still off, or

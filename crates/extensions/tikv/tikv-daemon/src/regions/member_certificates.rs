@@ -1,8 +1,8 @@
 //! Recognises the members of the cluster among a store's clients.
 //!
 //! A member's backups and archive call every store with the certificate of its client port, whose
-//! name is no user's. Nothing in a certificate tells it from an application's. So a store that would
-//! refuse one first asks each member, over the peer port, which certificate it shows.
+//! name is no user's. Nothing in a certificate tells it from an application's. So a store that
+//! would refuse one first asks each member, over the peer port, which certificate it shows.
 
 use std::{sync::Arc, time::Duration};
 
