@@ -17,7 +17,8 @@ import etcdctl_script
 from harness.processes import member_flags, until
 
 NAMES = ("a", "b", "c")
-WAIT_SECONDS = 60
+# Hash-based keys take 15 s of CPU to make, and other jobs share the processors.
+WAIT_SECONDS = 240
 ED25519, HYBRID, ROOT_ED25519, ROOT_SLH_DSA = 1, 2, 0x81, 0x82
 # The length of a raw public key, which ends its DER.
 PUBLIC_BYTES = {"ed25519": 32, "ml-dsa-65": 1952, "slh-dsa": 32}

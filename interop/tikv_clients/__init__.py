@@ -12,7 +12,18 @@ from harness.builds import BUILD, build
 from harness.processes import until
 from shipping.programs import passes, run
 
-from . import archive, balance, bench, faults, fields, followers, restricted, sharing, upgrade, ycsb
+from . import (
+    archive,
+    balance,
+    bench,
+    faults,
+    fields,
+    followers,
+    restricted,
+    sharing,
+    upgrade,
+    ycsb,
+)
 from .cluster import RAW, TXN, Cluster, stores
 
 HERE = Path(__file__).resolve().parent

@@ -148,6 +148,6 @@ pub enum Rate {
     Request,
     /// One request, and its size as written bytes.
     Write,
-    /// A write if it may put a key or is a large deletion, and otherwise a request.
+    /// A write if it may put a key, and otherwise a request.
     ByRequest,
 }

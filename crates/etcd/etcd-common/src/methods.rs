@@ -72,8 +72,7 @@ methods! {
         Range "Range" unary [ByRequest Never Confirms Prefixed Refuses Levels Request];
         Put "Put" unary [ByRequest Never Confirms Prefixed Refuses Levels Write];
         Txn "Txn" unary [ByRequest Never Confirms Prefixed Refuses Levels ByRequest];
-        DeleteRange "DeleteRange" unary
-            [ByRequest Never Confirms Prefixed Refuses Levels ByRequest];
+        DeleteRange "DeleteRange" unary [ByRequest Never Confirms Prefixed Refuses Levels Request];
         Compact "Compact" unary [Maintenance Always Confirms Passed Refuses Local Request];
         RangeStream "RangeStream" server_stream
             [ByRequest Never Confirms Prefixed Refuses Local Request];

@@ -12,8 +12,8 @@ use quorate_etcd_proto::etcdserverpb::TxnRequest;
 use super::Front;
 use crate::{backend::ServerError, tikv::rate_clock_ns};
 
-/// A larger deletion counts as a write, since it fills the log as one does.
-const DELETION_BYTES_FREE: usize = 4 << 10;
+/// A larger request of any kind counts as a write, since many kinds can fill the log.
+const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
 impl Front {
     /// Counts a call whose `message` has `bytes`, or refuses it if its user is above its rate.
@@ -31,9 +31,7 @@ impl Front {
             let txn = message.downcast_ref::<TxnRequest>();
             let writes = rate == Rate::Write
                 || txn.is_some_and(check::takes_space)
-                || (rate == Rate::ByRequest
-                    && bytes > DELETION_BYTES_FREE
-                    && !txn.is_some_and(check::is_read_only));
+                || bytes > UNCOUNTED_BYTES_MAX;
             if writes { Demand::Write(bytes as u64) } else { Demand::Request }
         })
     }

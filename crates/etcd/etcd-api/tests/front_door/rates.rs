@@ -22,6 +22,13 @@ use crate::{
 
 const TOO_MANY: &str = "etcdserver: too many requests";
 
+/// An empty request of any method, with a field that none has.
+#[derive(Clone, prost::Message)]
+struct Padded {
+    #[prost(bytes = "vec", tag = "999")]
+    padding: Vec<u8>,
+}
+
 pub(crate) fn set_rate(server: &Memory, user: &str, requests: u64, bytes: u64) {
     let rate = Rate { user: user.into(), requests_per_second: requests, bytes_per_second: bytes };
     as_root(server, AuthChange::RateSet(rate));
@@ -109,19 +116,14 @@ async fn transaction_is_a_write_only_if_it_may_put_a_key() {
 }
 
 #[tokio::test]
-async fn large_deletion_counts_as_a_write() {
-    let front = front(&exhausted(0, 1));
-    let ops = |request| vec![pb::RequestOp { request: Some(request) }];
-    for (key_bytes, error) in [(4_000, ""), (4_100, TOO_MANY)] {
-        let delete = pb::DeleteRangeRequest { key: vec![1; key_bytes].into(), ..<_>::default() };
-        let range = pb::RangeRequest { key: delete.key.clone(), ..<_>::default() };
-        assert_eq!(error_of(call(&front, ANN, Method::DeleteRange, &delete)).await, error);
-        assert_eq!(error_of(call(&front, ANN, Method::Range, &range)).await, "");
-        for (request, error) in
-            [(Request::RequestDeleteRange(delete), error), (Request::RequestRange(range), "")]
-        {
-            let txn = pb::TxnRequest { success: ops(request), ..Default::default() };
-            assert_eq!(error_of(call(&front, ANN, Method::Txn, &txn)).await, error);
+async fn large_request_of_any_method_counts_as_a_write() {
+    for method in Method::ALL.iter().filter(|it| it.rules().rate != Counts::Exempt) {
+        for (bytes, is_large) in [(4_000, false), (4_100, true)] {
+            let front = front(&exhausted(0, 1));
+            let padded = Padded { padding: vec![0; bytes] };
+            let error = error_of(call(&front, ANN, *method, &padded)).await;
+            let is_write = is_large || method.rules().rate == Counts::Write;
+            assert_eq!(error == TOO_MANY, is_write, "{method:?} of {bytes} bytes: {error}");
         }
     }
 }

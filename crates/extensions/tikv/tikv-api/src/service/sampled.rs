@@ -52,7 +52,8 @@ impl TikvService {
         }
         if let Some(limit) = &rights.rate {
             let rate = permissions::rules(request.method()).rate;
-            let written_bytes = (rate == Rate::Write).then_some(request_bytes as u64);
+            let counts_bytes = rate == Rate::Write || request_bytes > UNCOUNTED_BYTES_MAX;
+            let written_bytes = counts_bytes.then_some(request_bytes as u64);
             if rate != Rate::Exempt && !limit.admit(written_bytes) {
                 let why = "this user is above its rate: slow down, or see `quorate ctl quota rate`";
                 return Err(Denial::Later(why.to_owned()));
@@ -135,6 +136,9 @@ impl TikvService {
         Ok(response)
     }
 }
+
+/// As on etcd's API, a larger request of any kind counts as a write against its user's rate.
+const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
 /// The region error on which clients back off.
 fn busy(why: &str) -> errorpb::Error {

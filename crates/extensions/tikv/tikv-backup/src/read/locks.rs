@@ -74,7 +74,9 @@ impl Resolver<'_> {
             current_ts: now,
             // Until the lock expires, the primary's prewrite may be on its way.
             rollback_if_not_exist: has_outlived(lock.lock_ttl),
-            verify_is_primary: true,
+            // Past the deadline, the named primary decides even if it names another itself, as in
+            // garbage collection. Only a faulty client writes such locks.
+            verify_is_primary: now != u64::MAX,
             ..Default::default()
         };
         let mut status = self.check_primary(&request).await?;
@@ -89,7 +91,9 @@ impl Resolver<'_> {
             status = self.check_primary(&request).await?;
         }
         Ok(match status.error.as_deref() {
-            Some(error) if error.txn_not_found.is_some() => Fate::Pending,
+            Some(error) if error.txn_not_found.is_some() || error.primary_mismatch.is_some() => {
+                Fate::Pending
+            }
             Some(error) => return Err(Error::refusal(error).into()),
             None if status.action() == Action::MinCommitTsPushed => Fate::CommitsLater,
             None if status.lock_ttl != 0 || status.lock_info.is_some() => Fate::Pending,
