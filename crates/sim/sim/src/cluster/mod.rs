@@ -205,6 +205,9 @@ fn rest(world: &mut World, patience_ns: u64) -> Result<(), Violation> {
     let mut busy_at = begun;
     while world.now < busy_at + REST_NS {
         step_for(world, 50 * MS)?;
+        // A watch that has just been resumed needs time to catch up.
+        let watched_at = world.watchers.iter().map(|watcher| watcher.active_at).max();
+        busy_at = busy_at.max(watched_at.unwrap_or(0).min(begun + patience_ns));
         let Some(remainder) = world.remainder() else { continue };
         if world.now > begun + REST_NS + patience_ns {
             return Err(Violation::new(Judge::Liveness, remainder));

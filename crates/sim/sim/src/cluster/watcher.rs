@@ -70,6 +70,8 @@ pub(super) struct Watcher {
     pub(super) told: Option<i64>,
     /// The time at which it next opens a stream or sends a request.
     pub(super) next_at: u64,
+    /// The time at which it last opened a stream or received an event.
+    pub(super) active_at: u64,
 }
 
 impl Watcher {
@@ -101,6 +103,7 @@ impl Watcher {
             next_revision: 1,
             told: None,
             next_at: 0,
+            active_at: 0,
         }
     }
 
@@ -116,6 +119,7 @@ impl Watcher {
         self.session = Some((requests.clone(), Box::new(WatchSession::new(front, requests))));
         self.current.start_revision = self.next_revision;
         self.created = false;
+        self.active_at = now;
         self.next_at = now + self.rng.within(SECOND, 5 * SECOND);
     }
 
@@ -222,6 +226,9 @@ impl Watcher {
             prev: event.prev_kv.as_ref().map(wire::pair),
         });
         let progress = response.events.is_empty();
+        if !progress {
+            self.active_at = now;
+        }
         let last = response.events.last().and_then(|event| event.kv.as_ref());
         let known = last.map_or(revision, |pair| pair.mod_revision);
         self.next_revision = self.next_revision.max(known + 1);
