@@ -127,11 +127,21 @@ impl<M: StateMachine> Member<M> {
     pub(crate) async fn submit(&self, command: impl AsRef<[u8]>) -> Result<M::Answer, Error> {
         let SharedState { group, pending, .. } = &*self.0.state;
         Self::check(command.as_ref())?;
-        self.until_unfenced().await?;
+        self.until_proposable().await?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
         group.replica.propose(pending, &command::plain(command.as_ref()), Scope::Anywhere, waiter);
         Ok(Wait(slot).await?)
+    }
+
+    /// Waits until this handle's state machine can take a command.
+    async fn until_proposable(&self) -> Result<(), Error> {
+        // Subscribers hear of the end of a state machine before its queues are stopped. A proposal
+        // in between would have an unknown outcome.
+        if self.0.state.refusal.get() == Some(&Error::NotHere) {
+            return Err(Error::NotHere);
+        }
+        self.until_unfenced().await
     }
 
     /// Waits until this handle's replica is known to be current.

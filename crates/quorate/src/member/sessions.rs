@@ -91,7 +91,7 @@ impl<M: StateMachine> Member<M> {
     ) -> Result<M::Answer, Error> {
         let SharedState { group, pending_once, .. } = &*self.0.state;
         Self::check(command.as_ref())?;
-        self.until_unfenced().await?;
+        self.until_proposable().await?;
         let slot = Slot::anywhere();
         let waiter = Some((Waiter::Task(Arc::clone(&slot)), None));
         let entry = Command::Once(request, command.as_ref()).encode();
