@@ -143,6 +143,7 @@ fn tenant_quota(usage: &QuotaUsage) -> Option<(u64, String)> {
     let share = |used: u64, most: u64| used.saturating_mul(100).checked_div(most).unwrap_or(0);
     let of_bytes = share(usage.live_bytes + usage.history_bytes, quota.bytes_max);
     let of_keys = share(usage.keys, quota.keys_max);
+    let percent = Some(of_bytes.max(of_keys)).filter(|it| *it >= QUOTA_LOW_PERCENT)?;
     let prefix = quota.prefix.escape_ascii();
     let what = if of_keys > of_bytes {
         format!("The prefix {prefix} has {} of its {} keys.", usage.keys, quota.keys_max)
@@ -152,7 +153,7 @@ fn tenant_quota(usage: &QuotaUsage) -> Option<(u64, String)> {
             "The prefix {prefix} takes {of_bytes} % of its quota, its history alone {history} %."
         )
     };
-    Some((of_bytes.max(of_keys), what)).filter(|(percent, _)| *percent >= QUOTA_LOW_PERCENT)
+    Some((percent, what))
 }
 
 fn refusal(name: &str, kind: &str) -> HealthFinding {

@@ -11,7 +11,9 @@ use quorate_engine::{Direction, Staged, View};
 use quorate_etcd_proto::etcdserverpb as pb;
 
 use crate::{
-    Budget, Error, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseRecord, ReadError, RequestError,
+    Budget, Error, FEATURE_LEVEL_TENANTS, LEASE_TTL_MIN_SECONDS, LeaseChange, LeaseRecord,
+    ReadError, RequestError,
+    cluster::feature_level,
     schema::{self, LEASE, LEASE_KEY},
 };
 
@@ -57,10 +59,14 @@ pub(crate) fn checkpoint(
     staged: &mut Staged,
     request: &pb::LeaseCheckpointRequest,
 ) -> Result<Vec<LeaseChange>, Error> {
+    // A restore can leave owners at a lower level. There a member of release 0.4.0 may apply this
+    // too, and drops the field that it does not know.
+    let keeps_owners = feature_level::read(staged)? >= FEATURE_LEVEL_TENANTS;
     let mut changes = Vec::new();
     for &pb::LeaseCheckpoint { id, remaining_ttl } in &request.checkpoints {
         if let Some(record) = get(staged, id)? {
-            put(staged, id, LeaseRecord { remaining_ttl, ..record });
+            let owner = if keeps_owners { record.owner } else { 0 };
+            put(staged, id, LeaseRecord { remaining_ttl, owner, ..record });
             changes.push(LeaseChange::Checkpointed { id, remaining_ttl });
         }
     }

@@ -279,6 +279,7 @@ impl Front {
         // The state machine decides. But checking here keeps an unauthorized caller from using log
         // space, and from learning anything from a command's cost.
         self.permit_stored(&command, |access, command| access.command(command)).await?;
+        self.pace_proposal(&command, bytes)?;
         let ticket = match self.route(&command).await? {
             WriteRoute::Here(ticket) => ticket,
             WriteRoute::Forwarded(reply) => {

@@ -4,16 +4,14 @@ use std::any::Any;
 
 use quorate_calls::Rate;
 use quorate_etcd_kv::{
-    auth::{Caller, Demand},
+    Command,
+    auth::{Caller, Demand, Pace},
     check,
 };
 use quorate_etcd_proto::etcdserverpb::TxnRequest;
 
 use super::Front;
 use crate::{backend::ServerError, tikv::rate_clock_ns};
-
-/// A larger request of any kind counts as a write, since many kinds can fill the log.
-const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
 impl Front {
     /// Counts a call whose `message` has `bytes`, or refuses it if its user is above its rate.
@@ -27,19 +25,26 @@ impl Front {
         let Some(caller) = self.caller.as_ref().filter(|_| rate != Rate::Exempt) else {
             return Ok(());
         };
-        self.pace_caller(caller, || {
+        self.pace_caller(caller, |pace, now_ns| {
             let txn = message.downcast_ref::<TxnRequest>();
-            let writes = rate == Rate::Write
-                || txn.is_some_and(check::takes_space)
-                || bytes > UNCOUNTED_BYTES_MAX;
-            if writes { Demand::Write(bytes as u64) } else { Demand::Request }
+            let writes = rate == Rate::Write || txn.is_some_and(check::takes_space);
+            pace.admit(now_ns, if writes { Demand::Write(bytes as u64) } else { Demand::Request })
         })
+    }
+
+    /// Counts the `bytes` that `command` is about to add to the log, unless they were counted as a
+    /// write. Changes of users are free, since they are the way to change a rate.
+    #[inline]
+    pub(super) fn pace_proposal(&self, command: &Command, bytes: usize) -> Result<(), ServerError> {
+        let is_counted = || !command.takes_space() && !matches!(command, Command::Auth(_));
+        let Some(caller) = self.caller.as_ref().filter(|_| is_counted()) else { return Ok(()) };
+        self.pace_caller(caller, |pace, now_ns| pace.admit_logged(now_ns, bytes as u64))
     }
 
     fn pace_caller(
         &self,
         caller: &Caller,
-        demand: impl FnOnce() -> Demand,
+        admit: impl FnOnce(&Pace, u64) -> bool,
     ) -> Result<(), ServerError> {
         if !self.backend.has_rates() {
             return Ok(());
@@ -50,7 +55,6 @@ impl Front {
         if !caller.is_certified() && reader.access(Some(caller)).is_err() {
             return Ok(());
         }
-        let now_ns = rate_clock_ns();
-        if pace.admit(now_ns, demand()) { Ok(()) } else { Err(ServerError::TooManyRequests) }
+        if admit(pace, rate_clock_ns()) { Ok(()) } else { Err(ServerError::TooManyRequests) }
     }
 }

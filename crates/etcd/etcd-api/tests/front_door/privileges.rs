@@ -10,7 +10,7 @@ use quorate_calls::Permission as Needed;
 use quorate_etcd_api::{
     CallUser, Front, Limits, Settings, Users,
     backend::{Backend, ServerError},
-    in_process,
+    handle, in_process,
     layers::LayerFuture,
     sites::{AdminMessage, Confirmation, KeyRead, LevelMetadata, SiteLayer, WriteRoute},
     standby::{StandbyAnswer, StandbyLayer},
@@ -24,6 +24,7 @@ use quorate_etcd_kv::{
     standby::{Advance, ProbeCall, StandbyCall, StandbyRequest, StandbyStatus, StatusCall},
 };
 use quorate_etcd_proto::{
+    authpb::User,
     etcdserverpb::{self as pb, alarm_request::AlarmAction},
     inspect::{Quota, TenantChange, tenant_change::Change},
 };
@@ -31,6 +32,7 @@ use tokio::{sync::mpsc, task::unconstrained};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
+    auth::as_root,
     callers::{
         ANN, Call, DENIED, Encoded, call, error_of, front, grant, member_at, narrow_runtime,
         occupy_blocking_thread, settings,
@@ -350,5 +352,39 @@ async fn name_of_a_built_in_role_cannot_be_added_even_at_a_member_that_lags() {
             assert_eq!(error_of(add).await, "etcdserver: role name already exists");
         }
         assert!(server.reader().auth().is_built_in(privilege.role()));
+    }
+}
+
+/// A standby whose every call ends the tokens of [`ANN`], as a forced take-over ends all tokens.
+#[derive(Debug)]
+struct EndsTokens(Layers);
+
+impl StandbyLayer for EndsTokens {
+    fn answer(self: Arc<Self>, _: StandbyCall) -> StandbyAnswer {
+        let user = User { name: ANN.into(), password: "other".into(), ..User::default() };
+        as_root(&self.0.0, AuthChange::UserChangePassword(user));
+        Box::pin(async { Ok(StandbyStatus::default()) })
+    }
+}
+
+#[tokio::test]
+async fn take_over_that_ends_its_callers_token_reports_its_success() {
+    let server = member_at(FEATURE_LEVEL_TENANTS);
+    grant(&server, ANN, ROOT);
+    let layer = Arc::new(EndsTokens(Layers(server.clone())));
+    let settings = settings(Limits::default()).with_layer::<dyn StandbyLayer>(Some(layer));
+    let front = Front::new(server.clone(), settings, Arc::default());
+    let logged_in = || {
+        let caller = Caller { user: ANN.into(), revision: server.reader().auth().revision() };
+        front.for_client().for_caller(Some(caller))
+    };
+    let advance = || standby(StandbyCall::Advance(Advance::default()));
+    let operator = logged_in();
+    handle::standby::call(&operator, advance()).await.unwrap();
+    // The token has ended for later calls, and a read that ends it shows nothing.
+    let status = standby(StandbyCall::Status(StatusCall::default()));
+    for (front, request) in [(operator, advance()), (logged_in(), status)] {
+        let error = handle::standby::call(&front, request).await.unwrap_err();
+        assert!(error.to_string().contains("invalid auth token"), "{error}");
     }
 }

@@ -22,13 +22,6 @@ use crate::{
 
 const TOO_MANY: &str = "etcdserver: too many requests";
 
-/// An empty request of any method, with a field that none has.
-#[derive(Clone, prost::Message)]
-struct Padded {
-    #[prost(bytes = "vec", tag = "999")]
-    padding: Vec<u8>,
-}
-
 pub(crate) fn set_rate(server: &Memory, user: &str, requests: u64, bytes: u64) {
     let rate = Rate { user: user.into(), requests_per_second: requests, bytes_per_second: bytes };
     as_root(server, AuthChange::RateSet(rate));
@@ -116,16 +109,23 @@ async fn transaction_is_a_write_only_if_it_may_put_a_key() {
 }
 
 #[tokio::test]
-async fn large_request_of_any_method_counts_as_a_write() {
-    for method in Method::ALL.iter().filter(|it| it.rules().rate != Counts::Exempt) {
-        for (bytes, is_large) in [(4_000, false), (4_100, true)] {
-            let front = front(&exhausted(0, 1));
-            let padded = Padded { padding: vec![0; bytes] };
-            let error = error_of(call(&front, ANN, *method, &padded)).await;
-            let is_write = is_large || method.rules().rate == Counts::Write;
-            assert_eq!(error == TOO_MANY, is_write, "{method:?} of {bytes} bytes: {error}");
-        }
+async fn no_method_fills_the_log_beyond_the_rate_of_bytes() {
+    let mut refused = Vec::new();
+    for method in Method::ALL {
+        let server = exhausted(0, 1);
+        let reader = server.reader();
+        assert!(reader.auth().tenants().pace(ANN).unwrap().admit_logged(u64::MAX / 2, 1));
+        let keyed = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
+        let front = front(&server);
+        let errors = [
+            error_of(call(&front, ANN, *method, &())).await,
+            error_of(call(&front, ANN, *method, &keyed)).await,
+        ];
+        refused.extend(errors.iter().any(|error| error == TOO_MANY).then_some(*method));
+        let changes_users = method.path().contains(".Auth/");
+        assert!(changes_users || server.reader().applied() == reader.applied(), "{method:?}");
     }
+    assert!(refused.contains(&Method::DeleteRange) && !refused.contains(&Method::Range));
 }
 
 #[tokio::test]

@@ -100,6 +100,8 @@ pub(crate) struct Change<'r> {
     /// The bytes of keys that deletions of ranges and leases may still add to `made`.
     key_room: usize,
     reply: &'r mut ReplyRoom,
+    /// The key that a quota's check has looked up last, and its live version before this change.
+    checked: Option<(Bytes, Option<KeyMeta>)>,
     /// The command compares before it writes. Such keys are swapped again, usually under a watch
     /// that wants the previous value, so the first value that it puts is cached.
     pub(crate) is_swap: bool,
@@ -127,6 +129,7 @@ impl<'r> Change<'r> {
             compact_revision: state.compact_revision,
             made: RevisionEvents::new(state.revision + 1, Vec::new()),
             reply,
+            checked: None,
             is_swap: false,
             operations: crate::Operations::default(),
         }
@@ -180,7 +183,11 @@ impl<'r> Change<'r> {
     fn claim_room(&mut self, request: &pb::PutRequest) -> Result<(), ReadError> {
         let key = &request.key;
         let Some(limits_keys) = self.known.accounts.limits_keys(key) else { return Ok(()) };
-        let old = if limits_keys || request.ignore_value { self.live(key)? } else { None };
+        let mut old = None;
+        if limits_keys || request.ignore_value {
+            old = self.live(key)?;
+            self.checked = Some((key.clone(), old));
+        }
         let bytes = match old.filter(|_| request.ignore_value) {
             Some(old) => quotas::version_bytes(&*self.staged, key.len(), &old)?,
             None => quotas::put_bytes(key.len(), request.value.len()),
@@ -205,7 +212,10 @@ impl<'r> Change<'r> {
 
     /// Applies a put. The request has been checked.
     pub(crate) fn put(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
-        let old = self.live(&request.key)?;
+        let old = match self.checked.take() {
+            Some((key, old)) if self.made.changes() == 0 && key == request.key => old,
+            Some(_) | None => self.live(&request.key)?,
+        };
         let returns_prev_kv = request.prev_kv && self.reply.is_awaited();
         let old_pair = match old {
             Some(meta) if returns_prev_kv || request.ignore_value => {

@@ -36,6 +36,7 @@ pub struct Pace {
 struct Buckets {
     requests_full_ns: u64,
     bytes_full_ns: u64,
+    logged_full_ns: u64,
     requests: u64,
     written_bytes: u64,
     refused: u64,
@@ -66,15 +67,25 @@ impl Pace {
             buckets.refused += 1;
             return false;
         }
-        let full_after = |full_ns: u64, amount: u64, per_second: u64| {
-            let cost_ns = amount.saturating_mul(SECOND_NS).checked_div(per_second);
-            cost_ns.map_or(0, |cost_ns| full_ns.max(now_ns).saturating_add(cost_ns))
-        };
         let Rate { requests_per_second, bytes_per_second, .. } = self.rate;
-        buckets.requests_full_ns = full_after(buckets.requests_full_ns, 1, requests_per_second);
-        buckets.bytes_full_ns = full_after(buckets.bytes_full_ns, bytes, bytes_per_second);
+        buckets.requests_full_ns =
+            full_after(buckets.requests_full_ns, now_ns, 1, requests_per_second);
+        buckets.bytes_full_ns = full_after(buckets.bytes_full_ns, now_ns, bytes, bytes_per_second);
         buckets.requests += 1;
         buckets.written_bytes += bytes;
+        true
+    }
+
+    /// Whether a command of `bytes` that takes no space, such as a deletion, may enter the log.
+    /// These bytes have a bucket of their own, so a flood of writes never shuts them out.
+    pub fn admit_logged(&self, now_ns: u64, bytes: u64) -> bool {
+        let mut buckets = self.buckets();
+        if buckets.logged_full_ns.saturating_sub(now_ns) >= REQUEST_BURST_NS {
+            buckets.refused += 1;
+            return false;
+        }
+        let per_second = self.rate.bytes_per_second;
+        buckets.logged_full_ns = full_after(buckets.logged_full_ns, now_ns, bytes, per_second);
         true
     }
 
@@ -87,6 +98,12 @@ impl Pace {
     fn buckets(&self) -> MutexGuard<'_, Buckets> {
         self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// When a bucket that is full at `full_ns` is full again, after `amount` is taken at `now_ns`.
+fn full_after(full_ns: u64, now_ns: u64, amount: u64, per_second: u64) -> u64 {
+    let cost_ns = amount.saturating_mul(SECOND_NS).checked_div(per_second);
+    cost_ns.map_or(0, |cost_ns| full_ns.max(now_ns).saturating_add(cost_ns))
 }
 
 #[cfg(test)]
@@ -110,6 +127,15 @@ mod tests {
         assert_eq!(flood(&pace, 61, Demand::Request), 10);
         let RateUsage { requests, written_bytes, refused, .. } = pace.usage();
         assert_eq!([requests, written_bytes, refused], [50, 270, 5_950]);
+    }
+
+    #[test]
+    fn deletions_and_writes_each_get_the_rate_of_bytes() {
+        let pace = pace(0, 100);
+        let delete = |second| (0..99).filter(|_| pace.admit_logged(second * SECOND_NS, 25)).count();
+        assert_eq!(flood(&pace, 0, Demand::Write(25)), 4);
+        assert_eq!([0, 1].map(delete), [8, 4]);
+        assert_eq!(flood(&pace, 1, Demand::Write(25)), 4);
     }
 
     #[test]

@@ -58,6 +58,8 @@ pub(crate) struct LayerState {
     pub(crate) sites: SiteState,
     /// The member checks commands against these before it proposes them.
     pub(crate) storage: StorageSettings,
+    /// See [`Store::begin_replay`](crate::Store::begin_replay). It is not stored.
+    pub(crate) is_replaying: bool,
 }
 
 impl LayerState {
@@ -68,6 +70,7 @@ impl LayerState {
             storage: StorageSettings::load(view)?,
             standby: StandbyGate::of(crate::standby::read(view)?.as_ref()),
             auth: Arc::new(AuthStore::load(view)?),
+            is_replaying: false,
         })
     }
 

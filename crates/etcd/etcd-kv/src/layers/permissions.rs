@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc};
 
 use super::{Applier, Applying};
 use crate::{
-    Command, ReadError, Reader, Reply,
+    Command, ReadError, Reader, Reply, Store,
     auth::{Access, AuthStore, Caller},
     lessor::lease_owner,
 };
@@ -22,13 +22,32 @@ impl<Next: Applier> Applier for Permissions<Next> {
         if command.needs_caller() {
             Access::new(&cx.layers.auth, &cx.run.staged, caller.as_ref())?.command(&command)?;
         }
-        if matches!(command, Command::LeaseGrant(_)) && cx.layers.auth.tenants().is_in_force() {
-            cx.run.lease_owner = caller.map_or(0, |caller| lease_owner(&caller.user));
-            let reply = Next::apply(cx, command);
-            cx.run.lease_owner = 0;
-            return reply;
-        }
+        cx.note_lease_owner(caller.as_ref(), &command);
         Next::apply(cx, command)
+    }
+}
+
+impl Applying<'_, '_> {
+    /// Whether leases get owners. A member of release 0.4.0 records none, and must reach the same
+    /// state from the same log.
+    pub(crate) fn records_lease_owners(&self) -> bool {
+        self.layers.auth.tenants().is_in_force() || self.layers.is_replaying
+    }
+
+    /// Makes `caller` the owner of the lease that `command` grants, if it grants one.
+    #[inline]
+    pub(crate) fn note_lease_owner(&mut self, caller: Option<&Caller>, command: &Command) {
+        let has_owner = matches!(command, Command::LeaseGrant(_)) && self.records_lease_owners();
+        let owner = caller.filter(|caller| has_owner && !caller.user.is_empty());
+        self.run.lease_owner = owner.map_or(0, |caller| lease_owner(&caller.user));
+    }
+}
+
+impl Store {
+    /// Records the owners of leases at any feature level. It is for the replay of an archive into
+    /// a store that no member serves yet, and that gets its level afterwards.
+    pub fn begin_replay(&mut self) {
+        self.layers.is_replaying = true;
     }
 }
 

@@ -75,8 +75,9 @@ impl Applying<'_, '_> {
             record.lifted_alarms.clear();
             step.alarms.iter().for_each(|alarm| record.raise_source_alarm(*alarm));
         }
+        let keeps_owners = self.records_lease_owners();
         for BaseRow { key, value } in &step.leases {
-            transfer::load_lease(&mut self.run.staged, key, value)?;
+            transfer::load_lease(&mut self.run.staged, key, value, keeps_owners)?;
         }
         for BaseRow { key, value } in &step.changes {
             let (rev, _) = transfer::parse_etcd_key(key)?;

@@ -96,6 +96,7 @@ impl Applying<'_, '_> {
         }
         let admitted = check::command(&command).and_then(|()| raised.admit(&command));
         let admitted = admitted.map_err(ReadError::from);
+        self.note_lease_owner(Some(&caller), &command);
         let outcome = read_view::split(admitted.and_then(|()| self.execute_by(rules, command)))?;
         let revision = self.run.state.revision;
         Ok(match outcome {

@@ -313,3 +313,21 @@ fn stored_commands_of_level_5_replay_to_the_stored_record() {
     assert_eq!(standby.record().encode_to_vec(), stored);
     assert_eq!((standby.record().position, standby.store.revision()), (14, 7));
 }
+
+#[test]
+fn leases_keep_their_owners_from_the_level_of_tenants_on() {
+    let ann = crate::lessor::lease_owner("ann");
+    let grant = Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id: 2 });
+    // The lease 1, with a time to live of 9 and the owner 5.
+    let row = BaseRow { key: "1".into(), value: b"\x08\x01\x10\x09\xa0\x06\x05"[..].into() };
+    for (level, owners) in [(6, [0, 0]), (7, [5, ann])] {
+        let mut standby = Standby::new(None);
+        standby.apply(Command::RaiseLevel(level)).unwrap();
+        let leases = vec![row.clone()];
+        let base = BaseStep { source_id: 7, index: 1, is_last: true, leases, ..<_>::default() };
+        standby.apply(StandbyChange::Load(base)).unwrap();
+        standby.follow_as("ann", grant.clone());
+        let reader = standby.store.reader();
+        assert_eq!([1, 2].map(|id| reader.lease(id).unwrap().unwrap().owner), owners);
+    }
+}

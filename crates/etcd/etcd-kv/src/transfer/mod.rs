@@ -101,13 +101,15 @@ impl Bucket {
     }
 }
 
-/// etcd's `leasepb.Lease`, without the remaining TTL.
+/// etcd's `leasepb.Lease`, without the remaining TTL, and with an owner that etcd ignores.
 #[derive(Clone, PartialEq, Message)]
 struct LeaseRow {
     #[prost(int64, tag = "1")]
     id: i64,
     #[prost(int64, tag = "2")]
     ttl: i64,
+    #[prost(uint32, tag = "100")]
+    owner: u32,
 }
 
 /// A main revision as etcd's database encodes it.
@@ -252,7 +254,8 @@ impl Dump {
             }
         } else if bucket == Bucket::Lease {
             let (id, record) = lease::parse(key, value)?;
-            visit(bucket, &id.to_be_bytes(), &LeaseRow { id, ttl: record.ttl }.encode_to_vec());
+            let row = LeaseRow { id, ttl: record.ttl, owner: record.owner };
+            visit(bucket, &id.to_be_bytes(), &row.encode_to_vec());
         } else {
             visit(bucket, key, value);
         }
@@ -298,7 +301,7 @@ impl Loader {
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         match bucket {
             Bucket::Key => self.change(key, value)?,
-            Bucket::Lease => load_lease(&mut self.staged, key, value)?,
+            Bucket::Lease => load_lease(&mut self.staged, key, value, true)?,
             Bucket::Alarm => self.alarm(key)?,
             Bucket::Auth | Bucket::AuthRoles | Bucket::AuthUsers => {
                 self.staged.put(bucket.table(), key, value);
@@ -511,12 +514,18 @@ fn supersede(staged: &mut Staged, key: &[u8], old: KeyMeta, by: Rev) -> bool {
 }
 
 /// Grants the lease in a row of [`Bucket::Lease`].
-pub(crate) fn load_lease(staged: &mut Staged, key: &[u8], value: &[u8]) -> Result<(), Error> {
+pub(crate) fn load_lease(
+    staged: &mut Staged,
+    key: &[u8],
+    value: &[u8],
+    keeps_owner: bool,
+) -> Result<(), Error> {
     let malformed = || schema::malformed(LEASE, "lease", key);
-    let LeaseRow { id, ttl } = LeaseRow::decode(value).map_err(|_| malformed())?;
+    let LeaseRow { id, ttl, owner } = LeaseRow::decode(value).map_err(|_| malformed())?;
     let request = pb::LeaseGrantRequest { ttl, id };
     check::lease_grant(&request).map_err(|_| malformed())?;
-    split(lease::grant(staged, request, 0))?.map(drop).map_err(|_| malformed())
+    let owner = if keeps_owner { owner } else { 0 };
+    split(lease::grant(staged, request, owner))?.map(drop).map_err(|_| malformed())
 }
 
 #[cfg(test)]

@@ -374,3 +374,34 @@ fn lease_without_keys_belongs_to_its_user_once_tenants_have_limits() {
     by(&mut world, "ann", attach).unwrap();
     assert_eq!(may(&world, Right::Write), [true; 4], "its keys decide from now on");
 }
+
+#[test]
+fn owner_of_a_lease_survives_a_restore_and_a_replay() {
+    let grant = |id| Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id });
+    let owners = |world: &World| [1, 2].map(|id| world.reader().lease(id).unwrap().unwrap().owner);
+    let checkpoints = vec![pb::LeaseCheckpoint { id: 1, remaining_ttl: 5 }];
+    let checkpoint = Command::LeaseCheckpoint(pb::LeaseCheckpointRequest { checkpoints });
+    for level in [FEATURE_LEVEL_TENANTS - 1, FEATURE_LEVEL_TENANTS] {
+        let mut world = with_users(FEATURE_LEVEL_TENANTS);
+        by(&mut world, "ann", grant(1)).unwrap();
+        world.store = restored(&world.store, level);
+        world.store.begin_replay();
+        by(&mut world, "bob", grant(2)).unwrap();
+        assert_eq!(owners(&world), ["ann", "bob"].map(lease_owner));
+        // Below the level, the result must be that of release 0.4.0.
+        by(&mut world, ROOT, checkpoint.clone()).unwrap();
+        assert_eq!(owners(&world)[0] != 0, level == FEATURE_LEVEL_TENANTS);
+    }
+}
+
+#[test]
+fn each_put_of_a_transaction_meets_its_own_key() {
+    let mut world = with_users(FEATURE_LEVEL_TENANTS);
+    by(&mut world, ROOT, quota("a/", 0, 9)).unwrap();
+    by(&mut world, ROOT, Command::Put(put("a/1", ""))).unwrap();
+    let puts = ["a/2", "a/1"].map(|key| Some(Request::RequestPut(put(key, ""))));
+    let success = puts.map(|request| pb::RequestOp { request }).into();
+    by(&mut world, ROOT, Command::Txn(pb::TxnRequest { success, ..<_>::default() })).unwrap();
+    let keys = world.reader().auth().tenants().quota(b"a/").unwrap().keys;
+    assert_eq!(keys, 2);
+}

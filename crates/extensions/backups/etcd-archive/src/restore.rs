@@ -195,6 +195,7 @@ impl<'a> Restore<'a> {
             return Err(Error::damaged(name, "it does not restore to its recorded hash").into());
         }
         drop(reader);
+        store.begin_replay();
         let (mut position, mut unsynced_bytes) = (*last, 0);
         let chain = self.archive.catalog.chain(position.index);
         let needed = chain.filter(|segment| segment.after < self.moment.index);

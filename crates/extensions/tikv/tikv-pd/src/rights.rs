@@ -28,6 +28,9 @@ pub trait StoreAccess: Debug + Send + Sync {
 pub trait RateLimit: Debug + Send + Sync {
     /// Counts a request, with its bytes if it stores data. Returns whether it is within the rate.
     fn admit(&self, written_bytes: Option<u64>) -> bool;
+
+    /// The same for the bytes of a request that enters the log and stores no data.
+    fn admit_logged(&self, bytes: u64) -> bool;
 }
 
 /// A kind of access to keys.

@@ -13,7 +13,7 @@ use quorate_tikv_proto::{RESTORE_MARKER_KEY, kvrpcpb::Mutation};
 use quorate_tikv_txn::{KvMethod, KvRequest};
 
 /// The service applies them to each request, also within a batch. The requests that end a
-/// transaction are free of its user's rate, since they release its locks.
+/// transaction are free of its user's rate of requests, since they release its locks.
 pub(crate) const fn rules(method: KvMethod) -> Rules {
     use KvMethod as M;
     match method {

@@ -51,10 +51,14 @@ impl TikvService {
             return if is_member { Ok(None) } else { Err(Denial::Forbidden(why)) };
         }
         if let Some(limit) = &rights.rate {
-            let rate = permissions::rules(request.method()).rate;
-            let counts_bytes = rate == Rate::Write || request_bytes > UNCOUNTED_BYTES_MAX;
-            let written_bytes = counts_bytes.then_some(request_bytes as u64);
-            if rate != Rate::Exempt && !limit.admit(written_bytes) {
+            let bytes = request_bytes as u64;
+            let fits_log = || request.method().is_read() || limit.admit_logged(bytes);
+            let is_admitted = match permissions::rules(request.method()).rate {
+                Rate::Write => limit.admit(Some(bytes)),
+                Rate::Request | Rate::ByRequest => limit.admit(None) && fits_log(),
+                Rate::Exempt => fits_log(),
+            };
+            if !is_admitted {
                 let why = "this user is above its rate: slow down, or see `quorate ctl quota rate`";
                 return Err(Denial::Later(why.to_owned()));
             }
@@ -136,9 +140,6 @@ impl TikvService {
         Ok(response)
     }
 }
-
-/// As on etcd's API, a larger request of any kind counts as a write against its user's rate.
-const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
 /// The region error on which clients back off.
 fn busy(why: &str) -> errorpb::Error {

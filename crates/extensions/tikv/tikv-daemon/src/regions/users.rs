@@ -170,6 +170,10 @@ impl RateLimit for UserRate {
     fn admit(&self, written_bytes: Option<u64>) -> bool {
         self.0.admit(rate_clock_ns(), written_bytes.map_or(Demand::Request, Demand::Write))
     }
+
+    fn admit_logged(&self, bytes: u64) -> bool {
+        self.0.admit_logged(rate_clock_ns(), bytes)
+    }
 }
 
 /// A value that is derived from a member's users, once for each state of them.

@@ -243,9 +243,15 @@ async fn roles_count_at_members_and_joined_stores_and_on_open_streams() {
 
     root("role revoke-permission app --keyspace DEFAULT");
     assert!(cluster.refusal("app", "raw get --api-version=2 key").contains("may not read"));
-    root("quota rate app --requests 1");
-    for stream in &mut streams {
-        stream.wait_for("app/", "app0", "above its rate").await;
+    for limits in ["--requests 1", "--requests 0 --bytes 1"] {
+        root("quota rate app --requests 0 --bytes 0");
+        for stream in &mut streams {
+            stream.wait_for("app/", "app0", "region 0").await;
+        }
+        root(&format!("quota rate app {limits}"));
+        for stream in &mut streams {
+            stream.wait_for("app/", "app0", "above its rate").await;
+        }
     }
 
     root("settings set tikv-auth off");
