@@ -1,11 +1,13 @@
-//! Objects that pass their checksums, but do not restore to the recorded state, as after a bug in
-//! their writer or a change in what a command does.
+//! The replay of changes, also of objects that pass their checksums but do not restore to the
+//! recorded state, as after a bug in their writer or a change in what a command does.
 
 use prost::Message;
-use quorate_etcd_kv::{Command, feed::FeedBatch};
+use quorate_etcd_kv::{
+    Command, FEATURE_LEVEL_TENANTS, auth::Caller, feed::FeedBatch, lessor::lease_owner,
+};
 use quorate_etcd_proto::etcdserverpb as pb;
 
-use super::world::World;
+use super::world::{World, restored};
 use crate::{
     Error, Goal,
     object::{self, Object},
@@ -53,4 +55,15 @@ fn base_with_another_hash_stops_the_restore() {
     object::put(&*world.target, None, head, &[]).unwrap();
     let error = world.restore(Goal::Latest).unwrap_err().to_string();
     assert!(error.contains("does not restore to its recorded hash"), "{error}");
+}
+
+#[test]
+fn lease_has_its_owner_after_a_replay() {
+    let mut world = World::begun();
+    world.commit(Some(&Command::RaiseLevel(FEATURE_LEVEL_TENANTS)));
+    let grant = Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 9, id: 1 });
+    world.commit(Some(&Command::By(Caller::certified("ann"), grant.into())));
+    world.archive_put();
+    let (_, state) = restored(&*world.target, &world.catalog(), Goal::Latest, None).unwrap();
+    assert_eq!(state.lease(1).unwrap().unwrap().owner, lease_owner("ann"));
 }
