@@ -213,6 +213,9 @@ export const failures = {
     assert.equal(await tab.page.locator(".lane span:not(:visible)").count(), 0, "a short term has a bar too");
     await tab.open("cluster");
     await tab.seeRow("Members", /^node1 .* No answer/);
+    await tab.role("link", /^node1: No answer/).waitFor();
+    await tab.role("img", "node1 to node3: cut").waitFor();
+    await tab.role("list", "Regions by store").getByText("down").waitFor();
     await tab.seeRow("Services", /^TiKV's regions .* \d+ degraded/);
     await tab.role("region", "Health").getByText("Critical").waitFor();
     await tab.audit("member-down");

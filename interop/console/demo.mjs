@@ -129,7 +129,7 @@ export async function withServer({ binary, port, offset = 2, copyOf }, settings,
   const ended = once(server, "exit");
   try {
     await until(() => fetch(`${client}/version`).catch(() => null));
-    await use({ console: `${client}/ui`, origin: client, peer });
+    await use({ console: `${client}/ui`, origin: client, peer, pid: server.pid });
   } finally {
     server.kill("SIGKILL");
     await ended;

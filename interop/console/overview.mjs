@@ -35,6 +35,13 @@ async function visit({ tab, demo }, server, use) {
 const CLUSTER_CALL = { headers: { "x-quorate-console": "1" }, body: '"cluster"' };
 const seeEvent = (tab, text) => tab.role("list", "Events").getByText(text).first().waitFor();
 
+async function withoutFindings(route) {
+  if (route.request().postData() !== CLUSTER_CALL.body) return route.fallback();
+  const json = await (await route.fetch()).json();
+  for (const { report } of json.cluster.members) if (report) report.health.findings = [];
+  return route.fulfill({ json });
+}
+
 /** Fails if the text has a secret as it is, in Base64, or in hexadecimal. */
 function assertWithout(text, secrets) {
   for (const [kind, secret] of Object.entries(secrets)) {
@@ -118,6 +125,27 @@ export default {
     assert.equal(await tab.role("navigation", "Sections").getByRole("link").count(), 8);
   },
 
+  async "the overview draws the members, their links and the stores"({ tab, demo }) {
+    await tab.open("cluster");
+    for (const node of [demo.nodes[1], demo.nodes[0]]) {
+      await until(async () => {
+        await demo.makeLeader(node);
+        const { raftTerm } = await demo.call("maintenance/status", {}, { node });
+        return tab.role("link", new RegExp(`^${node.name}: Leader, term ${raftTerm}, commit [1-9]`)).count();
+      });
+    }
+    await tab.role("link", /^node\d: Follower, term \d+, [\d,]+ behind$/).nth(1).waitFor();
+    await tab.role("img", /^node2 to node3: [\d.]+ ms$/).waitFor();
+    await tab.role("img", /^leads \d+ of its [1-9]\d* regions$/).nth(2).waitFor();
+    const transition = () => tab.page.evaluate(() => getComputedStyle(document.querySelector(".disc")).transitionDuration);
+    await tab.page.emulateMedia({ reducedMotion: "reduce" });
+    assert.equal(await transition(), "0s");
+    await tab.page.emulateMedia({ reducedMotion: "no-preference" });
+    assert.notEqual(await transition(), "0s");
+    await tab.leave(() => tab.role("link", /^node3: /).press("Enter"));
+    await tab.seeRow("Replicas", /^node3 /);
+  },
+
   async "a member that starts without a quorum shows its own findings"({ tab, demo, options }) {
     const [own, absent] = [3, 4].map((more) => `http://127.0.0.1:${Number(options.port) + more}`);
     await withServer(options, { name: "alone", "initial-cluster": `alone=${own},absent=${absent}` }, async (node) => {
@@ -199,6 +227,22 @@ export default {
           await tab.role("navigation", "Sections").getByRole("link", { name: "Sites" }).waitFor();
         });
         await visit(context, site, () => tab.seeRow("Services", /^Sites this is the site shop Linked/));
+        await visit(context, parent, async () => {
+          // The page must not wait for the members' finding, so it gets none.
+          await tab.page.route("**/ui/api", withoutFindings);
+          process.kill(site.pid, "SIGSTOP");
+          try {
+            await tab.role("list", "Uplinks").getByText(/^silent for/).waitFor();
+            await tab.role("region", "Health").getByText("A site is cut off").waitFor();
+            await tab.seeRow("Services", /^Sites 0 of 1 linked 1 cut off Backlog unknown/);
+            assert.doesNotMatch(await tab.front.innerText(), /Healthy|writes waiting/);
+            await tab.audit("site-cut-off");
+            await tab.open("sites");
+            await tab.seeRow("Sites", /^shop silent for .* unknown 0 when last heard/);
+          } finally {
+            await tab.page.unrouteAll({ behavior: "wait" });
+          }
+        });
       }),
     );
   },

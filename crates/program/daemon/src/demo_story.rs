@@ -22,3 +22,11 @@ pub enum Story {
     /// A leader lies, in each consensus mode (simulated)
     LeaderLies,
 }
+
+impl Story {
+    /// Its name and its summary, as the help lists them.
+    pub fn described(self) -> (String, String) {
+        let value = clap::ValueEnum::to_possible_value(&self).unwrap_or_default();
+        (value.get_name().to_owned(), value.get_help().map(ToString::to_string).unwrap_or_default())
+    }
+}

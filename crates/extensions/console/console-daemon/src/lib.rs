@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_assembly::{Extension, Member, Process};
 use quorate_console::{Console, ConsoleSettings, EventLog, SettingInForce};
 use quorate_daemon::{
-    DaemonExtension, OtherMember,
+    DaemonExtension, OtherMember, demo,
     flags::{
         EffectiveSetting, Settings,
         table::{Flag, Modes, Protects, Topic, set_bool, switch},
@@ -67,6 +67,9 @@ impl DaemonExtension for WebConsole {
         let Process { config, metrics, .. } = &member.process;
         let attachments = &mut member.attachments;
         let console = Console::open(&member.handle, metrics, config, &shown, &attachments.layers);
+        if demo::is_watched_node() {
+            console.follow_story();
+        }
         attachments.layers.insert(Arc::clone(&console));
         attachments.layers.insert::<Arc<dyn ConsolePages>>(Arc::clone(&console) as _);
         attachments.tickers.push(Arc::new(move || console.tick()));

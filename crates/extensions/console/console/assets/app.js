@@ -21,6 +21,8 @@ const focusPage = () => document.querySelector("h1")?.focus();
 let present = { name: null, leaving: new AbortController() };
 /** The dialogs that were open when a login expired, and whose they are. */
 let suspended = { dialogs: [], user: null };
+/** The loop that shows a story's narration, once there is one. */
+let narration = null;
 
 function wantedPage() {
     if (needsLogin(state.error)) return "login";
@@ -127,6 +129,9 @@ function update() {
     patch(part("health"), !isLocked && health());
     patch(part("visitor"), !isLocked && state.visitor && visitor());
     patch(part("outage"), !isLocked && (state.error ? [outage(), ownBanners()] : banners()));
+    // A site is a cluster of its own, without the story's key.
+    if (state.cluster?.has_story && !state.cluster.uplinks?.is_site)
+        narration ??= import("./story.js").then(({ narrate }) => narrate(part("story")));
     if (!present.name || isLocked !== (present.name === "login")) openPage();
     else navigation();
 }

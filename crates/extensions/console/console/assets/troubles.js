@@ -1,8 +1,9 @@
 // What is wrong with the cluster, and what to do about it: the members' findings, and what only a view of all members shows.
 
 import { h } from "./dom.js";
-import { whole } from "./format.js";
-import { answering, lagOf, leader, members, nameOf, state, total } from "./state.js";
+import { duration, plural, whole } from "./format.js";
+import { stores } from "./regions/names.js";
+import { answering, lagOf, leader, linkBetween, members, nameOf, state, total } from "./state.js";
 import { link } from "./widgets.js";
 
 /** The findings that this page tells from its own view, with a button or with the reason, and at the same severity. */
@@ -44,6 +45,24 @@ const ADVICE = {
         effect: "If one of them leads, the other falls behind. One more failure may leave no majority.",
         remedy: "Check the firewall between them, their peer URLs and their peer certificates. The logs of both say why a connection fails.",
     },
+    uplink: {
+        tone: "warn",
+        title: "A site is cut off",
+        effect: "The site serves its own prefixes, and keeps a backlog whose size the parent cannot know.",
+        remedy: "Restore the uplink. `quorate ctl site status` at the site names the error.",
+    },
+    store: {
+        tone: "warn",
+        title: "A store does not answer",
+        effect: "Its regions go on as long as a majority of their replicas answers.",
+        remedy: "Start it again with the same data directory, or repair the network.",
+    },
+    regions: {
+        tone: "bad",
+        title: "Regions have no quorum",
+        effect: "Their keys are neither read nor written.",
+        remedy: "Start their stores again with the same data directory, or repair the network.",
+    },
     behind: {
         tone: "warn",
         title: "A member is far behind",
@@ -54,6 +73,8 @@ const ADVICE = {
 
 /** All that is wrong now: advice, with the `detail` of the case, and the `alarm` if it is one of etcd's. */
 export function troubles() {
+    const found = findings();
+    const isReported = (...codes) => found.some(({ code }) => codes.includes(code));
     return [
         ...state.cluster.alarms.map((alarm) => ({
             ...ADVICE[alarm.kind],
@@ -62,8 +83,34 @@ export function troubles() {
         })),
         !leader() && { ...ADVICE.leaderless, detail: "No member that answers knows one." },
         ...members().flatMap(troublesOf),
-        ...findings(),
+        // A finding waits until its cause has lasted. What the pages already show must count meanwhile.
+        !isReported("site-cut-off") && silentUplinks(),
+        !isReported("store-down") && silentStores(),
+        !isReported("region-no-majority", "placement-no-leader") && unavailableRegions(),
+        ...found,
     ].filter(Boolean);
+}
+
+function silentUplinks() {
+    const { silent, listed } = state.cluster.uplinks ?? {};
+    if (!silent) return false;
+    const named = listed
+        .filter(({ is_silent }) => is_silent)
+        .map(({ name, silent_seconds }) => `${name} (${silent_seconds === null ? "never heard" : duration(silent_seconds)})`);
+    return { ...ADVICE.uplink, detail: `${plural(silent, "silent uplink")}: ${named.join(", ")}.` };
+}
+
+/** The store of a member that does not answer is covered by that member. */
+function silentStores() {
+    const isCovered = (name) => members().some((member) => member.name === name && !member.report);
+    const down = stores().filter(({ name, down_seconds }) => down_seconds !== null && !isCovered(name));
+    return down.length > 0 && { ...ADVICE.store, detail: `${down.map(({ name }) => name).join(", ")}.` };
+}
+
+function unavailableRegions() {
+    const { unavailable, is_placement_unavailable } = state.cluster.sharding?.census ?? {};
+    const detail = unavailable ? `${plural(unavailable, "region")}.` : "Placement's region.";
+    return Boolean(unavailable || is_placement_unavailable) && { ...ADVICE.regions, detail };
 }
 
 /** For a finding whose cause another page shows, a link to it. */
@@ -97,14 +144,14 @@ function findings() {
     }));
 }
 
-function troublesOf({ id, name, report, silence }) {
+function troublesOf(member) {
+    const { id, name, report, silence } = member;
     if (!report) return [{ ...ADVICE.silent, detail: `${name}: ${silence}.` }];
     const isBehind = lagOf(report) > Math.max(LAG_ENTRIES_WARNED, LAG_SECONDS_WARNED * total("writes"));
-    const unreached = answering().filter((other) => id < other.id && (isDown(report, other.id) || isDown(other.report, id)));
+    const isBroken = (other) => ["cut", "silent"].includes(linkBetween(member, other).condition);
+    const unreached = answering().filter((other) => id < other.id && isBroken(other));
     return [
         ...unreached.map((other) => ({ ...ADVICE.cut, detail: `${name} and ${other.name}.` })),
         isBehind && { ...ADVICE.behind, detail: `${name} has ${whole(lagOf(report))} entries to apply.` },
     ];
 }
-
-const isDown = (report, to) => report.links.some(({ peer, is_connected }) => peer === to && !is_connected);

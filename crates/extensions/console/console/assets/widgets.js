@@ -2,9 +2,10 @@
 
 import { fill, h, patch } from "./dom.js";
 import { moment, zone } from "./format.js";
-import { colorOf, leader, members, nameOf, state, updates } from "./state.js";
+import { colorOf, leader, members, nameOf, roleNameOf, state, updates } from "./state.js";
 
 const TOAST_MS = 6000;
+const ROLE_TONES = { "No answer": "bad", "Catching up": "warn", Leader: "accent", "Knows no leader": "warn" };
 
 /** The address of a page. Empty parameters are left out. */
 export function address(page, params = {}) {
@@ -89,12 +90,8 @@ export function memberChoice(page, chosen) {
 }
 
 export function roleOf(member) {
-    if (!member.report) return badge("bad", "No answer");
-    if (member.report.catching_up) return badge("warn", "Catching up");
-    if (member.id === leader()) return badge("accent", "Leader");
-    if (member.is_witness) return badge("neutral", "Witness");
-    if (member.is_learner) return badge("neutral", "Learner");
-    return member.report.leader ? badge("neutral", "Follower") : badge("warn", "Knows no leader");
+    const role = roleNameOf(member);
+    return badge(ROLE_TONES[role] ?? "neutral", role);
 }
 
 /** Times from `seconds` ago until now. */

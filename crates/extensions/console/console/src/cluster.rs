@@ -1,12 +1,12 @@
 //! The overview of all members, which the serving member gathers.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_raft::NodeId;
 use serde_json::{Value, json};
 
-use crate::{Console, continuity, hex, member::Question};
+use crate::{Console, continuity, hex, member::Question, uplinks};
 
 impl Console {
     pub(crate) async fn cluster(self: &Arc<Self>) -> Result<Value, ServerError> {
@@ -39,8 +39,13 @@ impl Console {
     async fn gather(&self) -> Result<Value, ServerError> {
         let ask = |member| self.ask(member, Question::Report);
         let mut cluster = picture(&self.handle, self.txn_ops_max, ask).await?;
-        if let Some(sharding) = cluster.get_mut("sharding") {
-            *sharding = json!(self.sharding().await);
+        let sites = self.views.sites.as_ref().filter(|_| self.handle.reader().has_sites());
+        // A state that cannot be read is damage, which has a finding of its own.
+        let uplinks = sites.and_then(|view| view.sites().ok()).map(|it| uplinks::summary(&it));
+        if let Some(fields) = cluster.as_object_mut() {
+            fields.insert("uplinks".into(), uplinks.into());
+            fields.insert("sharding".into(), self.sharding().await);
+            fields.insert("has_story".into(), self.has_story.load(Relaxed).into());
         }
         Ok(cluster)
     }

@@ -42,6 +42,8 @@ const FILES: &[(&str, &str)] = embedded![
     "keys/undo.js",
     "menu.js",
     "overview/answers.js",
+    "overview/drawing.css",
+    "overview/drawing.js",
     "overview/figures.js",
     "overview/parts.js",
     "overview/plots.js",
@@ -80,6 +82,8 @@ const FILES: &[(&str, &str)] = embedded![
     "regions/shared.js",
     "samples.js",
     "state.js",
+    "story.css",
+    "story.js",
     "style.css",
     "troubles.js",
     "widgets.js",
@@ -131,8 +135,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_files_together_are_under_350_kb() {
-        assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 350_000);
+    fn all_files_together_are_under_375_kb() {
+        assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 375_000);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::{hex, workload::TikvCounts};
 
 /// The minimum interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// An hour of samples.
+/// An hour of samples at that interval.
 const SAMPLES_MAX: usize = 720;
 /// The number of leader changes that are kept.
 const REIGNS_MAX: usize = 128;
@@ -70,6 +70,8 @@ pub(crate) struct History {
     counted: Counts,
     samples: VecDeque<(Duration, [f64; FIGURES.len()])>,
     reigns: VecDeque<Reign>,
+    /// It takes the place of [`SAMPLE_INTERVAL`].
+    interval: Option<Duration>,
 }
 
 /// A period with one leader, or with none.
@@ -81,6 +83,10 @@ struct Reign {
 }
 
 impl History {
+    pub(crate) fn sample_every_second(&mut self) {
+        self.interval = Some(Duration::from_secs(1));
+    }
+
     /// Notes a new leader, and takes a sample if one is due. Only then is `read` called.
     pub(crate) fn note(
         &mut self,
@@ -95,7 +101,8 @@ impl History {
         if !self.reigns.back().is_some_and(goes_on) {
             push(&mut self.reigns, Reign { since: now, term, leader }, REIGNS_MAX);
         }
-        if now >= self.samples.back().map_or(Duration::ZERO, |(at, _)| *at) + SAMPLE_INTERVAL {
+        let sampled = self.samples.back().map_or(Duration::ZERO, |(at, _)| *at);
+        if now >= sampled + self.interval.unwrap_or(SAMPLE_INTERVAL) {
             let levels = Levels {
                 memory_bytes: process_resident_bytes().map_or(f64::NAN, |bytes| bytes as f64),
                 data_bytes: status.db_size_bytes as f64,

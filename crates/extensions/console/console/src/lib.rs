@@ -7,7 +7,7 @@
 //!
 //! - `files`: the static files and their content security policy;
 //! - `calls`: the browser's calls and their permissions; `cluster`: the overview of all members;
-//!   `consensus`: the mode and its evidence;
+//!   `uplinks`: its sites' silence; `consensus`: the mode and its evidence;
 //! - `values`: decoding the values that a browser sends, and planning its undo;
 //! - `turns`, `lines`, `jobs`: concurrency limits, and fairness between users;
 //! - `member`: one member's answers; `history`: its last hour; `flight`: its recording, step by step;
@@ -38,12 +38,16 @@ mod support;
 mod timeline;
 mod turns;
 mod untrusting;
+mod uplinks;
 mod values;
 mod views;
 mod workload;
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Instant,
 };
 
@@ -92,6 +96,7 @@ pub struct Console {
     census: Mutex<Option<(Instant, serde_json::Value)>>,
     turns: BrowserTurns,
     jobs: Jobs,
+    has_story: AtomicBool,
 }
 
 /// One row of the Settings page.
@@ -140,11 +145,19 @@ impl Console {
             census: Mutex::default(),
             turns: BrowserTurns::new(),
             jobs: Jobs::default(),
+            has_story: AtomicBool::new(false),
         });
         handle.set_respondent(Arc::<Self>::downgrade(&console));
         // The first drain switches the sampler on.
         metrics.transport.sampler.drain();
         console
+    }
+
+    /// Makes the pages show the narration of `quorate demo --show`, and samples every second,
+    /// since a story lasts about a minute.
+    pub fn follow_story(&self) {
+        self.has_story.store(true, Relaxed);
+        self.history.lock().sample_every_second();
     }
 
     /// Records the history. Call it every [`quorate_etcd_server::TICK`], which is also the

@@ -21,6 +21,9 @@ pub(crate) const TELLERS: u64 = 16;
 pub(crate) const ACCOUNTS: u64 = 960;
 const OPENING_BALANCE: u64 = 100;
 pub(crate) const TOTAL: u64 = ACCOUNTS * OPENING_BALANCE;
+/// The balances that a teller looks up before each transfer. Reads are cheap, so even a slow machine
+/// serves the 100 requests a second from which the scheduler relieves a store.
+const LOOKUPS: usize = 12;
 const AUDIT_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Bank {
@@ -46,11 +49,15 @@ impl Bank {
     pub(crate) async fn run_teller(self: Arc<Self>, teller: u64) -> Result<()> {
         let mut random = SplitMix64::new(teller);
         loop {
-            let [from, to] = [(); 2].map(|()| random.below(ACCOUNTS / TELLERS) * TELLERS + teller);
+            let mut draw = || random.below(ACCOUNTS / TELLERS) * TELLERS + teller;
+            let [from, to] = [(); 2].map(|()| draw());
             if from == to {
                 continue;
             }
             let txn = Operation::begin(&self.router).await?;
+            for _ in 0..LOOKUPS {
+                txn.get(&key(draw())).await?;
+            }
             let source = balance(&txn.get(&key(from)).await?)?;
             let target = balance(&txn.get(&key(to)).await?)?;
             let amount = source.min(1 + random.below(10));

@@ -19,12 +19,17 @@ use tokio::runtime::{Builder, Runtime};
 use crate::{
     client::Client,
     load::{self, Load, Writes},
+    viewer::{Title, Viewer},
 };
 
 /// A story fails if a step takes longer.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long a state lasts, so that it can be measured and seen in the console.
+/// How long a state lasts, so that it can be measured.
 const PHASE: Duration = Duration::from_secs(5);
+/// The same if a viewer must read about it, and see it in the console's charts.
+const WATCHED_PHASE: Duration = Duration::from_secs(10);
+/// The interval at which a story asks whether its viewer is ready.
+const READY_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The user has stopped the demo.
@@ -42,6 +47,8 @@ pub(crate) struct Setup {
     pub(crate) port: u16,
     pub(crate) home: PathBuf,
     pub(crate) signals: Signals,
+    /// `None` if the story has no viewer.
+    pub(crate) watched: Option<Title>,
 }
 
 /// The plans of `node1` to `node3`.
@@ -55,13 +62,14 @@ impl Setup {
     }
 
     /// Starts members that reach each other directly.
-    pub(crate) fn start(self, plans: Vec<Plan>) -> Result<Cluster> {
+    pub(crate) fn start(self, mut plans: Vec<Plan>) -> Result<Cluster> {
+        self.prepare_for_viewer(&mut plans);
         for (port, name) in plans.iter().flat_map(Plan::ports) {
             demo::check_free(port, name)?;
         }
         let mut demo = Demo::start(&plans, &self.home, self.signals)?;
         ensure!(demo.wait_ready(plans.iter().filter(|it| it.has_store).count())?, Stopped);
-        Cluster::new(demo, plans, None)
+        Cluster::new(demo, plans, None, self.watched)
     }
 
     /// Starts the members of a topology file's `text`, behind simulated links.
@@ -69,8 +77,15 @@ impl Setup {
         let topology = Topology::parse(text.as_bytes()).map_err(|error| anyhow!("{error}"))?;
         let (network, mut plans) = Network::start(topology, self.port, &self.home)?;
         add_flags(&mut plans, flags);
+        self.prepare_for_viewer(&mut plans);
         let demo = network.start_members(&plans, &self.home, self.signals)?.context(Stopped)?;
-        Cluster::new(demo, plans, Some(network))
+        Cluster::new(demo, plans, Some(network), self.watched)
+    }
+
+    fn prepare_for_viewer(&self, plans: &mut [Plan]) {
+        for plan in plans {
+            plan.is_watched = self.watched.is_some();
+        }
     }
 }
 
@@ -88,17 +103,41 @@ pub(crate) struct Cluster {
     clients: Vec<Client>,
     pub(crate) runtime: Arc<Runtime>,
     began: Instant,
+    viewer: Option<Viewer>,
 }
 
 impl Cluster {
     /// The console is the first member's, which no story harms.
-    fn new(demo: Demo, plans: Vec<Plan>, network: Option<Network>) -> Result<Self> {
+    fn new(
+        demo: Demo,
+        plans: Vec<Plan>,
+        network: Option<Network>,
+        watched: Option<Title>,
+    ) -> Result<Self> {
         let runtime = Arc::new(Builder::new_multi_thread().worker_threads(1).enable_all().build()?);
         let clients = plans.iter().map(|plan| Client::new(&runtime, &plan.endpoint()));
         let clients = clients.collect::<Result<_>>()?;
-        let cluster = Self { demo, network, plans, clients, runtime, began: Instant::now() };
+        let mut cluster =
+            Self { demo, network, plans, clients, runtime, began: Instant::now(), viewer: None };
         output::line(format_args!("Watch it at http://{}/ui\n", cluster.first_endpoint()))?;
+        if let Some(title) = watched {
+            cluster.await_viewer(title)?;
+        }
         Ok(cluster)
+    }
+
+    fn await_viewer(&mut self, title: Title) -> Result<()> {
+        let mut viewer = Viewer::new(self.clients.first().context("no member")?, title)?;
+        self.until(|_| viewer.publish())?;
+        output::line("Press Start in that page, or Enter here.")?;
+        while !viewer.is_ready() {
+            self.pause(READY_INTERVAL)?;
+        }
+        viewer.begin();
+        self.began = Instant::now();
+        self.until(|_| viewer.publish())?;
+        self.viewer = Some(viewer);
+        Ok(())
     }
 
     pub(crate) fn first_endpoint(&self) -> String {
@@ -125,9 +164,36 @@ impl Cluster {
 
     /// Prints an event with its time. Further lines of `text` are indented below it.
     pub(crate) fn say(&self, text: &str) -> Result<()> {
-        let (seconds, text) =
-            (self.began.elapsed().as_secs_f64(), text.replace('\n', "\n         "));
-        Ok(output::line(format_args!("{seconds:5.1} s  {text}"))?)
+        self.narrate(text, None)
+    }
+
+    /// The same, and gives a viewer a link to a page of the console.
+    pub(crate) fn say_with_link(&self, text: &str, label: &str, page: &str) -> Result<()> {
+        let url = format!("http://{}/ui/#/{page}", self.first_endpoint());
+        self.narrate(text, Some((label, &url)))
+    }
+
+    /// The same, with a link to the step at which the member `name` learned the leader of `term`.
+    pub(crate) fn say_with_recording(&self, text: &str, name: &str, term: u64) -> Result<()> {
+        let label = format!("See it in {name}'s flight recorder");
+        self.say_with_link(text, &label, &format!("flight?member={name}&term={term}"))
+    }
+
+    /// The same, with any link's label and address.
+    pub(crate) fn narrate(&self, text: &str, link: Option<(&str, &str)>) -> Result<()> {
+        let seconds = self.began.elapsed().as_secs_f64();
+        output::line(format_args!("{seconds:5.1} s  {}", text.replace('\n', "\n         ")))?;
+        let Some(viewer) = &self.viewer else { return Ok(()) };
+        if let Some((label, url)) = link {
+            output::line(format_args!("         {label}: {url}"))?;
+        }
+        viewer.tell(seconds, text, link);
+        Ok(())
+    }
+
+    /// Gives a viewer a phase to look at the present state.
+    pub(crate) fn let_viewer_look(&mut self) -> Result<()> {
+        self.pause(if self.viewer.is_some() { WATCHED_PHASE } else { Duration::ZERO })
     }
 
     /// Runs `quorate ctl` at the member `name`.
@@ -174,7 +240,7 @@ impl Cluster {
     /// Lets the load run for a phase, and at least for one whole write. Returns that time.
     pub(crate) fn observe(&mut self, load: &Load) -> Result<Range<Instant>> {
         let began = Instant::now();
-        self.pause(PHASE)?;
+        self.pause(if self.viewer.is_some() { WATCHED_PHASE } else { PHASE })?;
         self.until(|_| load.so_far().median(&(began..Instant::now())))?;
         Ok(began..Instant::now())
     }
@@ -211,15 +277,25 @@ impl Cluster {
         })
     }
 
-    /// Ends the load, checks every member's copy, and prints the result.
+    /// Ends the load, checks every member's copy, and concludes.
     pub(crate) fn finish(mut self, load: Load, measured: &str) -> Result<()> {
         let writes = load.finish()?;
         let names: Vec<String> = self.plans.iter().map(|plan| plan.name.clone()).collect();
         names.iter().try_for_each(|name| self.await_writes(name, &writes))?;
         let (count, failed) = (writes.count(), writes.failed);
-        result(&format!(
+        self.conclude(&format!(
             "{measured}\nEvery member has all {count} acknowledged writes of the load. Failed writes: {failed}."
         ))
+    }
+
+    /// Prints the result. For a viewer the members then run on, as those of any demo.
+    pub(crate) fn conclude(mut self, text: &str) -> Result<()> {
+        result(text)?;
+        let Some(mut viewer) = self.viewer.take() else { return Ok(()) };
+        viewer.conclude(text);
+        self.until(|_| viewer.publish())?;
+        output::line("\nThe load has ended. The cluster runs until you press Ctrl-C.")?;
+        self.demo.supervise(&self.plans)
     }
 }
 

@@ -3,6 +3,9 @@
 //! A story prints what it has observed, and fails if a promise is broken. Its faults come from
 //! outside the members: signals, and the proxies of `demo --topology`. Only `slow_member` runs
 //! inside one.
+//!
+//! In a terminal a story waits for its `viewer`, narrates in the console, and leaves the cluster
+//! running.
 
 mod bank;
 mod client;
@@ -10,6 +13,7 @@ mod cluster;
 mod load;
 mod slow_member;
 mod story;
+mod viewer;
 
 use std::{io::ErrorKind, path::Path};
 
@@ -20,7 +24,10 @@ use quorate_daemon::{
     demo::{self, Signals, Story, StoryDemo},
 };
 
-use crate::cluster::{Setup, Stopped};
+use crate::{
+    cluster::{Setup, Stopped},
+    viewer::Title,
+};
 
 /// The extension `stories`.
 #[derive(Debug)]
@@ -54,7 +61,9 @@ fn run(story: Story, port: u16, home: &Path, signals: Signals) -> Result<()> {
         Story::FarLeader => story::leader::far_leader,
         Story::LeaderLies => return story::leader::leader_lies(),
     };
-    match play(Setup { port, home: home.to_owned(), signals }) {
+    let (name, summary) = story.described();
+    let watched = viewer::is_present().then_some(Title { name, summary });
+    match play(Setup { port, home: home.to_owned(), signals, watched }) {
         Err(error) if error.is::<Stopped>() || is_unread(&error) => Ok(()),
         outcome => outcome,
     }

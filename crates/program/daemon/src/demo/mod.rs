@@ -58,6 +58,8 @@ const READY_WAIT_MAX: Duration = Duration::from_mins(1);
 const LISTENING: &str = "listening";
 /// The variable that ties a node to the demo that started it.
 const TIED: &str = "QUORATE_STOP_WITH_PARENT";
+/// The variable that tells a node that a viewer follows a story in its console.
+const WATCHED: &str = "QUORATE_DEMO_WATCHED";
 
 const EXAMPLES: &str = "Examples:
   quorate demo
@@ -69,7 +71,8 @@ const EXAMPLES: &str = "Examples:
 #[derive(Debug, Parser)]
 #[command(name = "quorate demo", after_help = EXAMPLES)]
 struct Arguments {
-    /// Play one story on members under load, print its measured result, and stop
+    /// Play one story on members under load, and print its measured result. In a terminal, wait
+    /// for the viewer first, and leave the cluster running
     #[arg(long, value_enum, value_name = "STORY", conflicts_with_all = ["nodes", "consensus", "pq", "topology", "tikv", "stores"])]
     show: Option<Story>,
     /// Number of members; the default is 4 with --consensus bft
@@ -199,6 +202,11 @@ pub fn check_free(port: u16, name: &str) -> anyhow::Result<()> {
 /// Whether a demo has started this process.
 pub fn is_node() -> bool {
     std::env::var_os(TIED).is_some()
+}
+
+/// Whether this process is a node of a story that a viewer follows in the console.
+pub fn is_watched_node() -> bool {
+    is_node() && std::env::var_os(WATCHED).is_some()
 }
 
 /// In a demo's node: notifies the demo that this process has bound all its ports.

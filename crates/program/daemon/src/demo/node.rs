@@ -19,7 +19,7 @@ use quorate_cli_common::datadir::member_dir;
 use quorate_sorted::SharedSort;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{LISTENING, POLL_INTERVAL, TIED};
+use super::{LISTENING, POLL_INTERVAL, TIED, WATCHED};
 
 /// A node that has not stopped after this long is killed.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -48,6 +48,8 @@ pub struct Plan {
     pub more_arguments: Vec<String>,
     /// The arguments of its process, if that is not `quorate server`.
     pub command: Option<Vec<String>>,
+    /// A viewer follows a story in its console.
+    pub is_watched: bool,
 }
 
 impl Plan {
@@ -74,6 +76,7 @@ impl Plan {
             site: None,
             more_arguments: Vec::new(),
             command: None,
+            is_watched: false,
         }
     }
 
@@ -179,6 +182,7 @@ impl Node {
                 command.env_remove(name);
             }
         }
+        command.envs(plan.is_watched.then_some((WATCHED, "1")));
         command.env(TIED, "1").stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(log);
         let mut child = own_group(&mut command).spawn().context("start a node")?;

@@ -10,8 +10,6 @@ import { greatest, tikvRate } from "./figures.js";
 /** @typedef {import("./figures.js").Details} Details */
 /** @typedef {unknown[] | false} Row */
 
-/** A site calls every second. */
-const SILENT_SECONDS = 5;
 const PHASES = {
     following: ["good", "Following"],
     loading: ["warn", "Loading a copy"],
@@ -84,20 +82,26 @@ function regions(details) {
 /** @type {(details: Details) => Row} */
 function sites({ sites: answer }) {
     if (!state.cluster.has_sites) return false;
-    const [name, trouble] = [h("strong", link("Sites", "sites")), finding(/^site-|^writes-stranded$/)];
-    if (!answer?.sites) {
-        const why = state.visitor.is_root ? answer?.error.message : "The figures need the role root.";
-        return [name, trouble ?? badge("neutral", "No finding"), h("span.quiet", why)];
-    }
-    const all = answer.link ? [answer.link] : answer.sites;
-    const linked = all.filter(({ silent_seconds }) => silent_seconds !== null && silent_seconds < SILENT_SECONDS).length;
+    const { is_site, count, silent, listed } = state.cluster.uplinks ?? {};
+    const name = h("strong", link("Sites", "sites"));
+    const trouble = finding(/^site-|^writes-stranded$/);
+    if (count === undefined) return [name, trouble ?? badge("neutral", "Unknown"), ""];
+    const head = [
+        cell(name, is_site ? `this is the site ${listed[0].name}` : `${count - silent} of ${count} linked`),
+        trouble ?? (silent ? badge("warn", `${silent} cut off`) : badge("good", "Linked")),
+    ];
+    if (!answer?.sites)
+        return [...head, h("span.quiet", state.visitor.is_root ? answer?.error.message : "The figures need the role root.")];
     /** @type {(field: string) => number} */
-    const sum = (field) => all.reduce((before, site) => before + site[field], 0);
+    const sum = (field) => (answer.link ? [answer.link] : answer.sites).reduce((before, site) => before + site[field], 0);
     const prefixes = (answer.link?.holdings ?? answer.grants).length;
+    const writes = plural(sum("backlog_writes"), "write");
     return [
-        cell(name, answer.link ? `this is the site ${answer.link.name}` : `${linked} of ${all.length} linked`),
-        trouble ?? (linked === all.length ? badge("good", "Linked") : badge("warn", `${all.length - linked} cut off`)),
-        cell(`${plural(sum("backlog_writes"), "write")} waiting`, `a backlog of ${size(sum("backlog_bytes"))}`),
+        ...head,
+        // A parent has only what its sites last reported.
+        silent && !is_site
+            ? cell("Backlog unknown", `${writes} when last heard`)
+            : cell(`${writes} waiting`, `a backlog of ${size(sum("backlog_bytes"))}`),
         `${whole(prefixes)} ${prefixes === 1 ? "prefix" : "prefixes"}`,
     ];
 }

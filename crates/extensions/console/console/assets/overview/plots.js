@@ -4,12 +4,12 @@ import { ask } from "../api.js";
 import { h } from "../dom.js";
 import { figure, latency } from "../format.js";
 import { plot } from "../plot.js";
-import { answering, state } from "../state.js";
+import { answering, state, updates } from "../state.js";
 import { greatest } from "./figures.js";
 
 /** @typedef {Record<string, (number | null)[]>} History A list for each figure, and one of their `ages`, oldest first. */
 
-/** The plots show the members' uptime, within these bounds. */
+/** The plots show the members' uptime, or the time since a story began, within these bounds. */
 const [SECONDS_MIN, SECONDS_MAX] = [30, 600];
 /** The interval of a member's samples. */
 const SAMPLE_SECONDS = 5;
@@ -19,8 +19,9 @@ const LATENCIES = { write_p99: "etcd writes", read_p99: "etcd reads", tikv_p99: 
 /** @type {() => Promise<Node>} */
 export async function plots() {
     const uptime = greatest((report) => report.uptime) ?? 0;
-    const seconds = Math.round(Math.min(SECONDS_MAX, Math.max(SECONDS_MIN, uptime - SAMPLE_SECONDS)));
-    const asked = answering().map(({ id }) => ask(id, { history: { seconds } }).catch(() => []));
+    const wanted = state.storyBegan ? Date.now() / 1000 - state.storyBegan + SAMPLE_SECONDS : uptime - SAMPLE_SECONDS;
+    const seconds = Math.round(Math.min(SECONDS_MAX, Math.max(SECONDS_MIN, wanted)));
+    const asked = answering().map(({ id }) => historyOf(id, seconds));
     /** @type {History[]} */
     const histories = (await Promise.all(asked)).flat();
     const [ages = []] = histories.map((history) => history.ages).sort((one, other) => other.length - one.length);
@@ -45,6 +46,20 @@ export async function plots() {
         plot({ title: "Requests per second, of all members", format: figure }, rates, seconds),
         plot({ title: "Latency, p99 of the slowest member", format: latency }, latencies, seconds),
     );
+}
+
+/**
+ * A member's samples. It gives up once the member has fallen silent, so that the plots do not stand still during a fault.
+ * @type {(id: string, seconds: number) => Promise<History | []>}
+ */
+function historyOf(id, seconds) {
+    return new Promise((resolve) => {
+        const giveUp = () => answering().some((member) => member.id === id) || resolve([]);
+        updates.addEventListener("update", giveUp);
+        ask(id, { history: { seconds } })
+            .then(resolve, () => resolve([]))
+            .finally(() => updates.removeEventListener("update", giveUp));
+    });
 }
 
 /**

@@ -1,4 +1,4 @@
-// The overview: is it well, how busy, how full? Then each part that the cluster runs, its members and its stores.
+// The overview: is it well, how busy, how full? Then a drawing of the cluster, and each of its parts, members and stores.
 
 import { call } from "../api.js";
 import { bundleButton } from "../bundle.js";
@@ -6,6 +6,7 @@ import { h, patch } from "../dom.js";
 import { eventList } from "../events.js";
 import { NONE, duration, figure, latency, percent, size, whole } from "../format.js";
 import { answers } from "../overview/answers.js";
+import { drawing } from "../overview/drawing.js";
 import { heldBytes, presentStores, requestsOf } from "../overview/figures.js";
 import { parts } from "../overview/parts.js";
 import { plots } from "../overview/plots.js";
@@ -13,6 +14,7 @@ import { lagOf, members, state } from "../state.js";
 import { badge, card, empty, heading, link, live, memberName, note, polled, repeat, roleOf, table } from "../widgets.js";
 
 const REFRESH_MS = 5000;
+const STORY_REFRESH_MS = 1000;
 const [EVENTS_SHOWN, STORES_SHOWN] = [3, 8];
 const MEMBER_COLUMNS = ["Member", "Role", ">Requests/s", ">Lag", ">Fsync p99", ">Round trip", ">CPU", ">Memory", ">Version"];
 const STORE_COLUMNS = ["Store", "State", ">Requests/s", ">Regions", ">Leaders", ">Data", ">Free"];
@@ -20,7 +22,9 @@ const STORE_COLUMNS = ["Store", "State", ">Requests/s", ">Regions", ">Leaders", 
 export default (_, signal) => {
     /** The answers that take calls of their own. The page is drawn without those that have not come. */
     const details = {};
-    const top = () => answers(details);
+    const refreshMs = state.cluster.has_story ? STORY_REFRESH_MS : REFRESH_MS;
+    // A story's drawing stands next to its narration.
+    const top = () => (state.cluster.has_story ? [drawing, answers] : [answers, drawing]).map((part) => part(details));
     const rest = () => [
         h("div.columns", card("Services", parts(details)), recentEvents(details)),
         card(["Members", link("Manage", "members")], table("Members", MEMBER_COLUMNS, members().map(memberRow))),
@@ -28,7 +32,7 @@ export default (_, signal) => {
     ];
     const areas = [top, rest].map((render) => live(signal, render));
     const poll = (name, isWanted) =>
-        repeat(signal, REFRESH_MS, async () => {
+        repeat(signal, refreshMs, async () => {
             details[name] = isWanted() ? await call(name).catch((error) => ({ error })) : undefined;
             [top, rest].forEach((render, index) => patch(areas[index], render()));
         });
@@ -38,7 +42,7 @@ export default (_, signal) => {
     return [
         heading("Overview", ["Cluster ", h("code", state.cluster.id)], bundleButton()),
         areas[0],
-        polled(signal, REFRESH_MS, plots),
+        polled(signal, refreshMs, plots),
         areas[1],
     ];
 };

@@ -4,18 +4,25 @@ import { ask } from "../api.js";
 import { fill, h, patch } from "../dom.js";
 import { duration, plural, size, whole } from "../format.js";
 import { colorOf, members, nameOf, state } from "../state.js";
-import { badge, button, card, empty, heading, memberChoice, memberName, problem, rootOnly, select } from "../widgets.js";
+import { badge, button, card, empty, heading, memberChoice, memberName, problem, rootOnly, select, warning } from "../widgets.js";
 
 /** How many steps the chart shows, and how many the member tells at once. */
 const [STEPS_SHOWN, STEPS_TOLD] = [10, 100];
 
 const withNames = (text) => text.replace(/\b[0-9a-f]{8,16}\b/g, nameOf);
 
-export default ({ member = state.cluster.serving }) => {
+/** `member` is an id or a name. A `term` opens the step at which the member learned its leader. */
+export default ({ member: asked = state.cluster.serving, term }) => {
+    const member = members().find(({ name }) => name === asked)?.id ?? asked;
     const explanation =
         "A member always remembers what its Raft core was last told: messages, proposals, completed writes and timers. No key or value is in it.";
     const result = h("div.stack", state.visitor.is_root ? card("No recording yet", empty(explanation)) : rootOnly());
-    const take = async () => fill(result, await ask(member, "record").then((recording) => player(member, recording), problem));
+    const play = (recording) => player(member, recording, term);
+    const take = async () => fill(result, await ask(member, "record").then(play, problem));
+    if (term && state.visitor.is_root) {
+        fill(result, empty("Taking a recording…"));
+        take();
+    }
     const actions = [memberChoice("flight", member), button("Take a recording", take, { class: "primary" })];
     return [
         heading(
@@ -27,7 +34,7 @@ export default ({ member = state.cluster.serving }) => {
     ];
 };
 
-function player(member, recording) {
+function player(member, recording, wantedTerm) {
     const { length, marks, violations } = recording;
     const view = h("div.replay");
     const slider = h("input", { type: "range", min: 0, max: length - 1, "aria-label": "Step", onchange: () => show(position()) });
@@ -49,13 +56,15 @@ function player(member, recording) {
         ]),
     ];
     const onchange = ({ target }) => target.value && show(target.value);
-    show(violations[0]?.at ?? marks.at(-1)?.at ?? length - 1);
+    const wanted = marks.find(({ term, leader }) => term === wantedTerm && leader);
+    show(violations[0]?.at ?? wanted?.at ?? marks.at(-1)?.at ?? length - 1);
     return card(
         [
             `${plural(length, "step")} of ${nameOf(member)}`,
             h("span.quiet", `${duration(recording.seconds)}, ${size(recording.bytes)}`),
             violations.length ? badge("bad", plural(violations.length, "violation")) : badge("good", "No violation"),
         ],
+        wantedTerm && !wanted && h("div.padded", warning(`The beginning of term ${wantedTerm} is not in this recording.`)),
         h(
             "div.padded.row",
             button("Previous", () => show(position() - 1)),

@@ -2,11 +2,10 @@
 
 import { h } from "../dom.js";
 import { NONE, latency, percent, size, whole } from "../format.js";
-import { members } from "../state.js";
+import { PHI_SUSPECTED, isSuspected, members } from "../state.js";
 import { badge, card, empty, heading, live, memberName, note, table } from "../widgets.js";
 
 const COLUMNS = ["From", "To", "State", ">Round trip", ">Jitter", ">Loss", ">Suspicion", ">Sent", ">Dropped messages"];
-const PHI_SUSPECTED = 8;
 /** A link is slow when its round trip takes this long, and so many times the median. */
 const [SLOW_TRIP_NS, SLOW_TRIP_FACTOR] = [10e6, 3];
 
@@ -44,8 +43,6 @@ function matrix() {
     const grid = h("table.matrix", h("thead", head), h("tbody", rows));
     return card("Round trips", h("div.scroll", { tabindex: 0, role: "group", "aria-label": "Round trips" }, grid));
 }
-
-const isSuspected = (link) => link.phi_milli > PHI_SUSPECTED * 1000;
 
 function links() {
     const rows = members().flatMap((from) =>

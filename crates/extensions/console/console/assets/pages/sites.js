@@ -14,8 +14,8 @@ import { badge, card, empty, heading, note, polled, prose, rootOnly, table, warn
  * @typedef {Linked & {refusal: string, backlog_bytes_max: number, holdings: HoldingRow[]}} OwnLink
  */
 
-/** A site calls every second. */
-const SILENT_SECONDS = 5;
+/** @type {(silentSeconds: number | null) => boolean} */
+const isHeard = (silentSeconds) => silentSeconds !== null && silentSeconds < state.cluster.uplinks?.silent_from_seconds;
 
 /**
  * @param {unknown} _
@@ -36,8 +36,9 @@ async function render() {
     const siteRows = sites.map((site) => [
         site.name,
         contact(site.silent_seconds),
-        whole(site.backlog_writes),
-        size(site.backlog_bytes),
+        ...[whole(site.backlog_writes), size(site.backlog_bytes)].map((told) =>
+            isHeard(site.silent_seconds) ? told : ["unknown", h("small", `${told} when last heard`)],
+        ),
         site.stranded_writes ? badge("bad", whole(site.stranded_writes)) : "0",
         site.caches.join(" "),
     ]);
@@ -68,7 +69,7 @@ async function render() {
  */
 function contact(silentSeconds) {
     if (silentSeconds === null) return badge("warn", "never heard");
-    return silentSeconds < SILENT_SECONDS ? badge("good", "up") : badge("bad", `silent for ${duration(silentSeconds)}`);
+    return isHeard(silentSeconds) ? badge("good", "up") : badge("bad", `silent for ${duration(silentSeconds)}`);
 }
 
 /**

@@ -40,12 +40,12 @@ pub(crate) fn slow_disk(setup: Setup) -> Result<()> {
     ))?;
     std::fs::write(&switch, "").with_context(|| format!("write {}", switch.display()))?;
     let slowed = Instant::now();
-    let (leader, _) = cluster.until(|it| it.leader_among(HEALTHY))?;
+    let (leader, term) = cluster.until(|it| it.leader_among(HEALTHY))?;
     let slow = slowed..Instant::now();
-    cluster.say(&format!(
+    cluster.say_with_recording(&format!(
         "{leader} leads. Members compare their syncs, and a leader with a slow disk hands over.\n\
          The disk stays slow, but the two others are a majority."
-    ))?;
+    ), leader, term)?;
     let after = cluster.observe(&load)?;
 
     let (writes, lasted) = (load.so_far(), (slow.end - slow.start).as_secs_f64());
@@ -74,12 +74,13 @@ pub(crate) fn far_leader(setup: Setup) -> Result<()> {
         "The leader predicts the latency under each member, from round trips and requests.\n\
          A gain must last, or leadership would swing: 5 minutes by default, and 8 s here.",
     )?;
-    cluster.until(|it| it.leader_among(&["frankfurt"]))?;
-    cluster.say("frankfurt leads. A write now takes one round trip to washington, of 91 ms.")?;
+    let (leader, term) = cluster.until(|it| it.leader_among(&["frankfurt"]))?;
+    cluster.say_with_recording(
+        "frankfurt leads. A write now takes one round trip to washington, of 91 ms.",
+        leader,
+        term,
+    )?;
     let near = cluster.observe(&load)?;
-    // The console's chart needs whole steps after the move to show the gain.
-    let near = near.start..cluster.observe(&load)?.end;
-    cluster.observe(&load)?;
     let writes = load.so_far();
     let (far, near) = (ms(writes.median(&far)?), ms(writes.median(&near)?));
     cluster.finish(load, &format!("The median write took {far}, and {near} after the move."))

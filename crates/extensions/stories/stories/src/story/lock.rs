@@ -24,11 +24,15 @@ pub(crate) fn fenced_lock(setup: Setup) -> Result<()> {
     let plans = setup.plans()?;
     let mut cluster = setup.start(plans)?;
     let load = cluster.load(HEALTHY)?;
-    cluster.say(&format!(
-        "Beside the load, the clients A and B each deposit {DEPOSIT} under one lock.\n\
+    cluster.say_with_link(
+        &format!(
+            "Beside the load, the clients A and B each deposit {DEPOSIT} under one lock.\n\
          The console shows holders and waiters under Key space, Locks.\n\
          At first they trust the lock alone."
-    ))?;
+        ),
+        "See the locks",
+        "locks",
+    )?;
     let (accepted, balance) = deposit_twice(&cluster, "unfenced", false)?;
     let unfenced = format!("Without fencing: {accepted} accepted, and a balance of {balance}.");
     cluster.observe(&load)?;

@@ -32,10 +32,14 @@ pub(crate) fn leader_dies(setup: Setup) -> Result<()> {
     let killed = Instant::now();
     cluster.kill("node3");
     let (leader, term) = cluster.until(|it| it.leader_among(HEALTHY))?;
-    cluster.say(&format!(
-        "{leader} wins term {term} with two votes of three. A member votes only for a log\n\
+    cluster.say_with_recording(
+        &format!(
+            "{leader} wins term {term} with two votes of three. A member votes only for a log\n\
          as new as its own, so the winner has every committed write."
-    ))?;
+        ),
+        leader,
+        term,
+    )?;
     let span = killed..cluster.observe(&load)?.end;
 
     let writes = load.so_far();
@@ -66,9 +70,11 @@ pub(crate) fn partition(setup: Setup) -> Result<()> {
     cluster.change_links("cut node3")?;
     let (leader, term) = cluster.until(|it| it.leader_among(HEALTHY))?;
     cluster.client(leader)?.put("colour", "green")?;
-    cluster.say(&format!(
-        "{leader} wins term {term}, and changes the key colour from red to green."
-    ))?;
+    cluster.say_with_recording(
+        &format!("{leader} wins term {term}, and changes the key colour from red to green."),
+        leader,
+        term,
+    )?;
     let alone = cluster.client("node3")?.with_timeout(Duration::from_secs(2));
     let read = alone.get("colour").err().context("node3 has served a read without a majority")?;
     let write = alone.put("size", "large").err().context("node3 has committed a write alone")?;

@@ -54,7 +54,12 @@ pub(crate) fn replace_member(setup: Setup) -> Result<()> {
         ensure!(log.contains("installed a snapshot"), "node3 has installed no snapshot");
         Ok(())
     })?;
-    cluster.say("The log no longer reaches back to entry 1, so node3 has got a snapshot.")?;
+    let term = cluster.client("node1")?.raft()?.term;
+    cluster.say_with_recording(
+        "The log no longer reaches back to entry 1, so node3 has got a snapshot.",
+        "node3",
+        term,
+    )?;
     cluster.until(|it| {
         ensure!(it.client("node1")?.raft()?.voters.len() == 3, "node3 has no vote");
         Ok(())

@@ -27,12 +27,17 @@ pub(crate) fn site_cut_off(setup: Setup) -> Result<()> {
         "The shop is a cluster of its own, 40 ms from hq on a simulated link. It owns {PREFIX},\n\
          so its clients' writes do not wait for that link. hq owns /prices/."
     ))?;
-    let shop = cluster.plan(SITE)?.endpoint();
-    cluster.say(&format!("The shop's own console shows its backlog: http://{shop}/ui"))?;
+    let shop = format!("http://{}/ui", cluster.plan(SITE)?.endpoint());
+    let link = Some(("Open it", shop.as_str()));
+    cluster.narrate("The shop's own console shows its sales and its backlog.", link)?;
     let load = cluster.load(&[SITE; 2])?;
     let linked = cluster.observe(&load)?;
 
-    cluster.say("The link falls silent. The shop goes on selling, and keeps a backlog.")?;
+    cluster.say_with_link(
+        "The link falls silent. The shop goes on selling, and keeps a backlog.",
+        "See what hq knows of the shop",
+        "sites",
+    )?;
     let cut = Instant::now();
     cluster.change_links("cut shop")?;
     cluster.observe(&load)?;
