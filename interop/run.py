@@ -14,7 +14,7 @@ Jobs, all by default:
   gateway        the same JSON requests to etcd 3.7.2 and to Quorate, every route compared; the client etcd3gw
   h2spec         the conformance suite of HTTP/2, in the clear and under TLS; conformance.py lists the checks that may fail
   suite          etcd's tests/common and tests/e2e: those that are listed as passing, a share of them, or all that apply
-  console        Chromium walks every page of the web console, and plays the playground, with axe-core
+  console        Chromium walks every page of the web console, follows a story, and plays the playground, with axe-core
   members        members come, leave, move and are replaced under writes
   recovery       leadership leaves a slow disk; --recovery picks the slow parts of recovery.py instead
   bft            four Byzantine-safe members: killed, behind, replaced, lied to; a checked history beside a liar; a share of etcd's tests, or with --bft-all those of keys, watches and leases, directly and signed
@@ -305,6 +305,8 @@ def job_gateway(options):
 def job_console(options):
     line = [node("console"), HERE / "console" / "main.mjs", "--binary", options.binary, "--etcd", etcd(), "--port", str(options.port + 400)]
     yield "console", subprocess.run(line, timeout=1200).returncode == 0
+    line = [node("console"), HERE / "console" / "story.mjs", "--binary", options.binary, "--port", str(options.port + 400)]
+    yield "story", subprocess.run(line, timeout=600).returncode == 0
     line = [node("console"), HERE / "console" / "playground.mjs", "--binary", options.binary, "--port", str(options.port + 400)]
     yield "playground", subprocess.run([*line, "--seed", str(options.seed)], timeout=600).returncode == 0
 

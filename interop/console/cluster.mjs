@@ -213,7 +213,7 @@ export const failures = {
     assert.equal(await tab.page.locator(".lane span:not(:visible)").count(), 0, "a short term has a bar too");
     await tab.open("cluster");
     await tab.seeRow("Members", /^node1 .* No answer/);
-    await tab.role("link", /^node1: No answer/).waitFor();
+    await tab.role("link", "node1 No answer lag unknown").waitFor();
     await tab.role("img", "node1 to node3: cut").waitFor();
     await tab.role("list", "Regions by store").getByText("down").waitFor();
     await tab.seeRow("Services", /^TiKV's regions .* \d+ degraded/);
@@ -242,6 +242,7 @@ export const failures = {
     await tab.open("cluster");
     await tab.role("region", "Health").getByText("Critical").waitFor();
     await tab.see("1 of 3 members");
+    await tab.role("link", /^node3 No answer up to [\d,]+ behind$/).waitFor();
     const { members, missing } = JSON.parse(await tab.download("Support bundle"));
     assert(members.find(({ name }) => name === "node2").settings && missing.includes("all about node1: no answer"));
     return /net::ERR_|status of 503/;

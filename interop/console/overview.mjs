@@ -131,10 +131,10 @@ export default {
       await until(async () => {
         await demo.makeLeader(node);
         const { raftTerm } = await demo.call("maintenance/status", {}, { node });
-        return tab.role("link", new RegExp(`^${node.name}: Leader, term ${raftTerm}, commit [1-9]`)).count();
+        return tab.role("link", new RegExp(`^${node.name} Leader commit [1-9].* term ${raftTerm}$`)).count();
       });
     }
-    await tab.role("link", /^node\d: Follower, term \d+, [\d,]+ behind$/).nth(1).waitFor();
+    await tab.role("link", /^node\d Follower [\d,]+ behind term \d+$/).nth(1).waitFor();
     await tab.role("img", /^node2 to node3: [\d.]+ ms$/).waitFor();
     await tab.role("img", /^leads \d+ of its [1-9]\d* regions$/).nth(2).waitFor();
     const transition = () => tab.page.evaluate(() => getComputedStyle(document.querySelector(".disc")).transitionDuration);
@@ -142,7 +142,7 @@ export default {
     assert.equal(await transition(), "0s");
     await tab.page.emulateMedia({ reducedMotion: "no-preference" });
     assert.notEqual(await transition(), "0s");
-    await tab.leave(() => tab.role("link", /^node3: /).press("Enter"));
+    await tab.leave(() => tab.role("link", /^node3 /).press("Enter"));
     await tab.seeRow("Replicas", /^node3 /);
   },
 

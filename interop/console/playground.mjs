@@ -34,6 +34,8 @@ const steps = {
         await click("#next");
         assert.deepEqual([await text("#narration"), await now()], [chapter.text, chapter.end]);
         if (run) await compare(run);
+        const events = await text("#events");
+        assert(events.includes((await text("#rule")).slice(0, 30)), "a chapter ends on an event, not on a routine step");
       }
       await click("#next");
     }
@@ -97,6 +99,12 @@ const steps = {
     await open("lesson=figure-8&at=540");
     await act("Crash the leader", /Node 1 crashes/);
     assert.equal(await text("#title"), "Free play");
+    assert.equal(await focused(), "play", "after a click, Space plays");
+    await page.evaluate(() => document.querySelector("#tools button").click());
+    assert.equal(await text("#rule"), "“Write” needs a leader.");
+    await page.evaluate(() => new Promise((resolve) => addEventListener("hashchange", () => resolve(), { once: true }) || history.back()));
+    await idle();
+    assert.deepEqual([await text("#title"), await now()], ["Figure 8", 540]);
     await click("#new");
     await page.getByLabel("Nodes", { exact: true }).fill("7");
     await page.getByLabel("Deliberate bug").selectOption("forget-vote");
@@ -125,6 +133,13 @@ const steps = {
     assert.match(await text("#subject"), /from node 1/);
     await page.keyboard.press("ArrowLeft");
     assert((await now()) <= chapters[0].end);
+    await page.keyboard.press("ArrowRight");
+    await choose("AppendEntries from node 1 to node 2");
+    await choose("Drop");
+    await idle();
+    assert.equal(await focused(), "play");
+    await open("lesson=linearizable-read&at=257");
+    assert.match(await text("#rule"), /returns x=1/);
   },
 
   async "a counterexample opens from a file, and bad input gets an error"() {
@@ -132,15 +147,26 @@ const steps = {
     await page.locator("#file").setInputFiles(fileURLToPath(SCRIPT));
     await idle();
     await click("#next");
-    assert.match(await text("#narration"), /not on the disks of a quorum/);
+    assert.match(await text("#narration"), /not on the disks of a quorum.*still hold/);
+    assert.equal(await page.locator("#menu").evaluate((it) => it.selectedIndex), -1);
     assert.match(await text("#logs"), /not on disk/);
     await page.locator("#file").setInputFiles({ name: "a.txt", mimeType: "text/plain", buffer: Buffer.from("hello") });
     await idle();
     assert.match(await text("#error"), /no counterexample/);
     await open("at=<b>");
     assert.match(await text("#error"), /not `<b>`/);
+    await open("lesson=..");
+    assert.match(await text("#error"), /unknown lesson/);
+    await open("lesson=election&do=1.crash.1");
+    assert.match(await text("#error"), /no setting but `at`/);
     await open("nodes=9");
-    assert.match(await text("#error"), /from 3 to 7/);
+    await page.reload();
+    await idle();
+    assert.match(await text("#error"), /from 3 to 7.*choose from the menu/);
+    assert(await page.locator("#next").isHidden());
+    await page.locator("#menu").selectOption("");
+    await idle();
+    await compare("nodes=5");
   },
 
   async "random clicks break neither a property nor the page"() {
@@ -174,6 +200,7 @@ const steps = {
 const get = async (path) => (await fetch(new URL(path, address))).json();
 const text = (selector) => page.evaluate((it) => document.querySelector(it).textContent, selector);
 const now = async () => parseInt(await text("#clock"));
+const focused = () => page.evaluate(() => document.activeElement.id);
 const idle = () => page.waitForFunction(() => document.body.getAttribute("aria-busy") === "false");
 
 async function open(hash, base = address) {

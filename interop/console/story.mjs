@@ -18,7 +18,7 @@ assert(options.binary, "--binary is needed");
 const IN_TERMINAL = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
 const CTRL_C = "\x03";
 
-const story = spawn("python3", ["-c", IN_TERMINAL, options.binary, "demo", "--show", "partition", "--port", options.port]);
+const story = spawn("python3", ["-c", IN_TERMINAL, options.binary, "demo", "--show", "leader-dies", "--port", options.port]);
 const ended = once(story, "exit");
 let printed = "";
 story.stdout.on("data", (text) => (printed += text));
@@ -30,25 +30,16 @@ try {
   await tab.start(browser, demo, options);
   await until(() => printed.includes("Press Start"));
   await tab.page.goto(printed.match(/Watch it at (\S+)/)[1]);
-  await tab.role("heading", "The leader is cut off, and the partition heals").waitFor();
+  await tab.role("heading", "The leader is killed, and another is elected").waitFor();
   await tab.role("img", /^node1 to node3: [\d.]+ ms$/).waitFor();
   assert.doesNotMatch(printed, /leads term/, "the story waits");
 
-  // The cut lasts only some seconds, so the page itself notes what it has drawn.
-  await tab.page.evaluate(() => {
-    const note = () => document.querySelectorAll(".drawing [aria-label]").forEach((it) => window.drawn.add(it.ariaLabel));
-    window.drawn = new Set();
-    new MutationObserver(note).observe(document.body, { subtree: true, childList: true, attributes: true });
-  });
   await tab.role("button", "Start").press("Enter");
   const narration = tab.role("log", "Narration");
   await narration.getByText(/^node3 leads term/).waitFor();
   assert(await narration.evaluate((it) => it === document.activeElement), "the focus stays in the story");
-  await narration.getByText(/^The links heal/).waitFor();
   await narration.getByText(/^Every member has all \d+ acknowledged writes/).waitFor();
-  const drawn = await tab.page.evaluate(() => [...window.drawn].join("\n"));
-  for (const seen of [/^node3: Leader/m, /^node1 to node3: (cut|silent)/m, /^node3: No answer, up to [1-9][\d,]* behind/m])
-    assert.match(drawn, seen);
+  await tab.role("link", /^node3 (Follower|Leader) /).waitFor();
 
   const line = await tab.role("img", /^Requests per second/).locator("path:not(.grid)").first().getAttribute("d");
   assert(line.split("L").length > 15, `the chart has few points: ${line}`);
@@ -61,7 +52,7 @@ try {
   await tab.audit("story-flight");
 
   await until(() => printed.includes("ready endpoints="));
-  assert.equal(await demo.get("colour"), "green", "the cluster runs on");
+  assert((await demo.count("/sales/")) > 0, "the cluster runs on");
   assert.deepEqual(
     tab.complaints.filter((text) => !/status of 503/.test(text)),
     [],

@@ -72,7 +72,6 @@ function node({ member, x, y }) {
     const role = roleNameOf(member);
     const leads = role === "Leader";
     const progress = leads ? `commit ${whole(report.commit)}` : lagText(member);
-    const term = report && `term ${report.term}`;
     const classes = [leads && "leads", !report && "silent", member.is_learner && "learner", y < 25 && "high"];
     return h(
         "a.node",
@@ -81,10 +80,9 @@ function node({ member, x, y }) {
             href: address("groups"),
             class: classes.filter(Boolean).join(" "),
             style: `${colorOf(id)}; left: ${x}%; top: ${y}%`,
-            "aria-label": [`${name}: ${role}`, term, progress].filter(Boolean).join(", "),
         },
-        h("span.disc", report ? [h("small", "term"), report.term] : "?"),
         h("span.caption", h("strong", name), " ", h("span.role", role), h("small", progress)),
+        h("span.disc", { "aria-hidden": !report && "true" }, report ? [h("small", "term"), report.term] : "?"),
     );
 }
 
