@@ -1,24 +1,30 @@
 //! `forecast show` and `forecast backtest`. The back-test trains the LSTM here, so that no member
 //! has to.
 
-use std::{
-    fs::File,
-    io::Read,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use clap::Subcommand;
 use quorate_advice::tune::{BAND_DAYS, Backtest, BandPoint, HOURS_LEAST};
 use quorate_advice::{FamilyReport, ReportTable};
 use quorate_cli_common::CliError;
 use quorate_ctl::{client::session::Session, print::Shown};
 
-use super::advice::{self, AdviceVerb, command_at, render};
+use super::{
+    advice::{self, AdviceVerb, command_at, render},
+    trace::{Trace, TraceForm},
+};
 
 const FAMILY: &str = "forecast";
 /// The largest file of hourly values, in bytes.
 const TRACE_BYTES_MAX: u64 = 1 << 20;
+const LOADS: TraceForm = TraceForm {
+    bytes_max: TRACE_BYTES_MAX,
+    columns_max: 1,
+    value_max: 1e15,
+    has_gaps: false,
+    remedy: "give each hour's load on a line of its own, with a decimal point, and without times",
+};
 
 /// `forecast`
 #[derive(Debug, Subcommand)]
@@ -70,18 +76,16 @@ pub(crate) async fn run(session: &Session, verb: ForecastVerb) -> Result<(), Cli
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<f64>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(TRACE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() as u64 <= TRACE_BYTES_MAX, "it is larger than {TRACE_BYTES_MAX} bytes");
-    parse(quorate_text::decode(&bytes)?.lines())
+    Ok(Trace::read(path, &LOADS)?.rows().flatten().flatten().copied().collect())
 }
 
+/// The loads in the leader's history.
 fn parse<'a>(values: impl Iterator<Item = &'a str>) -> anyhow::Result<Vec<f64>> {
-    let load = |(text, nth): (&str, u64)| {
-        let load = text.trim().parse().ok().filter(|load| (0.0..=1e15).contains(load));
-        load.with_context(|| format!("line {nth} is not a number from 0 to 1e15"))
+    let load = |text: &str| {
+        let load = text.parse().ok().filter(|load| (0.0..=LOADS.value_max).contains(load));
+        load.context("the leader's history has a load that is not a number from 0 to 1e15")
     };
-    values.zip(1..).filter(|(text, _)| !text.trim().is_empty()).map(load).collect()
+    values.map(str::trim).filter(|text| !text.is_empty()).map(load).collect()
 }
 
 #[cfg(test)]
@@ -92,7 +96,13 @@ mod tests {
     fn bad_or_oversized_trace_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let large = "1\n".repeat(600_000);
-        for (text, named) in [("1\nNaN", "line 2"), ("-1", "line 1"), (&large, "larger than")] {
+        for (text, named) in [
+            ("1\nNaN", "line 2"),
+            ("1\n-", "line 2"),
+            ("-1", "line 1"),
+            ("1,5\n2,5", "2 columns or a decimal comma"),
+            (&large, "larger than"),
+        ] {
             std::fs::write(&file, text).unwrap();
             assert!(read(file.path()).unwrap_err().to_string().contains(named));
         }

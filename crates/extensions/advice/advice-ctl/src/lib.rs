@@ -4,6 +4,7 @@ mod advice;
 mod forecast;
 mod place;
 mod prediction;
+mod trace;
 mod tune;
 
 use clap::Subcommand;
