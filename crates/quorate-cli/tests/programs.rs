@@ -105,6 +105,9 @@ mod restore_flags;
 #[path = "programs/runbooks.rs"]
 mod runbooks;
 #[cfg(test)]
+#[path = "programs/saved_files.rs"]
+mod saved_files;
+#[cfg(test)]
 #[path = "programs/server.rs"]
 mod server;
 #[cfg(test)]

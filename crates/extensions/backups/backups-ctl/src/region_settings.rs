@@ -5,7 +5,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read, Write},
+    io::{Read, Write},
     path::Path,
 };
 
@@ -127,7 +127,9 @@ impl RegionSettings {
     }
 
     fn decode(from: &mut dyn Read) -> Result<Self> {
-        let text = io::read_to_string(from.take(SETTINGS_BYTES_MAX))?;
+        let mut bytes = Vec::new();
+        from.take(SETTINGS_BYTES_MAX).read_to_end(&mut bytes)?;
+        let text = quorate_text::decode(&bytes)?;
         let SettingsFile::<serde_json::Value> { quorate_settings: format, sha256, content } =
             serde_json::from_str(&text)?;
         ensure!(format == FORMAT, "a later version wrote it: its format is {format}");
@@ -151,6 +153,7 @@ mod tests {
         let text = std::fs::read_to_string(path).unwrap();
         let decode = |text: &str| RegionSettings::decode(&mut text.as_bytes());
         assert_eq!(decode(&text).unwrap(), saved);
+        assert_eq!(decode(&format!("\u{feff}{text}")).unwrap(), saved);
         let refusal = |text: String| decode(&text).unwrap_err().to_string();
         assert!(refusal(text.replace(": 7", ": 8")).contains("checksum"));
         assert!(refusal(text.replace(": 1,", ": 2,")).contains("a later version"));

@@ -5,7 +5,7 @@ mod apply;
 
 use std::{
     fs::File,
-    io::{self, Read},
+    io::Read,
     path::{Path, PathBuf},
 };
 
@@ -38,9 +38,17 @@ enum Verb {
 }
 
 fn read(file: &Path) -> anyhow::Result<Declaration> {
-    let text = File::open(file)
-        .and_then(|it| io::read_to_string(it.take(DECLARATION_BYTES_MAX as u64 + 1)));
-    let text = text.with_context(|| format!("read {}", file.display()))?;
+    let context = || format!("read {}", file.display());
+    let mut bytes = Vec::new();
+    File::open(file)
+        .and_then(|it| it.take(DECLARATION_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .with_context(context)?;
+    // The parser refuses a file that is too large, which decoding could shorten.
+    let text = if bytes.len() > DECLARATION_BYTES_MAX {
+        String::from_utf8_lossy(&bytes).into_owned()
+    } else {
+        quorate_text::decode(&bytes).with_context(context)?
+    };
     Declaration::parse(&text).map_err(|why| anyhow!("{}: {why}", file.display()))
 }
 

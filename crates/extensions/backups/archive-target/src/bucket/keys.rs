@@ -74,14 +74,17 @@ impl CredentialProvider for Keys {
 }
 
 fn read(path: &Path, profile: &str) -> Result<Arc<AwsCredential>, String> {
-    let mut text = Zeroizing::new(String::new());
+    let unreadable = |why: String| format!("read the credentials in {}: {why}", path.display());
+    let mut bytes = Zeroizing::new(Vec::new());
     File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
-        .map_err(|error| format!("read the credentials in {}: {error}", path.display()))?;
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        .map_err(|error| unreadable(error.to_string()))?;
+    let text = quorate_text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    let text = Zeroizing::new(text);
     let header = format!("[{profile}]");
     let value = |wanted: &str| {
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-        let section = lines.skip_while(|line| *line != header).skip(1);
+        let lines = text.lines().map(str::trim);
+        let section = lines.skip_while(|line| !line.starts_with(&header)).skip(1);
         let settings =
             section.take_while(|line| !line.starts_with('[')).filter_map(|it| it.split_once('='));
         let mut values = settings.filter(|(name, _)| name.trim().eq_ignore_ascii_case(wanted));

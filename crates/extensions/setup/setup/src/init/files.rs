@@ -60,8 +60,14 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     read_if_present(path)?.with_context(|| format!("{} is missing: put it back", path.display()))
 }
 
+/// The text of a file, however an editor has saved it.
 pub(super) fn read_if_present(path: &Path) -> anyhow::Result<Option<String>> {
-    match fs::read_to_string(path) {
+    let text = bytes_if_present(path)?.map(|bytes| quorate_text::decode(&bytes)).transpose();
+    text.with_context(|| format!("read {}", path.display()))
+}
+
+fn bytes_if_present(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         read => read.map(Some).with_context(|| format!("read {}", path.display())),
     }
@@ -81,10 +87,11 @@ impl Editor<'_> {
 
     /// Only the owner may read keys and the bucket's secrets.
     pub(super) fn write(&mut self, name: &str, text: &str) -> anyhow::Result<()> {
-        if self.read(name)?.as_deref() == Some(text) {
+        let path = self.root.join(name);
+        // A file in another encoding is written again, since shells and systemd read some.
+        if bytes_if_present(&path)?.as_deref() == Some(text.as_bytes()) {
             return Ok(());
         }
-        let path = self.root.join(name);
         let is_secret =
             path.extension().is_some_and(|it| it == "key") || name.ends_with("bucket.env");
         let mode = if is_secret {

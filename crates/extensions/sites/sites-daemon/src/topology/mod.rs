@@ -8,13 +8,7 @@
 mod links;
 mod proxy;
 
-use std::{
-    fmt,
-    io::{self, BufRead},
-    path::Path,
-    sync::Arc,
-    thread,
-};
+use std::{fmt, io, path::Path, sync::Arc, thread};
 
 use anyhow::{Context, ensure};
 use quorate_advice::locality::{DataApi, Topology};
@@ -190,7 +184,9 @@ fn grant(topology: &Topology, parent: &str) -> anyhow::Result<()> {
 
 /// Executes commands from standard input until it closes.
 fn execute(links: &Links) {
-    for line in io::stdin().lock().lines().map_while(Result::ok) {
+    let mut decoder = quorate_text::LineDecoder::new();
+    while let Ok(Some(line)) = decoder.next_line(&mut io::stdin().lock()) {
+        let line = String::from_utf8_lossy(&line);
         if !line.trim().is_empty() && output::line(links.execute(&line)).is_err() {
             return;
         }

@@ -87,7 +87,7 @@ impl Member {
 
     /// Reads the file anew, so that a password can change without a restart.
     async fn log_in(&mut self, path: &Path) -> Result<()> {
-        let request = credentials(&std::fs::read_to_string(path)?)?;
+        let request = credentials(&std::fs::read(path)?)?;
         match self.call(&request).await {
             Ok(pb::AuthenticateResponse { token, .. }) => {
                 self.channel = self.channel.with_token(token)?;
@@ -159,8 +159,14 @@ fn explained(error: CallError) -> anyhow::Error {
     }
 }
 
-fn credentials(text: &str) -> Result<pb::AuthenticateRequest> {
-    let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.is_empty());
+/// Only the line's end is dropped: spaces and a lone carriage return belong to the password.
+fn credentials(mut file: &[u8]) -> Result<pb::AuthenticateRequest> {
+    let mut decoder = quorate_text::LineDecoder::new();
+    let mut lines = Vec::new();
+    while let Some(line) = decoder.next_line(&mut file)? {
+        lines.push(String::from_utf8(line).ok().context("the file is not UTF-8: save it so")?);
+    }
+    let mut lines = lines.iter().filter(|line| !line.trim().is_empty());
     let (Some((name, password)), None) =
         (lines.next().and_then(|it| it.split_once(':')), lines.next())
     else {
@@ -175,12 +181,19 @@ mod tests {
 
     #[test]
     fn credentials_are_one_line() {
-        for text in ["root:a:b", "root:a:b\n", "\u{feff}root:a:b\r\n\r\n"] {
-            let request = credentials(text).unwrap();
-            assert_eq!((&request.name[..], &request.password[..]), ("root", "a:b"));
+        let wide = "\u{feff}root:a:b\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+        for (file, password) in [
+            (&b"root:a:b"[..], "a:b"),
+            (b"root:a:b\n \n", "a:b"),
+            ("\u{feff}root:a:b\r\n\r\n".as_bytes(), "a:b"),
+            (&wide.collect::<Vec<_>>(), "a:b"),
+            (b"root: \"a\rb\" #\n", " \"a\rb\" #"),
+        ] {
+            let request = credentials(file).unwrap();
+            assert_eq!((&request.name[..], &request.password[..]), ("root", password));
         }
         for text in ["", "secret", "root:a\nroot:b"] {
-            assert!(!credentials(text).unwrap_err().to_string().contains("secret"));
+            assert!(!credentials(text.as_bytes()).unwrap_err().to_string().contains("secret"));
         }
     }
 }

@@ -281,6 +281,8 @@ fn credentials_file_is_read_by_profile_for_each_call() {
     assert_has(&open(&text, &[]).unwrap_err(), &["under [default]"]);
     let target = open(&text, &[("AWS_PROFILE", "own"), KEYS[0], KEYS[1]]).unwrap();
     write("second");
+    let edited = fs::read_to_string(&path).unwrap().replace("[own]", "[own] # for backups");
+    fs::write(&path, edited.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     target.get("a").unwrap();
     let request = requests.join().unwrap().remove(0);
     assert!(request.contains("Credential=second/") && !request.contains("other"), "{request}");

@@ -113,6 +113,27 @@ fn add_backup_key(editor: &mut Editor<'_>) -> Result<()> {
     editor.write("backup.pub", &public)
 }
 
+/// `bundle` without the PEM sections of `own`, also if an editor has changed their white space.
+/// Otherwise a retired authority would stay, as if the operator had added it.
+fn without(bundle: &str, own: &str) -> String {
+    let packed = |text: &str| text.split_whitespace().collect::<String>();
+    let own_packed = packed(own);
+    let mut kept = String::new();
+    let mut section_start = None;
+    for line in bundle.replace(own, "").split_inclusive('\n') {
+        if line.trim_start().starts_with("-----BEGIN ") {
+            section_start = Some(kept.len());
+        }
+        kept += line;
+        if let Some(start) = section_start.take_if(|_| line.trim_start().starts_with("-----END "))
+            && kept.get(start..).is_some_and(|section| own_packed.contains(&packed(section)))
+        {
+            kept.truncate(start);
+        }
+    }
+    kept
+}
+
 struct Issuer<'a, 'e> {
     editor: &'a mut Editor<'e>,
     next: &'a Written,
@@ -186,7 +207,7 @@ impl Issuer<'_, '_> {
             let first = names.iter().find_map(|it| self.editor.read(it).transpose()).transpose()?;
             for name in &names {
                 let old = self.editor.read(name)?.or_else(|| first.clone()).unwrap_or_default();
-                let added = own.iter().fold(old, |text, own| text.replace(own, ""));
+                let added = own.iter().fold(old, |text, own| without(&text, own));
                 self.editor.write(name, &format!("{trusted}{added}"))?;
             }
         }

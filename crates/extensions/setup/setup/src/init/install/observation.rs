@@ -238,7 +238,7 @@ fn read_files(directory: &str) -> Result<Files> {
     Ok(files)
 }
 
-/// The text of a file, if it exists. A configuration is decoded as the server decodes it.
+/// The text of a file, if it exists. Those that the server reads are decoded as it decodes them.
 pub(super) fn read_file(path: &Path) -> Result<Option<String>> {
     let context = || format!("read {}", path.display());
     let file = match File::open(path) {
@@ -248,13 +248,16 @@ pub(super) fn read_file(path: &Path) -> Result<Option<String>> {
     if path.ends_with(CONFIGURATION) {
         return read_text(path).map(Some).map_err(anyhow::Error::msg);
     }
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let length =
-        file.take(HOST_FILE_BYTES_MAX + 1).read_to_string(&mut text).with_context(context)?;
+        file.take(HOST_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).with_context(context)?;
     ensure!(
         length as u64 <= HOST_FILE_BYTES_MAX,
         "{} has more than {HOST_FILE_BYTES_MAX} bytes: put the right file back",
         path.display()
     );
-    Ok(Some(text))
+    if path.extension().is_some_and(|it| it == "crt" || it == "key" || it == "pub") {
+        return quorate_text::decode(&bytes).map(Some).with_context(context);
+    }
+    String::from_utf8(bytes).map(Some).with_context(context)
 }

@@ -1,9 +1,16 @@
 //! Asks the members through this program's `ctl`, with the files that the standby showed to etcd.
 
-use std::{fs, io::ErrorKind, os::unix::process::CommandExt, process::Command};
+use std::{
+    ffi::OsStr,
+    fs,
+    io::{self, ErrorKind},
+    os::unix::{ffi::OsStrExt, process::CommandExt},
+    process::Command,
+};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use quorate_text::LineDecoder;
 
 use super::majority::MemberList;
 
@@ -34,12 +41,13 @@ impl Client {
         let files = [("cacert", &self.cacert), ("cert", &self.cert), ("key", &self.key)];
         let files = files.into_iter().filter(|(_, path)| !path.is_empty());
         ctl.args(files.map(|(flag, path)| format!("--{flag}={path}"))).args(arguments);
-        match fs::read_to_string(&self.credentials) {
+        match fs::read(&self.credentials) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             read => {
-                let user = read.with_context(|| format!("read {}", self.credentials))?;
+                let user = read.and_then(|file| user_in(&file));
+                let user = user.with_context(|| format!("read {}", self.credentials))?;
                 // A command line would show the password to every user.
-                ctl.env("ETCDCTL_USER", user.trim_end_matches(['\r', '\n']));
+                ctl.env("ETCDCTL_USER", OsStr::from_bytes(&user));
             }
         }
         Ok(ctl)
@@ -89,5 +97,31 @@ impl Client {
             "kubeadm's configuration cannot be read: correct the cause, such as a missing file of \
              credentials, and repeat",
         )
+    }
+}
+
+/// The line `USER:PASSWORD` of a file, as the standby reads it.
+fn user_in(mut file: &[u8]) -> io::Result<Vec<u8>> {
+    let mut decoder = LineDecoder::new();
+    while let Some(mut line) = decoder.next_line(&mut file)? {
+        if !line.trim_ascii().is_empty() {
+            while line.pop_if(|last| *last == b'\r').is_some() {}
+            return Ok(line);
+        }
+    }
+    Ok(Vec::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_is_read_as_editors_save_it() {
+        let saved = "\u{feff}\r\nroot: a \r\n\r\n";
+        let wide: Vec<_> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [&b"root: a \r"[..], saved.as_bytes(), &wide] {
+            assert_eq!(user_in(file).unwrap(), b"root: a ");
+        }
     }
 }
