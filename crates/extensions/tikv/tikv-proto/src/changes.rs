@@ -92,7 +92,7 @@ impl ChangeScope {
 /// Asks a region's leader for a page of changes.
 #[derive(Clone, PartialEq, Message)]
 pub struct ChangesRequest {
-    /// The region, which has the scope's first key, and the transactions whose locks are passed.
+    /// The region, which has the scope's first key, and the locks that are passed, as for a scan.
     #[prost(message, optional, tag = "1")]
     pub context: Option<Context>,
     /// The keys to read.
@@ -127,6 +127,10 @@ pub struct ChangesResponse {
     /// The parts of the scope that this page does not cover, the nearest last.
     #[prost(message, repeated, tag = "5")]
     pub rest: Vec<ChangeScope>,
+    /// `locks` has all that block the scope below this region key, which is empty for no bound.
+    /// Release 0.4.0 does not set it.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub locks_end: Option<Bytes>,
 }
 
 /// Changes in one space.

@@ -67,8 +67,8 @@ pub struct ChangeReader<'a> {
     pub from_ts: u64,
     /// Versions up to this timestamp are read.
     pub to_ts: u64,
-    /// The transactions that can only commit above `to_ts`.
-    pub commit_later: &'a [u64],
+    /// Names the locks that are passed, as for a scan. Its `resolved_locks` are sorted.
+    pub context: &'a Context,
 }
 
 impl std::fmt::Debug for ChangeReader<'_> {
@@ -107,8 +107,9 @@ impl ChangeReader<'_> {
         let span = KeySpan::new(scope.start.clone(), scope.end.clone()).intersection(self.range);
         let mut response = ChangesResponse::default();
         if scope.first_space == 0 {
-            response.locks = self.blocking_locks(&span)?;
-            if !response.locks.is_empty() {
+            let (locks, end) = self.blocking_locks(&span)?;
+            if !locks.is_empty() {
+                (response.locks, response.locks_end) = (locks, Some(end));
                 return Ok(response);
             }
         }
@@ -145,21 +146,23 @@ impl ChangeReader<'_> {
     }
 
     /// A key that is not listed as changed may still have the lock of a committed transaction, so
-    /// all locks count.
-    fn blocking_locks(&self, span: &KeySpan) -> Result<Vec<LockInfo>, Error> {
-        let mut context =
-            Context { resolved_locks: self.commit_later.into(), ..Context::default() };
-        context.resolved_locks.sort_unstable();
-        let (mut locks, mut bytes) = (Vec::new(), 0);
+    /// all locks count. Also returns the key up to which they are listed.
+    fn blocking_locks(&self, span: &KeySpan) -> Result<(Vec<LockInfo>, Bytes), Error> {
+        let (mut locks, mut bytes, mut end) = (Vec::new(), 0, span.end.clone());
         scan_while(self.view, LOCK, span.bounds(), Direction::Forward, |stored, row| {
+            if bytes > CHANGES_PAGE_BYTES {
+                end = Bytes::copy_from_slice(stored);
+                return Ok(false);
+            }
             let (lock, key) = (LockRecord::parse(row)?, decode_key(LOCK, stored)?);
-            if lock_conflict(&lock, &key, self.to_ts, &context, Injection::default()).is_some() {
+            if lock_conflict(&lock, &key, self.to_ts, self.context, Injection::default()).is_some()
+            {
                 bytes += size_of::<LockInfo>() + stored.len() + row.len();
                 locks.push(lock.info(&key));
             }
-            Ok::<_, Error>(bytes <= CHANGES_PAGE_BYTES)
+            Ok::<_, Error>(true)
         })?;
-        Ok(locks)
+        Ok((locks, end))
     }
 
     /// Returns whether all keys were read, changed or not, and where the page has ended.

@@ -11,6 +11,7 @@ use crate::{
     failure::{Fallible, abort},
     mvcc::{finish, pessimistic, pipelined, prewrite, status},
     raw,
+    resolution::PUSH_TAG,
 };
 
 /// The first byte of an encoded command.
@@ -75,6 +76,9 @@ pub(crate) struct CommandHeader {
     /// The leader has set memory aside for a large response. It changes nothing that is stored.
     #[prost(bool, tag = "7")]
     pub(crate) is_reply_reserved: bool,
+    /// A `CheckTxnStatus` also pushes a lock without a `min_commit_ts`. From feature level 7.
+    #[prost(bool, tag = "8")]
+    pub(crate) pushes_any_lock: bool,
     /// A part also ends by its bytes. From feature level 5: an earlier release would go further.
     #[prost(bool, tag = "15")]
     pub(crate) has_small_parts: bool,
@@ -203,6 +207,18 @@ impl TxnCommand {
         use KvMethod::{Gc, PessimisticRollback, ResolveLock};
         self.header.has_small_parts =
             matches!(self.request.method(), Gc | PessimisticRollback | ResolveLock);
+    }
+
+    /// Makes the status check of an overdue backup push a live transaction, which it would roll
+    /// back otherwise. Replicas below feature level 7 would not push.
+    pub fn honour_push_tag(&mut self) {
+        if let KvRequest::CheckTxnStatus(request) = &mut self.request
+            && self.tag == PUSH_TAG
+        {
+            self.header.pushes_any_lock = true;
+            // No lock has expired at this time.
+            request.current_ts = 0;
+        }
     }
 
     /// Whether [`Self::encode`]'s bytes are those of a `KvGC`, without decoding them.

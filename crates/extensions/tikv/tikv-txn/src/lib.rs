@@ -74,6 +74,7 @@ mod mvcc;
 mod query;
 mod raw;
 mod replica;
+mod resolution;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -92,6 +93,7 @@ pub use leader::{
 };
 pub use methods::{KvMethod, KvRequest, KvResponse};
 pub use query::{Query, QueryReply, read, read_with};
+pub use resolution::{BACKUP_WAIT_MS_MAX, Blockers, Fate, Inquiry, InquiryStep, SnapshotReader};
 pub use tables::{
     KeySpan, PARTLY_VERSIONED, REPLICATED, TABLES, bootstrap_boundaries, boundary,
     keyspace_boundaries,

@@ -22,6 +22,9 @@ use crate::{
 /// The feature level from which all replicas end a command's part by its bytes.
 const SMALL_PARTS_FEATURE_LEVEL: u8 = 5;
 
+/// The feature level from which all replicas push any lock for a backup.
+const PUSH_FEATURE_LEVEL: u8 = 7;
+
 /// A command's reply, the wake-up if it has joined the queue of a lock, and the reply's memory.
 type Applied = (Box<TxnReply>, Option<oneshot::Receiver<()>>, Option<Charge>);
 
@@ -83,6 +86,9 @@ impl TikvStore {
     ) -> Result<KvResponse, Refusal> {
         let began_ms = self.now_ms();
         self.bound_parts(&mut command);
+        if self.handle.feature_level() >= PUSH_FEATURE_LEVEL {
+            command.honour_push_tag();
+        }
         let mut leadership = self.leadership(route, false).await?;
         if let KvRequest::Gc(gc) = command.request()
             && gc.safe_point > self.agent.gc_safe_point()

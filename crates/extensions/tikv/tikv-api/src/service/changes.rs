@@ -59,14 +59,14 @@ impl TikvStore {
             return refused(RegionError::EpochChanged(Vec::new()).into());
         }
         let (journal, since) = (self.handle.journal(), self.own_generation(cursor));
-        let commit_later = context.map(|context| context.resolved_locks).unwrap_or_default();
+        let mut context = context.unwrap_or_default();
+        context.resolved_locks.sort_unstable();
         let read = move || {
             let changed = |table, span: &KeySpan, limit| {
                 journal.written(since?, table, (&span.start, &span.end), limit)
             };
-            let (view, range, changed, commit_later) =
-                (&*view.view, &range, &changed, &commit_later);
-            ChangeReader { view, range, changed, from_ts, to_ts, commit_later }.page(&scope)
+            let (view, range, changed, context) = (&*view.view, &range, &changed, &context);
+            ChangeReader { view, range, changed, from_ts, to_ts, context }.page(&scope)
         };
         match offload(&*self.config.scans, read).await {
             Some(Ok(page)) => Ok(page),

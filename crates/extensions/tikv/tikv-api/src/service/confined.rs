@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_tikv_pd::{
-    ClientRights,
+    ClientRights, Duty,
     KeyRight::{Read, Write},
 };
 use quorate_tikv_placement::LOGICAL_BITS;
@@ -218,7 +218,7 @@ impl Confined<'_> {
     }
 
     /// The outcome of the lock's transaction, if it has one, or is an async commit that has
-    /// expired.
+    /// expired. A backup waits for no TTL.
     async fn decided(&self, lock: &LockInfo) -> Option<u64> {
         let request = |context| CheckTxnStatusRequest {
             context,
@@ -235,7 +235,8 @@ impl Confined<'_> {
         let Some(primary) = status.lock_info else { return Some(status.commit_version) };
         let now = self.store.fresh_timestamp().await.ok()?;
         let expires_ms = (primary.lock_version >> LOGICAL_BITS).saturating_add(primary.lock_ttl);
-        if !primary.use_async_commit || expires_ms >= now >> LOGICAL_BITS {
+        let is_due = expires_ms < now >> LOGICAL_BITS || self.rights.has(Duty::Backup);
+        if !primary.use_async_commit || !is_due {
             return None;
         }
         Box::pin(self.store.outcome_of(lock)).await

@@ -23,6 +23,7 @@ use quorate_tikv_proto::{
     keyspacepb::KeyspaceMeta,
     kvrpcpb::Context,
 };
+use quorate_tikv_txn::{SnapshotReader, memcomparable};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -33,12 +34,7 @@ use super::{
     increment::{Item, ItemWriter},
     locate::{Cursors, STORE_TIMEOUT, changed_scopes},
 };
-use crate::{
-    ClusterClient, DataSpace, Error,
-    client::is_marker,
-    error::Result,
-    read::{LockWait, Resolver},
-};
+use crate::{ClusterClient, DataSpace, Error, client::is_marker, error::Result, read::Resolver};
 
 /// The pages of changes that are read at a time. Each has about 2 MiB at most.
 const CONCURRENT_PAGES: usize = 8;
@@ -151,7 +147,7 @@ impl IncrementWriter {
     /// Archives the changes up to now, or begins a chain.
     ///
     /// # Errors
-    /// The cluster or the target fails, or a lock stays. The next round covers this one's changes.
+    /// The cluster or the target fails. The next round covers this one's changes.
     pub async fn round(&mut self, cluster: &ClusterClient) -> Result<RoundOutcome> {
         let mut gap = None;
         if let Some(tip) = self.tip.clone() {
@@ -219,22 +215,21 @@ impl IncrementWriter {
         cluster: &ClusterClient,
         tip: &Tip,
         to: u64,
-        mut scopes: Vec<ChangeScope>,
+        scopes: Vec<ChangeScope>,
         items: &mut ItemWriter<'_>,
     ) -> Result<bool> {
-        let router = cluster.router(DataSpace::Txn);
+        let mut scopes: Vec<_> = scopes.into_iter().map(|scope| (scope, false)).collect();
         let (mut bytes, mut has_states) = (0, false);
         // Scopes do not overlap, and the rest of a page is read after it. So the sections of one
         // key keep their order.
         let mut reads = FuturesUnordered::new();
         loop {
             while reads.len() < CONCURRENT_PAGES
-                && let Some(scope) = scopes.pop()
+                && let Some((scope, is_settled)) = scopes.pop()
             {
-                let resolver = Resolver { router, timestamp: to, commit_later: Vec::new() };
-                reads.push(read_page(cluster, tip, scope, resolver));
+                reads.push(read_page(cluster, tip, to, scope, is_settled));
             }
-            let Some(page) = reads.next().await.transpose()? else { return Ok(has_states) };
+            let Some((page, rest)) = reads.next().await.transpose()? else { return Ok(has_states) };
             if page.sections.iter().any(has_marker) {
                 return Err(Error::Restoring);
             }
@@ -246,7 +241,7 @@ impl IncrementWriter {
             if bytes > self.bytes_max {
                 return Err(Error::TooManyChanges(self.bytes_max));
             }
-            scopes.extend(page.rest);
+            scopes.extend(rest);
         }
     }
 }
@@ -258,38 +253,48 @@ fn has_marker(section: &ChangeSection) -> bool {
     space.is_some_and(|space| section.changes.iter().any(|it| is_marker(*space, &it.key)))
 }
 
-/// Repeats the read until no lock blocks it.
+/// Repeats the read until no lock blocks it. Also returns the scopes that remain, each with whether
+/// its locks are [settled](Resolver::is_settled).
 async fn read_page(
     cluster: &ClusterClient,
     tip: &Tip,
-    scope: ChangeScope,
-    mut resolver: Resolver<'_>,
-) -> Result<ChangesResponse> {
-    let mut wait = LockWait::default();
+    timestamp: u64,
+    mut scope: ChangeScope,
+    is_settled: bool,
+) -> Result<(ChangesResponse, Vec<(ChangeScope, bool)>)> {
+    let reader = SnapshotReader { timestamp, is_backup: true };
+    let (mut resolver, mut rest) = (Resolver::new(cluster.router(DataSpace::Txn), reader), vec![]);
+    resolver.is_settled = is_settled;
     loop {
         let request = |context: Option<Context>, _: &Region| {
             let store_id = context.as_ref().and_then(|it| it.peer).map_or(0, |peer| peer.store_id);
-            let resolved_locks = resolver.commit_later.clone();
             ChangesRequest {
-                context: context.map(|context| Context { resolved_locks, ..context }),
+                context: context.map(|context| resolver.context(context)),
                 scope: Some(scope.clone()),
                 cursor: tip.cursors.get(&store_id).copied(),
                 from_ts: tip.to,
-                to_ts: resolver.timestamp,
+                to_ts: timestamp,
             }
         };
         // This router takes keys as they are, and a scope has region keys.
-        let page = match cluster.router(DataSpace::RawV1).send(&scope.start, request).await {
+        let mut page = match cluster.router(DataSpace::RawV1).send(&scope.start, request).await {
             Err(error @ ClientError::Unimplemented(_)) => return Err(Error::EarlierStore(error)),
             answer => answer?.0,
         };
         if page.passed_safe_point != 0 {
             return Err(Error::Collected { timestamp: tip.to, safe_point: page.passed_safe_point });
         }
-        let Some(first) = page.locks.first() else { return Ok(page) };
-        let first = (first.key.clone(), first.lock_version);
+        let Some(last) = page.locks.last() else {
+            rest.extend(page.rest.drain(..).map(|scope| (scope, resolver.is_settled)));
+            return Ok((page, rest));
+        };
+        let after_last = || memcomparable::encode(&[&last.key[..], &[0]].concat()).into();
+        let end = page.locks_end.unwrap_or_else(after_last);
+        if !end.is_empty() && (scope.end.is_empty() || end < scope.end) {
+            rest.push((ChangeScope { start: end.clone(), resume_ts: 0, ..scope.clone() }, false));
+            scope.end = end;
+        }
         Box::pin(resolver.resolve(page.locks)).await?;
-        wait.after(first).await?;
     }
 }
 

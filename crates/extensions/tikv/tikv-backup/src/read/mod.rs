@@ -17,14 +17,11 @@ use bytes::Bytes;
 use quorate_sorted::SortedMap;
 use quorate_tikv_client::Error as ClientError;
 use quorate_tikv_proto::pdpb;
-use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
+use quorate_tikv_txn::{KEY_BYTES_MAX, SnapshotReader, memcomparable};
 
 pub use self::space::read_snapshot;
 use self::{ahead::ReadAhead, space::SpaceReader};
-pub(crate) use self::{
-    locks::Resolver,
-    scan::{LockWait, Scanner},
-};
+pub(crate) use self::{locks::Resolver, scan::Scanner};
 use crate::{
     ClusterClient, DataSpace, Error,
     client::{ClusterClock, POLICY, Scope},
@@ -75,6 +72,8 @@ pub(crate) struct ClusterReader<'c> {
     timestamp: u64,
     clock: ClusterClock,
     is_quorate: bool,
+    /// Whether it waits for no lock's TTL. An import leaves its source's transactions alone.
+    is_backup: bool,
     has_ttls: bool,
     has_keyspaces: bool,
     /// The scopes that are still to be read.
@@ -94,7 +93,8 @@ impl<'c> ClusterReader<'c> {
             ));
         }
         let scopes = DataSpace::ALL.map(Scope::from).into();
-        Self::begin(client, scopes, TikvApiVersion::V2, true).await
+        let reader = Self::begin(client, scopes, TikvApiVersion::V2, true).await?;
+        Ok(Self { is_backup: true, ..reader })
     }
 
     /// As [`Self::everything`], but accepts an unfinished restore, whose mark is among the pairs.
@@ -136,6 +136,7 @@ impl<'c> ClusterReader<'c> {
             timestamp,
             clock: ClusterClock::at(timestamp),
             is_quorate,
+            is_backup: false,
             has_ttls: is_quorate || version != TikvApiVersion::V1,
             has_keyspaces: version == TikvApiVersion::V2,
             scopes,
@@ -249,8 +250,9 @@ impl<'c> ClusterReader<'c> {
 
     fn next_scope(&mut self) -> Stage<'c> {
         self.scopes.pop_front().map_or(Stage::Keyspaces(0), |scope| {
-            let Self { client, timestamp, clock, has_ttls, .. } = *self;
-            let source = SpaceReader { client, scope, timestamp, clock, has_ttls };
+            let Self { client, timestamp, is_backup, clock, has_ttls, .. } = *self;
+            let reader = SnapshotReader { timestamp, is_backup };
+            let source = SpaceReader { client, scope, reader, clock, has_ttls };
             Stage::Pairs(ReadAhead::new(source, scope.range(), client.pace.concurrency))
         })
     }

@@ -6,13 +6,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_tikv_client::{Backoff, Error as ClientError, Region, Router};
-use quorate_tikv_proto::kvrpcpb::{self as pb, Context, KvPair};
+use prost::Message;
+use quorate_tikv_client::{Error as ClientError, Region, Router};
+use quorate_tikv_proto::kvrpcpb::{self as pb, Context, KeyError, KvPair};
+use quorate_tikv_txn::SnapshotReader;
 
 use super::locks::Resolver;
 use crate::{
     ClusterClient, DataSpace, Error,
-    client::{POLICY, Scope},
+    client::Scope,
     error::Result,
     record::{Pair, RECORD_ITEMS_MAX},
 };
@@ -25,14 +27,16 @@ const PAGE_BYTES: usize = 2 << 20;
 pub(crate) struct Scanner<'c> {
     router: &'c Router,
     scope: Scope,
-    /// The timestamp at which transactional keys are read.
-    timestamp: u64,
+    /// The reader of transactional keys.
+    reader: SnapshotReader,
     /// The next key; `None` at the end.
     start: Option<Bytes>,
     /// Empty for no bound.
     end: Bytes,
     /// The number of keys that the next page asks for.
     pub(crate) limit: usize,
+    /// The keys and bytes of the last answer with locks, so that pages of locks grow too.
+    blocked_size: (usize, usize),
 }
 
 impl<'c> Scanner<'c> {
@@ -40,10 +44,11 @@ impl<'c> Scanner<'c> {
         client: &'c ClusterClient,
         scope: Scope,
         range: Range<Bytes>,
-        timestamp: u64,
+        reader: SnapshotReader,
     ) -> Self {
         let (router, Range { start, end }) = (client.router_of(scope), range);
-        Self { router, scope, timestamp, start: Some(start), end, limit: FIRST_PAGE_KEYS }
+        let start = Some(start);
+        Self { router, scope, reader, start, end, limit: FIRST_PAGE_KEYS, blocked_size: (0, 0) }
     }
 
     /// The next pairs, without their expiries. A page may be empty; `None` follows the last.
@@ -68,13 +73,14 @@ impl<'c> Scanner<'c> {
             _ => (region_end != self.end).then_some(region_end),
         };
         let bytes = found.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
-        self.limit = next_limit(self.limit, found.len(), bytes);
+        let (keys, bytes) = std::mem::take(&mut self.blocked_size).max((found.len(), bytes));
+        self.limit = next_limit(self.limit, keys, bytes);
         let pair = |KvPair { key, value, .. }| Pair { key, value, expiry_ms: 0 };
         Ok(Some(found.into_iter().map(pair).collect()))
     }
 
     /// The pairs from `start` on in one region, and where the range leaves that region.
-    async fn request(&self, start: &Bytes) -> Result<(Vec<KvPair>, Bytes)> {
+    async fn request(&mut self, start: &Bytes) -> Result<(Vec<KvPair>, Bytes)> {
         let limit = self.limit.try_into().unwrap_or(u32::MAX);
         if self.scope.space == DataSpace::Txn {
             self.snapshot_page(start, limit).await
@@ -100,52 +106,39 @@ impl<'c> Scanner<'c> {
         }
     }
 
-    /// Repeats the scan until no lock blocks it. Only transactions that began before the timestamp
-    /// can block it, so new ones do not starve it.
-    async fn snapshot_page(&self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
-        let Self { router, timestamp, ref end, .. } = *self;
-        let mut resolver = Resolver { router, timestamp, commit_later: Vec::new() };
-        let mut wait = LockWait::default();
+    /// Repeats the scan until no lock blocks it.
+    async fn snapshot_page(&mut self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
+        let Self { router, reader, .. } = *self;
+        let (mut resolver, mut end) = (Resolver::new(router, reader), self.end.clone());
+        let lock_of =
+            |error: &KeyError| error.locked.clone().ok_or_else(|| ClientError::refusal(error));
         loop {
-            let request = |context: Option<Context>, region: &Region| {
-                let resolved_locks = resolver.commit_later.clone();
-                pb::ScanRequest {
-                    context: context.map(|context| Context { resolved_locks, ..context }),
-                    start_key: start.clone(),
-                    end_key: region.clip(end),
-                    limit,
-                    version: timestamp,
-                    ..Default::default()
-                }
+            let request = |context: Option<Context>, region: &Region| pb::ScanRequest {
+                context: context.map(|context| resolver.context(context)),
+                start_key: start.clone(),
+                end_key: region.clip(&end),
+                limit,
+                version: reader.timestamp,
+                ..Default::default()
             };
             let (pb::ScanResponse { pairs, error, .. }, region) =
                 router.send(start, request).await?;
-            let errors = error.iter().chain(pairs.iter().filter_map(|pair| pair.error.as_ref()));
-            let locks =
-                errors.map(|error| error.locked.clone().ok_or_else(|| ClientError::refusal(error)));
+            // The store has read nothing, because a prewrite is in flight.
+            if let Some(error) = error {
+                resolver.pause(&lock_of(&error)?).await?;
+                continue;
+            }
+            end = region.clip(&end);
+            let locks = pairs.iter().filter_map(|pair| pair.error.as_deref()).map(lock_of);
             let locks = locks.collect::<Result<Vec<_>, _>>()?;
-            let Some(first) = locks.first() else { return Ok((pairs, region.clip(end))) };
-            let first = (first.key.clone(), first.lock_version);
+            let Some(last_lock) = locks.last() else { return Ok((pairs, end)) };
+            if let Some(last) = pairs.last().filter(|_| pairs.len() >= self.limit) {
+                // TiKV may name a locked key only in its lock.
+                end = [&(&last.key).max(&last_lock.key)[..], &[0]].concat().into();
+            }
+            self.blocked_size = (pairs.len(), pairs.iter().map(Message::encoded_len).sum());
             Box::pin(resolver.resolve(locks)).await?;
-            wait.after(first).await?;
         }
-    }
-}
-
-/// The first lock that blocks a page, by its key and its transaction, and the wait for it.
-///
-/// Each lock gets the whole retry time. A scan shows only a page of locks at a time, so rolling
-/// back a large transaction takes many attempts, none of which is a failure.
-#[derive(Default)]
-pub(crate) struct LockWait(Option<((Bytes, u64), Backoff)>);
-
-impl LockWait {
-    /// Pauses, unless this lock has been the first for too long.
-    pub(crate) async fn after(&mut self, lock: (Bytes, u64)) -> Result<()> {
-        self.0.take_if(|(earlier, _)| *earlier != lock);
-        let ((key, owner), backoff) = self.0.get_or_insert_with(|| (lock, POLICY.backoff()));
-        let locked = format!("transaction {owner} keeps the key \"{}\" locked", key.escape_ascii());
-        Ok(backoff.after(ClientError::Unavailable(locked)).await?)
     }
 }
 
@@ -159,20 +152,6 @@ fn next_limit(limit: usize, keys: usize, bytes: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_lock_that_stays_ends_a_scan() {
-        let mut wait = LockWait::default();
-        for page in 0..1000 {
-            wait.after((format!("key{page}").into(), 7)).await.unwrap();
-        }
-        let mut error = None;
-        for _ in 0..1000 {
-            error = wait.after(("last".into(), 7)).await.err();
-        }
-        let expected = "gave up after 120s: transaction 7 keeps the key \"last\" locked";
-        assert_eq!(error.unwrap().to_string(), expected);
-    }
 
     #[test]
     fn pages_double_up_to_their_size() {

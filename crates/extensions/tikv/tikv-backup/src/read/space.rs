@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use quorate_tikv_client::check_raw_error;
 use quorate_tikv_proto::kvrpcpb as pb;
+use quorate_tikv_txn::SnapshotReader;
 
 use super::{Scanner, ahead::PageSource};
 use crate::{
@@ -22,7 +23,7 @@ const TTL_CALLS_AT_ONCE: usize = 64;
 pub(super) struct SpaceReader<'c> {
     pub(super) client: &'c ClusterClient,
     pub(super) scope: Scope,
-    pub(super) timestamp: u64,
+    pub(super) reader: SnapshotReader,
     pub(super) clock: ClusterClock,
     /// Whether the cluster supports TTLs.
     pub(super) has_ttls: bool,
@@ -33,7 +34,7 @@ impl<'c> PageSource for SpaceReader<'c> {
 
     async fn open(self, range: Range<Bytes>) -> Result<(Scanner<'c>, Bytes)> {
         let end = self.client.router_of(self.scope).region_of(&range.start).await?.clip(&range.end);
-        Ok((Scanner::new(self.client, self.scope, range.start..end.clone(), self.timestamp), end))
+        Ok((Scanner::new(self.client, self.scope, range.start..end.clone(), self.reader), end))
     }
 
     async fn page(self, scanner: &mut Scanner<'c>) -> Result<Option<Vec<Record>>> {
@@ -92,7 +93,8 @@ pub async fn read_snapshot(
     let scope = Scope { space: DataSpace::Txn, is_v2 };
     let keyspace = client.router_of(scope).keyspace();
     let end = if range.end.is_empty() { keyspace.end() } else { keyspace.key(range.end) };
-    let mut scanner = Scanner::new(client, scope, keyspace.key(range.start)..end, timestamp);
+    let reader = SnapshotReader { timestamp, is_backup: false };
+    let mut scanner = Scanner::new(client, scope, keyspace.key(range.start)..end, reader);
     let (prefix_bytes, mut found) = (keyspace.key(Bytes::new()).len(), Vec::new());
     while found.len() < limit {
         scanner.limit = scanner.limit.min(limit - found.len());

@@ -113,7 +113,8 @@ impl Writer<'_> {
     ) -> Result<()> {
         let timestamp =
             if space == DataSpace::Txn { self.client.pd().timestamp().await? } else { 0 };
-        let mut scanner = Scanner::new(self.client, space.into(), range, timestamp);
+        let reader = quorate_tikv_txn::SnapshotReader { timestamp, is_backup: false };
+        let mut scanner = Scanner::new(self.client, space.into(), range, reader);
         scanner.limit = expected.len() + 1;
         let mut rest = expected;
         while let Some(page) = scanner.next_page().await? {

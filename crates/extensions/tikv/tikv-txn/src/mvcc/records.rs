@@ -14,7 +14,7 @@ use crate::{
 pub(crate) const SHORT_VALUE_BYTES: usize = 255;
 
 /// A timestamp is Unix milliseconds followed by a counter of this many bits.
-const LOGICAL_BITS: u32 = 18;
+pub(crate) const LOGICAL_BITS: u32 = 18;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LockRecord {

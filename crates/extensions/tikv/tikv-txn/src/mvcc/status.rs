@@ -68,7 +68,8 @@ fn locked_primary(
     }
     let caller_ts = request.caller_start_ts;
     // A client that sets no `min_commit_ts` may not know how to commit above a pushed one.
-    if lock.min_commit_ts != 0 && caller_ts != u64::MAX && caller_ts >= lock.min_commit_ts {
+    let is_pushable = lock.min_commit_ts != 0 || step.header.pushes_any_lock;
+    if is_pushable && caller_ts != u64::MAX && caller_ts >= lock.min_commit_ts {
         lock.min_commit_ts = request.current_ts.max(caller_ts + 1);
         key.put_lock(step, &lock)?;
     }

@@ -22,7 +22,7 @@ fn page(region: &Region, scope: &ChangeScope, changed: Option<&[&str]>) -> Chang
         changed: &changed,
         from_ts: 10,
         to_ts: 100,
-        commit_later: &[7],
+        context: &Context { resolved_locks: vec![7], ..Context::default() },
     };
     reader.page(scope).unwrap()
 }
@@ -72,6 +72,18 @@ fn lock_of_an_unlisted_key_blocks_changes_unless_it_commits_later() {
     }
     let locks = page(&region, &everything(), Some(&[])).locks;
     assert_eq!(locks.iter().map(|lock| lock.lock_version).collect::<Vec<_>>(), [5]);
+}
+
+#[test]
+fn list_of_locks_names_the_key_at_which_it_ends() {
+    let mut region = Region::new();
+    region.prewritten(prewrite(5, vec![put("b", "1")]));
+    assert_eq!(page(&region, &everything(), None).locks_end, Some(Bytes::new()));
+    let secondaries = vec![Bytes::from(vec![7; KEY_BYTES_MAX]); CHANGES_PAGE_BYTES / KEY_BYTES_MAX];
+    let large = PrewriteRequest { secondaries, ..prewrite(6, vec![put("a", "1")]) };
+    region.prewritten(asynchronous(large));
+    let ChangesResponse { locks, locks_end, .. } = page(&region, &everything(), None);
+    assert_eq!((locks.len(), locks_end), (1, Some(memcomparable::encode(b"b").into())));
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod parts;
 mod pipelined;
 mod raw;
 mod reads;
+mod resolution;
 mod scans;
 mod shared;
 mod traps;

@@ -364,6 +364,45 @@ fn increments_hold_every_space_left_locks_and_deleted_ranges_but_no_unchanged_ke
 }
 
 #[test]
+fn no_lock_stops_a_round_and_a_long_transaction_survives_it() {
+    let source = Cluster::start(1, "");
+    let (client, mut manual) = (source.client(), ManualArchive::new(&source));
+    manual.base();
+    let [long, cycle, done] =
+        ["long", "cycle/a", "p"].map(|primary| client.begin(primary, u64::MAX));
+    let naming = |primary: &'static str, txn: &pb::PrewriteRequest| pb::PrewriteRequest {
+        primary_lock: primary.into(),
+        ..txn.clone()
+    };
+    // Its locks are more than a store lists at a time.
+    let secondaries = vec![Bytes::from(vec![b'z'; 8000]); 300];
+    let torn =
+        pb::PrewriteRequest { use_async_commit: true, secondaries, ..client.begin("b", u64::MAX) };
+    for (txn, key) in [
+        (&long, "long"),
+        (&cycle, "cycle/b"),
+        (&naming("cycle/b", &cycle), "cycle/a"),
+        (&torn, "b"),
+        (&done, "p"),
+        (&done, "s"),
+        // Another client uses the timestamp of the committed transaction.
+        (&naming("other", &done), "other"),
+    ] {
+        assert!(client.prewrite(txn, key, "new"), "{key}");
+    }
+    client.finish("p", done.start_version, client.now()).unwrap();
+
+    let timestamp = manual.round().timestamp;
+    client.finish("long", long.start_version, timestamp).unwrap_err();
+    client.finish("long", long.start_version, client.now()).unwrap();
+    manual.round();
+    let (_target, restored) = manual.restored(timestamp);
+    let keys = |client| snapshot(client, None).into_iter().map(|(key, _)| key).collect::<Vec<_>>();
+    assert_eq!(keys(&restored), ["p", "s"]);
+    assert_eq!(keys(&client), ["long", "p", "s"]);
+}
+
+#[test]
 fn archive_holds_the_safe_point_and_leaves_a_gap_without_it_or_above_its_size() {
     let source = Cluster::start(1, "");
     let (client, mut manual) = (source.client(), ManualArchive::new(&source));
