@@ -301,7 +301,10 @@ const complaints = [];
 page.setDefaultTimeout(PATIENCE_MS);
 page.on("pageerror", (error) => complaints.push(error.stack));
 page.on("console", (message) => message.type() === "error" && !/status of 400/.test(message.text()) && complaints.push(message.text()));
-if (options.assets) await page.route(/\.(js|css)$/, (route) => route.fulfill({ path: options.assets + new URL(route.request().url()).pathname }));
+if (options.assets) {
+  await page.route(address, (route) => route.fulfill({ path: `${options.assets}/index.html` }));
+  await page.route(/\.(js|css)$/, (route) => route.fulfill({ path: options.assets + new URL(route.request().url()).pathname }));
+}
 
 for (const [name, step] of Object.entries(steps).filter(([name]) => name.match(options.only))) {
   const begun = performance.now();

@@ -25,6 +25,8 @@ const setup = /** @type {HTMLDialogElement} */ (document.getElementById("setup")
 /** @type {Session | undefined} */
 let session;
 let selection = "";
+/** The reason why a button did nothing. It stands in for the sentence `over`, while that lasts. */
+let refusal = { text: "", over: "" };
 let isPlaying = false;
 /** The time of the last frame, while another is requested. */
 let frameTime = 0;
@@ -45,6 +47,9 @@ function enqueue(task) {
     })
     .then(() => {
       pending--;
+      // Without a choice in the menu, every item leads away from a file or a bad address.
+      if (session?.hash) menu.value = session.lesson ?? "";
+      else menu.selectedIndex = -1;
       draw();
       assign(document.body, { "aria-busy": String(pending > 0) });
     });
@@ -59,7 +64,7 @@ function load(open, autoplay) {
     session = await open();
     selection = "";
     setText(byId("error"), "");
-    menu.value = session.lesson ?? "";
+    refusal.text = "";
     setPlaying(autoplay && !reducedMotion.matches);
   });
 }
@@ -67,7 +72,10 @@ function load(open, autoplay) {
 /** An address that names a time opens paused. */
 function loadAddress() {
   const hash = location.hash.slice(1);
-  load(() => Session.open(hash), !new URLSearchParams(hash).has("at"));
+  const refuse = (/** @type {Error} */ error) => {
+    throw new Error(`${error.message}. Correct the address, or choose from the menu.`);
+  };
+  load(() => Session.open(hash).catch(refuse), !new URLSearchParams(hash).has("at"));
 }
 
 /** @param {string} hash */
@@ -147,23 +155,41 @@ function select(event) {
   draw();
 }
 
-/** @param {Event} event */
+/** @param {MouseEvent} event */
 function act(event) {
-  const action = /** @type {Element} */ (event.target).getAttribute("data-action");
-  if (!action) return;
+  const button = /** @type {Element} */ (event.target).closest("button");
+  if (!button) return;
+  // After a click, Space must play, and not press this button again.
+  if (event.detail) byId("play").focus({ preventScroll: true });
+  const action = button.getAttribute("data-action");
+  refusal = { text: button.title, over: currentRule() };
+  if (!action) return draw();
   enqueue(async () => {
-    await session.act(action);
-    menu.value = "";
-    setText(byId("error"), "");
     saveAddress();
+    await session.act(action);
+    // The browser's Back button undoes the action, and so returns to a lesson too.
+    history.pushState(null, "", `#${session.hash}`);
+    setText(byId("error"), "");
+    draw();
+    // A dropped message takes its buttons with it.
+    if (document.activeElement === document.body) byId("play").focus({ preventScroll: true });
   });
+}
+
+/** @param {File} file */
+async function openFile(file) {
+  const opened = new Session(await fetchCounterexample(file));
+  // No address leads to a file.
+  history.pushState(null, "", "#");
+  return opened;
 }
 
 /** @param {KeyboardEvent} event */
 function onKey(event) {
   const target = /** @type {Element} */ (event.target);
   if (event.altKey || event.ctrlKey || event.metaKey || target.closest("input, select, dialog, #logs")) return;
-  if (target.closest("[data-subject]") && ["Enter", " "].includes(event.key)) select(event);
+  const subject = target.closest("[data-subject]")?.getAttribute("data-subject");
+  if (subject && (event.key === "Enter" || (event.key === " " && subject !== selection))) select(event);
   else if (event.key === " " && !target.closest("button")) togglePlaying();
   else if (event.key === "ArrowRight") pauseAfter(() => session.stepForward());
   else if (event.key === "ArrowLeft") pauseAfter(() => session.stepBack());
@@ -173,6 +199,7 @@ function onKey(event) {
 
 function draw() {
   if (!session) return;
+  document.body.classList.remove("blank");
   const { timeline, time, chapters, chapter } = session;
   const state = timeline.at(time);
   // With reduced motion, the picture changes only at steps.
@@ -188,26 +215,31 @@ function draw() {
   setText(byId("progress"), chapter < 0 ? `seed ${query.get("seed")}${bug}` : `${chapter + 1} of ${chapters.length}`);
   setText(byId("narration"), chapters[chapter]?.text ?? FREE_PLAY);
   byId("chapters").hidden = chapter < 0;
-  const isLast = menu.selectedIndex === menu.options.length - 1;
+  const isLast = [-1, menu.options.length - 1].includes(menu.selectedIndex);
   const onward = isLast ? menu.options[0].text : "Next lesson";
   setText(byId("next"), session.isOver ? onward : "Next");
   setText(byId("play"), isPlaying ? "Pause" : "Play");
+  const rule = currentRule();
+  if (rule !== refusal.over) refusal.text = "";
   // Sentences pass too quickly for a screen reader while time runs.
-  setText(assign(byId("rule"), { "aria-live": isPlaying ? "off" : "polite" }), currentRule(state.count));
+  setText(assign(byId("rule"), { "aria-live": isPlaying ? "off" : "polite" }), refusal.text || rule);
   setText(byId("clock"), `${Math.floor(time)} ms`);
   assign(byId("time"), { min: timeline.base.at, max: timeline.end }).value = String(Math.floor(time));
 }
 
 /**
- * The sentence about the last of `count` steps. While time runs, routine steps are passed over.
- * @param {number} count
+ * The sentence about the last step, and its replies to clients. While time runs and at a chapter's
+ * end, routine steps are passed over.
  */
-function currentRule(count) {
-  const { steps } = session.timeline;
+function currentRule() {
+  const { timeline, time, chapters } = session;
+  const { steps } = timeline;
+  const { count } = timeline.at(time);
   const at = steps[count - 1]?.at;
-  const event = steps.findLast((step, place) => place < count && step.event !== undefined);
-  const step = event && (isPlaying || event.at === at) ? event : steps[count - 1];
-  return step ? sentenceOf(step) : "";
+  const event = steps.findLast((step, place) => place < count && (step.event !== undefined || step.replies));
+  const skipsRoutine = isPlaying || chapters.some(({ end }) => end === time);
+  const step = event && (skipsRoutine || event.at === at) ? event : steps[count - 1];
+  return step ? [sentenceOf(step), ...(step.replies ?? [])].join(" ") : "";
 }
 
 document.body.classList.toggle("recorded", !isLive);
@@ -237,7 +269,7 @@ setup.addEventListener("submit", (event) => {
 byId("open").addEventListener("click", () => byId("file").click());
 byId("file").addEventListener("change", () => {
   const [file] = byId("file").files;
-  if (file) load(async () => new Session(await fetchCounterexample(file)), true);
+  if (file) load(() => openFile(file), true);
   byId("file").value = "";
 });
 addEventListener("keydown", onKey);

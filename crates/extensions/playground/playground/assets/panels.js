@@ -16,6 +16,19 @@ const PROPERTIES = ["Election safety", "Leader append-only", "Log matching", "Le
 const NODE_IDS = [1, 2, 3, 4, 5, 6, 7];
 const VOTERS_MIN = 3;
 const EVENTS_SHOWN = 40;
+/** @type {Record<string, string>} The condition of each button that does not always apply. */
+const NEEDS = {
+  Write: "a leader",
+  Read: "a leader",
+  "Crash the leader": "a leader",
+  "Add a node": `a leader, and fewer than ${NODE_IDS.length} voters`,
+  "Mend all links": "a cut link",
+  "Write here": "a running node",
+  "Read here": "a running node",
+  "Time out": "a running election timer",
+  Snapshot: "a running node with committed entries to discard",
+  Remove: `a leader, and more than ${VOTERS_MIN} voters`,
+};
 
 /**
  * @param {Timeline} timeline
@@ -86,8 +99,9 @@ function drawOffers(id, offers, mayAct) {
   const row = byId(id);
   const labels = offers.map(([label]) => label);
   fill(row, labels, () => labels.map((label) => html("button", {}, label)));
-  offers.forEach(([, action, isPressed], place) => {
-    const button = assign(row.children[place], { "data-action": (mayAct && action) || "", "aria-disabled": String(!mayAct || !action) });
+  offers.forEach(([label, action, isPressed], place) => {
+    const obstacle = !mayAct ? "This run takes no actions here." : action ? "" : `“${label}” needs ${NEEDS[label]}.`;
+    const button = assign(row.children[place], { "data-action": obstacle ? "" : action, "aria-disabled": String(Boolean(obstacle)), title: obstacle });
     if (isPressed !== undefined) assign(button, { "aria-pressed": String(isPressed) });
   });
 }

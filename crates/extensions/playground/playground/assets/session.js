@@ -34,7 +34,8 @@ export class Session {
     if (!/^\d{1,9}$/.test(at)) throw new Error(`at must be a number of milliseconds, not \`${at}\``);
     query.delete("at");
     const lesson = query.get("lesson") ?? (isLive || query.size ? undefined : "election");
-    const trace = await (lesson ? fetchLesson(lesson) : fetchRun(String(query), 0, Number(at) + AHEAD_MS));
+    if (lesson !== undefined && query.size > 1) throw new Error("a lesson takes no setting but `at`");
+    const trace = await (lesson !== undefined ? fetchLesson(lesson) : fetchRun(String(query), 0, Number(at) + AHEAD_MS));
     const session = new Session(trace, lesson);
     session.seek(Number(at));
     return session;

@@ -19,9 +19,8 @@ export async function fetchMenu() {
  * @returns {Promise<Trace>}
  */
 export async function fetchLesson(name) {
-  if (isLive) return request(`lessons/${encodeURIComponent(name)}`);
-  if (!recordings.has(name)) throw new Error(`unknown lesson \`${name}\``);
-  return recordings.get(name);
+  if (!(await fetchMenu()).some(([known]) => known === name)) throw new Error(`unknown lesson \`${name}\``);
+  return isLive ? request(`lessons/${name}`) : recordings.get(name);
 }
 
 /**

@@ -32,9 +32,13 @@ pub(crate) fn record(script: &str) -> Result<Map<String, Value>, String> {
     let comments = script.lines().filter_map(|line| line.trim().strip_prefix("# "));
     let verdict: Vec<_> = comments.take_while(|line| !line.starts_with("explore ")).collect();
     let cause = if bug == Bug::None { String::new() } else { format!(", with the bug {bug}") };
+    let caveat = match world.violation {
+        Some(_) => "",
+        None => " Its invariants are stricter than the five properties, which still hold here.",
+    };
     let text = format!(
         "The model checker found this run{cause}. It chooses every timeout, delivery and completed \
-         write, so no timers run. Its verdict on the last step: “{}”.",
+         write, so no timers run. Its verdict on the last step: “{}”.{caveat}",
         verdict.join(" ")
     );
     let mut trace = world.trace.unwrap_or_default().finish(world.now_ms, world.violation);

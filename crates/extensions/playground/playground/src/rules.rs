@@ -199,7 +199,7 @@ impl Step<'_> {
             Message::AppendEntries { prev, .. } => self.append(from, prev),
             Message::AppendEntriesReply { outcome, .. } => self.appended(from, outcome),
             Message::Heartbeat { .. } if self.before.leader != Some(from) => {
-                event!("Node {id} hears from the leader of term {term}, and follows {from} (§5.2).")
+                event!("Node {id} hears from node {from}, and follows it in term {term} (§5.2).")
             }
             Message::Heartbeat { .. } if self.commits() => routine!(
                 "Node {id} learns that the log is committed up to index {commit}, and applies it \
@@ -279,7 +279,10 @@ impl Step<'_> {
                 event!("Node {id} learns of term {term} from node {from}, and adopts it (§5.1).")
             }
             Role::Follower if has_changed => {
-                event!("Node {id} can no longer get a majority, and waits for a timeout (§5.2).")
+                event!(
+                    "Node {id} can no longer get a majority, and waits for a timeout as a \
+                     follower. In the paper it would wait as a candidate (§5.2)."
+                )
             }
             _ if self.outcome.verdict == Verdict::Stale => {
                 routine!("Node {id} no longer needs node {from}'s {vote}.")

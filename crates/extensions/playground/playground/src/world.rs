@@ -152,7 +152,11 @@ impl World {
             }
             Action::Crash(id) => {
                 self.running(id)?.crash(0);
-                self.announce(Some(id), format!("Node {id} crashes, and only its disk remains."));
+                let text = format!(
+                    "Node {id} crashes, and only its disk remains. It may forget what is committed \
+                     (figure 2)."
+                );
+                self.announce(Some(id), text);
             }
             Action::Restart(id) => {
                 if self.existing(id)?.core().is_some() {
@@ -187,6 +191,8 @@ impl World {
                 self.announce(None, format!("The link between nodes {one} and {other} is cut."));
             }
             Action::Mend(one, other) => {
+                self.existing(one)?;
+                self.existing(other)?;
                 self.cuts.remove(&link(one, other));
                 self.announce(None, format!("The link between nodes {one} and {other} works."));
             }

@@ -127,6 +127,14 @@ fn vote_for_a_stale_log_breaks_leader_completeness() {
 }
 
 #[test]
+fn action_on_a_missing_node_says_so() {
+    for action in ["crash.6", "isolate.6", "cut.1.6", "mend.1.6", "mend.6.1"] {
+        let trace = get(&format!("/run?do=1.{action}&until=1"));
+        assert_eq!(trace["texts"][0], "Nothing happens: there is no node 6.", "{action}");
+    }
+}
+
+#[test]
 fn run_ends_at_its_limits() {
     let busy = get(&format!("/run?nodes=7&after={TIME_MS_MAX}"));
     assert_eq!(busy["limit"], format!("A run has at most {STEPS_MAX} steps."));
