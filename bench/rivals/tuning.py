@@ -1,4 +1,4 @@
-"""Tuning against the default and a grid's best, on a slow disk and on a slow link.
+"""Tuning against the default and a grid's best, on a slow disk, on a slow link and on a healthy cluster.
 
 The grid only picks its best setting. That one, the default and the tuner's choice are then measured anew, by the clients, since the
 best of many noisy figures is too good. A setting is pinned by writing it as the kept one into the adviser's state.
@@ -7,13 +7,12 @@ The disk's objective is throughput: on a shared machine, the p99 of a few second
 """
 import json
 import random
-import statistics
 import struct
 from pathlib import Path
 from typing import NamedTuple
 
 from .cluster import Cluster, spawn
-from .trials import Plan, print_table, spread
+from .trials import Plan, print_table
 
 
 class Scene(NamedTuple):
@@ -27,6 +26,7 @@ class Scene(NamedTuple):
 
 DISK = Scene("slow disk, puts a second", "--load=put,clients=3,connections=3,keys=10,value=16", "throughput", "operations_per_second", 1)
 LINK = Scene("slow link, p99 in ms", "--load=put,clients=60,connections=3,keys=10,value=16,rate=75", "p99", "p99_ms", -1)
+HEALTHY = Scene("healthy, p99 in ms", LINK.load, "p99", "p99_ms", -1)
 BUDGET_SECONDS = 300
 # The rungs of log-sync-interval (0, 6 and 9 ms) and of inflight-appends (256, 4 and 1). Small, steady puts reach no other knob's limit.
 GRID = [(interval, appends) for interval in (0, 5, 6) for appends in (0, -2, -3)]
@@ -74,13 +74,13 @@ def measure_pinned(cluster: Cluster, scene: Scene, rungs: tuple[int, int], secon
 
 
 def slow_cluster(program: Path, scene: Scene) -> Cluster:
-    """Disks of 60 syncs a second, or links of 400 kbit/s with round trips of 20 ms."""
+    """Disks of 60 syncs a second, or links of 400 kbit/s with round trips of 20 ms, unless the scene is the healthy one."""
     cluster = Cluster(program, is_wired=scene == LINK)
     for member in cluster.members:
         if member.is_wired:
             member.set_link("delay 5+1")
             member.set_link("bandwidth 50000")
-        else:
+        elif scene == DISK:
             member.set_disk(syncs_per_second=60)
     return cluster
 
@@ -97,11 +97,14 @@ def tune(program: Path, scene: Scene, seed: int) -> Round:
     return Round(measure_pinned(cluster, scene, (0, 0), 12), measure_pinned(cluster, scene, best, 12), tuned)
 
 
+def gap_closed(scene: Scene, one: Round) -> str:
+    gap = one.best.figure - one.default.figure
+    if scene.sign * gap <= 0.1 * one.default.figure:
+        return "no gap of 10 %"
+    return f"{100 * (one.tuned.figure - one.default.figure) / gap:.0f} %"
+
+
 def run(plan: Plan) -> None:
-    rows = []
-    for scene, rounds in plan.measure(tune, [DISK, LINK]).items():
-        columns = [[one.figure for one in column] for column in zip(*rounds, strict=True)]
-        default, best, tuned = map(statistics.median, columns)
-        closed = f"{100 * (default - tuned) / (default - best):.0f} %" if scene.sign * (best - default) > 0.1 * default else "no gap of 10 %"
-        rows.append([scene.name, *map(spread, columns), closed])
-    print_table(["Scene", "Default", "The grid's best", "Tuned", "Gap closed"], rows)
+    rows = [[scene.name, seed, *(measured.figure for measured in one), gap_closed(scene, one), one.tuned.setting]
+            for scene, rounds in plan.measure(tune, [DISK, LINK, HEALTHY]).items() for seed, one in zip(plan.seeds, rounds, strict=True)]
+    print_table(["Scene", "Seed", "Default", "The grid's best", "Tuned", "Gap closed", "Kept"], rows)

@@ -49,11 +49,12 @@ pub(crate) async fn run(session: &Session, verb: TuneVerb) -> Result<(), CliErro
             let (budget, block) = (budget.as_secs(), block.as_secs());
             TuningPlan::new(&objective, budget, block).map_err(|why| coded(1, why))?;
             let mut signals = StopSignals::listen().map_err(anyhow::Error::from)?;
-            command(session, &["start", &objective, &budget.to_string(), &block.to_string()])
-                .await?;
+            let start = ["start", &objective, &budget.to_string(), &block.to_string()];
+            let started = command(session, &start).await?;
+            let poll = about_run("poll", &started);
             tokio::select! {
-                report = follow(|| command(session, &["poll"])) => report?,
-                () = signals.asked() => command(session, &["stop"]).await?,
+                report = follow(|| command(session, &poll)) => report?,
+                () = signals.asked() => command(session, &about_run("stop", &started)).await?,
             }
         }
     };
@@ -66,11 +67,20 @@ async fn command(session: &Session, words: &[&str]) -> Result<FamilyReport, CliE
     command_at(session, None, FAMILY, words.iter().map(|word| (*word).to_owned()).collect()).await
 }
 
-fn phase(report: &FamilyReport) -> &str {
-    report.evidence.iter().find(|(name, _)| name == "run").map_or("", |(_, phase)| phase)
+fn evidence<'a>(report: &'a FamilyReport, name: &str) -> Option<&'a str> {
+    report.evidence.iter().find(|it| it.0 == name).map(|it| it.1.as_str())
 }
 
-/// A further poll could only meet somebody else's run.
+fn phase(report: &FamilyReport) -> &str {
+    evidence(report, "run").unwrap_or_default()
+}
+
+/// A command for the run that has `started`. A leader of 0.4.0 gives no id, and takes none.
+fn about_run<'a>(verb: &'a str, started: &'a FamilyReport) -> Vec<&'a str> {
+    std::iter::once(verb).chain(evidence(started, TuningFamily::RUN_ID)).collect()
+}
+
+/// Whether the run is gone, so that no further poll can succeed.
 fn is_reverted(error: &CliError) -> bool {
     matches!(error, CliError::Coded(_, why) if why.ends_with(TuningFamily::REVERTED))
 }
@@ -115,6 +125,14 @@ mod tests {
             let report = follow(|| std::future::ready(polls.next().unwrap())).await;
             assert_eq!(report.is_ok_and(|it| phase(&it) == "over"), is_followed);
         }
+    }
+
+    #[test]
+    fn commands_name_the_run_only_if_the_leader_gave_an_id() {
+        let mut started = FamilyReport::default();
+        assert_eq!(about_run("poll", &started), ["poll"]);
+        started.evidence.push((TuningFamily::RUN_ID.to_owned(), "0badcafe".to_owned()));
+        assert_eq!(about_run("stop", &started), ["stop", "0badcafe"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -120,7 +120,53 @@ fn harmful_setting_is_cut_short_and_not_tried_again() {
         harmed.set(harmed.get() + u32::from(interval_ms > 0.0));
         if interval_ms > 0.0 { 0.5 } else { 0.05 }
     });
-    assert_eq!(harmed.get(), 2);
+    assert_eq!(harmed.get(), 4, "two seconds of each of the first two values");
+}
+
+#[test]
+fn follower_that_ticks_late_still_counts_and_one_that_hangs_does_not() {
+    for (is_heard_every, has_enough_writes) in [(2, true), (1_000, false)] {
+        let mut leader = Member::new(1, TuningFamily::default());
+        let mut follower = Member::new(2, TuningFamily::default());
+        leader.write(0.05);
+        leader.command("tuning", "start p99 50 5").unwrap();
+        while leader.is_configured() {
+            leader.command("tuning", "poll").unwrap();
+            leader.write(0.05);
+        }
+        follower.peer = Some(leader.shown());
+        leader.command("tuning", "reset").unwrap();
+        leader.command("tuning", "start p99 50 5").unwrap();
+        for second in 0..30 {
+            // A block needs 100 writes in at most four seconds, and only the follower has any.
+            follower.tick(Vitals::default(), LatencyBuckets(vec![(0.05, 30.0)]));
+            if second % is_heard_every == 0 {
+                leader.peer = Some(follower.shown());
+            }
+            leader.tick(Vitals::default(), LatencyBuckets::default());
+            leader.command("tuning", "poll").unwrap();
+        }
+        let state = leader.state();
+        assert_eq!(!state.starts_with("too few writes"), has_enough_writes, "{state}");
+    }
+}
+
+#[test]
+fn id_of_an_earlier_run_neither_polls_nor_stops_the_next() {
+    let mut member = Member::new(1, TuningFamily::default());
+    member.write(0.05);
+    let [earlier, id] = [(); 2].map(|()| {
+        member.command("tuning", "reset").unwrap();
+        member.command("tuning", "start p99 1800 10").unwrap();
+        let evidence = member.adviser.reports().remove(0).report.evidence;
+        evidence.into_iter().find(|(name, _)| name == TuningFamily::RUN_ID).unwrap().1
+    });
+    for verb in ["stop", "poll"] {
+        let refusal = member.command("tuning", &format!("{verb} {earlier}")).unwrap_err();
+        assert_eq!(refusal, TuningFamily::REVERTED);
+    }
+    assert_eq!(member.command("tuning", &format!("poll {id}")).unwrap(), "measuring the baseline");
+    assert!(member.command("tuning", &format!("stop {id}")).unwrap().starts_with("stopped"));
 }
 
 #[test]

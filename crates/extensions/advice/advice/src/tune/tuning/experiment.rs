@@ -1,24 +1,24 @@
 //! One tuning run, as a switchback experiment.
 //!
-//! Time is cut into blocks. A pair has one block of a setting and one of the baseline, in random
-//! order, so a drifting load favours neither. The first seconds of a block are not counted: the
-//! setting is still spreading, and the queue of the block before is draining.
+//! Time is cut into blocks, each with one setting or with the baseline. The first seconds of a
+//! block are not counted: the setting is still spreading, and the queue of the block before is
+//! draining.
 //!
-//! The last quarter of the budget confirms the best setting on fresh pairs, since the best of many
-//! noisy trials looks better than it is. It wins only if the 95 % interval of those pairs excludes
-//! zero.
+//! A search by successive halving names one finalist. The rest of the budget, at least a quarter,
+//! confirms it on fresh pairs of blocks, since the best of many noisy trials looks better than it
+//! is. A pair has one block of the finalist and one of the baseline, in random order, so a drifting
+//! load favours neither. The finalist wins only if the whole 95 % interval of those pairs is a gain
+//! of more than 3 %.
 
 use crate::{LatencyBuckets, ReportTable};
 use quorate_random::SplitMix64;
+use quorate_sorted::SharedSort;
 
-use super::bandit::{Bandit, BanditArm, BaselineFacts, GAIN_LEAST};
-use super::plan::{TuningObjective, TuningPlan};
+use super::halving::{Candidate, CandidateFate, GAIN_LEAST, Halving};
+use super::plan::{TuningObjective, TuningPlan, WASHOUT_SECONDS};
 use super::setting::KnobSetting;
-use crate::tune::knobs::CHECKPOINT_INTERVAL;
 use crate::tune::statistics::{interval, mean, quantile};
 
-/// The seconds at the start of a block that are discarded.
-const WASHOUT_SECONDS: u64 = 3;
 /// A trial is cut short after two seconds in a row that are this many times as slow as the worst
 /// recent second of the baseline.
 const ABORT_FACTOR: f64 = 1.5;
@@ -31,21 +31,17 @@ const NO_GAIN: &str = "no significant gain; the configured settings stay";
 /// A block of the baseline that had enough writes.
 #[derive(Clone, Copy, Debug)]
 struct BaselineBlock {
-    log_cost: f64,
-    log_load: f64,
     latency: f64,
     p99: f64,
 }
 
-/// The pair that is being measured.
-#[derive(Clone, Copy, Debug)]
-struct BlockPair {
-    arm: usize,
-    context: f64,
-    block_seconds: u64,
-    is_trial_now: bool,
-    /// The log cost of its first block.
+/// The fresh pairs of the search's winner.
+#[derive(Debug)]
+struct Confirmation {
+    finalist: KnobSetting,
+    /// The log cost of the present pair's first block, once it has ended.
     first: Option<f64>,
+    gains: Vec<f64>,
 }
 
 /// A run. The caller puts [`setting`](Self::setting) in force and reports each
@@ -54,20 +50,20 @@ struct BlockPair {
 pub struct TuningExperiment {
     plan: TuningPlan,
     random: SplitMix64,
-    bandit: Bandit,
+    search: Halving,
     seconds: u64,
     block_age: u64,
     block: LatencyBuckets,
-    /// `None`: the block measures the baseline alone.
-    pair: Option<BlockPair>,
+    /// The setting of the present block, and its planned duration.
+    setting: KnobSetting,
+    block_seconds: u64,
     baseline: Vec<BaselineBlock>,
     recent: Vec<f64>,
     slow_seconds: u32,
     idle_blocks: u32,
     blocks: u64,
     cut_short: u64,
-    /// The arm that is being confirmed, and its fresh gains.
-    finalist: Option<(usize, Vec<f64>)>,
+    confirmation: Option<Confirmation>,
     /// The result if there is one, and the verdict.
     outcome: Option<(Option<KnobSetting>, String)>,
 }
@@ -75,29 +71,30 @@ pub struct TuningExperiment {
 impl TuningExperiment {
     /// A run that begins with the baseline.
     pub fn new(plan: TuningPlan, seed: u64) -> Self {
+        let mut random = SplitMix64::new(seed);
         Self {
             plan,
-            random: SplitMix64::new(seed),
-            bandit: Bandit::default(),
+            search: Halving::new(plan, random.draw()),
+            random,
             seconds: 0,
             block_age: 0,
             block: LatencyBuckets::default(),
-            pair: None,
+            setting: KnobSetting::default(),
+            block_seconds: plan.block_seconds,
             baseline: Vec::new(),
             recent: Vec::new(),
             slow_seconds: 0,
             idle_blocks: 0,
             blocks: 0,
             cut_short: 0,
-            finalist: None,
+            confirmation: None,
             outcome: None,
         }
     }
 
     /// The setting of the present block.
     pub fn setting(&self) -> KnobSetting {
-        let arm = self.pair.filter(|pair| pair.is_trial_now).map(|pair| pair.arm);
-        arm.and_then(|arm| self.bandit.arms.get(arm)).map(|arm| arm.setting).unwrap_or_default()
+        self.setting
     }
 
     /// The number of completed blocks.
@@ -124,7 +121,7 @@ impl TuningExperiment {
     /// Ends the run without a result, unless it has ended.
     pub(super) fn end(&mut self, verdict: String) {
         self.outcome.get_or_insert((None, verdict));
-        self.pair = None;
+        self.setting = KnobSetting::default();
     }
 
     /// Takes the latencies of one second's writes.
@@ -137,25 +134,43 @@ impl TuningExperiment {
         if counts {
             self.block.merge(writes);
         }
-        let latency = writes.quantile(self.plan.objective.share().min(0.99));
-        if let Some(pair) = self.pair.filter(|pair| pair.is_trial_now) {
+        let latency = self.plan.objective.guarded_latency(writes);
+        if self.is_trial() {
             let bar = ABORT_FACTOR * self.recent.iter().copied().fold(0.0, f64::max);
             // A second without writes, after a baseline that had some in each, is a stall.
             let is_slow = latency > bar || (latency.is_nan() && !self.recent.contains(&0.0));
             self.slow_seconds = if is_slow { self.slow_seconds + 1 } else { 0 };
             if self.slow_seconds >= 2 {
                 self.cut_short += 1;
-                self.bandit.retire(pair.arm);
+                self.search.revert(self.setting);
                 self.take_block();
-                return self.begin_pair();
+                if let Some(confirmation) = &mut self.confirmation {
+                    confirmation.gains.clear();
+                    return self.conclude();
+                }
+                return self.begin_block();
             }
         } else if counts {
             self.recent.insert(0, latency.max(0.0));
             self.recent.truncate(RECENT_SECONDS);
         }
-        if self.block_age >= self.pair.map_or(self.plan.block_seconds, |pair| pair.block_seconds) {
+        if self.block_age >= self.block_seconds + self.extension_seconds() {
             self.end_block();
+        } else if self.seconds >= self.plan.budget_seconds {
+            self.conclude();
         }
+    }
+
+    fn is_trial(&self) -> bool {
+        self.setting != KnobSetting::default()
+    }
+
+    /// A block that has at least half of the writes that it needs is measured for up to twice as
+    /// long. Otherwise a setting that stalls writes would only lose its slowest blocks.
+    fn extension_seconds(&self) -> u64 {
+        let least = self.plan.objective.writes_least();
+        let is_short = (least / 2.0..least).contains(&self.block.count());
+        if is_short { self.block_seconds - WASHOUT_SECONDS } else { 0 }
     }
 
     fn take_block(&mut self) -> LatencyBuckets {
@@ -166,117 +181,74 @@ impl TuningExperiment {
     fn end_block(&mut self) {
         let seconds = (self.block_age - WASHOUT_SECONDS) as f64;
         let (block, objective) = (self.take_block(), self.plan.objective);
-        let is_trial = self.pair.is_some_and(|pair| pair.is_trial_now);
-        let Some(log_cost) = objective.log_cost(&block, seconds) else {
-            self.idle_blocks += u32::from(!is_trial);
-            self.pair = None;
-            if self.idle_blocks >= IDLE_BLOCKS {
-                self.end(format!(
-                    "too few writes: {} needs {} in the last {} s of a block; run it under load, or with a longer --block",
-                    objective.name(),
-                    objective.writes_least(),
-                    self.plan.block_seconds - WASHOUT_SECONDS
-                ));
-            } else if self.seconds >= self.plan.budget_seconds {
-                self.conclude();
-            }
-            return;
-        };
-        if !is_trial {
-            self.idle_blocks = 0;
-            let (latency, p99) = (block.quantile(objective.share()), block.quantile(0.99));
-            self.baseline.push(BaselineBlock {
-                log_cost,
-                log_load: (block.count() / seconds).ln(),
-                latency,
-                p99,
-            });
+        let log_cost = objective.log_cost(&block, seconds);
+        if !self.is_trial() {
+            self.idle_blocks = if log_cost.is_some() { 0 } else { self.idle_blocks + 1 };
+            let latency = block.quantile(objective.share());
+            let p99 = block.quantile(0.99);
+            self.baseline.extend(log_cost.map(|_| BaselineBlock { latency, p99 }));
         }
-        match self.pair {
-            None if self.baseline.len() < 2 => {}
-            None => self.begin_pair(),
-            Some(pair @ BlockPair { first: None, .. }) => {
-                self.pair =
-                    Some(BlockPair { first: Some(log_cost), is_trial_now: !is_trial, ..pair });
-            }
-            Some(BlockPair { arm, context, first: Some(first), .. }) => {
-                let gain = if is_trial { first - log_cost } else { log_cost - first };
-                self.finalist.iter_mut().for_each(|(_, gains)| gains.push(gain));
-                self.bandit.reward(arm, context, gain, self.facts());
-                self.begin_pair();
-            }
+        if self.idle_blocks >= IDLE_BLOCKS {
+            return self.end(format!(
+                "too few writes: {} needs {} in the last {} s of a block; run it under load, or with a longer --block",
+                objective.name(),
+                objective.writes_least(),
+                self.plan.block_seconds - WASHOUT_SECONDS
+            ));
         }
+        let is_trial = self.is_trial();
+        match (&mut self.confirmation, log_cost) {
+            (None, None) => {}
+            (None, Some(log_cost)) => self.search.record(self.setting, log_cost),
+            (Some(confirmation), _) => match (confirmation.first.take(), log_cost) {
+                (Some(first), Some(second)) => {
+                    confirmation.gains.push(if is_trial { first - second } else { second - first });
+                }
+                (_, log_cost) => confirmation.first = log_cost,
+            },
+        }
+        self.begin_block();
     }
 
-    /// Two blocks of the baseline differ about as much as those of a pair without an effect.
-    fn facts(&self) -> BaselineFacts {
-        let pairs = self.baseline.iter().zip(self.baseline.iter().skip(1));
-        let steps: Vec<f64> =
-            pairs.map(|(one, next)| (one.log_cost - next.log_cost).abs()).collect();
-        // Three imagined steps of 10 % steady the first estimates.
-        let step = (steps.iter().sum::<f64>() + 0.3) / (steps.len() + 3) as f64;
-        let latencies: Vec<f64> = self.baseline.iter().map(|block| block.latency).collect();
-        BaselineFacts {
-            noise: (1.25 * step).max(0.01),
-            latency_ms: quantile(&latencies, 0.5) * 1e3,
-        }
-    }
-
-    fn begin_pair(&mut self) {
-        let facts = self.facts();
-        self.bandit.open(KnobSetting::default(), 0.0, facts, |_| true);
-        let loads: Vec<f64> = self.baseline.iter().map(|block| block.log_load).collect();
-        let context = loads.last().map_or(0.0, |load| (load - mean(&loads)).clamp(-2.0, 2.0));
+    fn begin_block(&mut self) {
         let left = self.plan.budget_seconds.saturating_sub(self.seconds);
-        let best = self.bandit.best(facts.noise);
-        let confirming = (self.plan.budget_seconds / 4).max(6 * self.block_seconds(best));
-        let next = self.bandit.next(context, facts.noise);
-        let next = next.filter(|_| left >= confirming + 2 * self.block_seconds(next));
-        if next.is_none() && self.finalist.is_none() {
-            self.finalist = best.map(|arm| (arm, Vec::new()));
+        if self.confirmation.is_none() && left > 0 {
+            let searching = self.plan.search_seconds().saturating_sub(self.seconds);
+            if let Some(setting) = self.search.next(searching) {
+                self.setting = setting;
+                self.block_seconds = self.plan.seconds_of(setting);
+                return;
+            }
+            let confirm = |finalist| Confirmation { finalist, first: None, gains: Vec::new() };
+            self.confirmation = self.search.winner().map(confirm);
         }
-        let arm = match &self.finalist {
-            None => next,
-            Some((arm, _)) => self.final_arm().map(|_| *arm),
+        let Some(Confirmation { finalist, first, .. }) = self.confirmation else {
+            return self.conclude();
         };
-        let block_seconds = self.block_seconds(arm);
-        let is_trial_now = self.random.draw().is_multiple_of(2);
-        let arm = arm.filter(|_| left >= 2 * block_seconds);
-        self.pair =
-            arm.map(|arm| BlockPair { arm, context, block_seconds, is_trial_now, first: None });
-        if self.pair.is_none() {
+        self.block_seconds = self.plan.seconds_of(finalist);
+        let (blocks, is_trial) = match first {
+            None => (2, self.random.one_in(2)),
+            Some(_) => (1, !self.is_trial()),
+        };
+        self.setting = if is_trial { finalist } else { KnobSetting::default() };
+        if left < blocks * self.block_seconds {
             self.conclude();
         }
     }
 
-    /// The measured part of a block spans whole checkpoint intervals. Otherwise a longer interval
-    /// would seem to gain by leaving its checkpoint to the next block.
-    fn block_seconds(&self, arm: Option<usize>) -> u64 {
-        let arm = arm.and_then(|arm| self.bandit.arms.get(arm));
-        let interval = arm.and_then(|arm| arm.setting.value(CHECKPOINT_INTERVAL)).unwrap_or(1.0);
-        WASHOUT_SECONDS
-            + (self.plan.block_seconds - WASHOUT_SECONDS).next_multiple_of(interval as u64)
-    }
-
-    fn final_arm(&self) -> Option<&BanditArm> {
-        self.bandit.arms.get(self.finalist.as_ref()?.0).filter(|arm| !arm.is_retired)
-    }
-
     fn conclude(&mut self) {
+        self.setting = KnobSetting::default();
         let objective = self.plan.objective;
-        let measured = self.finalist.as_ref().and_then(|(_, gains)| interval(gains));
-        let (Some(arm), Some((gain, half))) = (self.final_arm(), measured) else {
+        let measured = self.confirmation.as_ref();
+        let measured = measured.and_then(|it| Some((it.finalist, interval(&it.gains)?)));
+        let Some((finalist, (gain, half))) = measured else {
             self.outcome = Some((Some(KnobSetting::default()), NO_GAIN.to_owned()));
             return;
         };
-        let found = format!(
-            "{} changes {} by {}",
-            arm.setting,
-            objective.name(),
-            range(objective, gain, half)
-        );
-        self.outcome = Some(if gain > half && gain > GAIN_LEAST {
-            (Some(arm.setting), format!("significant gain: {found}"))
+        let change = range(objective, gain, half);
+        let found = format!("{finalist} changes {} by {change}", objective.name());
+        self.outcome = Some(if gain - half > GAIN_LEAST {
+            (Some(finalist), format!("significant gain: {found}"))
         } else {
             (Some(KnobSetting::default()), format!("{NO_GAIN}. At best, {found}"))
         });
@@ -284,19 +256,18 @@ impl TuningExperiment {
 
     /// The verdict, or the run's current activity.
     pub fn state(&self) -> String {
-        if let Some((_, verdict)) = &self.outcome {
-            return verdict.clone();
-        }
-        let verb = if self.finalist.is_some() { "confirming" } else { "trying" };
-        match self.pair.and_then(|pair| self.bandit.arms.get(pair.arm)) {
-            None => "measuring the baseline".to_owned(),
-            Some(arm) => format!("{verb} {}", arm.setting),
+        match (&self.outcome, &self.confirmation) {
+            (Some((_, verdict)), _) => verdict.clone(),
+            (None, Some(confirmation)) => format!("confirming {}", confirmation.finalist),
+            (None, None) if self.is_trial() => format!("trying {}", self.setting),
+            (None, None) => "measuring the baseline".to_owned(),
         }
     }
 
     pub(super) fn record(&self) -> Vec<(String, String)> {
         let (seconds, budget) = (self.seconds, self.plan.budget_seconds);
-        let latency = format!("{:.2} ms", self.facts().latency_ms);
+        let latencies: Vec<f64> = self.baseline.iter().map(|block| block.latency).collect();
+        let latency = format!("{:.2} ms", quantile(&latencies, 0.5) * 1e3);
         let watched = format!("baseline's p{}", self.plan.objective.share() * 100.0);
         let mut record = vec![
             ("time".to_owned(), format!("{seconds} of {budget} s")),
@@ -306,27 +277,46 @@ impl TuningExperiment {
             ),
         ];
         record.extend((!self.baseline.is_empty()).then_some((watched, latency)));
+        record.push(("rounds".to_owned(), self.search.round.to_string()));
+        if self.search.left_out > 0 {
+            let all = KnobSetting::singles().len();
+            let screened = all - self.search.left_out;
+            let text = format!("{screened} of {all}; the others need a longer --budget");
+            record.push(("values to screen".to_owned(), text));
+        }
         record
     }
 
-    /// Each setting that was tried.
+    /// Each setting that was tried or ruled out, the most measured first.
     pub(super) fn table(&self) -> ReportTable {
-        let (objective, noise) = (self.plan.objective, self.facts().noise);
-        let row = |arm: &BanditArm| {
-            let gains: Vec<f64> = arm.pairs.iter().map(|pair| pair.1).collect();
-            let few = (mean(&gains), 2.0 * noise / (gains.len() as f64).sqrt());
+        let objective = self.plan.objective;
+        let row = |candidate: &Candidate| {
+            let mut gains = self.search.gains(candidate);
+            let confirmation = self.confirmation.as_ref();
+            let confirmation = confirmation.filter(|it| it.finalist == candidate.setting);
+            gains.extend(confirmation.iter().flat_map(|it| &it.gains));
+            let few = (mean(&gains), 2.0 * self.search.noise() / (gains.len() as f64).sqrt());
             let (gain, half) = interval(&gains).unwrap_or(few);
             let change =
                 if gains.is_empty() { "-".to_owned() } else { range(objective, gain, half) };
-            let fate = if arm.is_retired { "reverted: latency worsened" } else { "" };
-            vec![arm.setting.to_string(), gains.len().to_string(), change, fate.to_owned()]
+            let note = match candidate.fate {
+                CandidateFate::Open if confirmation.is_some() => "finalist".to_owned(),
+                CandidateFate::Open if gains.is_empty() => return None,
+                CandidateFate::Open => String::new(),
+                CandidateFate::Dropped(round) => format!("dropped after round {round}"),
+                CandidateFate::Reverted => "reverted: latency worsened".to_owned(),
+                CandidateFate::BeyondHarm => "not tried: nearer values did harm".to_owned(),
+            };
+            let cells = vec![candidate.setting.to_string(), gains.len().to_string(), change, note];
+            Some((gains.len(), cells))
         };
-        let tried = self.bandit.arms.iter().filter(|arm| arm.is_retired || !arm.pairs.is_empty());
+        let mut rows: Vec<_> = self.search.candidates.iter().filter_map(row).collect();
+        rows.shared_sort_by_key(|(trials, _)| std::cmp::Reverse(*trials));
         let change = format!("change of {} (95 % interval)", objective.name());
         ReportTable::new(
             "Settings",
             &["setting", "pairs", &change, "note"],
-            tried.map(row).collect(),
+            rows.into_iter().map(|(_, cells)| cells).collect(),
         )
     }
 }

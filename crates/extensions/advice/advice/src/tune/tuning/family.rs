@@ -1,8 +1,9 @@
 //! The family `tuning`: runs an experiment on the leader, and keeps its winner.
 //!
-//! Commands: `start OBJECTIVE BUDGET BLOCK` with times in seconds, `poll`, `stop` and `reset`. A
-//! run ends when it is not polled, or when its member stops leading. Followers take the leader's
-//! trial setting from its shared data, and share the latencies of their own clients' writes.
+//! Commands: `start OBJECTIVE BUDGET BLOCK` with times in seconds, `poll [ID]`, `stop [ID]` and
+//! `reset`. With an id, a command is refused unless that run is this member's latest. A run ends
+//! when it is not polled, or when its member stops leading. Followers take the leader's trial
+//! setting from its shared data, and share the latencies of their own clients' writes.
 //!
 //! A winner is kept by every member, across restarts; the newest decision spreads. The leader drops
 //! it when writes stay slower than the baseline was.
@@ -10,6 +11,7 @@
 use crate::{
     Advice, AdviceMode, Family, FamilyContext, FamilyReport, LatencyBuckets, ObservedCluster,
 };
+use quorate_random::SplitMix64;
 use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +47,8 @@ struct TuningShare {
 #[derive(Debug, Default)]
 pub struct TuningFamily {
     run: Option<TuningExperiment>,
+    /// The id of the latest run. It is neither stored nor shared, since a run ends with its leader.
+    run_id: u32,
     polled_ms: u64,
     kept: KeptSetting,
     /// The reason why this member dropped the kept setting.
@@ -53,8 +57,8 @@ pub struct TuningFamily {
     followed: Option<KnobSetting>,
     /// The tick at which this member last measured, and its own writes then.
     own: (u64, LatencyBuckets),
-    /// The newest tick of each member whose writes were counted.
-    counted_ms: SortedMap<u64, u64>,
+    /// The tick of each member that was seen at the last tick, and at the one before.
+    seen_ms: SortedMap<u64, [u64; 2]>,
     /// The writes of the present minute, and its seconds so far.
     minute: (LatencyBuckets, u32),
     slow_minutes: u32,
@@ -63,6 +67,12 @@ pub struct TuningFamily {
 impl TuningFamily {
     /// The refusal of a poll whose run is gone.
     pub const REVERTED: &str = "the run is reverted: it was reset, or the leader has changed";
+    /// The name of the evidence that holds a run's id.
+    pub const RUN_ID: &str = "run id";
+
+    fn run_id(&self) -> Option<String> {
+        self.run.as_ref().map(|_| format!("{:08x}", self.run_id))
+    }
 
     fn running(&self) -> Option<&TuningExperiment> {
         self.run.as_ref().filter(|run| !run.is_over())
@@ -83,7 +93,7 @@ impl TuningFamily {
     /// Reads the other members' shared data. Returns all members' writes of the last second.
     fn listen(&mut self, cx: &FamilyContext<'_>) -> LatencyBuckets {
         let mut writes = cx.cluster.write_latency.clone();
-        let counted_ms = std::mem::take(&mut self.counted_ms);
+        let seen_ms = std::mem::take(&mut self.seen_ms);
         self.followed = None;
         for id in cx.cluster.members.iter().map(|it| it.id).filter(|id| *id != cx.cluster.me) {
             let share = cx.shared(id).and_then(|bytes| postcard::from_bytes(bytes).ok());
@@ -94,8 +104,11 @@ impl TuningFamily {
             if cx.cluster.leader == Some(id) {
                 self.followed = trial;
             }
-            self.counted_ms.insert(id, at_ms);
-            if counted_ms.get(&id) != Some(&at_ms) {
+            // When two members tick at nearly the same time, one second is often seen twice and
+            // the next never. So a second counts twice, but no more, since its member may hang.
+            let [last_ms, before_ms] = seen_ms.get(&id).copied().unwrap_or_default();
+            self.seen_ms.insert(id, [at_ms, last_ms]);
+            if before_ms != at_ms {
                 writes.add(theirs.into_iter().map(|(bound, count)| (bound.into(), count.into())));
             }
         }
@@ -148,7 +161,11 @@ impl TuningFamily {
         if self.running().is_some() {
             return Err("a run is under way: `quorate ctl tune reset` ends it".to_owned());
         }
-        (self.run, self.dropped) = (Some(TuningExperiment::new(plan, cx.now_ms)), None);
+        // The id before tells apart two runs that begin in the same millisecond.
+        let seed = cx.now_ms ^ cx.cluster.me ^ (u64::from(self.run_id) << 32);
+        self.run_id = SplitMix64::new(seed).draw() as u32;
+        self.run = Some(TuningExperiment::new(plan, cx.now_ms));
+        self.dropped = None;
         Ok(())
     }
 }
@@ -197,12 +214,14 @@ impl Family for TuningFamily {
             Some(_) => "failed",
         };
         let tables = self.run.iter().map(TuningExperiment::table);
+        let mut evidence = vec![
+            ("run".to_owned(), phase.to_owned()),
+            ("kept".to_owned(), self.kept.setting.to_string()),
+        ];
+        evidence.extend(self.run_id().map(|id| (Self::RUN_ID.to_owned(), id)));
         FamilyReport {
             state: state.unwrap_or_else(idle),
-            evidence: vec![
-                ("run".to_owned(), phase.to_owned()),
-                ("kept".to_owned(), self.kept.setting.to_string()),
-            ],
+            evidence,
             record: self.run.as_ref().map(TuningExperiment::record).unwrap_or_default(),
             tables: tables.filter(|table| !table.rows.is_empty()).collect(),
             findings: Vec::new(),
@@ -217,8 +236,11 @@ impl Family for TuningFamily {
         match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["start", objective, budget, block] => self.start(cx, [objective, budget, block])?,
             ["poll"] if self.run.is_none() => return Err(Self::REVERTED.to_owned()),
-            ["poll"] => {}
-            ["stop"] => self.stop("an operator asked"),
+            ["poll" | "stop", id] if self.run_id().as_deref() != Some(id) => {
+                return Err(Self::REVERTED.to_owned());
+            }
+            ["poll"] | ["poll", _] => {}
+            ["stop"] | ["stop", _] => self.stop("an operator asked"),
             ["reset"] => {
                 self.run = None;
                 self.keep(cx.now_ms, KnobSetting::default(), 0.0);

@@ -4,15 +4,17 @@
 //! |---|---|
 //! | `setting` | the values that are tried |
 //! | `plan` | what the operator asks for |
-//! | `bandit` | which setting is tried next |
-//! | `experiment` | blocks, pairs with the baseline, the verdict |
+//! | `halving` | which setting is tried next |
+//! | `experiment` | blocks, the guard of a trial, the confirmation and the verdict |
 //! | `family` | the family `tuning`: a run on a live cluster, and what is kept of it |
 
-mod bandit;
 mod experiment;
 mod family;
+mod halving;
 mod plan;
 mod setting;
+#[cfg(test)]
+mod tests;
 
 pub use experiment::TuningExperiment;
 pub use family::TuningFamily;

@@ -1,7 +1,13 @@
 //! The operator's parameters for a tuning run.
 
+use super::setting::KnobSetting;
 use crate::LatencyBuckets;
+use crate::tune::knobs::CHECKPOINT_INTERVAL;
 
+/// The seconds at the start of a block that are discarded.
+pub(super) const WASHOUT_SECONDS: u64 = 3;
+/// A confirmation has at least three pairs of blocks.
+const CONFIRMING_BLOCKS_LEAST: u64 = 6;
 /// The shortest and the longest block, in seconds.
 const BLOCK_SECONDS: (u64, u64) = (5, 600);
 /// A budget has at least this many blocks: two to begin, one pair to try, and three to confirm.
@@ -38,6 +44,19 @@ impl TuningObjective {
             Self::P99 => 0.99,
             Self::P999 => 0.999,
         }
+    }
+
+    /// The latency that the guard of a trial watches; NaN without writes. The throughput of waiting
+    /// clients follows the mean, which can fall while the median rises.
+    pub(super) fn guarded_latency(self, writes: &LatencyBuckets) -> f64 {
+        if self != Self::Throughput {
+            return writes.quantile(self.share().min(0.99));
+        }
+        let lowers = std::iter::once(0.0).chain(writes.0.iter().map(|(upper, _)| *upper));
+        let sums = lowers.zip(&writes.0).map(|(lower, (upper, count))| {
+            count * if upper.is_finite() { lower.midpoint(*upper) } else { lower }
+        });
+        sums.sum::<f64>() / writes.count()
     }
 
     /// The fewest writes that a block needs.
@@ -88,5 +107,24 @@ impl TuningPlan {
             ));
         }
         Ok(Self { objective, budget_seconds, block_seconds })
+    }
+
+    /// The duration of a block of this setting. Its measured part spans whole checkpoint intervals.
+    /// Otherwise a longer interval would seem to gain by leaving its checkpoint to the next block.
+    pub(super) fn seconds_of(self, setting: KnobSetting) -> u64 {
+        let interval = setting.value(CHECKPOINT_INTERVAL).unwrap_or(1.0);
+        WASHOUT_SECONDS + (self.block_seconds - WASHOUT_SECONDS).next_multiple_of(interval as u64)
+    }
+
+    /// The part of the budget before the confirmation.
+    pub(super) fn search_seconds(self) -> u64 {
+        let confirming = CONFIRMING_BLOCKS_LEAST * self.block_seconds;
+        self.budget_seconds - confirming.max(self.budget_seconds / 4)
+    }
+
+    /// Whether the confirmation has room for enough blocks of this setting.
+    pub(super) fn can_confirm(self, setting: KnobSetting) -> bool {
+        let confirming = CONFIRMING_BLOCKS_LEAST * self.seconds_of(setting);
+        self.search_seconds() + confirming <= self.budget_seconds
     }
 }

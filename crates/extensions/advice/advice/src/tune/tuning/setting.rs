@@ -11,14 +11,14 @@ use crate::tune::knobs::{
 
 /// One knob, with the values above and below its default, nearest first.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ladder {
-    pub(super) knob: &'static str,
+struct Ladder {
+    knob: &'static str,
     unit: &'static str,
     up: &'static [f64],
     down: &'static [f64],
 }
 
-pub(super) const LADDERS: [Ladder; 7] = [
+const LADDERS: [Ladder; 7] = [
     Ladder { knob: LOG_SYNC_INTERVAL, unit: "ms", up: &[0.5, 1.0, 2.0, 4.0, 6.0, 9.0], down: &[] },
     Ladder { knob: INFLIGHT_APPENDS, unit: "", up: &[], down: &[16.0, 4.0, 1.0] },
     Ladder { knob: INFLIGHT_SIZE, unit: "KiB", up: &[], down: &[4_096.0, 1_024.0] },
@@ -57,6 +57,44 @@ impl KnobSetting {
             next.value(knob).filter(|_| !turns_back).map(|_| next)
         };
         [1, -1].into_iter().filter_map(step).collect()
+    }
+
+    /// Every setting that changes one knob.
+    pub(super) fn singles() -> Vec<Self> {
+        let mut singles = Vec::new();
+        for ladder in LADDERS {
+            let mut rung = Self::default().further(ladder.knob);
+            while !rung.is_empty() {
+                singles.extend(&rung);
+                rung = rung.iter().flat_map(|setting| setting.further(ladder.knob)).collect();
+            }
+        }
+        singles
+    }
+
+    /// The number of rungs from the default.
+    pub(super) fn steps(self) -> usize {
+        self.0.iter().map(|rung| usize::from(rung.unsigned_abs())).sum()
+    }
+
+    /// The number of rungs that lie beyond its values.
+    pub(super) fn steps_to_the_end(self) -> usize {
+        let changed = LADDERS.into_iter().zip(self.0).filter(|(_, rung)| *rung != 0);
+        let lengths = changed.map(|(it, rung)| if rung > 0 { it.up.len() } else { it.down.len() });
+        lengths.sum::<usize>().saturating_sub(self.steps())
+    }
+
+    /// The setting that is one rung nearer in each knob, unless that is the default.
+    pub(super) fn nearer(self) -> Option<Self> {
+        Some(Self(self.0.map(|rung| rung - rung.signum()))).filter(|it| *it != Self::default())
+    }
+
+    /// This setting, with the values of `other` for the knobs that it leaves at their defaults.
+    pub(super) fn or(mut self, other: Self) -> Self {
+        for (own, theirs) in self.0.iter_mut().zip(other.0).filter(|(own, _)| **own == 0) {
+            *own = theirs;
+        }
+        self
     }
 }
 
