@@ -101,7 +101,7 @@ function drawOffers(id, offers, mayAct) {
   fill(row, labels, () => labels.map((label) => html("button", {}, label)));
   offers.forEach(([label, action, isPressed], place) => {
     const obstacle = !mayAct ? "This run takes no actions here." : action ? "" : `“${label}” needs ${NEEDS[label]}.`;
-    const button = assign(row.children[place], { "data-action": obstacle ? "" : action, "aria-disabled": String(Boolean(obstacle)), title: obstacle });
+    const button = assign(row.children[place], { "data-action": (mayAct && action) || "", "aria-disabled": String(Boolean(obstacle)), title: obstacle });
     if (isPressed !== undefined) assign(button, { "aria-pressed": String(isPressed) });
   });
 }
