@@ -35,11 +35,23 @@ async function visit({ tab, demo }, server, use) {
 const CLUSTER_CALL = { headers: { "x-quorate-console": "1" }, body: '"cluster"' };
 const seeEvent = (tab, text) => tab.role("list", "Events").getByText(text).first().waitFor();
 
-async function withoutFindings(route) {
-  if (route.request().postData() !== CLUSTER_CALL.body) return route.fallback();
-  const json = await (await route.fetch()).json();
-  for (const { report } of json.cluster.members) if (report) report.health.findings = [];
-  return route.fulfill({ json });
+/** Runs `use` while the page gets the cluster's picture without the members' findings, and after `change`. */
+async function withoutFindings({ page }, change, use) {
+  const answer = async (route) => {
+    if (route.request().postData() !== CLUSTER_CALL.body) return route.fallback();
+    const json = await (await route.fetch()).json();
+    for (const { report } of json.cluster.members) if (report) report.health.findings = [];
+    change(json.cluster);
+    return route.fulfill({ json });
+  };
+  // A call may be on its way when the page is left, or its server ends.
+  const handler = (route) => answer(route).catch(() => route.abort().catch(() => {}));
+  await page.route("**/ui/api", handler);
+  try {
+    await use();
+  } finally {
+    await page.unroute("**/ui/api", handler);
+  }
 }
 
 /** Fails if the text has a secret as it is, in Base64, or in hexadecimal. */
@@ -146,6 +158,17 @@ export default {
     await tab.seeRow("Replicas", /^node3 /);
   },
 
+  async "what the overview shows counts for its verdict before any finding"({ tab }) {
+    await tab.open("cluster");
+    const suspect = ({ report }) => report?.links.forEach((link) => (link.phi_milli = 9000));
+    for (const [title, change] of Object.entries({
+      "Two members do not reach each other": ({ members }) => members.forEach(suspect),
+      "A store does not answer": ({ sharding }) => (sharding.stores[0].down_seconds = 1),
+      "Regions have no quorum": ({ sharding }) => (sharding.census.unavailable = 1),
+    }))
+      await withoutFindings(tab, change, () => tab.role("region", "Health").getByText(title).waitFor());
+  },
+
   async "a member that starts without a quorum shows its own findings"({ tab, demo, options }) {
     const [own, absent] = [3, 4].map((more) => `http://127.0.0.1:${Number(options.port) + more}`);
     await withServer(options, { name: "alone", "initial-cluster": `alone=${own},absent=${absent}` }, async (node) => {
@@ -227,22 +250,17 @@ export default {
           await tab.role("navigation", "Sections").getByRole("link", { name: "Sites" }).waitFor();
         });
         await visit(context, site, () => tab.seeRow("Services", /^Sites this is the site shop Linked/));
-        await visit(context, parent, async () => {
-          // The page must not wait for the members' finding, so it gets none.
-          await tab.page.route("**/ui/api", withoutFindings);
+        const seeCut = async () => {
           process.kill(site.pid, "SIGSTOP");
-          try {
-            await tab.role("list", "Uplinks").getByText(/^silent for/).waitFor();
-            await tab.role("region", "Health").getByText("A site is cut off").waitFor();
-            await tab.seeRow("Services", /^Sites 0 of 1 linked 1 cut off Backlog unknown/);
-            assert.doesNotMatch(await tab.front.innerText(), /Healthy|writes waiting/);
-            await tab.audit("site-cut-off");
-            await tab.open("sites");
-            await tab.seeRow("Sites", /^shop silent for .* unknown 0 when last heard/);
-          } finally {
-            await tab.page.unrouteAll({ behavior: "wait" });
-          }
-        });
+          await tab.role("list", "Uplinks").getByText(/^silent for/).waitFor();
+          await tab.role("region", "Health").getByText("A site is cut off").waitFor();
+          await tab.seeRow("Services", /^Sites 0 of 1 linked 1 cut off Backlog unknown/);
+          assert.doesNotMatch(await tab.front.innerText(), /Healthy|writes waiting/);
+          await tab.audit("site-cut-off");
+          await tab.open("sites");
+          await tab.seeRow("Sites", /^shop silent for .* unknown 0 when last heard/);
+        };
+        await visit(context, parent, () => withoutFindings(tab, () => {}, seeCut));
       }),
     );
   },

@@ -16,6 +16,8 @@ const STORES_DRAWN = 5;
 const TILES_MAX = 24;
 /** The scheduler relieves a store from this multiple of the mean load, and from so many requests a second. */
 const HOT = { ratio: 1.2, load: 100 };
+/** With more members, the captions are narrow. */
+const CROWD = 4;
 /** With more members, labels of round trips would hide each other. */
 const MEMBERS_WITH_TRIPS_MAX = 3;
 
@@ -33,7 +35,7 @@ function ring() {
     const placed = places();
     const pairs = placed.flatMap((one, index) => placed.slice(index + 1).map((other) => wire(one, other)));
     return h(
-        "div.ring",
+        placed.length > CROWD ? "div.ring.crowded" : "div.ring",
         { role: "group", "aria-label": "Members and their links", style: `--members: ${placed.length}` },
         h(
             "div.stage",
@@ -72,14 +74,14 @@ function node({ member, x, y }) {
     const role = roleNameOf(member);
     const leads = role === "Leader";
     const progress = leads ? `commit ${whole(report.commit)}` : lagText(member);
-    const classes = [leads && "leads", !report && "silent", member.is_learner && "learner", y < 25 && "high"];
+    const classes = [leads && "leads", !report && "silent", member.is_learner && "learner", y < 50 && "high"];
     return h(
         "a.node",
         {
             "data-id": id,
             href: address("groups"),
             class: classes.filter(Boolean).join(" "),
-            style: `${colorOf(id)}; left: ${x}%; top: ${y}%`,
+            style: `${colorOf(id)}; --x: ${x}%; left: ${x}%; top: ${y}%`,
         },
         h("span.caption", h("strong", name), " ", h("span.role", role), h("small", progress)),
         h("span.disc", { "aria-hidden": !report && "true" }, report ? [h("small", "term"), report.term] : "?"),
@@ -107,9 +109,11 @@ function wire(one, other) {
     const name = `${one.member.name} to ${other.member.name}: ${isCut ? condition : latency(roundTrip)}`;
     const text = hasTrip ? latency(Number(roundTrip.toPrecision(2))) : members().length > MEMBERS_WITH_TRIPS_MAX ? "×" : condition;
     const kind = isCut ? "cut" : replicates ? "replicates" : condition;
+    // In a crowd, a silent member's own mark stands for those of its links.
+    const isMarked = isCut && (members().length <= CROWD || Boolean(one.member.report && other.member.report));
     return {
         path: h("path.wire", { class: kind, d: `M${one.x} ${one.y}L${other.x} ${other.y}` }),
-        label: (isCut || hasTrip) && h("span.tag", { class: isCut && "bad", style, role: "img", "aria-label": name }, text),
+        label: (isMarked || hasTrip) && h("span.tag", { class: isCut && "bad", style, role: "img", "aria-label": name }, text),
     };
 }
 
