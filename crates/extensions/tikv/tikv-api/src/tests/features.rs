@@ -1,4 +1,4 @@
-//! The features of level 5 on whole stores: their gate, full disks, deadlocks and plain bounds.
+//! The features of levels 5 and 7 on whole stores: their gate, full disks, deadlocks and plain bounds.
 
 use std::sync::Arc;
 
@@ -8,13 +8,16 @@ use quorate_duties::DiskRoom;
 use quorate_tikv_pd::ROUNDED_PEER;
 use quorate_tikv_proto::{
     kvrpcpb::{
-        Context, FlushRequest, GetRequest, Mutation, Op, PessimisticLockRequest, RawCasRequest,
-        RawGetRequest, RawGetResponse, RawPutRequest, RawPutResponse,
+        Context, FlushRequest, GetRequest, LockInfo, Mutation, Op, PessimisticLockRequest,
+        PrewriteRequest, RawCasRequest, RawGetRequest, RawGetResponse, RawPutRequest,
+        RawPutResponse,
     },
     metapb::Peer,
 };
 use quorate_tikv_store::RegionOrder;
-use quorate_tikv_txn::{KvRequest, memcomparable};
+use quorate_tikv_txn::{
+    Fate, Inquiry, InquiryStep, KvRequest, KvResponse, SnapshotReader, memcomparable,
+};
 
 use super::{
     client::{Client, key},
@@ -69,6 +72,36 @@ fn new_commands_wait_for_their_level_and_for_room() {
         assert_eq!(answered_with(client, "is full").await, [true, false, false, false, true]);
         room.observe(0, 100);
         assert_eq!(answered_with(client, "is full").await, [true, true, true, false, true]);
+    });
+}
+
+#[test]
+fn backup_pushes_a_plain_lock_from_level_7_and_rolls_it_back_below() {
+    on_two_regions(Settings::default(), async |cluster, client| {
+        for (level, name, fate) in [(6, "a", Fate::Decided(0)), (7, "b", Fate::CommitsLater)] {
+            let (region, leader) = client.look_up(&key(name)).await;
+            cluster.tikv(leader).unwrap().handle.set_feature_level(level);
+            let (context, lock_version) = (Some(context_of(&region)), client.timestamp().await);
+            let prewrite = PrewriteRequest {
+                context: context.clone(),
+                mutations: vec![Mutation { key: key(name), ..Default::default() }],
+                primary_lock: key(name),
+                start_version: lock_version,
+                lock_ttl: u64::MAX,
+                ..Default::default()
+            };
+            client.execute(leader, prewrite.into()).await.unwrap();
+            let reader = SnapshotReader { timestamp: client.timestamp().await, is_backup: true };
+            cluster.wait(2 * quorate_tikv_txn::BACKUP_WAIT_MS_MAX).await;
+            let lock = LockInfo { primary_lock: key(name), lock_version, ..Default::default() };
+            let mut inquiry = Inquiry::new(reader, &lock, client.timestamp().await);
+            for step in [InquiryStep::AskPrimary, InquiryStep::Found(fate)] {
+                let request = inquiry.primary_request(context.clone()).into();
+                let response = client.execute(leader, request).await.unwrap();
+                let KvResponse::CheckTxnStatus(status) = response else { panic!("{response:?}") };
+                assert_eq!(inquiry.on_primary(status), step);
+            }
+        }
     });
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_tikv_pd::{ClientRights, RoleGrants};
+use quorate_tikv_pd::{ClientRights, Duty, RoleGrants};
 use quorate_tikv_proto::{RESTORE_MARKER_KEY, deadlock::WaitForEntry, kvrpcpb as pb};
 use quorate_tikv_txn::{KvMethod, KvRequest, KvResponse};
 
@@ -237,6 +237,29 @@ fn reader_completes_an_async_commit_that_has_expired() {
         send(client, rights(true, false), roll_back).await;
         assert_eq!(locked(client).await, "");
         assert_eq!(client.get(&key("b"), client.timestamp().await).await, Some(key("new")));
+    });
+}
+
+#[test]
+fn only_a_backup_completes_an_async_commit_before_it_expires() {
+    on_two_regions(Settings::default(), async |_, client| {
+        let start_version = client.timestamp().await;
+        let (region, store) = client.look_up(&key("b")).await;
+        let prewrite = request!(PrewriteRequest {
+            context: Some(context_of(&region)),
+            mutations: vec![pb::Mutation { key: key("b"), ..Default::default() }],
+            primary_lock: key("b"),
+            start_version,
+            lock_ttl: u64::MAX,
+            use_async_commit: true
+        });
+        client.execute(store, prewrite).await.unwrap();
+        let resolve = |context| request!(ResolveLockRequest { context, start_version });
+        send(client, rights(true, false), resolve).await;
+        assert_eq!(locked(client).await, "b");
+        let backup = ClientRights { duties: vec![Duty::Backup], ..rights(false, false) };
+        send(client, backup, resolve).await;
+        assert_eq!(locked(client).await, "");
     });
 }
 
