@@ -58,7 +58,7 @@ pub(crate) struct LayerState {
     pub(crate) sites: SiteState,
     /// The member checks commands against these before it proposes them.
     pub(crate) storage: StorageSettings,
-    /// See [`Store::begin_replay`](crate::Store::begin_replay). It is not stored.
+    /// Set during [`Store::replay`](crate::Store::replay). It is not stored.
     pub(crate) is_replaying: bool,
 }
 

@@ -2,9 +2,11 @@
 
 use std::{marker::PhantomData, sync::Arc};
 
+use quorate_engine::Durability;
+
 use super::{Applier, Applying};
 use crate::{
-    Command, ReadError, Reader, Reply, Store,
+    ApplyOutput, Command, Committed, Error, ReadError, Reader, Reply, Store,
     auth::{Access, AuthStore, Caller},
     lessor::lease_owner,
 };
@@ -19,7 +21,7 @@ impl<Next: Applier> Applier for Permissions<Next> {
         } else {
             (None, command)
         };
-        if command.needs_caller() {
+        if command.needs_caller() && !cx.layers.is_replaying {
             Access::new(&cx.layers.auth, &cx.run.staged, caller.as_ref())?.command(&command)?;
         }
         cx.note_lease_owner(caller.as_ref(), &command);
@@ -44,10 +46,18 @@ impl Applying<'_, '_> {
 }
 
 impl Store {
-    /// Records the owners of leases at any feature level. It is for the replay of an archive into
-    /// a store that no member serves yet, and that gets its level afterwards.
-    pub fn begin_replay(&mut self) {
+    /// Applies commands that a cluster has accepted, to a store that was loaded from its backup.
+    ///
+    /// Their callers are not checked again, since a backup lacks what decided then: the feature
+    /// level, and which tokens were valid. Leases get their owners at any level.
+    ///
+    /// # Errors
+    /// Those of [`Self::apply`].
+    pub fn replay(&mut self, run: &[Committed<'_>]) -> Result<ApplyOutput, Error> {
         self.layers.is_replaying = true;
+        let output = self.apply(run, Durability::Relaxed);
+        self.layers.is_replaying = false;
+        output
     }
 }
 

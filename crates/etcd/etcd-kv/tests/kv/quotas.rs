@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_engine::MemoryEngine;
 use quorate_etcd_kv::{
-    Applied, Budget, Command, FEATURE_LEVEL_TENANTS, RequestError, Store, StoreLimits,
+    Applied, Budget, Command, Committed, FEATURE_LEVEL_TENANTS, RequestError, Store, StoreLimits,
     auth::{AuthChange, AuthError, Caller, Privilege, ROOT, Right},
     lessor::lease_owner,
     transfer::{Dump, Loader},
@@ -385,8 +385,11 @@ fn owner_of_a_lease_survives_a_restore_and_a_replay() {
         let mut world = with_users(FEATURE_LEVEL_TENANTS);
         by(&mut world, "ann", grant(1)).unwrap();
         world.store = restored(&world.store, level);
-        world.store.begin_replay();
-        by(&mut world, "bob", grant(2)).unwrap();
+        let command = Command::By(Caller::certified("bob"), grant(2).into()).encode();
+        let entry = Committed { index: 2, term: 1, command: Some(&command), reply_bytes_max: 0 };
+        world.store.replay(&[entry]).unwrap();
+        let refused = by(&mut world, "bob", Command::Put(put("a", "")));
+        assert_eq!(refused, Err(AuthError::PermissionDenied.into()), "callers are checked again");
         assert_eq!(owners(&world), ["ann", "bob"].map(lease_owner));
         // Below the level, the result must be that of release 0.4.0.
         by(&mut world, ROOT, checkpoint.clone()).unwrap();

@@ -12,8 +12,6 @@ use std::{
 use prost::Message;
 use quorate_age::BackupIdentities;
 use quorate_archive_target::Target;
-use quorate_engine::Durability;
-use quorate_etcd_kv::auth::{Caller, ROOT};
 use quorate_etcd_kv::{
     Applied, Command, Committed, Reader, Store,
     feed::{FeedBatch, FeedEntry, FeedPosition},
@@ -195,7 +193,6 @@ impl<'a> Restore<'a> {
             return Err(Error::damaged(name, "it does not restore to its recorded hash").into());
         }
         drop(reader);
-        store.begin_replay();
         let (mut position, mut unsynced_bytes) = (*last, 0);
         let chain = self.archive.catalog.chain(position.index);
         let needed = chain.filter(|segment| segment.after < self.moment.index);
@@ -298,19 +295,6 @@ fn is_compaction(entry: &FeedEntry) -> bool {
     }
 }
 
-/// A built-in role counts only at a feature level that the store gets after the replay. So the
-/// commands that such a role may have permitted are replayed as root's.
-fn as_replayed(encoded: &bytes::Bytes) -> bytes::Bytes {
-    match Command::decode(encoded) {
-        Ok(Command::By(_, inner))
-            if matches!(*inner, Command::Compaction(_) | Command::Alarm(_)) =>
-        {
-            Command::By(Caller::certified(ROOT), inner).encode()
-        }
-        Ok(_) | Err(_) => encoded.clone(),
-    }
-}
-
 /// Applies entries under the store's own indexes. Checkpoints of leases are left out, so that each
 /// lease has its whole time to live, as after any restore.
 fn apply(
@@ -321,12 +305,11 @@ fn apply(
     entries.retain(|it| !matches!(Command::decode(&it.command), Ok(Command::LeaseCheckpoint(_))));
     while !entries.is_empty() {
         let (Applied { index, term }, mut revision) = (store.applied(), store.revision());
-        let commands: Vec<_> = entries.iter().map(|it| as_replayed(&it.command)).collect();
         let run: Vec<_> = (index + 1..)
-            .zip(&commands)
+            .zip(entries.iter().map(|entry| &entry.command))
             .map(|(index, it)| Committed { index, term, command: Some(it), reply_bytes_max: 0 })
             .collect();
-        let output = store.apply(&run, Durability::Relaxed)?;
+        let output = store.replay(&run)?;
         let results = output.replies.iter().zip(&output.reached);
         for (entry, (reply, &reached)) in entries.drain(..output.reached.len()).zip(results) {
             let what = match reply {

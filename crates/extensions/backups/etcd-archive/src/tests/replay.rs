@@ -3,9 +3,12 @@
 
 use prost::Message;
 use quorate_etcd_kv::{
-    Command, FEATURE_LEVEL_TENANTS, auth::Caller, feed::FeedBatch, lessor::lease_owner,
+    Command, FEATURE_LEVEL_TENANTS,
+    auth::{AuthChange, Caller, ROOT},
+    feed::FeedBatch,
+    lessor::lease_owner,
 };
-use quorate_etcd_proto::etcdserverpb as pb;
+use quorate_etcd_proto::{authpb::User, etcdserverpb as pb};
 
 use super::world::{World, restored};
 use crate::{
@@ -66,4 +69,46 @@ fn lease_has_its_owner_after_a_replay() {
     world.archive_put();
     let (_, state) = restored(&*world.target, &world.catalog(), Goal::Latest, None).unwrap();
     assert_eq!(state.lease(1).unwrap().unwrap().owner, lease_owner("ann"));
+}
+
+/// Tries every order of three steps among changes of roles, full copies and compactions. The
+/// callers keep their first tokens.
+#[test]
+fn whatever_a_caller_was_allowed_is_replayed() {
+    for order in 0..27 {
+        let mut world = World::begun();
+        let by = |caller, command: Command| Command::By(caller, command.into());
+        let change = |world: &mut World, change: AuthChange| {
+            world.commit(Some(&by(Caller::certified(ROOT), change.into())));
+        };
+        world.commit(Some(&Command::RaiseLevel(FEATURE_LEVEL_TENANTS)));
+        change(&mut world, AuthChange::RoleAdd(ROOT.into()));
+        for name in [ROOT, "ann"] {
+            change(&mut world, AuthChange::UserAdd(User { name: name.into(), ..<_>::default() }));
+        }
+        let grant = |user: &str, role: &str| pb::AuthUserGrantRoleRequest {
+            user: user.into(),
+            role: role.into(),
+        };
+        change(&mut world, AuthChange::UserGrantRole(grant(ROOT, ROOT)));
+        change(&mut world, AuthChange::UserGrantBuiltIn(grant("ann", "builtin:maintenance")));
+        change(&mut world, AuthChange::Enable(true));
+        let revision = world.store.reader().auth().revision();
+        let token = |user: &str| Caller { user: user.into(), revision };
+        for step in 0..4 {
+            let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+            let revision = world.commit(Some(&by(token(ROOT), Command::Put(put))));
+            assert_eq!(revision, i64::from(step) + 2, "the token is still valid");
+            world.round().unwrap();
+            world.restore(Goal::Latest).unwrap();
+            match order / 3_u32.pow(step) % 3 {
+                0 => change(&mut world, AuthChange::RoleAdd(step.to_string())),
+                1 => world.base().unwrap(),
+                _ => {
+                    let compaction = pb::CompactionRequest { revision, physical: false };
+                    world.commit(Some(&by(token("ann"), Command::Compaction(compaction))));
+                }
+            }
+        }
+    }
 }

@@ -237,7 +237,7 @@ impl Origin for Member {
 }
 
 pub(super) struct World {
-    store: Store,
+    pub(super) store: Store,
     pub(super) log: Rc<RefCell<Vec<Logged>>>,
     pub(super) target: Arc<MemoryTarget>,
     recipients: Option<Arc<BackupRecipients>>,
