@@ -36,8 +36,15 @@ impl Front {
     /// write. Changes of users are free, since they are the way to change a rate.
     #[inline]
     pub(super) fn pace_proposal(&self, command: &Command, bytes: usize) -> Result<(), ServerError> {
-        let is_counted = || !command.takes_space() && !matches!(command, Command::Auth(_));
-        let Some(caller) = self.caller.as_ref().filter(|_| is_counted()) else { return Ok(()) };
+        if self.caller.is_none() || command.takes_space() || matches!(command, Command::Auth(_)) {
+            return Ok(());
+        }
+        self.pace_logged(bytes)
+    }
+
+    /// Counts `bytes` that enter the log and are not counted as a write.
+    pub(crate) fn pace_logged(&self, bytes: usize) -> Result<(), ServerError> {
+        let Some(caller) = &self.caller else { return Ok(()) };
         self.pace_caller(caller, |pace, now_ns| pace.admit_logged(now_ns, bytes as u64))
     }
 

@@ -129,6 +129,16 @@ async fn no_method_fills_the_log_beyond_the_rate_of_bytes() {
 }
 
 #[tokio::test]
+async fn lock_pays_for_every_copy_of_its_name() {
+    let server = member_at(FEATURE_LEVEL_TENANTS);
+    grant(&server, ANN, ROOT);
+    set_rate(&server, ANN, 0, 1 << 20);
+    assert!(server.reader().auth().tenants().pace(ANN).unwrap().admit_logged(u64::MAX / 2, 1));
+    let named = pb::PutRequest { key: "name".into(), ..Default::default() };
+    assert_eq!(error_of(call(&front(&server), ANN, Method::Lock, &named)).await, TOO_MANY);
+}
+
+#[tokio::test]
 async fn token_that_has_ended_uses_up_nothing() {
     let home = home();
     as_root(&home.server, Command::RaiseLevel(FEATURE_LEVEL_TENANTS));

@@ -51,7 +51,7 @@ impl TikvService {
             return if is_member { Ok(None) } else { Err(Denial::Forbidden(why)) };
         }
         if let Some(limit) = &rights.rate {
-            let bytes = request_bytes as u64;
+            let bytes = (request_bytes + repeated_bytes(request)) as u64;
             let fits_log = || request.method().is_read() || limit.admit_logged(bytes);
             let is_admitted = match permissions::rules(request.method()).rate {
                 Rate::Write => limit.admit(Some(bytes)),
@@ -141,6 +141,21 @@ impl TikvService {
     }
 }
 
+/// The bytes that `request` stores beyond its own size: each of its locks names the primary key.
+fn repeated_bytes(request: &KvRequest) -> usize {
+    if let KvRequest::Prewrite(pb::PrewriteRequest { mutations, primary_lock: primary, .. })
+    | KvRequest::Flush(pb::FlushRequest { mutations, primary_key: primary, .. })
+    | KvRequest::PessimisticLock(pb::PessimisticLockRequest {
+        mutations,
+        primary_lock: primary,
+        ..
+    }) = request
+    {
+        return mutations.len() * primary.len();
+    }
+    0
+}
+
 /// The region error on which clients back off.
 fn busy(why: &str) -> errorpb::Error {
     let busy = errorpb::ServerIsBusy { reason: why.to_owned(), ..Default::default() };
@@ -197,5 +212,20 @@ fn first_key(request: &KvRequest) -> Option<&Bytes> {
             ranges.first().map(|range| &range.start_key)
         }
         R::Gc(_) | R::MvccGetByStartTs(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn primary_key_counts_once_for_each_lock() {
+        let prewrite = pb::PrewriteRequest {
+            mutations: vec![pb::Mutation::default(); 3],
+            primary_lock: "primary".into(),
+            ..Default::default()
+        };
+        assert_eq!(repeated_bytes(&prewrite.into()), 21);
     }
 }
