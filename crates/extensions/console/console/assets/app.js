@@ -8,7 +8,7 @@ import { banners, ownBanners } from "./banner.js";
 import { fill, h, patch } from "./dom.js";
 import { clock, plural } from "./format.js";
 import { TITLES, menu, tabs } from "./menu.js";
-import { members, nameOf, refreshState, state, updates } from "./state.js";
+import { LATE_MS, members, nameOf, refreshState, state, updates } from "./state.js";
 import { troubles } from "./troubles.js";
 import { address, badge, button, heading, problem, repeat } from "./widgets.js";
 
@@ -155,4 +155,4 @@ part("skip").onclick = focusPage;
 addEventListener("hashchange", openPage);
 addEventListener("beforeunload", (event) => document.querySelector("[data-typed]") && event.preventDefault());
 updates.addEventListener("update", update);
-repeat(null, REFRESH_MS, () => needsLogin(state.error) || refreshState());
+repeat(null, REFRESH_MS, () => needsLogin(state.error) || refreshState(), LATE_MS);

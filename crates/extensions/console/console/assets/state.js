@@ -3,6 +3,8 @@
 import { call, needsLogin, ownFindings } from "./api.js";
 
 const PATIENCE_MS = 10_000;
+/** After this time without an answer, the last picture no longer shows that all is well. */
+export const LATE_MS = 3000;
 const FINDINGS_PATIENCE_MS = 2000;
 const COLORS = 6;
 /** Above this phi of its silence, a peer has almost certainly gone. */
@@ -12,12 +14,13 @@ export const PHI_SUSPECTED = 8;
  * `cluster` and `visitor` are those of the last answer; `error` is set while none comes, and then `findings` has the member's own.
  * `storyBegan` is the start of a demo's story, in seconds since the epoch.
  */
-export const state = { cluster: null, visitor: null, error: null, findings: [], at: 0, storyBegan: null };
+export const state = { cluster: null, visitor: null, error: null, findings: [], at: 0, isLate: false, storyBegan: null };
 /** By id, the last report of each member that has ever answered this page. */
 export const lastReports = new Map();
 export const updates = new EventTarget();
 
 export async function refreshState() {
+    const late = setTimeout(() => state.cluster && publish(true), LATE_MS);
     try {
         Object.assign(state, await call("cluster", PATIENCE_MS), { error: null, findings: [], at: Date.now() });
         members().sort((one, other) => one.name.localeCompare(other.name, "en", { numeric: true }));
@@ -26,6 +29,12 @@ export async function refreshState() {
         const findings = needsLogin(error) ? [] : await ownFindings(FINDINGS_PATIENCE_MS).catch(() => []);
         Object.assign(state, { error, findings });
     }
+    clearTimeout(late);
+    publish(false);
+}
+
+function publish(isLate) {
+    state.isLate = isLate;
     updates.dispatchEvent(new Event("update"));
 }
 

@@ -33,6 +33,18 @@ const ADVICE = {
         effect: "Nothing is written, and only serializable reads are answered.",
         remedy: "Start members, or repair the network, until a majority reach each other. Use --force-new-cluster only if a majority of the data directories is lost for good.",
     },
+    late: {
+        tone: "warn",
+        title: "This page's member is slow to answer",
+        effect: "What the page shows may be out of date.",
+        remedy: "Open the console of another member.",
+    },
+    minority: {
+        tone: "bad",
+        title: "No majority answers",
+        effect: "Unless the others reach each other, nothing is written.",
+        remedy: "Start members, or repair the network, until a majority reach each other.",
+    },
     silent: {
         tone: "warn",
         title: "A member does not answer",
@@ -82,6 +94,8 @@ export function troubles() {
             detail: `Raised for member ${nameOf(alarm.member)}.`,
         })),
         !leader() && { ...ADVICE.leaderless, detail: "No member that answers knows one." },
+        leader() && missingMajority(),
+        state.isLate && { ...ADVICE.late, detail: `${nameOf(state.cluster.serving)}.` },
         ...members().flatMap(troublesOf),
         // A finding waits until its cause has lasted. What the pages already show must count meanwhile.
         !isReported("site-cut-off") && silentUplinks(),
@@ -89,6 +103,13 @@ export function troubles() {
         !isReported("region-no-majority", "placement-no-leader") && unavailableRegions(),
         ...found,
     ].filter(Boolean);
+}
+
+/** A member names its leader until an election timeout has passed, also without a majority. */
+function missingMajority() {
+    const voters = members().filter(({ is_learner }) => !is_learner);
+    const heard = voters.filter(({ report }) => report).length;
+    return 2 * heard <= voters.length && { ...ADVICE.minority, detail: `${heard} of ${plural(voters.length, "voter")}.` };
 }
 
 function silentUplinks() {

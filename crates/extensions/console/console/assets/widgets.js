@@ -208,11 +208,12 @@ export function staleness(signal) {
 }
 
 /** Repeats `work` while the tab is visible. Slow work is repeated less often: a page never keeps a member busy. */
-export async function repeat(signal, intervalMs, work) {
+export async function repeat(signal, intervalMs, work, pauseMaxMs = Infinity) {
     while (!signal?.aborted) {
         const begun = performance.now();
         await work();
-        await new Promise((resolve) => setTimeout(resolve, Math.max(intervalMs, 2 * (performance.now() - begun))));
+        const pauseMs = Math.min(pauseMaxMs, Math.max(intervalMs, 2 * (performance.now() - begun)));
+        await new Promise((resolve) => setTimeout(resolve, pauseMs));
         if (document.hidden) await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
     }
 }

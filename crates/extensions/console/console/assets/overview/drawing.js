@@ -83,7 +83,7 @@ function node({ member, x, y }) {
             class: classes.filter(Boolean).join(" "),
             style: `${colorOf(id)}; --x: ${x}%; left: ${x}%; top: ${y}%`,
         },
-        h("span.caption", h("strong", name), " ", h("span.role", role), h("small", progress)),
+        h("span.caption", h("strong", { title: name }, name), " ", h("span.role", role), h("small", progress)),
         h("span.disc", { "aria-hidden": !report && "true" }, report ? [h("small", "term"), report.term] : "?"),
     );
 }
