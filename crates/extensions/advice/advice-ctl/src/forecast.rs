@@ -100,6 +100,8 @@ mod tests {
             ("1\nNaN", "line 2"),
             ("1\n-", "line 2"),
             ("-1", "line 1"),
+            ("1\n\n2", "line 2 is empty"),
+            ("950\n2.060", "may be 2.06 or 2060"),
             ("1,5\n2,5", "2 columns or a decimal comma"),
             (&large, "larger than"),
         ] {

@@ -1,7 +1,7 @@
 //! Reads a trace, which is a table of numbers, as spreadsheets and dashboards save it.
 //!
 //! Commas, semicolons or tabs separate the cells, which may be quoted. Titles and a header above
-//! the numbers are skipped, as are blank lines and the empty cells around the table. A file has one
+//! the numbers are skipped, as are the blank lines and empty cells around the table. A file has one
 //! decimal mark, a point or a comma: the one with which all of its cells are numbers.
 //!
 //! It never guesses. It refuses a file that is valid with both marks but differs, an empty cell
@@ -113,7 +113,12 @@ impl<'t> Table<'t> {
             let line = self.first_line;
             bail!("line {line} has {columns} columns{doubt}, and the most is {}", form.columns_max);
         }
-        let mark = self.decimal_mark()?;
+        // A spreadsheet saves an empty cell of a single column as a blank line.
+        let mut all = self.body.lines().zip(self.first_line..);
+        if let Some((_, nth)) = all.find(|(line, _)| columns == 1 && line.trim().is_empty()) {
+            bail!("line {nth} is empty, which would shift the rows below it");
+        }
+        let mark = self.decimal_mark(columns)?;
         let mut trace = Trace { columns, values: Vec::new() };
         for (line, nth) in self.lines() {
             let found = self.width(line).saturating_sub(margin);
@@ -158,13 +163,16 @@ impl<'t> Table<'t> {
     }
 
     /// The first cell that is a number with only one of the marks decides.
-    fn decimal_mark(&self) -> Result<char> {
+    fn decimal_mark(&self, columns: usize) -> Result<char> {
         let all = || {
             let of = |(line, nth)| cells(line, self.separator).map(move |cell| (cell, nth));
             self.lines().flat_map(of)
         };
         // The documented form has points, and so has every export with commas between its cells.
-        if self.separator == ',' && !all().any(|(cell, _)| cell.contains(',')) {
+        // A single column has no such comma: there `950` beside `2.060` may show thousands.
+        let is_plain = |(cell, _): (&str, _)| (1..=3).contains(&cell.len()) && !cell.contains('.');
+        let may_group = columns == 1 && all().any(is_plain);
+        if self.separator == ',' && !may_group && !all().any(|(cell, _)| cell.contains(',')) {
             return Ok('.');
         }
         let mut ambiguous = None;

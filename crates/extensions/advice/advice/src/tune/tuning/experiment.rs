@@ -304,7 +304,9 @@ impl TuningExperiment {
                 CandidateFate::Open if gains.is_empty() => return None,
                 CandidateFate::Open => String::new(),
                 CandidateFate::Dropped(round) => format!("dropped after round {round}"),
-                CandidateFate::Reverted => "reverted: latency worsened".to_owned(),
+                CandidateFate::Reverted => {
+                    "reverted in a later block, in which latency worsened".to_owned()
+                }
                 CandidateFate::BeyondHarm => "not tried: nearer values did harm".to_owned(),
             };
             let cells = vec![candidate.setting.to_string(), gains.len().to_string(), change, note];
