@@ -368,3 +368,61 @@ fn only_an_overdue_backup_disturbs_a_live_transaction() {
         }
     }
 }
+
+#[test]
+fn overdue_async_commit_is_in_the_backup_only_with_all_its_prewrites() {
+    for (written, read) in [(&["a", "b", "c"][..], "a=1 b=1 c=1"), (&["a", "b"], ""), (&["b"], "")]
+    {
+        let mutations = written.iter().map(|key| put(key, "1")).collect();
+        let request = PrewriteRequest {
+            primary_lock: b("a"),
+            secondaries: vec![b("c"), b("b")],
+            ..prewrite(5, mutations)
+        };
+        let (mut world, reader) = overdue(vec![asynchronous(request)], true);
+        assert_eq!(world.read(reader, 0), read, "{written:?}");
+    }
+}
+
+#[test]
+fn primary_that_is_missing_or_no_primary_is_given_the_locks_time_to_live() {
+    let at = |ms: u64| ms << LOGICAL_BITS;
+    let reader = SnapshotReader { timestamp: at(11), is_backup: false };
+    for use_async_commit in [false, true] {
+        let lock =
+            LockInfo { lock_version: at(10), lock_ttl: 5, use_async_commit, ..Default::default() };
+        for (now_ms, has_expired) in [(14, false), (15, false), (16, true)] {
+            let mut inquiry = Inquiry::new(reader, &lock, at(now_ms));
+            let request = inquiry.primary_request(None);
+            assert!(request.verify_is_primary);
+            assert_eq!(request.rollback_if_not_exist, has_expired, "{now_ms} ms");
+            let error = KeyError { primary_mismatch: Some(<_>::default()), ..Default::default() };
+            let status = CheckTxnStatusResponse { error: Some(error.into()), ..Default::default() };
+            let fate = if has_expired { Fate::Decided(0) } else { Fate::Pending };
+            assert_eq!(inquiry.on_primary(status), InquiryStep::Found(fate), "{now_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn primary_that_is_already_above_the_reader_is_passed() {
+    let lock = LockInfo { lock_version: 5, ..Default::default() };
+    let primary = LockInfo { min_commit_ts: 9, ..lock.clone() };
+    let status = CheckTxnStatusResponse { lock_info: Some(primary), ..Default::default() };
+    for (timestamp, fate) in [(8, Fate::CommitsLater), (9, Fate::Pending)] {
+        let mut inquiry = Inquiry::new(SnapshotReader { timestamp, is_backup: false }, &lock, 9);
+        assert_eq!(inquiry.on_primary(status.clone()), InquiryStep::Found(fate));
+    }
+}
+
+#[test]
+fn only_a_committed_or_pending_lock_blocks_the_next_look() {
+    let fates = [Fate::Decided(9), Fate::Pending, Fate::Decided(0), Fate::CommitsLater];
+    let is_passed = |fate| {
+        let mut blockers = Blockers::default();
+        blockers.meet(vec![LockInfo::default()]);
+        blockers.note(&LockInfo::default(), fate);
+        blockers.are_gone()
+    };
+    assert_eq!(fates.map(is_passed), [false, false, true, true]);
+}
