@@ -135,6 +135,7 @@ mod tests {
         let delete = |second| (0..99).filter(|_| pace.admit_logged(second * SECOND_NS, 25)).count();
         assert_eq!(flood(&pace, 0, Demand::Write(25)), 4);
         assert_eq!([0, 1].map(delete), [8, 4]);
+        assert_eq!(pace.usage().refused, 996 + 91 + 95);
         assert_eq!(flood(&pace, 1, Demand::Write(25)), 4);
     }
 
