@@ -305,7 +305,7 @@ impl TuningExperiment {
                 CandidateFate::Open => String::new(),
                 CandidateFate::Dropped(round) => format!("dropped after round {round}"),
                 CandidateFate::Reverted => {
-                    "reverted in a later block, in which latency worsened".to_owned()
+                    "reverted: latency worsened in its last block".to_owned()
                 }
                 CandidateFate::BeyondHarm => "not tried: nearer values did harm".to_owned(),
             };
