@@ -148,7 +148,9 @@ impl ChangeReader<'_> {
     /// A key that is not listed as changed may still have the lock of a committed transaction, so
     /// all locks count. Also returns the key up to which they are listed.
     fn blocking_locks(&self, span: &KeySpan) -> Result<(Vec<LockInfo>, Bytes), Error> {
-        let (mut locks, mut bytes, mut end) = (Vec::new(), 0, span.end.clone());
+        let mut locks = Vec::new();
+        let mut bytes = 0;
+        let mut end = span.end.clone();
         scan_while(self.view, LOCK, span.bounds(), Direction::Forward, |stored, row| {
             if bytes > CHANGES_PAGE_BYTES {
                 end = Bytes::copy_from_slice(stored);

@@ -65,7 +65,10 @@ impl TikvStore {
             let changed = |table, span: &KeySpan, limit| {
                 journal.written(since?, table, (&span.start, &span.end), limit)
             };
-            let (view, range, changed, context) = (&*view.view, &range, &changed, &context);
+            let view = &*view.view;
+            let range = &range;
+            let changed = &changed;
+            let context = &context;
             ChangeReader { view, range, changed, from_ts, to_ts, context }.page(&scope)
         };
         match offload(&*self.config.scans, read).await {

@@ -1,4 +1,5 @@
-//! The features of levels 5 and 7 on whole stores: their gate, full disks, deadlocks and plain bounds.
+//! The features of levels 5 and 7 on whole stores: their gate, full disks, deadlocks and plain
+//! bounds.
 
 use std::sync::Arc;
 
@@ -81,7 +82,8 @@ fn backup_pushes_a_plain_lock_from_level_7_and_rolls_it_back_below() {
         for (level, name, fate) in [(6, "a", Fate::Decided(0)), (7, "b", Fate::CommitsLater)] {
             let (region, leader) = client.look_up(&key(name)).await;
             cluster.tikv(leader).unwrap().handle.set_feature_level(level);
-            let (context, lock_version) = (Some(context_of(&region)), client.timestamp().await);
+            let context = Some(context_of(&region));
+            let lock_version = client.timestamp().await;
             let prewrite = PrewriteRequest {
                 context: context.clone(),
                 mutations: vec![Mutation { key: key(name), ..Default::default() }],

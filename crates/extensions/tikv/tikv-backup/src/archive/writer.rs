@@ -263,7 +263,8 @@ async fn read_page(
     is_settled: bool,
 ) -> Result<(ChangesResponse, Vec<(ChangeScope, bool)>)> {
     let reader = SnapshotReader { timestamp, is_backup: true };
-    let (mut resolver, mut rest) = (Resolver::new(cluster.router(DataSpace::Txn), reader), vec![]);
+    let mut resolver = Resolver::new(cluster.router(DataSpace::Txn), reader);
+    let mut rest = vec![];
     resolver.is_settled = is_settled;
     loop {
         let request = |context: Option<Context>, _: &Region| {

@@ -28,7 +28,8 @@ pub(crate) struct Resolver<'c> {
 
 impl<'c> Resolver<'c> {
     pub(crate) fn new(router: &'c Router, reader: SnapshotReader) -> Self {
-        let (blockers, backoff) = (Blockers::default(), POLICY.backoff());
+        let blockers = Blockers::default();
+        let backoff = POLICY.backoff();
         Self { router, reader, blockers, is_settled: false, met: Vec::new(), backoff }
     }
 
@@ -49,7 +50,8 @@ impl<'c> Resolver<'c> {
             self.blockers = Blockers::default();
             self.pause(&first).await?;
         }
-        let (router, reader) = (self.router, self.reader);
+        let router = self.router;
+        let reader = self.reader;
         let now = router.pd().timestamp().await?;
         let settle =
             async |locks: Vec<LockInfo>| (settle(router, reader, &locks, now).await, locks);
@@ -75,7 +77,8 @@ impl<'c> Resolver<'c> {
 
     /// Waits because of `lock`, unless the page has been blocked for too long.
     pub(crate) async fn pause(&mut self, lock: &LockInfo) -> Result<()> {
-        let (owner, key) = (lock.lock_version, lock.key.escape_ascii());
+        let owner = lock.lock_version;
+        let key = lock.key.escape_ascii();
         let locked = format!("transaction {owner} keeps the key \"{key}\" locked");
         Ok(self.backoff.after(Error::Unavailable(locked)).await?)
     }
@@ -115,7 +118,8 @@ async fn settle(
 }
 
 async fn find_fate(router: &Router, lock: &LockInfo, mut inquiry: Inquiry<'_>) -> Result<Fate> {
-    let (mut step, mut keys_max) = (InquiryStep::AskPrimary, REQUEST_KEYS_MAX);
+    let mut step = InquiryStep::AskPrimary;
+    let mut keys_max = REQUEST_KEYS_MAX;
     loop {
         step = match step {
             InquiryStep::AskPrimary => {

@@ -109,7 +109,8 @@ impl<'c> Scanner<'c> {
     /// Repeats the scan until no lock blocks it.
     async fn snapshot_page(&mut self, start: &Bytes, limit: u32) -> Result<(Vec<KvPair>, Bytes)> {
         let Self { router, reader, .. } = *self;
-        let (mut resolver, mut end) = (Resolver::new(router, reader), self.end.clone());
+        let mut resolver = Resolver::new(router, reader);
+        let mut end = self.end.clone();
         let lock_of =
             |error: &KeyError| error.locked.clone().ok_or_else(|| ClientError::refusal(error));
         loop {

@@ -50,7 +50,8 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let (dice, now) = (Rng::with_seed(seed), 1000 << LOGICAL_BITS);
+        let dice = Rng::with_seed(seed);
+        let now = 1000 << LOGICAL_BITS;
         Self { region: Region::new(), dice, now, pushes: !seed.is_multiple_of(4), writers: vec![] }
     }
 
@@ -105,7 +106,8 @@ impl World {
     }
 
     fn step(&mut self, writer: &mut Writer) {
-        let (start_ts, primary) = (writer.start_ts, writer.keys[0]);
+        let start_ts = writer.start_ts;
+        let primary = writer.keys[0];
         if !writer.is_locked {
             let request = lock(primary, start_ts, start_ts);
             let request = PessimisticLockRequest { lock_ttl: writer.ttl_ms, ..request };
@@ -206,7 +208,8 @@ impl World {
 
     /// Reads all keys, while the clients take up to `steps_max` steps between any two requests.
     fn read(&mut self, reader: SnapshotReader, steps_max: usize) -> String {
-        let (mut blockers, mut overdue_looks) = (Blockers::default(), 0);
+        let mut blockers = Blockers::default();
+        let mut overdue_looks = 0;
         loop {
             let level = if blockers.are_gone() { IsolationLevel::Rc } else { IsolationLevel::Si };
             let context = Some(Context { isolation_level: level.into(), ..Context::default() });

@@ -366,7 +366,8 @@ fn increments_hold_every_space_left_locks_and_deleted_ranges_but_no_unchanged_ke
 #[test]
 fn no_lock_stops_a_round_and_a_long_transaction_survives_it() {
     let source = Cluster::start(1, "");
-    let (client, mut manual) = (source.client(), ManualArchive::new(&source));
+    let client = source.client();
+    let mut manual = ManualArchive::new(&source);
     manual.base();
     let [long, cycle, done] =
         ["long", "cycle/a", "p"].map(|primary| client.begin(primary, u64::MAX));
@@ -405,7 +406,8 @@ fn no_lock_stops_a_round_and_a_long_transaction_survives_it() {
 #[test]
 fn archive_holds_the_safe_point_and_leaves_a_gap_without_it_or_above_its_size() {
     let source = Cluster::start(1, "");
-    let (client, mut manual) = (source.client(), ManualArchive::new(&source));
+    let client = source.client();
+    let mut manual = ManualArchive::new(&source);
     manual.base();
     let first = manual.round();
     assert_eq!(advance_safe_point(&client), first.timestamp);
@@ -428,7 +430,8 @@ fn archive_holds_the_safe_point_and_leaves_a_gap_without_it_or_above_its_size() 
 #[test]
 fn restore_into_an_archived_cluster_leaves_a_gap() {
     let source = Cluster::start(1, "");
-    let (client, mut manual) = (source.client(), ManualArchive::new(&source));
+    let client = source.client();
+    let mut manual = ManualArchive::new(&source);
     manual.base();
     let before = manual.round();
     let marker = "!quorate/unfinished-restore";
