@@ -21,8 +21,8 @@ pub(crate) const TELLERS: u64 = 16;
 pub(crate) const ACCOUNTS: u64 = 960;
 const OPENING_BALANCE: u64 = 100;
 pub(crate) const TOTAL: u64 = ACCOUNTS * OPENING_BALANCE;
-/// The balances that a teller looks up before each transfer. Reads are cheap, so even a slow machine
-/// serves the 100 requests a second from which the scheduler relieves a store.
+/// The balances that a teller looks up before each transfer. Reads are cheap, so even a slow
+/// machine serves the 100 requests a second from which the scheduler relieves a store.
 const LOOKUPS: usize = 12;
 const AUDIT_INTERVAL: Duration = Duration::from_millis(200);
 
