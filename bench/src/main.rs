@@ -62,11 +62,13 @@ type Figures = (f64, f64, f64);
 
 fn measure(cluster: &mut dyn Cluster, batch: usize, entries: u64) -> Figures {
     run(cluster, batch, entries / 10);
-    let (messages, steps) = (cluster.messages(), cluster.steps());
+    let messages = cluster.messages();
+    let steps = cluster.steps();
     let start = cpu_ns();
     let applied = run(cluster, batch, entries) as f64;
     let ns = (cpu_ns() - start) as f64;
-    let (messages, steps) = (cluster.messages() - messages, cluster.steps() - steps);
+    let messages = cluster.messages() - messages;
+    let steps = cluster.steps() - steps;
     (ns / applied, messages as f64 / applied, steps as f64 / applied)
 }
 

@@ -63,7 +63,8 @@ async fn elect(network: &Network) -> Raft<Types> {
         ..Config::default()
     });
     for id in 1..=3 {
-        let (log, machine) = (Log::default(), Machine::default());
+        let log = Log::default();
+        let machine = Machine::default();
         let member = Raft::new(id, Arc::clone(&config), network.clone(), log, machine).await;
         network.members().insert(id, member.expect("a fresh member"));
     }

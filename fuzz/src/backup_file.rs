@@ -33,7 +33,8 @@ fn exported(store: &Store) -> Vec<u8> {
 }
 
 fn loaded(content: &[u8]) -> anyhow::Result<Store> {
-    let (vfs, path) = (MemoryVfs::new(), Path::new("backup"));
+    let vfs = MemoryVfs::new();
+    let path = Path::new("backup");
     vfs.put(path, content);
     let database = Database::open(&vfs, path)?;
     Ok(database.status().and(database.load(Box::new(MemoryEngine::new())))?)

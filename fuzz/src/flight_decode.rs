@@ -84,7 +84,8 @@ fn record(events: &[Event<'_>]) -> Vec<u8> {
 }
 
 fn leader() -> Vec<u8> {
-    let (term, from) = (Term(1), NodeId(2));
+    let term = Term(1);
+    let from = NodeId(2);
     let outcome = AppendOutcome::Matched(Index(3));
     let granted =
         [true, false].map(|pre_vote| Message::RequestVoteReply { term, pre_vote, granted: true });
@@ -103,10 +104,12 @@ fn leader() -> Vec<u8> {
 }
 
 fn follower() -> Vec<u8> {
-    let (term, from) = (Term(2), NodeId(3));
+    let term = Term(2);
+    let from = NodeId(3);
     let entry = |bytes| EntryMeta { term, kind: EntryKind::Normal, bytes };
     let entries = [entry(5), entry(5), entry(9)];
-    let (prev, commit) = (EntryId::default(), Index(2));
+    let prev = EntryId::default();
+    let commit = Index(2);
     let append = Message::AppendEntries { term, prev, entries: &entries[..], commit, round: 1 };
     let membership = Membership::of_voters((1..=3).map(NodeId));
     let snapshot = SnapshotMeta { last: EntryId { term, index: Index(9) }, membership };

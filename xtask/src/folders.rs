@@ -74,7 +74,8 @@ fn cycles(graph: &Graph) -> BTreeSet<Vec<&str>> {
 }
 
 fn shortest_cycle<'a>(graph: &'a Graph, start: &'a str) -> Option<Vec<&'a str>> {
-    let (mut paths, mut seen) = (VecDeque::from([vec![start]]), BTreeSet::new());
+    let mut paths = VecDeque::from([vec![start]]);
+    let mut seen = BTreeSet::new();
     while let Some(path) = paths.pop_front() {
         for next in graph.get(*path.last()?).into_iter().flat_map(BTreeMap::keys) {
             if next == start {

@@ -168,7 +168,8 @@ fn dependency_problem(
     packages: &[Package],
     pairs: &Pairs,
 ) -> Option<String> {
-    let (name, ours) = (&from.name, packages.iter().find(|package| package.name == to));
+    let name = &from.name;
+    let ours = packages.iter().find(|package| package.name == to);
     if from.is_pure() && !ours.map_or(PURE_LIBRARIES.contains(&to), Package::is_pure) {
         return Some(format!("{name} is pure and may not use {to}"));
     }

@@ -15,7 +15,8 @@ const NOT_LEAN: [&str; 4] = ["base64", "redb", "serde", "zstd"];
 
 /// Checks both builds of the library. Only the lean one is compiled, which takes no C compiler.
 pub(crate) fn check() -> Result<()> {
-    let (full, lean) = (crates("")?, crates(LEAN)?);
+    let full = crates("")?;
+    let lean = crates(LEAN)?;
     println!("the library has {} crates, and {} when lean", full.len(), lean.len());
     for name in NEVER {
         ensure!(!full.contains(name), "the library depends on {name}");

@@ -69,7 +69,8 @@ fn package() -> Result<()> {
 
 /// The libraries, and the crates of this workspace that they depend on.
 fn needed(packages: &[Package]) -> impl Iterator<Item = &Package> {
-    let (mut found, mut next) = (BTreeSet::new(), LIBRARIES.to_vec());
+    let mut found = BTreeSet::new();
+    let mut next = LIBRARIES.to_vec();
     while let Some(name) = next.pop() {
         let Some(package) = packages.iter().find(|package| package.name == name) else { continue };
         if found.insert(name) {

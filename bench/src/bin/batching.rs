@@ -60,7 +60,8 @@ impl Outcome {
 
 async fn run(member: &Arc<Member<Count>>, rate: u64, batch: usize, time: Duration) -> Outcome {
     let outcome = Arc::new(Mutex::new(Outcome::default()));
-    let (began, mut proposals) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut proposals = JoinSet::new();
     let arrivals = rate * time.as_millis() as u64 / 1000;
     let arrival = |number: u64| began + Duration::from_nanos(number * 1_000_000_000 / rate);
     let mut waiting = Vec::new();
@@ -75,7 +76,8 @@ async fn run(member: &Arc<Member<Count>>, rate: u64, batch: usize, time: Duratio
         }
         if waiting.len() >= batch || is_due {
             for at in waiting.drain(..) {
-                let (member, outcome) = (Arc::clone(member), Arc::clone(&outcome));
+                let member = Arc::clone(member);
+                let outcome = Arc::clone(&outcome);
                 proposals.spawn(async move {
                     let answer = member.propose([7; COMMAND_BYTES]).await;
                     let mut outcome = outcome.lock().expect("nobody panics with it");

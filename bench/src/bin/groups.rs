@@ -172,7 +172,8 @@ impl World {
         }
         let mut again = Vec::new();
         for apply in out.apply.drain(..) {
-            let (group, index) = (apply.group, apply.range().last);
+            let group = apply.group;
+            let index = apply.range().last;
             inbox.push(NodeEvent::Applied { group, index });
             inbox.push(NodeEvent::Checkpointed {
                 group,
@@ -204,7 +205,8 @@ fn idle(groups: u64, heartbeat_ms: u64, flight_bytes_max: usize, quiesces: bool)
     let cpu = cpu_ns();
     world.run(SECONDS * SECOND);
     let cpu_ms = (cpu_ns() - cpu) as f64 / (SECONDS * MS) as f64;
-    let (leaders, mut sizes) = (world.leaders(), [(0, 0); 2]);
+    let leaders = world.leaders();
+    let mut sizes = [(0, 0); 2];
     for (at, group) in leaders.into_iter().take(1_000) {
         for (other, member) in world.members.iter_mut().enumerate() {
             let before = allocated();
@@ -232,7 +234,8 @@ fn beside(idle: u64) {
     world.is_loaded = true;
     world.propose(at, group);
     world.run(SECOND);
-    let (cpu, applied) = (cpu_ns(), world.applied);
+    let cpu = cpu_ns();
+    let applied = world.applied;
     world.run(60 * SECOND);
     let us = (cpu_ns() - cpu) as f64 / 1e3 / (world.applied - applied) as f64;
     println!(
@@ -253,7 +256,9 @@ fn busy(groups: u64) {
             (entries + one.entries, syncs + one.log.calls().1)
         })
     };
-    let (cpu, applied, before) = (cpu_ns(), world.applied, counts(&world));
+    let cpu = cpu_ns();
+    let applied = world.applied;
+    let before = counts(&world);
     world.run(5 * SECOND);
     let us = (cpu_ns() - cpu) as f64 / 1e3 / (world.applied - applied) as f64;
     let after = counts(&world);

@@ -118,7 +118,8 @@ impl Run {
     }
 
     fn step(&mut self, at: usize, event: Event<'_>) -> Verdict {
-        let (member, mut effects) = (&mut self.members[at], Effects::default());
+        let member = &mut self.members[at];
+        let mut effects = Effects::default();
         let verdict = member.core.step(Mono(self.now), event, &mut effects);
         member.unsynced = effects.io.last().map(|io| io.token()).or(member.unsynced);
         member.held.append(&mut effects.send);
@@ -168,7 +169,8 @@ fn report(name: &str, third: Site, config: &Config) {
     let products = in_flight as f64 / (third.bytes_per_ms * third.round_trip_ns / MS) as f64;
     run.commits_ns.sort_unstable();
     let p99_ms = run.commits_ns[run.commits_ns.len() * 99 / 100] as f64 / MS as f64;
-    let (percent, kb) = (100.0 * used, in_flight / 1_000);
+    let percent = 100.0 * used;
+    let kb = in_flight / 1_000;
     println!("| {name} | {percent:.0} % | {kb} KB | {products:.1} | {p99_ms:.2} ms |");
 }
 

@@ -111,7 +111,9 @@ impl Log for PlainFile {
 /// Microseconds of CPU for each entry, bytes on the disk for each of content, and milliseconds for each round.
 fn measure(log: &mut dyn Log, groups: u64, rounds: u64, payload: &Bytes) -> [f64; 3] {
     log.round(1, groups, payload);
-    let (cpu, written, began) = (cpu_us(), written_bytes(), Instant::now());
+    let cpu = cpu_us();
+    let written = written_bytes();
+    let began = Instant::now();
     for round in 2..=rounds + 1 {
         log.round(round, groups, payload);
         if round % CUT_EVERY == 0 {

@@ -93,7 +93,8 @@ fn misplaced_appends(history: &[Operation]) -> Vec<Finding> {
     }
     let misplaced = history.iter().enumerate().filter_map(|(id, one)| {
         // The latest read that lacks one of its elements, and the earliest that has one.
-        let (mut missed, mut seen) = (None, None::<(u64, usize)>);
+        let mut missed = None;
+        let mut seen = None::<(u64, usize)>;
         for step in &one.request.steps {
             let Step::Append { key, element } = step else { continue };
             for &(ts, reader, list) in reads.get(key.as_str()).into_iter().flatten() {
@@ -104,7 +105,8 @@ fn misplaced_appends(history: &[Operation]) -> Vec<Finding> {
                 }
             }
         }
-        let (missed_ts, seen_ts) = (missed.map(|it| it.0), seen.map(|it| it.0));
+        let missed_ts = missed.map(|it| it.0);
+        let seen_ts = seen.map(|it| it.0);
         let holds = match one.outcome {
             Outcome::Ok(ts) => missed_ts < Some(ts) && seen_ts.is_none_or(|seen| ts <= seen),
             Outcome::Failed => seen.is_none(),

@@ -128,7 +128,8 @@ impl<'a> Judge<'a> {
         }
         unknown.sort_by_key(|(id, _)| history.get(*id).map(|one| one.invoke));
         let space = Space::default();
-        let (resolved, findings) = (Vec::new(), Vec::new());
+        let resolved = Vec::new();
+        let findings = Vec::new();
         Self { history, persisted, seen, unknown, resolved, space, findings, undecided: None }
     }
 
@@ -274,7 +275,8 @@ fn instants(history: &[Operation], resolved: &[(usize, i64)]) -> Vec<Instant> {
     let mut instants = Vec::new();
     for (id, one) in history.iter().enumerate() {
         if let (Some(reply), Some(returned)) = (one.outcome.reply(), one.returned) {
-            let (revision, wrote) = (reply.revision, wrote(reply));
+            let revision = reply.revision;
+            let wrote = wrote(reply);
             instants.push(Instant { at: one.invoke, returns: false, id, revision, wrote });
             instants.push(Instant { at: returned, returns: true, id, revision, wrote });
         }

@@ -126,7 +126,8 @@ fn picture<T: Shown>(shown: &[(usize, &T)]) -> String {
         }
         y += ROW;
     }
-    let (from, to) = (scale.from, scale.to);
+    let from = scale.from;
+    let to = scale.to;
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{:.0}\" height=\"{:.0}\">\
          <text x=\"{LEFT}\" y=\"14\">{from} ns</text>\
@@ -138,7 +139,8 @@ fn picture<T: Shown>(shown: &[(usize, &T)]) -> String {
 
 fn bar<T: Shown>(id: usize, one: &T, scale: &Scale, y: f64, last: bool) -> String {
     let (from, to) = one.span();
-    let (left, right) = (scale.x(from), scale.x(to.unwrap_or(scale.to)));
+    let left = scale.x(from);
+    let right = scale.x(to.unwrap_or(scale.to));
     let label = escape(&one.label());
     let short = escape(&one.label().chars().take(LABEL_CHARS).collect::<String>());
     let class = if last { format!("{} ends", one.class()) } else { one.class().to_owned() };

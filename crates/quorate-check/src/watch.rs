@@ -179,7 +179,8 @@ fn order(watch: &Watch) -> Vec<Finding> {
     for response in &watch.responses {
         let before = newest;
         for told in &response.events {
-            let (revision, key) = (told.event.pair.mod_revision, &told.event.pair.key);
+            let revision = told.event.pair.mod_revision;
+            let key = &told.event.pair.key;
             let mut find = |rule, what| {
                 findings.push(Finding::new(rule, format!("{key} at {revision}: {what}")));
             };

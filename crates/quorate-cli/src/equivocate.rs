@@ -21,8 +21,12 @@ pub(crate) fn report() -> Result<String> {
         ensure!(outcome.agree(), "the Byzantine-safe members disagree: {outcome:?}");
     }
 
-    let (liar, index, misdeed) = (&raft.leader, raft.index, &raft.misdeed);
-    let (split, healed, leader) = (listed(&bft.split), listed(&bft.healed), bft.leader);
+    let liar = &raft.leader;
+    let index = raft.index;
+    let misdeed = &raft.misdeed;
+    let split = listed(&bft.split);
+    let healed = listed(&bft.healed);
+    let leader = bft.leader;
     Ok(format!(
         "The leader {liar} runs twice with one key. One copy proposes {one}, the other {other}.
 

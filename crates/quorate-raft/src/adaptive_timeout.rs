@@ -244,7 +244,8 @@ impl Core {
     /// Assigns the peers' turns: those with all committed entries first, then those that respond
     /// sooner.
     pub(crate) fn give_turns(&mut self) {
-        let (commit, quorum) = (self.commit, &self.quorum);
+        let commit = self.commit;
+        let quorum = &self.quorum;
         let State::Leader(lead) = &mut self.state else { return };
         if !self.config.adaptive_timeout {
             return;

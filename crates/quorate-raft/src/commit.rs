@@ -15,7 +15,8 @@ impl Core {
     /// whether it moved.
     pub(crate) fn advance_commit(&mut self, now: Mono) -> bool {
         let is_held = self.is_held(now);
-        let (id, durable) = (self.config.id, self.durability.durable());
+        let id = self.config.id;
+        let durable = self.durability.durable();
         let State::Leader(lead) = &mut self.state else { return false };
         let durable = if self.config.has(Mutant::OwnCopyBeforeDurable) {
             self.log.last().index

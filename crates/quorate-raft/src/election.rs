@@ -410,7 +410,8 @@ impl Core {
     /// logs. The sender of a pre-vote may still vote for a candidate, so a candidate keeps waiting
     /// in that case.
     fn overtake(&mut self, rival: EntryId, from: NodeId, pre_vote: bool, now: Mono) {
-        let (own, id) = (self.log.last(), self.config.id);
+        let own = self.log.last();
+        let id = self.config.id;
         let is_better = own > rival || (own == rival && id > from && self.vote == Some(id));
         let may_hurry = match self.state {
             State::Follower | State::PreCandidate(_) => true,

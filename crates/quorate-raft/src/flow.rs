@@ -128,7 +128,8 @@ impl Window {
 impl Inflights {
     /// Records an append that ends at `last` and has `bytes` of content.
     pub(crate) fn add(&mut self, last: Index, bytes: u64, now: Mono) {
-        let (answered_bytes, is_alone) = (self.window.answered_bytes, self.appends.is_empty());
+        let answered_bytes = self.window.answered_bytes;
+        let is_alone = self.appends.is_empty();
         self.appends.push_back(InFlight { last, bytes, sent_at: now, answered_bytes, is_alone });
         self.bytes += bytes;
     }
@@ -246,8 +247,11 @@ mod tests {
 
     impl Link {
         fn new(bytes_per_ms: u64, delay_ns: u64, sync_ns: u64) -> Self {
-            let (arriving, syncing) = (VecDeque::new(), None);
-            let (free_at, sent, in_flight_max) = (0, 0, 0);
+            let arriving = VecDeque::new();
+            let syncing = None;
+            let free_at = 0;
+            let sent = 0;
+            let in_flight_max = 0;
             Self {
                 bytes_per_ms,
                 delay_ns,
@@ -299,7 +303,8 @@ mod tests {
     /// 50 Mb/s and 100 ms: the bandwidth-delay product is 625,000 bytes.
     #[test]
     fn a_long_link_is_full_and_its_queue_is_short() {
-        let (mut link, mut inflights) = (Link::new(6_250, 100 * MS, MS), Inflights::default());
+        let mut link = Link::new(6_250, 100 * MS, MS);
+        let mut inflights = Inflights::default();
         link.run(&mut inflights, 0, 2_000 * MS);
         let answered = link.run(&mut inflights, 2_000 * MS, 62_000 * MS);
         assert!(answered > 60_000 * 6_250 * 95 / 100, "{answered} bytes");
@@ -321,7 +326,8 @@ mod tests {
 
     #[test]
     fn the_window_follows_a_link_that_changes() {
-        let (mut link, mut inflights) = (Link::new(6_250, 100 * MS, MS), Inflights::default());
+        let mut link = Link::new(6_250, 100 * MS, MS);
+        let mut inflights = Inflights::default();
         link.run(&mut inflights, 0, 20_000 * MS);
         link.bytes_per_ms = 62_500;
         link.run(&mut inflights, 20_000 * MS, 22_000 * MS);

@@ -248,7 +248,8 @@ mod tests {
         }
 
         fn cut(&self, first: Index, entries_max: u64, bytes_max: u64) -> (u64, u64) {
-            let (mut count, mut bytes) = (0, 0);
+            let mut count = 0;
+            let mut bytes = 0;
             if first <= self.compacted.index {
                 return (0, 0);
             }

@@ -68,7 +68,9 @@ impl Membership {
             let part: BTreeSet<NodeId> = words.by_ref().take(count).map(NodeId).collect();
             (part.len() == count).then_some(part)
         };
-        let (voters, voters_outgoing, learners) = (part()?, part()?, part()?);
+        let voters = part()?;
+        let voters_outgoing = part()?;
+        let learners = part()?;
         let lease_ms = u32::try_from(words.next().unwrap_or(0)).ok()?;
         let read = Self { voters, voters_outgoing, learners, lease_ms };
         (read.to_bytes() == content).then_some(read)

@@ -53,7 +53,8 @@ impl Core {
         if !is_settled {
             return false;
         }
-        let (id, members) = (self.config.id, self.configurations.newest());
+        let id = self.config.id;
+        let members = self.configurations.newest();
         let is_level = |peer: &Progress| {
             peer.state == ProgressState::Replicate
                 && peer.match_index == last
@@ -168,7 +169,8 @@ impl Core {
         if !self.relies_on(node) || self.config.has(Mutant::SilentNodeIgnored) {
             return Verdict::Stale;
         }
-        let (was_quiet, due) = (self.is_quiet, self.election_due());
+        let was_quiet = self.is_quiet;
+        let due = self.election_due();
         self.rouse(ctx.now);
         if matches!(self.state, State::Leader(_)) {
             return if was_quiet { Verdict::Ok } else { Verdict::Stale };

@@ -78,7 +78,8 @@ fn tally_half(voters: &[NodeId], vote: &impl Fn(NodeId) -> Option<bool>) -> Tall
     if voters.is_empty() {
         return Tally::Won;
     }
-    let (mut granted, mut missing) = (0, 0);
+    let mut granted = 0;
+    let mut missing = 0;
     for voter in voters {
         match vote(*voter) {
             Some(true) => granted += 1,

@@ -193,7 +193,8 @@ impl Core {
 
     fn take_read(&mut self, context: ReadContext, from: Option<NodeId>, ctx: &mut StepContext<'_>) {
         if self.holds_lease(ctx.now) {
-            let (round, index) = (0, self.commit);
+            let round = 0;
+            let index = self.commit;
             self.answer(Read { context, from, round, index, since: ctx.now }, Some(index), ctx);
         } else {
             self.rouse(ctx.now);
@@ -274,7 +275,8 @@ impl Core {
 
     /// Grants the reads of the rounds that a quorum, including the leader, has acknowledged.
     pub(crate) fn confirm_reads(&mut self, ctx: &mut StepContext<'_>) {
-        let (id, asked) = (self.config.id, self.reads.asked);
+        let id = self.config.id;
+        let asked = self.reads.asked;
         let State::Leader(lead) = &self.state else { return };
         if self.reads.answered == asked {
             return;

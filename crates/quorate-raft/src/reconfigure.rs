@@ -70,7 +70,8 @@ impl Core {
     }
 
     fn append_membership(&mut self, next: Membership, ctx: &mut StepContext<'_>) -> Verdict {
-        let (term, bytes) = (self.term, next.content_bytes());
+        let term = self.term;
+        let bytes = next.content_bytes();
         let range = self.log.append(term, [bytes]);
         self.configurations.push(range.first, next);
         self.stage_append(range, Origin::Membership { term }, ctx);

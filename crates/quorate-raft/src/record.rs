@@ -236,7 +236,9 @@ impl Reader<'_> {
             let count = self.count("number of members")?;
             self.list(count, Self::node)
         };
-        let (voters, voters_outgoing, learners) = (part()?, part()?, part()?);
+        let voters = part()?;
+        let voters_outgoing = part()?;
+        let learners = part()?;
         let value = self.word()?;
         let lease_ms =
             u32::try_from(value).map_err(|_| RecordError::Value { what: "lease", value })?;
@@ -251,7 +253,8 @@ impl Reader<'_> {
         Ok(match self.up_to("kind of fault", 3)? {
             0 => Fault::SyncFailed,
             1 => {
-                let (first, last) = (self.index()?, self.index()?);
+                let first = self.index()?;
+                let last = self.index()?;
                 Fault::Corrupt(crate::EntryRange { first, last })
             }
             2 => Fault::DiskFull,

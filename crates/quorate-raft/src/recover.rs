@@ -146,7 +146,8 @@ impl Core {
         check_hard_state(recovered.hard_state)?;
         let log = read_log(recovered.snapshot.last, &recovered.entries)?;
         check_positions(&log, &recovered)?;
-        let (hard_state, applied) = (recovered.hard_state, recovered.applied);
+        let hard_state = recovered.hard_state;
+        let applied = recovered.applied;
         let configurations = read_memberships(recovered)?;
         Ok(Self::start(config, hard_state, applied, log, configurations, now, Random::new(seed)))
     }
@@ -230,7 +231,8 @@ fn read_log(compacted: EntryId, entries: &[EntryMeta]) -> Result<Log, RecoverErr
     )?;
     let mut log = Log::new(compacted);
     for entry in entries {
-        let (index, before) = (log.last().index.next(), log.last().term);
+        let index = log.last().index.next();
+        let before = log.last().term;
         if entry.term < before || entry.term == Term(0) {
             return Err(RecoverError::TermFalls { index, term: entry.term, before });
         }
@@ -254,7 +256,8 @@ fn read_memberships(recovered: Recovered) -> Result<Configurations, RecoverError
 }
 
 fn check_positions(log: &Log, recovered: &Recovered) -> Result<(), RecoverError> {
-    let (compacted, last) = (log.compacted(), log.last());
+    let compacted = log.compacted();
+    let last = log.last();
     let HardState { term, commit, .. } = recovered.hard_state;
     let EntryId { term: applied_term, index: applied } = recovered.applied;
     if last.term > term {

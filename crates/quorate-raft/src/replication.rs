@@ -140,7 +140,9 @@ impl Replicator<'_> {
             commit = Index(0);
         }
         peer.commit_sent = peer.commit_sent.max(commit);
-        let (term, round, turn) = (self.term, self.round, peer.turn);
+        let term = self.term;
+        let round = self.round;
+        let turn = peer.turn;
         let message = Message::Heartbeat { term, commit, round, turn, quiesce };
         ctx.send(peer.node, self.after, message);
     }
@@ -188,7 +190,8 @@ impl Core {
         sizes: &[u32],
         ctx: &mut StepContext<'_>,
     ) -> Result<Verdict, Reject> {
-        let (leader, last) = (self.leader, self.log.last().index);
+        let leader = self.leader;
+        let last = self.log.last().index;
         let Some((lead, _)) = self.leading() else { return Err(Reject::NotLeader { leader }) };
         if lead.transfer.is_some() {
             return Err(Reject::Transferring);

@@ -27,7 +27,8 @@ impl Core {
     ) -> Result<Verdict, Reject> {
         let due = ctx.now.after(self.config.election_timeout_ns);
         let may_lead = self.quorum.contains(to) && !to.is_witness();
-        let (own, leader) = (to == self.config.id, self.leader);
+        let own = to == self.config.id;
+        let leader = self.leader;
         let Some((lead, _)) = self.leading() else { return Err(Reject::NotLeader { leader }) };
         if !may_lead {
             return Err(Reject::UnknownPeer(to));
@@ -53,7 +54,8 @@ impl Core {
     /// Sends `TimeoutNow` if `peer` is the transfer's target and has the whole log. It is resent at
     /// each of the peer's replies, since it may be lost.
     pub(crate) fn send_timeout_now(&mut self, peer: NodeId, ctx: &mut StepContext<'_>) {
-        let (last, term) = (self.log.last().index, self.term);
+        let last = self.log.last().index;
+        let term = self.term;
         let Some((lead, _)) = self.leading() else { return };
         let chosen = lead.transfer.is_some_and(|transfer| transfer.to == peer);
         if chosen && lead.match_of(peer) == last {

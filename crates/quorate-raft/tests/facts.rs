@@ -51,7 +51,9 @@ fn an_append_that_contradicts_a_committed_entry_is_refused() {
     let mut solo = Solo::new(3, 2, &[1, 1, 1]);
     solo.append(2, id(1, 3), &[], 2);
     let conflict = |index| {
-        let (index, committed, offered) = (Index(index), Term(1), Term(2));
+        let index = Index(index);
+        let committed = Term(1);
+        let offered = Term(2);
         Verdict::Rejected(Reject::Conflict { index, committed, offered })
     };
     assert_eq!(solo.append(3, id(1, 1), &[2, 2], 0), conflict(2));
@@ -244,7 +246,8 @@ fn no_message_raises_the_term_by_more_than_a_jump() {
     for message in messages {
         let mut solo = Solo::new(3, 2, &[1]);
         solo.hear(2, message.clone());
-        let (view, raised) = (solo.core.view(), Term(2 + TERM_JUMP_MAX));
+        let view = solo.core.view();
+        let raised = Term(2 + TERM_JUMP_MAX);
         assert_eq!((view.term, view.leader, view.vote), (raised, None, None), "{message:?}");
         assert_eq!(view.last, id(1, 1), "nothing else is taken in: {message:?}");
         let jump = Notice::TermJump { from: NodeId(2), claimed: far, term: raised };
@@ -310,7 +313,8 @@ fn a_new_leader_answers_reads_before_it_commits_anything_if_nothing_was_open() {
         solo.sync();
         solo.lead();
         solo.give(Event::Read { context: ReadContext(7) });
-        let (term, round) = (solo.core.view().term, 1);
+        let term = solo.core.view().term;
+        let round = 1;
         solo.hear(2, Message::HeartbeatReply { term, round });
         solo.out.reads.clone()
     };

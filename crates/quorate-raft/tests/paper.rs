@@ -250,8 +250,10 @@ fn a_leader_or_a_vote_puts_the_election_off() {
 #[test]
 fn election_timeouts_differ_between_members() {
     let config = crate::solo::config(1);
-    let (timeout, heartbeat) = (config.election_timeout_ns, config.heartbeat_interval_ns);
-    let (mut first, mut next) = (BTreeSet::new(), BTreeSet::new());
+    let timeout = config.election_timeout_ns;
+    let heartbeat = config.heartbeat_interval_ns;
+    let mut first = BTreeSet::new();
+    let mut next = BTreeSet::new();
     for seed in 0..50 {
         let mut solo = Solo::start_with(recovered(3, 0, None, &[]), seed);
         first.insert(solo.core.next_deadline().unwrap().0);

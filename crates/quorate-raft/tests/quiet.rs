@@ -31,7 +31,8 @@ fn quiet_follower() -> Solo {
 
 impl Solo {
     fn answers_candidate(&mut self) -> bool {
-        let (last, pre_vote) = (id(1, 1), true);
+        let last = id(1, 1);
+        let pre_vote = true;
         self.hear(3, Message::RequestVote { term: Term(2), pre_vote, last, transfer: false });
         self.receivers().contains(&3)
     }
@@ -65,7 +66,8 @@ fn a_quiet_follower_that_is_asked_for_votes_asks_whether_its_leader_is_there() {
     solo.answers_candidate();
     assert_eq!(solo.receivers(), [2]);
     let mut solo = quiet_follower();
-    let (last, pre_vote) = (id(1, 1), true);
+    let last = id(1, 1);
+    let pre_vote = true;
     solo.hear(9, Message::RequestVote { term: Term(2), pre_vote, last, transfer: false });
     assert!(solo.core.view().is_quiet, "who left and lacks nothing wakes nobody");
 }
@@ -127,7 +129,9 @@ fn a_quiet_leader_is_woken_by_whoever_does_not_agree() {
 #[test]
 fn a_late_refusal_of_a_later_term_wakes_whoever_is_quiet() {
     for mut solo in [quiet_leader(), quiet_follower()] {
-        let (term, pre_vote, granted) = (Term(9), false, false);
+        let term = Term(9);
+        let pre_vote = false;
+        let granted = false;
         solo.hear(3, Message::RequestVoteReply { term, pre_vote, granted });
         assert_eq!(solo.core.view().leader, None);
         assert!(solo.core.next_deadline().is_some());

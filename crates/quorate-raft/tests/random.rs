@@ -26,7 +26,8 @@ fn config(dice: &mut Dice) -> Config {
 }
 
 fn weather(dice: &mut Dice) -> Weather {
-    let (slow_net, slow_disk) = (dice.chance(20), dice.chance(20));
+    let slow_net = dice.chance(20);
+    let slow_disk = dice.chance(20);
     Weather {
         loss_percent: if dice.chance(50) { dice.below(30) } else { 0 },
         duplicate_percent: dice.below(20),
@@ -248,7 +249,8 @@ fn a_witness_is_never_the_only_one_that_knows_more() {
         let witness = NodeId::witness(1);
         let voters = [NodeId(1), NodeId(2), witness].into();
         let mut cluster = Cluster::of_members(&config, [voters, [].into(), [].into()], seed);
-        let (mut commits, mut dice) = (Index(0), Dice::new(seed));
+        let mut commits = Index(0);
+        let mut dice = Dice::new(seed);
         for round in 0..20 {
             assert!(cluster.run_until(20 * timeout, |cluster| cluster.leader().is_some()));
             let leader = cluster.leader().unwrap();
@@ -345,7 +347,9 @@ fn seeds() -> u64 {
 
 #[test]
 fn any_mix_of_faults_is_safe_and_ends_in_progress() {
-    let (mut elections, mut grants, mut commits) = (0, 0, 0);
+    let mut elections = 0;
+    let mut grants = 0;
+    let mut commits = 0;
     for seed in 0..seeds() {
         let cluster =
             std::panic::catch_unwind(|| run(seed, 250)).unwrap_or_else(|_| panic!("seed {seed}"));

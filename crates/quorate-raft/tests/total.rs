@@ -43,7 +43,9 @@ fn entries(dice: &mut Dice) -> Vec<EntryMeta> {
 
 fn membership(dice: &mut Dice) -> Membership {
     let mut some = |most| (0..dice.below(most)).map(|_| NodeId(dice.below(6))).collect();
-    let (voters, voters_outgoing, learners) = (some(5), some(2), some(2));
+    let voters = some(5);
+    let voters_outgoing = some(2);
+    let learners = some(2);
     let lease_ms = if dice.chance(30) { 1 << dice.below(32) } else { 0 };
     Membership { voters, voters_outgoing, learners, lease_ms }
 }
@@ -63,7 +65,8 @@ fn message<'a>(
 ) -> Message<&'a [EntryMeta]> {
     let term = if dice.chance(70) { view.0 } else { Term(number(dice)) };
     let prev = if dice.chance(50) { view.1 } else { entry_id(dice) };
-    let (index, round) = (Index(number(dice)), dice.below(3));
+    let index = Index(number(dice));
+    let round = dice.below(3);
     match dice.below(11) {
         0 => {
             let last = prev;
@@ -154,9 +157,12 @@ fn torment(seed: u64, steps: u64, seen: &mut [u64; 4]) {
         Config { reads_max: 3, inflight_appends_max: 2, append_entries_max: 3, ..config(1) };
     let mut core =
         Core::recover(config, recovered(voters, 3, None, &[1, 1, 2]), Mono(0), seed).unwrap();
-    let (mut out, mut now, mut token) = (Effects::default(), Mono(0), IoToken(0));
+    let mut out = Effects::default();
+    let mut now = Mono(0);
+    let mut token = IoToken(0);
     for _ in 0..steps {
-        let (before, past) = (core.clone(), Past::of(&core));
+        let before = core.clone();
+        let past = Past::of(&core);
         now = if dice.chance(30) {
             core.next_deadline().unwrap_or(now).max(now)
         } else {
@@ -218,8 +224,11 @@ fn any_two_logs_are_repaired_in_as_many_refusals_as_terms() {
     for seed in 0..60 {
         let mut dice = Dice::new(seed);
         let mut cluster = Cluster::new(&Config { id: NodeId(0), ..Config::default() }, 3, 0, seed);
-        let (common, one, other) = (dice.below(40), dice.below(200), dice.below(200));
-        let (one, other) = (tail(&mut dice, 0, one), tail(&mut dice, 1, other));
+        let common = dice.below(40);
+        let one = dice.below(200);
+        let other = dice.below(200);
+        let one = tail(&mut dice, 0, one);
+        let other = tail(&mut dice, 1, other);
         for (node, tail) in [(1, &one), (2, &one), (3, &other)] {
             let terms: Vec<u64> = (0..common).map(|_| 1).chain(tail.iter().copied()).collect();
             cluster.forge(NodeId(node), &terms, 500);

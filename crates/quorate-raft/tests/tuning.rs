@@ -47,7 +47,8 @@ fn margin_applies_only_to_a_leader_with_frequent_heartbeats() {
 
 #[test]
 fn full_timeout_outlasts_a_pause_until_a_margin_applies() {
-    let (mut solo, mut full) = (Solo::adaptive(), Tuning::default());
+    let mut solo = Solo::adaptive();
+    let mut full = Tuning::default();
     full.waits_full_timeout = true;
     solo.core.tune(solo.now, full);
     assert!((1000..1015).contains(&wait_after(&mut solo, 5_000, 100)));

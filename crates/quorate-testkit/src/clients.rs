@@ -191,7 +191,8 @@ impl<T: Test> World<'_, T> {
         let Some(member) = self.members.get_mut(at) else { return };
         member.tell_time(self.now);
         let Some(running) = &mut member.running else { return };
-        let (heard, first) = (Arc::clone(&self.heard), running.member.clone());
+        let heard = Arc::clone(&self.heard);
+        let first = running.member.clone();
         let handles = Rc::clone(&running.handles);
         running.calls.push(Box::pin(async move {
             let attempt = async {
@@ -279,7 +280,8 @@ impl<T: Test> World<'_, T> {
     fn look(&mut self, state: &Held<T::Machine>, question: Question) -> Result<String, Breach> {
         let Question { group, floor, random, .. } = question;
         let state = state.lock();
-        let (said, index) = (self.test.read(&state.machine, &mut random.clone()), state.index);
+        let said = self.test.read(&state.machine, &mut random.clone());
+        let index = state.index;
         let words = format!("{said:?} (after index {index})");
         self.judges.of_mut(group).read(Read { index, random, said, floor })?;
         Ok(words)

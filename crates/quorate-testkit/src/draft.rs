@@ -148,7 +148,8 @@ impl Draft {
     /// Draws a run from `seed` within the limits of `plan`.
     pub(crate) fn new(plan: &Plan, seed: u64) -> Self {
         let random = &mut Random::fork(seed, 0);
-        let (least, most) = (*plan.members.start(), *plan.members.end());
+        let least = *plan.members.start();
+        let most = *plan.members.end();
         let members = least.max(1) + random.position(most.saturating_sub(least.max(1)) + 1);
         let clients = 1 + random.position(4);
         let count = random.below(plan.faults + 1);

@@ -25,7 +25,8 @@ pub(crate) fn state_difference(place: &str, one: (&str, &[u8]), other: (&str, &[
         let shown = shown.get(..SHOWN_MAX).unwrap_or(shown);
         format!("{} bytes, \"{}\"", bytes.len(), shown.escape_ascii())
     };
-    let (first, second) = (part(one.1), part(other.1));
+    let first = part(one.1);
+    let second = part(other.1);
     let start = if from > 0 { format!(", shown from byte {from}") } else { String::new() };
     format!("{place}{start}:\n  {}: {first}\n  {}: {second}", one.0, other.0)
 }

@@ -20,7 +20,8 @@ impl<T: Test> World<'_, T> {
             return Ok(());
         };
         for status in running.member.group_statuses().into_iter().filter(|it| it.id != 0) {
-            let (group, id) = (status.id, running.member.id());
+            let group = status.id;
+            let id = running.member.id();
             let is_drawn = |text: String| text.contains(BUSY) || text.contains(BROKEN);
             if let Some(error) = status.failure.filter(|it| !is_drawn(it.to_string())) {
                 let evidence = format!("the replica at member {id} failed: {error}");
@@ -53,7 +54,8 @@ impl<T: Test> World<'_, T> {
             for group in 1..=self.draft.groups {
                 let status = running.member.group_status(group);
                 let state = status.map_or(ReplicaState::Absent, |status| status.replica);
-                let (index, last) = (member.index(group), self.judges.of(group).last());
+                let index = member.index(group);
+                let last = self.judges.of(group).last();
                 let is_settled = match self.operator.placement.groups.get(&group) {
                     Some(members) if members.contains(&number) => {
                         state == ReplicaState::Open && index == Some(last)
@@ -62,7 +64,8 @@ impl<T: Test> World<'_, T> {
                     None => state == ReplicaState::Absent,
                 };
                 if !is_settled {
-                    let (id, index) = (number + 1, index.unwrap_or(0));
+                    let id = number + 1;
+                    let index = index.unwrap_or(0);
                     found.push(format!(
                         "group {group} is {state:?} at member {id}, at index {index} of {last}"
                     ));

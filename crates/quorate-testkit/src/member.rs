@@ -150,7 +150,8 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         if !self.has_groups {
             return config;
         }
-        let (opens, deletes) = (Arc::clone(machines), Arc::clone(machines));
+        let opens = Arc::clone(machines);
+        let deletes = Arc::clone(machines);
         simulation::with_groups(config, move |group| opens.open(group))
             .on_group_deleted(move |group| deletes.delete(group))
             .keep_set_aside(self.keeps_set_aside)
@@ -166,7 +167,8 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
     pub(crate) fn start(&mut self, now: u64, machines: Arc<Machines<M>>) -> anyhow::Result<()> {
         self.boots += 1;
         self.tell_time(now);
-        let (outbox, jobs) = (Arc::<Outbox>::default(), OwnBacklog::default());
+        let outbox = Arc::<Outbox>::default();
+        let jobs = OwnBacklog::default();
         let mut random = Random::fork(self.random.draw(), 0);
         let env = Env {
             vfs: Arc::new(self.disk.clone()),

@@ -124,7 +124,8 @@ impl Placement {
     /// Takes `member` out of all groups, and moves those that are on it alone. The removal itself
     /// must wait for these moves. `None` if such a group has nowhere to go.
     fn drain(&mut self, member: usize) -> Option<Vec<Step>> {
-        let (mut groups, mut steps) = (self.groups.clone(), Vec::new());
+        let mut groups = self.groups.clone();
+        let mut steps = Vec::new();
         for (group, members) in &mut groups {
             members.remove(&member);
             if members.is_empty() {

@@ -36,9 +36,12 @@ impl<T: Test> World<'_, T> {
         else {
             return Ok(());
         };
-        let (at, asked, group) = (client.member, question.number, question.group);
+        let at = client.member;
+        let asked = question.number;
+        let group = question.group;
         let request = requests.get(&group).copied();
-        let (shown, sealed) = (self.test.show(command), seal(asked, command));
+        let shown = self.test.show(command);
+        let sealed = seal(asked, command);
         client.question = Some(question.clone());
         let what = request.map_or("to open a session".into(), |it| format!("as {it}: {shown}"));
         let who = format!("client {} asks member {}{}", number + 1, at + 1, in_group(group));

@@ -319,7 +319,8 @@ impl<'a, T: Test> World<'a, T> {
         for (group, judge) in self.judges.all().filter(|_| !self.is_in_disaster) {
             let outcome = judge.look();
             for (member, index) in std::mem::take(&mut judge.restores) {
-                let (id, of) = (member + 1, in_group(group));
+                let id = member + 1;
+                let of = in_group(group);
                 self.story.tell(
                     self.now,
                     format!("member {id} restores a snapshot of index {index}{of}"),
@@ -376,7 +377,8 @@ impl<'a, T: Test> World<'a, T> {
         else {
             return Ok(());
         };
-        let (who, mut survivors) = (format!("member {} starts", number + 1), BTreeMap::new());
+        let who = format!("member {} starts", number + 1);
+        let mut survivors = BTreeMap::new();
         for (group, machine) in std::mem::take(&mut member.survivors) {
             let index = if self.is_in_disaster {
                 Ok(machine.applied_on_disk().unwrap_or(0))

@@ -55,7 +55,8 @@ impl Machine for Store {
 async fn answer(store: &Replica<Store>, line: &str) -> Result<String, quorate::Error> {
     let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
     let (key, value) = rest.split_once(' ').unwrap_or((rest, ""));
-    let (key, value) = (key.to_owned(), value.to_owned());
+    let key = key.to_owned();
+    let value = value.to_owned();
     let command = match verb {
         "get" => return store.read(|store| format!("{:?}", store.0.get(&key))).await,
         "scan" => return store.read(|store| format!("{:?}", store.0.range(key..))).await,

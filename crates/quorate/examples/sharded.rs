@@ -136,7 +136,8 @@ async fn main() -> Result<(), BoxError> {
         }
         _ => return Err("usage: sharded DIRECTORY HOST SHARDS ID [found]".into()),
     };
-    let (shards, id) = (shards.parse::<std::num::NonZeroU64>()?.get(), id.parse::<u64>()?);
+    let shards = shards.parse::<std::num::NonZeroU64>()?.get();
+    let id = id.parse::<u64>()?;
     let members = (1..=4).map(|id| (id, format!("{host}:{}", 7300 + id)));
     // The library calls the factory whenever a shard is to run here: at a start, or after a move.
     let cluster = Config::founder(format!("{directory}/{id}"), id, members)

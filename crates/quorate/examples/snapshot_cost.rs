@@ -97,7 +97,8 @@ async fn measure(
     member: &Replica<Blocks>,
     is_over: impl Fn() -> bool,
 ) -> Result<Duration, BoxError> {
-    let (mut times, start) = (Vec::new(), Instant::now());
+    let mut times = Vec::new();
+    let start = Instant::now();
     let command = Command::Ignore("x".repeat(128));
     while times.is_empty() || !is_over() {
         let began = Instant::now();
@@ -107,7 +108,8 @@ async fn measure(
     times.sort_unstable();
     let at = |percent: usize| times.get((times.len() - 1) * percent / 100).copied();
     let [p50, p99, max] = [50, 99, 100].map(|percent| at(percent).unwrap_or_default());
-    let (count, took) = (times.len(), start.elapsed());
+    let count = times.len();
+    let took = start.elapsed();
     println!(
         "{name}: {count} proposals in {took:.1?}, p50 {p50:.2?}, p99 {p99:.2?}, max {max:.2?}"
     );
@@ -118,8 +120,10 @@ async fn measure(
 async fn main() -> Result<(), BoxError> {
     let argument = |place| env::args().nth(place).map(|text| text.parse::<u64>()).transpose();
     let size = argument(1)?.ok_or("snapshot_cost MIB [MEMBERS [PORT]]")?;
-    let (count, port) = (argument(2)?.unwrap_or(1), argument(3)?.unwrap_or(7130));
-    let (directory, before) = (tempfile::tempdir()?, memory("VmRSS")?);
+    let count = argument(2)?.unwrap_or(1);
+    let port = argument(3)?.unwrap_or(7130);
+    let directory = tempfile::tempdir()?;
+    let before = memory("VmRSS")?;
     let address = |id: u64| format!("127.0.0.1:{}", port + id);
     let path = |id: u64| directory.path().join(id.to_string());
     let config = |id| Config::founder(path(id), id, (1..=count).map(|id| (id, address(id))));
@@ -154,7 +158,8 @@ async fn main() -> Result<(), BoxError> {
     // A restart with a small snapshot count compacts the log, so a new member needs the snapshot.
     drop(members);
     let members = open_all(Start::Resume, 2).await?;
-    let (first, new) = (members.first().ok_or("there are no members")?, count + 1);
+    let first = members.first().ok_or("there are no members")?;
+    let new = count + 1;
     first.add_learner(new, address(new)).await?;
     for member in &members {
         member.read(|_| ()).await?;
@@ -166,7 +171,8 @@ async fn main() -> Result<(), BoxError> {
     let joined = joining.open(Start::Resume, Blocks::default()).await?;
     let blocks = joined.read(|state| state.0.len()).await?;
     let installs = joined.metrics().into_iter().find(|it| it.name.ends_with("installed_total"));
-    let (took, installs) = (began.elapsed(), installs.map_or(0.0, |metric| metric.value));
+    let took = began.elapsed();
+    let installs = installs.map_or(0.0, |metric| metric.value);
     println!("a new member has {blocks} MiB after {took:.1?}, from {installs} snapshot");
     Ok(())
 }

@@ -65,7 +65,8 @@ impl Config {
         me: u64,
         founders: impl IntoIterator<Item = (u64, A)>,
     ) -> Self {
-        let (mut members, mut repeated_id) = (BTreeMap::new(), None);
+        let mut members = BTreeMap::new();
+        let mut repeated_id = None;
         for (id, address) in founders {
             if members.insert(id, address.into()).is_some() {
                 repeated_id = Some(id);
@@ -232,7 +233,9 @@ impl Config {
             }
         }
         let member = |(&id, address): (&u64, &String)| {
-            let (id, name, peer_urls) = (NodeId(id), id.to_string(), vec![address.clone()]);
+            let name = id.to_string();
+            let id = NodeId(id);
+            let peer_urls = vec![address.clone()];
             (id, MemberConfig { id, name, peer_urls })
         };
         let members: BTreeMap<_, _> = self.members.iter().map(member).collect();

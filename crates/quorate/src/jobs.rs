@@ -78,10 +78,13 @@ mod tests {
 
     #[test]
     fn jobs_beyond_the_limit_wait_for_a_thread() {
-        let (pool, gate) = (JobPool::default(), Arc::new(Mutex::new(1_u32)));
-        let (closed, (done, outcomes)) = (gate.lock(), mpsc::channel());
+        let pool = JobPool::default();
+        let gate = Arc::new(Mutex::new(1_u32));
+        let closed = gate.lock();
+        let (done, outcomes) = mpsc::channel();
         for _ in 0..100 {
-            let (gate, done) = (Arc::clone(&gate), done.clone());
+            let gate = Arc::clone(&gate);
+            let done = done.clone();
             pool.run("test", Box::new(move || done.send(*gate.lock()).unwrap())).unwrap();
         }
         assert_eq!(pool.0.lock()["test"].waiting.len(), 100 - JOB_THREADS_MAX);

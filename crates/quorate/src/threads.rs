@@ -98,7 +98,8 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     // From here on an error drops the member, which stops the threads started so far.
     let member = Member::new(Arc::clone(&process), state, Some(Arc::clone(&threads)));
     let raft = RaftThreads::new(raft, log, config.heartbeat_interval);
-    let (standby, link) = (Arc::clone(&raft), Arc::clone(&threads.link));
+    let standby = Arc::clone(&raft);
+    let link = Arc::clone(&threads.link);
     threads.spawn("raft", move || raft.drive())?;
     threads.spawn("raft-standby", move || standby.stand_by())?;
     threads.spawn_apply(apply)?;

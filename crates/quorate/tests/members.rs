@@ -302,7 +302,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 fn calls_end_on_any_executor() {
     let (member, _root) = alone();
     let runtime = || tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (first, second) = (runtime(), runtime());
+    let first = runtime();
+    let second = runtime();
     assert_eq!(first.block_on(member.propose(&"a".into())), Ok(1));
     assert_eq!(second.block_on(member.propose(&"b".into())), Ok(2));
     first.block_on(async { assert_eq!(block_on(member.propose(&"c".into())), Ok(3)) });
@@ -361,7 +362,8 @@ impl Machine for Tired {
 /// The thread that stops the member must not wait for itself.
 #[test]
 fn whoever_hears_of_the_end_may_drop_the_last_handle() {
-    let (root, own) = (tempfile::tempdir().unwrap(), Arc::new(Mutex::new(None)));
+    let root = tempfile::tempdir().unwrap();
+    let own = Arc::new(Mutex::new(None));
     let config = Config::founder(root.path(), 1, [(1, "127.0.0.1:0")]);
     let member = config.launch(Tired(Arc::clone(&own))).unwrap();
     let cx = &mut Context::from_waker(Waker::noop());

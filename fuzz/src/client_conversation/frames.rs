@@ -73,7 +73,8 @@ pub(crate) fn outcome_of_first_call(heard: &[u8]) -> Option<bool> {
     let mut bytes = 0;
     while rest.len() >= 9 {
         let len = u32::from_be_bytes([0, rest[0], rest[1], rest[2]]) as usize;
-        let (kind, flags) = (rest[3], rest[4]);
+        let kind = rest[3];
+        let flags = rest[4];
         let stream = u32::from_be_bytes([rest[5], rest[6], rest[7], rest[8]]);
         if rest.len() < 9 + len {
             return None;

@@ -54,7 +54,9 @@ impl Frame {
     pub(crate) fn take(bytes: &mut BytesMut) -> Option<Self> {
         let len = Self::announced(bytes).filter(|len| bytes.len() >= HEAD_BYTES + len)?;
         bytes.advance(3);
-        let (kind, flags, stream) = (bytes.get_u8(), bytes.get_u8(), bytes.get_u32() & U31_MAX);
+        let kind = bytes.get_u8();
+        let flags = bytes.get_u8();
+        let stream = bytes.get_u32() & U31_MAX;
         Some(Self { kind, flags, stream, payload: bytes.split_to(len).freeze() })
     }
 

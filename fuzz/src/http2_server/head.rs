@@ -39,7 +39,8 @@ pub(crate) enum BadHead {
 
 /// The fields of a block, up to the limit, and the size of all. `None` if it is invalid.
 pub(crate) fn decode(decoder: &mut Decoder<'_>, block: &[u8]) -> Option<(Fields, usize)> {
-    let (mut fields, mut bytes) = (Vec::new(), 0);
+    let mut fields = Vec::new();
+    let mut bytes = 0;
     let decoded = decoder.decode_with_cb(block, |name, value| {
         bytes += name.len() + value.len() + 32;
         if bytes <= LIST_BYTES_MAX + 1024 {
@@ -79,7 +80,8 @@ fn resizes_after_a_field(mut block: &[u8]) -> bool {
 fn integer(bits: u32, block: &mut &[u8]) -> usize {
     let mut next = || usize::from(*block.split_off_first().expect("the block was decoded"));
     let max = (1 << bits) - 1;
-    let (mut value, mut shift) = (next() & max, 0);
+    let mut value = next() & max;
+    let mut shift = 0;
     let mut has_more = value == max;
     while has_more {
         let byte = next();
@@ -102,7 +104,8 @@ impl Head {
         let [method, scheme, path, authority] = known;
         let (mut head, ()) = Request::new(()).into_parts();
         head.method = Method::from_bytes(method?).ok().filter(|it| it != Method::CONNECT)?;
-        let (scheme, mut uri) = (Scheme::try_from(scheme?).ok()?, Parts::default());
+        let scheme = Scheme::try_from(scheme?).ok()?;
+        let mut uri = Parts::default();
         uri.path_and_query = Some(PathAndQuery::try_from(path.filter(|it| !it.is_empty())?).ok()?);
         if let Some(authority) = authority {
             let authority = Authority::try_from(authority).or("invalid".parse()).ok();

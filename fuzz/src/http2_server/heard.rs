@@ -174,7 +174,8 @@ impl Heard {
         );
         assert!(call.reply.has_head && !call.reply.has_ended, "data outside a response");
         if let Some(expected) = expected_body(call) {
-            let (mut expected, mut data) = (expected, &*frame.payload);
+            let mut expected = expected;
+            let mut data = &*frame.payload;
             expected.advance(call.reply.bytes);
             while !data.is_empty() {
                 let part = data.split_off(..data.len().min(expected.chunk().len())).unwrap();

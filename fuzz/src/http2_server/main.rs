@@ -118,7 +118,8 @@ impl Client {
         let server = serve_connection(&transport, vec![Arc::new(Mirror)], Box::new(socket.clone()));
         let mut server = server.expect("one service");
         let meter = Arc::new(Mutex::new(Meter::default()));
-        let (metered, budget) = (Arc::clone(&meter), Arc::clone(&transport));
+        let metered = Arc::clone(&meter);
+        let budget = Arc::clone(&transport);
         let serving = tokio::spawn(poll_fn(move |cx| {
             let mut polled = Poll::Pending;
             let heap = allocation_counter::measure(|| polled = server.as_mut().poll(cx));
@@ -128,7 +129,8 @@ impl Client {
             assert!(meter.polls < POLLS_MAX, "the server spins");
             meter.heap_bytes += heap.bytes_current;
             // A growing buffer may have twice the room that it uses.
-            let (held, charged) = (meter.heap_bytes, budget.memory_load().used.cast_signed());
+            let held = meter.heap_bytes;
+            let charged = budget.memory_load().used.cast_signed();
             assert!(held <= UNCHARGED_BYTES_MAX + 2 * charged, "{held} held, {charged} charged");
             polled
         }));

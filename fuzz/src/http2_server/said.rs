@@ -151,7 +151,10 @@ impl Said {
 
     /// Whether the server may end the connection though no frame is wrong by itself.
     pub(crate) fn may_exceed_limit(&self) -> bool {
-        self.may_overflow || self.has_reused_stream || self.pings > PINGS_MAX || self.errors > self.errors_max
+        self.may_overflow
+            || self.has_reused_stream
+            || self.pings > PINGS_MAX
+            || self.errors > self.errors_max
     }
 
     /// Bytes that help to complete the frame or header block that is begun.
@@ -251,7 +254,8 @@ impl Said {
     }
 
     fn data(&mut self, frame: &Frame) -> Checked {
-        let (data, len) = (unpadded(frame)?, frame.payload.len() as i64);
+        let data = unpadded(frame)?;
+        let len = frame.payload.len() as i64;
         self.own_window -= len;
         self.may_overflow |= self.own_window < 0;
         self.on_call(frame.stream, |call| {

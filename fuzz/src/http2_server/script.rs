@@ -102,13 +102,15 @@ impl<'a> Script<'a> {
             }
             18 => {
                 // The last two exceed the server's windows, unless it reads.
-                let (stream, frames) = (self.stream(), [1, 2, 2, 3, 3, 9, 65, 257][self.below(8)]);
+                let stream = self.stream();
+                let frames = [1, 2, 2, 3, 3, 9, 65, 257][self.below(8)];
                 for part in LARGE.chunks_exact(FRAME_BYTES).cycle().take(frames) {
                     self.queue(DATA, 0, stream, part);
                 }
             }
             19 => {
-                let (stream, block) = (self.stream(), self.fields()?);
+                let stream = self.stream();
+                let block = self.fields()?;
                 self.headers(stream, END_STREAM, &block);
             }
             20 | 21 => {
@@ -134,7 +136,8 @@ impl<'a> Script<'a> {
                 _ => self.queue(SETTINGS, ACK, 0, &[]),
             },
             26 => {
-                let (kind, flags) = (self.byte() % 11, self.byte());
+                let kind = self.byte() % 11;
+                let flags = self.byte();
                 let stream = if self.byte() < 128 { self.stream() } else { self.below(8) as u32 };
                 let payload = self.raw();
                 self.queue(kind, flags, stream, payload);
@@ -147,7 +150,8 @@ impl<'a> Script<'a> {
                 _ => return Ok(Step::HangUp),
             },
             _ if self.repeated.is_none() => {
-                let (times, body) = ([2, 3, 5, 20, 70, 300][self.below(6)], self.raw());
+                let times = [2, 3, 5, 20, 70, 300][self.below(6)];
+                let body = self.raw();
                 let rest = std::mem::replace(&mut self.input, Unstructured::new(&[]));
                 self.repeated = Some((body, times, rest));
             }

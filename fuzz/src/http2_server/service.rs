@@ -22,7 +22,8 @@ use quorate_rpc::{
 pub(crate) const LATE: Duration = Duration::from_millis(1100);
 /// More than a window, and than a call's share of a turn.
 pub(crate) static LARGE: [u8; 150_000] = {
-    let (mut bytes, mut at) = ([0; _], 0);
+    let mut bytes = [0; _];
+    let mut at = 0;
     while at < bytes.len() {
         bytes[at] = (at % 251) as u8;
         at += 1;
@@ -128,8 +129,8 @@ impl Service for Mirror {
                     if behaviour == Behaviour::Late {
                         tokio::time::sleep(LATE).await;
                     }
-                    let (mut all, mut charge) =
-                        (description.to_vec(), connection.account.charge(0));
+                    let mut all = description.to_vec();
+                    let mut charge = connection.account.charge(0);
                     while let Some(frame) = body.frame().await {
                         all.extend_from_slice(
                             frame.expect("its stream is open").data_ref().unwrap(),

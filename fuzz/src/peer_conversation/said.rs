@@ -140,7 +140,8 @@ fn answer(input: &mut Unstructured<'_>, seen: &mut Seen) -> Result<Option<(usize
             PeerMessage::SnapshotAck { group: GROUP, transfer, progress }
         }
         PeerMessage::SnapshotAsk { transfer, part, .. } => {
-            let (last, names) = (input.arbitrary()?, content(input)?);
+            let last = input.arbitrary()?;
+            let names = content(input)?;
             PeerMessage::SnapshotHas { group: GROUP, transfer, part, last, names }
         }
         PeerMessage::ServiceRequest { id, body } => PeerMessage::ServiceReply { id, body },
@@ -165,12 +166,15 @@ fn raw(input: &mut Unstructured<'_>) -> Result<Option<PeerMessage>> {
 /// What no vote, no acknowledgement and no claim to lead is in.
 fn message(input: &mut Unstructured<'_>, seen: &Seen) -> Result<PeerMessage> {
     let mut number = || number(input, seen);
-    let (term, round, group) = (Term(number()?), number()?, GROUP);
+    let term = Term(number()?);
+    let round = number()?;
+    let group = GROUP;
     let mut index = || number().map(Index);
     let last = EntryId { term: Term(index()?.0), index: index()? };
     Ok(match input.int_in_range(0..=13)? {
         0 => {
-            let (pre_vote, transfer) = (input.arbitrary()?, input.arbitrary()?);
+            let pre_vote = input.arbitrary()?;
+            let transfer = input.arbitrary()?;
             raft(Message::RequestVote { term, pre_vote, last, transfer })
         }
         1 => raft(Message::RequestVoteReply { term, pre_vote: input.arbitrary()?, granted: false }),
@@ -192,7 +196,8 @@ fn message(input: &mut Unstructured<'_>, seen: &Seen) -> Result<PeerMessage> {
             }
         }
         7 => {
-            let (next, gap) = (last.index.0, input.arbitrary()?);
+            let next = last.index.0;
+            let gap = input.arbitrary()?;
             PeerMessage::ForwardAck { group, term, incarnation: round, next, gap }
         }
         8 => {
@@ -202,11 +207,14 @@ fn message(input: &mut Unstructured<'_>, seen: &Seen) -> Result<PeerMessage> {
         9 => PeerMessage::ServiceRequest { id: round, body: service(input)? },
         10 => PeerMessage::ServiceReply { id: round, body: service(input)? },
         11 => {
-            let (part, piece_bytes) = (last.index.0, input.arbitrary()?);
+            let part = last.index.0;
+            let piece_bytes = input.arbitrary()?;
             PeerMessage::SnapshotAsk { group, transfer: round, part, piece_bytes }
         }
         12 => {
-            let (part, last, names) = (last.index.0, input.arbitrary()?, content(input)?);
+            let part = last.index.0;
+            let last = input.arbitrary()?;
+            let names = content(input)?;
             PeerMessage::SnapshotHas { group, transfer: round, part, last, names }
         }
         _ => {
@@ -223,7 +231,9 @@ fn message(input: &mut Unstructured<'_>, seen: &Seen) -> Result<PeerMessage> {
 /// Votes, acknowledgements and claims to lead.
 fn lie(input: &mut Unstructured<'_>, seen: &Seen) -> Result<PeerMessage> {
     let mut number = || number(input, seen);
-    let (term, round, commit) = (Term(number()?), number()?, Index(number()?));
+    let term = Term(number()?);
+    let round = number()?;
+    let commit = Index(number()?);
     let prev = EntryId { term: Term(number()?), index: Index(number()?) };
     Ok(match input.int_in_range(0..=6)? {
         0 => raft(Message::RequestVoteReply { term, pre_vote: input.arbitrary()?, granted: true }),
@@ -309,7 +319,9 @@ fn entry(input: &mut Unstructured<'_>, term: Term) -> Result<Entry> {
 fn snapshot(input: &mut Unstructured<'_>, last: EntryId) -> Result<SnapshotMeta> {
     let mut members =
         || Ok(list(input, |input| input.arbitrary().map(NodeId))?.into_iter().collect());
-    let (voters, voters_outgoing, learners) = (members()?, members()?, members()?);
+    let voters = members()?;
+    let voters_outgoing = members()?;
+    let learners = members()?;
     let membership = Membership { voters, voters_outgoing, learners, lease_ms: input.arbitrary()? };
     Ok(SnapshotMeta { last, membership })
 }

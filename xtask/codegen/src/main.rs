@@ -52,7 +52,8 @@ const WITH_KEY_ERROR: [&str; 14] = [
 fn main() -> Result<()> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     let finish = if std::env::args().any(|argument| argument == "--check") { check } else { write };
-    let (etcd, tikv) = (crates.join("etcd/etcd-proto"), crates.join("extensions/tikv/tikv-proto"));
+    let etcd = crates.join("etcd/etcd-proto");
+    let tikv = crates.join("extensions/tikv/tikv-proto");
     finish(&etcd.join("src/generated"), &generate(&etcd)?)?;
     finish(&tikv.join("src/generated"), &generate_kvproto(&tikv)?)
 }
@@ -61,7 +62,8 @@ fn main() -> Result<()> {
 type Generated = BTreeMap<String, String>;
 
 fn generate(root: &Path) -> Result<Generated> {
-    let descriptors = protox::compile(FILES, [root.join("proto")]).context("compile the protocol definitions")?;
+    let descriptors =
+        protox::compile(FILES, [root.join("proto")]).context("compile the protocol definitions")?;
     let messages = temporary("messages")?;
     prost_build::Config::new()
         .bytes(["."])
@@ -90,7 +92,8 @@ fn generate(root: &Path) -> Result<Generated> {
 }
 
 fn generate_kvproto(root: &Path) -> Result<Generated> {
-    let descriptors = protox::compile(KVPROTO_FILES, [root.join("proto")]).context("compile kvproto")?;
+    let descriptors =
+        protox::compile(KVPROTO_FILES, [root.join("proto")]).context("compile kvproto")?;
     let messages = temporary("kvproto")?;
     let mut config = prost_build::Config::new();
     config.bytes(["."]).btree_map(["."]).boxed("region_error").out_dir(&messages);
@@ -111,7 +114,8 @@ fn read(directory: &Path, ending: &str) -> Result<Generated> {
     let mut files = Generated::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        let stem = path.file_stem().context("a file without a name")?.to_string_lossy().into_owned();
+        let stem =
+            path.file_stem().context("a file without a name")?.to_string_lossy().into_owned();
         let text = fs::read_to_string(&path)?;
         if text.lines().any(|line| !line.starts_with("//") && !line.trim().is_empty()) {
             files.insert(format!("{stem}{ending}"), text);

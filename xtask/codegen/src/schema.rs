@@ -5,7 +5,8 @@ use std::fmt::Write;
 use anyhow::{Result, bail};
 use prost::Message;
 use prost_types::{
-    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet,
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    FileDescriptorSet,
     field_descriptor_proto::{Label, Type},
 };
 
@@ -24,8 +25,16 @@ fn file(file: &FileDescriptorProto, out: &mut String, types: &mut String) -> Res
     let qualified = |name: &str| format!("{package}.{name}");
     let services: Vec<_> = file.service.iter().map(|service| qualified(service.name())).collect();
     let enums: Vec<_> = file.enum_type.iter().map(|values| qualified(values.name())).collect();
-    writeln!(out, "    File {{\n        name: {:?},\n        imports: &{:?},", file.name(), file.dependency)?;
-    writeln!(out, "        services: &{services:?},\n        enums: &{enums:?},\n        messages: &[")?;
+    writeln!(
+        out,
+        "    File {{\n        name: {:?},\n        imports: &{:?},",
+        file.name(),
+        file.dependency
+    )?;
+    writeln!(
+        out,
+        "        services: &{services:?},\n        enums: &{enums:?},\n        messages: &["
+    )?;
     for described in &file.message_type {
         writeln!(out, "            &{},", identifier(&qualified(described.name())))?;
         message(package, described, types)?;
@@ -34,8 +43,12 @@ fn file(file: &FileDescriptorProto, out: &mut String, types: &mut String) -> Res
     for (service, name) in file.service.iter().zip(&services) {
         for method in &service.method {
             let path = format!("/{name}/{}", method.name());
-            let (request, response) = (identifier(method.input_type()), identifier(method.output_type()));
-            writeln!(out, "            Rpc {{ path: {path:?}, request: &{request}, response: &{response} }},")?;
+            let request = identifier(method.input_type());
+            let response = identifier(method.output_type());
+            writeln!(
+                out,
+                "            Rpc {{ path: {path:?}, request: &{request}, response: &{response} }},"
+            )?;
         }
     }
     let encoded = FileDescriptorProto { source_code_info: None, ..file.clone() }.encode_to_vec();
@@ -45,7 +58,11 @@ fn file(file: &FileDescriptorProto, out: &mut String, types: &mut String) -> Res
 
 fn message(scope: &str, described: &DescriptorProto, out: &mut String) -> Result<()> {
     let name = format!("{scope}.{}", described.name());
-    writeln!(out, "static {}: MessageType = MessageType {{ name: {name:?}, fields: &[", identifier(&name))?;
+    writeln!(
+        out,
+        "static {}: MessageType = MessageType {{ name: {name:?}, fields: &[",
+        identifier(&name)
+    )?;
     for field in &described.field {
         writeln!(
             out,
@@ -64,7 +81,8 @@ fn message(scope: &str, described: &DescriptorProto, out: &mut String) -> Result
 }
 
 fn enumeration(scope: &str, described: &EnumDescriptorProto, out: &mut String) -> Result<()> {
-    let values: Vec<_> = described.value.iter().map(|value| (value.name(), value.number())).collect();
+    let values: Vec<_> =
+        described.value.iter().map(|value| (value.name(), value.number())).collect();
     let name = identifier(&format!("{scope}.{}", described.name()));
     Ok(writeln!(out, "const {name}: &[(&str, i32)] = &{values:?};")?)
 }
@@ -73,10 +91,18 @@ fn kind(field: &FieldDescriptorProto) -> Result<String> {
     Ok(match field.r#type() {
         Type::Message => format!("Message(&{})", identifier(field.type_name())),
         Type::Enum => format!("Enum({})", identifier(field.type_name())),
-        plain @ (Type::Bool | Type::Int32 | Type::Int64 | Type::Uint32 | Type::Uint64 | Type::String | Type::Bytes) => {
+        plain @ (Type::Bool
+        | Type::Int32
+        | Type::Int64
+        | Type::Uint32
+        | Type::Uint64
+        | Type::String
+        | Type::Bytes) => {
             format!("{plain:?}")
         }
-        other => bail!("field {} has the type {other:?}, for which the schema has no kind", field.name()),
+        other => {
+            bail!("field {} has the type {other:?}, for which the schema has no kind", field.name())
+        }
     })
 }
 

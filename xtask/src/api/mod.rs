@@ -69,7 +69,8 @@ fn released() -> Result<BTreeSet<String>> {
 }
 
 fn write_lines(name: &str, lines: impl IntoIterator<Item = String>) -> Result<()> {
-    let (path, text) = (listing_path(name), lines.into_iter().map(|line| line + "\n"));
+    let path = listing_path(name);
+    let text = lines.into_iter().map(|line| line + "\n");
     fs::write(&path, text.collect::<String>()).with_context(|| format!("write {}", path.display()))
 }
 

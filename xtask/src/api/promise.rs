@@ -70,7 +70,8 @@ fn all_lines(
     descriptions: &Descriptions,
     libraries: &[&str],
 ) -> Result<(Vec<String>, Vec<String>)> {
-    let (mut promised, mut internal) = (Vec::new(), Vec::new());
+    let mut promised = Vec::new();
+    let mut internal = Vec::new();
     for (crates, lines) in [(libraries, &mut promised), (&INTERNAL[..], &mut internal)] {
         for library in crates {
             lines.extend(descriptions.listing(library)?);
@@ -117,7 +118,8 @@ pub(super) fn broken<'a>(
 /// The old and the new name, if `line` is an alias of one of our types with the same parameters.
 fn renaming(line: &str) -> Option<(&str, &str)> {
     let (alias, target) = line.split_once("pub type ")?.1.split_once(" = ")?;
-    let (old, new) = (types(alias).next()?, types(target).next()?);
+    let old = types(alias).next()?;
+    let new = types(target).next()?;
     let parameters = alias.strip_prefix(old)?;
     (!parameters.starts_with(':') && target.strip_prefix(new)? == parameters).then_some((old, new))
 }
@@ -253,7 +255,8 @@ mod tests {
              pub fn quorate::sides::open(quorate_host::Env, quorate_host::Clock)\n\
              pub fn quorate::sidestep(quorate_host::Clock)",
         );
-        let (old, new) = ("pub fn quorate_host::Env::old()", "pub fn quorate_host::Env::new()");
+        let old = "pub fn quorate_host::Env::old()";
+        let new = "pub fn quorate_host::Env::new()";
         let shared = "pub fn quorate_host::Clock::now()";
         let internal = lines(&[old, new, shared].join("\n"));
         assert_eq!(

@@ -76,7 +76,8 @@ fn compare(dir: &str, keys: u64, engines: &[&str]) -> Outcome<()> {
                 command.args(["--one", engine, load]).arg(&dir).arg(keys.to_string());
                 command
             };
-            let (before, count) = (children_usage()?, operations(load, keys) as f64);
+            let before = children_usage()?;
+            let count = operations(load, keys) as f64;
             let (peak_kib, output) = run_child(command)?;
             let after = children_usage()?;
             let micros = (after.0 - before.0) as f64 * TICK_SECONDS * 1e6 / count;

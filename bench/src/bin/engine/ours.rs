@@ -27,7 +27,8 @@ pub fn open(dir: &Path) -> Outcome<Lsm> {
 /// Appends `gib` of 1 KiB values, reopens, reads at random, and clears 256 MiB in the middle.
 pub fn large(dir: &Path, gib: u64) -> Outcome<()> {
     fs::create_dir(dir)?;
-    let (mut engine, keys) = (open(dir)?, gib << 20);
+    let mut engine = open(dir)?;
+    let keys = gib << 20;
     for first in (0..keys).step_by(64) {
         let mut batch = Batch::new();
         (first..first + 64).for_each(|key| batch.put(TABLE, key.to_be_bytes(), [7; 1024]));
@@ -48,7 +49,8 @@ pub fn large(dir: &Path, gib: u64) -> Outcome<()> {
         engine.get(&random.u64(..keys).to_be_bytes())?.then_some(()).ok_or("a key is missing")?;
     }
     let [start, end] = [keys / 2, keys / 2 + (256 << 10)].map(|key| key.to_be_bytes().to_vec());
-    let (range, start) = (TableRange { table: TABLE, start, end: Some(end) }, Instant::now());
+    let range = TableRange { table: TABLE, start, end: Some(end) };
+    let start = Instant::now();
     engine.replace(&[range], IngestFiles::default(), Batch::new())?;
     println!("clearing 256 MiB: {:.1?}", start.elapsed());
     let peak_kib = field(&fs::read_to_string("/proc/self/status")?, "VmHWM:").ok_or("no VmHWM")?;
@@ -81,7 +83,8 @@ impl Subject for Lsm {
     }
 
     fn seek(&self, key: &[u8]) -> Outcome<bool> {
-        let (range, mut is_there) = ((Bound::Included(key), Bound::Unbounded), false);
+        let range = (Bound::Included(key), Bound::Unbounded);
+        let mut is_there = false;
         self.view()?.scan(TABLE, range, Direction::Forward, &mut |first, _| {
             is_there = first == key;
             ControlFlow::Break(())

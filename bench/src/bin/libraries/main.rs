@@ -58,7 +58,8 @@ fn figures(command: &mut Command) -> Result<[f64; 4], BoxError> {
 fn compare(parent: &Path, seconds: u64, groups: u64) -> Result<(), BoxError> {
     let directory = std::path::absolute(parent)?.join(format!("libraries-{}", std::process::id()));
     std::fs::create_dir(&directory)?;
-    let (go_program, data) = (directory.join("go"), directory.join("data"));
+    let go_program = directory.join("go");
+    let data = directory.join("data");
     let mut build = Command::new("go");
     build.args(["build", "-o"]).arg(&go_program);
     if !build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/go")).status()?.success() {
@@ -102,8 +103,9 @@ fn main() -> Result<(), BoxError> {
         }
         ["quorate", directory, writers, seconds, state @ ("memory" | "disk"), groups] => {
             let time = Duration::from_secs(seconds.parse()?);
-            let (directory, groups, writers) =
-                (Path::new(directory), groups.parse()?, writers.parse()?);
+            let directory = Path::new(directory);
+            let groups = groups.parse()?;
+            let writers = writers.parse()?;
             if state == "memory" {
                 return ours::run(directory, groups, writers, time, |_| Ok(Count::default()));
             }

@@ -57,11 +57,13 @@ async fn write<M: Machine<Command = Vec<u8>>>(
     writers: u64,
     time: Duration,
 ) -> Result<Vec<Duration>, BoxError> {
-    let (end, mut running) = (Instant::now() + time, JoinSet::new());
+    let end = Instant::now() + time;
+    let mut running = JoinSet::new();
     for mut random in 0..writers {
         let leaders = Arc::clone(leaders);
         running.spawn(async move {
-            let (mut latencies, mut began) = (Vec::new(), Instant::now());
+            let mut latencies = Vec::new();
+            let mut began = Instant::now();
             let command = vec![0; COMMAND_BYTES];
             while began < end {
                 random = random.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
@@ -166,9 +168,12 @@ pub async fn run<M: Machine<Command = Vec<u8>>>(
     let first = leader(&members).await?;
     let leaders = Arc::new(if groups > 1 { create(&members, groups).await? } else { vec![first] });
     write(&leaders, writers, WARM_UP).await?;
-    let (began, cpu_before) = (Instant::now(), cpu_seconds());
+    let began = Instant::now();
+    let cpu_before = cpu_seconds();
     let mut latencies = write(&leaders, writers, time).await?;
-    let (elapsed, cpu, count) = (began.elapsed(), cpu_seconds() - cpu_before, latencies.len());
+    let elapsed = began.elapsed();
+    let cpu = cpu_seconds() - cpu_before;
+    let count = latencies.len();
     latencies.sort_unstable();
     let [p50, p99] = [50, 99].map(|part| latencies[count * part / 100].as_secs_f64() * 1e3);
     println!("{} {} {p50} {p99}", count as f64 / elapsed.as_secs_f64(), cpu * 1e6 / count as f64);

@@ -101,7 +101,8 @@ impl MethodSpec {
 
     /// The labels of its metrics.
     pub fn labels(&self) -> String {
-        let (service, name) = (self.service(), self.name());
+        let service = self.service();
+        let name = self.name();
         let kind = match self.kind {
             MethodKind::Unary => "unary",
             MethodKind::ClientStream => "client_stream",

@@ -38,7 +38,8 @@ impl LatencyBuckets {
 
     /// Interpolated within its bucket, as by Prometheus' `histogram_quantile`. NaN if it is empty.
     pub fn quantile(&self, share: f64) -> f64 {
-        let (mut rank, mut lower) = (share * self.count(), 0.0);
+        let mut rank = share * self.count();
+        let mut lower = 0.0;
         for &(upper, count) in &self.0 {
             if count > 0.0 && rank <= count {
                 return if upper.is_finite() {

@@ -20,7 +20,8 @@ impl ClockOffset {
     /// The other clock read `theirs_ms` between the observer's `sent_ms` and `received_ms`.
     pub fn measured(sent_ms: u64, theirs_ms: u64, received_ms: u64) -> Self {
         let signed = |ms| i64::try_from(ms).unwrap_or(i64::MAX);
-        let (first, last) = (sent_ms.min(received_ms), sent_ms.max(received_ms));
+        let first = sent_ms.min(received_ms);
+        let last = sent_ms.max(received_ms);
         let theirs = signed(theirs_ms);
         Self { least_ms: theirs - signed(last), most_ms: theirs - signed(first) }
     }
@@ -53,7 +54,8 @@ impl ClockJumps {
             self.steady = Some((lead, monotonic_ms));
             return None;
         }
-        let (way, span) = (if lead > before { "ahead" } else { "back" }, span_text(step_ms / 1000));
+        let way = if lead > before { "ahead" } else { "back" };
+        let span = span_text(step_ms / 1000);
         let what = format!("The clock has jumped {way} by {span} in the last ten minutes.");
         Some(CLOCK_SKEW.finding(Severity::Warning, what))
     }

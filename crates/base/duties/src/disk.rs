@@ -163,7 +163,8 @@ impl DiskRoom {
             DiskLevel::Low => (codes::space::DISK_LOW, Severity::Warning),
             DiskLevel::Full | DiskLevel::Exhausted => (codes::space::DISK_FULL, Severity::Critical),
         };
-        let (free, reserve) = (self.free_bytes.load(Relaxed) >> 20, self.reserve_bytes() >> 20);
+        let free = self.free_bytes.load(Relaxed) >> 20;
+        let reserve = self.reserve_bytes() >> 20;
         let effect = if self.level().is_full() {
             format!("Writes that add data are refused until {} MiB are free", reserve + reserve / 4)
         } else {

@@ -57,7 +57,8 @@ impl Severity {
 impl FindingCode {
     /// A finding of this kind, with the kind's remedy.
     pub fn finding(&self, severity: Severity, what: impl Into<String>) -> HealthFinding {
-        let (code, remedy) = (self.name.to_owned(), self.remedy.to_owned());
+        let code = self.name.to_owned();
+        let remedy = self.remedy.to_owned();
         HealthFinding { code, severity, what: what.into(), remedy }
     }
 }

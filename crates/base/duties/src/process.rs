@@ -85,7 +85,8 @@ impl ProcessHealth {
         };
         let findings = self.health.findings.iter().filter_map(general).collect();
         let health = HealthReport { checked: self.health.checked, findings };
-        let (member, clock_ms) = (self.member, self.clock_ms);
+        let member = self.member;
+        let clock_ms = self.clock_ms;
         Self { member, clock_ms, is_codes_only: true, health, ..Self::default() }
     }
 }

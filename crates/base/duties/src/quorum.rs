@@ -38,8 +38,10 @@ impl QuorumView {
     pub fn findings(&self) -> Vec<HealthFinding> {
         let voters = self.members.iter().filter(|it| it.is_voter);
         let down = voters.clone().filter(|it| !it.is_reached).map(|it| it.name.as_str());
-        let (voters, down) = (voters.count(), down.collect::<Vec<_>>());
-        let (up, names) = (voters - down.len(), down.join(", "));
+        let voters = voters.count();
+        let down = down.collect::<Vec<_>>();
+        let up = voters - down.len();
+        let names = down.join(", ");
         let needed = self.votes_needed.unwrap_or(voters / 2 + 1);
         let is_followed = |it: &QuorumMember| Some(it.id) == self.leader && it.id != self.me;
         let follows = self.members.iter().any(|it| is_followed(it) && it.is_reached);

@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn ranges_are_mapped_by_the_remainder() {
-        let (first, stream) = (mix(0), || SplitMix64::new(0));
+        let first = mix(0);
+        let stream = || SplitMix64::new(0);
         assert_eq!(stream().below(1_000), first % 1_000);
         assert_eq!(stream().between(5, 11), 5 + first % 7);
         assert_eq!(stream().one_of([0, 1, 2, 3]), first % 4);
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn empty_choices_draw_one_number_and_zero_odds_none() {
-        let (mut stream, mut plain) = (SplitMix64::new(1), SplitMix64::new(1));
+        let mut stream = SplitMix64::new(1);
+        let mut plain = SplitMix64::new(1);
         assert!(!stream.one_in(0));
         assert_eq!((stream.below(0), stream.pick(0..0)), (0, None));
         assert_eq!(stream.weighted(&[('a', 0)]), None);

@@ -40,7 +40,8 @@ fn map_behaves_as_a_b_tree() {
     for seed in 0..12 {
         let mut random = SplitMix64::new(seed);
         let keys = [8, 300, 2000][random.index(3)];
-        let (mut ours, mut model) = (SortedMap::new(), BTreeMap::new());
+        let mut ours = SortedMap::new();
+        let mut model = BTreeMap::new();
         for step in 0..3000 {
             let key = random.below(keys);
             match random.below(400) {
@@ -65,12 +66,14 @@ fn map_behaves_as_a_b_tree() {
                     model.retain(|key, _| key % 16 == step % 16);
                 }
                 351..353 => {
-                    let (range, step) = (key..key + keys / 8, 1 + step % 3);
+                    let range = key..key + keys / 8;
+                    let step = 1 + step % 3;
                     let taken = ours.extract_if(range.clone(), |key, _| key % step == 0);
                     assert!(model.extract_if(range, |key, _| key % step == 0).eq(taken));
                 }
                 353..360 => {
-                    let (mut upper, mut expected) = (ours.split_off(&key), model.split_off(&key));
+                    let mut upper = ours.split_off(&key);
+                    let mut expected = model.split_off(&key);
                     assert_same(&ours, &model);
                     assert_same(&upper, &expected);
                     ours.append(&mut upper);
@@ -133,8 +136,8 @@ fn set_behaves_as_a_b_tree() {
 
 #[test]
 fn order_of_insertion_changes_neither_equality_nor_hash() {
-    let (up, down): (SortedSet<u64>, SortedSet<u64>) =
-        ((0..500).collect(), (0..500).rev().collect());
+    let up: SortedSet<u64> = (0..500).collect();
+    let down: SortedSet<u64> = (0..500).rev().collect();
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     assert_eq!(up, down);
     assert_eq!(hasher.hash_one(&up), hasher.hash_one(&down));

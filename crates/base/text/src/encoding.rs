@@ -89,8 +89,11 @@ pub fn decode_lossy(file: &[u8]) -> String {
 fn transcode(file: &[u8]) -> (String, Option<u64>) {
     // ASCII never outgrows this, so no copy of a key stays behind in freed memory.
     let mut text = String::with_capacity(file.len());
-    let (mut line, mut first_invalid, mut previous) = (1, None, '\n');
-    let (mut quote, mut is_comment) = (None, false);
+    let mut line = 1;
+    let mut first_invalid = None;
+    let mut previous = '\n';
+    let mut quote = None;
+    let mut is_comment = false;
     for decoded in Encoding::of(file).characters(file) {
         if decoded.is_none() && !is_comment {
             first_invalid.get_or_insert(line);
@@ -178,7 +181,8 @@ mod tests {
         let text = "name: \u{e9}\u{10a}\u{1f600}\n\nlast\n";
         for file in variants(text) {
             assert_eq!(decode(&file).as_deref(), Ok(text), "{file:?}");
-            let (mut decoder, mut input) = (LineDecoder::new(), &file[..]);
+            let mut decoder = LineDecoder::new();
+            let mut input = &file[..];
             let lines = std::iter::from_fn(|| decoder.next_line(&mut input).unwrap());
             assert!(lines.eq(text.lines().map(|line| line.as_bytes().to_vec())), "{file:?}");
         }

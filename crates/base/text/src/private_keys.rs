@@ -36,7 +36,8 @@ pub fn has_private_key(text: &str) -> bool {
 
 /// `text` with a placeholder for each private key.
 pub fn hide_private_keys(text: &str) -> Cow<'_, str> {
-    let (mut hidden, mut rest) = (String::new(), text);
+    let mut hidden = String::new();
+    let mut rest = text;
     while let Some(key) = first_key(rest) {
         hidden.extend([rest.split_at(key.start).0, HIDDEN]);
         rest = rest.split_at(key.end).1;

@@ -279,7 +279,8 @@ mod tests {
 
     #[test]
     fn memory_counts_until_the_last_copy_is_gone() {
-        let (ledger, mut batch) = (Arc::default(), one_put(1, 100));
+        let ledger = Arc::default();
+        let mut batch = one_put(1, 100);
         batch.count_in(&ledger);
         batch.put(T, [0xff], "behind the first, which must stay as it was counted");
         let copy = batch.clone();
@@ -342,7 +343,9 @@ mod tests {
             (low, high) in (any::<std::ops::Bound<()>>(), any::<std::ops::Bound<()>>()),
             (from, to) in (key(), key()),
         ) {
-            let (mut all, mut model, mut copies) = (Batch::new(), BTreeMap::new(), Vec::new());
+            let mut all = Batch::new();
+            let mut model = BTreeMap::new();
+            let mut copies = Vec::new();
             for (writes, is_direct) in &batches {
                 let mut later = Batch::new();
                 for (key, value) in writes {

@@ -48,7 +48,8 @@ impl Table {
     /// differ in their length or first byte.
     #[inline]
     pub fn is(self, other: Self) -> bool {
-        let (one, other) = (self.0.as_bytes(), other.0.as_bytes());
+        let one = self.0.as_bytes();
+        let other = other.0.as_bytes();
         one.len() == other.len()
             && (one.as_ptr() == other.as_ptr() || (one.first() == other.first() && one == other))
     }

@@ -202,7 +202,8 @@ impl BlockCache {
         kind: BlockKind,
         bytes: usize,
     ) -> Option<MutexGuard<'_, Shard>> {
-        let (shard_bytes, cost) = (self.shard_bytes(), bytes + ENTRY_OVERHEAD_BYTES);
+        let shard_bytes = self.shard_bytes();
+        let cost = bytes + ENTRY_OVERHEAD_BYTES;
         if cost > shard_bytes / 4 {
             return None;
         }
@@ -308,7 +309,8 @@ mod tests {
 
     #[test]
     fn a_large_index_borrows_from_all_shards() {
-        let (cache, block) = (BlockCache::new(8 << 20), Bytes::from(vec![0; 3 << 20]));
+        let cache = BlockCache::new(8 << 20);
+        let block = Bytes::from(vec![0; 3 << 20]);
         (0..200).for_each(|nth| cache.insert((1, nth), BlockKind::Data, &block.slice(..1 << 16)));
         for file in 2..5 {
             cache.insert((file, 0), BlockKind::Meta, &block);
@@ -319,7 +321,8 @@ mod tests {
 
     #[test]
     fn indexes_alone_keep_the_bound_and_leave_room_for_data() {
-        let (cache, block) = (BlockCache::new(10_000), Bytes::from(vec![0; 840]));
+        let cache = BlockCache::new(10_000);
+        let block = Bytes::from(vec![0; 840]);
         for offset in 0..20 {
             (0..2).for_each(|_| cache.insert((1, offset), BlockKind::Meta, &block));
             assert!(cache.held_bytes() <= 10_000);
@@ -350,7 +353,8 @@ mod tests {
 
     #[test]
     fn data_blocks_do_not_evict_indexes() {
-        let (cache, block) = (BlockCache::new(10_000), Bytes::from(vec![0; 840]));
+        let cache = BlockCache::new(10_000);
+        let block = Bytes::from(vec![0; 840]);
         for offset in 0..5 {
             cache.insert((1, offset), BlockKind::Meta, &block);
         }

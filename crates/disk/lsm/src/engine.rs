@@ -309,7 +309,8 @@ impl Lsm {
     }
 
     fn memory_pressure(&self) -> u16 {
-        let (held_bytes, limit) = (self.content.memtable.held_bytes(), self.memtable_bytes);
+        let held_bytes = self.content.memtable.held_bytes();
+        let limit = self.memtable_bytes;
         if held_bytes <= limit && self.replacements() <= REPLACEMENTS {
             return 0;
         }
@@ -501,7 +502,8 @@ impl Engine for Lsm {
     }
 
     fn view(&self) -> Result<Arc<dyn View>, Error> {
-        let (content, engine) = (self.content.clone(), Arc::clone(&self.views));
+        let content = self.content.clone();
+        let engine = Arc::clone(&self.views);
         Ok(Arc::new(LsmView { content, engine, changes: self.changes }))
     }
 

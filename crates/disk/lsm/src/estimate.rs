@@ -60,7 +60,8 @@ pub(crate) fn size(content: &Content, range: &TableRange) -> Result<RangeSize, E
 }
 
 pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<Vec<u8>>, Error> {
-    let (span, total) = (range.span(), size(content, range)?.bytes);
+    let span = range.span();
+    let total = size(content, range)?.bytes;
     let stride = (total / SAMPLES).max(1);
     // Stored keys, each with the bytes from it up to the next sample of the same run.
     let mut samples: Vec<(Vec<u8>, u64)> = Vec::new();
@@ -68,7 +69,8 @@ pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<
         samples.push((key.to_vec(), (key.len() + value.map_or(0, <[u8]>::len)) as u64));
     }
     for (run, span) in memory_runs(content, range) {
-        let (mut cursor, first) = (run.cursor(span, Direction::Forward), samples.len());
+        let mut cursor = run.cursor(span, Direction::Forward);
+        let first = samples.len();
         while cursor.advance() {
             let (key, value) = cursor.write;
             let bytes = (key.len() + value.map_or(0, <[u8]>::len)) as u64;
@@ -92,7 +94,8 @@ pub(crate) fn split_key(content: &Content, range: &TableRange) -> Result<Option<
     }
     samples.retain(|(key, _)| span.contains(key));
     samples.sort();
-    let (mut below, mut best) = (0_u64, None);
+    let mut below = 0_u64;
+    let mut best = None;
     for pair in samples.windows(2) {
         let [(previous, weight), (key, _)] = pair else { continue };
         below = below.saturating_add(*weight);

@@ -69,7 +69,8 @@ pub(crate) fn write_table(
     let ingested = layers.iter().filter_map(|layer| layer.ingested.get(&table));
     let older: Vec<_> = tree.runs.values().rev().chain(ingested).collect();
     // Each list of cleared ranges, with the first of the runs that it applies to.
-    let (mut runs, mut clears) = (Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut clears = Vec::new();
     for layer in layers {
         assert!(!layer.memtable.has_recent(), "a flush would miss the recent commits");
         clears.extend(layer.clear.get(&table).map(|spans| (runs.len(), spans)));

@@ -35,7 +35,8 @@ pub fn lsm_file(input: &[u8]) {
     let Some((way, input)) = input.split_first() else { return };
     let vfs = MemoryVfs::new();
     let format = if *way < 0x80 { Format::V1 } else { Format::V2 };
-    let (has_largest, way) = (*way > u8::MAX - WAYS, (way & 0x7f) % WAYS);
+    let has_largest = *way > u8::MAX - WAYS;
+    let way = (way & 0x7f) % WAYS;
     fill(&vfs, format, has_largest).expect("a good disk");
     let manifest_path = Path::new(DIR).join(manifest::NAME);
     let mut manifest = vfs.content(&manifest_path).expect("a manifest");
@@ -54,7 +55,8 @@ pub fn lsm_file(input: &[u8]) {
             let original = vfs.content(&file.path()).expect("a table file");
             let base_path = stored.base_number.map(|it| manifest::base_path(&directory, it));
             let mut base = base_path.as_ref().and_then(|it| vfs.content(it)).unwrap_or_default();
-            let (mut changed, base_checksum) = (original.clone(), crc32c::crc32c(&base));
+            let mut changed = original.clone();
+            let base_checksum = crc32c::crc32c(&base);
             change(if way == 5 { &mut base } else { &mut changed }, input);
             if way == 4 {
                 let checksum = reseal(&original, &mut changed, file.root, 2);
@@ -96,7 +98,8 @@ fn fill(vfs: &MemoryVfs, format: Format, has_largest: bool) -> Result<(), Error>
     }
     if has_largest {
         // Between the keys that are read and compacted. One block holds both pairs.
-        let (mut batch, long) = (Batch::new(), vec![0; LARGEST_BYTES]);
+        let mut batch = Batch::new();
+        let long = vec![0; LARGEST_BYTES];
         batch.put(TABLE, [b"kA", &long[..], b"1"].concat(), "a largest key");
         batch.put(TABLE, [b"kA", &long[..], b"2"].concat(), &long);
         engine.commit(batch, Durability::Durable)?;

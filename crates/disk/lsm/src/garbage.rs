@@ -76,7 +76,8 @@ impl Segment {
     fn visible_samples(&self) -> impl Iterator<Item = (u64, &OnceLock<Sample>)> {
         let Samples { keys, hidden } = &self.file.samples;
         let unread = || (0..self.file.sampling().0).map(|_| OnceLock::new()).collect();
-        let (own, hidden) = (self.samples(), hidden.load(Relaxed));
+        let own = self.samples();
+        let hidden = hidden.load(Relaxed);
         let all = (0..).zip(keys.get_or_init(unread));
         all.filter(move |(nth, _)| own.contains(nth) && hidden >> nth & 1 == 0)
     }

@@ -105,7 +105,8 @@ impl LsmMonitor {
     /// The statistics; `None` if no engine is running. Never waits for the disk.
     pub fn stats(&self) -> Option<LsmStats> {
         let (files, _) = self.store()?.newest().ok()?;
-        let (directory, counters) = (&files.directory, &files.directory.counters);
+        let directory = &files.directory;
+        let counters = &files.directory.counters;
         let (cache_hits, cache_misses) = directory.cache.hits_and_misses();
         let segments = files.trees.values().flat_map(Tree::segments);
         Some(LsmStats {

@@ -94,7 +94,9 @@ mod tests {
 
     #[test]
     fn a_file_is_closed_before_another_is_opened() {
-        let (vfs, files, path) = (MemoryVfs::new(), OpenFiles::new(3), "/d/file".as_ref());
+        let vfs = MemoryVfs::new();
+        let files = OpenFiles::new(3);
+        let path = "/d/file".as_ref();
         vfs.put(path, b"");
         let in_use = files.get(0, || vfs.open(path, Open::Read)).unwrap();
         let mut opened = vec![Arc::downgrade(&in_use)];

@@ -81,7 +81,8 @@ impl Segment {
         if span == self.span() {
             return Some(Arc::clone(self));
         }
-        let (mut start, mut end) = (span.start.to_vec(), span.end?.to_vec());
+        let mut start = span.start.to_vec();
+        let mut end = span.end?.to_vec();
         let bytes = self.file.directory.config.bound_bytes();
         for direction in [Direction::Forward, Direction::Reverse] {
             let mut cursor = RunCursor::new(slice::from_ref(self), span, direction);
@@ -96,8 +97,9 @@ impl Segment {
         }
         let (before, tally) = self.measure(span).unwrap_or((self.before, self.tally));
         let file = Arc::clone(&self.file);
-        let (start, end, is_surveyed) =
-            (start.into(), end.into(), self.is_surveyed.load(Relaxed).into());
+        let start = start.into();
+        let end = end.into();
+        let is_surveyed = self.is_surveyed.load(Relaxed).into();
         Some(Arc::new(Self { file, start, end, before, tally, is_surveyed }))
     }
 }

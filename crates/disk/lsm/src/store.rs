@@ -47,7 +47,8 @@ pub(crate) struct FileSet {
 
 impl FileSet {
     pub(crate) fn new(directory: &Arc<Directory>, trees: Trees) -> Arc<Self> {
-        let (config, mut due) = (&directory.config, Vec::new());
+        let config = &directory.config;
+        let mut due = Vec::new();
         for (name, tree) in &trees {
             due.extend(due::scored(tree, config).into_iter().map(|it| (it.0, name.clone(), it.1)));
         }

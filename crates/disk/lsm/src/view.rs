@@ -275,7 +275,8 @@ impl fmt::Debug for LsmView {
 
 impl View for LsmView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let (content, key_hash) = (&self.content, hash(key));
+        let content = &self.content;
+        let key_hash = hash(key);
         let in_filter = if content.is_versioned(table) { hash(stem(key)) } else { key_hash };
         let depth = content.depth_of(table, key);
         let mut memtables = content.memtables().take(depth + 1).filter(|it| it.may_have(in_filter));
@@ -295,8 +296,10 @@ impl View for LsmView {
     }
 
     fn get_sorted(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, Error> {
-        let (content, is_versioned) = (&self.content, self.content.is_versioned(table));
-        let (mut values, mut in_files) = (vec![None; keys.len()], Vec::with_capacity(keys.len()));
+        let content = &self.content;
+        let is_versioned = self.content.is_versioned(table);
+        let mut values = vec![None; keys.len()];
+        let mut in_files = Vec::with_capacity(keys.len());
         let mut in_memory = Vec::new();
         for (&key, value) in keys.iter().zip(&mut values) {
             let in_filter = filter_hash(key, is_versioned);

@@ -166,7 +166,8 @@ impl Wal {
         let mut groups = BTreeMap::new();
         for (group, state) in self.index.groups() {
             let entries = self.metas(group, state)?;
-            let (hard_state, base) = (state.hard_state, state.base.clone());
+            let hard_state = state.hard_state;
+            let base = state.base.clone();
             groups.insert(group, GroupLog { hard_state, base, entries });
         }
         Ok(groups)
@@ -174,7 +175,9 @@ impl Wal {
 
     /// The metadata of all entries of a group. Their content is read one run at a time.
     fn metas(&self, group: GroupId, state: &GroupState) -> Result<Vec<EntryMeta>, LogError> {
-        let (mut metas, mut at, last) = (Vec::new(), state.first(), state.next - 1);
+        let mut metas = Vec::new();
+        let mut at = state.first();
+        let last = state.next - 1;
         while at <= last {
             let unavailable = LogError::Unavailable { group, index: Index(at) };
             let run = Run::plan(state, at, last, u64::MAX).ok_or(unavailable)?;
@@ -197,7 +200,8 @@ impl Wal {
         bytes_max: u64,
     ) -> Result<Vec<Entry>, LogError> {
         let mut entries = Vec::new();
-        let (mut at, mut bytes) = (first, 0_u64);
+        let mut at = first;
+        let mut bytes = 0_u64;
         while at <= last && (bytes < bytes_max || entries.is_empty()) {
             let room = bytes_max - bytes.min(bytes_max);
             let state = self.index.group(group);

@@ -342,7 +342,8 @@ impl Vfs for MemoryVfs {
         let mut disk = self.disk();
         let power = disk.enter(Call::Name)?;
         let node = *disk.names.get(from).ok_or(io::ErrorKind::NotFound)?;
-        let (gone, new) = (Some(from.to_owned()), Some((to.to_owned(), node)));
+        let gone = Some(from.to_owned());
+        let new = Some((to.to_owned(), node));
         disk.change_name(NameChange { gone, new });
         power.check()
     }

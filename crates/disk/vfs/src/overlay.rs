@@ -44,7 +44,8 @@ impl OverlayVfs {
             opened => opened?,
         };
         let size_bytes = below.size_bytes()?;
-        let (below, pages) = (Some(below), BTreeMap::new());
+        let below = Some(below);
+        let pages = BTreeMap::new();
         let file = OverlayFile::of(Content { below, below_bytes: size_bytes, pages, size_bytes });
         names.insert(path.to_owned(), Some(file.clone()));
         Ok(Some(file))
@@ -176,7 +177,8 @@ impl Content {
             let page = match self.pages.entry(offset / PAGE) {
                 Entry::Occupied(page) => page.into_mut(),
                 Entry::Vacant(place) => {
-                    let (mut page, start) = (vec![0; PAGE_BYTES], place.key() * PAGE);
+                    let mut page = vec![0; PAGE_BYTES];
+                    let start = place.key() * PAGE;
                     read_below(self.below.as_deref(), self.below_bytes, &mut page, start)?;
                     place.insert(page)
                 }
@@ -260,12 +262,15 @@ mod tests {
     fn a_file_behaves_as_on_a_disk_and_the_one_below_stays() {
         let path = Path::new("/d/a");
         for seed in 0..50 {
-            let (below, model, mut choices) = (disk(), disk(), Choices::new(seed));
+            let below = disk();
+            let model = disk();
+            let mut choices = Choices::new(seed);
             let overlay = OverlayVfs::new(Arc::new(below.clone()));
             let files =
                 [&overlay as &dyn Vfs, &model].map(|it| it.open(path, Open::Existing).unwrap());
             for fill in 1..12 {
-                let (kind, at) = (choices.up_to(3), choices.up_to(20_000));
+                let kind = choices.up_to(3);
+                let at = choices.up_to(20_000);
                 let bytes = vec![fill; at_most(usize::MAX, 1 + choices.up_to(6_000))];
                 for file in &files {
                     match kind {

@@ -122,7 +122,8 @@ impl VfsFile for RealFile {
 
         // First, so that the range is one request. The probe then meets a page that is on its way.
         let _ = fadvise(&self.0, offset, std::num::NonZero::new(bytes.max(1)), Advice::WillNeed);
-        let (mut byte, last) = ([0], offset + bytes.saturating_sub(1));
+        let mut byte = [0];
+        let last = offset + bytes.saturating_sub(1);
         let probe = &mut [io::IoSliceMut::new(&mut byte)];
         preadv2(&self.0, probe, last, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
     }

@@ -234,7 +234,8 @@ impl Replay {
 
     /// The disk after a power cut now. `style` and `seed` decide which unsynced changes survive.
     pub fn cut(&self, style: CrashStyle, seed: u64) -> MemoryVfs {
-        let (mut left, mut choices) = (self.clone(), Choices::new(seed));
+        let mut left = self.clone();
+        let mut choices = Choices::new(seed);
         for content in left.files.values_mut() {
             crash::crash_file(&mut content.durable, &content.pending, style, &mut choices);
         }

@@ -72,7 +72,9 @@ pub fn is_readable(vfs: &dyn Vfs, path: &Path) -> bool {
 }
 
 fn read_through(vfs: &dyn Vfs, path: &Path) -> io::Result<()> {
-    let (file, mut buffer, mut offset) = (vfs.open(path, Open::Read)?, vec![0; 1 << 20], 0);
+    let file = vfs.open(path, Open::Read)?;
+    let mut buffer = vec![0; 1 << 20];
+    let mut offset = 0;
     loop {
         match file.read_at(&mut buffer, offset)? {
             0 => return Ok(()),

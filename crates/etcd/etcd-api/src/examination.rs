@@ -93,7 +93,9 @@ pub fn examine_key_space(
     votes_needed: Option<usize>,
     report: &mut HealthReport,
 ) {
-    let (me, status, peers) = (backend.identity().member_id, backend.status(), metrics.peers());
+    let me = backend.identity().member_id;
+    let status = backend.status();
+    let peers = metrics.peers();
     let members = backend.members();
     let seen = members.iter().zip(listed_members(&members)).map(|(it, listed)| QuorumMember {
         id: it.id,

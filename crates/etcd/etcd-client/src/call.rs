@@ -204,7 +204,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
-            let (mut socket, mut seen) = (listener.accept().await.unwrap().0, Vec::new());
+            let mut socket = listener.accept().await.unwrap().0;
+            let mut seen = Vec::new();
             while !seen.ends_with(b"request") {
                 seen.push(socket.read_u8().await.unwrap());
             }

@@ -52,7 +52,8 @@ pub fn initial_identity(
     for (name, peer_urls) in initial_cluster {
         let mut words = peer_urls.iter().chain([name]);
         if let Some(word) = words.find(|word| word.chars().any(char::is_control)) {
-            let (word, name) = (word.clone(), name.clone());
+            let word = word.clone();
+            let name = name.clone();
             return Err(InitialClusterError::ControlCharacter { word, name });
         }
         let id = member_id(peer_urls, token);

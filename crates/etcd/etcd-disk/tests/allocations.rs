@@ -62,7 +62,8 @@ fn swaps(store: &Store) -> Vec<Command> {
 
 /// A store with all keys, in table files.
 fn filled() -> Store {
-    let (vfs, resources) = (Arc::new(MemoryVfs::new()), LsmResources::default());
+    let vfs = Arc::new(MemoryVfs::new());
+    let resources = LsmResources::default();
     let dir = StateDir::lock(vfs, Path::new("/state"), EngineConfig::default()).unwrap();
     let limits = StoreLimits { cross_checks: false, ..StoreLimits::default() };
     let mut store =
@@ -103,7 +104,8 @@ fn assert_tenths(what: &str, counted: &AllocationInfo, most: u64) {
 
 #[test]
 fn put_allocates_its_event_and_a_share_of_its_run() {
-    let (mut store, puts) = (filled(), puts(KEYS, 256));
+    let mut store = filled();
+    let puts = puts(KEYS, 256);
     assert_tenths("put", &apply(&mut store, &puts, RUN, false), 35);
     assert_tenths("lone put", &apply(&mut store, &puts, 1, false), 310);
 }
@@ -137,7 +139,8 @@ fn get_of_a_resident_key_allocates_only_its_list() {
     let requests: Vec<_> = (0..KEYS).map(get).collect();
     let get_all = || {
         for request in &requests {
-            let (mut range, mut kvs) = (reader.clone().long_range(request).unwrap(), Vec::new());
+            let mut range = reader.clone().long_range(request).unwrap();
+            let mut kvs = Vec::new();
             assert!(range.advance(&mut Budget::new(2_000), &mut kvs).unwrap().is_some());
             assert_eq!(kvs.len(), 1);
         }

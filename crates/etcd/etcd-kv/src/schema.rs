@@ -373,7 +373,9 @@ impl KeyMeta {
         let mut field = || -> Option<i64> {
             if tombstone { Some(0) } else { Some(varint(&mut value)?.cast_signed()) }
         };
-        let (create_revision, version, lease) = (field()?, field()?, field()?);
+        let create_revision = field()?;
+        let version = field()?;
+        let lease = field()?;
         let pair_bytes = if value.is_empty() { 0 } else { varint(&mut value)?.try_into().ok()? };
         Some(Self {
             rev: Rev { main, sub },

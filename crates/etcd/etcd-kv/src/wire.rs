@@ -113,7 +113,8 @@ mod tests {
     #[test]
     fn varints_are_those_of_prost() {
         for number in (0..64).flat_map(|bit| [(1 << bit) - 1, 1 << bit]).chain([u64::MAX]) {
-            let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+            let mut ours = Vec::new();
+            let mut theirs = Vec::new();
             push_varint(number, &mut ours);
             prost::encoding::encode_varint(number, &mut theirs);
             assert_eq!(ours, theirs);
@@ -123,7 +124,8 @@ mod tests {
             assert_eq!(keyed, [&[9], &theirs[..]].concat());
         }
         for bytes in (0..=u16::MAX).map(u16::to_le_bytes) {
-            let (mut ours, mut theirs) = (&bytes[..], &bytes[..]);
+            let mut ours = &bytes[..];
+            let mut theirs = &bytes[..];
             let number = varint(&mut ours);
             assert_eq!(number, decode_varint(&mut theirs).ok());
             assert!(number.is_none() || ours == theirs);

@@ -33,7 +33,8 @@ impl DiskMonitor {
         match stall(&shared.config, busy_for) {
             Some(lasted) if self.pace.is_due(shared.host.clock.now()) => {
                 self.told = true;
-                let (seconds, data_dir) = (lasted.as_secs(), shared.config.data_dir.display());
+                let seconds = lasted.as_secs();
+                let data_dir = shared.config.data_dir.display();
                 tracing::warn!(seconds, %data_dir, "the disk hangs: a write or a read of the log has not ended");
             }
             Some(_) => {}
@@ -96,7 +97,8 @@ impl LeaderMonitor {
                 let (connected, unreachable): (Vec<_>, Vec<_>) = others.partition(is_reached);
                 let is_outvoted = !unreachable.is_empty()
                     && connected.iter().any(|one| NodeId(one.id).is_witness());
-                let (connected, unreachable) = (Names(connected), Names(unreachable));
+                let connected = Names(connected);
+                let unreachable = Names(unreachable);
                 tracing::warn!(
                     seconds,
                     term = shared.replica.status.term().0,
@@ -179,7 +181,8 @@ mod tests {
 
     #[test]
     fn conflict_below_the_commit_index_shows_in_the_status() {
-        let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(0)));
+        let vfs = Arc::new(MemoryVfs::new());
+        let now = Arc::new(AtomicU64::new(0));
         let url = |port| vec![format!("http://localhost:{port}")];
         let initial_cluster =
             [("default", 2380), ("other", 2480)].map(|(name, port)| (name.into(), url(port)));
@@ -205,7 +208,8 @@ mod tests {
     /// A follower must report its hanging disk itself, since no other member notices it.
     #[test]
     fn hanging_disk_is_reported_until_it_recovers() {
-        let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+        let vfs = Arc::new(MemoryVfs::new());
+        let now = Arc::new(AtomicU64::new(1));
         let server = testing::started(&vfs, &now, ServerConfig::default());
         let shared = &server.handle.0;
         let mut watch = DiskMonitor::default();

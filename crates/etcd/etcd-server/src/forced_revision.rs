@@ -41,7 +41,8 @@ pub(crate) fn bump(
         return Ok(store);
     };
     fold_log(opening, installed, &mut store)?;
-    let (applied, from) = (store.applied(), store.reader().revision());
+    let applied = store.applied();
+    let from = store.reader().revision();
     let mut loader = Loader::open(store.into_engine())?;
     loader.bump(revisions)?;
     let store = loader.finish(applied)?;

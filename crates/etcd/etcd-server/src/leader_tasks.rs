@@ -77,7 +77,8 @@ pub struct LeaderTasks {
 impl LeaderTasks {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let compactor = AutoCompactor::new(shared.auto_compaction(), shared.host.clock.now());
-        let (leader_monitor, disk_monitor) = (LeaderMonitor::default(), DiskMonitor::default());
+        let leader_monitor = LeaderMonitor::default();
+        let disk_monitor = DiskMonitor::default();
         let members_monitor = MembersMonitor::default();
         let damage = shared.config.known_damage.as_ref().and(shared.state.reader.load().damage());
         Self {

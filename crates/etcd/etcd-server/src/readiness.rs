@@ -93,7 +93,8 @@ pub(crate) fn begin(shared: &Arc<Shared>) {
 
 /// Refuses overdue requests and repeats a step that failed. To be called at each tick.
 pub(crate) fn tick(shared: &Arc<Shared>) {
-    let (readiness, now) = (&shared.readiness, shared.host.clock.now());
+    let readiness = &shared.readiness;
+    let now = shared.host.clock.now();
     if readiness.serves() && readiness.has_caught_up() {
         return;
     }
@@ -130,7 +131,8 @@ fn advance(shared: &Arc<Shared>) {
             }
         }));
     };
-    let (server, then) = (Arc::clone(shared), Waiter::Call(Box::new(then)));
+    let server = Arc::clone(shared);
+    let then = Waiter::Call(Box::new(then));
     let confirmed = move |outcome: Result<(), _>| match outcome {
         Ok(()) => server.certified.await_applied(then),
         Err(error) => then.give(Err(error), &mut WakeBatch::default()),

@@ -164,7 +164,8 @@ pub fn start_with<T, E: From<ServerStartError>>(
         .learn_directories(agreed.iter().filter(|_| !config.is_accountable).map(directory))
         .map_err(ServerStartError::AlreadyBootstrapped)?;
     let host = Arc::clone(opening.host());
-    let (node, seed) = (node_config(&config, host.identity.me, opening.draw()), opening.draw());
+    let node = node_config(&config, host.identity.me, opening.draw());
+    let seed = opening.draw();
     let pending = Arc::new(Pending::new(host.identity.me, opening.draw()));
     let state = Arc::new(published(&config, &store)?);
     let parts = Parts {

@@ -138,8 +138,10 @@ impl Internals<'_> {
 
     /// Calls `callee`, and runs `meanwhile` with the call's id and a reply that would end the call.
     pub fn during_call(&self, callee: NodeId, meanwhile: impl FnOnce(u64, PeerMessage)) {
-        let (shared, slot) = (&self.0.0, Slot::anywhere());
-        let (mut asked, id) = (CallGuard::new(shared), shared.calls.next_id() + 1);
+        let shared = &self.0.0;
+        let slot = Slot::anywhere();
+        let mut asked = CallGuard::new(shared);
+        let id = shared.calls.next_id() + 1;
         shared.calls.ask(shared, callee, &Call::Hash { revision: 1 }, &slot, &mut asked);
         meanwhile(id, PeerMessage::ServiceReply { id, body: Answer::TryAgain.encode() });
     }
@@ -360,7 +362,8 @@ impl Cluster {
         let is_own = |member: &Member| member.peer_ur_ls == own;
         self.run_until(|cluster| cluster.members[asked].handle.members().iter().any(is_own));
         let handle = &self.members[asked].handle;
-        let (members, told) = (handle.members(), handle.roster());
+        let members = handle.members();
+        let told = handle.roster();
         let mut initial_cluster = BTreeMap::<String, Vec<String>>::new();
         for member in &members {
             let name = if is_own(member) { name } else { &member.name };
@@ -436,7 +439,8 @@ impl Cluster {
 
     /// Starts a member alone from a copy of its disk that lacks these parts of the data directory.
     pub fn start_without(&self, number: usize, gone: &[&str]) -> anyhow::Result<Started> {
-        let (disk, config) = (&self.disks[number], self.configs[number].clone());
+        let disk = &self.disks[number];
+        let config = self.configs[number].clone();
         let copy = disk.crashed_copy(CrashStyle::KeepAll, 0);
         let is_gone =
             |path: &Path| gone.iter().any(|part| path.starts_with(config.data_dir.join(part)));
@@ -447,8 +451,10 @@ impl Cluster {
     }
 
     fn start(&self, number: usize) -> Started {
-        let (config, identity) = (self.configs[number].clone(), self.identities[number].clone());
-        let (wire, met) = (Arc::clone(&self.wire), Arc::clone(&self.met));
+        let config = self.configs[number].clone();
+        let identity = self.identities[number].clone();
+        let wire = Arc::clone(&self.wire);
+        let met = Arc::clone(&self.met);
         let end = WireEnd { me: identity.me, wire, met };
         let disk = Arc::clone(&self.disks[number]);
         let jobs = Arc::clone(&self.jobs[number]) as _;

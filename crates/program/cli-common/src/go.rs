@@ -96,7 +96,8 @@ pub fn duration(duration: Duration) -> String {
 /// `value / divisor` exactly, for a power of ten.
 fn fraction(value: u128, divisor: u128) -> String {
     let digits = divisor.ilog10() as usize;
-    let (whole, rest) = (value / divisor, value % divisor);
+    let whole = value / divisor;
+    let rest = value % divisor;
     if rest == 0 {
         return whole.to_string();
     }

@@ -49,7 +49,8 @@ pub fn paint(screen: Option<Screen>, style: Style, text: impl Display) -> String
 
 /// Wraps `text` to `columns`, at spaces where possible.
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
-    let (mut lines, mut line) = (Vec::new(), String::new());
+    let mut lines = Vec::new();
+    let mut line = String::new();
     for character in text.chars() {
         line.push(character);
         while line.width() > columns && line.len() > character.len_utf8() {

@@ -62,7 +62,8 @@ pub fn refuse_foreign(disk: &dyn Vfs, path: &Path) -> anyhow::Result<()> {
         let mut bytes = vec![0; size_bytes.saturating_sub(offset).min(SIGN_BYTES) as usize];
         file.read_exact_at(&mut bytes, offset).map_or_else(|_| Vec::new(), |()| bytes)
     };
-    let (start, shown) = (bytes_at(0), path.display());
+    let start = bytes_at(0);
+    let shown = path.display();
     // A database begins with the number of page 0, and has its magic number on page 1 too.
     let may_be_backup = start.iter().take(8).all(|byte| *byte == 0)
         || [0, PAGE_BYTES]

@@ -146,7 +146,8 @@ impl Scratch {
         &self,
         work: impl FnOnce(&Path) -> Result<T, CliError> + Send + 'static,
     ) -> Result<T, CliError> {
-        let (path, (done, outcome)) = (self.0.path().to_owned(), tokio::sync::oneshot::channel());
+        let path = self.0.path().to_owned();
+        let (done, outcome) = tokio::sync::oneshot::channel();
         // Not a thread of the runtime: a bucket's client blocks on a runtime of its own.
         std::thread::Builder::new().name("scratch".into()).spawn(move || done.send(work(&path)))?;
         outcome.await.context("the work has stopped")?

@@ -90,7 +90,8 @@ pub fn run_ctl(
 /// # Errors
 /// Standard output is closed.
 pub fn print_completion(shell: Shell, mut grammar: Command) -> Result<(), CliError> {
-    let (name, mut script) = (grammar.get_name().to_owned(), Vec::new());
+    let name = grammar.get_name().to_owned();
+    let mut script = Vec::new();
     clap_complete::generate(shell, &mut grammar, name, &mut script);
     Ok(output::line(String::from_utf8_lossy(&script))?)
 }

@@ -121,7 +121,8 @@ fn registered(
     mut pairs: Vec<KeyValue>,
     own_key: &str,
 ) -> anyhow::Result<Option<Members>> {
-    let (size_key, members) = (format!("{prefix}_config/size"), format!("{prefix}members/"));
+    let size_key = format!("{prefix}_config/size");
+    let members = format!("{prefix}members/");
     let text = |pair: &KeyValue| String::from_utf8_lossy(&pair.value).trim().to_owned();
     let size = pairs.iter().find(|pair| pair.key == size_key).map(text);
     let size = size.context("discovery: there is no key _config/size under --discovery-token")?;

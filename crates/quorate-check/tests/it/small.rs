@@ -131,7 +131,8 @@ fn answered(reply: Vec<cycles::Step>, invoke: u64, length: u64) -> cycles::Opera
         cycles::Step::Read { key, .. } => cycles::Step::Read { key, elements: None },
         cycles::Step::Append { .. } => step,
     });
-    let (request, returned) = (request.collect(), Some(invoke + length));
+    let request = request.collect();
+    let returned = Some(invoke + length);
     Op { client: 0, invoke, returned, request, outcome: Outcome::Ok(reply) }
 }
 

@@ -113,7 +113,8 @@ fn transactions(count: u64) -> Vec<cycles::Operation> {
             lists.iter_mut().for_each(Vec::clear);
         }
         let [from, to] = [dice.roll(50), 50 + dice.roll(50)];
-        let (read, written) = (format!("{generation}-{from}"), format!("{generation}-{to}"));
+        let read = format!("{generation}-{from}");
+        let written = format!("{generation}-{to}");
         let (read, written) = if nth % 2 == 0 { (read, written) } else { (written, read) };
         let place = |name: &str| name.rsplit('-').next().unwrap().parse::<usize>().unwrap();
         let seen = lists[place(&read)].clone();

@@ -67,7 +67,8 @@ fn no_message_shows_a_secret() {
             _ => &[],
         };
         for value in values {
-            let (given, variable) = (format!("--{flag}={value}"), variable(flag));
+            let given = format!("--{flag}={value}");
+            let variable = variable(flag);
             messages.extend([
                 told(started(format!("{flag}: '{value}'\n{flag}: '{value}2'").as_bytes(), "", &[])),
                 told(started(b"name: a", "", &[(&variable, value)])),

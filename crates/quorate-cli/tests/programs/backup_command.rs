@@ -72,7 +72,8 @@ fn stream_backups_of_the_first_releases_are_verified_and_restored() {
     let fixture = ModeFixture::unpack(RELEASE_0_2_0, "plain");
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("../etcd/etcd-server/testdata/releases");
     for release in ["6742364", "91dd2a3"] {
-        let (packed, mut content) = (all.join(release).join("backup.db.gz"), Vec::new());
+        let packed = all.join(release).join("backup.db.gz");
+        let mut content = Vec::new();
         flate2::read::GzDecoder::new(fs::File::open(packed).unwrap())
             .read_to_end(&mut content)
             .unwrap();

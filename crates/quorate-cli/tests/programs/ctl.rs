@@ -215,7 +215,8 @@ fn a_write_goes_on_behind_a_witness() {
 #[test]
 fn a_write_whose_fate_is_unknown_is_not_sent_again() {
     let late = Script::refused(Status::unavailable("etcdserver: request timed out"));
-    let (first, second) = (FakeEtcd::start([late, put()]), FakeEtcd::start([put()]));
+    let first = FakeEtcd::start([late, put()]);
+    let second = FakeEtcd::start([put()]);
     let endpoints = format!("{},{}", first.endpoint, second.endpoint);
     assert!(ctl(&endpoints, &["put", "k", "v"]).unwrap_err().contains("request timed out"));
 }
@@ -234,7 +235,8 @@ fn hang_up_lets_a_command_clean_up() {
 }
 
 fn lock_waiter_revokes_its_lease_at(signal: Signal) {
-    let (done, silent) = (|| Script::done(&[()]), || Script::hanging(&[(); 0]));
+    let done = || Script::done(&[()]);
+    let silent = || Script::hanging(&[(); 0]);
     let server = FakeEtcd::start([done(), silent(), silent(), done()]);
     let program = Program::start(&[
         "ctl",

@@ -71,7 +71,8 @@ fn a_given_directory_is_kept_and_used_again() {
 #[test]
 fn a_directory_of_a_demo_with_other_ports_or_nodes_is_refused_with_the_reason() {
     let home = tempfile::tempdir().unwrap();
-    let (port, other) = (free_ports(), free_ports());
+    let port = free_ports();
+    let other = free_ports();
     let demo = Demo::start(port, &["--data-dir", text(home.path())]);
     assert!(demo.program.end(Signal::TERM).success());
     for (port_now, nodes) in [(other, "3"), (port, "1")] {

@@ -12,7 +12,8 @@ fn start(home: &Path, port: u16, reserve_bytes: u64) -> Program {
 
 #[test]
 fn member_at_its_reserve_refuses_puts_serves_the_rest_and_resumes_by_itself() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let endpoint = format!("127.0.0.1:{port}");
     let member = start(home.path(), port, 1);
     for key in ["kept", "deleted"] {

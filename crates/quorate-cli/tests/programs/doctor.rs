@@ -72,7 +72,8 @@ fn lost_majority_is_found_without_an_adviser() {
 
 #[test]
 fn member_that_is_catching_up_tells_only_codes() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let all = cluster_flag([("a", port), ("absent", port + 100)]);
     let _member = Program::server(home.path(), "a", port, &all);
     let (found, exit) = diagnosis(&local_url(port), &[], |it| has(it, "no-majority"));
@@ -99,7 +100,8 @@ fn report_needs_a_user_once_authentication_is_on() {
 
 #[test]
 fn joined_store_is_examined_and_every_file_has_an_owner() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let flags = "--tikv --data-dir=a --host-whitelist=127.0.0.1";
     let (_members, endpoint) = cluster(home.path(), &["a"], |_| flags.into());
     let listed: Value =
@@ -149,7 +151,8 @@ fn missing_syncs_are_always_found_and_what_a_trial_lacks_only_for_production() {
 
 #[test]
 fn production_findings_end_with_their_causes() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let home = home.path();
     assert!(Program::start_in(home, "pki init pki --members a --clients root").ended().0.success());
     assert!(Program::start_in(home, "snapshot keygen backups").ended().0.success());

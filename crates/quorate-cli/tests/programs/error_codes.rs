@@ -64,12 +64,13 @@ fn every_code_is_provoked_by_each_of_its_words() {
             scope.spawn(move || scene(provoked));
         }
     });
-    let (provoked, crates) =
-        (provoked.0.into_inner().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
+    let provoked = provoked.0.into_inner().unwrap();
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     // A unit test beside the codes checks that pages and codes agree.
     for page in fs::read_dir(crates.join("../docs/book/errors")).unwrap() {
         let path = page.unwrap().path();
-        let (code, page) = (path.file_stem().unwrap(), fs::read_to_string(&path).unwrap());
+        let code = path.file_stem().unwrap();
+        let page = fs::read_to_string(&path).unwrap();
         if code == "README" {
             continue;
         }
@@ -112,8 +113,8 @@ fn by_itself(all: &Provoked) {
 
 /// Provokes the errors of endpoints that are not members.
 fn non_members(all: &Provoked) {
-    let (web, alert) =
-        (&b"HTTP/1.1 404 Not Found\r\n\r\n"[..], &b"\x15\x03\x03\x00\x02\x02\x28"[..]);
+    let web = &b"HTTP/1.1 404 Not Found\r\n\r\n"[..];
+    let alert = &b"\x15\x03\x03\x00\x02\x02\x28"[..];
     for (answer, scheme, words, code) in [
         (web, "http", "does not speak gRPC", "not-a-client-port"),
         (web, "https", "corrupt message", "tls-mismatch"),
@@ -140,7 +141,8 @@ fn non_members(all: &Provoked) {
 }
 
 fn requests(all: &Provoked) {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let limits = ["--max-request-bytes=5000", "--quota-backend-bytes=1000", "--max-txn-ops=1"];
     let (_server, _) = start_with(home.path(), port, &limits);
     let check = |verb: &str, words, code| all.check(&at(port, verb), words, code);
@@ -174,15 +176,16 @@ fn raise_corrupt(port: u16) {
     let body = r#"{"action":"ACTIVATE","memberID":7,"alarm":"CORRUPT"}"#;
     let head =
         "POST /v3/maintenance/alarm HTTP/1.1\r\nHost: n1\r\nConnection: close\r\nContent-Length:";
-    let (mut stream, mut answer) =
-        (TcpStream::connect(("127.0.0.1", port)).unwrap(), String::new());
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let mut answer = String::new();
     write!(stream, "{head} {}\r\n\r\n{body}", body.len()).unwrap();
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
 }
 
 fn logins(all: &Provoked) {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let (_server, _) = start_with(home.path(), port, &["--bcrypt-cost=4", "--max-failed-logins=1"]);
     let check = |verb: &str, words, code| all.check(&at(port, verb), words, code);
     check("auth enable", "root", "root-missing");
@@ -197,7 +200,8 @@ fn logins(all: &Provoked) {
 }
 
 fn tls(all: &Provoked) {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let url = format!("https://127.0.0.1:{port}");
     let urls = ["listen", "advertise"].map(|flag| format!("--{flag}-client-urls={url}"));
     let (_server, _) = start_with(home.path(), port, &["--auto-tls", &urls[0], &urls[1]]);
@@ -214,7 +218,8 @@ fn tls(all: &Provoked) {
 
 /// One member of two.
 fn no_majority(all: &Provoked) {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let line = lone_member(home.path(), port);
     let line = format!("{line},other=http://127.0.0.1:1 --wait-cluster-ready-timeout=1s");
     let mut member = Program::start_line(&line);
@@ -226,11 +231,14 @@ fn no_majority(all: &Provoked) {
 }
 
 fn directories(all: &Provoked) {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let (dir, other, backup) =
-        (home.path().join("d"), home.path().join("e"), home.path().join("b"));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let dir = home.path().join("d");
+    let other = home.path().join("e");
+    let backup = home.path().join("b");
     let (member, _) = start_with(&dir, port, &[]);
-    let (start, shown) = (lone_member(&dir, port), text(&dir));
+    let start = lone_member(&dir, port);
+    let shown = text(&dir);
     let save = ["--dial-timeout=1m", "snapshot", "save", text(&backup)];
     ctl(&format!("127.0.0.1:{port}"), &save).unwrap();
     let restore =
@@ -262,7 +270,8 @@ fn directories(all: &Provoked) {
 /// `start` starts the member that has stopped in `dir`.
 fn changed_files(all: &Provoked, dir: &Path, start: &str) {
     let home = dir.join("member/quorate");
-    let (segment, identity) = (home.join("wal/0000000000000001.wal"), home.join("identity"));
+    let segment = home.join("wal/0000000000000001.wal");
+    let identity = home.join("identity");
     with_bytes(&identity, 30, b"?", || all.check(start, "identity", "directory-damaged"));
     with_bytes(&segment, 4096, b"damage", || {
         all.check(&format!("log verify {}", text(dir)), "1 of 1", "directory-damaged");

@@ -131,9 +131,11 @@ async fn serve(
     let listener = TcpListener::from_std(listener).unwrap();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
-        let (scripts, calls) = (Arc::clone(scripts), calls.clone());
+        let scripts = Arc::clone(scripts);
+        let calls = calls.clone();
         let answer = service_fn(move |request: Request<Incoming>| {
-            let (scripts, calls) = (Arc::clone(&scripts), calls.clone());
+            let scripts = Arc::clone(&scripts);
+            let calls = calls.clone();
             async move {
                 let method = request.uri().path().to_owned();
                 let first = first_message(request.into_body()).await;

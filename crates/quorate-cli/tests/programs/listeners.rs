@@ -40,7 +40,8 @@ impl Site {
     }
 
     fn signing_with(algorithm: &'static SignatureAlgorithm) -> Self {
-        let (home, key) = (tempfile::tempdir().unwrap(), KeyPair::generate_for(algorithm).unwrap());
+        let home = tempfile::tempdir().unwrap();
+        let key = KeyPair::generate_for(algorithm).unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         fs::write(home.path().join("ca"), params.self_signed(&key).unwrap().pem()).unwrap();
@@ -191,7 +192,8 @@ fn classical_key_exchange_is_refused_on_demand() {
 
 #[test]
 fn http_urls_take_http_away_from_the_client_urls() {
-    let (site, port) = (Site::new(), free_ports());
+    let site = Site::new();
+    let port = free_ports();
     let [grpc, http] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
     let _member = site.alone(
         &format!("http://{grpc},https://{grpc}"),
@@ -204,7 +206,8 @@ fn http_urls_take_http_away_from_the_client_urls() {
 
 #[test]
 fn ghsa_3wh4_j44w_pg92_a_revoked_certificate_opens_no_listener() {
-    let (site, port) = (Site::new(), free_ports());
+    let site = Site::new();
+    let port = free_ports();
     let [good, revoked] = ["good", "revoked"].map(|name| site.issue(name, HOSTS, &[]));
     let [shared, secure, http, metrics] =
         [0, 1, 100, 101].map(|more| format!("https://127.0.0.1:{}", port + more));
@@ -221,7 +224,8 @@ fn ghsa_3wh4_j44w_pg92_a_revoked_certificate_opens_no_listener() {
 
 #[test]
 fn unreadable_revocation_list_closes_both_ports_and_shows_in_the_metrics() {
-    let (site, metrics) = (Site::new(), format!("127.0.0.1:{}", free_ports()));
+    let site = Site::new();
+    let metrics = format!("127.0.0.1:{}", free_ports());
     let good = site.issue("good", HOSTS, &[]);
     let _member = site.alone(CLIENT, &format!("--listen-metrics-urls http://{metrics}"));
     let list = fs::read(site.path("crl")).unwrap();
@@ -242,8 +246,10 @@ fn unreadable_revocation_list_closes_both_ports_and_shows_in_the_metrics() {
 
 #[test]
 fn plain_member_and_tls_member_form_a_cluster() {
-    let (site, port) = (Site::new(), free_ports());
-    let (a, b) = (format!("http://127.0.0.1:{port}"), format!("https://127.0.0.1:{}", port + 1));
+    let site = Site::new();
+    let port = free_ports();
+    let a = format!("http://127.0.0.1:{port}");
+    let b = format!("https://127.0.0.1:{}", port + 1);
     let more = format!("--initial-cluster a={a},b={b}");
     let _members =
         [site.start("a", "unix://@/plain", &a, &more), site.start("b", CLIENT, &b, &more)];
@@ -253,15 +259,19 @@ fn plain_member_and_tls_member_form_a_cluster() {
 #[test]
 fn peer_that_moved_to_https_is_not_dialled_plainly_after_a_restart() {
     const PLAIN: &str = "unix://@/plain";
-    let (site, port) = (Site::new(), free_ports());
+    let site = Site::new();
+    let port = free_ports();
     let moving = format!("127.0.0.1:{}", port + 1);
-    let (a, b) = (format!("http://127.0.0.1:{port}"), format!("http://{moving}"));
+    let a = format!("http://127.0.0.1:{port}");
+    let b = format!("http://{moving}");
     let more = format!("--initial-cluster a={a},b={b}");
-    let (first, second) = (site.start("a", PLAIN, &a, &more), site.start("b", CLIENT, &b, &more));
+    let first = site.start("a", PLAIN, &a, &more);
+    let second = site.start("b", CLIENT, &b, &more);
     let endpoint = site.words(PLAIN).remove(0);
     let members = ctl_at_last(&endpoint, &["member", "list"]);
     let line = members.lines().find(|line| line.contains(&b)).unwrap();
-    let (id, url) = (line.split(',').next().unwrap(), format!("https://{moving}"));
+    let id = line.split(',').next().unwrap();
+    let url = format!("https://{moving}");
     ctl_at_last(&endpoint, &["member", "update", id, "--peer-urls", &url]);
     // The first member has applied the update when it answers a later write.
     ctl_at_last(&endpoint, &["put", "key", "value"]);
@@ -295,8 +305,10 @@ fn cve_2018_16886_the_gateway_takes_no_user_from_a_certificate() {
 
 #[test]
 fn console_takes_a_named_certificate_from_its_own_page_and_never_as_the_user() {
-    let (site, port) = (Site::new(), free_ports());
-    let (root, own) = (site.issue("root", &[], &[]), format!("localhost:{port}"));
+    let site = Site::new();
+    let port = free_ports();
+    let root = site.issue("root", &[], &[]);
+    let own = format!("localhost:{port}");
     site.issue("ann", &[], &[]);
     let url = format!("https://127.0.0.1:{port}");
     let _member = site.alone(&url, "--bcrypt-cost=4");
@@ -368,7 +380,8 @@ fn ghsa_q7fx_wm2p_qfj8_a_peer_with_a_certificate_for_another_host_is_not_believe
 
 #[test]
 fn cve_2020_7219_one_address_has_only_so_many_connections() {
-    let (site, address) = (Site::new(), format!("127.0.0.1:{}", free_ports()));
+    let site = Site::new();
+    let address = format!("127.0.0.1:{}", free_ports());
     let _member =
         site.alone(&format!("http://{address},{CLIENT}"), "--max-connections-per-address 2");
     let held = [connect(&address), connect(&address)];
@@ -386,7 +399,8 @@ fn cve_2020_7219_one_address_has_only_so_many_connections() {
 fn cve_2023_44487_calls_that_are_reset_at_once_leave_nothing() {
     const CALLS: u32 = 20_000;
     const WATCH: &[u8] = b"\x83\x86\x04\x19/etcdserverpb.Watch/Watch\x0f\x10\x10application/grpc";
-    let (site, address) = (Site::new(), format!("127.0.0.1:{}", free_ports()));
+    let site = Site::new();
+    let address = format!("127.0.0.1:{}", free_ports());
     let _member = site.alone(&format!("http://{address}"), "");
     let metric = |name: &str| -> u64 {
         let page = exchange(connect(&address), "GET /metrics", "");

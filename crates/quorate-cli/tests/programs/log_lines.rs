@@ -96,7 +96,8 @@ impl Member {
 fn through_elections_and_changes_of_members_no_line_has_rust_or_a_bare_id() {
     let home = tempfile::tempdir().unwrap();
     let all: Vec<_> = (0..4).map(|number| Member::new(home.path(), number)).collect();
-    let (first, joiner) = (&all[..3], &all[3]);
+    let first = &all[..3];
+    let joiner = &all[3];
     let mut running: Vec<_> = first.iter().map(|one| one.start(first, "new")).collect();
     let mut ids: Vec<_> = first.iter().map(|one| one.ids()[0].clone()).collect();
 
@@ -166,7 +167,8 @@ fn lines_about_requests_name_user_address_and_key_and_no_secret() {
     for line in ["role grant-permission app readwrite own", "user grant-role ann app"] {
         run(&format!("--user=root:secret {line}")).unwrap();
     }
-    let (mut txn, input) = (quorate(), home.path().join("txn"));
+    let mut txn = quorate();
+    let input = home.path().join("txn");
     fs::write(&input, "\nput own secret\nput foreign secret\n\n\n").unwrap();
     txn.args(["ctl", "--endpoints", &endpoint, "--user=ann:secret", "txn"]);
     assert!(!txn.stdin(fs::File::open(input).unwrap()).output().unwrap().status.success());

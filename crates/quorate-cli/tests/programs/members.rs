@@ -66,7 +66,8 @@ fn damaged_founder_of_a_grown_cluster_is_replaced() {
 
 #[test]
 fn replacement_keeps_the_role_that_a_member_was_added_for() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let _server = start(home.path(), &[port]);
     for (flag, is_learner) in [(" --learner", true), ("", false)] {
         let added =

@@ -62,7 +62,8 @@ fn files_of_each_release_are_read_and_left_unchanged() {
         let home = tempfile::tempdir().unwrap();
         let [dir, backup] =
             ["lone", "backup.db.gz"].map(|name| unpack(&fixture(release, name), home.path()));
-        let (before, exported) = (contents(&dir), home.path().join("exported.db"));
+        let before = contents(&dir);
+        let exported = home.path().join("exported.db");
         assert!(run(&["log", "verify", text(&dir)]).unwrap().contains("the log is whole"));
         assert!(run(&["log", "summary", text(&dir)]).unwrap().contains("entries 1 to"));
         assert!(run(&["log", "print", text(&dir)]).unwrap().contains("leaseRevoke"));

@@ -12,7 +12,8 @@ use crate::{
 
 #[test]
 fn server_serves_what_member_holds() {
-    let (root, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let root = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let [dir, beside, file, away] =
         ["data", "beside", "s.db", "away"].map(|it| root.path().join(it));
     let serve = |commands: &[&[&str]]| {
@@ -26,7 +27,8 @@ fn server_serves_what_member_holds() {
         let arguments = ["snapshot", "restore", text(&file), "--data-dir", text(into)];
         quorate().args(arguments).output().unwrap().status.success()
     };
-    let (member, get) = (dir.join("member"), || serve(&[&["get", "k", "--print-value-only"]]));
+    let member = dir.join("member");
+    let get = || serve(&[&["get", "k", "--print-value-only"]]);
     serve(&[&["put", "k", "saved"], &["snapshot", "save", text(&file)], &["put", "k", "later"]]);
     assert!(restore(&beside) && !restore(&dir));
 
@@ -50,11 +52,14 @@ fn server_serves_what_member_holds() {
 /// `--client-cert-auth` needs.
 #[test]
 fn lost_password_of_root_is_replaced_through_one_member() {
-    let (home, ports) = (tempfile::tempdir().unwrap(), [free_ports(), free_ports(), free_ports()]);
-    let (home, [a, b, c]) = (home.path(), ports);
+    let home = tempfile::tempdir().unwrap();
+    let ports = [free_ports(), free_ports(), free_ports()];
+    let home = home.path();
+    let [a, b, c] = ports;
     let all = cluster_flag(["a", "b", "c"].into_iter().zip(ports));
     let start = |name, port, more| Program::server(home, name, port, &format!("{all} {more}"));
-    let (member, _others) = (start("a", a, ""), [start("b", b, ""), start("c", c, "")]);
+    let member = start("a", a, "");
+    let _others = [start("b", b, ""), start("c", c, "")];
     let other = local_url(b);
     ctl_at_last(&other, &["put", "k", "kept"]);
     for line in ["user add root:lost", "user grant-role root root", "auth enable"] {
@@ -73,7 +78,8 @@ fn lost_password_of_root_is_replaced_through_one_member() {
     );
     let member = start("a", a, &flags);
     let as_root = |authority: &str| {
-        let (mut command, key) = (quorate(), format!("{authority}/clients/root/tls"));
+        let mut command = quorate();
+        let key = format!("{authority}/clients/root/tls");
         command.current_dir(home).args(["ctl", "--cacert=rescue/ca.crt"]);
         command.args([format!("--cert={key}.crt"), format!("--key={key}.key")]);
         command.arg(format!("--endpoints=https://127.0.0.1:{a}"));

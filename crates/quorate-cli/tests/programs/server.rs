@@ -50,7 +50,8 @@ fn what_was_acknowledged_survives_a_kill() {
             let expected = format!("{key}\nvalue{earlier}\n");
             assert_eq!(ctl(&endpoint, &["get", &key]), Ok(expected));
         }
-        let (key, value) = (format!("key{round}"), format!("value{round}"));
+        let key = format!("key{round}");
+        let value = format!("value{round}");
         assert_eq!(ctl(&endpoint, &["put", &key, &value]).as_deref(), Ok("OK\n"));
         assert!(!server.end(Signal::KILL).success());
     }
@@ -58,8 +59,10 @@ fn what_was_acknowledged_survives_a_kill() {
 
 #[test]
 fn a_host_that_has_served_founds_no_cluster() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let (dir, file) = (home.path().join("data"), home.path().join("has-served"));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let dir = home.path().join("data");
+    let file = home.path().join("has-served");
     // With its client port taken, a server that passes the check exits with 1.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", taken.local_addr().unwrap());
@@ -283,7 +286,8 @@ fn a_log_is_summed_up_and_printed_up_to_its_damage() {
 #[test]
 fn a_second_process_on_a_data_directory_says_that_it_is_in_use() {
     let home = tempfile::tempdir().unwrap();
-    let (port, other) = (free_ports(), free_ports());
+    let port = free_ports();
+    let other = free_ports();
     let _server = start(home.path(), port);
     let urls = url_flags(&local_url(other), &local_url(port + 1));
     let (status, log) =
@@ -348,7 +352,8 @@ fn alarms_are_listed_and_disarmed_as_etcdctl_does() {
 
 #[test]
 fn cve_2021_28235_no_password_is_written_anywhere() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let (server, _) = start_with(home.path(), port, &["--log-level=debug", "--bcrypt-cost=4"]);
     let run = |line: &str| ctl(&format!("127.0.0.1:{port}"), &line.split(' ').collect::<Vec<_>>());
     for line in [
@@ -376,7 +381,8 @@ fn cve_2021_28235_no_password_is_written_anywhere() {
 
 #[test]
 fn cve_2020_15115_a_short_password_is_refused() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let _server =
         start_with(home.path(), port, &["--auth-password-min-length=4", "--bcrypt-cost=4"]);
     let add = |user: &[&str]| ctl(&format!("127.0.0.1:{port}"), &[&["user", "add"], user].concat());
@@ -389,7 +395,8 @@ fn cve_2020_15115_a_short_password_is_refused() {
 
 #[test]
 fn a_member_serves_while_its_backup_directory_is_down_and_uses_it_when_it_is_back() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let backups = home.path().join("backups");
     std::fs::write(&backups, "no directory").unwrap();
     let flags = ["--backup-dir", text(&backups), "--backup-interval=1s"];
@@ -402,7 +409,8 @@ fn a_member_serves_while_its_backup_directory_is_down_and_uses_it_when_it_is_bac
 
 #[test]
 fn a_member_that_is_listed_under_tls_is_not_asked_without_it() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let endpoint = format!("127.0.0.1:{port}");
     let _server =
         start_with(home.path(), port, &[&format!("--advertise-client-urls=https://{endpoint}")]);

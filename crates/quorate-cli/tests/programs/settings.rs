@@ -19,9 +19,11 @@ fn assert_refused(endpoint: &str, line: &str, why: &str) {
 
 #[test]
 fn settings_override_the_flags_until_they_are_reset() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let flags = "--quota-backend-bytes=1MiB --auto-compaction-retention=1 --tikv";
-    let (server, at) = (Program::server(home.path(), "a", port, flags), &local_url(port));
+    let server = Program::server(home.path(), "a", port, flags);
+    let at = &local_url(port);
     ctl_at_last(at, &["put", "k", &"v".repeat(5_000)]);
     let shown = ctl_at_last(at, &["settings"]);
     assert!(shown.contains("quota-backend-bytes, value 1MiB, from the flag of a\n"), "{shown}");
@@ -81,7 +83,8 @@ fn settings_override_the_flags_until_they_are_reset() {
 
 #[test]
 fn mode_of_one_member_does_not_turn_hours_into_revisions_unasked() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let _server = Program::server(home.path(), "a", port, "--auto-compaction-mode=revision");
     let at = &local_url(port);
     ctl_at_last(at, &["put", "k", "v"]);
@@ -92,7 +95,8 @@ fn mode_of_one_member_does_not_turn_hours_into_revisions_unasked() {
 
 #[test]
 fn byzantine_safe_cluster_takes_a_change_at_every_member() {
-    let (home, names) = (tempfile::tempdir().unwrap(), ["a", "b", "c", "d"]);
+    let home = tempfile::tempdir().unwrap();
+    let names = ["a", "b", "c", "d"];
     assert!(Program::start_in(home.path(), "pki init pki --members a,b,c,d").ended().0.success());
     let flags = |name: &str| {
         let quota = if name == "d" { "1GiB" } else { "3GiB" };

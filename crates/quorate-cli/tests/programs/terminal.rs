@@ -65,10 +65,12 @@ fn under_the_name_etcdctl_an_error_is_etcdctls() {
 
 #[test]
 fn a_start_tells_version_addresses_and_flags_that_differ_from_the_first() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     drop(start_with(home.path(), port, &[]));
     let (_server, log) = start_with(home.path(), port, &["--initial-cluster-token=other"]);
-    let (log, peer) = (log.join("\n"), format!("127.0.0.1:{}", port + 1));
+    let log = log.join("\n");
+    let peer = format!("127.0.0.1:{}", port + 1);
     for wanted in [
         format!(r#""version":"{}""#, env!("CARGO_PKG_VERSION")),
         format!(r#""listen-client-urls":"http://127.0.0.1:{port}""#),
@@ -81,7 +83,8 @@ fn a_start_tells_version_addresses_and_flags_that_differ_from_the_first() {
 
 #[test]
 fn the_debug_log_follows_a_call_and_shows_no_value() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let (mut server, _) = start_with(home.path(), port, &["--log-level=debug"]);
     ctl(&format!("127.0.0.1:{port}"), &["put", "door", "secret", "--lease=7"]).unwrap_err();
     let log = lines_until(&mut server.stderr, "refused a call").join("\n");
@@ -113,8 +116,10 @@ fn top_and_the_log_name_the_members_that_are_lost() {
 
 #[test]
 fn without_a_terminal_a_long_work_prints_json_lines_to_its_end() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
-    let (_server, endpoint) = (start_with(home.path(), port, &[]), format!("127.0.0.1:{port}"));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
+    let _server = start_with(home.path(), port, &[]);
+    let endpoint = format!("127.0.0.1:{port}");
     let added = ctl(&endpoint, &["member", "add", "n2", "--peer-urls=http://127.0.0.1:1"]).unwrap();
     let id = added.split_whitespace().nth(1).unwrap();
     let mut waiting = Program::start(&["ctl", "--endpoints", &endpoint, "member", "wait", id]);

@@ -172,12 +172,10 @@ fn plan_is_written_only_over_the_connection_that_showed_it() {
     let flags = "--consistency-level global --max-request-bytes 9000 --insecure-discovery=false";
     let shown = member.ctl(&format!("undo --prefix /p/ --to 2 {flags}"));
     assert_has(command_of(&shown), &[flags]);
-    let (endpoint, other) = (
-        &member.endpoint,
-        format!(
-            "http://{}",
-            member.endpoint.trim_start_matches("http://").replace("127.0.0.1", "localhost")
-        ),
+    let endpoint = &member.endpoint;
+    let other = format!(
+        "http://{}",
+        member.endpoint.trim_start_matches("http://").replace("127.0.0.1", "localhost")
     );
     let through = |endpoints: &str| command_of(&shown).replace(endpoint, endpoints);
     assert_has(&member.refusal(&through(&other)), &["a proxy's namespace", endpoint]);

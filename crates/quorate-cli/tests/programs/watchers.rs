@@ -16,7 +16,8 @@ fn key(number: i64) -> String {
 #[tokio::test]
 async fn a_million_watchers_take_bounded_memory() {
     let (watchers, memory_bytes_max) = cases((10_000, 256 << 20), (1_000_000, 1280 << 20));
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let url = local_url(port);
     let line = format!("server {} --max-watchers-per-stream {watchers}", port_flags(port));
     let mut member = Program::start_in(home.path(), &line);

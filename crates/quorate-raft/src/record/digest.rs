@@ -33,7 +33,8 @@ impl Core {
         for notice in &effects.notices {
             put_notice(*notice, out);
         }
-        let (end, durable) = (self.log.last(), self.durability.durable());
+        let end = self.log.last();
+        let durable = self.durability.durable();
         out.put_all([role_word(self.state.role()), self.term.0, self.commit.0, self.emitted.0]);
         out.put_all([end.term.0, end.index.0, durable.0, self.log.compacted().index.0]);
         out.put_all([self.vote, self.leader].map(|node| node.map_or(0, |node| node.0)));

@@ -289,7 +289,8 @@ fn read_message(reader: &mut Reader<'_>) -> Result<(Message<()>, Vec<EntryMeta>)
     let message = match kind {
         0 => {
             let flags = reader.up_to("set of flags", 3)?;
-            let (pre_vote, transfer) = (flags & 2 != 0, flags & 1 != 0);
+            let pre_vote = flags & 2 != 0;
+            let transfer = flags & 1 != 0;
             Message::RequestVote { term, pre_vote, last: reader.id()?, transfer }
         }
         1 => {
@@ -297,7 +298,8 @@ fn read_message(reader: &mut Reader<'_>) -> Result<(Message<()>, Vec<EntryMeta>)
             Message::RequestVoteReply { term, pre_vote: flags & 2 != 0, granted: flags & 1 != 0 }
         }
         2 => {
-            let (commit, round) = (reader.index()?, reader.word()?);
+            let commit = reader.index()?;
+            let round = reader.word()?;
             let prev = reader.id()?;
             let message = Message::AppendEntries { term, prev, entries: (), commit, round };
             return Ok((message, read_entries(reader)?));

@@ -149,7 +149,8 @@ fn put_tuned(Tuned { tuning, beat_at, cadence_ns }: &Tuned, out: &mut impl Sink)
 
 fn read_tuned(config: &Config, reader: &mut Reader<'_>) -> Result<Tuned, RecordError> {
     let mut value = || reader.word().map(|word| (word > 0).then_some(word));
-    let (heartbeat_interval_ns, margin) = (value()?, value()?.unwrap_or_default());
+    let heartbeat_interval_ns = value()?;
+    let margin = value()?.unwrap_or_default();
     let tuning = Tuning {
         heartbeat_interval_ns,
         timeout_margin_percent: Some(margin % WAITS_FULL_TIMEOUT).filter(|percent| *percent > 0),
@@ -158,7 +159,8 @@ fn read_tuned(config: &Config, reader: &mut Reader<'_>) -> Result<Tuned, RecordE
         inflight_appends_max: value()?,
         inflight_bytes_max: value()?,
     };
-    let (beat_at, cadence_ns) = (reader.moment()?, reader.up_to("cadence", 1 << 62)?);
+    let beat_at = reader.moment()?;
+    let cadence_ns = reader.up_to("cadence", 1 << 62)?;
     Ok(Tuned { tuning: tuning.clamped(config), beat_at, cadence_ns })
 }
 
@@ -181,8 +183,10 @@ fn put_config(config: &Config, is_tuned: bool, out: &mut impl Sink) {
 
 /// Reads the settings, and whether a tuning follows.
 fn read_config(reader: &mut Reader<'_>) -> Result<(Config, bool), RecordError> {
-    let (id, heartbeat_interval_ns) = (reader.node()?, reader.word()?);
-    let (election_timeout_ns, timing) = (reader.word()?, reader.up_to("timing", IS_TUNED + 1)?);
+    let id = reader.node()?;
+    let heartbeat_interval_ns = reader.word()?;
+    let election_timeout_ns = reader.word()?;
+    let timing = reader.up_to("timing", IS_TUNED + 1)?;
     let config = Config {
         id,
         heartbeat_interval_ns,
@@ -283,7 +287,8 @@ fn put_lease(lease: &Lease, out: &mut impl Sink) {
 }
 
 fn read_lease(reader: &mut Reader<'_>) -> Result<Lease, RecordError> {
-    let (since, read_at) = (reader.option()?.map(Mono), reader.option()?.map(Mono));
+    let since = reader.option()?.map(Mono);
+    let read_at = reader.option()?.map(Mono);
     let is_given_up = reader.flag()?;
     let count = reader.count("number of entries")?;
     let made = reader.list(count, |reader| Ok((reader.index()?, reader.moment()?)))?;

@@ -94,10 +94,13 @@ impl Durability {
     /// Restores the tokens and pending writes.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let issued = IoToken(reader.up_to("token", 1 << 62)?);
-        let (done, durable, hard_state) = (reader.token()?, reader.index()?, reader.token()?);
+        let done = reader.token()?;
+        let durable = reader.index()?;
+        let hard_state = reader.token()?;
         let count = reader.count("number of writes")?;
         let pending = reader.list(count, |reader| {
-            let (token, upto) = (reader.token()?, reader.index()?);
+            let token = reader.token()?;
+            let upto = reader.index()?;
             Ok(Pending { token, upto, since: reader.moment()? })
         })?;
         Ok(Self { issued, done, durable, hard_state, staged: false, pending })
@@ -117,11 +120,14 @@ impl Reads {
     /// The reads that were written out.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let asked = reader.up_to("read round", 1 << 62)?;
-        let (answered, salt) = (reader.word()?, reader.word()?);
+        let answered = reader.word()?;
+        let salt = reader.word()?;
         let count = reader.count("number of reads")?;
         let queue = reader.list(count, |reader| {
-            let (context, round) = (ReadContext(reader.word()?), reader.word()?);
-            let (index, since) = (reader.index()?, reader.moment()?);
+            let context = ReadContext(reader.word()?);
+            let round = reader.word()?;
+            let index = reader.index()?;
+            let since = reader.moment()?;
             Ok(Read { context, from: reader.some_node()?, round, index, since })
         })?;
         Ok(Self { queue, asked, answered, salt })

@@ -162,7 +162,8 @@ impl Member {
         match input {
             Input::Wake => step(Event::Wake),
             Input::Receive { from, body: Body::Message(wire) } => {
-                let (mut metas, mut memberships) = (Vec::new(), Vec::new());
+                let mut metas = Vec::new();
+                let mut memberships = Vec::new();
                 if let Message::AppendEntries { entries, .. } = wire {
                     metas.extend(entries.iter().map(|entry| entry.meta));
                     memberships.extend(entries.iter().filter_map(Entry::membership));

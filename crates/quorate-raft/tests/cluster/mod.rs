@@ -211,7 +211,8 @@ impl Cluster {
     }
 
     pub(crate) fn restart(&mut self, id: NodeId) {
-        let (now, chance) = (self.now, self.dice.next());
+        let now = self.now;
+        let chance = self.dice.next();
         let member = self.members.get_mut(&id).unwrap();
         let seed = if self.is_timeless { member.starts } else { chance };
         member.start(now, seed).unwrap();

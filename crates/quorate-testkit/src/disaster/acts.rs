@@ -52,7 +52,8 @@ impl<T: Test> Disaster<'_, '_, T> {
             }
         }
         for _ in 0..self.random.below(3) {
-            let (to, time) = (self.some_of(&self.running()), self.random.below(SECOND));
+            let to = self.some_of(&self.running());
+            let time = self.random.below(SECOND);
             self.shift(&to, time)?;
         }
         for member in self.running() {
@@ -113,7 +114,8 @@ impl<T: Test> Disaster<'_, '_, T> {
         self.wander()?;
         self.strike()?;
         self.pass(500 * MS)?;
-        let (source, at) = (self.one_of(&self.holders()), self.one_of(&self.running()));
+        let source = self.one_of(&self.holders());
+        let at = self.one_of(&self.running());
         let backup = self.back_up(source, true)?.unwrap_or(old);
         self.bring(&backup, at)?;
         if self.restore(at, Recovery::LostMajority, FILE.into(), PATIENTLY)?.is_some() {
@@ -180,7 +182,8 @@ impl<T: Test> Disaster<'_, '_, T> {
         self.insist("move the group", |this| this.shift(&[leaving].into(), BRIEFLY))?;
         self.pass(300 * MS)?;
         self.insist("write", Self::write)?;
-        let (target, id) = (self.one_of(&(&others & &self.running())), leaving as u64 + 1);
+        let target = self.one_of(&(&others & &self.running()));
+        let id = leaving as u64 + 1;
         self.set_busy(target, true);
         self.shift(&[target].into(), 0)?;
         self.world.operator.leaving = Some(leaving);

@@ -59,7 +59,8 @@ struct Disaster<'w, 'a, T: Test> {
 
 /// Plays one disaster in a cluster that has settled.
 pub(crate) fn play<T: Test>(world: &mut World<'_, T>) -> Result<(), Breach> {
-    let (count, groups) = (world.members.len(), &world.operator.placement.groups);
+    let count = world.members.len();
+    let groups = &world.operator.placement.groups;
     let mut random = Random::fork(world.draft.seed, 5);
     let chosen = groups.iter().nth(random.position(groups.len()));
     let rolls_back = world.draft.seed % 5 == 1;
@@ -134,11 +135,14 @@ impl<T: Test> Disaster<'_, '_, T> {
         (at, what, time): (usize, &str, u64),
         call: impl AsyncFnOnce(Handle<T>, u64) -> Result<R, BoxError> + 'static,
     ) -> Result<Option<R>, Breach> {
-        let (outcome, end) = (Rc::new(RefCell::new(None)), self.world.now + time);
+        let outcome = Rc::new(RefCell::new(None));
+        let end = self.world.now + time;
         let Some(member) = self.world.members.get_mut(at) else { return Ok(None) };
         member.tell_time(self.world.now);
         let Some(running) = &mut member.running else { return Ok(None) };
-        let (slot, first, group) = (Rc::clone(&outcome), running.member.clone(), self.group);
+        let slot = Rc::clone(&outcome);
+        let first = running.member.clone();
+        let group = self.group;
         running
             .calls
             .push(Box::pin(async move { _ = slot.replace(Some(call(first, group).await)) }));
@@ -177,7 +181,8 @@ impl<T: Test> Disaster<'_, '_, T> {
     #[allow(deprecated, reason = "the recorder's commands are bytes")]
     fn write(&mut self) -> Result<Option<()>, Breach> {
         let at = self.one_of(&self.holders());
-        let (replica, command) = (self.replica(at), self.world.test.command(&mut self.random));
+        let replica = self.replica(at);
+        let command = self.world.test.command(&mut self.random);
         let told = self.call((at, "write", BRIEFLY), async move |_, _| {
             Ok(replica.ok_or(Error::NotHere)?.propose(seal(0, &command)).await?)
         })?;
@@ -191,7 +196,8 @@ impl<T: Test> Disaster<'_, '_, T> {
     fn shift(&mut self, to: &BTreeSet<usize>, time: u64) -> Result<Option<()>, Breach> {
         let arriving = self.outside.extract_if(.., |member| to.contains(member));
         self.awaited.extend(arriving.map(|member| (member, self.acknowledged)));
-        let (at, members) = (self.one_of(&self.running()), ids(to));
+        let at = self.one_of(&self.running());
+        let members = ids(to);
         let what = format!("move to {members:?}");
         let begun = self.call((at, &what, PATIENTLY), async move |it, group| {
             Ok(it.set_group_members(group, &members).await?)
@@ -213,7 +219,8 @@ impl<T: Test> Disaster<'_, '_, T> {
     }
 
     fn back_up(&mut self, at: usize, is_stale: bool) -> Result<Option<Backup>, Breach> {
-        let (replica, what) = (self.replica(at), if is_stale { "backup_stale" } else { "backup" });
+        let replica = self.replica(at);
+        let what = if is_stale { "backup_stale" } else { "backup" };
         let written = self.call((at, what, 2 * BRIEFLY), async move |_, _| {
             let replica = replica.ok_or(Error::NotHere)?;
             if is_stale { replica.backup_stale(FILE).await } else { replica.backup(FILE).await }

@@ -288,7 +288,8 @@ impl<'a, T: Test> Judge<'a, T> {
         match self.log.get(place) {
             Some(entry) if entry.answer != *answer => {
                 let place = format!("index {index}");
-                let (told, right) = (("the client's reply", answer), ("the answer", &entry.answer));
+                let told = ("the client's reply", answer);
+                let right = ("the answer", &entry.answer);
                 Err(Breach::new(Promise::Linearizable, difference(&place, told, right)))
             }
             _ => Ok(()),
@@ -330,7 +331,8 @@ impl<'a, T: Test> Judge<'a, T> {
     /// At the end of a run, checks every read against a sequential state machine and the model.
     pub(crate) fn finish(&mut self) -> Result<(), Breach> {
         self.reads.sort_by_key(|read| read.index);
-        let (mut machine, mut model) = (self.test.machine(), self.test.model());
+        let mut machine = self.test.machine();
+        let mut model = self.test.model();
         let mut log = self.log.iter().peekable();
         for read in &self.reads {
             while let Some(entry) = log.next_if(|entry| entry.index <= read.index) {

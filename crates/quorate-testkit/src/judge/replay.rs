@@ -23,7 +23,8 @@ impl<T: Test> Judge<'_, T> {
         if !self.is_on_disk() && largest == 1 {
             return Ok(());
         }
-        let (mut machine, mut done) = (self.test.machine(), 0);
+        let mut machine = self.test.machine();
+        let mut done = 0;
         while done < self.log.len() {
             let end = self.log.len().min(done + 1 + self.random.position(largest));
             (machine, done) = (self.replay_batch(machine, done, end)?, end);
@@ -38,7 +39,8 @@ impl<T: Test> Judge<'_, T> {
         start: usize,
         end: usize,
     ) -> Result<T::Machine, Breach> {
-        let (mut done, mut point) = (start, if self.is_on_disk() { 0 } else { u64::MAX });
+        let mut done = start;
+        let mut point = if self.is_on_disk() { 0 } else { u64::MAX };
         while let Some(entries @ [.., last]) = self.log.get(done..end) {
             let batch: Vec<_> = entries.iter().map(|it| (it.index, &*it.command)).collect();
             let place = format!("a batch of {} up to index {}", batch.len(), last.index);
@@ -49,7 +51,8 @@ impl<T: Test> Judge<'_, T> {
                 if answers.len() != entries.len() {
                     return Err(failed(&place)(format!("it got {} answers", answers.len()).into()));
                 }
-                let (who, state) = ("a machine that applies batches", machine.snapshot());
+                let who = "a machine that applies batches";
+                let state = machine.snapshot();
                 for (entry, answer) in entries.iter().zip(&answers) {
                     let state = (entry.index == last.index).then_some(&*state);
                     compare(Promise::Deterministic, &place, who, answer, state, entry)?;

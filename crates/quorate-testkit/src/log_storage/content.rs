@@ -60,7 +60,8 @@ pub(super) fn difference(group: u64, found: &[Vec<u8>], right: &[Vec<u8>]) -> Op
         return None;
     }
     let places = |list: &[Vec<u8>]| list.iter().map(|it| place_of(it)).collect::<BTreeSet<_>>();
-    let (found_places, right_places) = (places(found), places(right));
+    let found_places = places(found);
+    let right_places = places(right);
     let name = |place| match place {
         Some((of, index)) if of == group => format!("entry {index} of group {group}"),
         Some((of, index)) => format!("in group {group}, entry {index} of group {of}"),
@@ -74,7 +75,8 @@ pub(super) fn difference(group: u64, found: &[Vec<u8>], right: &[Vec<u8>]) -> Op
         return Some(format!("group {group} has an index twice"));
     }
     found.iter().zip(right).find_map(|(found, right)| {
-        let (is, should_be) = (place_of(found), place_of(right));
+        let is = place_of(found);
+        let should_be = place_of(right);
         if is == should_be {
             change(found, right).map(|change| format!("{} {change}", name(is)))
         } else {

@@ -181,7 +181,8 @@ impl<T: LogStorageTest> Run<'_, T> {
                 let found = found.map_err(|error| format!("{call} fails: {error}"))?;
                 let right = self.model.read(group, indexes.clone(), bytes_max)?;
                 if let Some(wrong) = difference(group, &found, &right) {
-                    let (found, right) = (found.len(), right.len());
+                    let found = found.len();
+                    let right = right.len();
                     return Err(format!(
                         "a read is wrong: {call} returns {found} entries for {right}, and {wrong}"
                     )

@@ -57,7 +57,8 @@ impl Traffic {
 
     /// The next ordinary write.
     pub(super) fn write(&mut self) -> Vec<LogChange> {
-        let (mut changes, mut touched) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut touched = Vec::new();
         for _ in 0..self.random.within(1, 4) {
             let group = pick(&mut self.random, &GROUPS);
             changes.extend(self.event(group));
@@ -74,7 +75,8 @@ impl Traffic {
             let origin = self.origin + self.random.below(5);
             return self.restart(group, origin);
         };
-        let (count, bytes) = (self.random.within(1, 6), self.size());
+        let count = self.random.within(1, 6);
+        let bytes = self.size();
         let inside = self.random.within(held.start, held.end);
         match self.random.below(100) {
             // A vote changes only the value.
@@ -108,7 +110,8 @@ impl Traffic {
     }
 
     fn restart(&mut self, group: u64, first: u64) -> Vec<LogChange> {
-        let (cut, count) = (self.keep(group, first..first), self.random.within(1, 6));
+        let cut = self.keep(group, first..first);
+        let count = self.random.within(1, 6);
         cut.into_iter().chain([self.append(group, count, 0)]).collect()
     }
 
@@ -189,7 +192,8 @@ pub(super) fn place_of(entry: &[u8]) -> Option<(u64, u64)> {
 pub(super) fn describe(changes: &[LogChange]) -> String {
     let describe = |change: &LogChange| match change {
         LogChange::Append { group, first, entries } => {
-            let (count, bytes) = (entries.len(), entries.iter().map(Vec::len).sum::<usize>());
+            let count = entries.len();
+            let bytes = entries.iter().map(Vec::len).sum::<usize>();
             format!("append {count} entries ({bytes} bytes) at {first} of group {group}")
         }
         LogChange::Delete { group, indexes } => format!("delete {indexes:?} of group {group}"),

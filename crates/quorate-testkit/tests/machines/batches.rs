@@ -34,7 +34,8 @@ impl Machine for Sum {
 
     fn apply(&mut self, batch: Batch<u64>) -> Result<Vec<u64>, BoxError> {
         let at = batch.position();
-        let (mut total, mut answers) = (self.total, Vec::new());
+        let mut total = self.total;
+        let mut answers = Vec::new();
         for (_, command) in batch {
             let before = if self.bug == Bug::ReadsCommitted { self.total } else { total };
             answers.push(before);

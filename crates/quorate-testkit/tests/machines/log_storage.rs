@@ -104,7 +104,8 @@ impl Database {
     }
 
     fn set(&mut self, name: String, value: Option<Vec<u8>>) {
-        let (bug, values) = (self.bug, &mut self.cache.values);
+        let bug = self.bug;
+        let values = &mut self.cache.values;
         match value {
             Some(_) if bug == Bug::KeepsFirstValue && values.contains_key(&name) => {}
             Some(mut value) => {
@@ -150,7 +151,8 @@ impl LogStorage for Database {
     }
 
     fn read(&mut self, group: u64, at: Range<u64>, most: usize) -> Result<Vec<Vec<u8>>, BoxError> {
-        let (bug, first) = (self.bug, self.key(group, at.start));
+        let bug = self.bug;
+        let first = self.key(group, at.start);
         let end = self.key(group, at.end + u64::from(bug == Bug::ReadIncludesEnd));
         let is_before_end = |key: &(u64, u64)| {
             if bug == Bug::ReadsIntoNextGroup { key.1 < end.1 } else { *key < end }
@@ -215,7 +217,8 @@ fn correct_log_storages_pass() {
 
 #[test]
 fn planted_bugs_of_log_storages_are_found() {
-    let (torn, extra) = ("neither the old content nor the new", "is there, and should not be");
+    let torn = "neither the old content nor the new";
+    let extra = "is there, and should not be";
     let mut wrong = Vec::new();
     for (bug, evidence) in [
         (Bug::CommitsEachChange, torn),

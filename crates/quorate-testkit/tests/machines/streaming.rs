@@ -41,7 +41,8 @@ impl StreamingStateMachine for Sum {
 
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<u64, BoxError> {
         let before = newest(&self.versions).0;
-        let (sum, mut versions) = (before + u64::from(command[0]), self.versions.lock().unwrap());
+        let sum = before + u64::from(command[0]);
+        let mut versions = self.versions.lock().unwrap();
         versions.extend((self.bug == Bug::IndexAhead).then_some((before, index)));
         versions.push((sum, index));
         Ok(sum)

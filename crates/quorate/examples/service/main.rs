@@ -96,8 +96,8 @@ impl Cluster {
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
         write("ca.pem".into(), authority.pem())?;
         for id in MEMBERS {
-            let (key, member) =
-                (KeyPair::generate()?, CertificateParams::new([self.host.clone()])?);
+            let key = KeyPair::generate()?;
+            let member = CertificateParams::new([self.host.clone()])?;
             write(format!("{id}.pem"), member.signed_by(&key, &authority)?.pem())?;
             write(format!("{id}.key"), key.serialize_pem())?;
         }
@@ -143,7 +143,8 @@ impl Cluster {
     }
 
     async fn reply(self, member: Replica<Journal>, client: TcpStream) -> Result<(), BoxError> {
-        let (mut client, mut line) = (BufReader::new(client), String::new());
+        let mut client = BufReader::new(client);
+        let mut line = String::new();
         (&mut client).take(REQUEST_BYTES).read_line(&mut line).await?;
         let reply = match self.answer(&member, serde_json::from_str(&line)?).await {
             Ok(value) => Reply::Done(value),
@@ -231,7 +232,8 @@ async fn main() -> Result<(), BoxError> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let (directory, command) = arguments.split_first().ok_or(USAGE)?;
     if let ["init", host, port] = command {
-        let (directory, host) = (directory.into(), (*host).to_owned());
+        let directory = directory.into();
+        let host = (*host).to_owned();
         return Cluster { directory, host, port: port.parse::<u16>()?.into() }.init();
     }
     let cluster: Cluster = serde_json::from_slice(&fs::read(format!("{directory}/cluster.json"))?)?;

@@ -61,7 +61,8 @@ impl LogStorage for SqliteLog {
     ) -> Result<Vec<Vec<u8>>, BoxError> {
         let mut select = self.0.prepare(&format!("SELECT entry {IN_RANGE} ORDER BY idx"))?;
         let mut rows = select.query(bounds(group, indexes))?;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while bytes < bytes_max
             && let Some(row) = rows.next()?
         {

@@ -69,7 +69,8 @@ impl GroupState {
 
     fn decode(bytes: &[u8]) -> Option<(GroupId, Self)> {
         Decoder::whole(unseal(bytes)?, |from| {
-            let (group, term) = (GroupId(from.u64()?), Term(from.u64()?));
+            let group = GroupId(from.u64()?);
+            let term = Term(from.u64()?);
             let vote = from.list::<_, Vec<_>>(Decoder::node)?.pop();
             let hard_state = HardState { term, vote, commit: Index(from.u64()?) };
             let mut base: Vec<_> = from.list(|from| {
@@ -99,7 +100,8 @@ fn encode_entry(group: GroupId, index: u64, Entry { meta, payload }: &Entry) -> 
 
 fn decode_entry(group: GroupId, index: u64, stored: &Bytes) -> Option<Entry> {
     Decoder::whole(unseal(stored)?, |from| {
-        let (place, term) = ((from.u64()?, from.u64()?), Term(from.u64()?));
+        let place = (from.u64()?, from.u64()?);
+        let term = Term(from.u64()?);
         let kinds = [EntryKind::Normal, EntryKind::Noop, EntryKind::Membership];
         let kind = *kinds.get(usize::from(from.u8()?))?;
         let meta = EntryMeta { term, kind, bytes: from.u64()?.try_into().ok()? };
@@ -192,7 +194,8 @@ impl StoredLog {
             }
             LogRecord::Install { hard_state, snapshot, .. } => {
                 delete(held);
-                let (base, last) = (Some(snapshot.clone()), snapshot.last.index.0);
+                let base = Some(snapshot.clone());
+                let last = snapshot.last.index.0;
                 *state = GroupState { hard_state, base, last };
             }
             LogRecord::Compacted { base, .. } => {
@@ -248,7 +251,8 @@ impl LogStore for StoredLog {
         let stored = self.storage.read(group.0, indexes.clone(), limit).map_err(failed("read"))?;
         let lost =
             |index| corrupt(format!("entry {index} of group {} is lost or changed", group.0));
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (index, stored) in indexes.zip(stored) {
             let entry = decode_entry(group, index, &stored.into()).ok_or_else(|| lost(index))?;
             bytes += entry.payload.len() as u64;

@@ -73,10 +73,12 @@ impl Owner {
 
 /// Opens the member's log: the write-ahead log, or the one in the configured storage.
 pub(crate) fn open(config: &Config, vfs: &Arc<dyn Vfs>, wal: WalConfig) -> anyhow::Result<OpenLog> {
-    let (data_dir, dir) = (&config.data_dir, config.data_dir.join("wal"));
+    let data_dir = &config.data_dir;
+    let dir = config.data_dir.join("wal");
     let Some(opener) = &config.log_storage else { return Ok(open_wal(vfs, data_dir, wal)?) };
     let failed = |source| {
-        let (location, what) = (dir.display().to_string(), "use the directory".into());
+        let location = dir.display().to_string();
+        let what = "use the directory".into();
         log_unopened(LogError::Io { location, what, source }, data_dir)
     };
     // A killed process may have made the marker without a sync.
@@ -137,7 +139,8 @@ fn move_wal(
     log.clear()?;
     owner.store(&mut log)?;
     for (&group, held) in &groups {
-        let (mut first, last) = (held.base().index.next(), held.last_index());
+        let mut first = held.base().index.next();
+        let last = held.last_index();
         if let Some(base) = &held.base {
             log.append(&[LogRecord::Compacted { group, base }])?;
         }

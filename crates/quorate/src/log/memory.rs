@@ -60,7 +60,9 @@ impl LogStorage for MemoryLog {
         indexes: Range<u64>,
         bytes_max: usize,
     ) -> Result<Vec<Vec<u8>>, BoxError> {
-        let (content, mut entries, mut bytes) = (self.0.lock(), Vec::new(), 0);
+        let content = self.0.lock();
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (key, entry) in content.entries.range((group, indexes.start)..) {
             if *key >= (group, indexes.end) || bytes >= bytes_max {
                 break;

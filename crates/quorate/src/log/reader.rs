@@ -30,7 +30,9 @@ impl LogReader {
         bytes_max: u64,
     ) -> anyhow::Result<Vec<Entry>> {
         let log = self.0.upgrade().context("the member has ended")?;
-        let (mut log, mut all, mut bytes) = (log.lock(), Vec::new(), 0);
+        let mut log = log.lock();
+        let mut all = Vec::new();
+        let mut bytes = 0;
         while range.first <= range.last {
             let entries = log.read(group, range, bytes_max - bytes)?;
             bytes += entries.iter().map(|it| it.payload.len() as u64).sum::<u64>();

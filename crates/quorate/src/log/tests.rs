@@ -28,7 +28,8 @@ fn open(vfs: &MemoryVfs, storage: Option<&MemoryLog>) -> anyhow::Result<OpenLog>
 fn write(log: &mut dyn LogStore, model: &mut MemoryLogStore, seed: u64, count: usize) {
     let mut random = SplitMix64::new(seed);
     for _ in 0..count {
-        let (group, term) = (GroupId(random.draw() % 3), Term(random.draw() % 100));
+        let group = GroupId(random.draw() % 3);
+        let term = Term(random.draw() % 100);
         let held = model.group(group);
         let index = Index(held.base().index.0 + random.draw() % (held.entries.len() as u64 + 1));
         let hard_state =
@@ -67,7 +68,8 @@ fn assert_same((log, groups): &mut OpenLog, model: &MemoryLogStore) {
 
 #[test]
 fn stored_log_matches_the_nodes_own_and_leaks_no_entry() {
-    let (vfs, mut storage) = (MemoryVfs::new(), MemoryLog::default());
+    let vfs = MemoryVfs::new();
+    let mut storage = MemoryLog::default();
     let mut model = MemoryLogStore::new();
     for seed in 0..100 {
         let mut opened = open(&vfs, Some(&storage)).unwrap();
@@ -81,7 +83,8 @@ fn stored_log_matches_the_nodes_own_and_leaks_no_entry() {
 #[test]
 fn power_cut_during_the_move_loses_nothing() {
     for cut in 0.. {
-        let (vfs, storage) = (MemoryVfs::new(), MemoryLog::default());
+        let vfs = MemoryVfs::new();
+        let storage = MemoryLog::default();
         let mut model = MemoryLogStore::new();
         write(&mut *open(&vfs, None).unwrap().0, &mut model, 1, 20);
         vfs.crash(CrashStyle::KeepAll, 0);
@@ -97,9 +100,11 @@ fn power_cut_during_the_move_loses_nothing() {
 
 #[test]
 fn foreign_empty_or_damaged_storage_is_refused() {
-    let (vfs, mut storage) = (MemoryVfs::new(), MemoryLog::default());
+    let vfs = MemoryVfs::new();
+    let mut storage = MemoryLog::default();
     let kind = |vfs, storage: Option<&_>| FatalKind::of(&open(vfs, storage).unwrap_err());
-    let (mut log, mut model) = (open(&vfs, Some(&storage)).unwrap().0, MemoryLogStore::new());
+    let mut log = open(&vfs, Some(&storage)).unwrap().0;
+    let mut model = MemoryLogStore::new();
     write(&mut *log, &mut model, 1, 20);
     assert_eq!(kind(&vfs, Some(&storage)), FatalKind::InUse);
     drop(log);
@@ -108,7 +113,8 @@ fn foreign_empty_or_damaged_storage_is_refused() {
     assert_eq!(kind(&vfs, Some(&MemoryLog::default())), FatalKind::Mismatch);
     assert_eq!(kind(&other, Some(&storage)), FatalKind::Mismatch);
     let group = model.groups().find(|group| model.group(*group).entries.len() > 1).unwrap();
-    let (last, group) = (model.group(group).last_index().0, group.0);
+    let last = model.group(group).last_index().0;
+    let group = group.0;
     let misplaced = storage.read(group, last - 1..last, 1).unwrap();
     for damage in [
         LogChange::Delete { group, indexes: last..last + 1 },
@@ -121,10 +127,11 @@ fn foreign_empty_or_damaged_storage_is_refused() {
 
 #[test]
 fn storage_or_directory_from_before_the_last_start_is_refused() {
-    let (vfs, mut storage) = (MemoryVfs::with_seed(1), MemoryLog::default());
+    let vfs = MemoryVfs::with_seed(1);
+    let mut storage = MemoryLog::default();
     open(&vfs, Some(&storage)).unwrap();
-    let (old_vfs, mut old_storage) =
-        (vfs.crashed_copy(CrashStyle::KeepAll, 0), MemoryLog::default());
+    let old_vfs = vfs.crashed_copy(CrashStyle::KeepAll, 0);
+    let mut old_storage = MemoryLog::default();
     let set = |(name, value)| LogChange::Set { name, value: Some(value) };
     old_storage.write(storage.values().unwrap().into_iter().map(set).collect()).unwrap();
     open(&vfs, Some(&storage)).unwrap();
@@ -136,7 +143,8 @@ fn storage_or_directory_from_before_the_last_start_is_refused() {
 
 #[test]
 fn move_removes_only_the_files_of_the_write_ahead_log() {
-    let (vfs, dir) = (MemoryVfs::new(), Path::new("data/wal"));
+    let vfs = MemoryVfs::new();
+    let dir = Path::new("data/wal");
     write(&mut *open(&vfs, None).unwrap().0, &mut MemoryLogStore::new(), 1, 20);
     vfs.open(&dir.join("log.db"), Open::Create).unwrap();
     open(&vfs, Some(&MemoryLog::default())).unwrap();
@@ -151,7 +159,8 @@ fn reader_gives_all_entries_within_its_limit_or_none() {
     let (mut log, _) = reader.share(open(&MemoryVfs::new(), None).unwrap());
     let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: 8 };
     let entries = &[1, 2, 3].map(|it| Entry { meta, payload: vec![it; 8].into() });
-    let (group, first) = (GroupId(7), Index(1));
+    let group = GroupId(7);
+    let first = Index(1);
     log.append(&[LogRecord::Save { group, hard_state: None, first, entries }]).unwrap();
     log.sync().unwrap();
     let read = |bytes_max| reader.read(group, EntryRange { first, last: Index(3) }, bytes_max);

@@ -29,7 +29,8 @@ impl<M: StateMachine> Member<M> {
     /// # Cancel safety
     /// A backup that has begun goes on. `dir` appears only when it is complete and durable.
     pub async fn backup_all(&self, dir: impl AsRef<Path>) -> Result<BTreeMap<u64, u64>, BoxError> {
-        let (process, dir) = (Arc::clone(self.process()), dir.as_ref().to_owned());
+        let process = Arc::clone(self.process());
+        let dir = dir.as_ref().to_owned();
         process.first.barrier().await?;
         // A restored or forced cluster lists its predecessor's groups until its first change.
         if process.records().is_none() && !process.first.records.load().groups.is_empty() {
@@ -67,7 +68,8 @@ impl<M: StateMachine> Member<M> {
         if self.process().first.barrier().await.is_ok() {
             self.process().until_confirmed().await;
         }
-        let (states, dir) = (self.current_states().await, dir.as_ref().to_owned());
+        let states = self.current_states().await;
+        let dir = dir.as_ref().to_owned();
         let call = self.process().draw()?;
         let write = move || {
             RealVfs.create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
@@ -90,7 +92,8 @@ impl<M: StateMachine> Member<M> {
     /// This replica is empty, has left its group, or is still to be filled; the state machine
     /// fails, or the file cannot be written.
     pub async fn backup_stale(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
-        let (process, group) = (self.process(), &self.0.state.group);
+        let process = self.process();
+        let group = &self.0.state.group;
         self.replay_records().await?;
         let seen = group.inspect().await?;
         let is_in = seen.voters.contains(&group.replica.id()) || group.is_member();
@@ -112,7 +115,8 @@ impl<M: StateMachine> Member<M> {
 
     /// Waits until the records are as new as this member can make them, with or without a majority.
     async fn replay_records(&self) -> Result<(), Error> {
-        let (process, seen) = (self.process(), self.process().first.inspect().await?);
+        let process = self.process();
+        let seen = self.process().first.inspect().await?;
         let has = |index: u64| (process.first.replica.status.applied() >= index).then_some(());
         process.until(process.config.call_timeout(), || has(seen.commit.0)).await?;
         let election = process.config.election_timeout.saturating_mul(3);
@@ -126,7 +130,8 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// The state machine fails, or the file cannot be written.
     pub async fn backup_outdated(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
-        let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
+        let state = Arc::clone(&self.0.state);
+        let path = path.as_ref().to_owned();
         let last = state.group.inspect().await?.durable;
         let write = move || state.back_up(last, &path, 0);
         Ok(self.process().beside("backup", write).await.map_err(FatalError::new)?)
@@ -134,7 +139,8 @@ impl<M: StateMachine> Member<M> {
 
     /// Each group's state, once it has all that was acknowledged. The groups wait side by side.
     async fn current_states(&self) -> BTreeMap<u64, Result<Arc<dyn AnyState>, Error>> {
-        let (process, records) = (self.process(), self.process().records_or_seed());
+        let process = self.process();
+        let records = self.process().records_or_seed();
         let find = |&id: &u64| {
             let group = process.living(id).filter(|_| records.places(id, self.id()));
             (
@@ -147,7 +153,8 @@ impl<M: StateMachine> Member<M> {
             )
         };
         let groups: Vec<_> = records.groups.keys().chain(&[0]).map(find).collect();
-        let (mut barriers, mut states) = (Vec::new(), BTreeMap::new());
+        let mut barriers = Vec::new();
+        let mut states = BTreeMap::new();
         for (id, group) in &groups {
             match group {
                 // A later state machine might not have caught up when the barrier ends.

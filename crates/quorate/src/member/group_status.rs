@@ -59,13 +59,15 @@ impl<M: StateMachine> Member<M> {
 
     /// The [status](Self::group_status) of every further group, by id.
     pub fn group_statuses(&self) -> Vec<GroupStatus> {
-        let (records, known) = (self.process().records_or_seed(), self.process().known());
+        let records = self.process().records_or_seed();
+        let known = self.process().known();
         records.groups.keys().filter_map(|id| self.status_of(&records, &known, *id)).collect()
     }
 
     fn status_of(&self, records: &Records, known: &[Record], id: u64) -> Option<GroupStatus> {
         records.groups.get(&id)?;
-        let (process, placement) = (self.process(), records.placements.get(&id));
+        let process = self.process();
+        let placement = records.placements.get(&id);
         let group = process.living(id);
         let (replica, failure) = match group.as_ref().map(|group| group.life()) {
             _ if records.is_lost(id) => (ReplicaState::Lost, None),

@@ -27,7 +27,8 @@ impl<M: StateMachine> Member<M> {
             return handle;
         }
         let look = || {
-            let (records, group) = (process.records_or_seed(), process.living(id));
+            let records = process.records_or_seed();
+            let group = process.living(id);
             let has_failed = match group.as_ref().map(|group| group.life()) {
                 Some(life) => matches!(life, Life::Failed { .. }),
                 None => process.creation_failure(id).is_some(),
@@ -152,7 +153,8 @@ impl<M: StateMachine> Member<M> {
     /// A member without a factory also lists itself for a group that it must still open, so that
     /// the group can move away. [`group_statuses`](Self::group_statuses) says more.
     pub fn groups(&self) -> BTreeMap<u64, BTreeSet<u64>> {
-        let (process, records) = (self.process(), self.process().records_or_seed());
+        let process = self.process();
+        let records = self.process().records_or_seed();
         let must_open = |group| {
             let is_due = |it: Arc<Group>| !it.is_open() && it.is_member();
             self.check_factory().is_err()
@@ -251,7 +253,8 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// [`Error::Invalid`] if the group is meant to be here; those of `group_moved`.
     pub async fn discard_group(&self, id: u64) -> Result<(), Error> {
-        let (process, me) = (self.process(), self.process().host.identity.me);
+        let process = self.process();
+        let me = self.process().host.identity.me;
         process.first.barrier().await?;
         process.records_or_seed().check_discard(id, me)?;
         self.until_placed(id, |records| records.has_left(id, self.id())).await?;
@@ -298,7 +301,8 @@ fn open<G: StateMachine>(
     id: u64,
     machine: G,
 ) -> anyhow::Result<Result<Arc<Group>, FatalError>> {
-    let (_running, alone) = (process.hold()?, process.opening.lock());
+    let _running = process.hold()?;
+    let alone = process.opening.lock();
     let records = process.records_or_seed();
     let is_meant = process.group(GroupId(id)).is_none_or(|it| process.is_current(&records, &it));
     ensure!(!(is_meant && records.retires(id, process.host.identity.me)), Error::GroupRemoved);

@@ -154,7 +154,8 @@ impl<M: StateMachine> Member<M> {
         let known = || self.process().known().into_iter().filter(|record| record.id == id);
         let node = || known().max_by_key(Record::is_live).map(|record| record.node);
         self.change(|| node().map(Change::Remove).ok_or(Error::NotAMember(id))).await?;
-        let (process, first) = (self.process(), &self.process().first.replica);
+        let process = self.process();
+        let first = &self.process().first.replica;
         let is_in = |it: Record| {
             let is_listed = first.members().contains(it.node)
                 || self.nodes().iter().any(|one| one.0 == it.node);
@@ -174,7 +175,8 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// [`Error::NotAMember`]; [`Error::Invalid`] for the last voter, or a bad or used address.
     pub async fn replace_member(&self, id: u64, address: impl Into<String>) -> Result<(), Error> {
-        let (address, number) = (self.checked(address.into())?, self.process().draw()?);
+        let address = self.checked(address.into())?;
+        let number = self.process().draw()?;
         self.change(|| {
             let old = self.process().node_of(id).ok_or(Error::NotAMember(id))?;
             Ok(Change::Replace { old, new: later_node(number, old.is_witness()), address })
@@ -224,11 +226,13 @@ impl<M: StateMachine> Member<M> {
         id: u64,
         role: fn(&Membership) -> &BTreeSet<NodeId>,
     ) -> Result<(), Error> {
-        let (process, records) = (self.process(), self.process().records().unwrap_or_default());
+        let process = self.process();
+        let records = self.process().records().unwrap_or_default();
         let is_shared = [id, self.id()].iter().all(|id| records.places(self.group(), *id));
         let group = if is_shared { &self.0.state.group } else { &process.first };
         let has_role = || {
-            let (node, now) = (process.node_of(id)?, process.nodes_of(group));
+            let node = process.node_of(id)?;
+            let now = process.nodes_of(group);
             (now.voters_outgoing.is_empty() && role(&now).contains(&node)).then_some(())
         };
         process.until(process.config.call_timeout(), has_role).await

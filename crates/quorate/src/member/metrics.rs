@@ -48,8 +48,10 @@ impl<M: StateMachine> Member<M> {
     /// may add some.
     #[allow(clippy::cast_precision_loss, reason = "Prometheus's values are floats")]
     pub fn metrics(&self) -> Vec<MetricSample> {
-        let (state, counts) = (&self.0.state, &self.process().counters);
-        let (group, status) = (&state.group, &state.group.replica.status);
+        let state = &self.0.state;
+        let counts = &self.process().counters;
+        let group = &state.group;
+        let status = &state.group.replica.status;
         let gauge = |name, help, value: u64| MetricSample {
             name,
             help,

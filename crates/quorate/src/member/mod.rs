@@ -79,7 +79,8 @@ impl<M: StateMachine> Clone for Member<M> {
 
 impl<M: StateMachine> fmt::Debug for Member<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, leader) = (self.id(), self.leader());
+        let id = self.id();
+        let leader = self.leader();
         f.debug_struct("Member").field("id", &id).field("leader", &leader).finish_non_exhaustive()
     }
 }
@@ -188,7 +189,8 @@ impl<M: StateMachine> Member<M> {
         look: impl FnOnce(&M) -> T,
     ) -> Result<T, Error> {
         let SharedState { machine, readers, is_incomplete, .. } = &*self.0.state;
-        let (process, mut look) = (self.process(), Some(look));
+        let process = self.process();
+        let mut look = Some(look);
         let mut attempt = move || {
             if let Some(refusal) = self.0.state.refusal.get() {
                 return Some(Err(*refusal));
@@ -265,7 +267,8 @@ impl<M: StateMachine> Member<M> {
     /// The failure of a further group's state machine ends only that replica. It also ends this
     /// wait on that group's handles.
     pub async fn ended(&self) {
-        let (process, state) = (self.process(), &self.0.state);
+        let process = self.process();
+        let state = &self.0.state;
         if state.group.is_first() {
             return process.ended.wait().await;
         }

@@ -53,7 +53,8 @@ impl<M: StateMachine> Member<M> {
     /// After the first poll the snapshot is written, even if the future is dropped. It has no
     /// timeout of its own, and waits for a state machine that is stalled.
     pub async fn take_snapshot(&self) -> Result<u64, Error> {
-        let (group, wanted) = (&self.0.state.group, self.applied());
+        let group = &self.0.state.group;
+        let wanted = self.applied();
         group.snapshot_wanted.fetch_max(wanted, SeqCst);
         group.replica.wake_machine();
         let kept = || Some(group.store.applied().index.0).filter(|index| *index >= wanted);
@@ -77,7 +78,8 @@ impl<M: StateMachine> Member<M> {
     /// Not safe to repeat with the same `path`: a backup whose future was dropped may still be
     /// completed, and then replaces a later one.
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<u64, BoxError> {
-        let (state, path) = (Arc::clone(&self.0.state), path.as_ref().to_owned());
+        let state = Arc::clone(&self.0.state);
+        let path = path.as_ref().to_owned();
         self.until_unfenced().await?;
         state.group.barrier().await?;
         let written = self.process().beside("backup", move || state.back_up(Index(0), &path, 0));
@@ -117,8 +119,10 @@ impl<M: StateMachine> Member<M> {
     /// Fetches a node's hash. Waits for as long as the node is hashing, and for the request timeout
     /// while it lags.
     async fn hash_of(&self, node: NodeId, index: u64) -> Result<Option<u64>, Error> {
-        let (process, group) = (self.process(), self.0.state.group.replica.group);
-        let (clock, timeout) = (&process.host.clock, process.config.call_timeout());
+        let process = self.process();
+        let group = self.0.state.group.replica.group;
+        let clock = &process.host.clock;
+        let timeout = process.config.call_timeout();
         let began = clock.now();
         loop {
             let reply = process.ask(node, group, Question::Hash(index)).await;

@@ -107,7 +107,8 @@ impl<M: StateMachine> Member<M> {
     /// # Errors
     /// [`Error::Stopped`], or [`Error::Timeout`] if this member's disk hangs.
     pub async fn status(&self) -> Result<MemberStatus, Error> {
-        let (process, group) = (self.process(), &self.0.state.group);
+        let process = self.process();
+        let group = &self.0.state.group;
         let seen = group.inspect().await?;
         let reply = match seen.leader.map(|it| process.node_with(group, it)) {
             Some(leader) => process.ask(leader, group.replica.group, Question::Progress).await,
@@ -135,7 +136,8 @@ impl<M: StateMachine> Member<M> {
     /// [`Error::NotAMember`]; [`Error::Invalid`] if it is no voter; [`Error::NoLeader`];
     /// [`Error::Timeout`] if it did not take over, as when it is down or far behind.
     pub async fn try_transfer_leader(&self, to: u64) -> Result<(), Error> {
-        let (process, group) = (self.process(), &self.0.state.group);
+        let process = self.process();
+        let group = &self.0.state.group;
         self.until_unfenced().await?;
         group.barrier().await?;
         let node = process.node_of(to).ok_or(Error::NotAMember(to))?;
@@ -143,8 +145,10 @@ impl<M: StateMachine> Member<M> {
         {
             return Err(Error::Invalid("only a voter can lead"));
         }
-        let (status, clock) = (&group.replica.status, &process.host.clock);
-        let (began, timeout) = (clock.now(), process.config.election_timeout.saturating_mul(3));
+        let status = &group.replica.status;
+        let clock = &process.host.clock;
+        let began = clock.now();
+        let timeout = process.config.election_timeout.saturating_mul(3);
         // A hand-over for balance may be under way, so each new leader is asked.
         let mut asked = None;
         loop {

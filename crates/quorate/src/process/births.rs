@@ -66,7 +66,8 @@ impl Process {
     /// not be here. It blocks on the disk, and on the program's deletion of an earlier state.
     pub(crate) fn prepare_birth(&self, records: &Records, id: u64) -> anyhow::Result<()> {
         ensure!(self.is_unborn(records, id), Error::GroupRemoved);
-        let (identity, group) = (&self.host.identity, GroupId(id));
+        let identity = &self.host.identity;
+        let group = GroupId(id);
         let number = records.birth(id, identity.me);
         if self.stored_birth(id) == (Birth { number, is_pending: false }) {
             return Ok(());

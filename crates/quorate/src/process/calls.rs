@@ -235,7 +235,8 @@ impl Process {
 
     /// Gives no reply if the replica cannot be inspected: an empty one would deny that it exists.
     fn tell_standing(&self, group: &Group, reply: impl FnOnce(Vec<u8>) + Send + 'static) {
-        let (id, records) = (group.replica.group.0, self.records_or_seed());
+        let id = group.replica.group.0;
+        let records = self.records_or_seed();
         let encode = |leads, last| Encoder::collect(|to| to.flag(leads).entry(last));
         let is_lost = records.is_lost(id);
         if is_lost && records.epoch(id) == 0 {

@@ -132,7 +132,8 @@ impl Group {
         store.take_from(&*engine)?;
         let installed = store.installed().or(installed);
         let waiters = Arc::new(Waiters::new(host.identity.me, number));
-        let (unanswered, state) = (Arc::clone(&waiters) as _, Arc::clone(&store) as _);
+        let unanswered = Arc::clone(&waiters) as _;
+        let state = Arc::clone(&store) as _;
         let parts = Parts { dir, unanswered, state, membership };
         let applied = store.applied().index.0;
         let own = replica_id(host.identity.cluster_id, host.identity.me, birth);

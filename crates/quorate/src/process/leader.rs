@@ -117,7 +117,8 @@ pub(super) fn tend(
 ) {
     session_clock::tend(process, group);
     let Some(term) = group.replica.status.leads() else { return };
-    let (id, from) = (group.replica.group, group.replica.members());
+    let id = group.replica.group;
+    let from = group.replica.members();
     let mut aims = targets(records, id, &from);
     if keeps_removed {
         // A removed leader still hands over, since it may hear no more of the groups that it left.
@@ -142,7 +143,9 @@ pub(super) fn tend(
     }
     let takes_vote = |it: &Target| it.goal != Goal::Voter && from.contains(it.node);
     let may_be_stale = unreached().any(|it| !it.is_final && (!group.is_first() || takes_vote(it)));
-    let (this, group, records) = (Arc::clone(process), Arc::clone(group), Arc::clone(records));
+    let this = Arc::clone(process);
+    let group = Arc::clone(group);
+    let records = Arc::clone(records);
     if let Some(fact) = fact {
         return record(this, group, (term, from), fact);
     }
@@ -180,7 +183,8 @@ impl Fact {
 
     /// The group has the members that the records ask for.
     fn of_move(process: &Process, records: &Records, group: u64) -> Option<Self> {
-        let (lineage, epoch) = (records.lineage(group), records.epoch(group));
+        let lineage = records.lineage(group);
+        let epoch = records.epoch(group);
         let filled = Self::Filled { epoch, births: lineage.births };
         if lineage.is_filling {
             return Some(filled);
@@ -214,7 +218,8 @@ impl Fact {
 
 /// Proposes `fact`, if this member still leads in `term`, and `from` is committed and the newest.
 fn record(process: Arc<Process>, group: Arc<Group>, (term, from): (Term, Membership), fact: Fact) {
-    let (reader, inspector) = (Arc::clone(&group.replica), Arc::clone(&group.replica));
+    let reader = Arc::clone(&group.replica);
+    let inspector = Arc::clone(&group.replica);
     let inspected = move |seen: Result<Inspection, quorate_host::Error>| {
         let seen = seen.ok().filter(|seen| {
             (seen.role, seen.term) == (Role::Leader, term)
@@ -386,7 +391,8 @@ mod tests {
 
     #[test]
     fn moves_beyond_the_limit_wait_unless_they_are_stuck() {
-        let (mut turns, stuck) = (MOVES_MAX, Pause { length_ns: PAUSE_NS.1, until: Mono(0) });
+        let mut turns = MOVES_MAX;
+        let stuck = Pause { length_ns: PAUSE_NS.1, until: Mono(0) };
         assert!(stuck.takes_turn(&mut turns));
         assert_eq!((0..100).filter(|_| Pause::default().takes_turn(&mut turns)).count(), MOVES_MAX);
         assert!(stuck.takes_turn(&mut turns));
@@ -394,7 +400,8 @@ mod tests {
 
     #[test]
     fn no_step_leaves_the_voters_without_a_running_majority() {
-        let (three, learning) = (membership(&[1, 2, 3], &[]), membership(&[1, 2, 3], &[4]));
+        let three = membership(&[1, 2, 3], &[]);
+        let learning = membership(&[1, 2, 3], &[4]);
         let change = |voters, learners| Some(Step::Change(membership(voters, learners)));
         assert_eq!(step(&three, &[Voter; 4], &[2]), change(&[1, 2, 3], &[4]));
         assert_eq!(step(&learning, &[Voter; 4], &[2, 3]), None);

@@ -134,7 +134,8 @@ impl Process {
     /// Takes a peer's statement. It waits for the disk once for each start of that peer.
     pub(super) fn take_statement(&self, sender: NodeId, body: &[u8]) {
         let statement = Decoder::whole(body, |from| {
-            let (_, wants_reply) = (from.u8()?, from.flag()?);
+            let _ = from.u8()?;
+            let wants_reply = from.flag()?;
             let starts: Vec<_> = from.list(Generation::decode)?;
             Some((wants_reply, starts, from.list::<_, Vec<_>>(Generation::decode)?.pop()))
         });
@@ -246,7 +247,8 @@ impl Process {
     /// Returns the peers to be told of a step.
     fn step_generation(&self, now: Mono) -> anyhow::Result<BTreeSet<NodeId>> {
         let record = &mut *self.old_copy.record.lock();
-        let (syncs, (at, syncs_then)) = (self.counters.log_syncs.load(SeqCst), record.stepped);
+        let syncs = self.counters.log_syncs.load(SeqCst);
+        let (at, syncs_then) = record.stepped;
         let steps = syncs != syncs_then;
         if now.since(at) < STEP_INTERVAL_NS || !(steps || record.has_unwritten_steps) {
             return Ok(BTreeSet::new());

@@ -115,7 +115,8 @@ impl Process {
         );
         let is_due = seen.next_inquiry <= self.host.clock.now();
         let Some((node, address)) = seen.caller.take_if(|_| is_due) else { return Ok(()) };
-        let (this, link) = (Arc::clone(self), Arc::clone(link));
+        let this = Arc::clone(self);
+        let link = Arc::clone(link);
         let inquire = move || {
             let is_restored = !this.has_founders_id();
             let roster = || link.inquire(&address, None).ok().and_then(|it| Roster::decode(&it));

@@ -48,7 +48,8 @@ impl Process {
 
     /// Every node that this member knows of, removed ones too.
     pub(crate) fn known(&self) -> Vec<Record> {
-        let (identity, membership) = (&self.host.identity, self.first.replica.members());
+        let identity = &self.host.identity;
+        let membership = self.first.replica.members();
         let voter = |node: NodeId, id, address| Record {
             node,
             id,
@@ -111,7 +112,8 @@ impl Process {
     fn mark_lost(&self, groups: &mut BTreeMap<u64, BTreeSet<NodeId>>) {
         let inherited = self.first.records.load();
         for &id in inherited.groups.keys() {
-            let (me, floor) = (self.host.identity.me, inherited.lineage(id).floor.index.0.max(1));
+            let me = self.host.identity.me;
+            let floor = inherited.lineage(id).floor.index.0.max(1);
             let is_filled =
                 self.group(GroupId(id)).is_some_and(|it| it.forced_after.load(SeqCst) >= floor);
             let birth = self.local.lock().births.get(inherited.cluster_id, me, id).number;
@@ -164,7 +166,9 @@ impl Process {
     /// # Errors
     /// This member was removed, or the disk failed.
     pub(crate) fn meet(&self) -> anyhow::Result<()> {
-        let (me, now, known) = (self.host.identity.me, self.host.clock.now(), self.known());
+        let me = self.host.identity.me;
+        let now = self.host.clock.now();
+        let known = self.known();
         let (live, removed): (Vec<_>, Vec<_>) = known.into_iter().partition(Record::is_live);
         let groups = if removed.is_empty() { Vec::new() } else { self.groups() };
         let open = groups.iter().filter(|group| group.is_open());

@@ -82,7 +82,8 @@ impl Process {
     /// Whether a removed node is only listed in case it returns: it is down and has no vote in the
     /// first group, and a further group has no leader or waits for another member.
     pub(crate) fn only_lingers(&self, node: NodeId) -> bool {
-        let (first, records) = (self.first.replica.members(), self.records().unwrap_or_default());
+        let first = self.first.replica.members();
+        let records = self.records().unwrap_or_default();
         let has_leader = |id: &u64| self.views(GroupId(*id)).iter().any(|(_, view)| view.leads);
         let is_down = |it: &Record| {
             it.is_live() && it.node != self.host.identity.me && self.is_silent(it.node)
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn witness_does_not_stand_in_for_a_leaving_voter() {
-        let (leaving, witness) = (NodeId(1), NodeId::witness(3));
+        let leaving = NodeId(1);
+        let witness = NodeId::witness(3);
         let with = |third| BTreeSet::from([leaving, NodeId(2), third]);
         assert!(can_elect(&with(NodeId(3)), |node| node != leaving));
         assert!(can_elect(&with(witness), |node| node != witness));

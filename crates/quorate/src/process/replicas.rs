@@ -69,7 +69,8 @@ impl Process {
     /// Whether this member must run its replica of `group`: it is placed here, or the group may
     /// need it to end a move.
     pub(crate) fn needs_replica(&self, records: &Records, group: u64) -> bool {
-        let (me, id) = (self.host.identity.me, self.config.me);
+        let me = self.host.identity.me;
+        let id = self.config.me;
         let Some(first_voters) = records.groups.get(&group) else { return false };
         if records.is_lost(group) || records.retires(group, me) {
             return false;
@@ -149,7 +150,8 @@ impl Process {
     /// Whether this member has left `group`, and so ignores its messages. A leader feeds a removed
     /// member for as long as that answers.
     fn is_out(&self, records: &Records, group: &Group) -> bool {
-        let (me, id) = (self.host.identity.me, group.replica.group);
+        let me = self.host.identity.me;
+        let id = group.replica.group;
         if records.places(id.0, self.config.me) || self.was_removed(records) {
             return false;
         }
@@ -241,9 +243,11 @@ impl Process {
     pub(crate) fn create(&self, records: &Records, id: u64) -> anyhow::Result<Arc<Group>> {
         self.prepare_birth(records, id)?;
         self.place_staged(records, GroupId(id))?;
-        let (birth, first) =
-            (records.birth(id, self.host.identity.me), records.first_membership(id));
-        let (id, host, number) = (GroupId(id), &self.host, self.draw()?);
+        let birth = records.birth(id, self.host.identity.me);
+        let first = records.first_membership(id);
+        let id = GroupId(id);
+        let host = &self.host;
+        let number = self.draw()?;
         let fence = &self.router.fence;
         let shared = Surroundings { host, news: &self.news, reader: &self.first.reader, fence };
         let (group, _) = Group::new(shared, id, birth, first, host.make_bare_state(id)?, number)?;
@@ -253,7 +257,8 @@ impl Process {
                 behind.end(anyhow::Error::new(error).context(format!("add group {id}")));
             }
         };
-        let (replica, waiter) = (Arc::clone(&group.replica), Waiter::Call(Box::new(added)));
+        let replica = Arc::clone(&group.replica);
+        let waiter = Waiter::Call(Box::new(added));
         host.add_group_at(replica, group.store.applied(), self.config.group(id), waiter);
         let _alone = self.deleting.lock();
         self.groups.write().insert(id, Arc::clone(&group));
@@ -287,7 +292,8 @@ impl Process {
             tracing::error!(%error, group = id.0, "the replica cannot be opened");
             group.set_life(Life::Failed { error: error.clone(), retry_at: Some(self.retry_at()) });
         })?;
-        let (appliers, opened) = (Arc::downgrade(&self.appliers), Arc::clone(group));
+        let appliers = Arc::downgrade(&self.appliers);
+        let opened = Arc::clone(group);
         let woken = appliers.clone();
         group.replica.on_apply_input(move || woken.upgrade().iter().for_each(|it| it.wake(id)));
         let applied = applier.applied();

@@ -77,7 +77,8 @@ impl Process {
 
     /// Sends a report to all peers if it has changed or is due, and forgets stale ones.
     pub(super) fn exchange_reports(&self) {
-        let (now, peers) = (self.host.clock.now(), self.host.admitted_peers());
+        let now = self.host.clock.now();
+        let peers = self.host.admitted_peers();
         let gap_ns = (self.group_count() as u64 - 1) * GAP_PER_GROUP_NS;
         let mut reports = self.reports.lock();
         reports.received.retain(|_, (at, _)| now.since(*at) < 3 * INTERVAL_NS);
@@ -108,11 +109,13 @@ impl Process {
         let report = Decoder::whole(body, |from| {
             from.u8()?;
             let peers: Vec<_> = from.list(|from| {
-                let (node, directory) = (from.node()?, DirectoryId(from.u64()?));
+                let node = from.node()?;
+                let directory = DirectoryId(from.u64()?);
                 Some((node, PeerInfo { directory, command_version: from.u8()? }))
             })?;
             let groups: BTreeMap<_, _> = from.list(|from| {
-                let (id, leads) = (GroupId(from.u64()?), from.flag()?);
+                let id = GroupId(from.u64()?);
+                let leads = from.flag()?;
                 Some((id, GroupView { leads, membership: Membership::from_bytes(from.bytes()?)? }))
             })?;
             Some((peers, groups))

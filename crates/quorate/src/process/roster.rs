@@ -49,7 +49,8 @@ impl Roster {
     pub(crate) fn identity_of(&self, me: NodeId) -> Identity {
         let voters = self.known.iter().filter(|record| self.voters.contains(&record.node));
         let member = |record: &Record| {
-            let (name, peer_urls) = (record.id.to_string(), vec![record.address.clone()]);
+            let name = record.id.to_string();
+            let peer_urls = vec![record.address.clone()];
             (record.node, MemberConfig { id: record.node, name, peer_urls })
         };
         Identity { cluster_id: self.cluster_id, me, members: voters.map(member).collect() }
@@ -72,7 +73,8 @@ impl Process {
             && let Some(old) = known.iter().find(|it| it.node == member && it.is_live())
             && self.groups_can_spare(old)
         {
-            let (new, address) = (successor(member, directory), old.address.clone());
+            let new = successor(member, directory);
+            let address = old.address.clone();
             tracing::warn!(member = old.id, "a member with damaged files asks to be replaced");
             let change = Change::Replace { old: member, new, address };
             self.first.propose(&Command::Change(self.seed(), change), Scope::Anywhere, None);

@@ -42,7 +42,8 @@ impl Routes {
     fn new(records: &Records, me: NodeId, own: &BTreeMap<u64, u64>) -> Self {
         let recorded = records.lineages.iter().filter(|(_, it)| it.births > 0).map(|(id, _)| id);
         let groups: BTreeSet<_> = recorded.chain(own.keys()).copied().map(GroupId).collect();
-        let (mut outward, mut inward) = (BTreeMap::new(), BTreeMap::new());
+        let mut outward = BTreeMap::new();
+        let mut inward = BTreeMap::new();
         let is_current = |id: &&GroupId| own.get(&id.0).unwrap_or(&0) == &records.birth(id.0, me);
         for &group in groups.iter().filter(is_current) {
             let here = records.replica_on(group.0, me);
@@ -138,7 +139,8 @@ impl Process {
         if Arc::ptr_eq(&std::mem::replace(&mut *routed, newest), &routed) && !has_new_replica {
             return;
         }
-        let (identity, records) = (&self.host.identity, self.records().unwrap_or_default());
+        let identity = &self.host.identity;
+        let records = self.records().unwrap_or_default();
         let own = self.local.lock().births.all(identity.cluster_id, identity.me);
         let routes = Routes::new(&records, identity.me, &own);
         if routes != *self.router.routes.read_recursive() {
@@ -183,8 +185,11 @@ mod tests {
     #[test]
     fn replica_gets_nothing_for_or_from_a_predecessor() {
         let records = library_state::records(include_bytes!("../../testdata/library-state-5"));
-        let (records, one, two) = (records.unwrap(), NodeId(1), NodeId(2));
-        let (reborn, unaware) = (records.replica_on(7, two), Routes::default());
+        let records = records.unwrap();
+        let one = NodeId(1);
+        let two = NodeId(2);
+        let reborn = records.replica_on(7, two);
+        let unaware = Routes::default();
         let [peer, old] = [one, two].map(|node| Routes::new(&records, node, &BTreeMap::new()));
         let [new, replaying] =
             [&records, &Records::default()].map(|it| Routes::new(it, two, &[(7, 1)].into()));

@@ -33,7 +33,8 @@ impl Signal {
 
     /// Waits for the first firing after this call. Call it before looking at what may change.
     pub(crate) fn next(&self) -> Next<'_> {
-        let (seen, number) = (self.fired.load(SeqCst), self.waits_begun.fetch_add(1, SeqCst));
+        let seen = self.fired.load(SeqCst);
+        let number = self.waits_begun.fetch_add(1, SeqCst);
         Next { signal: self, seen, number }
     }
 }

@@ -63,7 +63,8 @@ pub(super) fn tend(group: &Arc<Group>) -> bool {
 }
 
 fn hand_over(group: &Group) {
-    let (replica, me) = (Arc::clone(&group.replica), group.replica.id());
+    let replica = Arc::clone(&group.replica);
+    let me = group.replica.id();
     let hand_over = move |seen: Result<Inspection, _>| {
         let Ok(Inspection { peers, voters, .. }) = seen else { return };
         let may_lead = |node| node != me && voters.contains(&node) && !node.is_witness();

@@ -65,7 +65,8 @@ impl<M: Machine, T> Future for Proposal<M, T> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         if let Some((replica, command)) = this.unsent.take() {
-            let (request, timeout) = (this.request, this.timeout);
+            let request = this.request;
+            let timeout = this.timeout;
             this.begun = Some(Box::pin(async move {
                 let call = replica.replicate(request, command?);
                 Ok((within(replica.process(), timeout, call).await?, replica.reached()))

@@ -55,7 +55,8 @@ impl<'a, M: Machine, T: 'a> Future for PendingRead<'a, M, T> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         if let Some(look) = this.look.take() {
-            let (member, after) = (&this.replica.0, this.after);
+            let member = &this.replica.0;
+            let after = this.after;
             let look = move |hosted: &Hosted<M>| look(hosted);
             let call = async move {
                 let Some(index) = after else { return member.read(look).await };

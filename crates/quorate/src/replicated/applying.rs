@@ -147,7 +147,8 @@ impl<'a, M: StateMachine> Applying<'a, M> {
         };
         MachineCall { action, group: self.id, index }.run(|| {
             self.machine.try_apply_batch(commands, answers)?;
-            let (found, wanted) = (answers.len(), commands.len());
+            let found = answers.len();
+            let wanted = commands.len();
             if found != wanted {
                 return Err(format!("it gave {found} answers to {wanted} commands").into());
             }
@@ -173,7 +174,8 @@ impl<'a, M: StateMachine> Applying<'a, M> {
             return;
         }
         let call = MachineCall::snapshot(group.replica.group, index);
-        let (state, behind) = (call.run(|| self.machine.freeze_state()).ok(), Arc::clone(group));
+        let state = call.run(|| self.machine.freeze_state()).ok();
+        let behind = Arc::clone(group);
         let job = move || behind.hashes.end(index, state);
         if group.replica.host.jobs.run("hash", Box::new(job)).is_err() {
             group.hashes.end(index, None);

@@ -96,7 +96,8 @@ fn decode_base(bytes: &[u8]) -> anyhow::Result<(Records, Sessions)> {
         if version >= PLACED_VERSION {
             records.removed_groups = from.list(Decoder::u64)?;
             records.placements = from.list(|from| {
-                let (id, members) = (from.u64()?, from.list(Decoder::u64)?);
+                let id = from.u64()?;
+                let members = from.list(Decoder::u64)?;
                 let discarded = from.list(Decoder::node)?;
                 let mut placement = Placement { members, discarded, ..Placement::default() };
                 if version >= EPOCHS_VERSION {

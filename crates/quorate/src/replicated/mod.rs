@@ -126,7 +126,8 @@ impl<M: StateMachine> Replicated<M> {
 
     fn recover(process: &Process, group: Arc<Group>, mut machine: M) -> anyhow::Result<Self> {
         group.store.check()?;
-        let (provenance, on_disk) = (Provenance::of(process, &group), machine.applied_on_disk());
+        let provenance = Provenance::of(process, &group);
+        let on_disk = machine.applied_on_disk();
         let owner = machine.claim_on_disk(provenance.owner);
         // A snapshot that holds a state replaces whatever is on disk.
         if !group.store.newest_file().is_some_and(|file| file.replaces_state()) {
@@ -204,7 +205,8 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     fn is_requested(&self) -> bool {
-        let (group, kept) = (&self.state.group, self.last_tried());
+        let group = &self.state.group;
+        let kept = self.last_tried();
         let is_wanted = group.snapshot_wanted.load(SeqCst) > kept.0 || group.store.is_damaged();
         is_wanted && self.applied.index > kept
     }
@@ -239,18 +241,22 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
 
     fn apply(&mut self, mut run: Run) -> anyhow::Result<Run> {
         let state = &*self.state;
-        let (host, _watched) = (&state.group.replica.host, state.group.watchdog.watch());
+        let host = &state.group.replica.host;
+        let _watched = state.group.watchdog.watch();
         let machine = state.machine()?;
         let _changing = Changing::begin(&machine);
         let machine = &mut *machine.write();
         let position = &mut *state.position.lock();
         state.is_incomplete.store(true, Relaxed);
-        let (answers, batch) = (&mut self.answers, Batch::new());
+        let answers = &mut self.answers;
+        let batch = Batch::new();
         let id = state.group.replica.group;
         let codec = state.codec.as_ref();
         let mut applying =
             Applying { id, group: Some(&state.group), codec, machine, position, answers, batch };
-        let (began, mut count, mut bytes) = (host.clock.now(), 0, 0);
+        let began = host.clock.now();
+        let mut count = 0;
+        let mut bytes = 0;
         for &(index, ref entry) in &run {
             self.applied = EntryId { term: entry.meta.term, index };
             bytes += entry.payload.len() as u64;
@@ -317,7 +323,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             match self.state.group.store.save(head, state, Pace::Full) {
                 // A group may be removed or moved because the disk is nearly full.
                 Err(error) if is_last => {
-                    let (group, error) = (self.state.group.replica.group.0, format!("{error:#}"));
+                    let group = self.state.group.replica.group.0;
+                    let error = format!("{error:#}");
                     tracing::warn!(group, error, "a replica is closed without a last snapshot");
                 }
                 saved => self.bear_depth(saved)?,
@@ -350,7 +357,8 @@ impl<M: StateMachine> HostMachine for Replicated<M> {
             return Ok(None);
         }
         let (head, state) = self.capture()?;
-        let (store, (done, outcome)) = (Arc::clone(&self.state.group.store), mpsc::channel());
+        let store = Arc::clone(&self.state.group.store);
+        let (done, outcome) = mpsc::channel();
         self.writing = Some(outcome);
         // The receiver is gone once the member has stopped.
         Ok(Some(Box::new(move || drop(done.send(store.save(head, state, Pace::Background))))))

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn missed_read_turns_grow_up_to_a_bound() {
-        let (readers, mut wakes) = (Readers::default(), 0);
+        let readers = Readers::default();
+        let mut wakes = 0;
         let mut ticket = readers.ticket(None);
         for _ in 0..10 {
             readers.give_turn(|| ticket = readers.ticket(Some(&ticket)));

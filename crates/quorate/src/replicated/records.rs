@@ -123,7 +123,9 @@ impl Record {
     }
 
     pub(crate) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
-        let (node, id, address) = (from.node()?, from.u64()?, from.text()?);
+        let node = from.node()?;
+        let id = from.u64()?;
+        let address = from.text()?;
         let goal = *[Goal::Learner, Goal::Voter, Goal::Removed].get(usize::from(from.u8()?))?;
         Some(Self { node, id, address, goal, follows_config: from.flag()? })
     }
@@ -264,7 +266,8 @@ impl Records {
     }
 
     pub(crate) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
-        let (cluster_id, members) = (from.u64()?, from.list(Record::decode)?);
+        let cluster_id = from.u64()?;
+        let members = from.list(Record::decode)?;
         let groups = from.list(|from| Some((from.u64()?, from.list(Decoder::node)?)))?;
         Some(Self { cluster_id, members, groups, ..Self::default() })
     }

@@ -65,7 +65,8 @@ impl Sessions {
         {
             self.close(oldest);
         }
-        let (used_index, used_tick) = (index, self.ticks);
+        let used_index = index;
+        let used_tick = self.ticks;
         self.insert(id, Session { sequence: 0, sum: 0, used_index, used_tick, idle_ticks_max });
         id
     }
@@ -169,8 +170,12 @@ impl Sessions {
     pub(crate) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
         let mut sessions = Self { ticks: from.u64()?, ..Self::default() };
         from.list::<(), ()>(|from| {
-            let (id, sequence, sum) = (from.u64()?, from.u64()?, from.u64()?);
-            let (used_index, used_tick, idle_ticks_max) = (from.u64()?, from.u64()?, from.u64()?);
+            let id = from.u64()?;
+            let sequence = from.u64()?;
+            let sum = from.u64()?;
+            let used_index = from.u64()?;
+            let used_tick = from.u64()?;
+            let idle_ticks_max = from.u64()?;
             sessions.insert(id, Session { sequence, sum, used_index, used_tick, idle_ticks_max });
             (used_tick <= sessions.ticks).then_some(())
         })?;

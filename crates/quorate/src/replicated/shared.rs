@@ -112,7 +112,8 @@ impl<M: StateMachine> SharedState<M> {
         let machine = self.machine()?;
         let machine = machine.read();
         ensure!(!self.is_incomplete.load(Relaxed), NO_STATE);
-        let (head, on_disk) = (self.head(), self.position.lock().on_disk);
+        let head = self.head();
+        let on_disk = self.position.lock().on_disk;
         let index = head.applied.index;
         ensure!(
             on_disk <= index.max(last).0,
@@ -126,16 +127,19 @@ impl<M: StateMachine> SharedState<M> {
     pub(super) fn sync(&self) -> anyhow::Result<Head> {
         let machine = self.machine()?;
         let machine = machine.read();
-        let (head, group) = (self.head(), self.group.replica.group);
+        let head = self.head();
+        let group = self.group.replica.group;
         let call = MachineCall { action: "sync its state at", group, index: head.applied.index.0 };
         call.run(|| machine.sync_to_disk()).map(|()| head)
     }
 
     /// The caller holds a lock of `machine`.
     fn head(&self) -> Head {
-        let (position, records) = (self.position.lock(), self.group.records.load());
+        let position = self.position.lock();
+        let records = self.group.records.load();
         let library = library_state::encode(&records, &position.sessions);
-        let (applied, given) = (position.applied, position.given);
+        let applied = position.applied;
+        let given = position.given;
         Head { applied, given, library: library.into(), ..Head::default() }
     }
 

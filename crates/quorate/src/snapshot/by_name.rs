@@ -22,7 +22,8 @@ struct Named {
 
 impl ByName {
     pub(super) fn new(vfs: &Arc<dyn Vfs>, path: &Path) -> Self {
-        let (vfs, path) = (Arc::clone(vfs), path.to_owned());
+        let vfs = Arc::clone(vfs);
+        let path = path.to_owned();
         Self(Arc::new(Named { vfs, path, pinned: RwLock::default() }))
     }
 

@@ -124,7 +124,8 @@ impl Draft {
         head: Head,
         state: Option<FrozenState>,
     ) -> anyhow::Result<(SnapshotFile, Temporary)> {
-        let (has_state, index) = (state.is_some(), head.applied.index);
+        let has_state = state.is_some();
+        let index = head.applied.index;
         let written = state.map_or(Ok(()), |state| write_frozen(state, &mut self));
         if self.failure.is_none() {
             written.context(MachineCall::snapshot(group, index.0))?;
@@ -141,7 +142,8 @@ impl Draft {
         let ended = self.end(&head, has_state);
         let Self { file, name, state_bytes, .. } = self;
         ended.with_context(|| format!("write {}", name.1.display()))?;
-        let (path, is_damaged) = (name.1.clone(), AtomicBool::new(false));
+        let path = name.1.clone();
+        let is_damaged = AtomicBool::new(false);
         Ok((SnapshotFile { head, has_state, state_bytes, file, path, is_damaged }, name))
     }
 

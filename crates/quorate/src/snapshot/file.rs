@@ -83,7 +83,9 @@ impl Stamp {
     }
 
     fn decode(from: &mut Decoder<'_>) -> Option<Self> {
-        let (cluster_id, node, birth) = (from.u64()?, from.node()?, from.u64()?);
+        let cluster_id = from.u64()?;
+        let node = from.node()?;
+        let birth = from.u64()?;
         let last = from.entry()?;
         Some(Self { cluster_id, node, birth, last, call: from.u64()?, written_at: from.u64() })
     }
@@ -184,7 +186,8 @@ impl SnapshotFile {
             backup_of: backup.map(|(group, _)| group),
             stamp: backup.and_then(|(_, stamp)| stamp),
         };
-        let (path, is_damaged) = (path.to_owned(), AtomicBool::new(false));
+        let path = path.to_owned();
+        let is_damaged = AtomicBool::new(false);
         Ok(Self { head, has_state, state_bytes, file, path, is_damaged })
     }
 
@@ -277,7 +280,8 @@ impl Read for StateReader<'_> {
 
 impl View for SnapshotFile {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let (range, mut found) = ((Bound::Included(key), Bound::Included(key)), None);
+        let range = (Bound::Included(key), Bound::Included(key));
+        let mut found = None;
         self.scan(table, range, Direction::Forward, &mut |_, value| {
             found = Some(Bytes::copy_from_slice(value));
             std::ops::ControlFlow::Break(())
@@ -312,7 +316,8 @@ impl View for SnapshotFile {
                 Bound::Unbounded => None,
             };
             let numbers = first.map_or(0, u64::from_be_bytes)..self.pieces();
-            let (mut numbers, mut room) = (numbers.filter(|it| has(&it.to_be_bytes())), room());
+            let mut numbers = numbers.filter(|it| has(&it.to_be_bytes()));
+            let mut room = room();
             while let Some(number) = direction.next(&mut numbers)
                 && visit(&number.to_be_bytes(), self.piece(number, &mut room)?).is_continue()
             {

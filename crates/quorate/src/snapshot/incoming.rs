@@ -90,7 +90,9 @@ impl BulkLoad for Load<'_> {
         let Self(store, incoming) = *self;
         let keep = || {
             let (index, term, membership) = Decoder::whole(&origin, |from| {
-                let (index, term, _) = (from.u64()?, from.u64()?, from.u64()?);
+                let index = from.u64()?;
+                let term = from.u64()?;
+                let _ = from.u64()?;
                 Some((Index(index), Term(term), Membership::from_bytes(from.rest())?))
             })
             .context("the snapshot's head is malformed")?;
@@ -111,7 +113,8 @@ impl SnapshotStore {
         self: &Arc<Self>,
         install: Install<'_>,
     ) -> anyhow::Result<Arc<SnapshotFile>> {
-        let (store, incoming) = (Arc::clone(self), Some(self.incoming()?));
+        let store = Arc::clone(self);
+        let incoming = Some(self.incoming()?);
         install(Box::new(Sink { store, incoming, empty: MemoryEngine::new() }))?;
         self.newest_file().context("the snapshot is empty")
     }

@@ -93,7 +93,8 @@ fn is_own(name: &str) -> bool {
 /// Removes the library's files except the snapshots of these groups. A program's files stay. The
 /// snapshot of a replica whose deletion was interrupted is set aside.
 pub(crate) fn tidy(host: &Host, groups: &[GroupId]) -> anyhow::Result<()> {
-    let (data_dir, vfs) = (&host.config.data_dir, &host.vfs);
+    let data_dir = &host.config.data_dir;
+    let vfs = &host.vfs;
     let kept: BTreeSet<_> =
         groups.iter().map(|group| path(data_dir, host.identity.me, *group)).collect();
     let dir = data_dir.join("snapshots");

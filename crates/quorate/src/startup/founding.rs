@@ -16,7 +16,8 @@ fn is_marked(config: &Config, name: &str) -> anyhow::Result<bool> {
 }
 
 fn mark(config: &Config, name: &str) -> anyhow::Result<()> {
-    let (dir, path) = (&config.data_dir, config.data_dir.join(name));
+    let dir = &config.data_dir;
+    let path = config.data_dir.join(name);
     let created = RealVfs.create_dir_all(dir).and_then(|()| RealVfs.open(&path, Open::Create));
     created
         .and_then(|_| RealVfs.sync_dir(dir))

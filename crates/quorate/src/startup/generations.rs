@@ -104,7 +104,8 @@ impl Generations {
 
     /// Replaces the file atomically and durably.
     pub(crate) fn write(&self, host: &Host) -> anyhow::Result<()> {
-        let ([cluster, node, directory], path) = (ids(host), host.config.data_dir.join(FILE));
+        let [cluster, node, directory] = ids(host);
+        let path = host.config.data_dir.join(FILE);
         let bytes = Encoder::collect(|to| {
             to.raw(MAGIC).u8(VERSION).u64(cluster).u64(node).u64(directory);
             to.list(&self.own, |to, it| it.encode(to));
@@ -151,7 +152,8 @@ mod tests {
     fn copy_lacks_later_steps_and_starts_however_often_it_starts() {
         let mut original = Generations::default();
         original.begin(1);
-        let (mut copy, shared) = (original.clone(), original.current());
+        let mut copy = original.clone();
+        let shared = original.current();
         original.own[0].step += 1;
         let stepped = original.current();
         original.begin(2);

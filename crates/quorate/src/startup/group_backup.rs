@@ -76,7 +76,8 @@ impl GroupBackup {
 
     /// Why it cannot be the newest state of the group `id`, as far as `records` tell.
     pub(crate) fn mismatch(&self, id: u64, records: &Records) -> Option<&'static str> {
-        let (head, lineage) = (&self.file.head, records.lineage(id));
+        let head = &self.file.head;
+        let lineage = records.lineage(id);
         match head.stamp {
             _ if head.backup_of.is_some_and(|group| group.0 != id) => Some("of another group"),
             _ if records.is_lost(id) => {

@@ -49,7 +49,8 @@ fn ask(
     addresses: &BTreeSet<String>,
     damaged: Option<Damaged>,
 ) -> (Vec<Roster>, String) {
-    let (mut rosters, mut silent) = (Vec::new(), Vec::new());
+    let mut rosters = Vec::new();
+    let mut silent = Vec::new();
     thread::scope(|scope| {
         let begin = |address| {
             let ask = move || {
@@ -80,7 +81,8 @@ fn configured_others(config: &Config) -> BTreeSet<String> {
 /// founder asks once, in case it was replaced or has lost its directory. Any other retries until
 /// its request timeout, since the others may learn of it a little later.
 pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Option<Admitted>> {
-    let (mut addresses, began) = (configured_others(config), Instant::now());
+    let mut addresses = configured_others(config);
+    let began = Instant::now();
     if let Some(seed) = addresses.iter().find(|address| !config.is_address(address)) {
         bail!("the seed {seed:?} is not host:port");
     }
@@ -94,7 +96,8 @@ pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Opti
         }
         if began.elapsed() >= config.start_timeout() || addresses.is_empty() {
             outcome?;
-            let (me, address) = (config.me, config.address());
+            let me = config.me;
+            let address = config.address();
             ensure!(
                 config.seeds.is_some(),
                 "{} holds no member, and no running cluster awaits a new member {me}{silent}. If \
@@ -122,7 +125,9 @@ pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Opti
 /// Derives the identity of a process with an empty directory from these rosters; `None` if they do
 /// not list it, or list it as a founder that has never started.
 pub(crate) fn admit(config: &Config, rosters: &[Roster]) -> anyhow::Result<Option<Admitted>> {
-    let (me, address, founded) = (config.me, config.address(), config.identity()?.cluster_id);
+    let me = config.me;
+    let address = config.address();
+    let founded = config.identity()?.cluster_id;
     let is_ours = |roster: &&Roster| {
         let lists_us = roster.known.iter().any(|it| it.id == me && it.address == address);
         roster.cluster_id == founded || (roster.name_hash == config.name_hash() && lists_us)
@@ -163,7 +168,8 @@ pub(crate) fn admit(config: &Config, rosters: &[Roster]) -> anyhow::Result<Optio
 
 /// Has the others replace this member, and gives the directory to its successor.
 pub(crate) fn replace_damaged(config: &Config, link: &dyn Link) -> anyhow::Result<Admitted> {
-    let (vfs, dir): (Arc<dyn Vfs>, _) = (Arc::new(RealVfs), &config.data_dir);
+    let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
+    let dir = &config.data_dir;
     let remains = RecoveredIdentity::find(&vfs, dir).context("the files' owner is unknown")?;
     let note = dir.join(REPLACED_FILE);
     let replaced_at = fs::metadata(&note).and_then(|found| found.modified());
@@ -181,7 +187,8 @@ pub(crate) fn replace_damaged(config: &Config, link: &dyn Link) -> anyhow::Resul
     addresses.remove(&config.address());
     ensure!(!addresses.is_empty(), "no other member is known");
     let damaged = Damaged { cluster_id: *cluster_id, member: *me, directory: *directory };
-    let (new, began) = (successor(*me, *directory), Instant::now());
+    let new = successor(*me, *directory);
+    let began = Instant::now();
     let admitted = loop {
         let (mut rosters, silent) = ask(link, &addresses, Some(damaged));
         rosters.retain(|roster| roster.cluster_id == *cluster_id);

@@ -180,11 +180,13 @@ mod tests {
 
     #[test]
     fn births_of_the_fixture_hold_for_their_cluster_and_node_alone() {
-        let (vfs, dir) = (MemoryVfs::new(), Path::new("data"));
+        let vfs = MemoryVfs::new();
+        let dir = Path::new("data");
         vfs.create_dir_all(dir).unwrap();
         write_durably(&vfs, &dir.join(FILE), include_bytes!("../../testdata/library-2")).unwrap();
         let mut births = LocalFile::read(&vfs, dir).unwrap().unwrap().births;
-        let (me, birth) = (NodeId(2), Birth { number: 3, is_pending: true });
+        let me = NodeId(2);
+        let birth = Birth { number: 3, is_pending: true };
         assert_eq!(births.get(5, me, 7), birth);
         assert_eq!([births.get(6, me, 7), births.get(5, NodeId(3), 7)], [Birth::default(); 2]);
         for (cluster_id, new, gone, left) in

@@ -107,7 +107,8 @@ pub(crate) fn check_empty(process: &Process, machine: &impl StateMachine) -> any
 /// A witness would answer reads from an empty state, and another member with a [`Witness`] would
 /// send empty snapshots.
 pub(crate) fn check_role<M: StateMachine>(process: &Process) -> anyhow::Result<()> {
-    let (me, holds_nothing) = (process.config.me, TypeId::of::<M>() == TypeId::of::<Witness>());
+    let me = process.config.me;
+    let holds_nothing = TypeId::of::<M>() == TypeId::of::<Witness>();
     if process.host.identity.me.is_witness() {
         ensure!(holds_nothing, "member {me} is a witness: its state machine must be `Witness`");
     } else {
@@ -166,7 +167,8 @@ pub(crate) fn open(
     let router = Router::new(env.peers, env.clock.clone());
     let env = Env { peers: Arc::clone(&router) as _, ..env };
     let counters = Arc::<Counters>::default();
-    let (host, observer) = (config.host(local.oldest_version), Arc::clone(&counters));
+    let host = config.host(local.oldest_version);
+    let observer = Arc::clone(&counters);
     let mut reader = LogReader::default();
     let open_log = |vfs: &_, wal| crate::log::open(config, vfs, wal).map(|it| reader.share(it));
     let mut opening =
@@ -197,7 +199,8 @@ pub(crate) fn open(
     let shared = Surroundings { host: &host, news: &news, reader: &reader, fence: &router.fence };
     for id in ids {
         let logged = opening.membership(id).filter(|_| id != SYSTEM_GROUP).cloned();
-        let (state, number) = (opening.open_bare_state(id, config.uses_redb)?, opening.draw());
+        let state = opening.open_bare_state(id, config.uses_redb)?;
+        let number = opening.draw();
         let (group, mut installed) = Group::new(
             shared,
             id,
@@ -209,7 +212,8 @@ pub(crate) fn open(
         if id == SYSTEM_GROUP || !config.groups.bears_damage {
             group.store.check()?;
         }
-        let (mut applied, base) = (group.store.applied(), opening.log_base(id));
+        let mut applied = group.store.applied();
+        let base = opening.log_base(id);
         // The replica fails, and the other groups run.
         if id != SYSTEM_GROUP && config.groups.factory.is_some() && applied.index < base.index {
             group.store.note_gap();
@@ -223,7 +227,8 @@ pub(crate) fn open(
     process.find_set_aside()?;
     process.find_staged()?;
     process.update_routes(true);
-    let (node, seed) = (config.node(host.identity.me, opening.draw()), opening.draw());
+    let node = config.node(host.identity.me, opening.draw());
+    let seed = opening.draw();
     opening.free_inherited_ids()?;
     let (raft, log) = opening.start(node, seed)?;
     process.begin_generation(generations, seed)?;

@@ -163,7 +163,8 @@ fn find_files(
 
 /// Why the files with these stamps do not belong together.
 fn mixture(stamps: &[(u64, Stamp)], records: &Records) -> Option<String> {
-    let ((first, cluster), mut calls) = (stamps.first()?, BTreeMap::new());
+    let (first, cluster) = stamps.first()?;
+    let mut calls = BTreeMap::new();
     stamps.iter().find_map(|(id, stamp)| {
         if stamp.cluster_id != cluster.cluster_id {
             return Some(format!("the files of groups {first} and {id} are of different clusters"));
@@ -260,9 +261,11 @@ pub(crate) fn restore(
 ) -> anyhow::Result<()> {
     ensure!(config.seeds.is_none(), "only a founder is restored: use `Config::founder`");
     let mut identity = super::checked_identity(config)?;
-    let (vfs, dir): (Arc<dyn Vfs>, _) = (Arc::new(RealVfs), &config.data_dir);
+    let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
+    let dir = &config.data_dir;
     let files = find_files(backup, options)?;
-    let (mut origin, mut highest) = (vec![identity.cluster_id], 0);
+    let mut origin = vec![identity.cluster_id];
+    let mut highest = 0;
     for (group, path) in &files {
         let file = open(path)?;
         let EntryId { term, index } = file.head.applied;
@@ -283,7 +286,8 @@ pub(crate) fn restore(
     let bootstrap = Bootstrap::begin_bare(&vfs, dir, config.uses_redb)?;
     let mut groups = Vec::new();
     for (&group, source) in &files {
-        let (mut file, path) = (open(source)?, snapshot::path(dir, identity.me, group));
+        let mut file = open(source)?;
+        let path = snapshot::path(dir, identity.me, group);
         let keeps = |id| files.contains_key(&GroupId(id));
         file.head.library = library_state::for_restore(&file.head.library, keeps)?.into();
         groups.push((group, copy(&vfs, (&file, source), &path, index)?.head.applied));
@@ -326,8 +330,8 @@ mod tests {
         let base = |highest, began, now| {
             base_index(highest, RestoreOptions::default().began_at(at(began)), false, at(now)).ok()
         };
-        let (oldest, newest) =
-            (micros(at(NOW) - RESTORE_AGE_MAX), micros(at(NOW) + RESTORE_SKEW_MAX));
+        let oldest = micros(at(NOW) - RESTORE_AGE_MAX);
+        let newest = micros(at(NOW) + RESTORE_SKEW_MAX);
         for began in [oldest, NOW, newest] {
             assert_eq!(base(9, began, NOW), Some(began));
         }

@@ -192,11 +192,13 @@ impl Packets {
 
     /// Sends a packet. Only members get this one's directory id, which would allow impersonation.
     fn post(&self, process: &Process, kind: Kind, to: NodeId, address: &str, body: &[u8]) -> bool {
-        let (identity, mut peer_info) = (&process.host.identity, process.host.peer_info());
+        let identity = &process.host.identity;
+        let mut peer_info = process.host.peer_info();
         if !matches!(kind, Kind::Greeting | Kind::Message) {
             peer_info.directory = DirectoryId(0);
         }
-        let (cluster_id, from) = (identity.cluster_id, identity.me);
+        let cluster_id = identity.cluster_id;
+        let from = identity.me;
         let header =
             Header { kind, cluster_id, from, to, peer_info, address: self.address.clone() };
         self.transport.send(address, header.packet(body))
@@ -270,8 +272,8 @@ impl Peers for Packets {
     fn send(&self, to: NodeId, message: PeerMessage) -> bool {
         let address = self.peers.lock().addresses.get(&to).cloned();
         let (Some(address), Some(process)) = (address, self.process()) else { return false };
-        let (mut outgoing, mut frame) =
-            (Outgoing::new(Limits::default().frame_bytes_max), Vec::new());
+        let mut outgoing = Outgoing::new(Limits::default().frame_bytes_max);
+        let mut frame = Vec::new();
         wire::encode(&Body::Message(message), &mut outgoing).is_ok()
             && outgoing.write_to(&mut frame).is_ok()
             && frame
@@ -291,7 +293,8 @@ impl Link for Packets {
     fn inquire(&self, address: &str, damaged: Option<Damaged>) -> anyhow::Result<Vec<u8>> {
         let (cluster_id, from, directory) = damaged
             .map_or((0, NodeId(0), DirectoryId(0)), |it| (it.cluster_id, it.member, it.directory));
-        let (peer_info, own) = (PeerInfo { directory, command_version: 0 }, self.address.clone());
+        let peer_info = PeerInfo { directory, command_version: 0 };
+        let own = self.address.clone();
         let header = Header {
             kind: Kind::Question,
             cluster_id,

@@ -60,7 +60,8 @@ fn a_look_within_a_look_does_not_wait_for_a_command() {
         let proposed = std::thread::spawn(move || block_on(proposing.propose("a")));
         // Spin until the command waits for the write lock, and new readers queue behind it.
         let others_look = || {
-            let (looking, (looked, heard)) = (member.clone(), channel());
+            let looking = member.clone();
+            let (looked, heard) = channel();
             std::thread::spawn(move || {
                 let _: () = looking.read_stale(|_| ());
                 looked.send(())
@@ -96,7 +97,8 @@ impl StateMachine for Curious {
 /// The read must panic instead of deadlocking.
 #[test]
 fn a_state_machine_that_looks_at_its_own_member_ends_it() {
-    let (root, own) = (tempfile::tempdir().unwrap(), Arc::new(OnceLock::new()));
+    let root = tempfile::tempdir().unwrap();
+    let own = Arc::new(OnceLock::new());
     let config = Config::new(root.path(), 1, [(1, "127.0.0.1:0")]);
     let member = config.start(Curious(Arc::clone(&own))).unwrap();
     own.set(member.clone()).unwrap();
@@ -141,8 +143,10 @@ async fn only_a_bootstrapped_directory_founds_a_cluster() {
 
 #[tokio::test]
 async fn released_calls_restore_and_force() {
-    let (old, new) = (Cluster::new(28406, 1), Cluster::new(28407, 1));
-    let (member, backup) = (old.start(1), old.root.path().join("backup"));
+    let old = Cluster::new(28406, 1);
+    let new = Cluster::new(28407, 1);
+    let member = old.start(1);
+    let backup = old.root.path().join("backup");
     let group = open(&member, 7).await;
     add(&group, 0..3).await;
     group.backup(&backup).await.unwrap();

@@ -31,7 +31,8 @@ async fn only_the_operators_word_founds_a_cluster() {
 #[tokio::test]
 async fn implicit_founder_stops_when_its_old_cluster_calls() {
     let cluster = Cluster::new(28202, 1);
-    let (first, mut others) = (cluster.start(1), Vec::new());
+    let first = cluster.start(1);
+    let mut others = Vec::new();
     add(&first, 0..2).await;
     for id in [2, 3] {
         first.add_voter(id, cluster.address(id)).await.unwrap();
@@ -65,14 +66,16 @@ async fn wiped_member_is_refused_by_one_that_never_met_it() {
     knows_directory(&cluster, 2, 3).await;
     drop((first, second));
     fs::remove_dir_all(cluster.dir(3)).unwrap();
-    let (third, _second) = (cluster.start(3), cluster.start(2));
+    let third = cluster.start(3);
+    let _second = cluster.start(2);
     assert!(end_of(&third).await.contains("another data directory"));
 }
 
 #[tokio::test]
 async fn restore_has_all_groups_and_repeats_no_index() {
     let old = Cluster::new(28204, 1);
-    let (member, path) = (old.start(1), |name| old.root.path().join(name));
+    let member = old.start(1);
+    let path = |name| old.root.path().join(name);
     add(&member, 0..2).await;
     add(&open(&member, 7).await, 0..3).await;
     member.create_group(8, &[1]).await.unwrap();
@@ -81,7 +84,8 @@ async fn restore_has_all_groups_and_repeats_no_index() {
     assert!(member.backup_all(path("all")).await.unwrap().into_keys().eq([0, 7]));
     assert!(member.backup_all(path("all")).await.is_err());
 
-    let (new, usual) = (Cluster::new(28205, 1), RestoreOptions::default());
+    let new = Cluster::new(28205, 1);
+    let usual = RestoreOptions::default();
     let restore = |name, options| restored(new.config(1), &path(name), options);
     assert!(
         restore("all/group-0", usual).unwrap_err().to_string().contains("lacks the groups [7]")
@@ -103,8 +107,10 @@ async fn restore_has_all_groups_and_repeats_no_index() {
 
 #[tokio::test]
 async fn second_restore_of_several_founders_repeats_no_index_or_cluster_id() {
-    let (source, cluster) = (Cluster::new(28251, 1), Cluster::new(28252, 2));
-    let (backup, usual) = (source.root.path().join("backup"), RestoreOptions::default());
+    let source = Cluster::new(28251, 1);
+    let cluster = Cluster::new(28252, 2);
+    let backup = source.root.path().join("backup");
+    let usual = RestoreOptions::default();
     source.start(1).backup(&backup).await.unwrap();
     let untimed = restored(cluster.config(1), &backup, usual).unwrap_err();
     assert!(untimed.to_string().contains("`RestoreOptions::began_at`"), "{untimed}");
@@ -125,13 +131,16 @@ async fn second_restore_of_several_founders_repeats_no_index_or_cluster_id() {
 
 #[tokio::test]
 async fn backup_under_another_groups_name_is_refused() {
-    let (old, new) = (Cluster::new(28253, 1), Cluster::new(28254, 1));
-    let (member, path) = (old.start(1), |name| old.root.path().join(name));
+    let old = Cluster::new(28253, 1);
+    let new = Cluster::new(28254, 1);
+    let member = old.start(1);
+    let path = |name| old.root.path().join(name);
     add(&open(&member, 7).await, 0..3).await;
     open(&member, 8).await;
     member.backup_all(path("all")).await.unwrap();
     fs::copy(path("all/group-7"), path("all/group-8")).unwrap();
-    let (config, usual) = (new.config(1), RestoreOptions::default());
+    let config = new.config(1);
+    let usual = RestoreOptions::default();
     let lacking = usual.allow_missing_groups();
     for (name, options) in [("all", usual), ("all", lacking), ("all/group-7", usual)] {
         let refused = restored(config.clone(), &path(name), options).unwrap_err();
@@ -142,7 +151,8 @@ async fn backup_under_another_groups_name_is_refused() {
 
 #[tokio::test]
 async fn member_of_an_earlier_restore_does_not_end_the_new_cluster() {
-    let (source, cluster) = (Cluster::new(28206, 1), Cluster::new(28207, 3));
+    let source = Cluster::new(28206, 1);
+    let cluster = Cluster::new(28207, 3);
     let backup = source.root.path().join("backup");
     source.start(1).backup(&backup).await.unwrap();
     // With the same time, both restores have the same cluster id.
@@ -157,7 +167,8 @@ async fn member_of_an_earlier_restore_does_not_end_the_new_cluster() {
     for id in [1, 2] {
         fs::remove_dir_all(cluster.dir(id)).unwrap();
     }
-    let (old, members) = (cluster.start(3), [1, 2].map(restore));
+    let old = cluster.start(3);
+    let members = [1, 2].map(restore);
     add(&members[0], 0..2).await;
     members[0].replace_member(3, cluster.address(3)).await.unwrap();
     assert!(end_of(&old).await.contains("was removed"));

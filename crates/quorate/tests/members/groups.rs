@@ -16,7 +16,8 @@ async fn open_all(member: &Node) -> Vec<Node> {
 async fn groups_have_their_own_states_and_follow_the_clusters_members() {
     let cluster = Cluster::new(28041, 2);
     let members = cluster.start_all();
-    let (first, second) = (open_all(&members[0]).await, open_all(&members[1]).await);
+    let first = open_all(&members[0]).await;
+    let second = open_all(&members[1]).await;
     for group in &first {
         add(group, 0..3 * group.group()).await;
     }
@@ -38,7 +39,8 @@ async fn groups_have_their_own_states_and_follow_the_clusters_members() {
     }
     members[0].ended().await;
     drop((members, first, second, third));
-    let (_second, third) = (open_all(&cluster.start(2)).await, open_all(&cluster.start(3)).await);
+    let _second = open_all(&cluster.start(2)).await;
+    let third = open_all(&cluster.start(3)).await;
     for group in &third {
         has(group, 3 * group.group()).await;
     }

@@ -65,10 +65,12 @@ impl Machine for Counter {
     const BATCH_COMMANDS_MAX: usize = 3;
 
     fn apply(&mut self, batch: Batch<Command>) -> Result<Vec<u64>, BoxError> {
-        let (at, batch) = (batch.position(), Vec::from_iter(batch));
+        let at = batch.position();
+        let batch = Vec::from_iter(batch);
         let Disk { stored, batches, hangs_from, released, .. } = &*self.0;
         batches.lock().push(batch.len());
-        let (number, began) = (batches.lock().len(), Instant::now());
+        let number = batches.lock().len();
+        let began = Instant::now();
         released.wait_while(&mut hangs_from.lock(), |from| (1..=number).contains(from));
         for (_, command) in &batch {
             assert!(!matches!(command, Command::Panic), "as it was told to");
@@ -124,7 +126,8 @@ fn commit(member: &Replica<Counter>) -> u64 {
 
 #[test]
 fn batch_is_answered_while_a_later_one_hangs() {
-    let (cluster, disk) = (Cluster::new(28361, 1), Arc::<Disk>::default());
+    let cluster = Cluster::new(28361, 1);
+    let disk = Arc::<Disk>::default();
     let member = cluster.config(1).launch(counter(&disk)).unwrap();
     let _release = Release(&disk);
     disk.hang_from(1);
@@ -144,9 +147,11 @@ fn batch_is_answered_while_a_later_one_hangs() {
 
 #[test]
 fn retry_in_the_same_run_gets_the_first_answer() {
-    let (cluster, disk) = (Cluster::new(28362, 1), Arc::<Disk>::default());
+    let cluster = Cluster::new(28362, 1);
+    let disk = Arc::<Disk>::default();
     let member = cluster.config(1).launch(counter(&disk)).unwrap();
-    let (_release, request) = (Release(&disk), block_on(member.open_session()).unwrap());
+    let _release = Release(&disk);
+    let request = block_on(member.open_session()).unwrap();
     disk.hang_from(1);
     drop(begin(member.propose(&Command::Count)));
     eventually(|| !disk.batches.lock().is_empty());
@@ -160,7 +165,8 @@ fn retry_in_the_same_run_gets_the_first_answer() {
 
 #[test]
 fn confirmed_read_does_not_block_on_a_hung_apply() {
-    let (cluster, disk) = (Cluster::new(28363, 1), Arc::<Disk>::default());
+    let cluster = Cluster::new(28363, 1);
+    let disk = Arc::<Disk>::default();
     let member = cluster.config(1).launch(counter(&disk)).unwrap();
     let _release = Release(&disk);
     let read = || Box::pin(member.read(|counter| counter.0.stored.lock().1));
@@ -190,14 +196,16 @@ fn read_is_send_with_a_result_that_is_not() {
 
 #[tokio::test]
 async fn hung_leader_hands_over_and_is_removed() {
-    let (cluster, disks) = (Cluster::new(28364, 3), [(); 3].map(|()| Arc::<Disk>::default()));
+    let cluster = Cluster::new(28364, 3);
+    let disks = [(); 3].map(|()| Arc::<Disk>::default());
     let start = |(id, disk)| cluster.config(id).launch(counter(disk)).unwrap();
     let members: Vec<_> = (1..).zip(&disks).map(start).collect();
     for member in &members {
         member.read(|_| ()).await.unwrap();
     }
     let leader = members.iter().position(|it| it.leader() == Some(it.id())).unwrap();
-    let (_release, other) = (Release(&disks[leader]), &members[(leader + 1) % 3]);
+    let _release = Release(&disks[leader]);
+    let other = &members[(leader + 1) % 3];
     disks[leader].hang_from(1);
     assert_eq!(other.propose(&Command::Count).await, Ok(1));
     other.remove_member(members[leader].id()).await.unwrap();
@@ -206,7 +214,8 @@ async fn hung_leader_hands_over_and_is_removed() {
 
 #[tokio::test]
 async fn snapshot_for_a_peer_is_repeated_after_a_panic() {
-    let (cluster, disk) = (Cluster::new(28365, 1), Arc::<Disk>::default());
+    let cluster = Cluster::new(28365, 1);
+    let disk = Arc::<Disk>::default();
     let member = cluster.config(1).launch(counter(&disk)).unwrap();
     for _ in 0..10 {
         member.propose(&Command::Count).await.unwrap();
@@ -222,12 +231,14 @@ async fn snapshot_for_a_peer_is_repeated_after_a_panic() {
 
 #[tokio::test]
 async fn panic_is_reported_with_its_group_index_and_message() {
-    let (cluster, disk) = (Cluster::new(28366, 1), Arc::<Disk>::default());
+    let cluster = Cluster::new(28366, 1);
+    let disk = Arc::<Disk>::default();
     let group = open_as(&cluster.start(1), 7, counter(&disk)).await.unwrap();
     group.propose(&Command::Count).await.unwrap();
     assert!(!cluster.dir(1).join("groups/7/state").exists(), "a further group has no engine");
     assert_eq!(group.propose(&Command::Panic).await, Err(Error::GroupFailed));
-    let (error, index) = (group.stop().unwrap_err(), disk.stored.lock().0.index + 1);
+    let error = group.stop().unwrap_err();
+    let index = disk.stored.lock().0.index + 1;
     assert_eq!(
         (error.kind(), error.group(), error.index(), error.panic_message()),
         (FatalKind::Panic, Some(7), Some(index), Some("as it was told to"))
@@ -263,7 +274,8 @@ async fn state_on_disk_of_another_log_is_refused() {
 
 #[tokio::test]
 async fn forced_cluster_refuses_a_state_on_disk_that_is_ahead_of_its_log() {
-    let (cluster, disk) = (Cluster::new(28402, 1), Arc::<Disk>::default());
+    let cluster = Cluster::new(28402, 1);
+    let disk = Arc::<Disk>::default();
     let open = |start| cluster.config(1).open(start, counter(&disk));
     open(Start::Found).await.unwrap().propose(&Command::Count).await.unwrap();
     disk.stored.lock().0.index += 30;
@@ -272,7 +284,8 @@ async fn forced_cluster_refuses_a_state_on_disk_that_is_ahead_of_its_log() {
 
 #[tokio::test]
 async fn successor_of_a_damaged_member_keeps_its_state_on_disk() {
-    let (cluster, disks) = (Cluster::new(28369, 3), [(); 3].map(|()| Arc::<Disk>::default()));
+    let cluster = Cluster::new(28369, 3);
+    let disks = [(); 3].map(|()| Arc::<Disk>::default());
     let start =
         |(id, disk)| cluster.config(id).snapshot_count(1_000).launch(counter(disk)).unwrap();
     let mut members: Vec<_> = (1..).zip(&disks).map(start).collect();
@@ -293,7 +306,8 @@ async fn successor_of_a_damaged_member_keeps_its_state_on_disk() {
 
 #[tokio::test]
 async fn group_whose_state_was_refused_can_be_removed() {
-    let (cluster, disk) = (Cluster::new(28374, 1), Arc::<Disk>::default());
+    let cluster = Cluster::new(28374, 1);
+    let disk = Arc::<Disk>::default();
     let group = open_as(&cluster.start(1), 7, counter(&disk)).await.unwrap();
     group.propose(&Command::Count).await.unwrap();
     drop(group);
@@ -406,9 +420,10 @@ async fn async_machine_shares_the_only_thread_of_a_runtime() {
 
 #[tokio::test]
 async fn local_read_does_not_deadlock_an_async_state_machine() {
-    let (cluster, barrier) = (Cluster::new(28403, 1), Arc::new(Barrier::new(2)));
-    let (runtime, remote) =
-        (tokio::runtime::Handle::current(), Remote(0, Some(Arc::clone(&barrier))));
+    let cluster = Cluster::new(28403, 1);
+    let barrier = Arc::new(Barrier::new(2));
+    let runtime = tokio::runtime::Handle::current();
+    let remote = Remote(0, Some(Arc::clone(&barrier)));
     let machine = OnRuntime::new(remote, move |future| runtime.block_on(future));
     let member = cluster.config(1).open(Start::Found, machine).await.unwrap();
     let proposed = tokio::spawn(member.propose(&5));
@@ -421,7 +436,8 @@ async fn local_read_does_not_deadlock_an_async_state_machine() {
 
 #[tokio::test]
 async fn own_log_storage_takes_over_a_log_and_serves_a_new_member() {
-    let (cluster, logs) = (Cluster::new(28372, 1), [(); 2].map(|()| MemoryLog::default()));
+    let cluster = Cluster::new(28372, 1);
+    let logs = [(); 2].map(|()| MemoryLog::default());
     let start = |id, log: &MemoryLog| {
         let log = log.clone();
         started(cluster.config(id).log_storage(move || Ok(log.clone())))
@@ -461,8 +477,10 @@ async fn fatal_errors_have_kinds() {
 
 #[tokio::test]
 async fn drop_does_not_wait_for_a_factory_of_async_machines() {
-    let (runtime, barrier) = (tokio::runtime::Handle::current(), Arc::new(Barrier::new(2)));
-    let (cluster, connecting) = (Cluster::new(28539, 1), Arc::clone(&barrier));
+    let runtime = tokio::runtime::Handle::current();
+    let barrier = Arc::new(Barrier::new(2));
+    let cluster = Cluster::new(28539, 1);
+    let connecting = Arc::clone(&barrier);
     let (ended, end) = channel::<()>();
     let end = std::sync::Mutex::new(end);
     let (saw_drop, mut outcome) = tokio::sync::mpsc::unbounded_channel();

@@ -25,7 +25,8 @@ fn swap(one: &Path, other: &Path) {
 #[tokio::test]
 async fn old_copy_elects_no_leader_after_all_members_restart() {
     let cluster = Cluster::new(28561, 2);
-    let (dir, aside) = (cluster.dir(2), cluster.root.path().join("copy"));
+    let dir = cluster.dir(2);
+    let aside = cluster.root.path().join("copy");
     add(&cluster.start_all()[0], 0..2).await;
     copy(&dir, &aside);
     add(&cluster.start_all()[0], 2..4).await;
@@ -48,7 +49,8 @@ async fn old_copy_elects_no_leader_after_all_members_restart() {
 async fn leader_of_a_further_group_notices_a_shortened_log() {
     let cluster = Cluster::new(28562, 1);
     let config = |id| cluster.config(id).snapshot_count(1_000);
-    let (dir, aside) = (cluster.dir(2), cluster.root.path().join("copy"));
+    let dir = cluster.dir(2);
+    let aside = cluster.root.path().join("copy");
     let first = started(config(1));
     let group = open(&first, 7).await;
     first.add_learner(2, cluster.address(2)).await.unwrap();
@@ -78,7 +80,8 @@ async fn leader_of_a_further_group_notices_a_shortened_log() {
 #[tokio::test]
 async fn copy_of_a_running_member_is_noticed() {
     let cluster = Cluster::new(28563, 2);
-    let (mut members, path) = (cluster.start_all(), cluster.dir(2).join("generation"));
+    let mut members = cluster.start_all();
+    let path = cluster.dir(2).join("generation");
     add(&members[0], 0..1).await;
     let mut seen = vec![fs::read(&path).unwrap()];
     // Each change while the log is written is a step. The first is announced before the second.

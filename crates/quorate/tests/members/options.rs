@@ -6,7 +6,8 @@ use super::{cluster::*, transports::Channels, *};
 
 #[tokio::test]
 async fn read_after_a_proposals_index_sees_it_at_a_member_that_lagged() {
-    let (cluster, channels) = (Cluster::new(28404, 1), Channels::default());
+    let cluster = Cluster::new(28404, 1);
+    let channels = Channels::default();
     let start = |id| started(cluster.config(id).transport(channels.clone()));
     let first = start(1);
     first.add_learner(2, cluster.address(2)).await.unwrap();
@@ -29,7 +30,8 @@ fn timeout_of_one_call_ends_it_without_a_runtime() {
     let cluster = Cluster::new(28405, 2);
     // The other founder never starts.
     let member = started(cluster.config(1).request_timeout(Duration::MAX));
-    let (timeout, began) = (Duration::from_millis(50), Instant::now());
+    let timeout = Duration::from_millis(50);
+    let began = Instant::now();
     assert_eq!(block_on(member.propose(&0).timeout(timeout)), Err(Error::Timeout));
     assert!(began.elapsed() >= timeout);
     assert_eq!(block_on(member.read(|_| ()).timeout(timeout)), Err(Error::Timeout));

@@ -36,7 +36,8 @@ async fn a_damaged_member_is_replaced_by_itself_once_a_day() {
 #[tokio::test]
 async fn a_backup_founds_a_cluster_of_other_members_with_its_sessions() {
     let old = Cluster::new(28012, 1);
-    let (member, backup) = (old.start(1), old.root.path().join("backup"));
+    let member = old.start(1);
+    let backup = old.root.path().join("backup");
     member.add_learner(7, old.address(7)).await.unwrap();
     add(&member, 0..4).await;
     let request = member.open_session().await.unwrap();
@@ -109,7 +110,8 @@ async fn a_start_removes_only_the_librarys_own_leftovers() {
         fs::write(dir.join(name), "").unwrap();
     }
     // Without `identity`, the files' owner is unknown.
-    let (identity, aside) = (cluster.dir(1).join("identity"), cluster.root.path().join("aside"));
+    let identity = cluster.dir(1).join("identity");
+    let aside = cluster.root.path().join("aside");
     fs::rename(&identity, &aside).unwrap();
     assert!(refusal(cluster.config(1)).contains("`identity` is lost"));
     assert!(leftovers.iter().all(|name| dir.join(name).exists()));
@@ -143,7 +145,8 @@ async fn damaged_member_keeps_the_only_copy_of_a_moving_group() {
 #[tokio::test]
 async fn damaged_member_keeps_a_group_that_later_members_have_not_opened() {
     let cluster = Cluster::new(28209, 1);
-    let (first, mut others) = (cluster.start(1), Vec::new());
+    let first = cluster.start(1);
+    let mut others = Vec::new();
     add(&open(&first, 7).await, 0..1).await;
     for id in [2, 3] {
         first.add_voter(id, cluster.address(id)).await.unwrap();

@@ -93,7 +93,8 @@ impl AsyncMachine for Remote {
 
 #[tokio::test]
 async fn retry_after_a_clean_restart_gets_its_answer() {
-    let (cluster, sum) = (Cluster::new(28564, 1), Sum::default());
+    let cluster = Cluster::new(28564, 1);
+    let sum = Sum::default();
     let start = || cluster.config(1).snapshot_count(1_000).open(Start::Found, sum.clone());
     let member = start().await.unwrap();
     let request = member.open_session().await.unwrap();
@@ -111,7 +112,8 @@ async fn retry_after_a_clean_restart_gets_its_answer() {
 
 #[tokio::test]
 async fn async_state_is_synced_by_an_async_stop_only() {
-    let (cluster, sum) = (Cluster::new(28565, 1), Sum::default());
+    let cluster = Cluster::new(28565, 1);
+    let sum = Sum::default();
     let start = || {
         let runtime = tokio::runtime::Handle::current();
         let machine = OnRuntime::new(Remote(sum.clone()), move |future| runtime.block_on(future));

@@ -34,7 +34,8 @@ fn holds(path: &Path, bytes: &[u8]) -> bool {
 
 #[tokio::test]
 async fn witness_makes_a_majority_without_the_data() {
-    let (cluster, secret) = (Cluster::new(28212, 2), u64::from_be_bytes(*b"a secret"));
+    let cluster = Cluster::new(28212, 2);
+    let secret = u64::from_be_bytes(*b"a secret");
     let mut members = cluster.start_all();
     let request = members[0].open_session().await.unwrap();
     members[0].propose(&secret).session(request).await.unwrap();
@@ -63,7 +64,8 @@ async fn witness_makes_a_majority_without_the_data() {
 
 #[tokio::test]
 async fn leader_with_a_lease_reads_without_its_peers() {
-    let (cluster, channels) = (Cluster::new(28213, 2), Channels::default());
+    let cluster = Cluster::new(28213, 2);
+    let channels = Channels::default();
     let members =
         [1, 2].map(|id| started(cluster.config(id).transport(channels.clone()).read_leases(true)));
     // The lease begins some time after the election, and a stalled machine may outlast one.

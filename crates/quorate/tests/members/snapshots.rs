@@ -44,7 +44,8 @@ impl Machine for Bytes {
     fn snapshot(&self) -> Result<FrozenState, BoxError> {
         let mut stored = self.stored.lock().unwrap();
         stored.snapshots += 1;
-        let (bytes, gate) = (stored.bytes.clone(), self.gate.lock().unwrap().take());
+        let bytes = stored.bytes.clone();
+        let gate = self.gate.lock().unwrap().take();
         Ok(FrozenState::new(move |to| {
             to.write_all(&bytes)?;
             let Some((begun, verdict)) = gate else { return Ok(()) };
@@ -78,7 +79,8 @@ fn commands_go_on_while_a_snapshot_is_written_and_its_failure_loses_nothing() {
     let mut expected = Vec::<u8>::new();
     // Sizes around that of a piece.
     for (size, succeeds) in [(0, true), (65_535, true), (1, false), (200_000, true), (1, true)] {
-        let ((begun, has_begun), (verdict, waits)) = (channel(), channel());
+        let (begun, has_begun) = channel();
+        let (verdict, waits) = channel();
         let machine = Bytes { gate: Mutex::new(Some((begun, waits))), ..Bytes::default() };
         let member = cluster.config(1).snapshot_count(1_000).launch(machine).unwrap();
         assert!(block_on(member.read(content)).unwrap() == expected);

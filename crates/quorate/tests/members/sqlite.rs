@@ -52,7 +52,8 @@ impl Workload for Databases {
     }
 
     fn command(&self, random: &mut Random) -> Command {
-        let (tag, line) = (random.below(3).to_string(), format!("line\n{}", random.below(5)));
+        let tag = random.below(3).to_string();
+        let line = format!("line\n{}", random.below(5));
         if random.percent(20) { Command::Delete(line) } else { Command::Append { tag, line } }
     }
 

@@ -57,7 +57,8 @@ async fn only_a_trusted_certificate_gets_into_a_cluster_under_tls() {
 async fn revoked_certificate_ends_its_open_connections() {
     let cluster = Cluster::new(28231, 2);
     let write = |name: &str, text: String| {
-        let (draft, path) = (cluster.root.path().join("draft"), cluster.root.path().join(name));
+        let draft = cluster.root.path().join("draft");
+        let path = cluster.root.path().join(name);
         fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path)).unwrap();
         path
     };
@@ -84,8 +85,8 @@ async fn revoked_certificate_ends_its_open_connections() {
     };
     let members = [1, 2].map(|id| {
         let host = cluster.address(id).split(':').next().unwrap().to_owned();
-        let (key, mut own) =
-            (KeyPair::generate().unwrap(), CertificateParams::new([host]).unwrap());
+        let key = KeyPair::generate().unwrap();
+        let mut own = CertificateParams::new([host]).unwrap();
         own.serial_number = Some(id.into());
         let own = write(&format!("{id}.pem"), own.signed_by(&key, &authority).unwrap().pem());
         let key = write(&format!("{id}.key"), key.serialize_pem());
@@ -116,11 +117,12 @@ impl PeerTransport for Channels {
 
     fn send(&self, to: &str, packet: Vec<u8>) -> bool {
         let Some(sender) = self.0.lock().unwrap().get(to).cloned() else { return false };
-        let (count, mut copy) = (self.1.fetch_add(1, Relaxed), packet.clone());
-        if count % 5 == 0 {
+        let count = self.1.fetch_add(1, Relaxed);
+        let mut copy = packet.clone();
+        if count.is_multiple_of(5) {
             copy[count % packet.len()] ^= 1;
         }
-        ((count % 5 != 0 && count % 7 != 0) || sender.send(copy).is_ok())
+        ((!count.is_multiple_of(5) && !count.is_multiple_of(7)) || sender.send(copy).is_ok())
             && sender.send(packet).is_ok()
     }
 
@@ -131,7 +133,8 @@ impl PeerTransport for Channels {
 
 #[tokio::test]
 async fn a_programs_transport_carries_commands_snapshots_and_changes_of_members() {
-    let (root, channels) = (tempfile::tempdir().unwrap(), Channels::default());
+    let root = tempfile::tempdir().unwrap();
+    let channels = Channels::default();
     let dir = |id: u64| root.path().join(id.to_string());
     let tuned = |config: Config| {
         config.transport(channels.clone()).snapshot_count(4).request_timeout(Duration::from_mins(1))

@@ -72,7 +72,8 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let (target, reporter) = (self.target.clone(), Reporter::begin(&self.replies));
+        let target = self.target.clone();
+        let reporter = Reporter::begin(&self.replies);
         let check = self.check.clone();
         Box::pin(async move {
             match target.connect().await {
@@ -175,7 +176,8 @@ mod tests {
         let _listener = UnixListener::bind(&path).unwrap();
         let target = Target::parse(&format!("unix:{}", path.display()), None).unwrap();
         let mut connector = Connector::new(&target);
-        let (greeting, stream) = (connector.greeting(), connector.call(Uri::default()).await);
+        let greeting = connector.greeting();
+        let stream = connector.call(Uri::default()).await;
         assert_eq!(greeting.get(), None);
         drop(stream);
         assert_eq!(greeting.get(), Some(FirstReply::Closed));

@@ -189,7 +189,8 @@ impl Channel {
             let (response, mut body) =
                 self.sender.clone().ready().await?.send_request(head, false)?;
             body.send_data(json, true)?;
-            let ((head, mut parts), mut whole) = (response.await?.into_parts(), Vec::new());
+            let (head, mut parts) = response.await?.into_parts();
+            let mut whole = Vec::new();
             while let Some(part) = parts.data().await.transpose()? {
                 parts.flow_control().release_capacity(part.len())?;
                 whole.extend_from_slice(&part);
@@ -228,7 +229,8 @@ impl Channel {
         let (head, responses) = response.await?.into_parts();
         check_status(&head.headers)?;
         check_http_status(head.status)?;
-        let (unread, bytes_max) = (BytesMut::new(), self.response_bytes_max);
+        let unread = BytesMut::new();
+        let bytes_max = self.response_bytes_max;
         Ok(Call { requests, responses, unread, bytes_max })
     }
 
@@ -309,7 +311,8 @@ impl Call {
 
     async fn next_encoded(&mut self) -> Result<Bytes, CallError> {
         self.fill(PREFIX_BYTES).await?;
-        let (is_compressed, bytes) = (self.unread.get_u8() != 0, self.unread.get_u32() as usize);
+        let is_compressed = self.unread.get_u8() != 0;
+        let bytes = self.unread.get_u32() as usize;
         if bytes > self.bytes_max {
             return Err(CallError::TooLarge(self.bytes_max));
         }
@@ -372,7 +375,8 @@ pub fn decode<A: Message + Default>(response: Bytes) -> Result<A, CallError> {
 /// This client never asks for compression, but some versions of TiKV compress for every client
 /// once they are configured to.
 fn inflate(message: &[u8], bytes_max: usize) -> Result<Bytes, CallError> {
-    let (mut inflated, limit) = (Vec::new(), bytes_max as u64 + 1);
+    let mut inflated = Vec::new();
+    let limit = bytes_max as u64 + 1;
     let read = match message {
         [0x1f, 0x8b, ..] => GzDecoder::new(message).take(limit).read_to_end(&mut inflated),
         _ => ZlibDecoder::new(message).take(limit).read_to_end(&mut inflated),
@@ -387,7 +391,8 @@ fn inflate(message: &[u8], bytes_max: usize) -> Result<Bytes, CallError> {
 fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
     let Some(code) = headers.get("grpc-status").filter(|code| *code != "0") else { return Ok(()) };
     let message = headers.get("grpc-message").map_or(&[][..], HeaderValue::as_bytes);
-    let (code, message) = (Code::from_bytes(code.as_bytes()), percent_decoded(message));
+    let code = Code::from_bytes(code.as_bytes());
+    let message = percent_decoded(message);
     Err(CallError::Status { code, message })
 }
 

@@ -76,7 +76,8 @@ impl Target {
         if tls.is_none() && ["https:", "unixs:"].iter().any(|scheme| endpoint.starts_with(scheme)) {
             return Err(EndpointError::NoTls);
         }
-        let (socket_path, tls) = (path.map(str::to_owned), tls.cloned());
+        let socket_path = path.map(str::to_owned);
+        let tls = tls.cloned();
         Ok(Self { socket_path, tls, ..Self::plain(uri(address, default_port)?) })
     }
 
@@ -164,8 +165,8 @@ fn file_name(path: &str) -> &str {
 fn uri(address: &str, default_port: Option<u16>) -> Result<Uri, EndpointError> {
     let uri = Uri::try_from(format!("http://{address}"));
     let uri = uri.map_err(|error| EndpointError::Address(error.to_string()))?;
-    let (host, authority) =
-        (uri.host().unwrap_or_default(), uri.authority().map_or("", Authority::as_str));
+    let host = uri.host().unwrap_or_default();
+    let authority = uri.authority().map_or("", Authority::as_str);
     match (uri.port_u16(), authority.strip_prefix(&format!("{host}:")), default_port) {
         (Some(1..), ..) => Ok(uri.clone()),
         (_, Some(port), _) => Err(EndpointError::Port(port.to_owned())),

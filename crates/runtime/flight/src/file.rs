@@ -215,8 +215,11 @@ fn read_segment<'a>(rest: &mut Rest<'a>) -> Result<SegmentView<'a>, FlightError>
     }
     let crc = rest.u32(what)?;
     let header = rest.crc(SEGMENT_HEADER_BYTES - 8);
-    let (length, flags) = (rest.u32(what)?, rest.u32(what)?);
-    let (first_step, steps, begun) = (rest.u64(what)?, rest.u64(what)?, Mono(rest.u64(what)?));
+    let length = rest.u32(what)?;
+    let flags = rest.u32(what)?;
+    let first_step = rest.u64(what)?;
+    let steps = rest.u64(what)?;
+    let begun = Mono(rest.u64(what)?);
     let offset = rest.offset;
     let body = rest.body(length)?;
     if crc32c::crc32c_append(header, body) != crc {

@@ -51,7 +51,8 @@ pub fn describe(scene: &Scene<'_>, telling: Telling, zero: Mono) -> String {
             }
             let missing =
                 if *gap > 0 { format!(", {gap} steps are missing") } else { String::new() };
-            let (view, state) = (core.view(), state(&Standing::of(core)));
+            let view = core.view();
+            let state = state(&Standing::of(core));
             let head = head(*step, *now, zero);
             format!("{head} image of member {}{missing}\n      {state}\n", name(view.id))
         }
@@ -164,7 +165,8 @@ pub fn event(event: &RecordedEvent) -> String {
             let names = |part: &BTreeSet<NodeId>| {
                 part.iter().map(|node| name(*node)).collect::<Vec<_>>().join(", ")
             };
-            let (voters, learners) = (names(&membership.voters), names(&membership.learners));
+            let voters = names(&membership.voters);
+            let learners = names(&membership.learners);
             format!("change membership to voters {voters}, learners {learners}")
         }
         RecordedEvent::Read { context } => format!("read {context}"),

@@ -233,7 +233,8 @@ impl<F: FnMut(&Scene<'_>)> Player<F> {
                 } else {
                     Problem::Senseless(FlightError::Senseless { offset, source })
                 };
-                let (step, now) = (segment.first_step, segment.begun);
+                let step = segment.first_step;
+                let now = segment.begun;
                 self.convict(ReplayViolation { step, now, problem });
                 None
             }
@@ -286,7 +287,8 @@ impl<F: FnMut(&Scene<'_>)> Player<F> {
     }
 
     fn give(&mut self, take: &mut Take<'_>, event: &RecordedEvent, recorded: Option<u16>) -> bool {
-        let (before, past) = (Standing::of(&take.core), Past::of(&take.core));
+        let before = Standing::of(&take.core);
+        let past = Past::of(&take.core);
         let mut effects = std::mem::take(&mut self.effects);
         effects.clear();
         let verdict = catch_unwind(AssertUnwindSafe(|| {
@@ -306,7 +308,9 @@ impl<F: FnMut(&Scene<'_>)> Player<F> {
                 judge(take, &before, &past, &effects, &mut problems);
             }
         }
-        let (number, now, core) = (take.number, take.now, &take.core);
+        let number = take.number;
+        let now = take.now;
+        let core = &take.core;
         let diverged = take.diverged;
         let step =
             ReplayStep { number, now, event, before, verdict, effects: &effects, core, diverged };

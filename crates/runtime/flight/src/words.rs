@@ -158,7 +158,8 @@ mod tests {
         let mut missed = 0;
         for bit in 0..64 {
             for behind in 1..40_u64 {
-                let (mut one, mut other) = (Digest::default(), Digest::default());
+                let mut one = Digest::default();
+                let mut other = Digest::default();
                 one.put(5);
                 other.put(5 ^ (1 << bit));
                 for word in 0..behind {

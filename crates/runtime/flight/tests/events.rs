@@ -42,7 +42,9 @@ fn message() -> impl Strategy<Value = Message<()>> {
     let flags = (any::<bool>(), any::<bool>());
     (0..11, (number(), number(), number()), id(), flags, snapshot()).prop_map(
         |(kind, (term, one, other), last, (flag, another), snapshot)| {
-            let (term, index, context) = (Term(term), Index(one), ReadContext(other));
+            let term = Term(term);
+            let index = Index(one);
+            let context = ReadContext(other);
             match kind {
                 0 => Message::RequestVote { term, pre_vote: flag, last, transfer: another },
                 1 => Message::RequestVoteReply { term, pre_vote: flag, granted: another },

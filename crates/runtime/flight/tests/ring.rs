@@ -15,7 +15,8 @@ use crate::world::World;
 fn agrees(seed: u64, ring_bytes_max: usize, events: u64) -> (World, u64, u64) {
     let mut world = World::new(seed, ring_bytes_max);
     world.run(events);
-    let (mut steps, mut images) = (0, 0);
+    let mut steps = 0;
+    let mut images = 0;
     for at in 0..3 {
         let file = world.recording(at);
         let recording = Recording::read(&file).unwrap();
@@ -38,7 +39,9 @@ fn agrees(seed: u64, ring_bytes_max: usize, events: u64) -> (World, u64, u64) {
 
 #[test]
 fn whole_runs_are_played_again_and_agree_in_every_step() {
-    let (mut elections, mut commits, mut installs) = (0, 0, 0);
+    let mut elections = 0;
+    let mut commits = 0;
+    let mut installs = 0;
     let (seeds, least) = cases((2, [4, 400, 0]), (12, [50, 5_000, 5]));
     for seed in 0..seeds {
         let (world, steps, images) = agrees(seed, 8 << 20, 8_000);
@@ -111,7 +114,8 @@ fn an_image_is_all_of_a_core() {
 fn a_step_that_gave_out_something_else_is_named() {
     for seed in 40..60 {
         let mut world = World::new(seed, 8 << 20);
-        let (liar, after) = (world.dice.index(3), world.dice.below(1_000));
+        let liar = world.dice.index(3);
+        let after = world.dice.below(1_000);
         world.lie_at = Some((liar, after));
         let mut told = None;
         while told.is_none() {

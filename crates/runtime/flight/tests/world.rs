@@ -240,7 +240,8 @@ impl World {
             let to = usize::try_from(to.0 - 1).unwrap();
             let snapshot =
                 SnapshotMeta { last: view.compacted, membership: view.membership.clone() };
-            let (from, term) = (view.id, view.term);
+            let from = view.id;
+            let term = view.term;
             self.flying.push(Flying::Snapshot { from, to, term, snapshot });
         }
     }
@@ -284,7 +285,8 @@ impl World {
             if let Message::AppendEntries { entries: range, .. } = &send.message
                 && !range.is_empty()
             {
-                let (first, last) = (range.first, range.last);
+                let first = range.first;
+                let last = range.last;
                 if first <= self.members[at].core.view().compacted.index
                     || last > self.members[at].core.view().last.index
                 {

@@ -102,7 +102,8 @@ impl Mailbox {
         let mailbox = Arc::new(Self::default());
         let closing = Closing(Arc::clone(&mailbox));
         tokio::spawn(async move {
-            let (closing, mut wakers) = (closing, Vec::new());
+            let closing = closing;
+            let mut wakers = Vec::new();
             poll_fn(|cx| closing.0.dispatch(cx, &mut wakers)).await;
         });
         mailbox

@@ -87,7 +87,8 @@ struct Fixed(Arc<dyn View>);
 
 impl StateSource for Fixed {
     fn newest(&self) -> NewestState {
-        let (view, tables) = (Arc::clone(&self.0), vec![TABLE]);
+        let view = Arc::clone(&self.0);
+        let tables = vec![TABLE];
         NewestState { view, tables, applied: EntryId::default(), held_bytes: 20_000 }
     }
 
@@ -166,7 +167,8 @@ impl TestEnv {
 /// Opens the data directory on `disk`. `forces` asks for a new cluster.
 pub(crate) fn open(disk: Arc<dyn Vfs>, forces: bool) -> (HostBuilder, TestEnv) {
     let now = Arc::new(AtomicU64::new(1));
-    let (wire, jobs) = (Arc::<RecordedPeers>::default(), Arc::<DeferredJobs>::default());
+    let wire = Arc::<RecordedPeers>::default();
+    let jobs = Arc::<DeferredJobs>::default();
     let mut drawn = 0;
     let env = Env {
         vfs: disk,

@@ -19,7 +19,8 @@ fn directory() -> TempDir {
     let home = tempfile::tempdir().unwrap();
     let holders = [("a", HolderRole::Member), ("b", HolderRole::Member), ("c", HolderRole::Member)];
     let holders = holders.into_iter().chain([("b", HolderRole::Client)]).map(|(name, role)| {
-        let (hosts, validity) = (vec!["127.0.0.1".to_owned()], Duration::from_hours(1));
+        let hosts = vec!["127.0.0.1".to_owned()];
+        let validity = Duration::from_hours(1);
         Applicant { role, name: name.to_owned(), member_id: None, hosts, validity, suite: None }
     });
     PkiDirectory::init(home.path(), "the cluster", false, &holders.collect::<Vec<_>>()).unwrap();
@@ -93,7 +94,9 @@ fn members_connect_before_and_after_they_trust_the_renewed_authority() {
     let one = start(A, "https://", Some(tls(home.path(), "members/a", Some(true))));
     let mut pki = PkiDirectory::open(home.path()).unwrap();
     let [renewed, _] = pki.renew_authority().unwrap();
-    let (role, name, validity) = (HolderRole::Member, "b".to_owned(), Duration::from_hours(1));
+    let role = HolderRole::Member;
+    let name = "b".to_owned();
+    let validity = Duration::from_hours(1);
     let b = Applicant { role, name, member_id: None, hosts: Vec::new(), validity, suite: None };
     let certificate = pki.renew(&b).unwrap().certificate;
     // The second member has only new files, in a directory of its own; the first has only old ones.
@@ -112,7 +115,8 @@ fn anothers_certificate_is_refused_in_both_directions() {
     let home = directory();
     let start_one = || start(A, "https://", Some(tls(home.path(), "members/a", Some(false))));
     for holder in ["members/c", "clients/b"] {
-        let (one, caller) = (start_one(), start(B, "", Some(tls(home.path(), holder, None))));
+        let one = start_one();
+        let caller = start(B, "", Some(tls(home.path(), holder, None)));
         // The first member dials another transport, so that only the caller can be refused.
         let honest = start(B, "https://", Some(tls(home.path(), "members/b", None)));
         introduce(&one, &honest);
@@ -141,12 +145,13 @@ fn a_required_binding_leaves_no_way_in_the_clear() {
 
 #[test]
 fn an_unbound_certificate_is_refused_only_on_demand() {
-    let (home, hosts) = (directory(), ["127.0.0.1".to_owned()]);
+    let home = directory();
+    let hosts = ["127.0.0.1".to_owned()];
     let own = quorate_tls::self_signed(&home.path().join("old"), &hosts, Duration::from_hours(1));
     let identity = own.unwrap();
     let open = |binding| {
-        let (trusted_ca_file, identity) =
-            (Some(identity.cert_file.clone()), Some(identity.clone()));
+        let trusted_ca_file = Some(identity.cert_file.clone());
+        let identity = Some(identity.clone());
         let base = TlsConfig { requires_client_cert: true, ..TlsConfig::default() };
         Some(Arc::new(Tls::open(TlsConfig { identity, trusted_ca_file, binding, ..base }).unwrap()))
     };

@@ -50,9 +50,13 @@ pub(crate) struct Compressor {
 impl Compressor {
     /// A compressor that skips bodies under `body_bytes_min` bytes.
     pub(crate) fn new(body_bytes_min: usize) -> Self {
-        let (plain, packed) = (Vec::new(), Vec::new());
-        let (learner, packer) = (None, None);
-        let (skips, skips_next, saved_bytes) = (0, 1, 0);
+        let plain = Vec::new();
+        let packed = Vec::new();
+        let learner = None;
+        let packer = None;
+        let skips = 0;
+        let skips_next = 1;
+        let saved_bytes = 0;
         let has_packed = false;
         Self {
             body_bytes_min,

@@ -146,7 +146,8 @@ fn dial(
     peer: &Peer,
     lane: Lane,
 ) -> Result<(PeerStream, Receiver), DialError> {
-    let (address, has_tls) = (peer.address(), shared.config.tls.is_some());
+    let address = peer.address();
+    let has_tls = shared.config.tls.is_some();
     let attempt = |security| dial_with(shared, node, &address, lane, security);
     dial_by_scheme(&address, has_tls, shared.security, attempt, DialError::is_other_way)
 }
@@ -276,7 +277,8 @@ fn watch(
     receiver: Receiver,
 ) -> io::Result<thread::JoinHandle<()>> {
     let stream = stream.clone();
-    let (shared, peer) = (Arc::clone(shared), Arc::clone(peer));
+    let shared = Arc::clone(shared);
+    let peer = Arc::clone(peer);
     thread::Builder::new().name("peer-pongs".to_owned()).spawn(move || {
         if let Err(error) = read_pongs(&shared, &peer, lane, &stream, receiver) {
             debug!(address = peer.address(), %lane, %error, "peer closed its side");
@@ -292,7 +294,8 @@ fn read_pongs(
     mut stream: impl Read,
     mut receiver: Receiver,
 ) -> io::Result<()> {
-    let (mut link, slow) = (SlowLink::default(), shared.config.limits.compressed_round_trip_min);
+    let mut link = SlowLink::default();
+    let slow = shared.config.limits.compressed_round_trip_min;
     loop {
         let frame = wire::read_frame(&mut stream, &mut receiver)?;
         let Body::Pong(sent_ns) = wire::decode(&frame).map_err(io::Error::other)? else { continue };

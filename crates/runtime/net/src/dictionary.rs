@@ -112,7 +112,8 @@ impl Learner {
         training.take(body);
         if training.samples.len() >= TRAINING_BYTES {
             self.is_resting.store(true, Relaxed);
-            let (training, learner) = (mem::take(&mut *training), Arc::clone(self));
+            let training = mem::take(&mut *training);
+            let learner = Arc::clone(self);
             let learn = move || learner.learn(&training);
             // The thread is short-lived. If it cannot be spawned, a later round of samples tries
             // again.
@@ -286,7 +287,8 @@ mod tests {
         let mut packer = packer.expect("a dictionary is worth it");
         let mut unpacker = Unpacker::default();
         for number in 10_000..10_100 {
-            let (body, mut packed) = (body(number), Vec::new());
+            let body = body(number);
+            let mut packed = Vec::new();
             let (length, brought) = packer.pack(&body, &mut packed).unwrap();
             packer.sent();
             assert!((brought > 0) == (number == 10_000) && length - brought < body.len() / 2);

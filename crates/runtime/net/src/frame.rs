@@ -202,7 +202,8 @@ impl Receiver {
         if check != length_checksum(length) {
             return Err(FrameError::Length);
         }
-        let (length_bytes, frame_bytes_max) = (u64::from(length), self.frame_bytes_max);
+        let length_bytes = u64::from(length);
+        let frame_bytes_max = self.frame_bytes_max;
         let length = usize::try_from(length).ok().filter(|length| *length <= frame_bytes_max);
         let length = length.ok_or(FrameError::TooLarge { length_bytes, frame_bytes_max })?;
         Ok(field(received, 8).map(|checksum| (length, checksum)))
@@ -245,9 +246,11 @@ fn length_checksum(length: u32) -> u32 {
 /// a fifth of the instructions that the library needs to set up.
 #[expect(clippy::indexing_slicing, reason = "it is evaluated by the compiler")]
 static CRC32C_OF_BYTES: [u32; 256] = {
-    let (mut table, mut byte) = ([0; 256], 0_u32);
+    let mut table = [0; 256];
+    let mut byte = 0_u32;
     while byte < 256 {
-        let (mut sum, mut bit) = (byte, 0);
+        let mut sum = byte;
+        let mut bit = 0;
         while bit < 8 {
             sum = (sum >> 1) ^ (0x82f6_3b78 * (sum & 1));
             bit += 1;

@@ -207,8 +207,9 @@ impl Hello {
 
     /// The identity of the inquirer; `None` if it has never been a member.
     pub(crate) fn damaged(&self) -> Option<Damaged> {
-        let (cluster_id, member, directory) =
-            (self.cluster_id, self.from, self.peer_info.directory);
+        let cluster_id = self.cluster_id;
+        let member = self.from;
+        let directory = self.peer_info.directory;
         (member != NodeId(0)).then_some(Damaged { cluster_id, member, directory })
     }
 
@@ -453,7 +454,9 @@ mod tests {
             HandshakeResult::Removed,
         ] {
             let version = PROTOCOL_VERSION;
-            let (cluster_id, from, peer_info) = (1, NodeId(2), PEER_INFO);
+            let cluster_id = 1;
+            let from = NodeId(2);
+            let peer_info = PEER_INFO;
             let welcome = Welcome { version, cluster_id, from, peer_info, verdict };
             assert_eq!(Welcome::decode(&welcome.encode()), Ok(welcome));
         }

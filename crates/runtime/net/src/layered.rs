@@ -44,12 +44,14 @@ impl Layered {
         mut socket: &Socket,
         tls: &mut Connection,
     ) -> io::Result<Self> {
-        let (name, dials) = (layer.protocol(), matches!(tls, Connection::Client(_)));
+        let name = layer.protocol();
+        let dials = matches!(tls, Connection::Client(_));
         let exporter = (tls.alpn_protocol() == Some(name))
             .then(|| tls.export_keying_material([0; 32], name, None));
         let exporter = exporter.transpose().map_err(io::Error::other)?;
         let cipher = layer.begin(dials, exporter.as_ref())?;
-        let (mut layered, began) = (Self { cipher, opened: Vec::new(), taken: 0 }, Instant::now());
+        let mut layered = Self { cipher, opened: Vec::new(), taken: 0 };
+        let began = Instant::now();
         loop {
             let is_open = layered.take_from(tls)?;
             layered.write(&[], tls)?;

@@ -273,7 +273,8 @@ impl Transport {
     pub fn send_all(&self, messages: &mut Vec<(NodeId, PeerMessage)>) -> Vec<(GroupId, NodeId)> {
         let mut lost = Vec::new();
         while let Some((to, first)) = messages.first() {
-            let (to, is_urgent) = (*to, first.is_urgent());
+            let to = *to;
+            let is_urgent = first.is_urgent();
             let is_alike = |(other, message): &(NodeId, PeerMessage)| {
                 *other == to && message.is_urgent() == is_urgent
             };

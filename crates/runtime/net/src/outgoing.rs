@@ -137,7 +137,8 @@ impl Outgoing {
 
     /// Begins a frame.
     pub fn begin(&mut self) {
-        let (scratch, pieces) = (self.scratch.len(), self.pieces.len());
+        let scratch = self.scratch.len();
+        let pieces = self.pieces.len();
         self.frame = Mark { scratch, pieces, open: self.open };
         self.scratch.extend_from_slice(&[0; HEADER_BYTES]);
     }
@@ -438,7 +439,8 @@ mod tests {
         let stream = PeerStream::dial(socket.into(), "", None, std::time::Duration::MAX).unwrap();
         let (mut far, _) = listener.accept().unwrap();
         let mut outgoing = Outgoing::new(1 << 20);
-        let (mut sent, mut rest) = (0, Bytes::new());
+        let mut sent = 0;
+        let mut rest = Bytes::new();
         while rest.is_empty() {
             outgoing.begin();
             outgoing.put_u8(1);

@@ -142,7 +142,8 @@ impl PeerConnection {
         let Writer { stream, outgoing } = writer;
         let Some(stream) = stream else { return Err(SendError::Disconnected) };
         outgoing.skips_compression = !self.is_slow.load(Relaxed);
-        let (mut count, mut encoded) = (0, Ok(()));
+        let mut count = 0;
+        let mut encoded = Ok(());
         for message in messages {
             match wire::encode(&message, outgoing) {
                 Ok(()) => count += 1,

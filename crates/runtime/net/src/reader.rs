@@ -112,8 +112,10 @@ impl Reader {
                 Ok(is_drained) => is_drained,
                 Err(error) => return self.close(shared, &error),
             };
-            let (number, lane) = (self.number, self.lane);
-            let (mut kept, mut taken) = (Some(self), Ok(()));
+            let number = self.number;
+            let lane = self.lane;
+            let mut kept = Some(self);
+            let mut taken = Ok(());
             let mut deliver = || {
                 taken = kept.as_mut()?.take_frames(shared);
                 // With more input under way, a write on this thread would cut the batch short.

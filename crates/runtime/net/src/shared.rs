@@ -112,9 +112,12 @@ impl Peer {
     fn new(address: String, limits: &Limits, learner: Option<&Arc<Learner>>) -> Self {
         let counters = Arc::default();
         let lane = || PeerConnection::new(limits, learner);
-        let (urgent, bulk) = (lane(), lane());
-        let (retired, inward) = (AtomicBool::new(false), Mutex::default());
-        let (refuses, is_gone_told) = (AtomicBool::new(false), AtomicBool::new(false));
+        let urgent = lane();
+        let bulk = lane();
+        let retired = AtomicBool::new(false);
+        let inward = Mutex::default();
+        let refuses = AtomicBool::new(false);
+        let is_gone_told = AtomicBool::new(false);
         let address = RwLock::new(address);
         Self { address, counters, retired, urgent, bulk, refuses, is_gone_told, inward }
     }

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn link_to_a_build_without_dictionaries_is_never_slow() {
-        let (mut link, now_ns) = (SlowLink::default(), 5_000_000_000_u64);
+        let mut link = SlowLink::default();
+        let now_ns = 5_000_000_000_u64;
         for sent_ns in [0, NO_COMPRESSION_PONG].repeat(10) {
             let round_trip = Duration::from_nanos(now_ns.saturating_sub(sent_ns));
             assert!(!link.note(round_trip, Duration::from_millis(10)));

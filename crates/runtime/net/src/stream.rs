@@ -152,7 +152,8 @@ impl PeerStream {
         pieces: impl Iterator<Item = &'a [u8]>,
     ) -> io::Result<Option<Vec<u8>>> {
         let Some(secure) = &self.secure else { return Ok(None) };
-        let (mut secure, mut sealed) = (secure.lock(), Vec::new());
+        let mut secure = secure.lock();
+        let mut sealed = Vec::new();
         let Secure { tls, inner, .. } = &mut *secure;
         if let Some(inner) = inner {
             inner.write(&pieces.collect::<Vec<_>>().concat(), tls)?;
@@ -198,7 +199,8 @@ fn shake(mut socket: &Socket, tls: &mut Connection, patience: Duration) -> io::R
 impl Read for &PeerStream {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
         let Some(secure) = &self.secure else { return (&*self.socket).read(room) };
-        let (began, mut has_read) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut has_read = false;
         loop {
             let mut held = secure.lock();
             let Secure { tls, sealed, inner } = &mut *held;

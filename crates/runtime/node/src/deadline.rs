@@ -6,7 +6,8 @@ use quorate_raft::Mono;
 /// a few comparisons, which `flatten().min()` does not.
 #[inline]
 pub fn earliest<const N: usize>(deadlines: [Option<Mono>; N]) -> Option<Mono> {
-    let (mut first, mut has_any) = (u64::MAX, false);
+    let mut first = u64::MAX;
+    let mut has_any = false;
     for deadline in &deadlines {
         first = first.min(deadline.map_or(u64::MAX, |due| due.0));
         has_any |= deadline.is_some();

@@ -638,7 +638,8 @@ mod tests {
         lone.round(now, [propose(ONE, 1, 0), NodeEvent::Read { group: ONE, id: 5 }]);
         lone.node.step(now, propose(ONE, 2, 0), &mut lone.log, &mut lone.out);
         lone.node.remove_group(ONE, &mut lone.out);
-        let (in_flight, queued) = (ProposeError::GroupRemoved, ProposeError::NoGroup);
+        let in_flight = ProposeError::GroupRemoved;
+        let queued = ProposeError::NoGroup;
         assert_eq!(lone.errors(), [(1, in_flight), (2, queued)]);
         let refused = |id| ReadAnswer { group: ONE, id, result: Err(queued) };
         assert_eq!(lone.out.reads, [refused(5)]);

@@ -220,7 +220,8 @@ impl TimedRequest<'_> {
 
     fn end(&mut self, error: Option<&str>) {
         self.has_ended = true;
-        let (took, client) = (self.begun.elapsed(), &self.connection.info);
+        let took = self.begun.elapsed();
+        let client = &self.connection.info;
         self.connection.report_end(self.facts(), took, error, self.may_wait);
         if !self.is_sampled {
             return;

@@ -140,7 +140,8 @@ impl ClientTransport {
         lending: Option<Lending>,
     ) -> Arc<ClientConnection> {
         let id = self.next_client.fetch_add(1, Relaxed);
-        let (account, transport) = (self.memory.open(id), Arc::clone(self));
+        let account = self.memory.open(id);
+        let transport = Arc::clone(self);
         let activity = Arc::new(ClientActivity::new(id, &info));
         let stop = OnceLock::new();
         Arc::new(ClientConnection { id, info, account, activity, transport, lending, stop })

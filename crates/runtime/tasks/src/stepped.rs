@@ -60,7 +60,8 @@ impl SteppedTasks {
             random: Mutex::new(SplitMix64::mixed(seed)),
             spawned: Arc::downgrade(&self.spawned),
         };
-        let (clock, simulation) = (Clock::Simulated(clock), Some(Arc::new(simulation)));
+        let clock = Clock::Simulated(clock);
+        let simulation = Some(Arc::new(simulation));
         Runtime { clock, idleness: Arc::default(), simulation }
     }
 

@@ -29,12 +29,15 @@ fn stepped_task_follows_its_clock_until_it_is_dropped() {
 
 #[test]
 fn rest_lasts_longer_in_an_idle_process_and_ends_with_work() {
-    let (mut tasks, clock) = (SteppedTasks::default(), Arc::new(AtomicU64::new(0)));
-    let (runtime, idleness) = (tasks.runtime(Arc::clone(&clock), 0, 1), Arc::<Idleness>::default());
+    let mut tasks = SteppedTasks::default();
+    let clock = Arc::new(AtomicU64::new(0));
+    let runtime = tasks.runtime(Arc::clone(&clock), 0, 1);
+    let idleness = Arc::<Idleness>::default();
     runtime.rest_with(Arc::clone(&idleness));
     let mut rest = |pause, longest, work_at| {
         (0..2).for_each(|_| idleness.observe(runtime.clock().now(), Duration::ZERO));
-        let (own, begun) = (runtime.clone(), runtime.wall_ms());
+        let own = runtime.clone();
+        let begun = runtime.wall_ms();
         let [pause, longest] = [pause, longest].map(Duration::from_secs);
         let job = runtime.thread("rest").unwrap();
         let job = job.spawn(async move { own.rest_at_most(pause, longest).await });

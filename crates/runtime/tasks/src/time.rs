@@ -86,7 +86,8 @@ impl Runtime {
 
     /// As [`Runtime::rest`], for a task that has work of its own after `longest`.
     pub async fn rest_at_most(&self, pause: Duration, longest: Duration) {
-        let (idleness, longest) = (Arc::clone(&self.idleness.lock()), longest.min(IDLE_PAUSE));
+        let idleness = Arc::clone(&self.idleness.lock());
+        let longest = longest.min(IDLE_PAUSE);
         if idleness.is_idle() && pause < longest {
             let _ = self.timeout(longest, idleness.ended()).await;
         } else {

@@ -106,7 +106,9 @@ impl Binding {
     fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(':');
         let mut next = || unescape(fields.next()?).filter(|field| !field.is_empty());
-        let (role, cluster, name) = (next()?, next()?, next()?);
+        let role = next()?;
+        let cluster = next()?;
+        let name = next()?;
         let id = fields.next().map(|id| u64::from_str_radix(id, 16)).transpose().ok()?;
         let is_known = ["member", "store", "client"].contains(&role.as_str());
         (is_known && fields.next().is_none()).then_some(Self { role, cluster, name, id })
@@ -120,7 +122,8 @@ impl Binding {
         names: &BTreeMap<u64, String>,
     ) -> Result<(), BindingError> {
         if self.cluster != cluster {
-            let (found, expected) = (self.cluster.clone(), cluster.to_owned());
+            let found = self.cluster.clone();
+            let expected = cluster.to_owned();
             return Err(BindingError::OtherCluster { found, expected });
         }
         let (fits, claimed) = match claim {

@@ -13,7 +13,8 @@ pub(crate) fn content(value: &[u8]) -> Option<&[u8]> {
 
 /// The values inside a constructed one, each with its tag and length.
 pub(crate) fn children(value: &[u8]) -> Option<Vec<&[u8]>> {
-    let (mut rest, mut children) = (content(value)?, Vec::new());
+    let mut rest = content(value)?;
+    let mut children = Vec::new();
     while !rest.is_empty() {
         let (after, _) = Any::from_der(rest).ok()?;
         children.push(rest.get(..rest.len() - after.len())?);

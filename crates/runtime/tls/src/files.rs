@@ -106,14 +106,16 @@ fn identity([cert_file, key_file]: &[File; 2]) -> Result<CertifiedKey, TlsError>
     let key = aws_lc_rs::sign::any_supported_type(&key)
         .map_err(|_| key_file.error(&"the private key is malformed or of an unsupported type"))?;
     if key.public_key().is_some_and(|public| *public != *leaf.public_key().raw) {
-        let (name, key_file) = (certificate::name(&leaf), key_file.path.display());
+        let name = certificate::name(&leaf);
+        let key_file = key_file.path.display();
         return Err(cert_file.error(&format!("{name} does not go with the key in {key_file}")));
     }
     Ok(CertifiedKey::new(chain, key))
 }
 
 fn post_quantum_identity(files: &[File; 2]) -> Result<CertifiedKey, TlsError> {
-    let (identity, [cert_file, _]) = (identity(files)?, files);
+    let identity = identity(files)?;
+    let [cert_file, _] = files;
     match chain_algorithm(&identity.cert) {
         algorithm if is_post_quantum(algorithm) => Ok(identity),
         algorithm => Err(cert_file.error(&format!(

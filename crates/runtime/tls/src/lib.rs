@@ -194,9 +194,11 @@ impl Tls {
     /// # Errors
     /// [`TlsError`] names the file.
     pub fn open(config: TlsConfig) -> Result<Self, TlsError> {
-        let (builder, files) = (SidesBuilder::new(&config)?, Files::open(&config)?);
+        let builder = SidesBuilder::new(&config)?;
+        let files = Files::open(&config)?;
         let sides = builder.build(&config, &files);
-        let (dated, looked_at) = (files.dated(&config), Instant::now());
+        let dated = files.dated(&config);
+        let looked_at = Instant::now();
         let last_usable = Arc::clone(&sides.verifier);
         let state =
             State { files, sides, last_usable, dated, looked_at, member_names: BTreeMap::new() };

@@ -88,7 +88,8 @@ fn check_hosts(
 
 /// Checks that a certificate has `id` as its common name, or as a DNS or URI alternative name.
 pub(crate) fn check_id(certificate: &CertificateDer<'_>, id: &str) -> Result<(), CertificateError> {
-    let (parsed, mut found) = (parse(certificate)?, Vec::from_iter(common_name(certificate)));
+    let parsed = parse(certificate)?;
+    let mut found = Vec::from_iter(common_name(certificate));
     let names = parsed.subject_alternative_name().map_err(|_| CertificateError::BadEncoding)?;
     for name in names.iter().flat_map(|names| &names.value.general_names) {
         if let GeneralName::DNSName(name) | GeneralName::URI(name) = name {

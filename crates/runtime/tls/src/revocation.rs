@@ -43,7 +43,8 @@ pub(crate) struct Revocations {
 impl Revocations {
     /// Reads any number of lists in DER, then any number in PEM; at least one.
     pub(crate) fn parse(file: &[u8]) -> Result<Self, String> {
-        let (mut all, mut rest) = (Self::default(), file);
+        let mut all = Self::default();
+        let mut rest = file;
         // A signed list has more than 127 bytes, and no UTF-8 text begins like its length.
         while let [SEQUENCE, 0x81..=0x84, ..] = rest {
             rest = all.add(rest)?.trim_ascii_start();
@@ -148,7 +149,8 @@ fn has_signed(
     algorithms: Algorithms,
 ) -> bool {
     let key = SubjectPublicKeyInfoDer::from(signer.public_key().raw);
-    let (message, signature) = (list.tbs_cert_list.as_ref(), &*list.signature_value.data);
+    let message = list.tbs_cert_list.as_ref();
+    let signature = &*list.signature_value.data;
     RawPublicKeyEntity::try_from(&key).is_ok_and(|key| {
         signing_algorithms(list.as_raw(), algorithms)
             .any(|algorithm| key.verify_signature(algorithm, message, signature).is_ok())

@@ -26,7 +26,8 @@ pub fn self_signed(
     hosts: &[String],
     validity: Duration,
 ) -> Result<CertificateFiles, TlsError> {
-    let (cert_file, key_file) = (directory.join("cert.pem"), directory.join("key.pem"));
+    let cert_file = directory.join("cert.pem");
+    let key_file = directory.join("key.pem");
     if !cert_file.exists() || !key_file.exists() {
         let (certificate, key) = make(hosts, validity)
             .map_err(|error| TlsError::Config(format!("make a certificate: {error}")))?;

@@ -42,7 +42,8 @@ impl SidesBuilder {
                 "client certificates are required, but a trusted CA file is missing".to_owned(),
             ));
         }
-        let (provider, versions) = (config.policy.provider()?, config.policy.versions()?);
+        let provider = config.policy.provider()?;
+        let versions = config.policy.versions()?;
         let unsuitable = |error: rustls::Error| TlsError::Config(error.to_string());
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider));
         let client = ClientConfig::builder_with_provider(provider);
@@ -63,7 +64,8 @@ impl SidesBuilder {
     }
 
     fn server(&self, identity: &Identity, verifier: &Arc<Verifier>) -> ServerConfig {
-        let (builder, verifies) = (self.server.clone(), verifier.config.requires_client_cert);
+        let builder = self.server.clone();
+        let verifies = verifier.config.requires_client_cert;
         let builder = if verifies {
             builder.with_client_cert_verifier(Arc::clone(verifier) as _)
         } else {

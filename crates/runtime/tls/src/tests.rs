@@ -151,7 +151,8 @@ fn what_can_not_be_used_is_named() {
     let [one, two] = ["one", "two"].map(|name| authority.issue(directory.path(), name));
     let text_of = |config| Tls::open(config).unwrap_err().to_string();
     let with = |cert_file: &Path, key_file: &Path| {
-        let (cert_file, key_file) = (cert_file.to_owned(), key_file.to_owned());
+        let cert_file = cert_file.to_owned();
+        let key_file = key_file.to_owned();
         let identity = Some(CertificateFiles { cert_file, key_file });
         text_of(TlsConfig { identity, ..TlsConfig::default() })
     };
@@ -210,8 +211,9 @@ fn a_trusted_authority_may_show_its_own_certificate() {
             ..TlsConfig::default()
         })
     };
-    let (good, stranger, expired) =
-        (own("localhost", 4000), own("localhost", 4001), own("localhost", 2001));
+    let good = own("localhost", 4000);
+    let stranger = own("localhost", 4001);
+    let expired = own("localhost", 2001);
     let elsewhere = own("elsewhere", 4000);
     shake(&side(&good, &good), &side(&good, &good)).unwrap();
     shake(&side(&stranger, &good), &side(&good, &good)).unwrap_err();

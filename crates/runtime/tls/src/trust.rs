@@ -48,7 +48,8 @@ impl Trusted {
     }
 
     fn add(&mut self, der: CertificateDer<'static>) -> Option<()> {
-        let (parsed, anchor) = (parse(&der).ok()?, webpki::anchor_from_trusted_cert(&der).ok()?);
+        let parsed = parse(&der).ok()?;
+        let anchor = webpki::anchor_from_trusted_cert(&der).ok()?;
         self.anchors.push(anchor.to_owned());
         self.hints.push(parsed.subject().as_raw().to_vec().into());
         // A client picks its certificate by the issuer's name.
@@ -145,7 +146,8 @@ impl Trust {
             })
         };
         let verified = EndEntityCert::try_from(&accepted.der).and_then(|end| {
-            let (anchors, usage) = (&self.trusted.anchors, CheckedWithThePath);
+            let anchors = &self.trusted.anchors;
+            let usage = CheckedWithThePath;
             let check = Some(&check_path as _);
             end.verify_for_usage(&algorithms, anchors, intermediates, now, usage, None, check)
                 .map(drop)

@@ -151,7 +151,8 @@ impl Explorer {
             for (step, moved) in self.moves(state, place, member) {
                 self.path.push(step);
                 let goes_back = (0..state.slot).any(|slot| {
-                    let (round, mut rules) = (self.round_of_slot(slot), moved.rules);
+                    let round = self.round_of_slot(slot);
+                    let mut rules = moved.rules;
                     // Only within a view may a timeout come before a vote in a sorted run.
                     let is_sorted =
                         matches!(step, Step::TimeOut(_, view) if first_round(view) <= round);
@@ -173,13 +174,15 @@ impl Explorer {
 
     /// The steps that the adversary can make one honest member take in the current round.
     fn moves(&self, state: &State, place: usize, member: &Honest) -> Vec<(Step, Honest)> {
-        let (mut moves, slot) = (Vec::new(), state.slot);
+        let mut moves = Vec::new();
+        let slot = state.slot;
         for base in &state.certified {
             let mut rules = member.rules;
             if !rules.vote(self.round_of_slot(slot), self.round(*base), state.tc) {
                 continue;
             }
-            let (first, second) = (base | 1 << (2 * slot), base | 2 << (2 * slot));
+            let first = base | 1 << (2 * slot);
+            let second = base | 2 << (2 * slot);
             let has_first = state.members.iter().any(|other| other.votes.contains(&first));
             let blocks = [first].into_iter().chain(has_first.then_some(second));
             for block in blocks.filter(|block| !member.votes.contains(block)) {
@@ -190,7 +193,8 @@ impl Explorer {
             }
         }
         if member.timeout.is_none() {
-            let (mut next, view) = (member.clone(), u64::from(slot / self.bound.rounds));
+            let mut next = member.clone();
+            let view = u64::from(slot / self.bound.rounds);
             next.timeout = Some(next.rules.time_out(view));
             moves.push((Step::TimeOut(place, view), next));
         }
@@ -200,7 +204,8 @@ impl Explorer {
     /// Forms the round's certificates. The liar votes for every block, and its timeout reports
     /// round 0.
     fn next_round(&self, state: &State) -> State {
-        let (mut next, needed) = (state.clone(), self.rules.quorum(MEMBERS) - 1);
+        let mut next = state.clone();
+        let needed = self.rules.quorum(MEMBERS) - 1;
         next.slot += 1;
         let mut votes = Vec::new();
         for member in &mut next.members {
@@ -241,7 +246,8 @@ impl Explorer {
     }
 
     fn round_of_slot(&self, slot: u32) -> u64 {
-        let (view, within) = (slot / self.bound.rounds, slot % self.bound.rounds);
+        let view = slot / self.bound.rounds;
+        let within = slot % self.bound.rounds;
         first_round(view.into()).max(1) + u64::from(within)
     }
 

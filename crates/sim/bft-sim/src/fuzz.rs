@@ -31,13 +31,15 @@ impl bft::Crypto for CredulousKey {
 /// If a message does not encode to the same bytes again, or the engine exceeds a limit.
 pub fn feed(mut data: &[u8]) -> usize {
     let config = bft::Config::new(2, genesis(4));
-    let (mut now, mut out) = (bft::Now { mono_ms: 0, wall_ms: 0 }, Vec::new());
+    let mut now = bft::Now { mono_ms: 0, wall_ms: 0 };
+    let mut out = Vec::new();
     let start = |anchor, records| {
         let now = bft::Now { mono_ms: 0, wall_ms: 0 };
         bft::Engine::start(config.clone(), CredulousKey, anchor, records, now, &mut Vec::new())
     };
     let Ok(mut engine) = start(None, Vec::new()) else { return 0 };
-    let (mut messages, mut parts) = (0, Vec::new());
+    let mut messages = 0;
+    let mut parts = Vec::new();
     while let Some((length, rest)) = data.split_first_chunk() {
         let length = usize::from(u16::from_be_bytes(*length)).min(rest.len());
         let (part, rest) = rest.split_at(length);

@@ -62,8 +62,10 @@ fn seeds(arguments: &Arguments, count: u64) -> Result<Seeds, String> {
 /// Runs seeds, and shrinks the lowest one that fails.
 fn run(words: &[String]) -> Result<bool, String> {
     let arguments = Arguments::parse(words, &[&Seeds::OPTIONS[..], &["world"]].concat())?;
-    let (seeds, plan) = (seeds(&arguments, 1000)?, RunPlan::of_world(&arguments)?);
-    let (mut totals, mut failed) = (RunCounts::new(), Vec::new());
+    let seeds = seeds(&arguments, 1000)?;
+    let plan = RunPlan::of_world(&arguments)?;
+    let mut totals = RunCounts::new();
+    let mut failed = Vec::new();
     seeds.run(
         |seed| world::run(plan.seeded(seed), &mut |_, _, _| {}),
         |seed, verdict| {
@@ -113,9 +115,11 @@ fn trace(plan: RunPlan) -> bool {
 
 fn visit(words: &[String]) -> Result<bool, String> {
     let arguments = Arguments::parse(words, &["views", "rounds"])?;
-    let (views, rounds) = (arguments.number_or("views", 3)?, arguments.number_or("rounds", 2)?);
+    let views = arguments.number_or("views", 3)?;
+    let rounds = arguments.number_or("rounds", 2)?;
     let found = explore(ExplorerBound { views, rounds }, None)?;
-    let (states, committing) = (found.states, found.committing);
+    let states = found.states;
+    let committing = found.committing;
     println!("{views} views of {rounds} rounds: {states} states, {committing} with a commit");
     match &found.violation {
         Some(steps) => println!("a violation:\n  {}", steps.join("\n  ")),
@@ -129,7 +133,8 @@ fn mutants(words: &[String]) -> Result<bool, String> {
     if !cfg!(feature = "mutants") {
         return Err("this build has no injected bugs; build with --features mutants".into());
     }
-    let (seeds, mut all) = (seeds(&arguments, 5000)?, true);
+    let seeds = seeds(&arguments, 5000)?;
+    let mut all = true;
     for mutant in Part::parse(&arguments)?.of(bft::Mutant::ALL) {
         let mut explored = None;
         for bound in MUTANT_BOUNDS {

@@ -29,7 +29,8 @@ impl bft::Crypto for StandInKey {
 pub(crate) fn keyed(key: u64, bytes: &[u8]) -> bft::Hash {
     let (words, rest) = bytes.as_chunks::<8>();
     let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    let (mut a, mut b) = (mix(key), mix(!(bytes.len() as u64)));
+    let mut a = mix(key);
+    let mut b = mix(!(bytes.len() as u64));
     for word in words.iter().map(|word| u64::from_le_bytes(*word)).chain([last]) {
         a = mix(a ^ word);
         b = (b.rotate_left(23) ^ a).wrapping_mul(0x9e37_79b9_7f4a_7c15);

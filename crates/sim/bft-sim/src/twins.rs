@@ -60,7 +60,8 @@ pub fn equivocating_leader(
     for (id, side) in [(LIAR, false), (LIAR, true)].into_iter().chain((2..).zip(sides)) {
         let mut config = bft::Config::new(id, genesis(4));
         config.mutant = mutant;
-        let (key, now) = (StandInKey(id), stage.now());
+        let key = StandInKey(id);
+        let now = stage.now();
         let engine = bft::Engine::start(config, key, None, Vec::new(), now, &mut Vec::new())?;
         stage.processes.push(Process { id, side, engine });
     }
@@ -85,10 +86,13 @@ impl Stage {
 
     /// Gives one process an event, and delivers messages until there are none.
     fn step(&mut self, at: usize, event: bft::Event) -> Result<(), bft::Error> {
-        let (mut pending, now) = (VecDeque::from([(at, event)]), self.now());
+        let mut pending = VecDeque::from([(at, event)]);
+        let now = self.now();
         while let Some((at, event)) = pending.pop_front() {
             let Some(process) = self.processes.get_mut(at) else { continue };
-            let (from, side, mut out) = (process.id, process.side, Vec::new());
+            let from = process.id;
+            let side = process.side;
+            let mut out = Vec::new();
             process.engine.step(now, event, &mut out)?;
             for effect in out {
                 if let bft::Effect::Send { to, bytes, .. } = effect {

@@ -9,7 +9,8 @@ pub struct Arguments(BTreeMap<String, String>);
 impl Arguments {
     /// Parses `words`. Every name must be one of `known`; a repeated option keeps its last value.
     pub fn parse(words: &[impl AsRef<str>], known: &[&str]) -> Result<Self, String> {
-        let (mut options, mut words) = (BTreeMap::new(), words.iter().map(AsRef::as_ref));
+        let mut options = BTreeMap::new();
+        let mut words = words.iter().map(AsRef::as_ref);
         while let Some(name) = words.next() {
             let bare = name.strip_prefix("--").filter(|bare| known.contains(bare));
             let bare = bare.ok_or_else(|| format!("unknown option {name}; known: {known:?}"))?;

@@ -67,7 +67,8 @@ impl Seeds {
         collect: impl FnMut(u64, T) + Send,
         spawn: impl FnOnce(&[Worker<'_>]),
     ) {
-        let (seeds, collect) = (Mutex::new(self.all()), Mutex::new(collect));
+        let seeds = Mutex::new(self.all());
+        let collect = Mutex::new(collect);
         let next = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
         let worker: Worker<'_> = &|| {
             while let Some(seed) = next() {
@@ -126,7 +127,8 @@ mod tests {
     #[test]
     fn each_seed_runs_once_on_any_number_of_threads() {
         let words = ["--first-seed", "10", "--also", "f", "--threads", "4"];
-        let (seeds, mut results) = (seeds(&words, "# old\n7  # why\n\n").unwrap(), Vec::new());
+        let seeds = seeds(&words, "# old\n7  # why\n\n").unwrap();
+        let mut results = Vec::new();
         let spawn = |workers: &[Worker<'_>]| {
             assert_eq!(workers.len(), 4);
             std::thread::scope(|scope| workers.iter().for_each(|it| drop(scope.spawn(it))));

@@ -137,7 +137,9 @@ impl<C: Case> Shrunk<C> {
     /// fails. Small runs are cheap, and an unlimited size has no middle. True if the size fell.
     fn lower(&mut self, dimension: &Dimension<C>) -> bool {
         let before = (dimension.get)(&self.case);
-        let (mut low, mut high, mut step) = (dimension.min, before, 0_u64);
+        let mut low = dimension.min;
+        let mut high = before;
+        let mut step = 0_u64;
         while low < high && self.runs < RUNS_MAX {
             let size = low + step.min((high - low) / 2);
             let mut case = self.case.clone();

@@ -16,7 +16,8 @@ fn assert_retold(story: &Story) {
 
 #[test]
 fn honest_runs_end_the_same_under_another_driver() {
-    let (mut steps, mut seen) = (0, [0; 7]);
+    let mut steps = 0;
+    let mut seen = [0; 7];
     let things = ["commit=2", "reboot", "\"Snapshot t", "sent ", "keep=yes", "number=", "members="];
     let (seeds, least) = cases((10, 0), (200, 1));
     for (name, budgets) in [

@@ -35,7 +35,11 @@ mod tests {
 
     #[test]
     fn honest_runs_are_let_go_and_much_happens_in_them() {
-        let (mut elections, mut commits, mut grants, mut installs, mut crashes) = (0, 0, 0, 0, 0);
+        let mut elections = 0;
+        let mut commits = 0;
+        let mut grants = 0;
+        let mut installs = 0;
+        let mut crashes = 0;
         let (seeds, least) = cases((4, [1, 1, 0, 0, 0]), (50, [101, 3001, 1001, 6, 101]));
         for seed in 0..seeds {
             let outcome = run_seed(seed, &Options { seconds: Some(20), ..Options::default() });
@@ -53,7 +57,8 @@ mod tests {
     #[test]
     fn the_same_seed_gives_the_same_run() {
         let options = Options { seconds: Some(20), ..Options::default() };
-        let (one, other) = (run_seed(7, &options), run_seed(7, &options));
+        let one = run_seed(7, &options);
+        let other = run_seed(7, &options);
         assert_eq!((one.hash, one.events), (other.hash, other.events));
         assert_ne!(one.hash, run_seed(8, &options).hash);
     }

@@ -25,7 +25,8 @@ fn recording_without(step: Option<u64>) -> Vec<u8> {
     let mut core = Core::recover(config, recovered, Mono(0), 3).unwrap();
     let mut recorder = Recorder::new(quorate_flight::RING_BYTES_DEFAULT);
     let mut effects = Effects::default();
-    let (term, from) = (Term(1), NodeId(2));
+    let term = Term(1);
+    let from = NodeId(2);
     let outcome = AppendOutcome::Matched(Index(3));
     let messages = [
         Message::RequestVoteReply { term, pre_vote: true, granted: true },

@@ -197,7 +197,8 @@ impl SiteView for Cluster {
     }
 
     fn pairs(&self, span: &SiteSpan, bytes_max: usize) -> (Vec<KeyWrite>, bool) {
-        let (mut pairs, mut bytes) = (Vec::new(), 0);
+        let mut pairs = Vec::new();
+        let mut bytes = 0;
         for (key, (value, _)) in self.keys.range(span.start.clone()..) {
             if !span.ends_after(key) || bytes > bytes_max {
                 break;

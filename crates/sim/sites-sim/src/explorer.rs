@@ -178,7 +178,8 @@ impl State {
     }
 
     fn actions(&self, owners: &[usize]) -> Vec<Action> {
-        let (left, mut actions) = (self.left, Vec::new());
+        let left = self.left;
+        let mut actions = Vec::new();
         if left.orders > 0 {
             actions.extend([Action::Grant(1), Action::Grant(2)]);
             actions.extend([false, true].map(|is_forced| Action::Revoke { is_forced }));
@@ -216,8 +217,8 @@ impl State {
             Action::Write(at) => {
                 self.left.writes -= 1;
                 self.acknowledged += 1;
-                let (write, now_ms) =
-                    (KeyWrite::put(KEY, vec![self.acknowledged]), self.now_ms(at));
+                let write = KeyWrite::put(KEY, vec![self.acknowledged]);
+                let now_ms = self.now_ms(at);
                 let _ = Rc::make_mut(&mut self.clusters[at]).change(write, now_ms);
             }
             Action::Send(at) => {
@@ -232,8 +233,8 @@ impl State {
                 } else {
                     self.requests.remove(request)
                 };
-                let (request, now_ms) =
-                    (SyncRequest::decode(request).unwrap_or_default(), self.now_ms(0));
+                let request = SyncRequest::decode(request).unwrap_or_default();
+                let now_ms = self.now_ms(0);
                 let reply =
                     Rc::make_mut(&mut self.clusters[0]).serve(&request, now_ms, REPLY_BYTES);
                 self.replies.push((at, Absorption::of(&request, reply).encode_to_vec().into()));
@@ -265,7 +266,8 @@ impl State {
         if !parent.puts.is_sorted_by(|older, newer| older < newer) {
             return Err("a write was applied twice, or over a newer one");
         }
-        let (mut stranded, mut waiting) = (Vec::new(), Vec::new());
+        let mut stranded = Vec::new();
+        let mut waiting = Vec::new();
         for (name, site) in NAMES.iter().zip(&self.clusters).skip(1) {
             let listing = WriteListing { site: (*name).to_owned(), ..WriteListing::default() };
             stranded.extend(parent::stranded_writes(parent, &listing).unwrap_or_default().writes);

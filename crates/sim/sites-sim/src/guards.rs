@@ -131,7 +131,8 @@ fn cluster_with_keys_or_sites_does_not_become_a_site() {
 fn site_that_was_away_keeps_its_keys_from_a_parent_that_went_back() {
     for is_enrolled_again in [false, true] {
         let (mut parent, mut site) = pair();
-        let (mut copy, mut first_enrolment) = (parent.clone(), parent.clone());
+        let mut copy = parent.clone();
+        let mut first_enrolment = parent.clone();
         put(&mut parent, "c/k", "only copy");
         parent.apply(1, SiteChange::Share(about("c/", "a")));
         site.sync(&mut parent, 1);
@@ -339,7 +340,8 @@ fn old_copy_of_a_parent_names_the_cause_and_takes_no_write() {
 
 #[test]
 fn site_that_reaches_level_5_does_not_mark_its_holdings_as_kept() {
-    let (mut parent, mut site) = (Cluster::default(), Cluster::default());
+    let mut parent = Cluster::default();
+    let mut site = Cluster::default();
     site.has_old_rules = true;
     site.apply(1, SiteChange::Join(SiteEnrolment { name: "a".into(), ..Default::default() }));
     parent.apply(1, enrolment("a".into(), 0));

@@ -61,7 +61,8 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(seed: u64, downgraded: Option<Consistency>) -> Self {
-        let (cuts, orders) = (Quota::UNLIMITED, Quota::UNLIMITED);
+        let cuts = Quota::UNLIMITED;
+        let orders = Quota::UNLIMITED;
         Self { seed, downgraded, steps: RUN_MS / STEP_MS, cuts, orders, clients: CLIENTS }
     }
 
@@ -234,7 +235,8 @@ impl World {
                 self.cut_until_ms[at] = self.now_ms + self.random.below(2_000);
             }
             if at > 0 && self.random.one_in(4) {
-                let (renews, bytes_max) = (self.random.one_in(2), self.random.index(400));
+                let renews = self.random.one_in(2);
+                let bytes_max = self.random.index(400);
                 let request =
                     site::request(&self.clusters[at], self.clock_ms(at), renews, bytes_max);
                 self.send(at, Packet::Request(request.unwrap_or_default()));
@@ -245,7 +247,8 @@ impl World {
         for (_, at, packet) in arrived {
             match packet {
                 Packet::Request(request) => {
-                    let (clock_ms, bytes_max) = (self.clock_ms(0), self.random.index(400));
+                    let clock_ms = self.clock_ms(0);
+                    let bytes_max = self.random.index(400);
                     let reply = self.clusters[0].serve(&request, clock_ms, bytes_max);
                     self.send(at, Packet::Reply(Absorption::of(&request, reply)));
                 }
@@ -313,7 +316,8 @@ impl World {
         writes: Vec<KeyWrite>,
     ) -> Option<()> {
         self.arrival_ms(at)?;
-        let (site, feed) = (NAMES[at].to_owned(), held.id);
+        let site = NAMES[at].to_owned();
+        let feed = held.id;
         let request = Forwarded { site, prefix: held.prefix, feed, writes, ..Forwarded::default() };
         let outcome = if request.writes.is_empty() {
             parent::position(&self.clusters[0], &request).ok()?
@@ -328,15 +332,18 @@ impl World {
 
     /// Whether the write is done; `None` if it is refused.
     fn write(&mut self, at: usize, call: &mut Call) -> Option<bool> {
-        let (key, clock_ms) = (Bytes::from(KEYS[call.key]), self.clock_ms(at));
+        let key = Bytes::from(KEYS[call.key]);
+        let clock_ms = self.clock_ms(at);
         let home = locate(&self.members[at], &[SiteSpan::key(&key)], Some(clock_ms));
         if let Some((feed, position)) = call.position {
             return Some(
                 matches!(home, Ok(KeyHome::Cache(held)) if held.id == feed && held.position >= position),
             );
         }
-        let (home, version) = (home.ok()?, self.versions[call.key].len() + 1);
-        let (write, receipt) = (KeyWrite::put(key, version.to_string()), Receipt::current(&home));
+        let home = home.ok()?;
+        let version = self.versions[call.key].len() + 1;
+        let write = KeyWrite::put(key, version.to_string());
+        let receipt = Receipt::current(&home);
         if let KeyHome::Cache(held) = home {
             self.forward(at, call, held, vec![write])?;
         } else {
@@ -350,12 +357,14 @@ impl World {
 
     /// Whether the read is done; `None` if it is refused.
     fn read(&mut self, client: &Client, call: &mut Call, level: Consistency) -> Option<bool> {
-        let (at, key) = (client.at, Bytes::from(KEYS[call.key]));
+        let at = client.at;
+        let key = Bytes::from(KEYS[call.key]);
         let link = site::link(&self.members[at]).unwrap_or_default();
         if call.result.is_some() {
             return Some(link.acked.seq >= call.awaited_seq);
         }
-        let (spans, session) = (&[SiteSpan::key(&key)], &client.session);
+        let spans = &[SiteSpan::key(&key)];
+        let session = &client.session;
         let gate = ReadGate {
             spans,
             level,
@@ -389,7 +398,8 @@ impl World {
 
     fn record(&mut self, client: u64, call: &Call, is_answered: bool) {
         let Some((version, receipt)) = call.result else { return };
-        let (key, value) = (KEYS[call.key].to_owned(), version.to_string());
+        let key = KEYS[call.key].to_owned();
+        let value = version.to_string();
         let is_current = matches!(receipt.level, Consistency::Global | Consistency::Site);
         let (request, outcome) = match call.level {
             None if is_answered => (Request::Put { key, value }, Outcome::Ok(Reply::Done)),
@@ -399,14 +409,16 @@ impl World {
             }
             Some(_) => return,
         };
-        let (invoke, returned) = (call.invoked_ms, is_answered.then_some(self.now_ms));
+        let invoke = call.invoked_ms;
+        let returned = is_answered.then_some(self.now_ms);
         self.history.push(Operation { client, invoke, returned, request, outcome });
     }
 
     fn check(&mut self, client: &mut Client, call: &Call) -> Result<(), Failure> {
         let (version, receipt) =
             call.result.ok_or_else(|| failure("no result", "an answered call has none".into()))?;
-        let (key, versions) = (KEYS[call.key], &self.versions[call.key]);
+        let key = KEYS[call.key];
+        let versions = &self.versions[call.key];
         let what = call.level.map_or("writes".to_owned(), |level| format!("{level} reads"));
         *self.tally.entry(what).or_default() += 1;
         // A `local` read is outside the session: it may show a prefix that is half loaded.
@@ -439,7 +451,8 @@ impl World {
             | Consistency::Bounded(_)
             | Consistency::Local => return Ok(()),
         };
-        let (at, now_ms) = (NAMES[client.at], self.now_ms);
+        let at = NAMES[client.at];
+        let now_ms = self.now_ms;
         let detail =
             format!("at {now_ms} ms, a {level} read of {key} at {at:?} got version {version}");
         Err(failure(&format!("a value {problem}"), detail))

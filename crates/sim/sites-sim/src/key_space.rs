@@ -27,7 +27,8 @@ impl Member {
     }
 
     fn run(&mut self, command: &Command) -> Result<Reply, RequestError> {
-        let (index, command) = (self.0.applied().index + 1, command.encode());
+        let index = self.0.applied().index + 1;
+        let command = command.encode();
         let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 1 << 20 };
         self.0.apply(&[entry], Durability::Relaxed).unwrap().replies.remove(0)
     }
@@ -70,7 +71,8 @@ const LEASE_END: Command = Command::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }
 
 /// A parent, and a site that has loaded `p/` with three keys, in two pages.
 fn pair() -> (Member, Member) {
-    let (mut parent, mut site) = (Member::new(), Member::new());
+    let mut parent = Member::new();
+    let mut site = Member::new();
     let enrolment = SiteEnrolment { name: "a".into(), nonce: 7, ..Default::default() };
     for key in ["p/1", "p/2", "p/3"] {
         parent.run(&put(key, 0)).unwrap();
@@ -171,7 +173,8 @@ fn recovery_tells_a_new_key_from_a_compacted_deletion_within_a_bound() {
 #[test]
 fn only_a_cluster_with_sites_names_their_table() {
     let names_it = |member: &Member| member.0.reader().tables().iter().any(|it| it.0 == "site");
-    let (mut plain, (parent, _)) = (Member::new(), pair());
+    let mut plain = Member::new();
+    let (parent, _) = pair();
     plain.run(&put("k", 0)).unwrap();
     let enrolment = SiteEnrolment { name: "a".into(), ..Default::default() };
     assert!(plain.order(SiteChange::Join(enrolment)).refusal.contains("without keys"));

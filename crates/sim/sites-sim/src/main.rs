@@ -141,7 +141,8 @@ fn explore(more: u32) -> Result<(), String> {
 }
 
 fn check_histories(seeds: &Seeds) -> Result<(), String> {
-    let (plan, mut total) = (|seed| histories::Plan::new(seed, None), histories::Tally::new());
+    let plan = |seed| histories::Plan::new(seed, None);
+    let mut total = histories::Tally::new();
     check(seeds, plan, histories::run, |tally| {
         for (what, count) in tally {
             *total.entry(what).or_default() += count;
@@ -152,7 +153,8 @@ fn check_histories(seeds: &Seeds) -> Result<(), String> {
 }
 
 fn check_restores(seeds: &Seeds) -> Result<(), String> {
-    let (plan, mut only_copies) = (|seed| restores::Plan::new(seed, None), 0);
+    let plan = |seed| restores::Plan::new(seed, None);
+    let mut only_copies = 0;
     check(seeds, plan, restores::run, |count| only_copies += count)?;
     let seeds = seeds.all().count();
     println!("{seeds} restores hold: {only_copies} values that only the site had are kept");
@@ -178,8 +180,8 @@ fn follow(sites: u32) -> Result<(), String> {
     for sites in [sites / 100, sites / 10, sites].into_iter().filter(|sites| *sites > 0) {
         let begun = Instant::now();
         let rows = scale::rows_touched(sites)?;
-        let (each, micros) =
-            (rows / u64::from(sites), begun.elapsed().as_micros() / u128::from(sites));
+        let each = rows / u64::from(sites);
+        let micros = begun.elapsed().as_micros() / u128::from(sites);
         println!("{sites} sites: for each, the parent touches {each} rows; all takes {micros} µs");
     }
     Ok(())

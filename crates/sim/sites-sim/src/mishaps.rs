@@ -104,7 +104,8 @@ fn keys_are_set_aside_a_message_at_a_time_and_within_the_backlog() {
         site.change(KeyWrite::put(format!("p/{number}"), vec![0; LINK_BATCH_BYTES]), 1).unwrap();
         site.sync(&mut parent, 1);
     }
-    let (before, mut wiped) = (keys(&site), Cluster::default());
+    let before = keys(&site);
+    let mut wiped = Cluster::default();
     wiped.apply(1, enrolment("a".into(), 1));
     wiped.apply(1, grant("p/", "a", 0));
     settle(&mut site, &mut wiped);
@@ -136,7 +137,8 @@ fn old_copy_of_a_site_strands_no_stale_value() {
 #[test]
 fn term_ends_by_the_monotonic_clock_only() {
     for has_old_rules in [false, true] {
-        let ((mut parent, mut site), mut watch) = (pair(), SilenceWatch::default());
+        let (mut parent, mut site) = pair();
+        let mut watch = SilenceWatch::default();
         parent.has_old_rules = has_old_rules;
         watch.observe(&parent, 0);
         watch.observe(&parent, 9_999);
@@ -205,8 +207,8 @@ fn only_the_granted_part_of_a_share_is_refused() {
     other.sync(&mut parent, 1);
     let feed = site::link(&other).unwrap().holdings[0].id;
     let mut refusal = |named: &'static str, written: &'static str| {
-        let (spans, writes) =
-            (vec![SiteSpan::prefix(&named.into())], vec![KeyWrite::put(written, "1")]);
+        let spans = vec![SiteSpan::prefix(&named.into())];
+        let writes = vec![KeyWrite::put(written, "1")];
         let request = Forwarded {
             site: "b".into(),
             prefix: "p".into(),
@@ -247,7 +249,8 @@ fn site_names_its_troubles() {
 
 #[test]
 fn parent_names_the_troubles_of_its_sites() {
-    let ((mut parent, mut site), mut watch) = (pair(), SilenceWatch::default());
+    let (mut parent, mut site) = pair();
+    let mut watch = SilenceWatch::default();
     let mut codes = |parent: &Cluster, now_ms, is_full| {
         watch.observe(parent, now_ms);
         let seen = ParentObservations { watch: &watch, is_full, failures: &[] };

@@ -89,7 +89,8 @@ pub(crate) fn run(mut plan: Plan) -> Result<usize, Failure> {
     parent.bug = plan.bug;
     let site = Cluster::site_of(&mut parent, "a", 1);
     let mut world = World { random: SplitMix64::new(plan.seed), parent, site };
-    let (copied_at, mut copy) = (world.random.below(plan.steps_before), Cluster::default());
+    let copied_at = world.random.below(plan.steps_before);
+    let mut copy = Cluster::default();
     for step in 0..plan.steps_before {
         if step == copied_at {
             copy = world.parent.clone();
@@ -140,7 +141,8 @@ impl World {
             7 if self.random.one_in(2) => revoke(prefix, true),
             7 => SiteChange::Remove(PrefixOrder { is_forced: true, ..about("", "a") }),
             8..=10 => {
-                let (name, nonce) = ("a".to_owned(), self.random.draw());
+                let name = "a".to_owned();
+                let nonce = self.random.draw();
                 SiteChange::Add(SiteEnrolment { name, nonce, ..SiteEnrolment::default() })
             }
             _ => return self.exchange(),

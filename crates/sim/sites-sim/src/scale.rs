@@ -19,7 +19,8 @@ pub(crate) fn rows_touched(sites: u32) -> Result<u64, String> {
         all.push((name, site));
     }
     for round in 1..=ROUNDS {
-        let (now_ms, value) = (round * 1_000, round.to_string());
+        let now_ms = round * 1_000;
+        let value = round.to_string();
         let put = |key: String| KeyWrite::put(key, value.clone());
         parent.change(put("config/k".to_owned()), now_ms).map_err(|error| error.to_string())?;
         for (name, site) in &mut all {

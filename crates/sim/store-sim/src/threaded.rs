@@ -60,7 +60,8 @@ impl StoreObserver for Port {
             if let StoreEvent::Changed(status) = &event
                 && status.leads()
             {
-                let (region, version) = (status.descriptor.id, status.descriptor.epoch.version);
+                let region = status.descriptor.id;
+                let version = status.descriptor.epoch.version;
                 let route = RegionRoute { region, version, term: Some(status.term) };
                 if leaders.get(&region).is_none_or(|(_, known)| known.term <= route.term) {
                     leaders.insert(region, (self.0, route));
@@ -78,7 +79,9 @@ impl ThreadedStores {
     /// Stores in `dir` whose key space is split at `boundaries`. None runs yet.
     pub fn new(vfs: Arc<dyn Vfs>, dir: &Path, config: StoreConfig, boundaries: &[Bytes]) -> Self {
         let founding = RegionDescriptor::founding(&Self::IDS.into(), boundaries);
-        let (dir, running, shared) = (dir.to_owned(), BTreeMap::new(), Arc::default());
+        let dir = dir.to_owned();
+        let running = BTreeMap::new();
+        let shared = Arc::default();
         Self { vfs, dir, config, founding, running, shared }
     }
 
@@ -94,8 +97,8 @@ impl ThreadedStores {
             executor: executor.clone(),
             observer: port,
         };
-        let (dir, identity) =
-            (self.dir.join(id.to_string()), StoreIdentity { cluster: 1, store: id });
+        let dir = self.dir.join(id.to_string());
+        let identity = StoreIdentity { cluster: 1, store: id };
         let seed = quorate_random::mix(seed);
         let store =
             RegionStore::open(&dir, identity, &self.founding, self.config.clone(), env, seed)?;

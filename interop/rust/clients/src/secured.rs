@@ -39,7 +39,8 @@ pub async fn users_and_roles(mut root: Client) -> Result<()> {
 }
 
 pub async fn election(mut client: Client) -> Result<()> {
-    let (name, lease) = (key("election"), client.lease_grant(60, None).await?.id());
+    let name = key("election");
+    let lease = client.lease_grant(60, None).await?.id();
     let leader = client.campaign(&*name, "one", lease).await?.take_leader().context("no leader")?;
     let mut observed = client.observe(&*name).await?;
     let mut next = async || -> Result<String> {

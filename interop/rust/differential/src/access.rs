@@ -116,8 +116,10 @@ impl<'a> Access<'a> {
         let options = &self.run.options;
         let observes = self.run.requests > options.requests + options.access_requests * 4 / 5;
         let call = generate::turn(&mut self.run.generator, name, holder, observes);
-        let (lease, call) = (call.lease(), Call::Turn(call));
-        let ([left, right], [left_root, right_root]) = (self.sides(caller), self.sides(ROOT));
+        let lease = call.lease();
+        let call = Call::Turn(call);
+        let [left, right] = self.sides(caller);
+        let [left_root, right_root] = self.sides(ROOT);
         let ((left, waited), (right, _)) = tokio::join!(
             left.send_in_line(&call, &left_root, name, holder),
             right.send_in_line(&call, &right_root, name, holder)
@@ -230,7 +232,8 @@ impl Side {
 
 /// Reads the keys of a lock or an election.
 fn line(name: &str) -> Call {
-    let (key, range_end) = (format!("{name}/").into(), format!("{name}0").into());
+    let key = format!("{name}/").into();
+    let range_end = format!("{name}0").into();
     Call::Range(pb::RangeRequest { key, range_end, ..Default::default() })
 }
 

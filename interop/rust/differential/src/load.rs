@@ -64,7 +64,8 @@ pub async fn run() -> Result<()> {
         bail!("usage: differential load SEED RANGES ENDPOINT...");
     };
     ensure!(!endpoints.is_empty(), "no endpoint");
-    let (seed, shared) = (seed.parse::<u64>()?, Arc::<Shared>::default());
+    let seed = seed.parse::<u64>()?;
+    let shared = Arc::<Shared>::default();
     let mut channels = Vec::new();
     for endpoint in endpoints {
         channels.push(Endpoint::from_shared(endpoint.clone())?.connect_lazy());

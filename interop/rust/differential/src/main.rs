@@ -218,7 +218,8 @@ impl Run {
     /// Waits until every member tells the hash that it has kept of the last compaction, which names the compaction before it
     /// (etcd-semantics#compaction-hash).
     async fn await_compaction_hash(&self) {
-        let (revision, begun) = (self.generator.compacted, Instant::now());
+        let revision = self.generator.compacted;
+        let begun = Instant::now();
         for channel in self.left.channels.iter().chain(&self.right.channels) {
             send(channel, Call::Range(barrier())).await;
             while revision > 0 && begun.elapsed() < HASH_WAIT {
@@ -292,9 +293,10 @@ impl Run {
 
 /// Both answers in full if they are short, and the first line in which they differ.
 fn first_line_that_differs(left: &Answer, right: &Answer) -> String {
-    let (left, right) = (format!("{left:#?}"), format!("{right:#?}"));
-    let (left_lines, right_lines): (Vec<&str>, Vec<&str>) =
-        (left.lines().collect(), right.lines().collect());
+    let left = format!("{left:#?}");
+    let right = format!("{right:#?}");
+    let left_lines: Vec<&str> = left.lines().collect();
+    let right_lines: Vec<&str> = right.lines().collect();
     let at = left_lines.iter().zip(&right_lines).take_while(|(one, other)| one == other).count();
     let context =
         |lines: &[&str]| lines[at.saturating_sub(4)..(at + 4).min(lines.len())].join("\n    ");

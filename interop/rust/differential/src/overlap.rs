@@ -80,7 +80,8 @@ fn as_etcd(ops: &[RequestOp]) -> Result<Writes, Overlap> {
     }
     for op in ops {
         let Some(Request::RequestTxn(txn)) = &op.request else { continue };
-        let (success, failure) = (as_etcd(&txn.success)?, as_etcd(&txn.failure)?);
+        let success = as_etcd(&txn.success)?;
+        let failure = as_etcd(&txn.failure)?;
         for put in success.puts.iter().chain(failure.puts.difference(&success.puts)) {
             all.put(put)?;
         }

@@ -191,7 +191,8 @@ impl Watchers {
     ) -> Result<Result<(), String>> {
         let pair = &self.pairs[at];
         let answers = |stream: &Stream| stream.look(|lanes| lanes.answers);
-        let (left, right) = (answers(&pair.left), answers(&pair.right));
+        let left = answers(&pair.left);
+        let right = answers(&pair.right);
         self.send(at, request).await?;
         let pair = &self.pairs[at];
         let deadline = Instant::now() + PATIENCE;

@@ -116,7 +116,8 @@ impl Counts {
 
     /// Why calls failed that were open during one of these `times`, and why the others did.
     pub fn failures(&self, times: &[Range<u64>]) -> (Vec<String>, Vec<String>) {
-        let (mut during, mut others) = (Vec::new(), Vec::new());
+        let mut during = Vec::new();
+        let mut others = Vec::new();
         for (open, why) in &*self.failures.lock().unwrap_or_else(PoisonError::into_inner) {
             let overlaps = times.iter().any(|time| open.start < time.end && time.start < open.end);
             if overlaps { &mut during } else { &mut others }.push(why.clone());

@@ -68,7 +68,8 @@ fn persisted(ending: &Ending) -> Vec<RevisionEvents> {
     let mut revisions: Vec<RevisionEvents> = Vec::new();
     let told = ending.told.first().into_iter().flat_map(|watch| &watch.responses);
     for told in told.flat_map(|response| &response.events) {
-        let (event, revision) = (told.event.clone(), told.event.pair.mod_revision);
+        let event = told.event.clone();
+        let revision = told.event.pair.mod_revision;
         match revisions.last_mut() {
             Some(last) if last.revision == revision => last.events.push(event),
             _ => revisions.push(RevisionEvents { revision, events: vec![event] }),

@@ -164,7 +164,8 @@ async fn strike(
     tokio::time::sleep(WARM_UP).await;
     let began = Instant::now();
     loop {
-        let (sent, faults) = (world.counts.sent.load(Relaxed), nemesis.tally.faults);
+        let sent = world.counts.sent.load(Relaxed);
+        let faults = nemesis.tally.faults;
         if began.elapsed() >= options.duration && sent >= options.ops && faults >= options.faults {
             break;
         }

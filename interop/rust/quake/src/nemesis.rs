@@ -95,7 +95,8 @@ impl<'a> Nemesis<'a> {
         }
         anyhow::ensure!(!choice.is_empty(), "there is no fault to choose from");
         let resume_max = if options.breaks.is_some() { RESUME_BROKEN_MAX } else { RESUME_MAX };
-        let (tally, bag) = (Tally::default(), Vec::new());
+        let tally = Tally::default();
+        let bag = Vec::new();
         let world = Arc::clone(world);
         Ok(Self { cluster, tally, options, world, dice, choice, bag, probes, resume_max })
     }
@@ -239,7 +240,8 @@ impl<'a> Nemesis<'a> {
             }
             running.spawn(async move { (at, serve_once(probe, at, since, at_most).await) });
         }
-        let (mut first, mut all) = (at_most, Duration::ZERO);
+        let mut first = at_most;
+        let mut all = Duration::ZERO;
         while let Some(Ok((at, (probe, took)))) = running.join_next().await {
             if took.is_none() {
                 let what = format!(

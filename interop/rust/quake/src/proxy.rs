@@ -58,7 +58,8 @@ async fn carry(
 ) -> io::Result<()> {
     let mut dialler = tokio::time::timeout(OPENING_WAIT, tls::accept(dialler)).await??;
     let (hello, opening) = tokio::time::timeout(OPENING_WAIT, hear_hello(&mut dialler)).await??;
-    let (sender, bulk) = (hello.from.0, hello.lane == Lane::Bulk);
+    let sender = hello.from.0;
+    let bulk = hello.lane == Lane::Bulk;
     let away = Direction::new(&links, Party::Id(sender), Party::Place(to), bulk);
     let back = Direction::new(&links, Party::Place(to), Party::Id(sender), bulk);
     away.gate().open().await?;

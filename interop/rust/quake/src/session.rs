@@ -59,7 +59,8 @@ pub struct World {
 impl World {
     /// Starts the clock.
     pub fn new(endpoints: Vec<String>, is_strict: bool) -> Self {
-        let (over, quiet) = (AtomicBool::new(false), AtomicBool::new(false));
+        let over = AtomicBool::new(false);
+        let quiet = AtomicBool::new(false);
         Self { endpoints, clock: Clock::start(), counts: Counts::default(), over, quiet, is_strict }
     }
 }

@@ -89,7 +89,8 @@ pub async fn shake(options: &Options, program: &std::path::Path) -> Result<Vec<S
 /// transactions, counted from when every member served etcd's API again.
 async fn strike(nemesis: &mut Nemesis<'_>, client: &Client, options: &Options) -> Result<Duration> {
     anyhow::ensure!(client.progresses(RESUME_MAX).await, "no transaction commits before any fault");
-    let (began, mut slowest) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut slowest = Duration::ZERO;
     while nemesis.tally.complaints.is_empty() {
         let (txns, lacking) = client.look(|seen| {
             let lacking = RESHAPES.into_iter().find(|kind| !seen.reshapes.contains_key(*kind));

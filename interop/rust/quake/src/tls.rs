@@ -39,12 +39,14 @@ pub fn enable(dir: &Path) -> Result<Vec<String>> {
         requires_client_cert: true,
         ..TlsConfig::default()
     })?;
-    let (cert, key) = (fs::read(cert_file)?, fs::read(key_file)?);
+    let cert = fs::read(cert_file)?;
+    let key = fs::read(key_file)?;
     let grpc = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&cert))
         .identity(Identity::from_pem(cert, key));
     TLS.get_or_init(|| (sockets, grpc));
-    let (cert, key) = (cert_file.display(), key_file.display());
+    let cert = cert_file.display();
+    let key = key_file.display();
     let flags = |side| {
         [
             format!("--{side}cert-file={cert}"),

@@ -72,7 +72,8 @@ async fn transfer(client: &TransactionClient, teller: usize) -> Result<()> {
 
 /// Returns the least and the greatest number of transfers that may be stored.
 async fn work(client: TransactionClient, teller: usize) -> (i64, i64) {
-    let (mut committed, mut tried) = (0, 0);
+    let mut committed = 0;
+    let mut tried = 0;
     while !STOP.load(Ordering::Relaxed) {
         let began = Instant::now();
         tried += 1;

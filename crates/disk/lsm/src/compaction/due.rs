@@ -46,7 +46,8 @@ pub(crate) enum Work {
 
 /// The target size of each level above the bottom that should hold data, from the bottom up.
 fn targets(tree: &Tree, config: &LsmConfig) -> BTreeMap<u8, u64> {
-    let (base, mut targets) = (config.base_bytes(), BTreeMap::new());
+    let base = config.base_bytes();
+    let mut targets = BTreeMap::new();
     let mut bytes = weight(tree.run(RunPosition::level(BOTTOM)));
     for level in (1..BOTTOM).rev() {
         if bytes / 2 <= base {
@@ -69,7 +70,8 @@ pub(super) fn base_level(tree: &Tree, config: &LsmConfig) -> u8 {
 
 /// The work that is due, with scores: [`FULL`] and more, or 0 for work that can wait.
 pub(crate) fn scored(tree: &Tree, config: &LsmConfig) -> Vec<(u64, Work)> {
-    let (for_space, small_bytes) = (reclaim(tree), config.sizes(tree.weight()).small);
+    let for_space = reclaim(tree);
+    let small_bytes = config.sizes(tree.weight()).small;
     let full = u64::from(FULL);
     let score = |amount: u64, limit: u64| amount.saturating_mul(full) / limit;
     let level0 = score(tree.runs_in(0).count() as u64, config.level0_runs as u64);
@@ -99,7 +101,8 @@ pub(crate) fn scored(tree: &Tree, config: &LsmConfig) -> Vec<(u64, Work)> {
 }
 
 fn longest_small_stretch(run: &[Arc<Segment>], small_bytes: u64) -> Range<usize> {
-    let (mut longest, mut start) = (0..0, 0);
+    let mut longest = 0..0;
+    let mut start = 0;
     for stretch in run.split(|segment| segment.weight() >= small_bytes) {
         // The result of the last merge waits until as much has been appended behind it.
         let mut rest = weight(stretch);
@@ -174,7 +177,8 @@ fn has_dense_deletions(tree: &Tree, place: RunPosition, segment: &Segment) -> bo
     }
     let older = tree.below(place).flat_map(|run| overlapping(run, segment.span()));
     let older: Tally = older.map(|it| Tally { entries: it.tally.entries.max(1), ..it.tally }).sum();
-    let (all, deletions) = (older.plus(segment.tally), segment.tally.deletions);
+    let all = older.plus(segment.tally);
+    let deletions = segment.tally.deletions;
     let is_dense = deletions * DELETION_SHARE >= all.entries;
     let is_cheap = deletions * DELETION_SHARE >= all.bytes / ENTRY_BYTES;
     let may_delete_all = all.deletions >= all.entries.saturating_sub(all.deletions);

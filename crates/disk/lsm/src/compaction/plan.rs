@@ -79,7 +79,8 @@ impl Step {
 
     fn choose(tree: &Tree, work: &Work, config: &LsmConfig, sizes: Sizes) -> Option<Self> {
         let push_down = |level: u8, nth: usize| {
-            let (place, output) = (RunPosition::level(level), RunPosition::level(level + 1));
+            let place = RunPosition::level(level);
+            let output = RunPosition::level(level + 1);
             let upper = [(place, tree.run(place).get(nth..=nth)?)];
             Self::moving(tree, &upper, output, sizes)
                 .or_else(|| Self::merging(tree, &upper, output, sizes))
@@ -137,7 +138,8 @@ impl Step {
     fn collecting(tree: &Tree, level: u8, nth: usize, sizes: Sizes) -> Option<Self> {
         let output = RunPosition::level(level);
         let run = tree.run(output);
-        let (share, mut bytes) = (garbage_share(run.get(nth)?), run.get(nth)?.weight());
+        let share = garbage_share(run.get(nth)?);
+        let mut bytes = run.get(nth)?.weight();
         let mut joins = |it: &&Arc<Segment>| {
             let is_alike = it.weight() < sizes.small || garbage_share(it) >= share / 4 * 3;
             bytes += if is_alike { it.weight() } else { 0 };
@@ -170,7 +172,8 @@ impl Step {
 
     /// Merges the newest runs of like size, where small flushes would rewrite a large level.
     fn within_level0(runs: &Runs<'_>) -> Option<Self> {
-        let (mut inputs, mut bytes) = (Vec::new(), 0);
+        let mut inputs = Vec::new();
+        let mut bytes = 0;
         for (place, run) in runs {
             if inputs.len() >= 2 && weight(run) > 2 * bytes {
                 break;
@@ -196,7 +199,8 @@ impl Step {
     /// Merges the first keys of `upper` into `output`. Stops where the step is full, and before a
     /// lower segment to which `upper` adds nothing.
     fn merging(tree: &Tree, upper: &Runs<'_>, output: RunPosition, sizes: Sizes) -> Option<Self> {
-        let (mut keys, mut bytes) = (extent(upper)?, 0);
+        let mut keys = extent(upper)?;
+        let mut bytes = 0;
         for lower in overlapping(tree.run(output), keys) {
             let adds = |segment: &Arc<Segment>| {
                 !segment.measure(lower.span()).is_ok_and(|(_, tally)| tally.entries == 0)

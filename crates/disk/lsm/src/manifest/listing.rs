@@ -66,7 +66,8 @@ pub(crate) fn decode(
         let name = str::from_utf8(input.bytes()?).ok()?;
         let mut tree = Tree::default();
         for _ in 0..input.varint()? {
-            let (level, number) = (u8::try_from(input.varint()?).ok()?, input.varint()?);
+            let level = u8::try_from(input.varint()?).ok()?;
+            let number = input.varint()?;
             directory.note_number(number);
             let mut run = Vec::new();
             for _ in 0..input.varint()? {

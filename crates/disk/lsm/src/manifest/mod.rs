@@ -136,7 +136,8 @@ impl Manifest {
 
 impl Base {
     fn write(directory: &Directory, trees: &Trees) -> Result<Self, Error> {
-        let (number, mut bytes) = (directory.next_number(), Vec::new());
+        let number = directory.next_number();
+        let mut bytes = Vec::new();
         listing::encode(trees, Format::V2, &mut bytes);
         create(directory, &base_path(directory, number), &bytes)?;
         let segments = trees.values().flat_map(Tree::placed_segments).enumerate();
@@ -164,7 +165,8 @@ fn encode(trees: &Trees, format: Format, base: Option<&Base>) -> Vec<u8> {
         put_varint(&mut out, base.map_or(0, |base| base.number));
     }
     if let Some(base) = base {
-        let (mut added, mut kept) = (trees.clone(), vec![0_u8; base.segments.len().div_ceil(8)]);
+        let mut added = trees.clone();
+        let mut kept = vec![0_u8; base.segments.len().div_ceil(8)];
         retain(&mut added, |place, segment| {
             let listed = base.segments.get(&(place, Arc::as_ptr(segment).addr()));
             let Some((nth, _)) = listed else { return true };
@@ -188,7 +190,8 @@ fn decode(
     base: Option<&[u8]>,
     input: &mut Decoder<'_>,
 ) -> Option<Trees> {
-    let (mut files, mut trees) = (BTreeMap::new(), Trees::new());
+    let mut files = BTreeMap::new();
+    let mut trees = Trees::new();
     if let Some(base) = base {
         trees = listing::decode(directory, format, &mut files, &mut Decoder(base))?;
         let kept = input.take(trees.values().flat_map(Tree::segments).count().div_ceil(8))?;

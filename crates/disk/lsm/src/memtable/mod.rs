@@ -408,7 +408,8 @@ impl MemoryRun {
         if self.chunk_bytes > REPACK_BYTES {
             return;
         }
-        let (chunks, live_bytes) = (self.chunks.len(), self.live_bytes());
+        let chunks = self.chunks.len();
+        let live_bytes = self.live_bytes();
         let is_scattered = chunks > 1 && self.chunk_bytes < chunks * PACKED_CHUNK_BYTES;
         if is_scattered || live_bytes < self.chunk_bytes {
             self.repack(live_bytes);
@@ -417,8 +418,8 @@ impl MemoryRun {
 
     /// Copies the writes into one chunk.
     fn repack(&mut self, live_bytes: usize) {
-        let (mut slots, mut chunk) =
-            (std::mem::take(&mut self.slots), Vec::with_capacity(live_bytes));
+        let mut slots = std::mem::take(&mut self.slots);
+        let mut chunk = Vec::with_capacity(live_bytes);
         for slot in &mut slots {
             let offset = narrow(chunk.len());
             let rest = self.chunk(slot).split_at(slot.offset as usize).1;
@@ -463,7 +464,8 @@ impl MemoryRun {
             return [old, new].concat();
         }
         let mut slots = Vec::with_capacity(old.len() + new.len());
-        let (mut at_new, mut at_old) = (0, 0);
+        let mut at_new = 0;
+        let mut at_old = 0;
         while let (Some(new), Some(old)) = (new.get(at_new), old.get(at_old)) {
             let mut takes_new = new.head < old.head;
             if new.head == old.head {
@@ -488,7 +490,8 @@ impl MemoryRun {
     /// Adapts slots to a run with only `prefix` bytes of prefix, and `chunks` chunks before these.
     fn rebase(&self, prefix: usize, chunks: usize) -> impl Fn(&Slot) -> Slot + use<> {
         let lost = self.prefix().split_at(prefix).1;
-        let (front, chunks) = (head(lost), narrow(chunks));
+        let front = head(lost);
+        let chunks = narrow(chunks);
         let (shift, mask) = if lost.len() < 8 { (8 * lost.len(), u64::MAX) } else { (0, 0) };
         move |slot| Slot {
             head: front | (slot.head >> shift & mask),
@@ -585,7 +588,8 @@ mod tests {
     #[test]
     fn every_copy_keeps_its_values_among_small_and_large_commits() {
         let mut memtable = Memtable::new(1 << 20);
-        let (mut model, mut copies) = ([None; 23], Vec::new());
+        let mut model = [None; 23];
+        let mut copies = Vec::new();
         for commit in 0..200_u8 {
             let mut batch = Batch::new();
             for write in 0..if commit % 37 == 36 { 20 } else { 1 + commit % 3 } {
@@ -631,7 +635,8 @@ mod tests {
 
     #[test]
     fn large_value_goes_from_its_batch_to_a_reader_without_a_copy() {
-        let (mut memtable, mut batch) = (Memtable::new(1 << 20), Batch::new());
+        let mut memtable = Memtable::new(1 << 20);
+        let mut batch = Batch::new();
         batch.put(T, "large", vec![1; 100_000]);
         let address = batch.writes(T).next().unwrap().1.unwrap().as_ptr();
         memtable.apply(&mut batch, &[]);

@@ -86,11 +86,13 @@ impl RecentCommits {
         batch: &mut Batch,
         hash: impl Fn(Table, &[u8]) -> u64,
     ) -> bool {
-        let (count, bytes) = (batch.write_count(), batch.held_bytes());
+        let count = batch.write_count();
+        let bytes = batch.held_bytes();
         if count > SMALL_COMMIT_WRITES_MAX || bytes > SMALL_COMMIT_BYTES_MAX {
             return false;
         }
-        let (mut writes, mut data) = (Vec::with_capacity(count), Vec::with_capacity(bytes));
+        let mut writes = Vec::with_capacity(count);
+        let mut data = Vec::with_capacity(bytes);
         batch.drain(|table, packed| {
             let start = narrow(data.len());
             data.extend_from_slice(packed.buffer());
@@ -220,7 +222,9 @@ mod tests {
 
     #[test]
     fn equal_hashes_do_not_confuse_keys_or_tables() {
-        let (mut recent, mut batch, other) = (RecentCommits::default(), Batch::new(), Table("u"));
+        let mut recent = RecentCommits::default();
+        let mut batch = Batch::new();
+        let other = Table("u");
         batch.put(T, "a", "1");
         batch.delete(T, "b");
         batch.put(other, "a", "2");

@@ -97,7 +97,8 @@ impl Wanted<'_> {
 
     /// Whether one read fetches this block and `next`.
     fn joins(&self, next: &Self) -> bool {
-        let (offset, next_offset) = (self.pointer.offset, next.pointer.offset);
+        let offset = self.pointer.offset;
+        let next_offset = next.pointer.offset;
         (self.block.is_none() && next.block.is_none())
             && self.file.number == next.file.number
             && offset + self.pointer.bytes as u64 == next_offset
@@ -178,7 +179,8 @@ fn locate<'a, 'k>(
     keys: impl Iterator<Item = &'k [u8]>,
     find: impl Fn(&'a TableFile, &[u8]) -> Result<Option<IndexCursor<'a>>, Error>,
 ) -> Result<Vec<Wanted<'a>>, Error> {
-    let (mut wanted, mut cursor) = (Vec::<Wanted<'a>>::new(), None::<IndexCursor<'a>>);
+    let mut wanted = Vec::<Wanted<'a>>::new();
+    let mut cursor = None::<IndexCursor<'a>>;
     for (position, key) in keys.enumerate() {
         let Some(segment) = containing(run, key) else { continue };
         let file = &*segment.file;
@@ -300,7 +302,8 @@ mod tests {
     #[test]
     fn prefetching_starts_although_every_other_batch_is_empty() {
         for earlier in 0..SAMPLED_BATCHES {
-            let (gauge, mut tried) = (PrefetchGauge::default(), 0);
+            let gauge = PrefetchGauge::default();
+            let mut tried = 0;
             (0..earlier).for_each(|_| gauge.run([false].into_iter()));
             for _ in 0..SAMPLED_BATCHES {
                 gauge.run(std::iter::empty());

@@ -46,7 +46,8 @@ impl BlockBuilder {
             (self.until_restart, shared) = (RESTART_INTERVAL, 0);
         }
         self.until_restart -= 1;
-        let (suffix, start) = (key.split_at(shared).1, out.len());
+        let suffix = key.split_at(shared).1;
+        let start = out.len();
         put_varint(out, shared as u64);
         put_varint(out, suffix.len() as u64);
         put_varint(out, value.map_or(0, |value| value.len() as u64 + 1));
@@ -142,7 +143,8 @@ impl Block {
     /// The first restart for which `is_before` is false, or their number.
     #[inline]
     pub(crate) fn search(&self, is_before: impl Fn(usize) -> Option<bool>) -> Option<usize> {
-        let (mut low, mut high) = (0, self.restarts);
+        let mut low = 0;
+        let mut high = self.restarts;
         while low < high {
             let middle = low.midpoint(high);
             if is_before(middle)? {

@@ -273,7 +273,8 @@ impl ReadAhead {
             file.check_bounds(pointer)?;
             // A whole number of blocks of this size, so that large ones are not read twice.
             let more = (READ_AHEAD_BYTES / pointer.bytes.max(1)).saturating_sub(1) * pointer.bytes;
-            let (start, end) = (pointer.offset, pointer.offset + pointer.bytes as u64);
+            let start = pointer.offset;
+            let end = pointer.offset + pointer.bytes as u64;
             let (start, end) = match direction {
                 Direction::Forward => (start, file.size_bytes.min(end + more as u64)),
                 Direction::Reverse => (start.saturating_sub(more as u64), end),

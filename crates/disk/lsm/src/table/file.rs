@@ -212,7 +212,8 @@ impl TableFile {
 
     /// An index or filter, through the cache.
     fn load_meta(&self, pointer: BlockPointer) -> Result<Bytes, Fault> {
-        let (cache, id) = (&self.directory.cache, (self.number, pointer.offset));
+        let cache = &self.directory.cache;
+        let id = (self.number, pointer.offset);
         if let Some(bytes) = cache.get_meta(id, pointer.bytes) {
             return Ok(bytes);
         }

@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn about_one_absent_key_in_a_hundred_passes() {
         let of = |number: u64| hash(&number.to_be_bytes());
-        let (hashes, mut filter): (Vec<_>, _) = ((0..3_000).map(|n| of(2 * n)).collect(), vec![]);
+        let hashes: Vec<_> = (0..3_000).map(|n| of(2 * n)).collect();
+        let mut filter = vec![];
         build(&hashes, &mut filter);
         assert!(hashes.iter().all(|&hash| may_contain(&filter, hash)));
         let passed = (0..20_000).filter(|n| may_contain(&filter, of(2 * n + 1))).count();
@@ -157,7 +158,8 @@ mod tests {
     #[test]
     fn filter_of_keys_and_stems_is_also_one_of_keys() {
         let keys: Vec<_> = (0..=255).map(|n: u8| vec![n; 16 + usize::from(n % 2) * 2]).collect();
-        let (mut builder, mut filter) = (FilterBuilder::new(FilterKind::KeysAndStems(3)), vec![]);
+        let mut builder = FilterBuilder::new(FilterKind::KeysAndStems(3));
+        let mut filter = vec![];
         for key in &keys {
             builder.add(key);
         }

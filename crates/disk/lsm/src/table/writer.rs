@@ -309,7 +309,8 @@ impl FileWriter {
 
     /// The pointer to the block that `build` finishes in the pending bytes.
     fn append(&mut self, build: impl FnOnce(&mut Self)) -> BlockPointer {
-        let (offset, start) = (self.size_bytes(), self.finished_bytes());
+        let offset = self.size_bytes();
+        let start = self.finished_bytes();
         build(self);
         BlockPointer::to(self.pending.split_at(start).1, offset)
     }

@@ -97,7 +97,8 @@ impl TableExport {
         let Content { memtable, layers, files } = &self.content;
         let newest = Layer::new(memtable.clone(), Ranges::new(), <_>::default());
         let layers: Vec<_> = [Arc::new(newest)].into_iter().chain(layers.iter().cloned()).collect();
-        let (mut trees, directory) = (self.stored_trees(), &files.directory);
+        let mut trees = self.stored_trees();
+        let directory = &files.directory;
         for table in &self.tables {
             let run = flush::write_table(&layers, *table, files)?;
             for segment in &run {
@@ -111,13 +112,15 @@ impl TableExport {
 
     /// Fills the stream, and returns its length. After an error it holds no temporary file.
     fn list(&mut self) -> Result<u64, Error> {
-        let (trees, mut encoded) = (self.flushed_trees()?, Vec::new());
+        let trees = self.flushed_trees()?;
+        let mut encoded = Vec::new();
         listing::encode(&trees, Format::V2, &mut encoded);
         if encoded.len() > LISTING_BYTES_MAX {
             return Err(self.content.files.directory.refuse("the listing exceeds 64 MiB"));
         }
         let length: [u8; LENGTH_BYTES] = (encoded.len() as u64).to_le_bytes();
-        let (listing, files) = ([length.as_slice(), &encoded].concat(), listed_files(&trees));
+        let listing = [length.as_slice(), &encoded].concat();
+        let files = listed_files(&trees);
         let bytes = total_bytes(&files).saturating_add(listing.len() as u64);
         self.check_size(bytes)?;
         (self.listing, self.files) = (listing.into(), files);
@@ -143,7 +146,8 @@ impl FileExport for TableExport {
                 listed.verify()?;
             }
             let rest = usize::try_from(listed.file.size_bytes - self.offset).unwrap_or(usize::MAX);
-            let (start, count) = (bytes.len(), rest.min(bytes_max - bytes.len()));
+            let start = bytes.len();
+            let count = rest.min(bytes_max - bytes.len());
             bytes.resize(start + count, 0);
             listed.file.read_raw(self.offset, bytes.split_at_mut(start).1)?;
             self.offset += count as u64;

@@ -78,7 +78,8 @@ impl TableImport {
         let wanted = usize::try_from(listed.file.size_bytes - self.offset).unwrap_or(usize::MAX);
         let (part, rest) = bytes.split_at(wanted.min(bytes.len()));
         file.write_all_at(part, self.offset).map_err(failed("write"))?;
-        let (end, is_complete) = (self.offset + part.len() as u64, part.len() == wanted);
+        let end = self.offset + part.len() as u64;
+        let is_complete = part.len() == wanted;
         if is_complete || end / SYNC_BYTES > self.offset / SYNC_BYTES {
             file.sync_data().map_err(failed("sync"))?;
         }

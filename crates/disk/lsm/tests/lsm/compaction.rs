@@ -51,7 +51,8 @@ fn a_queue_does_not_rewrite_its_middle() {
 fn small_flushes_do_not_rewrite_the_table() {
     let mut engine = medium(&MemoryVfs::new());
     write(&mut engine, shuffled(2_000), Some(&[7; 100]));
-    let (before, size) = (engine.written_bytes(), engine.size_bytes().unwrap().total);
+    let before = engine.written_bytes();
+    let size = engine.size_bytes().unwrap().total;
     for round in 0..20 {
         write(&mut engine, [round, 1_000 + round, 1_999 - round], Some(b"new"));
         write(&mut engine, [100 + round, 1_900 - round], None);
@@ -75,7 +76,8 @@ fn space_comes_back_after_cuts_once_views_are_gone() {
     let vfs = MemoryVfs::new();
     let mut engine = medium(&vfs);
     write(&mut engine, 0..2_000, Some(&[7; 200]));
-    let (full, view) = (table_bytes(&vfs), engine.view().unwrap());
+    let full = table_bytes(&vfs);
+    let view = engine.view().unwrap();
     let most: Vec<_> = (0..40).map(|nth| numbers(50 * nth, 50 * nth + 45)).collect();
     engine.replace(&most, IngestFiles::default(), Batch::new()).unwrap();
     settle(&mut engine);
@@ -112,7 +114,8 @@ fn a_step_is_a_small_part_of_a_large_table() {
     let vfs = MemoryVfs::new();
     let mut engine = open(&vfs).unwrap();
     write(&mut engine, 0..3_000, Some(&[7; 40]));
-    let (size, mut batch) = (table_bytes(&vfs), Batch::new());
+    let size = table_bytes(&vfs);
+    let mut batch = Batch::new();
     (0..3_000).step_by(3).for_each(|key| batch.delete(DATA, number(key)));
     engine.commit(batch, Durability::Durable).unwrap();
     while let Some(job) = engine.next_compaction().unwrap() {

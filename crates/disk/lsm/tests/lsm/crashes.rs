@@ -87,7 +87,8 @@ fn parts_leave_memory_and_their_replaced_files_go_with_the_next_flush() {
     let vfs = MemoryVfs::new();
     let mut load = Workload::new(open(&vfs).unwrap(), 3);
     (0..4).for_each(|_| load.commit(Durability::Durable).unwrap());
-    let (manifest, before) = (dir().join("manifest"), load.engine.written_bytes());
+    let manifest = dir().join("manifest");
+    let before = load.engine.written_bytes();
     let durable = vfs.content(&manifest);
     (0..3).for_each(|_| {
         assert!(load.engine.begin_part());
@@ -164,7 +165,8 @@ fn what_outlives_an_engine_leaves_the_directory_alone() {
     load.commit(Durability::Relaxed).unwrap();
     let jobs =
         [load.engine.begin_flush().unwrap(), load.engine.next_compaction().unwrap().unwrap()];
-    let (view, mut writer) = (load.engine.view().unwrap(), load.engine.ingest_writer());
+    let view = load.engine.view().unwrap();
+    let mut writer = load.engine.ingest_writer();
     writer.put(TABLES[0], b"a", b"1").unwrap();
     assert!(open(&vfs).is_err(), "the directory is locked");
     drop(load.engine);

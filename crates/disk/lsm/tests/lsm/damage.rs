@@ -27,7 +27,8 @@ fn filled() -> (MemoryVfs, Model) {
 
 /// Every key is right, or fails with a file's name and lies in a range that is reported.
 fn check_all_keys(engine: &Lsm, model: &Model) -> usize {
-    let (view, mut errors) = (engine.view().unwrap(), 0);
+    let view = engine.view().unwrap();
+    let mut errors = 0;
     for ((table, key), value) in model {
         match view.get(*table, key) {
             Ok(found) => assert_eq!(found.as_deref(), Some(&value[..])),
@@ -44,7 +45,9 @@ fn check_all_keys(engine: &Lsm, model: &Model) -> usize {
 
 #[test]
 fn flipped_bits_give_no_wrong_answer_and_replacing_the_range_heals() {
-    let ((original, model), mut rng, mut noticed) = (filled(), Rng::with_seed(1), 0);
+    let (original, model) = filled();
+    let mut rng = Rng::with_seed(1);
+    let mut noticed = 0;
     let files = table_files(&original);
     let flips = cases(20, 300);
     for _ in 0..flips {
@@ -66,7 +69,8 @@ fn flipped_bits_give_no_wrong_answer_and_replacing_the_range_heals() {
         noticed += usize::from(!engine.damaged().is_empty());
 
         let damaged = engine.damaged();
-        let (mut writer, mut table_pairs) = (engine.ingest_writer(), model.iter());
+        let mut writer = engine.ingest_writer();
+        let mut table_pairs = model.iter();
         let is_damaged = |table, key: &[u8]| damaged.iter().any(|it| contains(it, table, key));
         while let Some(((table, key), value)) = table_pairs.find(|it| is_damaged(it.0.0, &it.0.1)) {
             writer.put(*table, key, value).unwrap();
@@ -98,7 +102,8 @@ fn unreadable_sector_is_damage_of_its_range() {
 #[test]
 fn any_flipped_byte_of_the_manifest_stops_the_opening() {
     let (vfs, _) = filled();
-    let (path, files) = (dir().join("manifest"), vfs.files());
+    let path = dir().join("manifest");
+    let files = vfs.files();
     for offset in 0..vfs.content(&path).unwrap().len() as u64 {
         vfs.flip(&path, offset, 1 << (offset % 8));
         assert!(open(&vfs).unwrap_err().to_string().starts_with("/lsm/manifest"), "{offset}");
@@ -173,7 +178,8 @@ fn missing_truncated_and_swapped_files_are_damage() {
     let (original, model) = filled();
     let mut files = table_files(&original);
     files.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-    let (path, other) = (&files[0].0, original.content(&files[1].0).unwrap());
+    let path = &files[0].0;
+    let other = original.content(&files[1].0).unwrap();
     for content in [None, Some(&original.content(path).unwrap()[..100]), Some(&other[..])] {
         let vfs = original.crashed_copy(CrashStyle::KeepAll, 0);
         content.map_or_else(|| vfs.remove(path).unwrap(), |content| vfs.put(path, content));

@@ -45,13 +45,17 @@ impl VfsFile for Missing<Box<dyn VfsFile>> {
 
 #[test]
 fn read_from_memory_is_right_or_refused_and_never_damage() {
-    let (vfs, mut rng) = (Missing(MemoryVfs::new(), Arc::default()), Rng::with_seed(1));
+    let vfs = Missing(MemoryVfs::new(), Arc::default());
+    let mut rng = Rng::with_seed(1);
     let cached_reads = Arc::clone(&vfs.1);
     let engine = Lsm::open(Arc::new(vfs), dir(), LsmConfig::tiny()).unwrap();
-    let (mut workload, mut answered, mut refused) = (Workload::new(engine, 1), 0, 0);
+    let mut workload = Workload::new(engine, 1);
+    let mut answered = 0;
+    let mut refused = 0;
     for _ in 0..400 {
         workload.step().unwrap();
-        let (view, model) = (workload.engine.view().unwrap(), &workload.model);
+        let view = workload.engine.view().unwrap();
+        let model = &workload.model;
         if let Some(outcome) = disk_wait::memory_only(|| probe(&*view, model, &mut rng)) {
             outcome.unwrap();
             answered += 1;

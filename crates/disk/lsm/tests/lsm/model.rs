@@ -15,7 +15,8 @@ fn engine_and_held_views_match_the_model() {
     let mut deepest_tree = 0;
     for seed in 0..cases(1, 8) {
         let vfs = MemoryVfs::new();
-        let (mut load, mut held) = (Workload::new(open(&vfs).unwrap(), seed), Vec::new());
+        let mut load = Workload::new(open(&vfs).unwrap(), seed);
+        let mut held = Vec::new();
         for step in 1..=1_500 {
             load.step().unwrap();
             if step % 250 == 100 {
@@ -84,7 +85,8 @@ fn the_largest_keys_and_values_match_the_model_in_format_2() {
 fn a_pair_at_the_engines_limit_is_compressed_and_read_back() {
     const VALUE_BYTES: usize = (128 << 20) - 1;
     let vfs = MemoryVfs::new();
-    let (mut engine, mut batch) = (open(&vfs).unwrap(), Batch::new());
+    let mut engine = open(&vfs).unwrap();
+    let mut batch = Batch::new();
     engine.upgrade_format();
     batch.put(DATA, "k", vec![0; VALUE_BYTES]);
     engine.commit(batch, Durability::Durable).unwrap();

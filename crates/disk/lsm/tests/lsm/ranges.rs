@@ -90,7 +90,9 @@ fn sizes_and_split_keys_need_no_scan() {
 fn large_pairs_are_stored_up_to_a_limit() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Lsm::open(Arc::new(RealVfs), dir.path(), LsmConfig::default()).unwrap();
-    let (mut engine, mut batch, large) = (open(), Batch::new(), vec![7; 16 << 20]);
+    let mut engine = open();
+    let mut batch = Batch::new();
+    let large = vec![7; 16 << 20];
     engine.upgrade_format();
     batch.put(DATA, "", "");
     batch.put(DATA, "large", &large);
@@ -98,7 +100,8 @@ fn large_pairs_are_stored_up_to_a_limit() {
     engine.commit(batch, Durability::Durable).unwrap();
     drop(engine);
 
-    let (mut engine, mut batch) = (open(), Batch::new());
+    let mut engine = open();
+    let mut batch = Batch::new();
     let view = engine.view().unwrap();
     assert!(view.get(DATA, b"large").unwrap().unwrap() == large);
     assert_eq!(view.get(DATA, &large[..100_000]).unwrap().unwrap(), "a long key");

@@ -28,7 +28,8 @@ fn pass(monitor: &LsmMonitor, mut scrub: Scrub) -> u64 {
 
 #[test]
 fn the_scrub_finds_any_flipped_bit_behind_the_cache() {
-    let (original, mut rng) = (filled(), Rng::with_seed(1));
+    let original = filled();
+    let mut rng = Rng::with_seed(1);
     let files = table_files(&original);
     for _ in 0..150 {
         let vfs = original.crashed_copy(CrashStyle::KeepAll, 0);

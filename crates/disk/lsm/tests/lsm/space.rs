@@ -20,7 +20,9 @@ use crate::{
 #[test]
 fn large_values_among_small_ones_give_their_space_back() {
     for (replacement, restarts) in [(None, false), (Some("small"), false), (None, true)] {
-        let (vfs, mut batch, mut later) = (MemoryVfs::new(), Batch::new(), Batch::new());
+        let vfs = MemoryVfs::new();
+        let mut batch = Batch::new();
+        let mut later = Batch::new();
         let mut engine = medium(&vfs);
         for key in 0..5_000 {
             batch.put(DATA, number(key), vec![7; if key % 50 == 0 { 10_000 } else { 8 }]);
@@ -49,8 +51,10 @@ fn large_values_among_small_ones_give_their_space_back() {
 /// A history as etcd's: each update appends a value, and deletes a random older one.
 #[test]
 fn a_history_is_not_rewritten_around_small_holes() {
-    let (vfs, mut rng) = (MemoryVfs::new(), Rng::with_seed(1));
-    let (mut engine, mut live) = (medium(&vfs), (0..2_000).collect::<Vec<_>>());
+    let vfs = MemoryVfs::new();
+    let mut rng = Rng::with_seed(1);
+    let mut engine = medium(&vfs);
+    let mut live = (0..2_000).collect::<Vec<_>>();
     write(&mut engine, live.clone(), Some(&[7; 1_000]));
     let before = engine.written_bytes();
     for round in 1..=cases(30, 150) {
@@ -72,7 +76,8 @@ fn a_history_is_not_rewritten_around_small_holes() {
 fn the_largest_keys_stay_out_of_the_manifest() {
     let long = vec![0; 1_500_000];
     for is_upgraded in [false, true] {
-        let (vfs, mut model) = (MemoryVfs::new(), Model::new());
+        let vfs = MemoryVfs::new();
+        let mut model = Model::new();
         let config = LsmConfig { file_bytes: 1 << 20, level0_runs: 2, ..LsmConfig::default() };
         let open = || Lsm::open(Arc::new(vfs.clone()), dir(), config.clone()).unwrap();
         let mut engine = open();
@@ -110,7 +115,8 @@ fn format_2_compresses_and_a_full_compaction_converts() {
     let vfs = MemoryVfs::new();
     let mut engine = medium(&vfs);
     write(&mut engine, 0..1_000, Some(&noise(&mut Rng::with_seed(1), 100)));
-    let (before, expected) = (table_bytes(&vfs), content(&*engine.view().unwrap()).unwrap());
+    let before = table_bytes(&vfs);
+    let expected = content(&*engine.view().unwrap()).unwrap();
     engine.upgrade_format();
     engine.begin_full_compaction();
     settle(&mut engine);
@@ -148,7 +154,8 @@ fn long_scans_read_ahead_and_spare_the_cache() {
     let vfs = MemoryVfs::new();
     write(&mut medium(&vfs), 0..1_000, Some(&[7; 1_024]));
     for direction in [Direction::Forward, Direction::Reverse] {
-        let (engine, mut seen) = (medium(&vfs), 0);
+        let engine = medium(&vfs);
+        let mut seen = 0;
         vfs.set_faults(Faults::default());
         let mut count = |_: &[u8], _: &[u8]| {
             seen += 1;

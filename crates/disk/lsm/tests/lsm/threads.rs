@@ -70,11 +70,13 @@ impl Vfs for PausingVfs {
 
 #[test]
 fn flushes_replacements_and_other_steps_overtake_a_running_compaction() {
-    let (mut overtaken, mut beside) = (0, 0);
+    let mut overtaken = 0;
+    let mut beside = 0;
     let (seeds, least) = cases((1, 0), (6, 50));
     for seed in 0..seeds {
-        let (inner, (paused, is_paused), (go_on, resume)) =
-            (MemoryVfs::new(), channel(), channel());
+        let inner = MemoryVfs::new();
+        let (paused, is_paused) = channel();
+        let (go_on, resume) = channel();
         let vfs = Arc::new(PausingVfs {
             inner: inner.clone(),
             test_thread: thread::current().id(),
@@ -136,7 +138,8 @@ fn jobs_and_readers_run_freely_beside_the_writer() {
                 scope.spawn(job);
             }
             if step % 50 == 0 {
-                let (view, model) = (load.engine.view().unwrap(), load.model.clone());
+                let view = load.engine.view().unwrap();
+                let model = load.model.clone();
                 scope.spawn(move || assert!(content(&*view).unwrap() == model));
             }
         }

@@ -16,7 +16,8 @@ const NOTES: Table = Table("notes");
 const UNLIMITED: ExportLimits = ExportLimits { bytes_max: u64::MAX, kept_free_bytes: 0 };
 
 fn export(view: &dyn View) -> Result<Vec<u8>, Error> {
-    let (mut export, mut stream) = (view.export_files(&TABLES, UNLIMITED)?.unwrap(), Vec::new());
+    let mut export = view.export_files(&TABLES, UNLIMITED)?.unwrap();
+    let mut stream = Vec::new();
     let stream_bytes = export.prepare()?;
     loop {
         let (bytes, is_last) = export.read(700)?;
@@ -58,7 +59,8 @@ fn adopted_files_hold_exactly_the_exported_view() {
         sender.commit(Durability::Relaxed).unwrap();
         sender.jobs.push(sender.engine.begin_flush().unwrap());
         sender.commit(Durability::Relaxed).unwrap();
-        let (view, model) = (sender.engine.view().unwrap(), sender.model.clone());
+        let view = sender.engine.view().unwrap();
+        let model = sender.model.clone();
         (0..50).for_each(|_| sender.step().unwrap());
 
         let part_bytes = [3, 1_000][usize::from(seed > 0)];
@@ -124,7 +126,8 @@ fn export_that_cannot_be_prepared_leaves_no_file() {
         batch.put(table, number(1), vec![7; 500]);
     }
     engine.commit(batch, Durability::Relaxed).unwrap();
-    let (view, before) = (engine.view().unwrap(), vfs.files());
+    let view = engine.view().unwrap();
+    let before = vfs.files();
     let refusal = |limits| {
         let error = view.export_files(&TABLES, limits).unwrap().unwrap().prepare().unwrap_err();
         assert_eq!(vfs.files(), before, "{error}");

@@ -24,7 +24,9 @@ fn open(vfs: &MemoryVfs, config: LsmConfig) -> Lsm {
 }
 
 fn versions(view: &dyn View, stem: u32, first: u64) -> Vec<Vec<u8>> {
-    let (low, high, mut found) = (key(stem, first), number(stem + 1), Vec::new());
+    let low = key(stem, first);
+    let high = number(stem + 1);
+    let mut found = Vec::new();
     let range = (Bound::Included(&low[..]), Bound::Excluded(&high[..]));
     let scanned = view.scan_versions(DATA, range, &mut |key, value| {
         found.extend(value.map(|_| key.to_vec()));
@@ -37,7 +39,8 @@ fn versions(view: &dyn View, stem: u32, first: u64) -> Vec<Vec<u8>> {
 /// One stem has so many versions that they span filters and files.
 #[test]
 fn scans_of_versions_and_gets_match_the_model() {
-    let (mut rng, mut model) = (fastrand::Rng::with_seed(1), std::collections::BTreeSet::new());
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut model = std::collections::BTreeSet::new();
     let mut engine = open(&MemoryVfs::new(), LsmConfig::tiny());
     for round in 0..60 {
         let mut batch = Batch::new();
@@ -249,7 +252,8 @@ fn open_mixed(vfs: &MemoryVfs, config: LsmConfig, has_stems: bool) -> Lsm {
 
 fn mixed_versions(view: &dyn View, stem: u32, direction: Direction) -> Vec<Vec<u8>> {
     let [low, high] = [0, u64::MAX].map(|version| mixed_key(stem, Some(version)));
-    let (range, mut found) = ((Bound::Included(&*low), Bound::Included(&*high)), Vec::new());
+    let range = (Bound::Included(&*low), Bound::Included(&*high));
+    let mut found = Vec::new();
     let scanned = view.scan_versions_in(DATA, range, direction, &mut |key, value| {
         found.extend(value.map(|_| key.to_vec()));
         ControlFlow::Continue(())
@@ -261,7 +265,8 @@ fn mixed_versions(view: &dyn View, stem: u32, direction: Direction) -> Vec<Vec<u
 /// The setting changes between openings, so files with and without stems lie side by side.
 #[test]
 fn partly_versioned_table_matches_the_model_whatever_its_filters() {
-    let (mut rng, mut model) = (fastrand::Rng::with_seed(2), std::collections::BTreeSet::new());
+    let mut rng = fastrand::Rng::with_seed(2);
+    let mut model = std::collections::BTreeSet::new();
     let vfs = MemoryVfs::new();
     for round in 0..24 {
         let mut engine = open_mixed(&vfs, LsmConfig::tiny(), round % 4 != 0);

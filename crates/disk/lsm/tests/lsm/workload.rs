@@ -80,7 +80,8 @@ const LARGEST_BYTES: usize = 3 << 19;
 /// A write with a key or a value of the largest size. The keys repeat, and some differ only at
 /// their end. The values compress, do not, or both in turn.
 fn largest_write(rng: &mut Rng, nth: u64) -> (Vec<u8>, Option<Vec<u8>>) {
-    let (long, tag) = (vec![0; LARGEST_BYTES], [rng.u8(..2)]);
+    let long = vec![0; LARGEST_BYTES];
+    let tag = [rng.u8(..2)];
     match nth % 6 {
         0 | 3 => ([b"a", &long[..], &tag].concat(), Some(value(rng))),
         1 => (tag.into(), Some(long)),
@@ -120,7 +121,8 @@ pub(crate) fn probe(view: &dyn View, model: &Model, rng: &mut Rng) -> Result<(),
     let found = view.get_sorted(table, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
     let expected = keys.into_iter().map(|key| model.get(&(table, key)).map(Vec::as_slice));
     assert!(found.iter().map(Option::as_deref).eq(expected));
-    let (mut low, mut high) = (some_key(rng), some_key(rng));
+    let mut low = some_key(rng);
+    let mut high = some_key(rng);
     if low > high && rng.u8(..8) > 0 {
         std::mem::swap(&mut low, &mut high);
     }
@@ -133,7 +135,8 @@ pub(crate) fn probe(view: &dyn View, model: &Model, rng: &mut Rng) -> Result<(),
     if direction == Direction::Reverse {
         expected.reverse();
     }
-    let (limit, mut seen) = (rng.usize(1..100), 0);
+    let limit = rng.usize(1..100);
+    let mut seen = 0;
     view.scan(table, (low, high), direction, &mut |key, value| {
         assert_eq!(Some((key, value)), expected.get(seen).map(|it| (&it.0[..], &it.1[..])));
         seen += 1;
@@ -317,7 +320,8 @@ impl Workload {
 
     /// The next batch, which the model already has.
     fn batch(&mut self) -> Batch {
-        let (rng, mut writes) = (&mut self.rng, Vec::new());
+        let rng = &mut self.rng;
+        let mut writes = Vec::new();
         for _ in 0..rng.usize(..14) {
             writes.push((DATA, key(rng), (rng.u8(..6) > 0).then(|| value(rng))));
         }

@@ -107,7 +107,8 @@ impl Report {
 
     /// Remembers a bad block at `offset` and makes the error for redb.
     pub(crate) fn corrupt(&self, offset: u64, what: impl Into<String>) -> io::Error {
-        let (location, what) = (self.location.clone(), what.into());
+        let location = self.location.clone();
+        let what = what.into();
         self.remember(Fault::Corrupt { location, offset, what }, io::ErrorKind::InvalidData)
     }
 
@@ -116,7 +117,8 @@ impl Report {
         if let Some(offset) = unreadable_at(source) {
             return self.corrupt(offset, UNREADABLE_SECTOR);
         }
-        let (location, kind) = (self.location.clone(), source.kind());
+        let location = self.location.clone();
+        let kind = source.kind();
         self.remember(Fault::Io { location, what, kind, text: source.to_string() }, kind)
     }
 

@@ -133,7 +133,8 @@ fn version(block: &[u8]) -> Option<u8> {
 
 /// CRC32C of a block whose own sum is in bytes 12..16.
 fn checksum(block: &[u8]) -> u32 {
-    let (front, back) = (block.get(..12), block.get(16..));
+    let front = block.get(..12);
+    let back = block.get(16..);
     crc32c::crc32c_append(crc32c::crc32c(front.unwrap_or_default()), back.unwrap_or_default())
 }
 

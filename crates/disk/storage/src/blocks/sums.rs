@@ -133,7 +133,8 @@ fn decode(salt: Salt, block: &[u8], group: u32, slot: u8) -> Option<Group> {
 
 /// CRC32C of the salt and a block whose own sum is in bytes 8..12.
 fn checksum(salt: Salt, block: &[u8]) -> u32 {
-    let (front, back) = (block.get(..8), block.get(12..));
+    let front = block.get(..8);
+    let back = block.get(12..);
     let salted = crc32c::crc32c_append(seed(salt), front.unwrap_or_default());
     crc32c::crc32c_append(salted, back.unwrap_or_default())
 }
@@ -176,7 +177,8 @@ mod tests {
 
     #[test]
     fn the_newer_slot_wins_and_a_torn_one_leaves_the_older() {
-        let (older, newer) = (group(1).encode(SALT, 3, 5), group(1000).encode(SALT, 3, 6));
+        let older = group(1).encode(SALT, 3, 5);
+        let newer = group(1000).encode(SALT, 3, 6);
         let found = Group::newest(SALT, &slots(&older, &newer), 3).unwrap();
         assert_eq!((found.slot, found.generation, found.sum(1)), (1, 6, 1001));
         let mut torn = newer;
@@ -198,7 +200,8 @@ mod tests {
 
     #[test]
     fn an_unwritten_group_is_empty_but_two_bad_slots_are_not() {
-        let (zero, bad) = (vec![0; BLOCK_BYTES], vec![9; BLOCK_BYTES]);
+        let zero = vec![0; BLOCK_BYTES];
+        let bad = vec![9; BLOCK_BYTES];
         assert_eq!(Group::newest(SALT, &slots(&zero, &zero), 0), Ok(Group::empty()));
         let torn = Group { damaged: Some(0), ..Group::empty() };
         assert_eq!(Group::newest(SALT, &slots(&bad, &zero), 0), Ok(torn));

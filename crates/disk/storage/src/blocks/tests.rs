@@ -381,7 +381,8 @@ impl Tenant {
         assert!(same(&self.durable) || same(&self.now), "{length} {header:?}");
         let mut found = Known { length, header: header[0], blocks: BTreeMap::new() };
         for number in 1..length {
-            let (old, new) = (self.durable.blocks.get(&number), self.now.blocks.get(&number));
+            let old = self.durable.blocks.get(&number);
+            let new = self.now.blocks.get(&number);
             match read(&self.file, number) {
                 Ok(fill) => {
                     assert!([old, new].contains(&Some(&fill)), "block {number}");

@@ -40,7 +40,8 @@ pub(super) fn read_pairs(
     base: Option<&Base>,
     put: &mut PutPair<'_>,
 ) -> Result<SnapshotHead, SnapshotError> {
-    let (mut head, mut table) = (SnapshotHead::default(), String::new());
+    let mut head = SnapshotHead::default();
+    let mut table = String::new();
     while let Some(record) = reader.next_record()? {
         match record {
             Record::Head(found) => head = found,
@@ -70,7 +71,8 @@ fn copy(
     let Some(table) = base.tables.iter().copied().find(|table| table.0 == name) else {
         return Ok(());
     };
-    let (range, mut done) = ((Bound::Included(first), Bound::Included(last)), Ok(()));
+    let range = (Bound::Included(first), Bound::Included(last));
+    let mut done = Ok(());
     base.view.scan(table, range, Direction::Forward, &mut |key, value| {
         done = put(name, key, value);
         if done.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

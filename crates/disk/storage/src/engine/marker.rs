@@ -46,7 +46,8 @@ impl StateDir {
 
     /// Tolerates one damaged block.
     pub(super) fn has_marker(&self, magic: [u8; 8]) -> Result<bool, Error> {
-        let (path, mut marker) = (self.dir.join(STATE_NAME), vec![0; BLOCKS * BLOCK_BYTES]);
+        let path = self.dir.join(STATE_NAME);
+        let mut marker = vec![0; BLOCKS * BLOCK_BYTES];
         let file = self.vfs.open(&path, Open::Read).map_err(io_error(&path, "open"))?;
         if file.size_bytes().map_err(io_error(&path, "size"))? != marker.len() as u64 {
             return Ok(false);

@@ -45,7 +45,8 @@ impl Drop for Leftover {
 
 impl FileRewrite {
     pub(super) fn begin(dir: &StateDir, old: &RedbEngine, all: &[Table]) -> Result<Self, Error> {
-        let (view, mut tables) = (old.view()?, Vec::new());
+        let view = old.view()?;
+        let mut tables = Vec::new();
         for table in all {
             view.scan(
                 *table,
@@ -76,7 +77,8 @@ impl FileRewrite {
 
     /// Reads the next pairs of the current table.
     fn read(&mut self, newest: &dyn View, bytes_max: usize) -> Result<Batch, Error> {
-        let (mut batch, mut bytes) = (Batch::new(), 0);
+        let mut batch = Batch::new();
+        let mut bytes = 0;
         let Some((table, last)) = self.tables.last() else { return Ok(batch) };
         let from = std::mem::replace(&mut self.next, Bound::Unbounded);
         let range = (from.as_ref().map(|key| &**key), Bound::Included(last.as_slice()));

@@ -319,7 +319,8 @@ impl StateDir {
 
     /// Renames the durable engine file `name` to be the state.
     pub(super) fn switch(&self, name: &str) -> Result<(), Error> {
-        let (new, state) = (self.dir.join(name), self.dir.join(STATE_NAME));
+        let new = self.dir.join(name);
+        let state = self.dir.join(STATE_NAME);
         self.vfs.rename(&new, &state).map_err(io_error(&new, "rename"))?;
         self.vfs.sync_dir(&self.dir).map_err(io_error(&self.dir, "sync"))
     }

@@ -155,6 +155,7 @@ fn pair_bytes(write: &Write<'_>) -> usize {
 }
 
 fn bad_record(report: &Report, of: &str) -> Error {
-    let (location, what) = (report.location().to_owned(), format!("bad record of {of}"));
+    let location = report.location().to_owned();
+    let what = format!("bad record of {of}");
     Error::Corrupt { location, offset: 0, what }
 }

@@ -361,7 +361,8 @@ fn a_flipped_bit_is_refused_or_harmless_and_never_wrong() {
 
 #[test]
 fn unreadable_sector_is_damage_or_harmless() {
-    let ((vfs, state), mut noticed) = (aged_store(), 0);
+    let (vfs, state) = aged_store();
+    let mut noticed = 0;
     let size_bytes = vfs.content(&path()).unwrap().len() as u64;
     for part in 0..16 {
         let copy = Arc::new(vfs.crashed_copy(CrashStyle::KeepAll, 0));
@@ -438,7 +439,8 @@ fn write_to_the_engines_own_table_ends_the_engine() {
 
 #[test]
 fn table_files_are_removed_only_while_they_are_not_the_state() {
-    let (vfs, manifest) = (MemoryVfs::new(), Path::new("/d/manifest"));
+    let vfs = MemoryVfs::new();
+    let manifest = Path::new("/d/manifest");
     let (dir, _) = super::StateDir::open(Arc::new(vfs.clone()), Path::new("/d"), SMALL).unwrap();
     vfs.put(manifest, b"of an interrupted migration");
     dir.remove_tables().unwrap();
@@ -500,7 +502,8 @@ impl Pair {
     fn new() -> Self {
         let vfs = MemoryVfs::new();
         let engine = Some(open(&vfs).unwrap());
-        let (model, durable) = (MemoryEngine::new(), MemoryEngine::new());
+        let model = MemoryEngine::new();
+        let durable = MemoryEngine::new();
         Self { vfs, engine, model, durable, views: Vec::new() }
     }
 
@@ -560,7 +563,8 @@ impl Pair {
     }
 
     fn range(&mut self, table: bool, low: Bound<u8>, high: Bound<u8>, reverse: bool) {
-        let (low, high) = (low.map(|key| [key]), high.map(|key| [key]));
+        let low = low.map(|key| [key]);
+        let high = high.map(|key| [key]);
         let range = (low.as_ref().map(<[u8; 1]>::as_slice), high.as_ref().map(<[u8; 1]>::as_slice));
         let order = if reverse { Direction::Reverse } else { Direction::Forward };
         let expected = collect(&*self.model.view().unwrap(), pick(table), range, order).unwrap();

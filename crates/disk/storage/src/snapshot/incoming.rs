@@ -233,7 +233,8 @@ impl IncomingSnapshot {
     }
 
     fn corrupt(&self, what: String) -> SnapshotError {
-        let (location, offset) = ("stream".into(), self.decoder.position());
+        let location = "stream".into();
+        let offset = self.decoder.position();
         SnapshotError::Corrupt { location, offset, what }
     }
 }

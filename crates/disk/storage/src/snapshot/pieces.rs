@@ -120,12 +120,14 @@ impl Pieces {
     /// # Errors
     /// Errors of the view.
     pub fn next_part(&mut self) -> Result<(Bytes, bool), Error> {
-        let (mut names, mut scanned) = (BytesMut::new(), 0);
+        let mut names = BytesMut::new();
+        let mut scanned = 0;
         while let Some(table) = self.base.tables.get(self.next.0).copied() {
             let mut cutter = Cutter::new(self.salt, self.piece_bytes, table);
             let behind = self.next.1.take();
             let low = behind.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let (range, mut full_at) = ((low, Bound::Unbounded), None);
+            let range = (low, Bound::Unbounded);
+            let mut full_at = None;
             self.base.view.scan(table, range, Direction::Forward, &mut |key, value| {
                 scanned += (key.len() + value.len()) as u64;
                 let Some(name) = cutter.add(key, value) else { return ControlFlow::Continue(()) };
@@ -190,7 +192,9 @@ mod tests {
 
     #[test]
     fn names_come_in_bounded_parts_and_only_so_many_are_known() {
-        let (table, mut engine, mut batch) = (Table("t"), MemoryEngine::new(), Batch::new());
+        let table = Table("t");
+        let mut engine = MemoryEngine::new();
+        let mut batch = Batch::new();
         // Each pair is large enough to be a piece.
         (0..=PART_NAMES_MAX).for_each(|key| batch.put(table, key.to_be_bytes(), [0; 64]));
         engine.commit(batch, Durability::Relaxed).unwrap();

@@ -33,7 +33,9 @@ impl SnapshotReader {
     /// [`SnapshotError::Io`] when it can't be opened.
     pub fn open(vfs: &dyn Vfs, path: &Path) -> Result<Self, SnapshotError> {
         let file = vfs.open(path, Open::Read).map_err(SnapshotError::io(path, "open"))?;
-        let (path, chain, decoder) = (path.to_owned(), Chain::default(), Decoder::default());
+        let path = path.to_owned();
+        let chain = Chain::default();
+        let decoder = Decoder::default();
         Ok(Self { file: file.into(), path, offset: 0, chain, decoder })
     }
 
@@ -57,8 +59,9 @@ impl SnapshotReader {
         if let Some(found) = stream.filter(|found| *found > record::VERSION) {
             return Err(unknown(found, framing.header_bytes() + 1));
         }
-        let (path, chain, decoder) =
-            (path.to_owned(), Chain::framed(framing), Decoder::of_backup());
+        let path = path.to_owned();
+        let chain = Chain::framed(framing);
+        let decoder = Decoder::of_backup();
         Ok(Some(Self { file, path, offset: 0, chain, decoder }))
     }
 
@@ -91,7 +94,8 @@ impl SnapshotReader {
     }
 
     fn read_chunk(&mut self) -> Result<(), SnapshotError> {
-        let (framing, header_bytes) = (self.chain.framing, self.chain.framing.header_bytes());
+        let framing = self.chain.framing;
+        let header_bytes = self.chain.framing.header_bytes();
         let mut bytes = vec![0; header_bytes];
         self.read(&mut bytes, self.offset)?;
         let length = chunk::payload_bytes(&bytes, framing)

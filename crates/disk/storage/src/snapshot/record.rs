@@ -248,7 +248,8 @@ fn parse(mut raw: Bytes, before: Totals) -> Result<Record, String> {
     match raw.get_u8() {
         HEAD => {
             let _version = raw.get_u32_le();
-            let (index, term) = (raw.get_u64_le(), raw.get_u64_le());
+            let index = raw.get_u64_le();
+            let term = raw.get_u64_le();
             raw.advance(4);
             Ok(Record::Head(SnapshotHead { index, term, header: raw }))
         }
@@ -264,7 +265,9 @@ fn parse(mut raw: Bytes, before: Totals) -> Result<Record, String> {
             Ok(if tag == PAIR { Record::Pair(key, raw) } else { Record::Kept(key, raw) })
         }
         _ => {
-            let (pairs, bytes, sum) = (raw.get_u64_le(), raw.get_u64_le(), raw.get_u32_le());
+            let pairs = raw.get_u64_le();
+            let bytes = raw.get_u64_le();
+            let sum = raw.get_u32_le();
             if (pairs, bytes, sum) != (before.pairs, before.bytes, before.sum) {
                 return Err(format!(
                     "{} pairs, {} bytes, sum {:08x}, but the end record says {pairs}, {bytes}, {sum:08x}",

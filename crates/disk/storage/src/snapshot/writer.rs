@@ -204,9 +204,11 @@ impl SnapshotWriter {
             self.encoder.table(table.0);
         }
         let mut comparing = self.comparison.as_ref().map(|known| Comparing::new(known, table));
-        let (mut full_at, mut longest) = (None, 0);
-        let (encoder, chunk_bytes, scanned) =
-            (&mut self.encoder, self.chunk_bytes, &mut self.scanned);
+        let mut full_at = None;
+        let mut longest = 0;
+        let encoder = &mut self.encoder;
+        let chunk_bytes = self.chunk_bytes;
+        let scanned = &mut self.scanned;
         let low = behind.map_or(Bound::Unbounded, Bound::Excluded);
         self.view.scan(table, (low, Bound::Unbounded), Direction::Forward, &mut |key, value| {
             let bytes = key.len() + value.len();

@@ -127,7 +127,8 @@ impl SegmentHeader {
         if fields.take(8)? != SEGMENT_MAGIC.as_slice() {
             return Err("no segment magic");
         }
-        let (crc, covered) = (fields.u32()?, fields.0);
+        let crc = fields.u32()?;
+        let covered = fields.0;
         if crc != crc32c(covered) {
             return Err("segment header checksum");
         }
@@ -135,7 +136,9 @@ impl SegmentHeader {
             return Err("segment header has no version");
         }
         let [number, size_bytes, first_batch, opening, previous_end] = fields.u64s()?;
-        let (chain, _reserved, salt) = (fields.u32()?, fields.u32()?, framing.salt(&mut fields)?);
+        let chain = fields.u32()?;
+        let _reserved = fields.u32()?;
+        let salt = framing.salt(&mut fields)?;
         Ok(Self { number, size_bytes, first_batch, opening, previous_end, chain, salt })
     }
 }
@@ -188,13 +191,15 @@ impl BatchHeader {
         if fields.take(4)? != BATCH_MAGIC.as_slice() {
             return Err("no batch magic");
         }
-        let (crc, covered) = (fields.u32()?, fields.0);
+        let crc = fields.u32()?;
+        let covered = fields.0;
         if crc != crc32c(covered) {
             return Err("batch header checksum");
         }
         let salt = framing.salt(&mut fields)?;
         let [segment, batch, synced, opening] = fields.u64s()?;
-        let (records_bytes, chain) = (fields.u32()?, fields.u32()?);
+        let records_bytes = fields.u32()?;
+        let chain = fields.u32()?;
         Ok((Self { salt, segment, batch, synced, opening, records_bytes, chain }, crc))
     }
 }
@@ -228,7 +233,8 @@ pub(super) fn record_at(image: &[u8], offset: usize, seed: u32) -> Result<(Raw<'
     }
     let [kind, flags] = fields.array::<2>()?;
     let _reserved = fields.array::<2>()?;
-    let (count, group) = (fields.u32()?, fields.u64()?);
+    let count = fields.u32()?;
+    let group = fields.u64()?;
     let body = fields.take(length)?;
     Ok((Raw { kind, flags, count, group, body, offset, bytes, seed }, crc))
 }
@@ -302,7 +308,8 @@ fn footer_at(
 ) -> Result<u32, Flaw> {
     let footer = image.get(offset..).and_then(|rest| rest.get(..FOOTER_BYTES));
     let mut fields = Fields(footer.ok_or("batch footer is cut off")?);
-    let (crc, covered) = (fields.u32()?, fields.0);
+    let crc = fields.u32()?;
+    let covered = fields.0;
     if crc != crc32c_append(seed, covered) {
         return Err("batch footer checksum");
     }
@@ -348,7 +355,9 @@ impl BatchWriter {
         fields: impl FnOnce(&mut Vec<u8>),
         payloads: impl IntoIterator<Item = &'a Bytes>,
     ) -> Written {
-        let (offset, start, first_shared) = (self.len(), self.buffer.len(), self.shared.len());
+        let offset = self.len();
+        let start = self.buffer.len();
+        let first_shared = self.shared.len();
         self.buffer.extend_from_slice(&[0; 8]);
         self.buffer.extend_from_slice(&[kind, flags, 0, 0]);
         self.buffer.extend_from_slice(&count.to_le_bytes());
@@ -483,7 +492,8 @@ mod tests {
     fn large_payloads_are_not_copied_and_give_the_same_bytes() {
         let sizes = [SHARED_PAYLOAD_BYTES_MIN, 100_003, 5, SHARED_PAYLOAD_BYTES_MIN + 1];
         let payloads = sizes.map(|bytes| Bytes::from(vec![bytes.to_le_bytes()[0] | 1; bytes]));
-        let (mut copying, mut sharing) = (BatchWriter::default(), BatchWriter::default());
+        let mut copying = BatchWriter::default();
+        let mut sharing = BatchWriter::default();
         for group in 0..2 {
             let copied = copying.record(1, 0, 4, group, |out| out.extend(payloads.concat()), []);
             let shared = sharing.record(1, 0, 4, group, |_| {}, &payloads);

@@ -13,7 +13,8 @@ const FORGED_SEGMENTS: u64 = 16;
 /// Decodes arbitrary bytes as a segment, and returns the numbers of valid batches and records at
 /// its start.
 pub fn decode_segment(image: &[u8]) -> (u64, u64) {
-    let (mut batches, mut records_seen) = (0, 0);
+    let mut batches = 0;
+    let mut records_seen = 0;
     let Ok(header) = SegmentHeader::decode(image) else { return (0, 0) };
     let SegmentHeader { number: segment, first_batch: batch, opening, chain, salt, .. } = header;
     let mut expected = Expected { salt, segment, batch, opening, chain };

@@ -254,7 +254,8 @@ impl LogIndex {
             Change::Install { hard_state, base } => edit.install(*hard_state, base),
             Change::Compacted { base } => edit.compact(base),
             Change::State { hard_state, base, next } => {
-                let (base, spans) = (base.cloned(), Spans::default());
+                let base = base.cloned();
+                let spans = Spans::default();
                 let told = GroupState { hard_state: *hard_state, base, next: next.0, spans };
                 if !known {
                     *edit.state = told;
@@ -340,7 +341,8 @@ impl Edit<'_> {
 
     /// Removes the entries `first..=last` from all spans.
     fn carve(&mut self, first: u64, last: u64) {
-        let (mut before, mut behind) = (None, None);
+        let mut before = None;
+        let mut behind = None;
         for (key, span) in self.state.spans.take(first, last) {
             self.usage.release(&span.place);
             if key < first {

@@ -84,7 +84,8 @@ impl<'a> Entries<'a> {
 
     /// The entries, in order.
     pub(super) fn iter(self) -> impl Iterator<Item = (EntryMeta, &'a [u8])> {
-        let (mut table, mut payloads) = (Fields(self.table), Fields(self.payloads));
+        let mut table = Fields(self.table);
+        let mut payloads = Fields(self.payloads);
         std::iter::from_fn(move || {
             let row = Row::decode(&mut table, self.term).ok()?;
             Some((row.meta, payloads.take(row.payload_bytes).ok()?))
@@ -103,7 +104,8 @@ impl Row {
             let meta = EntryMeta { term, kind: EntryKind::Normal, bytes: fields.u32()? };
             return Ok(Self { meta, payload_bytes: meta.bytes as usize });
         }
-        let (term, bytes) = (Term(fields.u64()?), fields.u32()?);
+        let term = Term(fields.u64()?);
+        let bytes = fields.u32()?;
         let payload_bytes = fields.u32()? as usize;
         let kind = match fields.u32()? {
             0 => EntryKind::Normal,
@@ -158,7 +160,9 @@ pub(super) fn decode<'a>(raw: &Raw<'a>) -> Result<Decoded<'a>, Flaw> {
 }
 
 fn decode_hard_state(fields: &mut Fields<'_>, flags: u8) -> Result<HardState, Flaw> {
-    let (term, vote, commit) = (Term(fields.u64()?), NodeId(fields.u64()?), Index(fields.u64()?));
+    let term = Term(fields.u64()?);
+    let vote = NodeId(fields.u64()?);
+    let commit = Index(fields.u64()?);
     Ok(HardState { term, vote: (flags & HAS_VOTE != 0).then_some(vote), commit })
 }
 
@@ -174,11 +178,14 @@ fn hard_state_flags(hard_state: &HardState) -> u8 {
 }
 
 fn decode_meta(fields: &mut Fields<'_>) -> Result<SnapshotMeta, Flaw> {
-    let (index, term) = (Index(fields.u64()?), Term(fields.u64()?));
+    let index = Index(fields.u64()?);
+    let term = Term(fields.u64()?);
     if index.0 == u64::MAX {
         return Err("log starts beyond the last index");
     }
-    let (voters, outgoing, learners) = (fields.u32()?, fields.u32()?, fields.u32()?);
+    let voters = fields.u32()?;
+    let outgoing = fields.u32()?;
+    let learners = fields.u32()?;
     let lease_ms = fields.u32()?;
     let membership = Membership {
         voters: decode_members(fields, voters)?,

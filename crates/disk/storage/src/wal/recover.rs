@@ -316,7 +316,8 @@ impl Replay {
     /// Describes what is lost with the batch at `self.end`, as far as its records can be read.
     fn loss(&self, flaw: Flaw, image: &[u8]) -> String {
         let start = usize::try_from(self.end).unwrap_or(usize::MAX);
-        let (rest, framing) = (image.get(start..).unwrap_or_default(), Framing::of(image));
+        let rest = image.get(start..).unwrap_or_default();
+        let framing = Framing::of(image);
         let Ok((_, mut seed)) = BatchHeader::decode(rest, framing) else {
             return format!("{flaw}, in an acknowledged batch");
         };

@@ -296,9 +296,11 @@ mod tests {
 
     #[test]
     fn small_batches_prewrite_behind_their_end_and_within_the_file() {
-        let (path, (noted, ranges)) = (PathBuf::from("segment"), std::sync::mpsc::channel());
+        let path = PathBuf::from("segment");
+        let (noted, ranges) = std::sync::mpsc::channel();
         let file = Box::new(Noting(MemoryVfs::new().open(&path, Open::Create).unwrap(), noted));
-        let (size_bytes, unwritten_from) = (900 << 10, PREWRITE_BYTES);
+        let size_bytes = 900 << 10;
+        let unwritten_from = PREWRITE_BYTES;
         let mut segment = Segment { file, path, size_bytes, end: DATA_START, unwritten_from };
         for kibibytes in [5, 250, 257, 300, 600, 601, 760, 769, 850, 900] {
             segment.extend_to(kibibytes << 10);
@@ -308,7 +310,9 @@ mod tests {
 
     #[test]
     fn a_number_that_is_retired_twice_leaves_one_spare() {
-        let (vfs, dir, size) = (Arc::new(MemoryVfs::new()), Path::new("/wal"), 8192);
+        let vfs = Arc::new(MemoryVfs::new());
+        let dir = Path::new("/wal");
+        let size = 8192;
         vfs.create_dir_all(dir).unwrap();
         let mut segments = Segments::new(vfs, dir, (size, 2), &Found::default());
         for _ in 0..2 {

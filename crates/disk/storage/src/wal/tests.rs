@@ -78,7 +78,8 @@ impl Step {
                 entries,
             },
             Self::Install { group, hard_state, base } => {
-                let (group, hard_state) = (GroupId(*group), *hard_state);
+                let group = GroupId(*group);
+                let hard_state = *hard_state;
                 LogRecord::Install { group, hard_state, snapshot: base }
             }
             Self::Compacted { group, base } => {
@@ -161,7 +162,8 @@ fn lively_rounds(count: u64) -> Vec<Vec<Step>> {
                     steps.push(Step::Install { group, hard_state: hard_state(term, None), base });
                 }
                 2 => {
-                    let (hard_state, entries) = (Some(hard_state(term, Some(group + 1))), vec![]);
+                    let hard_state = Some(hard_state(term, Some(group + 1)));
+                    let entries = vec![];
                     steps.push(Step::Save { group, hard_state, first: *position, entries });
                 }
                 5 if round % 4 == 3 && group == 0 => {
@@ -296,9 +298,11 @@ fn garbage_is_read_without_harm() {
 #[test]
 fn entries_of_the_current_term_have_short_rows_and_come_back_the_same() {
     let written = |last: Entry| {
-        let (vfs, mut model) = (MemoryVfs::new(), MemoryLogStore::new());
+        let vfs = MemoryVfs::new();
+        let mut model = MemoryLogStore::new();
         let (mut wal, _) = open(&vfs).unwrap();
-        let (hard_state, entries) = (Some(hard_state(2, None)), vec![entry(2, 1, 8), last]);
+        let hard_state = Some(hard_state(2, None));
+        let entries = vec![entry(2, 1, 8), last];
         let steps = [Step::Save { group: 0, hard_state, first: 1, entries }];
         append(&mut model, &steps).unwrap();
         append(&mut wal, &steps).unwrap();
@@ -328,7 +332,8 @@ fn a_batch_beyond_a_gibibyte_is_refused_and_nothing_is_written() {
 
 #[test]
 fn a_start_keeps_no_content_and_nothing_of_what_was_cut() {
-    let (vfs, entry) = (MemoryVfs::new(), entry(1, 7, 100));
+    let vfs = MemoryVfs::new();
+    let entry = entry(1, 7, 100);
     let (mut wal, _) = open(&vfs).unwrap();
     let cut = Step::Compacted { group: 1, base: base(990, 1) };
     append(&mut wal, &[save(1, 1, vec![entry.clone(); 1_000]), cut]).unwrap();

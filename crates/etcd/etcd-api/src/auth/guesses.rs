@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn a_bucket_fills_with_time_and_belongs_to_one_address() {
-        let (guesses, begin) = (Guesses::default(), Instant::now());
+        let guesses = Guesses::default();
+        let begin = Instant::now();
         let tries = |host: u8, second| {
             let guesser = Guesser::new(Some([127, 0, 0, host].into()), "ann", 6).unwrap();
             let now = begin + Duration::from_secs(second);

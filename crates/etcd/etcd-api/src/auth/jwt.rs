@@ -138,7 +138,8 @@ impl Jwt {
         self.keys.verifies(signed.as_bytes(), &BASE64.decode(signature).ok()?).then_some(())?;
         let parse = |part| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
         let (head, claims) = signed.split_once('.')?;
-        let (head, claims) = (parse(head)?, parse(claims)?);
+        let head = parse(head)?;
+        let claims = parse(claims)?;
         let time = |name, absent| match claims.get(name) {
             Some(seconds) => Duration::try_from_secs_f64(seconds.as_f64()?).ok(),
             None => Some(absent),
@@ -269,8 +270,9 @@ mod tests {
         let binding = Binding { tag: "tag".into(), index: 7 };
         for (family, methods) in families {
             let [ours, other] = [(); 2].map(|()| rcgen::KeyPair::generate_for(family).unwrap());
-            let (public, private, other) =
-                (ours.public_key_pem(), ours.serialize_pem(), other.public_key_pem());
+            let public = ours.public_key_pem();
+            let private = ours.serialize_pem();
+            let other = other.public_key_pem();
             for method in methods.split(' ') {
                 let token =
                     jwt(method, "", &private).unwrap().sign(&caller, &binding, NOW).unwrap();

@@ -164,7 +164,8 @@ fn verify_simple(reader: &Reader, token: &str) -> Option<Claims> {
     let bytes = BASE64.decode(bytes).ok()?;
     let (mut said, tag) = bytes.split_last_chunk::<32>()?;
     hmac::verify(&key(reader)?, &signed(index, said), tag).ok()?;
-    let (revision, end_ms) = (said.try_get_u64().ok()?, said.try_get_u64().ok()?);
+    let revision = said.try_get_u64().ok()?;
+    let end_ms = said.try_get_u64().ok()?;
     let user = String::from_utf8(said.to_vec()).ok()?;
     Some(Claims {
         caller: Caller { user, revision },
@@ -248,7 +249,8 @@ mod tests {
             (vec![key("one"), delete()], false),
             (vec![key("one"), delete(), AuthChange::UserAdd(user("new"))], false),
         ] {
-            let (tokens, reader) = (Tokens::default(), history(changes.clone()));
+            let tokens = Tokens::default();
+            let reader = history(changes.clone());
             assert_eq!(tokens.is_ahead(&settings, &reader, &token), changes.is_empty());
             assert_eq!(lacks_key(&settings, &reader), changes.is_empty());
             let shown = tokens.caller(&settings, &reader, &token, Duration::ZERO);
@@ -269,7 +271,8 @@ mod tests {
 
     #[test]
     fn a_simple_token_that_was_changed_or_is_of_another_cluster_is_nobodys() {
-        let (tokens, token) = (Tokens::default(), token());
+        let tokens = Tokens::default();
+        let token = token();
         assert_eq!(shown(&tokens, "theirs", &token, 0), None);
         for at in 0..token.len() {
             let mut changed = token.clone();

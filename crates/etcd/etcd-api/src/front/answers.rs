@@ -116,7 +116,8 @@ impl Front {
         mut work: W,
         begin: &impl Fn() -> Result<W, ReadError>,
     ) -> Result<Built<W>, ServerError> {
-        let (lane, limits) = (self.lane(source), &self.settings.limits);
+        let lane = self.lane(source);
+        let limits = &self.settings.limits;
         let reserved = limits.reserved_answer_bytes();
         let first = lane.entrance.try_acquire(self.client, 1);
         let at_once = first.and_then(|_first| lane.bytes.try_acquire(self.client, reserved));

@@ -53,7 +53,8 @@ impl Drop for Audited {
             return;
         }
         let connection = &self.front.connection;
-        let (method, user) = (self.method.spec().log_name(), cut(self.front.user()));
+        let method = self.method.spec().log_name();
+        let user = cut(self.front.user());
         let error = self.error.as_ref().map(Status::message);
         if let Some((kind, error)) = kind.zip(error) {
             let request = RequestFacts { method, user: &user, ..RequestFacts::default() };

@@ -52,7 +52,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_is_seen_is_never_older_than_the_bound() {
         let freshness = Freshness::new(Duration::from_secs(10));
-        let (asked, reachable) = (Cell::new(0), Cell::new(true));
+        let asked = Cell::new(0);
+        let reachable = Cell::new(true);
         let settle = |is_serializable| {
             freshness.settle(is_serializable, async {
                 asked.set(asked.get() + 1);

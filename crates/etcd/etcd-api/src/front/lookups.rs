@@ -37,7 +37,8 @@ impl Front {
         Box::pin(async move {
             let _charge = self.connection.account.charge(COLD_READ_BYTES);
             let reader = self.admission.readers.acquire(self.client, 1)?.await;
-            let (mut front, subject) = (self.for_caller(self.caller.clone()), subject.to_owned());
+            let mut front = self.for_caller(self.caller.clone());
+            let subject = subject.to_owned();
             (front.token, front.reuses_token) = (self.token.clone(), self.reuses_token);
             self.on_reader(reader, None, move || read(&front, subject.borrow())).await
         })

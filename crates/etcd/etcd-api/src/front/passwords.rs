@@ -37,7 +37,8 @@ pub(crate) async fn hash(
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(AuthError::PasswordTooLong.into());
     }
-    let (cost, salt) = (front.settings.auth.bcrypt_cost, random()?);
+    let cost = front.settings.auth.bcrypt_cost;
+    let salt = random()?;
     let parts = aside(front, move || bcrypt::hash_with_salt(&*password, cost, salt)).await?;
     Ok(parts.map_err(internal)?.format_for_version(bcrypt::Version::TwoA).into())
 }
@@ -50,7 +51,8 @@ pub(crate) async fn fits(
     password: Zeroizing<Vec<u8>>,
     hash: Option<Bytes>,
 ) -> Result<bool, ServerError> {
-    let (shared, cost) = (Arc::clone(&front.authenticator), front.settings.auth.bcrypt_cost);
+    let shared = Arc::clone(&front.authenticator);
+    let cost = front.settings.auth.bcrypt_cost;
     let digest = shared.passwords.digest(hash.as_deref().unwrap_or_default(), &password)?;
     let address = front.connection.info.remote.map(|remote| remote.ip().to_canonical());
     let guesser = Guesser::new(address, user, front.settings.limits.failed_logins_max);

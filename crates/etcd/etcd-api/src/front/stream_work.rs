@@ -65,7 +65,8 @@ impl<W: Send + 'static, T: Send + 'static> StreamWork<W, T> {
                 ready!(self.reader.poll(&front.admission.long_readers, front.client, cx))?;
             }
             let turn = ready!(self.turns.poll(&front.admission, front.client, cx));
-            let (slice, mut budget) = (self.slice, front.slice());
+            let slice = self.slice;
+            let mut budget = front.slice();
             if let Some(reader) = self.reader.take() {
                 let mut work = self.work.take().ok_or_else(abandoned)?;
                 self.job = Some(front.on_reader(reader, Some(turn), move || {

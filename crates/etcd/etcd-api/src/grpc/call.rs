@@ -167,7 +167,8 @@ impl EtcdCall<'_, '_> {
     /// call's larger.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run(self) -> Result<CallReply, Status> {
-        let (front, CallKind { method, needs_leader, is_direct }) = (self.front, self.kind);
+        let front = self.front;
+        let CallKind { method, needs_leader, is_direct } = self.kind;
         front.check_witness(method.rules())?;
         if needs_leader && front.backend.leaderless_for().is_some() {
             return Err(EtcdError::NoLeader.into());
@@ -205,7 +206,8 @@ impl EtcdCall<'_, '_> {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run_rare(self) -> Result<CallReply, Status> {
-        let (front, method) = (self.front, self.kind.method);
+        let front = self.front;
+        let method = self.kind.method;
         Ok(match method {
             Method::DeleteRange => {
                 let request = self.message().await?;
@@ -265,7 +267,8 @@ impl EtcdCall<'_, '_> {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the next function has the other methods")]
     async fn run_rarest(self) -> Result<CallReply, Status> {
-        let (front, method) = (self.front, self.kind.method);
+        let front = self.front;
+        let method = self.kind.method;
         let guard = self.guard();
         Ok(match method {
             Method::RangeStream => {
@@ -328,7 +331,8 @@ impl EtcdCall<'_, '_> {
         reason = "the functions before have the other methods"
     )]
     async fn auth_change(self) -> Result<AuthChange, Status> {
-        let (front, method) = (self.front, self.kind.method);
+        let front = self.front;
+        let method = self.kind.method;
         Ok(match method {
             Method::AuthEnable | Method::AuthDisable => {
                 self.message::<()>().await?;

@@ -48,7 +48,8 @@ pub(crate) async fn new_user(
     } else {
         passwords::hash(front, request.password, &request.hashed_password).await?
     };
-    let (name, options) = (request.name.into(), Some(options));
+    let name = request.name.into();
+    let options = Some(options);
     Ok(AuthChange::UserAdd(User { name, password, options, roles: Vec::new() }))
 }
 
@@ -134,7 +135,8 @@ pub(crate) async fn status(
 ) -> Result<pb::AuthStatusResponse, ServerError> {
     front.settle(false).await?;
     let reader = front.backend.reader();
-    let (enabled, auth_revision) = (reader.auth().is_enabled(), reader.auth().revision());
+    let enabled = reader.auth().is_enabled();
+    let auth_revision = reader.auth().revision();
     Ok(pb::AuthStatusResponse { header: Some(front.header()), enabled, auth_revision })
 }
 

@@ -60,7 +60,8 @@ async fn say(
     own: &LeaderKey,
     value: Bytes,
 ) -> Result<Option<ResponseHeader>, ServerError> {
-    let (key, lease) = (own.key.clone(), own.lease);
+    let key = own.key.clone();
+    let lease = own.lease;
     let put = PutRequest { key, value, lease, ..PutRequest::default() };
     let txn = TxnRequest {
         compare: vec![created_at(&own.key, own.rev)],
@@ -93,7 +94,8 @@ pub async fn resign(front: &Front, request: ResignRequest) -> Result<ResignRespo
 /// Streams the current leader and later ones, with their values. A slow client skips to the latest.
 pub fn observe(front: &Arc<Front>, request: &LeaderRequest) -> ObservedLeaders {
     let queue = WaitQueue::new(&request.name);
-    let (front, seen) = (Arc::clone(front), None);
+    let front = Arc::clone(front);
+    let seen = None;
     ObservedLeaders { next: Box::pin(next(front, queue, seen)) }
 }
 

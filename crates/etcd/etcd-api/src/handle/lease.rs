@@ -114,7 +114,8 @@ fn has_share(front: &Front) -> bool {
 }
 
 fn ended_leases(front: &Front, ids: &[i64]) -> Result<Vec<i64>, ReadError> {
-    let (reader, mut ended) = (front.backend.reader(), Vec::new());
+    let reader = front.backend.reader();
+    let mut ended = Vec::new();
     for id in ids {
         if reader.lease(*id)?.is_none() {
             ended.push(*id);
@@ -209,7 +210,8 @@ pub(crate) async fn time_to_live_with_permit(
     if request.keys && known.is_some() {
         front.backend.read_barrier().await?;
         let begin = || {
-            let (reader, caller) = (front.permitted(|_| Ok(()))?, front.caller.clone());
+            let reader = front.permitted(|_| Ok(()))?;
+            let caller = front.caller.clone();
             Ok(Listing::new(move |keys, budget| {
                 // Part of the first slice, since the check reads the lease's keys too.
                 if keys.is_empty() {

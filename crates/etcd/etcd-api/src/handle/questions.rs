@@ -26,7 +26,8 @@ pub(crate) async fn history(
     front: &Front,
     request: HistoryRequest,
 ) -> Result<PermittedResponse<HistoryResponse>, ServerError> {
-    let (key, range_end) = (request.key.clone(), request.range_end.clone());
+    let key = request.key.clone();
+    let range_end = request.range_end.clone();
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
     let wanted = |access: Access<'_>| access.keys(Right::Read, &range.key, &range.range_end);
     let ticket = front.settle_keys(request.serializable, KeyRead::Range(&range), wanted).await?;

@@ -87,7 +87,8 @@ fn declares(file: &File, symbol: &str) -> bool {
 
 /// A file followed by its transitive imports, each once.
 fn with_imports(file: &'static File) -> MessageResponse {
-    let (mut file_descriptor_proto, mut wanted) = (Vec::new(), vec![file]);
+    let mut file_descriptor_proto = Vec::new();
+    let mut wanted = vec![file];
     while let Some(file) = wanted.pop() {
         let descriptor = Bytes::from_static(file.descriptor);
         if !file_descriptor_proto.contains(&descriptor) {

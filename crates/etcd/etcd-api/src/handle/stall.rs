@@ -252,7 +252,8 @@ mod tests {
     /// It may be waiting for a turn that will never be granted.
     #[test]
     fn whose_state_is_taken_back_hears_of_it_at_once() {
-        let (held, views) = (Arc::new(()), Arc::default());
+        let held = Arc::new(());
+        let views = Arc::default();
         let source = Numbers { _held: Arc::clone(&held), gives: false };
         let mut stream = StallGuard::with_view(source, StallPolicy::default(), &views, 100);
         let woken = Arc::new(Woken::default());
@@ -346,7 +347,8 @@ mod tests {
                 tokio_stream::iter((0..25).map(move |_| Ok(vec![0_u8; bytes]))),
                 patience,
             );
-            let (mut pace, mut errors) = (tokio::time::interval(Duration::from_secs(7)), 0);
+            let mut pace = tokio::time::interval(Duration::from_secs(7));
+            let mut errors = 0;
             while let Some(piece) = stream.next().await {
                 errors += u64::from(piece.is_err());
                 taken_bytes.fetch_add(on_other_streams, Relaxed);

@@ -72,7 +72,8 @@ impl WaitQueue {
         lease: i64,
         value: Bytes,
     ) -> Result<Waiter, ServerError> {
-        let (queue, writer) = (self.clone(), Arc::clone(front));
+        let queue = self.clone();
+        let writer = Arc::clone(front);
         let write = Box::pin(async move { queue.write_key(&writer, lease, value).await });
         let _charge = front.connection.account.charge(size_of_val(&*write));
         let mut joining = Joining { front, queue: self, write: None };
@@ -272,7 +273,8 @@ impl Drop for Joining<'_> {
     fn drop(&mut self) {
         let Some(write) = self.write.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (front, queue) = (Arc::clone(self.front), self.queue.clone());
+        let front = Arc::clone(self.front);
+        let queue = self.queue.clone();
         runtime.spawn(async move {
             let Ok(Waiter { key, revision, written }) = write.await else { return };
             // An older key at the head of the queue may be held by an earlier call.
@@ -310,7 +312,8 @@ impl Drop for Leaving {
         // Without a runtime, the key stays until its lease expires.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         if self.written > 0 && !self.front.connection.is_stopping() {
-            let (front, key) = (Arc::clone(&self.front), self.key.clone());
+            let front = Arc::clone(&self.front);
+            let key = self.key.clone();
             let unchanged = Compare {
                 target: CompareTarget::Mod.into(),
                 target_union: Some(TargetUnion::ModRevision(self.written)),

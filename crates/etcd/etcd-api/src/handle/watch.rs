@@ -195,7 +195,9 @@ fn charge_pairs<'r>(
         let pairs = event.into_iter().flat_map(|event| event.kv.iter().chain(&event.prev_kv));
         pairs.flat_map(|pair| [&pair.key, &pair.value]).chain(encoded)
     });
-    let (mut seen, mut small_bytes, mut charges) = (BTreeSet::new(), 0, Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut small_bytes = 0;
+    let mut charges = Vec::new();
     for piece in pieces.filter(|it| seen.insert(it.as_ptr())) {
         if piece.len() < SHARED_BYTES_MIN {
             small_bytes += piece.len();
@@ -405,7 +407,8 @@ where
         self.front.metrics.watchers_behind.shift(behind, self.behind);
         self.front.metrics.watch_events_pending.shift(0, events_in(&self.ready));
         let ready_bytes: usize = self.ready.iter().map(Message::encoded_len).sum();
-        let (account, kept_bytes) = (&self.front.connection.account, stream.unfinished_bytes());
+        let account = &self.front.connection.account;
+        let kept_bytes = stream.unfinished_bytes();
         self.pair_charges = Vec::new();
         if ready_bytes + kept_bytes > 2 * BATCH_BYTES {
             // The first one is charged as it is encoded, which comes next.

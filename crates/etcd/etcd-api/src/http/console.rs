@@ -141,7 +141,8 @@ async fn read(
     bytes_max: usize,
     charge: &mut Charge,
 ) -> Result<Vec<u8>, Status> {
-    let (mut body, mut whole) = (pin!(body), Vec::new());
+    let mut body = pin!(body);
+    let mut whole = Vec::new();
     let deadline = Instant::now() + CALL_BODY_WAIT_MAX;
     let late = |_| Status::deadline_exceeded("the body of the call did not arrive in time");
     while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(late)? {

@@ -135,7 +135,8 @@ fn cluster(page: &mut MetricsPage, members: &[Member], alarms: &[AlarmMember], m
     let name = "etcd_debugging_server_alarms";
     page.family(name, "1 for each alarm that is raised.", "gauge");
     for alarm in alarms {
-        let (kind, id) = (alarm.alarm().as_str_name(), alarm.member_id);
+        let kind = alarm.alarm().as_str_name();
+        let id = alarm.member_id;
         page.sample(name, &format!("alarm_type=\"{kind}\",server_id=\"{id:x}\""), 1);
     }
 }

@@ -12,7 +12,9 @@ impl Metrics {
     pub fn count_applied(&self, output: &ApplyOutput) -> i64 {
         self.count_operations(output.operations);
         let events = output.revisions.iter().flat_map(|revision| &revision.events);
-        let (mut puts, mut put_bytes, mut created) = (0, 0, 0);
+        let mut puts = 0;
+        let mut put_bytes = 0;
+        let mut created = 0;
         let mut deletes: u64 = output.revisions.iter().map(|one| one.unlisted.count() as u64).sum();
         for event in events {
             if event.r#type == i32::from(EventType::Delete) {

@@ -36,7 +36,8 @@ impl Metrics {
     /// Replaces the counts of refusals: the kind, the peer if it is a known one, and how many.
     pub fn set_peer_refusals(&self, counts: Vec<(&'static str, Option<u64>, u64)>) {
         let peers = self.peers();
-        let (mut known, mut refused) = (self.peer_refusals.lock(), self.refused_peers.lock());
+        let mut known = self.peer_refusals.lock();
+        let mut refused = self.refused_peers.lock();
         // A member answers "unavailable" while it starts.
         let grown = counts.iter().filter(|it| !known.contains(it) && it.0 != "unavailable");
         refused.extend(grown.filter_map(|(kind, peer, _)| Some(((*peer)?, *kind))));

@@ -53,7 +53,8 @@ impl HistoryCache {
 
     /// The first revisions of `wanted` as far as they are cached, and the rest of `bytes_max`.
     fn revisions(&self, wanted: &[i64], mut bytes_max: usize) -> (Run, usize) {
-        let (kept, mut run) = (self.kept.lock(), Vec::new());
+        let kept = self.kept.lock();
+        let mut run = Vec::new();
         for revision in wanted.iter().map_while(|revision| kept.revisions.get(revision)) {
             run.push(Arc::clone(revision));
             bytes_max = bytes_max.saturating_sub(pair_bytes(revision));
@@ -276,13 +277,15 @@ mod tests {
 
     #[test]
     fn what_one_has_read_all_the_others_share() {
-        let (reader, cache) = (store(5).reader(), HistoryCache::new(1 << 20));
+        let reader = store(5).reader();
+        let cache = HistoryCache::new(1 << 20);
         let history = CachedHistory { reader: &reader, cache: &cache };
         let before = |revision| before(&history, revision).unwrap().value;
         assert_eq!(before(4).as_ptr(), before(4).as_ptr());
         assert_eq!((before(4)[0], before(5)[0]), (1, 2));
         let run = |wanted: &[i64]| history.revisions(wanted, 1 << 20).unwrap();
-        let (some, all) = (run(&[3, 5]), run(&[3, 4, 5, 6]));
+        let some = run(&[3, 5]);
+        let all = run(&[3, 4, 5, 6]);
         assert!(Arc::ptr_eq(&some[0], &all[0]) && Arc::ptr_eq(&some[1], &all[2]));
         assert_eq!(all, reader.events(3, 10, 1 << 20).unwrap());
         assert_eq!(history.revisions(&[3, 4, 5], 2 * VALUE_BYTES).unwrap().len(), 2);
@@ -290,7 +293,8 @@ mod tests {
 
     #[test]
     fn it_keeps_no_more_than_its_bytes() {
-        let (reader, cache) = (store(20).reader(), HistoryCache::new(5 * VALUE_BYTES));
+        let reader = store(20).reader();
+        let cache = HistoryCache::new(5 * VALUE_BYTES);
         let history = CachedHistory { reader: &reader, cache: &cache };
         for revision in 3..=20 {
             before(&history, revision);
@@ -306,7 +310,8 @@ mod tests {
     /// A lookup must not scan all entries, up to 29,000, under the lock that all watches wait for.
     #[test]
     fn what_is_kept_is_found_by_its_name() {
-        let (reader, cache) = (store(20).reader(), HistoryCache::new(1 << 20));
+        let reader = store(20).reader();
+        let cache = HistoryCache::new(1 << 20);
         let history = CachedHistory { reader: &reader, cache: &cache };
         (3..=20).chain(3..=20).for_each(|revision| drop(before(&history, revision)));
         assert_eq!(cache.bytes(), 18 * (VALUE_BYTES + 1 + OVERHEAD_BYTES), "each once");
@@ -322,7 +327,8 @@ mod tests {
 
     #[test]
     fn what_is_compacted_is_gone_for_all() {
-        let (mut store, cache) = (store(5), HistoryCache::new(1 << 20));
+        let mut store = store(5);
+        let cache = HistoryCache::new(1 << 20);
         let reader = store.reader();
         let history = CachedHistory { reader: &reader, cache: &cache };
         before(&history, 4).unwrap();

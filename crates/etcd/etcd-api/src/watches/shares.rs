@@ -96,13 +96,16 @@ impl Shares {
 
     /// Updates the bytes that one of a client's streams holds.
     pub(crate) fn hold(&self, share: &Share, before: usize, now: usize) {
-        let (before, now) = (before as u64, now as u64);
+        let before = before as u64;
+        let now = now as u64;
         if now >= before {
-            let (old, more) = (share.0.fetch_add(now - before, Relaxed), now - before);
+            let old = share.0.fetch_add(now - before, Relaxed);
+            let more = now - before;
             self.held_bytes.fetch_add(more, Relaxed);
             self.changes(old, old + more);
         } else {
-            let (old, less) = (share.0.fetch_sub(before - now, Relaxed), before - now);
+            let old = share.0.fetch_sub(before - now, Relaxed);
+            let less = before - now;
             self.held_bytes.fetch_sub(less, Relaxed);
             self.changes(old, old.saturating_sub(less));
         }
@@ -132,7 +135,8 @@ mod tests {
     #[test]
     fn who_holds_much_is_full_alone() {
         let shares = Shares::new(4_000, 100);
-        let (greedy, modest) = (shares.open(1), shares.open(2));
+        let greedy = shares.open(1);
+        let modest = shares.open(2);
         shares.hold(&greedy, 0, 1_000_000);
         assert!(shares.is_full(&greedy));
         assert!(!shares.is_full(&modest));
@@ -178,7 +182,8 @@ mod tests {
     #[test]
     fn streams_of_one_client_share() {
         let shares = Shares::new(4_000, 100);
-        let (one, other) = (shares.open(1), shares.open(1));
+        let one = shares.open(1);
+        let other = shares.open(1);
         shares.hold(&one, 0, 1_000);
         assert!(shares.is_full(&other));
         shares.close(1);

@@ -45,7 +45,8 @@ struct Client {
 impl Member {
     /// A member with 100 KB at the keys `a` to `d`, which answers no write.
     fn new(limits: Limits) -> Self {
-        let (server, metrics) = (Memory::new(WatchLimits::default()), Arc::default());
+        let server = Memory::new(WatchLimits::default());
+        let metrics = Arc::default();
         for key in ["a", "b", "c", "d"] {
             server.apply(&Command::Put(put(key, 100_000))).unwrap();
         }
@@ -211,7 +212,8 @@ async fn a_client_that_reads_no_refusals_is_not_read_until_it_does() {
 
 #[tokio::test(start_paused = true)]
 async fn pings_may_come_often_but_not_in_heaps() {
-    let (member, ping) = (Member::new(Limits::default()), frame(PING, 0, 0, &[0; 8]));
+    let member = Member::new(Limits::default());
+    let ping = frame(PING, 0, 0, &[0; 8]);
     let mut client = member.hear(&greeting(0)).await;
     for _ in 0..200 {
         assert!(client.say(&ping.repeat(2)).await);

@@ -398,7 +398,8 @@ fn only_so_many_passwords_are_tried_at_a_time() {
 
 #[tokio::test]
 async fn after_too_many_wrong_passwords_none_is_looked_at() {
-    let (limits, metrics) = (Limits { failed_logins_max: 1, ..Limits::default() }, Arc::default());
+    let limits = Limits { failed_logins_max: 1, ..Limits::default() };
+    let metrics = Arc::default();
     let front =
         Front::new(home().server, Settings { limits, ..Settings::default() }, Arc::clone(&metrics));
     for (name, password, code) in [

@@ -183,7 +183,8 @@ fn limits() -> Limits {
 
 fn front(limits: Limits) -> (Arc<Front>, Arc<Disk>, Memory) {
     let disk = Arc::<Disk>::default();
-    let (server, settings) = (server(&disk), Settings { limits, ..Settings::default() });
+    let server = server(&disk);
+    let settings = Settings { limits, ..Settings::default() };
     let front = Front::new(server.clone(), settings, Arc::default());
     let front = Arc::new(front.with_readers(Arc::clone(&disk) as _));
     disk.front.set(Arc::downgrade(&front)).unwrap();
@@ -191,7 +192,8 @@ fn front(limits: Limits) -> (Arc<Front>, Arc<Disk>, Memory) {
 }
 
 fn list(prefix: &str) -> RangeRequest {
-    let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
+    let key = format!("{prefix}/").into();
+    let range_end = format!("{prefix}0").into();
     RangeRequest { key, range_end, ..RangeRequest::default() }
 }
 
@@ -283,7 +285,8 @@ fn streamed_range_moves_to_a_reader_without_losing_a_pair() {
         let expected = server.reader().range(&request).unwrap();
         let opened =
             ask(&front, async move |front| range_stream::range_stream(&front, request).await);
-        let (mut chunks, mut all) = (done(opened).unwrap(), RangeResponse::default());
+        let mut chunks = done(opened).unwrap();
+        let mut all = RangeResponse::default();
         let mut next =
             || match Pin::new(&mut chunks).poll_next(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(chunk) => Some(chunk),
@@ -318,7 +321,8 @@ fn watch(
 #[test]
 fn watch_reads_history_and_previous_values_on_a_reader() {
     let (front, disk, server) = front(limits());
-    let (mut next, mut events) = (watch(&front, "mixed", 1), Vec::new());
+    let mut next = watch(&front, "mixed", 1);
+    let mut events = Vec::new();
     while events.len() < 100 {
         events.extend(disk.until(&mut next));
     }
@@ -350,7 +354,8 @@ fn reader_prepares_more_events_at_once_unless_slow_clients_hold_much() {
     let mut slow: Vec<_> = (0..12).map(|_| watch(&front, "new", 0)).collect();
     assert!(slow.iter_mut().all(|next| next() == Some(Vec::new())));
     for number in 0..100 {
-        let (key, value) = (format!("new/{number}").into(), vec![0; VALUE_BYTES].into());
+        let key = format!("new/{number}").into();
+        let value = vec![0; VALUE_BYTES].into();
         server.apply(&Command::Put(PutRequest { key, value, ..Default::default() })).unwrap();
     }
     assert!(slow.iter_mut().all(|next| next().is_some_and(|events| events.len() < 10)));
@@ -391,7 +396,9 @@ fn with_leases(front: &Front, server: &Memory) -> Arc<Front> {
     let perm =
         Permission { perm_type: Type::Readwrite.into(), key: "a".into(), ..Default::default() };
     for name in [ROOT, "ann"] {
-        let (user, role, perm) = (name.into(), name.into(), Some(perm.clone()));
+        let user = name.into();
+        let role = name.into();
+        let perm = Some(perm.clone());
         for change in [
             AuthChange::UserAdd(User { name: name.into(), ..User::default() }),
             AuthChange::RoleAdd(name.into()),

@@ -85,7 +85,8 @@ fn a_client_that_holds_much_slows_nobody_else() {
     let server = Memory::holding(1 << 20, 1 << 20);
     put(&server, 1);
     let front = Front::new(server.clone(), Settings::default(), Arc::default());
-    let (greedy, modest) = (Arc::new(front.for_client()), Arc::new(front.for_client()));
+    let greedy = Arc::new(front.for_client());
+    let modest = Arc::new(front.for_client());
     let watches = |key: &'static str, count: usize| {
         let create = WatchCreateRequest { key: key.into(), ..Default::default() };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };

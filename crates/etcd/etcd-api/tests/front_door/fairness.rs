@@ -122,7 +122,8 @@ fn a_transaction_of_counts_gives_way_too() {
 #[test]
 fn slices_go_round_the_clients_and_not_round_the_requests() {
     let front = front(limits());
-    let (greedy, modest) = (Arc::new(front.for_client()), Arc::new(front.for_client()));
+    let greedy = Arc::new(front.for_client());
+    let modest = Arc::new(front.for_client());
     let mut many: Vec<_> =
         (0..20).map(|_| ask(&greedy, async |front| kv::range(&front, count()).await)).collect();
     for one in &mut many {
@@ -228,7 +229,8 @@ fn a_proposal_counts_until_it_is_answered_and_each_client_has_its_share() {
     };
     let (front, server) = with_server(limits);
     server.keep_proposals(true);
-    let (greedy, modest) = (Arc::new(front.for_client()), Arc::new(front.for_client()));
+    let greedy = Arc::new(front.for_client());
+    let modest = Arc::new(front.for_client());
     let call = |client| ask(client, async |front| kv::put(&front, put()).await);
     for _ in 0..4 {
         assert!(poll(&mut call(&greedy)).is_none(), "and taken back");
@@ -286,7 +288,8 @@ fn what_a_write_tells_and_keeps_is_weighed_before_it_is_proposed() {
     let limits =
         Limits { answer_bytes_max: 700 << 10, write_reads_bytes_max: 550 << 10, ..limits() };
     let (front, server) = with_server(limits);
-    let (key, value) = ("large".into(), vec![7; 100 << 10].into());
+    let key = "large".into();
+    let value = vec![7; 100 << 10].into();
     let large = PutRequest { key, value, ..PutRequest::default() };
     server.apply(&Command::Put(large.clone())).unwrap();
     let get = RangeRequest { key: "large".into(), ..RangeRequest::default() };
@@ -322,7 +325,8 @@ fn what_a_write_tells_and_keeps_is_weighed_before_it_is_proposed() {
 fn applied_write_whose_response_has_grown_is_not_refused() {
     let (front, server) = with_server(Limits { read_bytes_max: 4 << 20, ..limits() });
     let value = |bytes| {
-        let (key, value) = ("large".into(), vec![7; bytes].into());
+        let key = "large".into();
+        let value = vec![7; bytes].into();
         Command::Put(PutRequest { key, value, ..PutRequest::default() })
     };
     let get = RangeRequest { key: "large".into(), ..RangeRequest::default() };
@@ -357,7 +361,8 @@ fn large_answers_wait_for_room() {
     let limits = Limits { answer_bytes_max: 300 << 10, ..limits() };
     let (front, server) = with_server(limits);
     for number in 0..5 {
-        let (key, value) = (format!("large{number}").into(), vec![7; 100 << 10].into());
+        let key = format!("large{number}").into();
+        let value = vec![7; 100 << 10].into();
         server.apply(&Command::Put(PutRequest { key, value, ..PutRequest::default() })).unwrap();
     }
     let range = || RangeRequest {

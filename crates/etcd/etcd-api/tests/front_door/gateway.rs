@@ -127,7 +127,8 @@ fn answers_and_errors_follow_each_other_on_one_connection() {
 #[test]
 fn a_large_range_comes_in_pieces_and_a_large_event_in_one() {
     let home = Home::open();
-    let (mut client, mut watch) = (Client::new(&home), Client::new(&home));
+    let mut client = Client::new(&home);
+    let mut watch = Client::new(&home);
     assert_eq!(watch.begin("/v3/watch", "", WATCH), 200);
     assert_eq!(watch.result()["created"], true);
     let value = "QUJD".repeat(100_000);

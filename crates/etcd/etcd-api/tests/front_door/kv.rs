@@ -40,7 +40,8 @@ fn op(request: Request) -> RequestOp {
 }
 
 fn header(revision: i64) -> ResponseHeader {
-    let (cluster_id, member_id) = (IDENTITY.cluster_id, IDENTITY.member_id);
+    let cluster_id = IDENTITY.cluster_id;
+    let member_id = IDENTITY.member_id;
     ResponseHeader { cluster_id, member_id, revision, raft_term: TERM }
 }
 

@@ -201,7 +201,8 @@ fn election_safety(cluster: &Survey) -> Ruling {
         let Some(leader) = taken.report.leader else { continue };
         let (known, by) = *leaders.entry(taken.report.term).or_insert((leader, taken.at()));
         if known != leader {
-            let (term, at) = (taken.report.term, taken.at());
+            let term = taken.report.term;
+            let at = taken.at();
             return Ruling::Broken(format!(
                 "term {term} has two leaders: {by} says {known:x}, {at} says {leader:x}"
             ));
@@ -250,7 +251,9 @@ fn leader_append_only(cluster: &Survey) -> Ruling {
         first.leads && second.leads && first.term == second.term
     };
     broken_by(cluster.spans().filter(lead).filter_map(|(at, first, second)| {
-        let (before, after, term) = (first.log.last.index, second.log.last.index, first.term);
+        let before = first.log.last.index;
+        let after = second.log.last.index;
+        let term = first.term;
         if after < before {
             return Some(format!(
                 "{at} leads term {term}, and its log went from {before} back to {after}"
@@ -276,7 +279,8 @@ fn log_matching(cluster: &Survey) -> Ruling {
 /// Describes both logs' terms at `index`.
 fn terms_at(one: Taken<'_>, other: Taken<'_>, index: u64) -> String {
     let term = |taken: Taken<'_>| taken.report.log.term_at(index).unwrap_or_default();
-    let (here, there) = (term(one), term(other));
+    let here = term(one);
+    let there = term(other);
     format!("of term {here} at {}, of term {there} at {}", one.at(), other.at())
 }
 
@@ -285,12 +289,15 @@ fn terms_at(one: Taken<'_>, other: Taken<'_>, index: u64) -> String {
 fn leader_completeness(cluster: &Survey) -> Ruling {
     let lead = |(leader, _): &(Taken<'_>, Taken<'_>)| leader.report.leads;
     broken_by(cluster.pairs().filter(lead).filter_map(|(leader, other)| {
-        let (term, of_other) = (leader.report.term, other.report.term);
+        let term = leader.report.term;
+        let of_other = other.report.term;
         let is_later = leader.is_second && !other.is_second;
         if term < of_other || term == of_other && !is_later {
             return None;
         }
-        let (at, by, commit) = (leader.at(), other.at(), other.report.commit);
+        let at = leader.at();
+        let by = other.at();
+        let commit = other.report.commit;
         let end = leader.report.log.last.index;
         if end < commit {
             return Some(format!(
@@ -309,7 +316,8 @@ fn leader_completeness(cluster: &Survey) -> Ruling {
 fn state_machine_safety(cluster: &Survey) -> Ruling {
     let early = cluster.reports().filter_map(|taken| {
         let RaftReport { applied, commit, log, .. } = taken.report;
-        let (at, end) = (taken.at(), log.last.index);
+        let at = taken.at();
+        let end = log.last.index;
         let early = applied > commit || *commit > end;
         early.then(|| format!("{at} applied up to {applied}, committed up to {commit}, of {end}"))
     });
@@ -330,7 +338,8 @@ fn term_never_goes_back(cluster: &Survey) -> Ruling {
 
 fn vote_never_changes(cluster: &Survey) -> Ruling {
     broken_by(cluster.spans().filter_map(|(at, first, second)| {
-        let (term, vote) = (first.term, first.vote?);
+        let term = first.term;
+        let vote = first.vote?;
         let changed = second.term == term && second.vote != Some(vote);
         let now = second.vote.map_or_else(|| "nobody".to_owned(), |vote| format!("{vote:x}"));
         changed.then(|| format!("{at} voted in term {term} for {vote:x}, and now for {now}"))
@@ -342,7 +351,8 @@ fn vote_never_changes(cluster: &Survey) -> Ruling {
 fn commit_never_goes_back(cluster: &Survey) -> Ruling {
     broken_by(cluster.spans().filter_map(|(at, first, second)| {
         if is_same_run(first, second) && second.commit < first.commit {
-            let (before, after) = (first.commit, second.commit);
+            let before = first.commit;
+            let after = second.commit;
             return Some(format!("{at} went from commit {before} back to {after}"));
         }
         let kept = first.commit.min(first.durable);

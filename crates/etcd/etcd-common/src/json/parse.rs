@@ -40,7 +40,9 @@ impl<'de> Visitor<'de> for Object {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<u8>, A::Error> {
-        let (mut out, mut numbers, mut oneofs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut numbers = Vec::new();
+        let mut oneofs = Vec::new();
         while let Some(name) = map.next_key::<String>()? {
             let is_named = |field: &&Field| field.name == name || field.json_name == name;
             let Some(field) = self.0.fields.iter().find(is_named) else {

@@ -63,7 +63,8 @@ fn a_message_may_be_cut_anywhere() {
     let message = described("TxnRequest");
     let encoded = parse(message, TXN.as_bytes()).unwrap();
     for piece_bytes in 1..encoded.len() {
-        let (mut out, mut held) = (String::new(), Vec::new());
+        let mut out = String::new();
+        let mut held = Vec::new();
         let mut printer = Printer::begin(message, encoded.len(), JsonDialect::Declared, &mut out);
         for piece in encoded.chunks(piece_bytes) {
             held.extend_from_slice(piece);

@@ -98,7 +98,8 @@ impl BackupSource {
     /// # Errors
     /// It can't be read.
     pub fn new(reader: Reader, provenance: Provenance) -> Result<Self> {
-        let (revision, summary) = (reader.revision(), summary(&reader)?);
+        let revision = reader.revision();
+        let summary = summary(&reader)?;
         Ok(Self {
             export: Some(Export::new(reader, provenance)).into(),
             has_moved: false.into(),
@@ -200,7 +201,8 @@ impl BackupDir {
         StateDir::remove_all(&*self.vfs, scratch)?;
         let found = found.during(|| "restore the backup to verify it".to_owned())?;
         if found != expected {
-            let (expected, found) = (expected.to_string(), found.to_string());
+            let expected = expected.to_string();
+            let found = found.to_string();
             return Err(Error::VerificationFailed { expected, found });
         }
         Ok(size_bytes)

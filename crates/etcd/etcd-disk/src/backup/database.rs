@@ -104,7 +104,8 @@ impl Database {
         };
         match read().during(|| format!("read {}", path.display()))? {
             Some((said, found)) if said != found => {
-                let (expected, found) = (format!("{said:x}"), format!("{found:x}"));
+                let expected = format!("{said:x}");
+                let found = format!("{found:x}");
                 Err(Error::HashDiffers { path: path.to_owned(), expected, found })
             }
             hashes => Ok(hashes.is_some()),
@@ -162,7 +163,9 @@ impl Database {
             Content::Bolt(file) => file,
             Content::Stream(stream) => return stream.status().map_err(Error::unreadable),
         };
-        let (mut hash, mut revision, mut alive) = (0, 0, BTreeSet::new());
+        let mut hash = 0;
+        let mut revision = 0;
+        let mut alive = BTreeSet::new();
         self.walk(file, |item| {
             let parts = match item {
                 Item::Bucket(name) => [name, &[]],
@@ -184,7 +187,8 @@ impl Database {
             }
             Ok(())
         })?;
-        let (total_size, version) = (file.size_bytes(), self.head.version.clone());
+        let total_size = file.size_bytes();
+        let version = self.head.version.clone();
         Ok(DatabaseStatus { hash, revision, total_key: alive.len(), total_size, version })
     }
 
@@ -342,8 +346,10 @@ fn hashes(file: &dyn VfsFile) -> Result<Option<(Output<Sha256>, Output<Sha256>)>
     if size_bytes % SECTOR_BYTES != HASH_BYTES {
         return Ok(None);
     }
-    let (mut hash, mut buffer, mut at, end) =
-        (Sha256::new(), Vec::new(), 0, size_bytes - HASH_BYTES);
+    let mut hash = Sha256::new();
+    let mut buffer = Vec::new();
+    let mut at = 0;
+    let end = size_bytes - HASH_BYTES;
     while at < end {
         buffer.resize(usize::try_from(HASHED_BYTES.min(end - at))?, 0);
         file.read_exact_at(&mut buffer, at)?;

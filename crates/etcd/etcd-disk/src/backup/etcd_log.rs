@@ -148,7 +148,8 @@ impl EtcdLog {
         if log.unapplied.first().is_some_and(|first| first.term < log.applied.term) {
             log.unapplied.clear();
         }
-        let (last, known) = (log.last(), log.commit);
+        let last = log.last();
+        let known = log.commit;
         ensure!(
             known <= last.index && log.snapshot.index <= applied.index,
             "the database has entries up to {}, and {} does not lead from there to {}: start etcd on it once, or take another member",
@@ -188,7 +189,8 @@ impl EtcdLog {
     }
 
     fn segment(&mut self, file: &dyn VfsFile, is_last: bool) -> Result<()> {
-        let (size_bytes, mut at) = (usize::try_from(file.size_bytes()?)?, 0);
+        let size_bytes = usize::try_from(file.size_bytes()?)?;
+        let mut at = 0;
         while at + 8 <= size_bytes {
             let mut length = [0; 8];
             file.read_exact_at(&mut length, at as u64)?;
@@ -198,7 +200,8 @@ impl EtcdLog {
                 bytes <= UNAPPLIED_BYTES_MAX,
                 "corrupt at offset {at}: a record of {bytes} bytes"
             );
-            let (start, end) = (at + 8, at + 8 + bytes + (length >> 56 & 7) as usize);
+            let start = at + 8;
+            let end = at + 8 + bytes + (length >> 56 & 7) as usize;
             if length == 0 {
                 break;
             }

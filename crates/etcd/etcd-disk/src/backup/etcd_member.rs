@@ -101,7 +101,8 @@ impl EtcdMember {
             .try_for_each(MemberRow::check_printable)
             .map_err(Error::unreadable)?;
         let voters = self.database.head.members.iter().filter(|member| !member.is_learner);
-        let (cluster_id, me) = (self.log.owner.cluster, NodeId(self.log.owner.member));
+        let cluster_id = self.log.owner.cluster;
+        let me = NodeId(self.log.owner.member);
         let identity =
             Identity { cluster_id, me, members: voters.map(config).collect::<Result<_, _>>()? };
         if !identity.members.contains_key(&me) {
@@ -125,7 +126,8 @@ impl EtcdMember {
                 return Err(Error::KeyChangedTwice(index));
             }
         }
-        let (entries, Applied { index, term }) = (self.log.unapplied.len(), self.last());
+        let entries = self.log.unapplied.len();
+        let Applied { index, term } = self.last();
         tracing::info!(entries, term, index, "applied what etcd's log holds beyond its database");
         Ok(store)
     }

@@ -161,7 +161,8 @@ pub(crate) fn derive(
         }
     }
     for stale in bucket.iter().filter(|row| members.iter().all(|member| member.id != row.id)) {
-        let (id, name) = (format!("{:x}", stale.id), &stale.name);
+        let id = format!("{:x}", stale.id);
+        let name = &stale.name;
         tracing::info!(id, name, "etcd's database names a former member, which is left out");
     }
     Ok(members)
@@ -223,7 +224,8 @@ impl Cluster {
         ensure!(crc32c::crc32c(&data) == crc, "it fails its checksum");
         let snapshot = RaftSnapshot::decode(bytes::Bytes::from(data))?;
         let store: V2Store = serde_json::from_slice(&snapshot.store)?;
-        let (stored, mut cluster) = (store.root.children.cluster, Self::default());
+        let stored = store.root.children.cluster;
+        let mut cluster = Self::default();
         cluster.removed.extend(stored.by_id("removed_members")?.into_iter().map(|(id, _)| id));
         for (id, node) in stored.by_id("members")? {
             let part = |name| {

@@ -72,7 +72,8 @@ impl StoppedMember {
             StateDir::lock(Arc::clone(vfs), &data_dir.join("state"), EngineConfig::default())?;
         let store = Store::open(crate::state::open(&dir, &quorate_lsm::LsmResources::default())?)?;
         let installed = dir.installed_snapshot(&**store.reader().view())?;
-        let (entries, applied) = (logs.remove(&SYSTEM_GROUP).unwrap_or_default(), store.applied());
+        let entries = logs.remove(&SYSTEM_GROUP).unwrap_or_default();
+        let applied = store.applied();
         let index = Index(applied.index);
         if entries.term_at(index) == Some(Term(applied.term)) {
             // Until the first change or snapshot, the log does not name the members.
@@ -198,7 +199,9 @@ fn last_membership(log: &mut Wal, entries: &GroupLog<EntryMeta>) -> Result<Optio
 }
 
 fn copy(from: &dyn View, to: &mut dyn Engine, mut tell: impl FnMut(u64)) -> Result<()> {
-    let (mut batch, mut bytes, mut copied_bytes) = (Batch::new(), 0, 0);
+    let mut batch = Batch::new();
+    let mut bytes = 0;
+    let mut copied_bytes = 0;
     for table in TABLES {
         let mut done = Ok(());
         from.scan(

@@ -61,7 +61,9 @@ impl StreamBackup {
     /// The hash is of the tables that are restored, so it differs from that of etcd's database with
     /// the same data.
     pub(crate) fn status(&self) -> Result<DatabaseStatus> {
-        let (mut hash, mut revision, mut alive) = (0, 0, BTreeSet::new());
+        let mut hash = 0;
+        let mut revision = 0;
+        let mut alive = BTreeSet::new();
         self.walk(|table, key, value| {
             hash = [table.0.as_bytes(), key, value].into_iter().fold(hash, crc32c::crc32c_append);
             if table.0 == CHANGES {
@@ -78,13 +80,15 @@ impl StreamBackup {
             }
             Ok(())
         })?;
-        let (total_key, total_size) = (alive.len(), self.size_bytes);
+        let total_key = alive.len();
+        let total_size = self.size_bytes;
         Ok(DatabaseStatus { hash, revision, total_key, total_size, version: String::new() })
     }
 
     /// Loads its data into an empty engine.
     pub(crate) fn load(&self, mut engine: Box<dyn Engine>) -> Result<Store> {
-        let (mut batch, mut bytes) = (Batch::new(), 0);
+        let mut batch = Batch::new();
+        let mut bytes = 0;
         self.walk(|table, key, value| {
             batch.put(table, key, value);
             bytes += key.len() + value.len();
@@ -105,7 +109,9 @@ impl StreamBackup {
 
     /// Checks every chunk, and visits the pairs that are restored.
     fn walk(&self, mut visit: impl FnMut(Table, &[u8], &[u8]) -> Result<()>) -> Result<()> {
-        let (mut reader, mut name, shown) = (self.reader()?, String::new(), self.path.display());
+        let mut reader = self.reader()?;
+        let mut name = String::new();
+        let shown = self.path.display();
         while let Some(record) = reader.next_record()? {
             match record {
                 Record::Head(_) | Record::End { .. } => {}

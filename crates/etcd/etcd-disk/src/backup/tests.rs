@@ -20,13 +20,15 @@ use crate::backup::{Database, Export, Provenance};
 const FILE: &str = "backup.db";
 
 fn apply(store: &mut Store, command: &Command) {
-    let (index, bytes) = (store.applied().index + 1, command.encode());
+    let index = store.applied().index + 1;
+    let bytes = command.encode();
     let entry = Committed { index, term: 2, command: Some(&bytes), reply_bytes_max: 0 };
     store.apply(&[entry], Durability::Relaxed).unwrap().replies.remove(0).unwrap();
 }
 
 fn put(key: &str, value_bytes: usize, lease: i64) -> Command {
-    let (key, value) = (key.to_owned().into(), vec![7; value_bytes].into());
+    let key = key.to_owned().into();
+    let value = vec![7; value_bytes].into();
     Command::Put(pb::PutRequest { key, value, lease, ..Default::default() })
 }
 

@@ -129,7 +129,9 @@ impl LsmState {
         insert_only: &[Table],
         replaced: &[(Table, u64)],
     ) -> Result<u64, Error> {
-        let (mut view, mut added, mut removed) = (None, 0, 0);
+        let mut view = None;
+        let mut added = 0;
+        let mut removed = 0;
         for table in batch.tables().filter(|table| !table.is(OWN_TABLE)) {
             let (bytes, removes) = batch.net_bytes(table);
             added += bytes;

@@ -48,7 +48,8 @@ impl Migration {
                 ControlFlow::Break(())
             })?;
         }
-        let (mut engine, mut notes) = (LsmState::create(dir, resources)?, Batch::new());
+        let mut engine = LsmState::create(dir, resources)?;
+        let mut notes = Batch::new();
         notes.put(OWN_TABLE, LIVE_BYTES_KEY, 0_u64.to_le_bytes());
         if let Some(origin) = old.get(OWN_TABLE, INSTALLED_KEY)? {
             notes.put(OWN_TABLE, INSTALLED_KEY, origin);
@@ -59,7 +60,8 @@ impl Migration {
 
     /// The next pairs: at least one, and about `bytes_max`.
     fn read(&mut self, newest: &dyn View, bytes_max: usize) -> Result<Batch, Error> {
-        let (mut batch, mut bytes) = (Batch::new(), 0);
+        let mut batch = Batch::new();
+        let mut bytes = 0;
         while let Some(Uncopied { table, first, last }) = self.uncopied.last_mut() {
             let mut next = None;
             let range = (Bound::Included(first.as_slice()), Bound::Included(last.as_slice()));

@@ -53,7 +53,8 @@ fn advance(store: &mut Store) -> Outcome<()> {
 }
 
 fn apply(store: &mut Store, command: &Command) -> Outcome<()> {
-    let (index, command) = (store.applied().index + 1, command.encode());
+    let index = store.applied().index + 1;
+    let command = command.encode();
     let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
     store.apply(&[entry], Durability::Relaxed)?;
     Ok(())
@@ -132,7 +133,8 @@ fn cut_everywhere(disk: &MemoryVfs, change: impl Fn(&StateDir, &mut Store) -> Ou
         let done = change(&dir, &mut store);
         let was_cut = vfs.counts().total > call;
         for style in CrashStyle::ALL {
-            let (place, copy) = (format!("call {call}, {style:?}"), vfs.crashed_copy(style, call));
+            let place = format!("call {call}, {style:?}");
+            let copy = vfs.crashed_copy(style, call);
             let (_, mut found) = start(&copy).unwrap_or_else(|error| panic!("{place}: {error}"));
             assert!(found.applied().index >= *done.as_ref().unwrap_or(&before), "{place}");
             assert!(is_migrated(&found) || done.is_err(), "{place}");
@@ -158,7 +160,8 @@ fn a_power_cut_at_any_call_of_a_migration_leaves_one_whole_state() {
 /// Installs the whole state after entry `index`, as the server does.
 fn install(dir: &StateDir, store: &mut Store, index: u64) -> Outcome<u64> {
     let head = SnapshotHead { index, term: 1, header: "header".into() };
-    let (view, mut incoming) = (Arc::clone(model(index).reader().view()), dir.receive()?);
+    let view = Arc::clone(model(index).reader().view());
+    let mut incoming = dir.receive()?;
     let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head.clone(), 4_000, 3);
     while let Some(chunk) = writer.next_chunk()? {
         incoming.accept(&chunk.bytes)?;
@@ -242,8 +245,10 @@ fn a_power_cut_at_any_call_of_an_install_of_files_leaves_one_whole_state() {
 
 #[test]
 fn files_of_an_unfinished_snapshot_are_removed() {
-    let (vfs, chunks) = (in_redb(10), chunks_of_files(&sender(100).1, u64::MAX));
-    let ((dir, _store), most) = (start(&vfs).unwrap(), chunks.split_last().unwrap().1);
+    let vfs = in_redb(10);
+    let chunks = chunks_of_files(&sender(100).1, u64::MAX);
+    let (dir, _store) = start(&vfs).unwrap();
+    let most = chunks.split_last().unwrap().1;
     for chunks in [most, &chunks] {
         let incoming = receive(&dir, chunks).unwrap();
         assert!(incoming.is_files() && dir.is_incoming_in_files().unwrap());
@@ -316,7 +321,8 @@ fn a_migration_that_fills_the_disk_leaves_nothing_and_can_be_repeated() {
 #[test]
 fn table_files_survive_an_older_program_and_a_damaged_marker() {
     let disk = migrated();
-    let (marker, files) = (path().join("state"), disk.files());
+    let marker = path().join("state");
+    let files = disk.files();
     let error = RedbEngine::open(Arc::new(disk.clone()), path(), SMALL).unwrap_err();
     assert!(error.to_string().contains("unknown version of the state format"), "{error}");
     assert_eq!(disk.files(), files);
@@ -365,7 +371,8 @@ fn table_files_take_format_2_from_feature_level_5() {
         vfs.content(&path().join("manifest")).unwrap()[8]
     };
     assert_eq!(format_after_checkpoint(&mut store), 1);
-    let (index, raise) = (store.applied().index + 1, Command::RaiseLevel(5).encode());
+    let index = store.applied().index + 1;
+    let raise = Command::RaiseLevel(5).encode();
     let entry = Committed { index, term: 1, command: Some(&raise), reply_bytes_max: 0 };
     store.apply(&[entry], Durability::Relaxed).unwrap();
     assert_eq!(format_after_checkpoint(&mut store), 2);
@@ -387,7 +394,8 @@ fn a_large_deletion_goes_to_the_files_in_parts_and_a_crash_keeps_all_or_none() {
         apply(&mut whole, command).unwrap();
     }
     store.checkpoint().unwrap();
-    let (before, index) = (pairs(&whole), store.applied().index - fill.len() as u64);
+    let before = pairs(&whole);
+    let index = store.applied().index - fill.len() as u64;
     drop((dir, store));
 
     let range = DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: false };
@@ -404,7 +412,8 @@ fn a_large_deletion_goes_to_the_files_in_parts_and_a_crash_keeps_all_or_none() {
             let applied = apply(&mut store, &command).map(|()| vfs.counts().syncs);
             let is_durable = applied.is_ok() && store.checkpoint().is_ok();
             let (_, found) = start(&vfs.crashed_copy(CrashStyle::KeepAll, 0)).unwrap();
-            let (found, live_bytes) = (pairs(&found), found.size().unwrap().in_use);
+            let live_bytes = found.size().unwrap().in_use;
+            let found = pairs(&found);
             assert!(found == after || (found == before && !is_durable), "call {call}");
             let bytes: usize = found.iter().map(|(_, key, value)| key.len() + value.len()).sum();
             assert_eq!(live_bytes, bytes as u64, "call {call}");

@@ -278,8 +278,10 @@ impl<'r> Change<'r> {
     /// Deletes the keys of a lease, ascending (etcd-semantics#lease-revoke).
     pub(crate) fn delete_leased(&mut self, id: i64) -> Result<(), Error> {
         let part_bytes = self.known.limits.deletion_part_bytes;
-        let (first, mut deletions) = (self.next_rev(), Deletions::default());
-        let (mut keys, mut has_ended) = (Vec::new(), false);
+        let first = self.next_rev();
+        let mut deletions = Deletions::default();
+        let mut keys = Vec::new();
+        let mut has_ended = false;
         while !has_ended {
             // The next slice begins behind the last key.
             keys.drain(..keys.len().saturating_sub(1));
@@ -314,7 +316,8 @@ impl<'r> Change<'r> {
         let mut work = RangeWork::new(&self.read_view(), &request)?;
         let range = PlacedRange { request, revision: self.revision(), next: self.next_rev() };
         self.reply.ranges.push(range);
-        let (mut kvs, before) = (Vec::new(), self.reply.bytes);
+        let mut kvs = Vec::new();
+        let before = self.reply.bytes;
         let mut read = before;
         while self.reply.has_room() {
             let mut slice = Budget::new(REPLY_SLICE_STEPS);
@@ -363,8 +366,10 @@ impl<'r> Change<'r> {
 
     fn delete_all(&mut self, range: &IndexRange) -> Result<(), Error> {
         let part_bytes = self.known.limits.deletion_part_bytes;
-        let (first, mut deletions) = (self.next_rev(), Deletions::default());
-        let (mut scan, mut has_ended) = (Scan::new(range, i64::MAX), false);
+        let first = self.next_rev();
+        let mut deletions = Deletions::default();
+        let mut scan = Scan::new(range, i64::MAX);
+        let mut has_ended = false;
         while !has_ended {
             let number = |key: &[u8], old: &KeyMeta| {
                 let rev = behind(first, &deletions);
@@ -395,7 +400,8 @@ impl<'r> Change<'r> {
     /// Adds deletions that were written to the changes made, as events unless they are too many.
     fn report(&mut self, deletions: Deletions) {
         if deletions.lacks_keys() || deletions.count() > self.known.limits.listed_deletions_max {
-            let (cache, revision) = (&self.known.caches.keys, self.made.revision);
+            let cache = &self.known.caches.keys;
+            let revision = self.made.revision;
             if deletions.lacks_keys() {
                 cache.forget_all(revision);
             } else {

@@ -78,9 +78,13 @@ pub(crate) fn next_slice(
     author: &[u8],
     mut number: impl FnMut(&[u8], &KeyMeta) -> Result<Rev, Error>,
 ) -> Result<(Batch, bool), Error> {
-    let (mut pair, mut index_key, mut value) = (Vec::new(), Vec::new(), Vec::new());
+    let mut pair = Vec::new();
+    let mut index_key = Vec::new();
+    let mut value = Vec::new();
     // A batch with one table finds that table faster, and this runs for every key.
-    let (mut writes, mut entries, mut attachments) = (Batch::new(), Batch::new(), Batch::new());
+    let mut writes = Batch::new();
+    let mut entries = Batch::new();
+    let mut attachments = Batch::new();
     let pause = scan.advance(view, None, &mut Budget::unlimited(), &mut |found, _| {
         let key = schema::user_key(found.prefix)?;
         let old = found.meta()?;
@@ -115,7 +119,8 @@ pub(crate) fn live_versions(
     keys: &[Bytes],
     mut look_up: impl FnMut(&[u8]) -> Result<Option<KeyMeta>, Error>,
 ) -> Result<Vec<Option<KeyMeta>>, Error> {
-    let (mut versions, mut lookups) = (Vec::with_capacity(keys.len()), SCAN_LOOKUPS);
+    let mut versions = Vec::with_capacity(keys.len());
+    let mut lookups = SCAN_LOOKUPS;
     while versions.len() < keys.len() {
         for key in keys.iter().skip(versions.len()).take(lookups) {
             versions.push(look_up(key)?);
@@ -172,7 +177,8 @@ mod tests {
             index::newest(&view, key, i64::MAX).map(|meta| meta.filter(|meta| !meta.tombstone))
         };
         for (gap, lookups_max) in [(1, 10), (3, 10), (9, 334), (100, 30)] {
-            let (keys, mut lookups): (Vec<_>, _) = ((0..3_000).step_by(gap).map(key).collect(), 0);
+            let keys: Vec<_> = (0..3_000).step_by(gap).map(key).collect();
+            let mut lookups = 0;
             let versions = live_versions(&view, &keys, |key| {
                 lookups += 1;
                 live(key)

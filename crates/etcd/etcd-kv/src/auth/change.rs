@@ -135,8 +135,8 @@ impl fmt::Debug for AuthChange {
             Self::RoleDelete(name) => write!(f, "role delete {name}"),
             Self::RoleGrantPermission(it) => {
                 let perm = it.perm.clone().unwrap_or_default();
-                let (kind, keys) =
-                    (perm.perm_type().as_str_name(), keys(&perm.key, &perm.range_end));
+                let kind = perm.perm_type().as_str_name();
+                let keys = keys(&perm.key, &perm.range_end);
                 write!(f, "role grant-permission {} {kind} {keys}", it.name)
             }
             Self::RoleRevokePermission(it) => {

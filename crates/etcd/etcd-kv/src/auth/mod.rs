@@ -225,7 +225,8 @@ impl AuthStore {
             return self.is_built_in(role).then(Vec::new);
         };
         let granted = &stored.record.key_permission;
-        let (key, range_end) = (Bytes::new(), Bytes::from_static(&[0]));
+        let key = Bytes::new();
+        let range_end = Bytes::from_static(&[0]);
         let everything = Permission { perm_type: Type::Readwrite.into(), key, range_end };
         Some(if role == ROOT { vec![everything] } else { granted.clone() })
     }

@@ -122,7 +122,8 @@ impl KeyCache {
         previous: Option<Rev>,
         value: Option<&[u8]>,
     ) -> Option<Bytes> {
-        let ((mut shard, hash), bounds) = (self.shard(key)?, self.shard_bounds());
+        let (mut shard, hash) = self.shard(key)?;
+        let bounds = self.shard_bounds();
         let replaced = shard.set(key, hash, meta, previous, bounds.keys);
         if let Some(value) = value.filter(|it| it.len() <= WRITTEN_VALUE_BYTES_MAX) {
             shard.offer_value(key, hash, meta.rev, value, bounds.values);

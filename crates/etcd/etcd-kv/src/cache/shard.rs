@@ -135,7 +135,8 @@ impl Shard {
             self.value_bytes -= value_bytes(old.as_deref());
             return old.filter(|_| was_previous);
         }
-        let (key, value) = (Key::new(key), None);
+        let key = Key::new(key);
+        let value = None;
         let entry = Entry { key, hash, meta, previous, value, was_read: false, was_used: false };
         self.insert(entry, bytes_max);
         None
@@ -151,7 +152,9 @@ impl Shard {
     ) {
         let is_newest = self.forgotten <= revision && self.find(key, hash).is_none();
         if is_newest && self.admits(self.bytes + entry_bytes(key), bytes_max) {
-            let (key, previous, value) = (Key::new(key), None, None);
+            let key = Key::new(key);
+            let previous = None;
+            let value = None;
             let entry = Entry { key, hash, meta, previous, value, was_read: true, was_used: false };
             self.insert(entry, bytes_max);
         }
@@ -220,7 +223,8 @@ impl Shard {
 
     /// Adds the entry of a key that has none.
     fn insert(&mut self, entry: Entry, bytes_max: usize) {
-        let (hash, bytes) = (entry.hash, entry_bytes(entry.key.bytes()));
+        let hash = entry.hash;
+        let bytes = entry_bytes(entry.key.bytes());
         let Some(room) = bytes_max.checked_sub(bytes) else {
             self.forgotten = self.forgotten.max(entry.meta.rev.main);
             return self.shrink_to(bytes_max);

@@ -20,10 +20,13 @@ fn value_bytes(cache: &KeyCache) -> usize {
 #[test]
 fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
     const BYTES_MAX: usize = 256 << 10;
-    let (cache, mut history) = (cache_of(BYTES_MAX, BYTES_MAX / 8), vec![vec![1]; 1_500]);
+    let cache = cache_of(BYTES_MAX, BYTES_MAX / 8);
+    let mut history = vec![vec![1]; 1_500];
     let draw = |seed: i64| usize::try_from(hash(&seed.to_be_bytes()) % 1_500).unwrap();
     let key = |number: usize| format!("{number:0width$}", width = 4 + number % 100).into_bytes();
-    let (mut metas, mut values, mut previous) = (0, 0, 0);
+    let mut metas = 0;
+    let mut values = 0;
+    let mut previous = 0;
     for main in 2..20_000 {
         let number = draw(main);
         let old = *history[number].last().unwrap();
@@ -37,7 +40,8 @@ fn cache_stays_within_its_bytes_and_never_has_a_stale_version() {
             cache.forget_all(main);
         }
         for lag in [0, 0, 3, 2_000] {
-            let (number, revision) = (draw(-main - lag) % 700, (main - lag).max(1));
+            let number = draw(-main - lag) % 700;
+            let revision = (main - lag).max(1);
             let seen = *history[number].iter().rfind(|change| **change <= revision).unwrap();
             match cache.at(&key(number), revision, true) {
                 Cached::Newest { meta, value, .. } => {
@@ -85,7 +89,8 @@ fn keys_with_one_hash_evict_each_other() {
 
 #[test]
 fn long_keys_and_values_are_not_cached() {
-    let (cache, meta) = (cache_of(64 << 20, 64 << 20), put_at(2));
+    let cache = cache_of(64 << 20, 64 << 20);
+    let meta = put_at(2);
     let long = vec![b'k'; KEY_BYTES_MAX + 1];
     cache.set(&long, meta, None);
     assert_eq!(cache.newest(&long), None);
@@ -99,7 +104,8 @@ fn long_keys_and_values_are_not_cached() {
 #[test]
 fn values_beyond_their_bound_displace_no_key() {
     const VALUE_BYTES: usize = 256 << 10;
-    let (cache, keys) = (cache_of(8 << 20, VALUE_BYTES), || (0..2_000_u16).map(u16::to_be_bytes));
+    let cache = cache_of(8 << 20, VALUE_BYTES);
+    let keys = || (0..2_000_u16).map(u16::to_be_bytes);
     keys().for_each(|key| drop(cache.replace(&key, put_at(2), None, Some(&[0; 500]))));
     assert!((VALUE_BYTES / 2..=VALUE_BYTES).contains(&value_bytes(&cache)));
     // A full set of the index evicts a few in any case.
@@ -133,7 +139,8 @@ fn long_key_counts_against_the_bound() {
 
 #[test]
 fn cache_with_room_takes_every_offer() {
-    let (cache, keys) = (cache_of(1 << 20, 0), || (0..500_u16).map(u16::to_be_bytes));
+    let cache = cache_of(1 << 20, 0);
+    let keys = || (0..500_u16).map(u16::to_be_bytes);
     keys().for_each(|key| cache.offer(&key, put_at(1), 1));
     // A full set of the index evicts a few in any case.
     assert!(keys().filter(|key| cache.newest(key).is_some()).count() > 490);
@@ -141,7 +148,8 @@ fn cache_with_room_takes_every_offer() {
 
 #[test]
 fn used_key_outlives_those_that_were_only_written() {
-    let (mut shard, key) = (Shard::new(1), u32::to_be_bytes);
+    let mut shard = Shard::new(1);
+    let key = u32::to_be_bytes;
     for number in 0..200 {
         shard.set(&key(number), number, put_at(2), None, 4 << 10);
         assert!(shard.touch(&key(0), 0).is_some(), "{number}");

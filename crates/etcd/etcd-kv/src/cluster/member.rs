@@ -57,6 +57,7 @@ pub(crate) fn all(view: &dyn View) -> Result<Vec<MemberDirectory>, Error> {
 }
 
 fn parse(mut key: &[u8], mut value: &[u8]) -> Option<MemberDirectory> {
-    let (member, directory) = (key.try_get_u64().ok()?, value.try_get_u64().ok()?);
+    let member = key.try_get_u64().ok()?;
+    let directory = value.try_get_u64().ok()?;
     (key.is_empty() && value.is_empty()).then_some(MemberDirectory { member, directory })
 }

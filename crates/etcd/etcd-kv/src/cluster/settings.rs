@@ -109,7 +109,8 @@ mod tests {
     /// Returns the version afterwards.
     fn set(store: &mut Store, name: &str, version: u64, value: &[u8]) -> u64 {
         let change = SettingChange { name: name.into(), version, value: value.to_vec().into() };
-        let (command, index) = (Command::Setting(change).encode(), store.applied().index + 1);
+        let command = Command::Setting(change).encode();
+        let index = store.applied().index + 1;
         let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
         store.apply(&[entry], Durability::Relaxed).unwrap();
         store.reader().setting(name).unwrap().version

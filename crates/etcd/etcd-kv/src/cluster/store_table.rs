@@ -336,7 +336,8 @@ mod tests {
     use crate::{Command, Committed, MemberInfo, Store};
 
     fn run(store: &mut Store, command: &Command) {
-        let (index, bytes) = (store.applied().index + 1, command.encode());
+        let index = store.applied().index + 1;
+        let bytes = command.encode();
         let entry = Committed { index, term: 1, command: Some(&bytes), reply_bytes_max: 0 };
         let output = store.apply(&[entry], Durability::Relaxed).unwrap();
         assert!(output.replies[0].is_ok() && output.revisions.is_empty());

@@ -386,7 +386,8 @@ impl Command {
         spare: &mut pb::TxnRequest,
     ) -> Option<Result<Self, Error>> {
         let (version, record) = bytes.split_first()?;
-        let (outer, inner) = (buffer.as_ptr_range(), record.as_ptr_range());
+        let outer = buffer.as_ptr_range();
+        let inner = record.as_ptr_range();
         let first = record.first().filter(|_| outer.start <= inner.start && inner.end <= outer.end);
         if let Some(put) = first.and_then(|_| plain_put(bytes)) {
             return Some(Ok(Self::Put(put.share(buffer))));
@@ -611,7 +612,8 @@ mod tests {
         for (at, byte) in (0..whole.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
             let mut bytes = whole.to_vec();
             bytes[at] = byte;
-            let (decoded, bytes) = (Command::decode(&bytes).ok(), Bytes::from(bytes));
+            let decoded = Command::decode(&bytes).ok();
+            let bytes = Bytes::from(bytes);
             if let Some(in_place) = Command::decode_in_place(&bytes, &bytes, &mut <_>::default()) {
                 assert_eq!(in_place.ok(), decoded);
             }

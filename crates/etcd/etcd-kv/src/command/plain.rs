@@ -42,7 +42,8 @@ impl<'a> PlainPut<'a> {
     /// `None` unless `put` is such a put.
     #[inline]
     pub(super) fn of(mut put: &'a [u8]) -> Option<Self> {
-        let (key, value) = (field(&mut put, KEY)?, field(&mut put, VALUE)?);
+        let key = field(&mut put, KEY)?;
+        let value = field(&mut put, VALUE)?;
         let mut lease = 0;
         if let [LEASE, rest @ ..] = put {
             put = rest;
@@ -54,7 +55,8 @@ impl<'a> PlainPut<'a> {
     /// The request, as slices of the `buffer` that it was read from.
     #[inline]
     pub(super) fn share(&self, buffer: &Bytes) -> PutRequest {
-        let (key, value) = (buffer.slice_ref(self.key), buffer.slice_ref(self.value));
+        let key = buffer.slice_ref(self.key);
+        let value = buffer.slice_ref(self.value);
         PutRequest { key, value, lease: self.lease, ..PutRequest::default() }
     }
 }

@@ -194,7 +194,8 @@ impl LongCost {
         let Some(counted) = self.ranges.last() else { return Ok(()) };
         let revision = self.reader.revision();
         let scan = self.scan.get_or_insert_with(|| Scan::new(&counted.index_range, revision));
-        let (mut found, steps) = (0, budget.left());
+        let mut found = 0;
+        let steps = budget.left();
         let read_view = self.reader.read_view();
         let counts = read_view.counts.filter(|_| counted.skips_deleted);
         let pause = scan.advance(read_view.view, counts, budget, &mut |_, _| {
@@ -334,7 +335,8 @@ impl Named {
 
     fn put(&mut self, put: &pb::PutRequest) {
         if put.prev_kv || put.ignore_value {
-            let (told, kept) = (put.prev_kv.into(), put.ignore_value.into());
+            let told = put.prev_kv.into();
+            let kept = put.ignore_value.into();
             self.gone += usize::from(put.prev_kv);
             self.read(all_in(&put.key, &Bytes::new()), Uses { told, kept, compared: 0 });
         }
@@ -370,6 +372,7 @@ fn cost_per_key(range: &pb::RangeRequest) -> u64 {
 
 /// A range request for every pair between two keys.
 fn all_in(key: &Bytes, range_end: &Bytes) -> pb::RangeRequest {
-    let (key, range_end) = (key.clone(), range_end.clone());
+    let key = key.clone();
+    let range_end = range_end.clone();
     pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() }
 }

@@ -113,7 +113,8 @@ impl Reader {
             let has_many = self.auth().has_many_grants(caller);
             return if has_many { WorkKind::State } else { self.work_kind(inner) };
         }
-        let (mut kind, mut shape) = (WorkKind::Fixed, Shape::default());
+        let mut kind = WorkKind::Fixed;
+        let mut shape = Shape::default();
         each_part(command, &mut |part| {
             kind = kind.max(part.kind());
             shape.add(part);
@@ -240,7 +241,8 @@ impl Meter<'_> {
     }
 
     fn parts(&mut self, command: &Command) -> Result<(), Error> {
-        let (mut shape, mut counted) = (Shape::default(), Ok(()));
+        let mut shape = Shape::default();
+        let mut counted = Ok(());
         each_part(command, &mut |part| {
             shape.add(part);
             if counted.is_ok() && !self.work.is_excessive && part.kind() != WorkKind::Fixed {

@@ -166,7 +166,10 @@ impl FeedBuffer {
         if !own.agrees_with(&after) {
             return Err(FeedMiss::Diverged);
         }
-        let (mut parts, mut length, mut last, mut time_ms) = (Vec::new(), 0, own, 0);
+        let mut parts = Vec::new();
+        let mut length = 0;
+        let mut last = own;
+        let mut time_ms = 0;
         for chunk in self.chunks.range(first..) {
             let part = chunk.entries.get(std::mem::take(&mut skipped)..).unwrap_or_default();
             parts.push(part);
@@ -258,7 +261,9 @@ fn peek(mut entries: &[u8]) -> Option<(FeedPosition, &[u8])> {
     };
     let length = usize::try_from(field(&mut entries)?).ok()?;
     let (mut entry, rest) = entries.split_at_checked(length)?;
-    let (index, _, revision) = (field(&mut entry)?, field(&mut entry)?, field(&mut entry)?);
+    let index = field(&mut entry)?;
+    let _ = field(&mut entry)?;
+    let revision = field(&mut entry)?;
     let mark = u32::from_le_bytes(*entry.last_chunk()?);
     Some((FeedPosition { index, term: 0, revision: revision.cast_signed(), mark }, rest))
 }

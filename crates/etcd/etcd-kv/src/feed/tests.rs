@@ -66,14 +66,16 @@ fn feed_has_the_successful_changes_with_their_revisions() {
 #[test]
 fn any_member_continues_from_any_position_of_another() {
     let commands: Vec<_> = (0..60).map(|it| (it % 7 > 0).then(|| put(it % 5 / 4, 9000))).collect();
-    let (mut single, mut batched) = (Member::new(1 << 20, 0), Member::new(1 << 20, 0));
+    let mut single = Member::new(1 << 20, 0);
+    let mut batched = Member::new(1 << 20, 0);
     let mut positions = Vec::new();
     for (term, run) in (1..).zip(commands.chunks(20)) {
         positions.extend(run.chunks(1).map(|one| single.apply(term, one)));
         batched.apply(term, run);
     }
     for start in positions {
-        let (mut position, mut entries) = (start, Vec::new());
+        let mut position = start;
+        let mut entries = Vec::new();
         while position != batched.buffer.head() {
             let batch = batched.buffer.read(position, 1).unwrap().into_batch().unwrap();
             entries.extend(batch.entries);
@@ -88,7 +90,8 @@ fn any_member_continues_from_any_position_of_another() {
 
 #[test]
 fn position_of_another_history_is_refused() {
-    let (mut member, mut twin) = (Member::new(1 << 20, 0), Member::new(1 << 20, 1000));
+    let mut member = Member::new(1 << 20, 0);
+    let mut twin = Member::new(1 << 20, 1000);
     let theirs = twin.apply(1, &[Some(put(0, 1))]);
     assert_eq!(member.buffer.read(theirs, 1), Err(FeedMiss::Ahead));
     let own = member.apply(1, &[Some(put(0, 1))]);

@@ -92,8 +92,10 @@ impl ChangeSearch {
             self.narrow(read_view.view, keys, budget)?;
             return Ok(self.in_index.is_none() && self.subs.is_empty());
         }
-        let (first, end) = (Rev { main, sub: self.subs.start }, self.subs.end);
-        let (mut next, mut taken) = (end, Ok(()));
+        let first = Rev { main, sub: self.subs.start };
+        let end = self.subs.end;
+        let mut next = end;
+        let mut taken = Ok(());
         history::scan_from(read_view.view, first, main, &mut |rev, tombstone, key, value| {
             if rev.sub >= end {
                 return Ok(ControlFlow::Break(()));

@@ -182,7 +182,8 @@ impl HashWork {
     /// Leases, then their keys, then alarms, of which there are few.
     fn hash_table(&mut self, read_view: &ReadView<'_>, budget: &mut Budget) -> Result<(), Error> {
         let Stage::Table(of, after) = &mut self.stage else { return Ok(()) };
-        let (of, hash) = (*of, &mut self.hashed.hash);
+        let of = *of;
+        let hash = &mut self.hashed.hash;
         let ended = table(read_view.view, of, after, budget, &mut |key, value| {
             if of == LEASE_KEY {
                 *hash = crc32c::crc32c_append(*hash, key);

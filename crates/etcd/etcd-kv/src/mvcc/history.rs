@@ -101,7 +101,8 @@ pub(crate) fn revisions(
     };
     while let Some(mut revision) = next(done.len(), bytes) {
         let mut events = RevisionEvents::new(revision, Vec::new());
-        let (mut skipped_bytes, mut has_ended) = (0, true);
+        let mut skipped_bytes = 0;
+        let mut has_ended = true;
         scan(read_view.view, revision, i64::MAX, &mut |rev, tombstone, key, value| {
             while rev.main > revision {
                 let following = next(done.len() + 1, bytes);

@@ -110,7 +110,8 @@ fn search<T>(
     markers_max: usize,
     mut read: impl FnMut(&[u8], &[u8]) -> Result<T, Error>,
 ) -> Result<AtOnce<T>, Error> {
-    let (mut stack, heap) = ([0; STACK_BOUNDS_BYTES], std::cell::OnceCell::new());
+    let mut stack = [0; STACK_BOUNDS_BYTES];
+    let heap = std::cell::OnceCell::new();
     let (low, high) = plain_bounds(key, revision, &mut stack).unwrap_or_else(|| {
         let prefix = schema::index_prefix(key);
         let bounds = || (schema::index_key(prefix.clone(), revision), schema::behind(prefix));
@@ -424,7 +425,8 @@ mod tests {
 
     #[test]
     fn bounds_on_the_stack_are_those_of_the_schema() {
-        let (low, high) = (entry(b"key", 9), schema::behind(schema::index_prefix(b"key")));
+        let low = entry(b"key", 9);
+        let high = schema::behind(schema::index_prefix(b"key"));
         assert_eq!(plain_bounds(b"key", 9, &mut [7; 18]), Some((&low[..], &high[..])));
         assert_eq!(plain_bounds(b"key", 9, &mut [7; 17]), None);
         assert_eq!(plain_bounds(b"k\0", 9, &mut [7; 18]), None);

@@ -72,7 +72,9 @@ impl Purge {
             return Ok(removals);
         }
         aim(state);
-        let (first, steps, mut all) = (state.purge_next.main, budget.left(), usize::MAX);
+        let first = state.purge_next.main;
+        let steps = budget.left();
+        let mut all = usize::MAX;
         let next = walk::advance(view, state, &mut all, budget, &mut removals)?;
         state.purge_next = next.unwrap_or_else(|| behind_target(state));
         if let Some(next) = next {

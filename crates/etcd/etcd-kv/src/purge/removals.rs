@@ -55,7 +55,8 @@ impl Removals {
         all.sort_unstable_by(|one, other| one.index_key.cmp(&other.index_key));
         // The walk finds a deletion twice: as a change, and as the version before the next put.
         all.dedup_by_key(|removal| removal.meta.rev);
-        let (mut index_bytes, mut history_bytes) = (0, 0);
+        let mut index_bytes = 0;
+        let mut history_bytes = 0;
         for Removal { index_key, row_bytes: [entry, pair], .. } in &all {
             batch.delete(IDX, index_key);
             index_bytes += *entry as u64;

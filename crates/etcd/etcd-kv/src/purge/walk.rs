@@ -25,7 +25,9 @@ pub(super) fn advance(
     budget: &mut Budget,
     removals: &mut Removals,
 ) -> Result<Option<Rev>, Error> {
-    let (mut has_begun, mut next, target) = (false, None, state.purge_target);
+    let mut has_begun = false;
+    let mut next = None;
+    let target = state.purge_target;
     history::scan_from(view, state.purge_next, target, &mut |rev, tombstone, key, value| {
         if has_begun && (*changes_left == 0 || budget.is_spent()) {
             next = Some(rev);

@@ -55,7 +55,8 @@ impl Reader {
             compact_revision: self.compact_revision().max(0),
             ..HistoryResponse::default()
         };
-        let (reader, request) = (self.clone(), request.clone());
+        let reader = self.clone();
+        let request = request.clone();
         let page = Page { reader, request, response, bytes: 0, compacted: Vec::new() };
         Ok(LongHistory { versions: Versions::new(range), page })
     }
@@ -67,7 +68,8 @@ impl LongHistory {
     /// # Errors
     /// [`ReadError::Store`] only.
     pub fn advance(&mut self, budget: &mut Budget) -> Result<Option<HistoryResponse>, ReadError> {
-        let (view, page) = (self.page.reader.view().clone(), &mut self.page);
+        let view = self.page.reader.view().clone();
+        let page = &mut self.page;
         let has_ended =
             self.versions.advance(&*view, budget, &mut |it, left| page.add(it, left))?;
         Ok(has_ended.then(|| std::mem::take(&mut page.response)))
@@ -86,7 +88,8 @@ impl Page {
         budget: &mut Budget,
     ) -> Result<ControlFlow<()>, Error> {
         let Version { prefix, meta, .. } = *version;
-        let (revision, compact_revision) = (meta.rev.main, self.response.compact_revision);
+        let revision = meta.rev.main;
+        let compact_revision = self.response.compact_revision;
         if revision <= compact_revision {
             let is_newest = self.compacted != prefix;
             prefix.clone_into(&mut self.compacted);

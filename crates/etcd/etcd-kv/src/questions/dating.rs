@@ -45,7 +45,9 @@ impl Reader {
     /// [`ReadError::Store`] only.
     pub fn revision_at(&self, time_ms: u64) -> Result<Dated, ReadError> {
         let oldest = self.compact_revision().max(1);
-        let (mut low, mut high, mut found) = (oldest, self.revision(), None);
+        let mut low = oldest;
+        let mut high = self.revision();
+        let mut found = None;
         while low <= high {
             let middle = low + (high - low) / 2;
             // Revisions without a time are usually the oldest.
@@ -69,7 +71,8 @@ impl Reader {
 
     /// The first revision of `first..=last` that has a change.
     fn first_from(&self, first: i64, last: i64) -> Result<Option<Probe>, Error> {
-        let (view, mut change) = (&**self.view(), None);
+        let view = &**self.view();
+        let mut change = None;
         history::scan(view, first, last, &mut |rev, _, row_key, pair| {
             change = Some((rev.main, decode_pair(row_key, pair)?.key));
             Ok(ControlFlow::Break(()))

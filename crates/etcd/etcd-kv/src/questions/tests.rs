@@ -29,7 +29,8 @@ impl Keys {
     }
 
     fn put(&mut self, key: &str, bytes: usize, time_ms: u64) {
-        let (key, value) = (key.to_owned().into(), vec![7; bytes].into());
+        let key = key.to_owned().into();
+        let value = vec![7; bytes].into();
         self.apply(&Command::Put(pb::PutRequest { key, value, ..<_>::default() }), time_ms);
     }
 

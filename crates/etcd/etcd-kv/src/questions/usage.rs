@@ -124,7 +124,8 @@ impl LongUsage {
     /// # Errors
     /// [`ReadError::Store`] only.
     pub fn advance(&mut self, budget: &mut Budget) -> Result<Option<UsageResponse>, ReadError> {
-        let (view, tally) = (&**self.reader.view(), &mut self.tally);
+        let view = &**self.reader.view();
+        let tally = &mut self.tally;
         let mut count = |version: &Version<'_>, _: &mut Budget| {
             tally.count(view, version).map(ControlFlow::Continue)
         };
@@ -178,7 +179,8 @@ impl Tally {
         if self.current.is_empty() {
             return Ok(());
         }
-        let (current, usage) = (std::mem::take(&mut self.current), std::mem::take(&mut self.usage));
+        let current = std::mem::take(&mut self.current);
+        let usage = std::mem::take(&mut self.usage);
         let whole = schema::user_key(&current)?;
         let key = whole.get(..USAGE_KEY_BYTES_MAX).unwrap_or(&whole);
         let listed = || KeyUsage {

@@ -117,7 +117,9 @@ impl KeyCounts {
         let spans = self.spans();
         let mut later = spans.by_start.range::<[u8], _>((Excluded(&range.low[..]), Unbounded));
         let is_inside = |end: &[u8]| range.high.as_deref().is_none_or(|high| end <= high);
-        let (mut low, mut span, mut sum) = (&range.low[..], spans.by_start.get(&range.low[..]), 0);
+        let mut low = &range.low[..];
+        let mut span = spans.by_start.get(&range.low[..]);
+        let mut sum = 0;
         let mut high = Some(low);
         for _ in 0..SPANS_AT_ONCE_MAX {
             let next = later.next().filter(|(end, _)| is_inside(end));

@@ -44,7 +44,8 @@ impl LongRange {
         budget: &mut Budget,
         kvs: &mut Vec<KeyValue>,
     ) -> Result<Option<pb::RangeResponse>, ReadError> {
-        let (before, known) = (self.work.fork().expect("its order is known"), kvs.len());
+        let before = self.work.fork().expect("its order is known");
+        let known = kvs.len();
         self.advance(budget, kvs).inspect_err(|_| {
             self.work = before;
             kvs.truncate(known);

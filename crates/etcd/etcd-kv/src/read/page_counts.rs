@@ -52,7 +52,8 @@ impl PageCounts {
 
     /// Remembers that `rest` has this many keys at `revision`.
     pub(crate) fn counted(&self, rest: IndexRange, revision: i64, keys: i64) {
-        let (page, mut recent) = (PageCount { revision, rest, keys }, self.recent());
+        let page = PageCount { revision, rest, keys };
+        let mut recent = self.recent();
         recent.bytes += page.bytes();
         recent.pages.push_back(page);
         while recent.bytes > PAGE_COUNTS_BYTES_MAX
@@ -73,7 +74,8 @@ mod tests {
 
     #[test]
     fn oldest_page_counts_are_forgotten() {
-        let (counts, rest) = (PageCounts::default(), IndexRange { low: vec![1; 999], high: None });
+        let counts = PageCounts::default();
+        let rest = IndexRange { low: vec![1; 999], high: None };
         (0..1_000).for_each(|revision| counts.counted(rest.clone(), revision, 7));
         assert!(counts.recent().bytes <= PAGE_COUNTS_BYTES_MAX);
         assert_eq!(counts.before(&rest, 0), None);

@@ -228,7 +228,8 @@ impl RangeWork {
         } = self;
         let Some(scan) = scan else { return Ok(Pause::Ended) };
         let is_filtered = is_filtered(request);
-        let (mut batch, known) = (PairBatch::default(), kvs.len());
+        let mut batch = PairBatch::default();
+        let known = kvs.len();
         let pause = scan.advance(read_view, budget, &mut |found, budget| {
             let passes = !is_filtered || passes(request, &found.meta()?);
             *passed += usize::from(passes);

@@ -171,12 +171,15 @@ impl RangeStream {
     /// Reads pairs until the chunk is full and there is one more, which is kept for the next.
     fn fill(&mut self, budget: &mut Budget) -> Result<Pause, Error> {
         let Source::Keys(scan) = &mut self.source else { return Ok(Pause::Ended) };
-        let (chunk, ahead, read_view) = (&mut self.chunk, &mut self.ahead, self.reader.read_view());
+        let chunk = &mut self.chunk;
+        let ahead = &mut self.ahead;
+        let read_view = self.reader.read_view();
         if let Some(kv) = ahead.take() {
             chunk.push(kv);
         }
         let before = (CountedScan::clone(scan), chunk.kvs.len(), chunk.bytes, self.returned);
-        let (mut batch, keys_only) = (PairBatch::default(), self.request.keys_only);
+        let mut batch = PairBatch::default();
+        let keys_only = self.request.keys_only;
         let pause = scan.advance(&read_view, budget, &mut |found, budget| {
             self.returned += 1;
             if chunk.kvs.len() >= self.chunk_keys || chunk.bytes >= self.chunk_bytes {

@@ -120,7 +120,8 @@ impl Applying<'_, '_> {
     ) -> Result<(), ReadError> {
         use TakeoverStage::{Drained, Fencing, Following, Returning, Serving, Stopping};
         let Advance { from_stage, from_fence, to, leases, raise_revision } = advance;
-        let (from, fence) = (record.stage(), record.takeover.as_ref().map_or(0, |it| it.fence));
+        let from = record.stage();
+        let fence = record.takeover.as_ref().map_or(0, |it| it.fence);
         let is_known = TakeoverStage::try_from(to.stage).is_ok();
         require(is_known && (from.into(), fence) == (from_stage, from_fence), WrongPhase)?;
         let is_same_attempt = fence == to.fence;

@@ -65,7 +65,8 @@ impl Standby {
     }
 
     fn apply(&mut self, command: impl Into<Command>) -> Result<(), RequestError> {
-        let (index, command) = (self.store.applied().index + 1, command.into().encode());
+        let index = self.store.applied().index + 1;
+        let command = command.into().encode();
         let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
         self.store.apply(&[entry], Durability::Relaxed).unwrap().replies.remove(0).map(drop)
     }

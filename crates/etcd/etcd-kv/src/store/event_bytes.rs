@@ -68,7 +68,8 @@ mod tests {
             success: vec![RequestOp { request: Some(Request::RequestPut(put(0))) }],
             failure: Vec::new(),
         };
-        let (written, refused) = (Command::Put(put(0)), Command::Put(put(7)));
+        let written = Command::Put(put(0));
+        let refused = Command::Put(put(7));
         let commands =
             [&written, &Command::Txn(failed_swap), &refused, &written].map(Command::encode);
         let run: Vec<_> = (1..)

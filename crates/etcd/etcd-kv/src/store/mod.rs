@@ -300,7 +300,8 @@ impl Store {
         if !purge::is_due(&self.state) {
             return Ok(false);
         }
-        let (mut state, mut batch) = (self.state, Batch::new());
+        let mut state = self.state;
+        let mut batch = Batch::new();
         let (versions, removed) =
             step(&mut self.purge, &*self.writer.view, &mut state)?.write(&mut batch);
         invariants::check_purge(&self.state, &state);

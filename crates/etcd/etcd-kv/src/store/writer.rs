@@ -65,7 +65,9 @@ impl Writer {
         replaced: &[(Table, u64)],
         durability: Durability,
     ) -> Result<(), Error> {
-        let (mut changes_level, mut records, mut old_state_bytes) = (false, 0, None);
+        let mut changes_level = false;
+        let mut records = 0;
+        let mut old_state_bytes = None;
         for (key, value) in batch.writes(META) {
             debug_assert!(crate::REPLICATED.iter().any(|it| it.covers(META, key)), "undeclared");
             records += 1;

@@ -219,7 +219,8 @@ impl Dump {
         visit: &mut VisitRow<'_>,
     ) -> Result<Option<Vec<u8>>, Error> {
         let range = (low.as_ref().map(Vec::as_slice), high.as_ref().map(Vec::as_slice));
-        let (mut last, mut passed_bytes) = (Ok(None), 0);
+        let mut last = Ok(None);
+        let mut passed_bytes = 0;
         self.reader.view().scan(bucket.table(), range, Direction::Forward, &mut |key, value| {
             budget.spend_steps(1);
             budget.spend_bytes(value.len());
@@ -491,7 +492,9 @@ pub(crate) fn load_change(
     }
     let old = index::newest(staged, &pair.key, i64::MAX)?;
     let is_merged = old.is_some_and(|old| supersede(staged, &pair.key, old, rev));
-    let (create_revision, version, lease) = (pair.create_revision, pair.version, pair.lease);
+    let create_revision = pair.create_revision;
+    let version = pair.version;
+    let lease = pair.lease;
     let meta =
         KeyMeta { rev, create_revision, version, lease, tombstone, pair_bytes: pair.encoded_len() };
     if lease != 0 && !tombstone {

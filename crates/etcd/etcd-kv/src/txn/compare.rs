@@ -35,7 +35,8 @@ pub(crate) fn all_hold(change: &Change<'_>, compares: &[pb::Compare]) -> Result<
         {
             holds(compare, &change.live(&compare.key)?.unwrap_or(KeyMeta::ABSENT), &[])
         } else {
-            let (read_view, mut whole) = (change.read_view(), Budget::unlimited());
+            let read_view = change.read_view();
+            let mut whole = Budget::unlimited();
             CompareWork::default().one(&read_view, compare, &mut whole)? == Some(true)
         };
         if !held {
@@ -121,7 +122,8 @@ fn holds_for_key(
     by_value: bool,
     budget: &mut Budget,
 ) -> Result<Option<bool>, Error> {
-    let (key, revision) = (&compare.key, read_view.revision);
+    let key = &compare.key;
+    let revision = read_view.revision;
     if !by_value {
         budget.spend_lookup(key.len());
         let live = read_view.live(key, revision)?.ok();

@@ -149,7 +149,8 @@ impl WatchStream {
             }
             return wanted;
         }
-        let (cursor, mut matches) = (self.behind.first().map_or(0, |(cursor, _)| *cursor), 0);
+        let cursor = self.behind.first().map_or(0, |(cursor, _)| *cursor);
+        let mut matches = 0;
         span.visit_all(|key, change| {
             let revision = change.revision;
             steps.spend_steps(1);

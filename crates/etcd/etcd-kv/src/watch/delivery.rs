@@ -235,7 +235,8 @@ impl WatchStream {
         revision: &Arc<RevisionEvents>,
         position: Position,
     ) -> Result<bool, ReadError> {
-        let (mut matches, events_max) = (Vec::new(), self.limits.revision_events_max);
+        let mut matches = Vec::new();
+        let events_max = self.limits.revision_events_max;
         for (at, event) in revision.events.iter().enumerate() {
             let Some(kv) = event.kv.as_ref() else { continue };
             self.matching.visit(&kv.key, |id| {

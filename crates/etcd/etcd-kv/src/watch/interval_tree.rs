@@ -267,7 +267,8 @@ mod tests {
     fn what_a_key_lies_in_is_what_a_walk_through_all_finds() {
         for seed in 0..20 {
             let mut draw = draws(seed);
-            let (mut tree, mut all) = (IntervalTree::default(), Vec::<(Bounds, u64)>::new());
+            let mut tree = IntervalTree::default();
+            let mut all = Vec::<(Bounds, u64)>::new();
             for step in 0..400 {
                 let start = draw(60);
                 let end = (draw(10) > 0).then(|| key(start + 1 + draw(20)));

@@ -48,8 +48,11 @@ impl KeySpan {
         mut last: i64,
         limits: &WatchLimits,
     ) -> Result<Self, ReadError> {
-        let (mut keys, mut changes) = (Vec::new(), Vec::<(Range<usize>, ChangeId)>::new());
-        let (mut revisions, mut revision_start, mut bytes) = (0, 0, 0);
+        let mut keys = Vec::new();
+        let mut changes = Vec::<(Range<usize>, ChangeId)>::new();
+        let mut revisions = 0;
+        let mut revision_start = 0;
+        let mut bytes = 0;
         history.changed_keys(first, &mut |id, key, pair_bytes| {
             let revision = id.revision;
             let begins = changes.last().is_none_or(|(_, previous)| previous.revision != revision);
@@ -79,7 +82,8 @@ impl KeySpan {
         let revisions = sorted.chunk_by(|one, next| one.1.revision == next.1.revision).count();
         let revision_changes = sorted.len() / revisions.max(1);
         sorted.sort_unstable();
-        let (mut changes, mut blocks) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut blocks = Vec::new();
         for block in sorted.chunks(BLOCK_KEYS) {
             blocks.push(changes.len());
             let mut previous: &[u8] = &[];

@@ -31,7 +31,8 @@ pub(super) struct Gathering {
 impl Gathering {
     fn new(watch_id: i64, revision: LargeRevision) -> Self {
         let open = fragment(watch_id, revision);
-        let (search, open_bytes) = (ChangeSearch::new(revision), open.encoded_len());
+        let search = ChangeSearch::new(revision);
+        let open_bytes = open.encoded_len();
         Self { watch_id, revision, search, closed: Vec::new(), open, open_bytes, bytes: 0 }
     }
 
@@ -107,7 +108,8 @@ impl WatchStream {
         budget: &mut Budget,
     ) -> Result<bool, ReadError> {
         let Some(watcher) = self.watchers.get(&gathering.watch_id) else { return Ok(true) };
-        let ((key, range_end), mut events) = (watcher.keys.to_request(), Vec::new());
+        let (key, range_end) = watcher.keys.to_request();
+        let mut events = Vec::new();
         let mut take = |mut event: Event, budget: &mut Budget| {
             if watcher.wants(&event) {
                 if watcher.prev_kv {

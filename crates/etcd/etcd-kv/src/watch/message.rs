@@ -133,7 +133,9 @@ impl WatchMessage {
     /// all but the last marked.
     pub(super) fn into_fragments(self, bytes_max: usize) -> Vec<Self> {
         let empty = Self::from(WatchResponse { fragment: true, ..self.response });
-        let (mut pieces, mut piece, base) = (Vec::new(), empty.clone(), empty.encoded_len());
+        let mut pieces = Vec::new();
+        let mut piece = empty.clone();
+        let base = empty.encoded_len();
         for part in self.parts {
             let bytes = part.bytes();
             if !piece.parts.is_empty() && base + piece.part_bytes + bytes >= bytes_max {
@@ -191,7 +193,8 @@ mod tests {
 
     #[test]
     fn one_event_is_encoded_as_prost_does() {
-        let (key, value) = (Bytes::from("key"), Bytes::from(vec![7; 200]));
+        let key = Bytes::from("key");
+        let value = Bytes::from(vec![7; 200]);
         let full =
             KeyValue { key, create_revision: 1, mod_revision: 300, version: 2, value, lease: -1 };
         let pairs = [None, Some(KeyValue::default()), Some(full)];

@@ -222,7 +222,8 @@ impl<T: Ord + Copy> RangeIndex<T> {
         keys: impl Iterator<Item = &'k [u8]>,
         mut found: impl FnMut(T),
     ) {
-        let (mut named, mut sorted) = (BTreeSet::new(), Vec::new());
+        let mut named = BTreeSet::new();
+        let mut sorted = Vec::new();
         for key in keys {
             if !self.ranges.is_empty() {
                 sorted.push(key);

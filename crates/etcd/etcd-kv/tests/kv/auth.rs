@@ -125,7 +125,8 @@ fn every_change_of_many_roles_holds_at_once_and_only_in_later_states() {
 
 /// The operation in every branch, up to three deep.
 fn wherever(operation: pb::RequestOp) -> Vec<pb::TxnRequest> {
-    let (mut level, mut all) = (vec![operation], Vec::new());
+    let mut level = vec![operation];
+    let mut all = Vec::new();
     for _ in 0..3 {
         let around = |inner: pb::RequestOp| {
             [

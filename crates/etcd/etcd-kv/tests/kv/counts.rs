@@ -79,7 +79,8 @@ proptest! {
         actions in vec((0..12, 0..40_u32, 1..40_u32, 0..3_i64), 1..120),
     ) {
         let limits = StoreLimits { count_span_steps, count_bytes_max, listed_deletions_max: 3, ..Default::default() };
-        let (mut world, mut under_way) = (World::with_limits(limits), Vec::new());
+        let mut world = World::with_limits(limits);
+        let mut under_way = Vec::new();
         for (what, low, more, small) in actions {
             match what {
                 0 => fill(&mut world, low..low + more),

@@ -28,7 +28,8 @@ fn replay(store: &mut Store, log: &[Vec<u8>]) -> String {
             Err(error) => error.to_string(),
         };
         let reader = store.reader();
-        let (revision, hash) = (reader.revision(), reader.hash().unwrap());
+        let revision = reader.revision();
+        let hash = reader.hash().unwrap();
         writeln!(story, "{index} revision={revision} hash={hash:08x} {outcome}").unwrap();
     }
     story

@@ -35,7 +35,8 @@ fn varied() -> World {
 
 #[test]
 fn keys_alone_are_those_of_the_events() {
-    let (world, mut found) = (varied(), Vec::new());
+    let world = varied();
+    let mut found = Vec::new();
     let mut visit = |id: ChangeId, key: &[u8], _| {
         found.push((id.revision, key.to_vec()));
         ControlFlow::Continue(())
@@ -103,7 +104,8 @@ fn carried_predecessor_is_the_pair_that_a_search_finds() {
         let reader = world.reader();
         for revision in &world.revisions {
             for (at, event) in revision.events.iter().enumerate() {
-                let (change, place) = (event.kv.as_ref().unwrap(), revision.predecessor(at));
+                let change = event.kv.as_ref().unwrap();
+                let place = revision.predecessor(at);
                 assert_eq!(place.is_some(), change.version != 1);
                 let searched = reader.key_before(&change.key, revision.revision).unwrap();
                 assert_eq!(searched.is_some(), place.is_some() && revision.revision > compacted);
@@ -120,6 +122,7 @@ fn carried_predecessor_is_read_without_a_search() {
         world.put("k", value);
     }
     // A search would find "2".
-    let (change, place) = (world.last_events()[0].kv.as_ref(), world.revisions[1].predecessor(0));
+    let change = world.last_events()[0].kv.as_ref();
+    let place = world.revisions[1].predecessor(0);
     assert_eq!(world.reader().previous(change.unwrap(), place).unwrap().unwrap().value, "1");
 }

@@ -275,7 +275,8 @@ fn a_reply_holds_no_more_than_it_may_and_the_change_is_the_same() {
         let entry = Committed { index, term: 1, command: Some(&many), reply_bytes_max };
         world.store.apply(&[entry], Durability::Relaxed).unwrap()
     };
-    let (cut, whole) = (apply(10_000), apply(200_000));
+    let cut = apply(10_000);
+    let whole = apply(200_000);
     assert!(matches!(cut.replies[..], [Ok(Reply::Cut(_))]));
     assert!((10_000..20_000).contains(&cut.made_bytes), "{}", cut.made_bytes);
     assert!(matches!(&whole.replies[..], [Ok(Reply::Txn(reply))] if reply.responses.len() == 101));

@@ -114,7 +114,8 @@ fn large_commands() -> [Command; 3] {
 }
 
 fn on(key: &str, end: &str, start_revision: i64) -> WatchCreateRequest {
-    let (key, range_end) = (bytes(key), bytes(end));
+    let key = bytes(key);
+    let range_end = bytes(end);
     WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() }
 }
 
@@ -124,7 +125,8 @@ fn drain(
     hub: &mut WatchHub,
     stream: &mut WatchStream,
 ) -> (Vec<WatchResponse>, usize) {
-    let (history, mut all) = (Counting(world.reader(), Cell::new(0)), Vec::new());
+    let history = Counting(world.reader(), Cell::new(0));
+    let mut all = Vec::new();
     for polls in 1..100_000 {
         stream.pull(hub);
         for message in stream.poll_messages(&history, usize::MAX).unwrap() {
@@ -142,7 +144,8 @@ fn drain(
 }
 
 fn expected(world: &World, request: &WatchCreateRequest, revision: i64) -> Vec<Event> {
-    let (reader, keys) = (world.reader(), KeyRange::new(&request.key, &request.range_end));
+    let reader = world.reader();
+    let keys = KeyRange::new(&request.key, &request.range_end);
     let mut events = reader.events(revision, 1, usize::MAX).unwrap()[0].events.clone();
     events.retain(|event| keys.contains(&event.kv.as_ref().unwrap().key));
     for event in &mut events {

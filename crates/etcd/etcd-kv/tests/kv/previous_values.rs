@@ -87,7 +87,8 @@ impl View for OnDisk<Arc<dyn View>> {
 fn swapped() -> (World, Arc<Mutex<Disk>>, i64) {
     let disk = Arc::<Mutex<Disk>>::default();
     let store = Store::open(Box::new(OnDisk(MemoryEngine::new(), Arc::clone(&disk)))).unwrap();
-    let (mut world, mut start) = (World { store, ..World::new() }, 0);
+    let mut world = World { store, ..World::new() };
+    let mut start = 0;
     for value in ["old", "new"] {
         start = world.revision() + 1;
         for key in (0..KEYS).map(|number| format!("k/{number}")) {
@@ -108,8 +109,10 @@ fn swapped() -> (World, Arc<Mutex<Disk>>, i64) {
 /// Watches the second round through `hub`, and returns the number of waits.
 fn waits(world: &World, disk: &Mutex<Disk>, mut hub: WatchHub, start_revision: i64) -> usize {
     *disk.lock().unwrap() = Disk::default();
-    let (mut stream, mut events) = (hub.open(), Vec::new());
-    let (key, range_end) = (bytes("k/"), bytes("k0"));
+    let mut stream = hub.open();
+    let mut events = Vec::new();
+    let key = bytes("k/");
+    let range_end = bytes("k0");
     let request =
         WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..<_>::default() };
     stream.create(&mut hub, &request);

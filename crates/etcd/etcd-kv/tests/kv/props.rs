@@ -52,7 +52,8 @@ fn lease() -> impl Strategy<Value = i64> {
 fn put() -> impl Strategy<Value = pb::PutRequest> {
     (key(), value(), lease(), any::<bool>(), 0..8).prop_map(
         |(key, value, lease, prev_kv, ignore)| {
-            let (ignore_value, ignore_lease) = (ignore == 0, ignore == 1);
+            let ignore_value = ignore == 0;
+            let ignore_lease = ignore == 1;
             let value = if ignore_value { Bytes::new() } else { value };
             let lease = if ignore_lease { 0 } else { lease };
             pb::PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }
@@ -231,7 +232,8 @@ proptest! {
         deletion_part_bytes in select(vec![1, 3, 1 << 20]),
     ) {
         let limits = StoreLimits { listed_deletions_max, count_span_steps, deletion_part_bytes, ..Default::default() };
-        let (mut world, mut model) = (World::with_limits(limits), Model::new());
+        let mut world = World::with_limits(limits);
+        let mut model = Model::new();
         for (step, ranges) in steps {
             world = take(world, &mut model, step);
             check(&world, &model, &ranges);
@@ -241,12 +243,14 @@ proptest! {
     /// However a log is cut into runs, the state, the replies and the events are the same.
     #[test]
     fn runs_do_not_matter(commands in vec(command(), 1..30), cuts in vec(1..6_usize, 30)) {
-        let (mut one_by_one, mut in_runs) = (World::new(), World::new());
+        let mut one_by_one = World::new();
+        let mut in_runs = World::new();
         let mut expected = Vec::new();
         for command in &commands {
             expected.push(one_by_one.apply(command));
         }
-        let (mut rest, mut replies) = (&commands[..], Vec::new());
+        let mut rest = &commands[..];
+        let mut replies = Vec::new();
         for cut in cuts.into_iter().chain([commands.len()]) {
             let (run, left) = rest.split_at(cut.min(rest.len()));
             replies.extend(in_runs.apply_run(run).replies);

@@ -120,12 +120,14 @@ fn rows(world: &World) -> Vec<[Vec<u8>; 2]> {
 #[test]
 fn purge_steps_are_bounded_in_bytes_and_a_long_purge_reads_few_values() {
     let engine = Unflushed::default();
-    let (read_bytes, mut world) = (Arc::clone(&engine.read_bytes), engine.into_world());
+    let read_bytes = Arc::clone(&engine.read_bytes);
+    let mut world = engine.into_world();
     for _ in 0..100 {
         world.put("large", &"v".repeat(100_000));
     }
     world.compact(world.revision()).unwrap();
-    let (mut has_more, steps) = (true, Budget::steps_for_bytes(500_000));
+    let mut has_more = true;
+    let steps = Budget::steps_for_bytes(500_000);
     while has_more {
         let before = world.store.purged_versions();
         has_more = world.store.purge_within(&mut Budget::new(steps)).unwrap();
@@ -138,7 +140,8 @@ fn purge_steps_are_bounded_in_bytes_and_a_long_purge_reads_few_values() {
 #[test]
 fn short_purge_does_not_read_a_large_index() {
     let engine = Unflushed::default();
-    let (read_bytes, mut world) = (Arc::clone(&engine.read_bytes), engine.into_world());
+    let read_bytes = Arc::clone(&engine.read_bytes);
+    let mut world = engine.into_world();
     for keys in [2_000, 20] {
         for key in 0..keys {
             world.put(&key.to_string(), "v");
@@ -154,7 +157,8 @@ fn short_purge_does_not_read_a_large_index() {
 #[test]
 fn first_sweep_after_a_restart_gives_up_on_a_large_index() {
     let engine = Unflushed::default();
-    let (read_bytes, mut world) = (Arc::clone(&engine.read_bytes), engine.into_world());
+    let read_bytes = Arc::clone(&engine.read_bytes);
+    let mut world = engine.into_world();
     for keys in [4_000, 20] {
         for key in 0..keys {
             world.put(&key.to_string(), "v");
@@ -174,7 +178,8 @@ proptest! {
     /// Byzantine-safe members sign the rows after each block.
     #[test]
     fn budgets_do_not_change_the_rows_after_a_number_of_changes(steps in vec((0..14_u8, 0..3_u8), 1..100)) {
-        let (mut sliced, mut whole) = (World::new(), World::new());
+        let mut sliced = World::new();
+        let mut whole = World::new();
         for (kind, number) in steps {
             let key = format!("k{number}");
             for world in [&mut sliced, &mut whole] {
@@ -187,7 +192,8 @@ proptest! {
             }
             if kind > 11 {
                 let mut changes = 2 + 4 * usize::from(number);
-                let (expected, mut has_more) = (whole.store.purge(changes).unwrap(), true);
+                let expected = whole.store.purge(changes).unwrap();
+                let mut has_more = true;
                 while has_more && changes > 0 {
                     let mut slice = Budget::new(30 * usize::from(kind - 12));
                     has_more = sliced.store.purge_changes(&mut changes, &mut slice).unwrap();
@@ -200,7 +206,8 @@ proptest! {
     /// An earlier release, which only walks, may take over at any step.
     #[test]
     fn any_mix_of_sweeps_and_walks_leaves_the_same_rows(steps in vec((0..20_u8, 0..3_u8), 1..150)) {
-        let (mut mixed, mut plain) = (Unflushed::default().into_world(), World::new());
+        let mut mixed = Unflushed::default().into_world();
+        let mut plain = World::new();
         for (kind, number) in steps {
             let key = format!("k\0{number}");
             for world in [&mut mixed, &mut plain] {

@@ -19,7 +19,8 @@ fn value(reader: &Reader, key: &str) -> Option<String> {
 
 #[test]
 fn each_reader_keeps_its_version() {
-    let (mut world, mut readers) = (World::new(), Vec::new());
+    let mut world = World::new();
+    let mut readers = Vec::new();
     for number in 0..4 {
         world.put("k", &number.to_string());
         readers.push(world.reader());
@@ -51,7 +52,8 @@ fn older_reader_neither_revives_nor_loses_a_key_that_was_deleted_and_purged() {
 
 #[test]
 fn snapshot_replaces_the_cache() {
-    let (mut world, mut other) = (World::new(), World::new());
+    let mut world = World::new();
+    let mut other = World::new();
     world.put("k", "mine");
     other.put("k", "other");
     let old = world.reader();
@@ -71,7 +73,8 @@ fn readers_on_other_threads_race_with_writes_and_evictions() {
         ..StoreLimits::default()
     };
     let mut world = World::with_limits(limits);
-    let (newest, is_done) = (Mutex::new(world.reader()), AtomicBool::new(false));
+    let newest = Mutex::new(world.reader());
+    let is_done = AtomicBool::new(false);
     let read = || {
         while !is_done.load(Relaxed) {
             let reader = newest.lock().unwrap().clone();

@@ -153,7 +153,8 @@ fn transactions_are_the_same_in_slices() {
         range_end: Bytes::from("l"),
         ..compare("k", CompareResult::Greater, TargetUnion::Version(version))
     };
-    let (holds, fails) = (over(0), over(5));
+    let holds = over(0);
+    let fails = over(5);
     let ops = || ranges().into_iter().map(op_get).collect::<Vec<_>>();
     for compares in [vec![], vec![holds.clone()], vec![holds, fails]] {
         let request = txn(compares, ops(), ops().split_off(3));
@@ -220,7 +221,8 @@ fn a_sorted_range_with_a_limit_keeps_few_keys_and_long_ones_spend_its_slices() {
     }
     let last = pb::RangeRequest { sort_order: 2, sort_target: 3, limit: 3, ..list("k", "l") };
     let mut range = world.reader().long_range(&last).unwrap();
-    let (mut kvs, mut held) = (Vec::new(), Vec::new());
+    let mut kvs = Vec::new();
+    let mut held = Vec::new();
     while range.advance(&mut Budget::new(20), &mut kvs).unwrap().is_none() {
         held.push(range.held_bytes() / 10_000);
     }

@@ -20,7 +20,8 @@ fn refused(refusal: StandbyRefusal) -> Result<(), RequestError> {
 }
 
 fn alarm(action: AlarmAction, member_id: u64) -> Command {
-    let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
+    let action = action.into();
+    let alarm = AlarmType::Corrupt.into();
     Command::Alarm(pb::AlarmRequest { action, member_id, alarm })
 }
 

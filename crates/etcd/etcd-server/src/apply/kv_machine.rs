@@ -473,7 +473,8 @@ impl KvMachine {
             return Ok(false);
         }
         let Shared { host, metrics, .. } = &*self.shared;
-        let (begun, before) = (host.clock.now(), self.store.purged_versions());
+        let begun = host.clock.now();
+        let before = self.store.purged_versions();
         self.purging = self.store.purge_within(&mut Budget::new(steps)).context("purge")?;
         let compacted = self.store.reader().compact_revision();
         if compacted > 0 {

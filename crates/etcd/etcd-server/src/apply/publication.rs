@@ -121,7 +121,8 @@ impl Publication {
             Self::Events(revisions) => offer(shared, ClientResult::Events(told(shared, revisions))),
             Self::Restored(revision) => offer(shared, ClientResult::Restored(revision)),
             Self::Leases(changes) => {
-                let (now, mut lessor) = (shared.host.clock.now(), shared.lessor.lock());
+                let now = shared.host.clock.now();
+                let mut lessor = shared.lessor.lock();
                 for change in &changes {
                     lessor.apply(now.0, change);
                 }

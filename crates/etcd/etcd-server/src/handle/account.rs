@@ -38,7 +38,8 @@ impl Handle {
 
     /// Resolves once clients see all that is applied now.
     pub(super) async fn await_certificate(&self) -> Result<(), ServerError> {
-        let (slot, clock) = (Slot::here(), &self.0.host.clock);
+        let slot = Slot::here();
+        let clock = &self.0.host.clock;
         self.0.certified.await_applied(Waiter::Task(Arc::clone(&slot)));
         let deadline = clock.now().after(nanoseconds(self.0.request_timeout()));
         clock.before(deadline, Wait(slot)).await.ok_or(ServerError::Timeout)?.map_err(server_error)

@@ -46,7 +46,8 @@ impl Handle {
 
     /// Whether a file of this member is known to be damaged, or an alarm says that its state is.
     pub fn is_damaged(&self) -> bool {
-        let (me, alarms) = (self.0.host.identity.me.0, self.reader().alarms().unwrap_or_default());
+        let me = self.0.host.identity.me.0;
+        let alarms = self.reader().alarms().unwrap_or_default();
         self.0.config.known_damage.is_some()
             || alarms.iter().any(|it| it.member_id == me && it.alarm() == AlarmType::Corrupt)
     }

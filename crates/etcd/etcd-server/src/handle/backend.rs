@@ -110,7 +110,8 @@ impl Backend for Handle {
         self.admit_command(command)?;
         self.check_room(command, 0)?;
         let _counted = GaugeGuard::new(&self.0.metrics.proposals_pending);
-        let (clock, mut begun) = (&self.0.host.clock, None);
+        let clock = &self.0.host.clock;
+        let mut begun = None;
         if let Some(delay) = self.write_delay() {
             let until = begun.insert(clock.now()).after(nanoseconds(delay));
             Box::pin(clock.sleep_until(until)).await;
@@ -154,7 +155,8 @@ impl Backend for Handle {
     fn status(&self) -> Status {
         let standing = &self.0.replica.status;
         let known = standing.leadership();
-        let (members, me) = (self.0.replica.members(), self.0.host.identity.me);
+        let members = self.0.replica.members();
+        let me = self.0.host.identity.me;
         // A joining member is a learner, even before it has the entry that says so.
         let is_joining = !members.contains(me) && !self.serves();
         let mut errors = self.0.replica.errors();
@@ -220,7 +222,8 @@ impl Backend for Handle {
 
     async fn move_leader_for(&self, caller: Option<&Caller>, to: u64) -> Result<(), ServerError> {
         let Shared { host, replica, config, .. } = &*self.0;
-        let (status, clock) = (&replica.status, &host.clock);
+        let status = &replica.status;
+        let clock = &host.clock;
         let to = NodeId(to);
         if status.leads().is_none() {
             return Err(ServerError::NotLeader);
@@ -302,7 +305,8 @@ impl Backend for Handle {
         let removes = matches!(change, MembersChange::Remove(_));
         let requester = Requester::Client(caller.cloned());
         let call = Call::Members(ForwardedChange { id, change, requester, relies_on });
-        let (clock, beats) = (&self.0.host.clock, self.0.config.heartbeat_interval * HEARD_WITHIN);
+        let clock = &self.0.host.clock;
+        let beats = self.0.config.heartbeat_interval * HEARD_WITHIN;
         let awaiting = removes.then(|| members::awaiting_vote(&self.0));
         let asked_at = clock.now();
         let mut answer = self.ask_leader(&call).await?;
@@ -492,7 +496,8 @@ impl Handle {
             self.check_room(command, admitted.kept_bytes())?;
         }
         let slot = Slot::here();
-        let (waiter, mut trace) = (Waiter::Task(Arc::clone(&slot)), None);
+        let waiter = Waiter::Task(Arc::clone(&slot));
+        let mut trace = None;
         let propose = || trace = self.0.propose_admitted(command, waiter, admitted);
         self.0.host.put_then_run_inline(propose);
         reply(Wait(slot).await)

@@ -141,7 +141,8 @@ impl Subsystem for KeySpace {
 impl Respondent for KeySpace {
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
         let Some(handle) = self.0.upgrade().map(Handle) else { return };
-        let (host, question) = (Arc::clone(&handle.0.host), question.to_vec());
+        let host = Arc::clone(&handle.0.host);
+        let question = question.to_vec();
         // Not on the connection's thread, which Raft's messages need.
         host.beside(Box::new(move |has_room| {
             let answer = || examination::answer_peer(&handle, &handle.0.metrics, &question);

@@ -108,7 +108,8 @@ impl Handle {
     /// it was lost. The first answer to any attempt counts, so a slower link still works.
     async fn ask_other(&self, leader: NodeId, call: &Call, deadline: Mono) -> Answer {
         let shared = &self.0;
-        let (slot, mut asked) = (Slot::here(), CallGuard::new(shared));
+        let slot = Slot::here();
+        let mut asked = CallGuard::new(shared);
         let mut answer = Wait(Arc::clone(&slot));
         while shared.replica.status.leader() == Some(leader) && shared.host.clock.now() < deadline {
             let ask = || shared.calls.ask(shared, leader, call, &slot, &mut asked);

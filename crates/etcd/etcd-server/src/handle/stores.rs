@@ -53,7 +53,8 @@ impl Handle {
     /// directory, and so keeps its store if the feature level allows.
     pub fn check_member_loss(&self, member: u64, is_rebuilt: bool) -> Result<(), ServerError> {
         let reader = self.0.state.reader.load();
-        let (table, level) = (reader.store_table()?, reader.feature_level()?);
+        let table = reader.store_table()?;
+        let level = reader.feature_level()?;
         if is_rebuilt && table.as_ref().is_some_and(|it| it.handover(level, member, 0).is_some()) {
             return Ok(());
         }
@@ -64,7 +65,8 @@ impl Handle {
     pub async fn remove_spare_member(&self, member: u64) -> Result<(), ServerError> {
         let relies_on = other_store_members(&self.reader(), &self.members(), member)?;
         self.check_member_loss(member, false)?;
-        let (root, change) = (Caller::certified(ROOT), MembersChange::Remove(member));
+        let root = Caller::certified(ROOT);
+        let change = MembersChange::Remove(member);
         self.change_members_relying_on(Some(&root), change, relies_on).await.map(drop)
     }
 

@@ -51,7 +51,8 @@ impl Handle {
     pub async fn add_hashes(&self, survey: &mut Survey) {
         let revision = self.0.state.reader.load().revision();
         for member in survey.members.iter().filter(|member| !NodeId(member.id).is_witness()) {
-            let (id, endpoint) = (NodeId(member.id), member.endpoint.clone());
+            let id = NodeId(member.id);
+            let endpoint = member.endpoint.clone();
             match call_once(&self.0, id, Call::Hash { revision }, HASH_TIMEOUT).await {
                 Some(Answer::Hash(hashed)) => survey.hashes.push(StateHash {
                     endpoint,

@@ -82,7 +82,8 @@ impl CorruptionMonitor {
         if !shared.readiness.has_caught_up() || shared.host.identity.me.is_witness() {
             return None;
         }
-        let (checks, now) = (shared.config.corruption_checks, shared.host.clock.now());
+        let checks = shared.config.corruption_checks;
+        let now = shared.host.clock.now();
         let newest = shared.state.reader.load().revision();
         if checks.at_start && !std::mem::replace(&mut self.has_checked_start, true) {
             return Some((Occasion::Start, newest));
@@ -150,7 +151,8 @@ impl Drop for Hashing {
 }
 
 async fn compare(shared: Arc<Shared>, occasion: Occasion, revision: i64) {
-    let (me, membership) = (shared.host.identity.me, shared.replica.members());
+    let me = shared.host.identity.me;
+    let membership = shared.replica.members();
     let members = membership.voters.union(&membership.learners).copied();
     let members: Vec<_> = members.filter(|member| !member.is_witness()).collect();
     let mut hashes = gather(&shared, &members, revision).await;
@@ -165,7 +167,8 @@ async fn compare(shared: Arc<Shared>, occasion: Occasion, revision: i64) {
             "found different hashes of the same history"
         );
         if occasion != Occasion::Start {
-            let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+            let action = AlarmAction::Activate.into();
+            let alarm = AlarmType::Corrupt.into();
             let request = AlarmRequest { action, member_id: member.0, alarm };
             shared.propose(&Command::Alarm(request), Scope::Anywhere, None);
         } else if member == me {
@@ -186,7 +189,8 @@ async fn gather(
     members: &[NodeId],
     revision: i64,
 ) -> BTreeMap<NodeId, HashKv> {
-    let (mut asked, mut answers) = (CallGuard::new(shared), Vec::new());
+    let mut asked = CallGuard::new(shared);
+    let mut answers = Vec::new();
     for member in members.iter().copied() {
         let slot = Slot::anywhere();
         answers.push((member, Wait(Arc::clone(&slot))));
@@ -196,7 +200,8 @@ async fn gather(
             shared.calls.ask(shared, member, &Call::Hash { revision }, &slot, &mut asked);
         }
     }
-    let (begun, mut hashes) = (shared.host.clock.now(), BTreeMap::new());
+    let begun = shared.host.clock.now();
+    let mut hashes = BTreeMap::new();
     for (member, mut answer) in answers {
         let in_time = poll_fn(|cx| {
             let polled = Pin::new(&mut answer).poll(cx);

@@ -63,7 +63,8 @@ pub(crate) async fn wait_until_idle(shared: &Shared) {
 
 /// Requests a rewrite and waits for it. The rewrite continues if the caller leaves.
 pub(crate) async fn run(shared: &Shared) -> Result<(), ServerError> {
-    let (number, clock) = (ask(shared), &shared.host.clock);
+    let number = ask(shared);
+    let clock = &shared.host.clock;
     loop {
         clock.sleep_until(clock.now().after(nanoseconds(LOOK_INTERVAL))).await;
         let (answered, failure) = shared.defragments.answered.lock().clone();
@@ -158,7 +159,8 @@ impl Defragmenter {
     }
 
     fn succeed(&mut self, shared: &Shared, begun: Mono, old_file_bytes: u64, after: SizeBytes) {
-        let (file_bytes, took) = (after.total, shared.host.clock.elapsed(begun));
+        let file_bytes = after.total;
+        let took = shared.host.clock.elapsed(begun);
         tracing::info!(old_file_bytes, file_bytes, ?took, "finished defragmenting directory");
         shared.metrics.defragment_seconds.observe(took);
         shared.state.sizes.total.store(file_bytes, Relaxed);
@@ -225,7 +227,8 @@ pub(crate) struct SpaceMonitor {
 impl SpaceMonitor {
     /// Requests a rewrite at once if `start_defragment_bytes` calls for one.
     pub(crate) fn start(shared: &Shared) -> Self {
-        let (sizes, threshold_bytes) = (&shared.state.sizes, shared.config.start_defragment_bytes);
+        let sizes = &shared.state.sizes;
+        let threshold_bytes = shared.config.start_defragment_bytes;
         let free_bytes = sizes.total.load(Relaxed).saturating_sub(sizes.live.load(Relaxed));
         if free_bytes < threshold_bytes {
             tracing::info!(free_bytes, threshold_bytes, "Skipping defragmentation");
@@ -237,7 +240,8 @@ impl SpaceMonitor {
 
     /// To be called at each tick.
     pub(crate) fn tick(&mut self, shared: &Shared) {
-        let (sizes, now) = (&shared.state.sizes, shared.host.clock.now());
+        let sizes = &shared.state.sizes;
+        let now = shared.host.clock.now();
         let is_sparse = sizes.total.load(Relaxed) >= SPARSE.0 * sizes.live.load(Relaxed) + SPARSE.1;
         self.sparse_since = (is_sparse && shared.config.defragments_unasked)
             .then(|| self.sparse_since.unwrap_or(now));

@@ -55,7 +55,8 @@ impl Migrator {
         match store.rewrite_into(migrate, step_bytes(shared))? {
             Rewritten::Partly { .. } => {}
             Rewritten::Wholly(old) => {
-                let (file_bytes, took) = (store.size()?.total, shared.host.clock.elapsed(begun));
+                let file_bytes = store.size()?.total;
+                let took = shared.host.clock.elapsed(begun);
                 tracing::info!(
                     file_bytes,
                     ?took,

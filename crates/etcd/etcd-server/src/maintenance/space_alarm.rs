@@ -56,7 +56,8 @@ pub(crate) fn tick(shared: &Arc<Shared>) {
         *alarm = SpaceAlarm::default();
         return;
     }
-    let (live_bytes, quota_bytes) = (shared.state.sizes.live.load(Relaxed), shared.quota_bytes());
+    let live_bytes = shared.state.sizes.live.load(Relaxed);
+    let quota_bytes = shared.quota_bytes();
     if is_nearly_full(live_bytes, quota_bytes) {
         (alarm.full_bytes, alarm.refused_at) = (Some(live_bytes), None);
         alarm.full_quota_bytes = quota_bytes;

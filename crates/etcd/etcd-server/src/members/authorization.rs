@@ -49,7 +49,8 @@ impl ForwardedChange {
             },
             Requester::Member(_) if !reader.auth().is_enabled() => self.make(shared, done),
             &Requester::Member(sender) => {
-                let (server, needed) = (Arc::clone(shared), shared.auth_index.observe(&reader));
+                let server = Arc::clone(shared);
+                let needed = shared.auth_index.observe(&reader);
                 let then = move |seen: Result<Inspection, Error>| {
                     let Ok(seen) = seen else { return done(Answer::TryAgain) };
                     if seen.peers.iter().any(|it| it.node == sender && it.match_index >= needed) {

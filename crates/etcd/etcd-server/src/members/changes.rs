@@ -71,7 +71,8 @@ pub(crate) fn make(
             if !has_room {
                 return finish(&plans, ChangeOutcome::TryAgain, done);
             }
-            let (list, membership) = (members::list(&plans), plans.replica.members());
+            let list = members::list(&plans);
+            let membership = plans.replica.members();
             let learners = Learners::count(&plans, &membership);
             // The change is made only from this membership, so no other removal can come between.
             let is_supported = asked.has_support_in(&membership);
@@ -172,7 +173,8 @@ fn execute(
     done: impl FnOnce(ChangeOutcome) + Send + 'static,
 ) {
     shared.changes_begun.fetch_add(1, SeqCst);
-    let (server, removed) = (Arc::clone(shared), plan.removed);
+    let server = Arc::clone(shared);
+    let removed = plan.removed;
     note(shared, term, from, plan, move |changed| {
         if let Some(old) = removed.filter(|_| changed == ChangeOutcome::Done) {
             members::note_removed(&server, old.0);
@@ -270,7 +272,9 @@ fn plan(
     let is_member = membership.contains(node);
     let mut target = membership.clone();
     let info = MemberInfo { id, ..MemberInfo::default() };
-    let (mut infos, mut gone, mut removed) = (Vec::new(), None, None);
+    let mut infos = Vec::new();
+    let mut gone = None;
+    let mut removed = None;
     let mut requirement = Requirement::default();
     match change {
         // A retry after the answer was lost.

@@ -54,7 +54,8 @@ pub(crate) fn begin(
         return done(shared, Err(Failure::Aborted));
     }
     let Inspection { term, commit, applied, .. } = *seen;
-    let (began, done) = (shared.host.clock.now(), Box::new(done));
+    let began = shared.host.clock.now();
+    let done = Box::new(done);
     let id = shared.calls.next_id();
     checks.insert(id, Check { requirement, term, commit, applied, began, healthy, done });
     drop(checks);
@@ -133,7 +134,8 @@ pub(crate) fn take_reply(
 fn advance(shared: &Arc<Shared>, id: u64) {
     let checks = shared.health_checks.running.lock();
     let Some(check) = checks.get(&id) else { return };
-    let (requirement, term) = (check.requirement.clone(), check.term);
+    let requirement = check.requirement.clone();
+    let term = check.term;
     let mut hopeful: BTreeSet<NodeId> = check.healthy.keys().copied().collect();
     let age = shared.host.clock.elapsed(check.began);
     drop(checks);

@@ -63,7 +63,8 @@ impl MemberListing {
         let is_added = |one: &Member| one.id == me.0 && one.name.is_empty();
         let others = self.members.iter().filter(|one| !is_added(one) && !one.is_learner);
         let other = |member: &Member| {
-            let (id, peer_urls) = (NodeId(member.id), member.peer_ur_ls.clone());
+            let id = NodeId(member.id);
+            let peer_urls = member.peer_ur_ls.clone();
             (id, MemberConfig { id, name: member.name.clone(), peer_urls })
         };
         Identity { cluster_id: self.cluster_id, me, members: others.map(other).collect() }
@@ -76,7 +77,8 @@ pub(crate) fn roster(shared: &Shared) -> Vec<u8> {
     let command_version =
         shared.state.reader.load().feature_level().unwrap_or(COMMAND_VERSION).into();
     let applied = shared.state.reader.load().applied().index;
-    let (members, told_by) = (list(shared), shared.host.identity.me.0);
+    let members = list(shared);
+    let told_by = shared.host.identity.me.0;
     let has_started = |one: &Member| {
         !one.client_ur_ls.is_empty() || shared.host.knows_any_directory(NodeId(one.id))
     };
@@ -114,7 +116,8 @@ pub fn join_by(
     let named = config.initial_cluster.iter().filter(|(name, _)| !name.is_empty());
     let told: Vec<_> =
         named.map(|(name, urls)| (name.as_str(), &urls[..])).chain(nameless).collect();
-    let (mut taken, mut own) = (BTreeSet::new(), None);
+    let mut taken = BTreeSet::new();
+    let mut own = None;
     for (name, urls) in &told {
         let Some(member) = find(members, urls, &same)? else {
             if *name == config.name {
@@ -235,7 +238,8 @@ mod tests {
     fn founder_starts_late_only_if_no_quorum_can_have_met_it() {
         let told = |told_by: u64, never_met: &[u64]| {
             let members = (1..=5).map(|id| Member { name: format!("m{id}"), ..member(id, false) });
-            let (members, never_met) = (members.collect(), never_met.to_vec());
+            let members = members.collect();
+            let never_met = never_met.to_vec();
             MemberListing { members, told_by, never_met, ..MemberListing::default() }
                 .encode_to_vec()
         };

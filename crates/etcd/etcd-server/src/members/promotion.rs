@@ -19,7 +19,8 @@ pub(crate) async fn await_votes(shared: &Shared, mut awaiting: BTreeSet<NodeId>)
     let listed = super::list(shared);
     awaiting.retain(|node| listed.iter().any(|it| it.id == node.0 && !it.client_ur_ls.is_empty()));
     let clock = &shared.host.clock;
-    let (began, patience) = (clock.now(), shared.config.election_timeout + TICK * PROMOTION_TICKS);
+    let began = clock.now();
+    let patience = shared.config.election_timeout + TICK * PROMOTION_TICKS;
     while !shared.replica.members().learners.is_disjoint(&awaiting)
         && clock.elapsed(began) < patience
     {

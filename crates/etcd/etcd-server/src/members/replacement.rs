@@ -79,7 +79,8 @@ pub fn fate_by(
     }
     let roster = MemberListing::newest(rosters)?;
     let found = addresses(&roster.members).into_values().collect();
-    let (me, new) = (identity.me, replacement_id(identity.me, *directory));
+    let me = identity.me;
+    let new = replacement_id(identity.me, *directory);
     let by_id: BTreeMap<u64, &Member> = roster.members.iter().map(|one| (one.id, one)).collect();
     if let Some(new) = by_id.get(&new.0) {
         // A member publishes its name when it starts.
@@ -100,7 +101,8 @@ pub fn fate_by(
     let voters: Vec<_> = roster.members.iter().filter(|one| !one.is_learner).collect();
     let there = voters.iter().filter(|one| one.id != me.0 && answers.contains(&one.id)).count();
     let stuck = if !same_urls(&listed.peer_ur_ls, peer_urls, same) {
-        let (theirs, ours) = (listed.peer_ur_ls.join(","), peer_urls.join(","));
+        let theirs = listed.peer_ur_ls.join(",");
+        let ours = peer_urls.join(",");
         Some(format!(
             "the other members list it at {theirs}, but this process is started for {ours:?}: is the directory a copy?"
         ))
@@ -116,7 +118,8 @@ pub fn fate_by(
 /// Takes a damaged member's request to be replaced. Only the leader acts on it; the [member
 /// list](MemberListing) shows the outcome.
 pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: DirectoryId) {
-    let (members, new) = (shared.replica.members(), replacement_id(damaged, directory));
+    let members = shared.replica.members();
+    let new = replacement_id(damaged, directory);
     let is_wanted = members.contains(damaged) && !members.contains(new);
     // This member is running, so the request comes from a copy of its directory.
     let is_own = damaged == shared.host.identity.me;
@@ -157,7 +160,8 @@ pub(crate) fn replace(shared: &Arc<Shared>, damaged: NodeId, directory: Director
         };
         tracing::warn!(member, new_member, outcome, "a member with damaged files is replaced");
     };
-    let (change, requester) = (MembersChange::Replace(damaged.0), Requester::Member(damaged));
+    let change = MembersChange::Replace(damaged.0);
+    let requester = Requester::Member(damaged);
     changes::make(shared, ForwardedChange { id: new.0, change, requester, relies_on }, then);
 }
 
@@ -169,7 +173,8 @@ fn prepare(
     new: NodeId,
 ) -> Result<(Option<StoreChange>, Vec<u64>), ServerError> {
     let reader = shared.state.reader.load();
-    let (table, level) = (reader.store_table()?, reader.feature_level()?);
+    let table = reader.store_table()?;
+    let level = reader.feature_level()?;
     let handover = table.as_ref().and_then(|table| table.handover(level, old.0, new.0));
     let relies_on = other_store_members(&reader, &list(shared), old.0)?;
     if handover.is_none() {
@@ -200,7 +205,8 @@ mod tests {
 
     #[test]
     fn a_damaged_member_looks_before_it_asks() {
-        let (me, directory) = (NodeId(1), DirectoryId(5));
+        let me = NodeId(1);
+        let directory = DirectoryId(5);
         let identity = Identity { cluster_id: 9, me, members: BTreeMap::new() };
         let remains = RecoveredIdentity { identity, directory };
         let own = ["http://m1:2380".to_owned()];
@@ -211,7 +217,8 @@ mod tests {
             };
             why
         };
-        let (here, there) = (roster(9, &[1, 2, 3], 72), roster(9, &[1, 2, 3], 73));
+        let here = roster(9, &[1, 2, 3], 72);
+        let there = roster(9, &[1, 2, 3], 73);
         assert_eq!(judge(&own, &[here.clone(), there]), ReplacementStatus::Replaceable);
         assert!(stuck(&own, std::slice::from_ref(&here)).starts_with("1 of 3 voters answer"));
         let elsewhere = ["http://copy:2380".to_owned()];

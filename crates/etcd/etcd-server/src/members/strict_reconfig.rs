@@ -16,7 +16,8 @@ const STEADY_AFTER: Duration = Duration::from_millis(4_500);
 /// Refuses a change after which the steadily connected voters would be no majority, counting a new
 /// member as a voter.
 pub(crate) fn check(shared: &Shared, change: &MembersChange) -> Result<(), MembersError> {
-    let (voters, me) = (shared.replica.members().voters, shared.host.identity.me);
+    let voters = shared.replica.members().voters;
+    let me = shared.host.identity.me;
     if !shared.config.changes_need_connections || voters.len() == 1 {
         return Ok(());
     }

@@ -106,7 +106,8 @@ fn put_change(change: &MembersChange, out: &mut BytesMut) {
     let (kind, request) = match change {
         MembersChange::Add { peer_urls, is_learner, is_witness } => {
             let peer_ur_ls = peer_urls.clone();
-            let (is_learner, is_witness) = (*is_learner, *is_witness);
+            let is_learner = *is_learner;
+            let is_witness = *is_witness;
             (1, MemberAddRequest { peer_ur_ls, is_learner, is_witness }.encode_to_vec())
         }
         MembersChange::Remove(_) => (CHANGE_REMOVE, Vec::new()),

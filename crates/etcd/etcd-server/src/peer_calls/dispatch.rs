@@ -163,7 +163,8 @@ pub(crate) fn take_request(shared: &Arc<Shared>, from: NodeId, id: u64, body: &[
         tracing::warn!(from = format!("{:x}", from.0), id, "unknown peer call");
         return;
     };
-    let (server, is_frequent) = (Arc::clone(shared), call.is_frequent());
+    let server = Arc::clone(shared);
+    let is_frequent = call.is_frequent();
     call.serve(shared, move |answer| {
         // If the reply is lost, the caller retries.
         send(&server, from, PeerMessage::ServiceReply { id, body: answer.encode() }, is_frequent);
@@ -208,7 +209,8 @@ pub(crate) async fn call_once(
     call: Call,
     timeout: Duration,
 ) -> Option<Answer> {
-    let (slot, mut asked) = (Slot::here(), CallGuard::new(shared));
+    let slot = Slot::here();
+    let mut asked = CallGuard::new(shared);
     if member == shared.host.identity.me {
         let slot = Arc::clone(&slot);
         call.serve(shared, move |answer| slot.fill(answer, &mut WakeBatch::default()));
@@ -229,7 +231,8 @@ mod tests {
     fn calls_that_wait_to_be_served_take_bounded_room() {
         let mut cluster = testing::Cluster::new(1, &ServerConfig::default());
         cluster.leader();
-        let (handle, (answer, answers)) = (cluster.handle(0), std::sync::mpsc::channel());
+        let handle = cluster.handle(0);
+        let (answer, answers) = std::sync::mpsc::channel();
         let call = Call::Renew { ids: vec![0; SERVED_BYTES_MAX / 8 / 2].into() };
         cluster.wait(quorate_etcd_api::backend::Backend::lease_time_to_live(&handle, 1)).unwrap();
         assert_eq!(handle.0.calls.served_bytes.load(Relaxed), 0);

@@ -124,9 +124,11 @@ mod tests {
     /// The slot for an answer must not leak when the client stops waiting.
     #[test]
     fn a_call_is_forgotten_with_its_client() {
-        let (vfs, now) = (Arc::default(), Arc::default());
+        let vfs = Arc::default();
+        let now = Arc::default();
         let server = testing::started(&vfs, &now, ServerConfig::default());
-        let (shared, slot) = (&*server.handle.0, Slot::here());
+        let shared = &*server.handle.0;
+        let slot = Slot::here();
         shared.calls.waiting.lock().insert(3, (NodeId(1), slot));
         let asked = CallGuard { shared, ids: vec![3] };
         assert_eq!(shared.calls.len(), 1);

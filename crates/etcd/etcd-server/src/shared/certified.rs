@@ -139,7 +139,8 @@ pub(crate) fn offer(shared: &Shared, result: ClientResult) {
 
 /// Delivers the results up to the entry at `index`, or up to an earlier call's if that is higher.
 pub(crate) fn certify(shared: &Shared, index: u64) {
-    let (gate, mut woken) = (&shared.certified, WakeBatch::default());
+    let gate = &shared.certified;
+    let mut woken = WakeBatch::default();
     let _delivering = gate.delivering.lock();
     loop {
         let mut queue = gate.queue.lock();

@@ -69,7 +69,8 @@ pub(crate) fn get(shared: &Shared) -> Option<i64> {
 
 /// Starts the counting job if requested. The apply side calls it with its newest state.
 pub(crate) fn begin_if_wanted(shared: &Arc<Shared>, reader: Reader) {
-    let (mut count, revision) = (shared.keys.0.lock(), reader.revision());
+    let mut count = shared.keys.0.lock();
+    let revision = reader.revision();
     if *count != KeyCount::Wanted {
         return;
     }

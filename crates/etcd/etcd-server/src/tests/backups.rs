@@ -42,7 +42,8 @@ fn backup(key: u8) -> (Database, HashKv) {
 
 fn snapshot(cluster: &Cluster) -> (Database, HashKv) {
     let chunks = cluster.handle(0).snapshot().unwrap().chunks;
-    let (vfs, path) = (MemoryVfs::new(), Path::new("backup"));
+    let vfs = MemoryVfs::new();
+    let path = Path::new("backup");
     vfs.put(path, &chunks.flat_map(|chunk| chunk.unwrap().0).collect::<Vec<u8>>());
     (Database::open(&vfs, path).unwrap(), hash(cluster, 0))
 }
@@ -76,7 +77,8 @@ fn three_are_restored_and_a_fourth_gets_the_data() {
     }
     put(&mut cluster, 2);
     let leader = cluster.leader();
-    let (handle, peer_urls) = (cluster.handle(leader), vec!["http://m3:2380".to_owned()]);
+    let handle = cluster.handle(leader);
+    let peer_urls = vec!["http://m3:2380".to_owned()];
     let add = MembersChange::Add { peer_urls, is_learner: false, is_witness: false };
     cluster.wait(handle.change_members(add)).unwrap();
     let new = cluster.join(leader);
@@ -155,7 +157,9 @@ fn members_restored_at_different_levels_are_of_different_clusters() {
 
 #[test]
 fn a_bump_compacts_and_shows_no_key_and_no_member_is_restored_over() {
-    let (disk, config, (backup, _)) = (MemoryVfs::new(), small(), backup(1));
+    let disk = MemoryVfs::new();
+    let config = small();
+    let (backup, _) = backup(1);
     restored(&disk, &config, &backup, u64::MAX).unwrap_err();
     restored(&disk, &config, &backup, 100).unwrap();
     assert!(restored(&disk, &config, &backup, 0).unwrap_err().to_string().contains("not empty"));
@@ -168,7 +172,8 @@ fn a_bump_compacts_and_shows_no_key_and_no_member_is_restored_over() {
 
 #[test]
 fn a_power_cut_at_any_call_of_a_restore_leaves_nothing_a_refusal_or_the_member() {
-    let (config, (backup, expected)) = (small(), backup(1));
+    let config = small();
+    let (backup, expected) = backup(1);
     for (call, style) in sweep(0.., 13).zip(CrashStyle::ALL.into_iter().cycle()) {
         let disk = MemoryVfs::new();
         disk.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
@@ -204,7 +209,8 @@ fn a_member_that_was_killed_is_exported_with_what_only_its_log_has() {
     let member = StoppedMember::open(&disk, &config.data_dir).unwrap();
     let mut told = Vec::new();
     let store = member.newest(Box::new(MemoryEngine::new()), &mut |it| told.push(it)).unwrap();
-    let (first, last) = (told[0], told[told.len() - 1]);
+    let first = told[0];
+    let last = told[told.len() - 1];
     assert_eq!((first.stage, last.stage), (Stage::Copy, Stage::Replay));
     assert!(last.done == last.total && last.total >= 4, "{told:?}");
     assert_eq!(store.reader().hash_kv(0).unwrap(), hash(&cluster, 0));
@@ -214,7 +220,8 @@ fn a_member_that_was_killed_is_exported_with_what_only_its_log_has() {
 
 #[test]
 fn a_restore_leaves_the_space_alarm_behind_and_no_other() {
-    let (mut cluster, disk) = (Cluster::new(1, &small()), MemoryVfs::new());
+    let mut cluster = Cluster::new(1, &small());
+    let disk = MemoryVfs::new();
     cluster.leader();
     for alarm in [AlarmType::Nospace, AlarmType::Corrupt].map(i32::from) {
         let raise = AlarmRequest { action: AlarmAction::Activate.into(), member_id: 7, alarm };
@@ -227,7 +234,8 @@ fn a_restore_leaves_the_space_alarm_behind_and_no_other() {
 
 #[test]
 fn a_bump_ends_the_tokens_from_after_the_backup() {
-    let ((mut cluster, _), disk) = (super::auth::guarded(), MemoryVfs::new());
+    let (mut cluster, _) = super::auth::guarded();
+    let disk = MemoryVfs::new();
     cluster.run_until(|cluster| cluster.handle(0).reader().auth().is_enabled());
     restored(&disk, &small(), &snapshot(&cluster).0, 100).unwrap();
     let reader = started(&disk).unwrap().handle.reader();
@@ -323,7 +331,8 @@ fn forced_cluster_bumps_once_and_later_members_agree() {
 }
 
 fn count_keys(reader: &quorate_etcd_kv::Reader) -> i64 {
-    let (key, range_end) = ("\0".into(), "\0".into());
+    let key = "\0".into();
+    let range_end = "\0".into();
     reader.range(&RangeRequest { key, range_end, ..RangeRequest::default() }).unwrap().count
 }
 

@@ -59,9 +59,11 @@ fn leader_refuses_changes_that_a_stale_follower_lets_through() {
     cluster.hung.insert(follower);
     cluster.propose(leader, &AuthChange::Enable(true).into()).unwrap();
     cluster.propose(leader, &AuthChange::UserDelete("ann".into()).into()).unwrap();
-    let (stale, before) = (cluster.handle(follower), cluster.handle(leader).members());
+    let stale = cluster.handle(follower);
+    let before = cluster.handle(leader).members();
     assert!(!stale.reader().auth().is_enabled());
-    let (victim, peer_urls) = (id(&cluster, (leader + 2) % 3), vec!["http://x:1".to_owned()]);
+    let victim = id(&cluster, (leader + 2) % 3);
+    let peer_urls = vec!["http://x:1".to_owned()];
     let changes = [
         MembersChange::Add { peer_urls: peer_urls.clone(), is_learner: true, is_witness: false },
         MembersChange::Remove(victim),
@@ -111,7 +113,8 @@ fn delete_ann_during<T>(
 #[test]
 fn change_of_members_checks_its_caller_after_the_health_check() {
     let (mut cluster, leader, _) = with_administrators();
-    let (handle, ann) = (cluster.handle(leader), Caller::certified("ann"));
+    let handle = cluster.handle(leader);
+    let ann = Caller::certified("ann");
     let peer_urls = vec!["http://m3:2380".to_owned()];
     let add = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
     let added = cluster.wait(handle.change_members(add)).unwrap();
@@ -127,7 +130,8 @@ fn change_of_members_checks_its_caller_after_the_health_check() {
 #[test]
 fn move_leader_checks_its_caller_after_the_health_check() {
     let (mut cluster, leader, follower) = with_administrators();
-    let (handle, ann) = (cluster.handle(leader), Caller::certified("ann"));
+    let handle = cluster.handle(leader);
+    let ann = Caller::certified("ann");
     let transfer = handle.move_leader_for(Some(&ann), id(&cluster, follower));
     let outcome = delete_ann_during(&mut cluster, leader, follower, transfer);
     assert_eq!(denial(outcome), AuthError::UserNotFound);
@@ -162,14 +166,16 @@ fn release_0_1_3_is_recognized_and_gets_its_own_message() {
     let (mut cluster, leader, follower) = with_administrators();
     let older = RaftResponse { build: "0.1.0".into(), ..RaftResponse::default() };
     assert_eq!(checks_callers(Answer::Inspected(older.encode_to_vec().into())), Some(false));
-    let (asking, asked) = (cluster.handle(follower), cluster.handle(leader).membership().me);
+    let asking = cluster.handle(follower);
+    let asked = cluster.handle(leader).membership().me;
     let timeout = asking.0.config.election_timeout;
     let answer = cluster.wait(call_once(&asking.0, asked, Call::Inspect, timeout)).unwrap();
     assert_eq!(checks_callers(answer.clone()), Some(true));
     let Answer::Inspected(encoded) = answer else { panic!("{answer:?}") };
     assert_eq!(RaftResponse::decode(encoded).unwrap().leader, asked.0);
 
-    let (change, requester) = (MembersChange::Remove(7), Requester::Member(asked));
+    let change = MembersChange::Remove(7);
+    let requester = Requester::Member(asked);
     let call = Call::Members(ForwardedChange { id: 7, change, requester, relies_on: Vec::new() });
     assert_eq!(call.encode(), Bytes::from_static(&[3, 7, 0, 0, 0, 0, 0, 0, 0, 2]));
 }
@@ -178,7 +184,8 @@ fn release_0_1_3_is_recognized_and_gets_its_own_message() {
 fn deleted_administrator_is_refused_at_a_member_that_missed_the_deletion() {
     let (mut cluster, leader, follower) = with_administrators();
     cluster.propose(leader, &AuthChange::Enable(true).into()).unwrap();
-    let (stale, ann) = (cluster.handle(follower), Caller::certified("ann"));
+    let stale = cluster.handle(follower);
+    let ann = Caller::certified("ann");
     cluster.run_until(|_| stale.reader().auth().is_enabled());
     cluster.wait(stale.confirm_root(Some(&ann))).unwrap();
     cluster.cut.insert(follower);

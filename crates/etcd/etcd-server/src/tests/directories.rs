@@ -29,7 +29,8 @@ fn config() -> ServerConfig {
 }
 
 fn put(key: &'static str, value: &'static str, lease: i64) -> Command {
-    let (key, value) = (key.into(), value.into());
+    let key = key.into();
+    let value = value.into();
     Command::Put(PutRequest { key, value, lease, ..PutRequest::default() })
 }
 
@@ -62,7 +63,8 @@ fn written(level: u8) -> MemoryVfs {
 }
 
 fn write(version: &str, level: u8) {
-    let (vfs, data_dir) = (written(level), config().data_dir);
+    let vfs = written(level);
+    let data_dir = config().data_dir;
     for (path, _) in vfs.files() {
         let kept = fixture(version).join(path.strip_prefix(&data_dir).unwrap());
         fs::create_dir_all(kept.parent().unwrap()).unwrap();
@@ -100,7 +102,8 @@ fn a_directory_of_every_version_is_served_again() {
         assert_eq!((reader.revision(), reader.compact_revision()), (7, 4), "{version}");
         assert_eq!(reader.feature_level().unwrap(), level, "{version}");
         let values = |revision| {
-            let (key, range_end) = ("a".into(), "z".into());
+            let key = "a".into();
+            let range_end = "z".into();
             let all = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
             let kvs = reader.range(&all).unwrap().kvs;
             let told = kvs.iter().map(|kv| (kv.key.clone(), kv.value.clone(), kv.lease));

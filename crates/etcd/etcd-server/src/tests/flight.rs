@@ -25,7 +25,8 @@ fn steps_of(vfs: &MemoryVfs, end: &str) -> u64 {
 
 #[test]
 fn a_recording_is_kept_when_it_is_asked_for() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let mut server = testing::started(&vfs, &now, ServerConfig::default());
     for _ in 0..5 {
         server.turn().unwrap();
@@ -38,7 +39,8 @@ fn a_recording_is_kept_when_it_is_asked_for() {
 
 #[test]
 fn a_recording_is_kept_when_the_disk_fails() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let mut server = testing::started(&vfs, &now, ServerConfig::default());
     vfs.set_faults(Faults { fail_sync: Some(0), ..Faults::default() });
     server.turn().unwrap();
@@ -48,7 +50,8 @@ fn a_recording_is_kept_when_the_disk_fails() {
 
 #[test]
 fn a_recording_is_kept_when_the_raft_side_panics() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let mut server = testing::started(&vfs, &now, ServerConfig::default());
     server.turn().unwrap();
     let outcome = catch_unwind(AssertUnwindSafe(move || {

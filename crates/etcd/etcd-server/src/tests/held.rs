@@ -17,7 +17,8 @@ use crate::testing;
 /// What is held shows while it is held, and is gone with its answer.
 #[test]
 fn a_proposal_is_held_until_it_is_answered() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let mut server = testing::started(&vfs, &now, ServerConfig::default());
     let held = |server: &Started| {
         let all = [server.handle.held(), held_by_raft(&server.raft), held_by_apply(&server.apply)]

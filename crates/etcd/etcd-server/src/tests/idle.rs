@@ -66,7 +66,8 @@ fn heartbeats_end_no_idleness_and_a_write_ends_every_members() {
 #[test]
 fn calls_and_the_transports_events_end_idleness() {
     let (mut cluster, _) = idle_cluster(&ServerConfig::default());
-    let (handle, peer) = (cluster.handle(0), cluster.handle(1).membership().me);
+    let handle = cluster.handle(0);
+    let peer = cluster.handle(1).membership().me;
     let front = Front::new(handle.clone(), Settings::default(), Arc::default());
     let events: [&dyn Fn(&mut Cluster); 6] = [
         &|cluster| cluster.wait(front.ready()).unwrap(),
@@ -89,7 +90,8 @@ fn lease_expires_on_time_after_a_rest() {
     // They end at different points between two runs of the resting tasks.
     for ttl in [19, 22] {
         cluster.propose(leader, &Command::LeaseGrant(LeaseGrantRequest { id: 7, ttl })).unwrap();
-        let (granted_ms, handle) = (cluster.now_ms(), cluster.handle(leader));
+        let granted_ms = cluster.now_ms();
+        let handle = cluster.handle(leader);
         cluster.run_until(all_idle);
         cluster.run_until(|_| handle.reader().lease(7).unwrap().is_none());
         let lasted_ms = cluster.now_ms() - granted_ms;
@@ -120,7 +122,8 @@ fn member_that_catches_up_is_never_idle() {
 #[test]
 fn leader_stays_awake_for_a_learner_that_awaits_its_vote() {
     let (mut cluster, leader) = idle_cluster(&ServerConfig::default());
-    let (handle, peer_urls) = (cluster.handle(leader), vec!["http://m3:2380".to_owned()]);
+    let handle = cluster.handle(leader);
+    let peer_urls = vec!["http://m3:2380".to_owned()];
     let add = MembersChange::Add { peer_urls, is_learner: false, is_witness: false };
     let id = cluster.wait(handle.change_members(add)).unwrap();
     assert!(handle.awaiting_vote().contains(&NodeId(id)));
@@ -131,7 +134,8 @@ fn leader_stays_awake_for_a_learner_that_awaits_its_vote() {
 #[test]
 fn member_with_a_space_alarm_is_never_idle() {
     let (mut cluster, leader) = idle_cluster(&ServerConfig::default());
-    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+    let action = AlarmAction::Activate.into();
+    let alarm = AlarmType::Nospace.into();
     cluster.propose(leader, &Command::Alarm(AlarmRequest { action, alarm, member_id: 1 })).unwrap();
     assert_never_idle(&mut cluster, leader);
 }

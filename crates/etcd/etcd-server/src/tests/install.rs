@@ -86,7 +86,8 @@ fn a_reader_outlives_the_state_that_a_snapshot_replaces() {
 #[test]
 fn snapshot_without_room_is_a_finding_until_it_is_installed() {
     let (mut cluster, _, follower) = one_behind(200_000);
-    let (disk, capacity_bytes) = (cluster.copy_disk(follower), 1 << 40);
+    let disk = cluster.copy_disk(follower);
+    let capacity_bytes = 1 << 40;
     disk.set_faults(Faults { capacity_bytes: Some(capacity_bytes), ..Faults::default() });
     cluster.put_back(follower, disk);
     let handle = cluster.handle(follower);

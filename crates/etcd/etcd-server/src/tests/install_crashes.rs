@@ -51,7 +51,8 @@ fn peers() -> (NodeId, NodeId) {
 
 /// The entry that a leader of `term` put at `index`.
 fn entry(term: u64, index: u64) -> Entry {
-    let (key, value) = (Bytes::from(format!("k{index}")), Bytes::from(format!("of term {term}")));
+    let key = Bytes::from(format!("k{index}"));
+    let value = Bytes::from(format!("of term {term}"));
     let mut payload = BytesMut::new();
     Envelope::begin(NodeId(term), index, &mut payload);
     let put = PutRequest { key, value, ..PutRequest::default() };
@@ -99,7 +100,8 @@ fn snapshot_messages() -> Vec<PeerMessage> {
 }
 
 fn append(term: u64, prev: EntryId, entries: Vec<Entry>, commit: u64) -> PeerMessage {
-    let (term, commit) = (Term(term), Index(commit));
+    let term = Term(term);
+    let commit = Index(commit);
     let message = Message::AppendEntries { term, prev, entries, commit, round: 0 };
     PeerMessage::Raft { group: SYSTEM_GROUP, message }
 }

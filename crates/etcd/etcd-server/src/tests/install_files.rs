@@ -24,7 +24,8 @@ const CAPACITY_BYTES: u64 = 1 << 40;
 fn put(cluster: &mut Cluster, keys: Range<u8>, value_bytes: usize) {
     let leader = cluster.leader();
     for key in keys {
-        let (key, value) = (vec![key].into(), vec![key; value_bytes].into());
+        let value = vec![key; value_bytes].into();
+        let key = vec![key].into();
         let request = PutRequest { key, value, lease: LEASE, ..PutRequest::default() };
         cluster.propose(leader, &Command::Put(request)).unwrap();
     }
@@ -65,8 +66,10 @@ fn keep_free(cluster: &Cluster, number: usize, bytes: u64) {
 
 /// Runs until the member has the leader's state. Returns whether it got table files.
 fn catch_up(cluster: &mut Cluster, number: usize) -> bool {
-    let (leader, got_files) = (cluster.leader(), Cell::new(false));
-    let (own, other) = (cluster.handle(number), cluster.handle(leader));
+    let leader = cluster.leader();
+    let got_files = Cell::new(false);
+    let own = cluster.handle(number);
+    let other = cluster.handle(leader);
     cluster.run_until(|cluster| {
         got_files.set(got_files.get() || has_file(cluster, number, ".table.incoming"));
         own.reader().applied() == other.reader().applied()
@@ -144,7 +147,8 @@ fn damaged_table_is_reported_by_the_sender_and_reaches_no_joiner() {
     let (path, size_bytes) = tables.max_by_key(|(_, size_bytes)| *size_bytes).unwrap();
     // Behind the pairs of the first chunk.
     cluster.disk(0).flip(&path, size_bytes - 100_000, 1);
-    let (joiner, sender) = (join(&mut cluster), cluster.handle(0));
+    let joiner = join(&mut cluster);
+    let sender = cluster.handle(0);
     cluster.run_until(|_| sender.reader().damage().is_some());
     let damage = sender.reader().damage().unwrap().to_string();
     assert!(damage.contains(&format!("{}: corrupt", path.display())), "{damage}");
@@ -186,7 +190,8 @@ fn open_watch_gets_the_events_in_installed_files_or_their_compaction() {
         let leader = cluster.leader();
         let behind = (leader + 1) % 3;
         let front = Front::new(cluster.handle(behind), Settings::default(), Arc::default());
-        let (key, range_end) = (vec![5].into(), vec![7].into());
+        let key = vec![5].into();
+        let range_end = vec![7].into();
         let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());

@@ -43,7 +43,8 @@ fn late_answer_to_an_earlier_process_is_dropped() {
     let follower = (leader + 1) % 3;
     grant(&mut cluster, follower, 100);
     let leader = cluster.handle(leader).membership().me;
-    let (shared, mut late) = (Arc::clone(&cluster.handle(follower).0), Vec::new());
+    let shared = Arc::clone(&cluster.handle(follower).0);
+    let mut late = Vec::new();
     let used = shared.calls.next_id();
     for id in used.saturating_sub(100)..used + 100 {
         late.push(PeerMessage::ServiceReply { id, body: Answer::TryAgain.encode() });
@@ -52,7 +53,8 @@ fn late_answer_to_an_earlier_process_is_dropped() {
     cluster.crash(follower);
 
     let handle = cluster.handle(follower);
-    let (slot, mut asked) = (Slot::anywhere(), CallGuard::new(&handle.0));
+    let slot = Slot::anywhere();
+    let mut asked = CallGuard::new(&handle.0);
     handle.0.calls.ask(&handle.0, leader, &Call::TimeToLive { id: LEASE }, &slot, &mut asked);
     for reply in late {
         handle.take_peer_message(leader, reply);

@@ -44,9 +44,12 @@ fn noting<T: 'static>(answers: &Answers) -> Waiter<T> {
 /// timeout.
 #[test]
 fn clients_are_answered_in_time_while_a_write_hangs() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let mut server = leader(&vfs, &now);
-    let (puts, reads, inspections) = (Answers::default(), Answers::default(), Answers::default());
+    let puts = Answers::default();
+    let reads = Answers::default();
+    let inspections = Answers::default();
     let shared = Arc::clone(&server.handle.0);
     for key in 0..3_u8 {
         let put = PutRequest { key: vec![key].into(), ..PutRequest::default() };
@@ -76,7 +79,8 @@ fn clients_are_answered_in_time_while_a_write_hangs() {
 /// as well.
 #[test]
 fn clients_are_answered_in_time_while_the_state_machine_hangs() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let mut server = leader(&vfs, &now);
     let before = server.handle.0.replica.status.commit();
     let puts = Answers::default();
@@ -97,7 +101,8 @@ fn clients_are_answered_in_time_while_the_state_machine_hangs() {
 /// What the Raft side decides while a batch is under way is one batch more, and not one each.
 #[test]
 fn what_gathers_during_a_write_is_the_next_one() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let mut server = leader(&vfs, &now);
     let before = server.handle.0.replica.status.commit();
     let syncs = vfs.counts().syncs;
@@ -116,9 +121,11 @@ fn what_gathers_during_a_write_is_the_next_one() {
 /// The queue is never drained: clients are refused at once, and memory does not grow.
 #[test]
 fn a_raft_side_that_stands_still_takes_no_more_than_its_queue_holds() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let server = leader(&vfs, &now);
-    let (answers, shared) = (Answers::default(), Arc::clone(&server.handle.0));
+    let answers = Answers::default();
+    let shared = Arc::clone(&server.handle.0);
     let value = bytes::Bytes::from(vec![0; 1 << 20]);
     for _ in 0..100 {
         let put = PutRequest { value: value.clone(), ..PutRequest::default() };

@@ -121,8 +121,8 @@ fn a_damaged_member_is_replaced_and_its_process_goes_on() {
     let victim = (leader + 1) % 3;
     put(&mut cluster, leader, 1);
     cluster.pass_ms(1_000);
-    let (old, peer_info) =
-        (NodeId(id(&cluster, victim)), cluster.members[victim].handle.peer_info());
+    let old = NodeId(id(&cluster, victim));
+    let peer_info = cluster.members[victim].handle.peer_info();
     let directory = peer_info.directory;
     assert_eq!(cluster.members[leader].handle.admits(old, peer_info), Admission::Admitted);
     cluster.cut.insert(victim);
@@ -178,7 +178,8 @@ fn unstarted_member_blocks_no_promotion() {
 fn what_would_do_harm_or_makes_no_sense_is_refused() {
     let mut cluster = Cluster::new(3, &ServerConfig::default());
     let leader = cluster.leader();
-    let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let one = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let mut refusal = |asked: MembersChange| change(&mut cluster, one, asked).unwrap_err();
     let add = |url: &str, is_learner| MembersChange::Add {
         peer_urls: vec![url.into()],
@@ -201,7 +202,8 @@ fn what_would_do_harm_or_makes_no_sense_is_refused() {
     );
     assert_eq!(refusal(MembersChange::Remove(7)), MembersError::NotFound);
     assert_eq!(refusal(MembersChange::Promote(7)), MembersError::NotFound);
-    let (one_id, other_id) = (id(&cluster, one), id(&cluster, other));
+    let one_id = id(&cluster, one);
+    let other_id = id(&cluster, other);
     let mut refusal = |asked: MembersChange| change(&mut cluster, one, asked).unwrap_err();
     assert_eq!(refusal(MembersChange::Promote(one_id)), MembersError::NotLearner);
     let update = MembersChange::Update { id: one_id, peer_urls: urls("m2") };
@@ -260,7 +262,8 @@ fn a_witness_keeps_a_cluster_of_two_going() {
     let third = cluster.join_as(first, "w");
     assert!(witness.is_witness() && cluster.handle(third).is_witness());
     cluster.run_until(|cluster| membership(cluster, first).voters.contains(&witness));
-    let (through, direct) = (cluster.handle(first), cluster.handle(third));
+    let through = cluster.handle(first);
+    let direct = cluster.handle(third);
     cluster.wait(async move {
         let told = through.raft_of_witness(witness.0).await.unwrap();
         assert_eq!(told.incarnation, direct.raft().await.unwrap().incarnation);
@@ -281,7 +284,8 @@ fn a_witness_keeps_a_cluster_of_two_going() {
         cluster.cut.remove(&gone);
         cluster.run_until(|cluster| cluster.handle(gone).reader().applied().index >= applied);
     }
-    let (all, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(&[0]));
+    let all = Bytes::from_static(&[0]);
+    let range_end = Bytes::from_static(&[0]);
     let request = RangeRequest { key: all, range_end, ..RangeRequest::default() };
     let count = |number: usize| cluster.handle(number).reader().range(&request).unwrap().count;
     assert_eq!([0, 1, third].map(count), [i64::from(key), i64::from(key), 0]);

@@ -39,7 +39,8 @@ fn put(cluster: &mut Cluster, keys: std::ops::Range<u8>, bytes: usize) {
 
 /// Deletes the keys from `first` to before `end`, and their history.
 fn forget(cluster: &mut Cluster, first: u8, end: u8) {
-    let (key, range_end) = (vec![first].into(), vec![end].into());
+    let key = vec![first].into();
+    let range_end = vec![end].into();
     let delete = DeleteRangeRequest { key, range_end, prev_kv: false };
     cluster.propose(0, &Command::DeleteRange(delete)).unwrap();
     cluster.propose(0, &Command::Put(request(255, 1))).unwrap();
@@ -139,7 +140,8 @@ fn a_start_that_finds_level_four_in_redb_migrates() {
     limit_room(&mut cluster, 0);
     raise(&mut cluster, 4);
     cluster.pass_ms(6_000);
-    let (hash, disk) = (cluster.handle(0).reader().hash().unwrap(), cluster.copy_disk(0));
+    let hash = cluster.handle(0).reader().hash().unwrap();
+    let disk = cluster.copy_disk(0);
     assert!(!is_migrated(&cluster, 0));
     cluster.put_back(0, disk);
     cluster.pass_ms(100);
@@ -214,8 +216,10 @@ fn defragmenting_table_files_gives_space_back_under_writes() {
 fn a_stopped_member_in_table_files_is_exported_and_defragmented() {
     let mut cluster = with_one_dead_value();
     put(&mut cluster, 7..9, 10);
-    let (hash, disk) = (cluster.handle(0).reader().hash_kv(0).unwrap(), cluster.copy_disk(0));
-    let (vfs, files) = (Arc::new(disk.clone()) as Arc<dyn Vfs>, disk.files());
+    let hash = cluster.handle(0).reader().hash_kv(0).unwrap();
+    let disk = cluster.copy_disk(0);
+    let vfs = Arc::new(disk.clone()) as Arc<dyn Vfs>;
+    let files = disk.files();
     let stopped = StoppedMember::open_read_only(&vfs, &config().data_dir).unwrap();
     let store = stopped.newest(Box::new(MemoryEngine::new()), &mut |_| {}).unwrap();
     assert_eq!((store.reader().hash_kv(0).unwrap(), disk.files()), (hash, files));
@@ -277,7 +281,8 @@ fn the_quota_counts_live_bytes_of_table_files() {
 #[test]
 fn writes_are_delayed_while_jobs_fall_behind() {
     let mut cluster = migrated(&config());
-    let (handle, mut delays) = (cluster.handle(0), Vec::new());
+    let handle = cluster.handle(0);
+    let mut delays = Vec::new();
     cluster.holds_jobs = true;
     for key in 0..200 {
         put(&mut cluster, key..key + 1, 2_000);
@@ -286,7 +291,8 @@ fn writes_are_delayed_while_jobs_fall_behind() {
     assert!(delays.iter().any(|delay| *delay < Duration::from_millis(10)), "{delays:?}");
     assert_eq!(delays.iter().max(), Some(&Duration::from_millis(50)));
     let front = Arc::new(Front::new(cluster.handle(0), Settings::default(), Arc::default()));
-    let (delay, begun_ms) = (write_delay(&handle.0).unwrap(), cluster.now_ms());
+    let delay = write_delay(&handle.0).unwrap();
+    let begun_ms = cluster.now_ms();
     cluster.wait(kv::put(&front, request(1, 1))).unwrap();
     assert!(Duration::from_millis(cluster.now_ms() - begun_ms) >= delay);
     cluster.holds_jobs = false;

@@ -61,7 +61,8 @@ fn settle(server: &mut Started) -> anyhow::Result<()> {
 }
 
 fn run() -> Ran {
-    let (vfs, root) = (RecordingVfs::new(), tempfile::tempdir().unwrap());
+    let vfs = RecordingVfs::new();
+    let root = tempfile::tempdir().unwrap();
     let mut acknowledged = Vec::new();
     for keys in [0..KEYS, KEYS..2 * KEYS] {
         let (mut server, _) = boot(Arc::new(vfs.clone()), root.path()).unwrap();
@@ -115,7 +116,8 @@ fn a_power_cut_after_any_call_loses_nothing_acknowledged() {
 #[test]
 fn a_forgotten_sync_of_any_directory_is_noticed() {
     let ran = run();
-    let (root, data) = (ran.root.path().to_owned(), data_dir(ran.root.path()));
+    let root = ran.root.path().to_owned();
+    let data = data_dir(ran.root.path());
     let dirs =
         [root.clone(), root.join("made"), data.clone(), data.join("wal"), data.join("state")];
     for dir in dirs {

@@ -50,7 +50,8 @@ fn compactions_of_a_large_state_are_hashed_only_for_a_leader_that_compares_them(
     };
     assert!(is_hashed(&mut cluster));
     for key in 0..34 {
-        let (key, value) = (vec![key].into(), vec![7; 1 << 19].into());
+        let key = vec![key].into();
+        let value = vec![7; 1 << 19].into();
         let request = PutRequest { key, value, ..PutRequest::default() };
         cluster.propose(0, &Command::Put(request)).unwrap();
     }

@@ -119,7 +119,8 @@ fn ask(server: &Started, call: Call) -> Answers {
 /// seconds, which would stop heartbeats.
 #[test]
 fn renewal_waits_for_the_lessor_off_the_raft_thread_and_reconfirms() {
-    let (now, jobs) = (Arc::new(AtomicU64::new(1)), Arc::default());
+    let now = Arc::new(AtomicU64::new(1));
+    let jobs = Arc::default();
     let mut server = lessor(&now, &jobs);
     let shared = Arc::clone(&server.handle.0);
     jobs.begin();
@@ -141,7 +142,8 @@ fn renewal_waits_for_the_lessor_off_the_raft_thread_and_reconfirms() {
 /// How long a lease was granted is read from the state, which may be on the disk only.
 #[test]
 fn lease_time_is_read_off_the_raft_thread() {
-    let (now, jobs) = (Arc::new(AtomicU64::new(1)), Arc::default());
+    let now = Arc::new(AtomicU64::new(1));
+    let jobs = Arc::default();
     let mut server = lessor(&now, &jobs);
     jobs.begin();
     let question = ask(&server, Call::TimeToLive { id: 7 });
@@ -156,7 +158,8 @@ fn lease_time_is_read_off_the_raft_thread() {
 /// member waited for its next sign of life).
 #[test]
 fn room_in_a_full_apply_queue_is_heard_of_at_once() {
-    let (vfs, now) = (Arc::new(MemoryVfs::new()), Arc::new(AtomicU64::new(1)));
+    let vfs = Arc::new(MemoryVfs::new());
+    let now = Arc::new(AtomicU64::new(1));
     let config = ServerConfig { apply_bytes_max: Some(1), ..ServerConfig::default() };
     let mut server = testing::started(&vfs, &now, config);
     pass_until(&mut server, &now, |server| server.handle.serves());

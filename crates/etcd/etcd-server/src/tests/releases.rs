@@ -79,7 +79,8 @@ fn hash_line(reader: &Reader) -> String {
 fn assert_whole(reader: &Reader, release: &str, hash_file: &str) {
     assert_eq!(hash_line(reader), fs::read_to_string(fixture(release, hash_file)).unwrap());
     let values = |revision| {
-        let (key, range_end) = ("a".into(), "z".into());
+        let key = "a".into();
+        let range_end = "z".into();
         let all = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
         reader.range(&all).unwrap().kvs.into_iter().map(|kv| kv.value).collect::<Vec<_>>()
     };
@@ -143,7 +144,8 @@ fn three_members_of_each_release_restart_together_and_grow() {
         cluster.crash_all();
         put(&mut cluster);
         let leader = cluster.leader();
-        let (handle, peer_urls) = (cluster.handle(leader), vec!["http://m3:2380".to_owned()]);
+        let handle = cluster.handle(leader);
+        let peer_urls = vec!["http://m3:2380".to_owned()];
         let add = MembersChange::Add { peer_urls, is_learner: true, is_witness: false };
         cluster.pass_ms(6_000);
         cluster.wait(handle.change_members(add)).unwrap();
@@ -155,7 +157,8 @@ fn three_members_of_each_release_restart_together_and_grow() {
 
 #[test]
 fn a_migration_survives_a_power_cut_at_any_call() {
-    let (before, mut reads) = (disk(FIRST, "lone"), 0);
+    let before = disk(FIRST, "lone");
+    let mut reads = 0;
     for call in 0_u64.. {
         let disk = before.crashed_copy(CrashStyle::KeepAll, 0);
         disk.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
@@ -233,7 +236,8 @@ fn an_export_changes_nothing_and_a_defragmentation_loses_nothing() {
 }
 
 fn open_backup(content: &[u8]) -> anyhow::Result<Database> {
-    let (vfs, path) = (MemoryVfs::new(), Path::new("backup.db"));
+    let vfs = MemoryVfs::new();
+    let path = Path::new("backup.db");
     vfs.put(path, content);
     Ok(Database::open_backup(&vfs, path)?)
 }
@@ -245,7 +249,8 @@ fn a_backup_of_each_release_is_restored() {
         let status = backup.status().unwrap();
         assert_eq!((status.revision, status.total_key), (19, 3), "{release}");
         let restored = |bump_revisions| {
-            let (disk, identity) = (MemoryVfs::new(), identity(&config()).unwrap());
+            let disk = MemoryVfs::new();
+            let identity = identity(&config()).unwrap();
             let member = NewMember { bump_revisions, ..NewMember::new(identity) };
             let load = |engine| backup.load(engine);
             restore(&shared(&disk), &config().data_dir, member, load, &mut |_| {}).unwrap();
@@ -275,7 +280,8 @@ fn an_unknown_version_is_no_damage() {
         (segment, &[12], 9),
         ("state/state", &[7, 4_103, 8_199, 12_295], 9),
     ] {
-        let (disk, path) = (disk(SECOND, "lone"), config().data_dir.join(name));
+        let disk = disk(SECOND, "lone");
+        let path = config().data_dir.join(name);
         let mut content = disk.content(&path).unwrap();
         for offset in offsets {
             content[*offset] = version;

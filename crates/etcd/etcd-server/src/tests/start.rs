@@ -94,7 +94,8 @@ fn member_that_serves_is_listed_with_its_client_urls() {
 fn no_part_of_a_directory_speaks_for_the_whole() {
     let config = ServerConfig { wal_segment_bytes: Some(1 << 20), ..ServerConfig::default() };
     let mut cluster = Cluster::new(3, &config);
-    let (one, two) = (cluster.handle(0), cluster.handle(1));
+    let one = cluster.handle(0);
+    let two = cluster.handle(1);
     assert_eq!(one.admits(two.membership().me, two.peer_info()), Admission::Admitted);
     // The log is empty, then it holds entries, then the state does as well.
     for waits_ms in [300, 6_000, 0] {

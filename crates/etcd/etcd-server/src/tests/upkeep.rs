@@ -51,7 +51,8 @@ fn is_out_of_space(cluster: &Cluster) -> bool {
 fn the_space_alarm_goes_when_room_was_made_and_one_raised_by_hand_stays() {
     let config = ServerConfig { quota_backend_bytes: 100_000, ..ServerConfig::default() };
     let mut cluster = filled(3, &config, 10, 10_000);
-    let (handle, nothing) = (cluster.handle(0), async { Err::<Admitted, _>(ServerError::Stopped) });
+    let handle = cluster.handle(0);
+    let nothing = async { Err::<Admitted, _>(ServerError::Stopped) };
     cluster.wait(handle.propose(&put(1, 1), nothing)).unwrap_err();
     cluster.run_until(is_out_of_space);
     cluster.crash(0);
@@ -60,7 +61,8 @@ fn the_space_alarm_goes_when_room_was_made_and_one_raised_by_hand_stays() {
     make_room(&mut cluster, 6);
     cluster.run_until(|cluster| !is_out_of_space(cluster));
     cluster.pass_ms(400);
-    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+    let action = AlarmAction::Activate.into();
+    let alarm = AlarmType::Nospace.into();
     let by_hand = AlarmRequest { action, alarm, member_id: handle.identity().member_id };
     cluster.propose(0, &Command::Alarm(by_hand)).unwrap();
     make_room(&mut cluster, 2);
@@ -74,7 +76,8 @@ fn defragmenting_gives_space_back_under_writes_and_readers() {
     let mut cluster = filled(2, &at_level(3), 200, 60_000);
     make_room(&mut cluster, 20);
     let handle = cluster.handle(0);
-    let (old, before) = (handle.reader(), handle.status().file_bytes);
+    let old = handle.reader();
+    let before = handle.status().file_bytes;
     let old_hash = old.hash().unwrap();
     let write = |cluster: &mut Cluster| drop(cluster.propose(1, &put(3, 10)).unwrap());
     cluster.wait_while(handle.defragment(), write).unwrap();
@@ -95,7 +98,8 @@ fn metric_shows_defragmentation_progress() {
 }
 
 fn assert_progress_is_shown(mut cluster: Cluster) {
-    let (handle, mut told) = (cluster.handle(0), Vec::new());
+    let handle = cluster.handle(0);
+    let mut told = Vec::new();
     let copied_bytes = &handle.0.raft_metrics.defragment_copied_bytes;
     cluster.wait_while(handle.defragment(), |_| told.push(copied_bytes.get())).unwrap();
     told.retain(|bytes| *bytes > 0);
@@ -167,7 +171,8 @@ fn a_member_that_starts_with_another_history_ends() {
 
 #[test]
 fn a_member_with_another_history_gets_the_alarm() {
-    let (second, never) = (Duration::from_secs(1), CorruptionChecks::default());
+    let second = Duration::from_secs(1);
+    let never = CorruptionChecks::default();
     for checks in [
         CorruptionChecks { history_interval: second, ..never },
         CorruptionChecks { compaction_interval: second, ..never },
@@ -224,7 +229,8 @@ fn a_member_that_lacks_a_revision_gets_the_alarm() {
 fn by_etcds_rule_members_change_only_behind_steady_connections() {
     let config = ServerConfig { changes_need_connections: true, ..ServerConfig::default() };
     let mut cluster = filled(3, &config, 1, 1);
-    let (handle, others) = (cluster.handle(0), [1, 2].map(|it| cluster.handle(it).membership().me));
+    let handle = cluster.handle(0);
+    let others = [1, 2].map(|it| cluster.handle(it).membership().me);
     for peer in others {
         handle.peer_connected(peer);
     }

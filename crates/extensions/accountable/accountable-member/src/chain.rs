@@ -70,8 +70,8 @@ impl HashChain for Chain {
             return AccountRecords::default();
         }
         let me = self.me();
-        let (mut changes, mut replies) =
-            (output.accountable.iter().peekable(), output.replies.iter());
+        let mut changes = output.accountable.iter().peekable();
+        let mut replies = output.replies.iter();
         let mut revision = output.revisions.first().map_or(i64::MAX, |first| first.revision - 1);
         for (index, entry) in run.iter().take_while(|(index, _)| index.0 <= applied.index) {
             let term = entry.meta.term.0;

@@ -95,7 +95,8 @@ impl Auditor {
 
     fn compare(&mut self, signed: &SignedStatement) -> bool {
         let Ok(holder) = self.keyring.verify(signed) else { return false };
-        let (body, name) = (&signed.body, holder.name);
+        let body = &signed.body;
+        let name = holder.name;
         let signer = (holder.cluster, name.clone(), body.by);
         if self.ledgers.get(&signer).is_some_and(|ledger| ledger.holds(body)) {
             return true;

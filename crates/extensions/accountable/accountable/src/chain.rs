@@ -72,7 +72,8 @@ impl ChainHead {
     pub fn append(&mut self, term: u64, kind: EntryKind, content: &[u8]) -> ChainLink {
         let at = LogPosition { term, index: self.last.index.saturating_add(1) };
         let digest = entry_digest(at, kind, content);
-        let (hash, changes_members) = (follow(self.hash, &[digest]), kind == EntryKind::Membership);
+        let hash = follow(self.hash, &[digest]);
+        let changes_members = kind == EntryKind::Membership;
         let link = ChainLink { term, digest, hash, changes_members, write: None };
         self.advance(&link);
         link
@@ -212,7 +213,8 @@ impl ChainWindow {
 
     /// The digests of the entries after `after`, up to `last`.
     pub(crate) fn digests(&self, after: u64, last: u64) -> Option<Vec<ChainHash>> {
-        let (from, to) = (self.offset(after)?, self.offset(last)?);
+        let from = self.offset(after)?;
+        let to = self.offset(last)?;
         (from <= to).then(|| self.links.range(from..to).map(|link| link.digest).collect())
     }
 

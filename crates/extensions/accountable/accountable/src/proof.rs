@@ -65,7 +65,8 @@ impl Misdeed {
     }
 
     fn of(one: &StatementBody, other: &StatementBody) -> Option<Self> {
-        let (me, is_same_term) = (one.by.member, one.term == other.term);
+        let me = one.by.member;
+        let is_same_term = one.term == other.term;
         let found = match (one.claim.plain(), other.claim.plain()) {
             (Vote { candidate, last, .. }, Vote { candidate: rival, last: stated, .. })
                 if is_same_term =>
@@ -90,7 +91,8 @@ impl Misdeed {
             _ => None,
         };
         found.or_else(|| {
-            let ((at, hash), (other_at, other_hash)) = (one.attests()?, other.attests()?);
+            let (at, hash) = one.attests()?;
+            let (other_at, other_hash) = other.attests()?;
             if at.index == other_at.index {
                 return ((at, hash) != (other_at, other_hash)).then_some(Self::RewrittenEntry);
             }
@@ -150,7 +152,8 @@ impl MisdeedProof {
         }
         let [one, other] = &self.statements;
         let keys = [keyring.verify(one)?, keyring.verify(other)?];
-        let (one, other) = (&one.body, &other.body);
+        let one = &one.body;
+        let other = &other.body;
         if !keys[0].is_same_member(&keys[1]) || one.by != other.by {
             return Err(EvidenceError::DifferentSigners);
         }
@@ -182,7 +185,8 @@ fn forked(
     hash: ChainHash,
     digests: &[ChainHash],
 ) -> Option<Misdeed> {
-    let ((from, signed), (to, end)) = (earlier.attests()?, later.attests()?);
+    let (from, signed) = earlier.attests()?;
+    let (to, end) = later.attests()?;
     let is_one_term = earlier.is_batch() && later.is_batch() && from.term == to.term;
     let spans = to.index.checked_sub(from.index) == Some(digests.len() as u64);
     let is_promised = later.claim.since().is_some_and(|since| since < from.index);

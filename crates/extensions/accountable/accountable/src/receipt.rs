@@ -48,7 +48,8 @@ impl WriteReceipt {
         let end =
             (self.at.index.checked_add(self.digests.len() as u64), follow(own, &self.digests));
         let first = self.statements.first().ok_or(EvidenceError::Malformed("receipt"))?;
-        let (cluster, mut names) = (keyring.verify(first)?.cluster, SortedMap::new());
+        let cluster = keyring.verify(first)?.cluster;
+        let mut names = SortedMap::new();
         for signed in &self.statements {
             let holder = keyring.verify(signed)?;
             let attests = signed.body.attests().map(|(at, hash)| (Some(at.index), hash));

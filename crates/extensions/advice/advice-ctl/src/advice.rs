@@ -103,7 +103,9 @@ pub(crate) async fn recovery(session: &Session, verb: RecoveryVerb) -> Result<()
 /// Tries every member, and fails if one was not reached.
 async fn set_mode(session: &Session, family: &str, mode: AdviceMode) -> Result<(), CliError> {
     let listed = session.unary(&MemberListRequest { linearizable: false }).await?;
-    let (order, mut done, mut outcome) = (AdviceCall::Mode(family.into(), mode), vec![], Ok(()));
+    let order = AdviceCall::Mode(family.into(), mode);
+    let mut done = vec![];
+    let mut outcome = Ok(());
     for member in &listed.members {
         match call(session, Some(member.id), &order).await {
             Ok(answer) => done.push(plain(&answer.member)),

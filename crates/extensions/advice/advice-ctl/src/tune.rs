@@ -46,7 +46,8 @@ pub(crate) async fn run(session: &Session, verb: TuneVerb) -> Result<(), CliErro
         }
         TuneVerb::Reset => command(session, &["reset"]).await?,
         TuneVerb::Run { budget, objective, block } => {
-            let (budget, block) = (budget.as_secs(), block.as_secs());
+            let budget = budget.as_secs();
+            let block = block.as_secs();
             TuningPlan::new(&objective, budget, block).map_err(|why| coded(1, why))?;
             let mut signals = StopSignals::listen().map_err(anyhow::Error::from)?;
             let start = ["start", &objective, &budget.to_string(), &block.to_string()];
@@ -89,7 +90,8 @@ fn is_reverted(error: &CliError) -> bool {
 async fn follow<F: Future<Output = Result<FamilyReport, CliError>>>(
     mut poll: impl FnMut() -> F,
 ) -> Result<FamilyReport, CliError> {
-    let (mut shown, mut failed) = (String::new(), 0);
+    let mut shown = String::new();
+    let mut failed = 0;
     loop {
         match poll().await {
             Ok(report) if phase(&report) != "under way" => return Ok(report),

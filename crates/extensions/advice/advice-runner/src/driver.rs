@@ -116,7 +116,8 @@ impl Driver {
         let (mut own, write_latency) =
             self.counters.advance(&this, &self.metrics, self.data_dir.as_path());
         self.hear_peers(&own, |_| true).await;
-        let (now_ms, mut adviser) = (this.now_ms(), this.adviser.lock());
+        let now_ms = this.now_ms();
+        let mut adviser = this.adviser.lock();
         adviser.complete(now_ms, &mut own);
         let output = adviser.tick(now_ms, self.observe(&own, write_latency));
         // Before the action begins, so that a next leader knows of it.
@@ -178,8 +179,9 @@ impl Driver {
 
     fn observe(&self, own: &Vitals, write_latency: LatencyBuckets) -> ObservedCluster {
         let handle = &self.this.handle;
-        let (me, status, awaiting) =
-            (handle.identity().member_id, handle.status(), handle.awaiting_vote());
+        let me = handle.identity().member_id;
+        let status = handle.status();
+        let awaiting = handle.awaiting_vote();
         let members = handle.members().into_iter().map(|member| MemberView {
             id: member.id,
             name: member.name,
@@ -192,7 +194,9 @@ impl Driver {
                 self.heard.get(&member.id).map(|(_, vitals)| vitals.clone())
             },
         });
-        let (leader, term, members) = (status.leader, status.raft_term, members.collect());
+        let leader = status.leader;
+        let term = status.raft_term;
+        let members = members.collect();
         ObservedCluster { me, leader, term, members, write_latency }
     }
 

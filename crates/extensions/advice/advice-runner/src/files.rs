@@ -125,8 +125,8 @@ mod tests {
         let dir = home.path().join("advice");
         let (sender, task) =
             writer(&Runtime::system(), Arc::new(RealVfs), dir.clone(), Arc::default()).unwrap();
-        let (mut history, sample) =
-            (SeriesHistory::default(), SeriesSample::default().with(Series::Writes, 7.0));
+        let mut history = SeriesHistory::default();
+        let sample = SeriesSample::default().with(Series::Writes, 7.0);
         for (offset, row) in (0..=10).flat_map(|second| history.record(second * 1000, &sample)) {
             sender.blocking_send(FileWrite::Row(offset, row)).unwrap();
         }

@@ -103,12 +103,13 @@ impl Counters {
         let handle = &adviser.handle;
         let earlier = std::mem::replace(self, Self::read(adviser, metrics));
         let seconds = self.at.since(earlier.at).as_secs_f64().max(1e-3);
-        let (reads, writes) =
-            (self.reads.since(&earlier.reads), self.writes.since(&earlier.writes));
-        let (fsyncs, batches) =
-            (self.fsyncs.since(&earlier.fsyncs), self.batches.since(&earlier.batches));
-        let (status, host, links) =
-            (handle.status(), handle.host(), links(metrics, &earlier.sent, seconds));
+        let reads = self.reads.since(&earlier.reads);
+        let writes = self.writes.since(&earlier.writes);
+        let fsyncs = self.fsyncs.since(&earlier.fsyncs);
+        let batches = self.batches.since(&earlier.batches);
+        let status = handle.status();
+        let host = handle.host();
+        let links = links(metrics, &earlier.sent, seconds);
         let hangs_for =
             host.log_busy_for().map(|it| it.as_secs_f64()).filter(|it| *it >= HANGS_FROM);
         let known = links.iter().filter(|link| link.is_connected && link.round_trip > 0.0);

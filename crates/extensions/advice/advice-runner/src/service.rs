@@ -184,7 +184,8 @@ impl AdviceService for MemberAdviser {
     fn call(self: Arc<Self>, request: AdviceRequest, may_change: bool) -> JsonAnswer {
         Box::pin(async move {
             let call = parse(&request.call, may_change)?;
-            let (me, is_read) = (self.handle.identity().member_id, !may_change);
+            let me = self.handle.identity().member_id;
+            let is_read = !may_change;
             let question = PeerQuestion::Call(call);
             let named = Some(request.member).filter(|member| *member != 0);
             let member = named.or(self.handle.status().leader).unwrap_or(me);
@@ -238,7 +239,8 @@ pub(crate) async fn ask(
 ) -> Result<Bytes, String> {
     let patience = if matches!(question, PeerQuestion::Vitals) { 800 } else { 2000 };
     let json = serde_json::to_vec(question).map_err(|error| error.to_string())?;
-    let (body, patience) = ([&[0], &json[..]].concat(), Duration::from_millis(patience));
+    let body = [&[0], &json[..]].concat();
+    let patience = Duration::from_millis(patience);
     let answer = handle.question(NodeId(member), body.into(), patience).await.unwrap_or_default();
     match answer.split_first() {
         Some((0, _)) => Ok(answer.slice(1..)),

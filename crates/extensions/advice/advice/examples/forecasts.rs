@@ -35,7 +35,8 @@ fn office(mut random: SplitMix64) -> Vec<f64> {
 
 /// A weak season, a nightly job, random bursts, and a level that jumps.
 fn bursty(mut random: SplitMix64) -> Vec<f64> {
-    let (mut level, mut burst) = (500.0, 0.0);
+    let mut level = 500.0;
+    let mut burst = 0.0;
     let load = |hour: u32| {
         if uniform(&mut random) < 0.004 {
             level *= (0.3 * normal(&mut random)).exp();

@@ -117,12 +117,14 @@ impl PlacementFamily {
     }
 
     fn look(&mut self, cx: &FamilyContext<'_>) -> LeaderVerdict {
-        let (cluster, now) = (cx.cluster, Duration::from_millis(cx.now_ms));
+        let cluster = cx.cluster;
+        let now = Duration::from_millis(cx.now_ms);
         let own = |series| cluster.own().map_or(0.0, |own| own.sample.get(series)).max(0.0);
         let sent = cluster.own().into_iter().flat_map(|own| &own.links).map(|it| it.sent_bytes);
         let entry_bytes = f64::from(sent.fold(0.0, f32::max)) / own(Series::Commits).max(1.0);
         let mut distances = Distances::new(cluster.members.len());
-        let (mut seats, mut demand) = (Vec::new(), Vec::new());
+        let mut seats = Vec::new();
+        let mut demand = Vec::new();
         for (place, member) in cluster.members.iter().enumerate() {
             let told = if member.id == cluster.me {
                 Some(self.told())

@@ -10,7 +10,8 @@ use quorate_advice::locality::{TOPOLOGY_BYTES_MAX, Topology};
 /// # Errors
 /// The file is unreadable or invalid. The error names it, and the line if it could be read.
 pub fn read(path: &Path) -> anyhow::Result<Topology> {
-    let (mut bytes, name) = (Vec::new(), || format!("topology {}", path.display()));
+    let mut bytes = Vec::new();
+    let name = || format!("topology {}", path.display());
     let file = File::open(path).with_context(name)?;
     file.take(TOPOLOGY_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).with_context(name)?;
     // The parser refuses a file that is too large.

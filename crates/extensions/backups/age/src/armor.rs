@@ -15,7 +15,8 @@ pub(crate) const ARMOR_LINE_BYTES_MAX: u64 = 4 << 10;
 /// Writes the encrypted file that is inside the armor. [`AgeFile`](crate::AgeFile) authenticates
 /// it.
 pub fn dearmor(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<()> {
-    let (mut decoder, mut has_begun) = (LineDecoder::new(), false);
+    let mut decoder = LineDecoder::new();
+    let mut has_begun = false;
     for number in 1.. {
         let damaged = |what| Error::Armor { line: number, what };
         let mut limited = Read::take(&mut *input, ARMOR_LINE_BYTES_MAX);

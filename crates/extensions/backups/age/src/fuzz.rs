@@ -27,7 +27,8 @@ fn run(data: &[u8]) -> Result<()> {
 
     // Each chunk that fails is tried in many places, so most inputs make a small file.
     let size = data.first().map_or(0, |first| if *first == 255 { 66_000 } else { (*first).into() });
-    let (plain, mut file) = (vec![7; size], Vec::new());
+    let plain = vec![7; size];
+    let mut file = Vec::new();
     let mut writer = AgeWriter::begin(&mut file, &BackupRecipients::parse(&pair.public)?)?;
     writer.write_all(&plain)?;
     writer.finish()?;

@@ -56,7 +56,8 @@ impl<'a> Header<'a> {
         }
         let mut stanzas = Vec::new();
         loop {
-            let (signed, line) = (start.get(..lines.offset + 3).unwrap_or_default(), lines.line()?);
+            let signed = start.get(..lines.offset + 3).unwrap_or_default();
+            let line = lines.line()?;
             if let Some(mac) = line.strip_prefix("--- ") {
                 return Ok(Self { stanzas, size_bytes: lines.offset, signed, mac: decode(mac)? });
             }

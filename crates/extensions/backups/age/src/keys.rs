@@ -266,7 +266,8 @@ fn parse_lines<T>(
     skipped: &[&str],
     parse: fn(&str) -> Result<T, &'static str>,
 ) -> Result<Vec<T>> {
-    let (mut keys, mut nothing) = (Vec::new(), "it holds no key");
+    let mut keys = Vec::new();
+    let mut nothing = "it holds no key";
     for (number, line) in (1_u64..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
             continue;

@@ -65,20 +65,22 @@ impl AgeFile {
         file_key: &dyn Fn(&[Stanza]) -> Result<FileKey>,
         progress: &dyn Fn(u64),
     ) -> Result<Self> {
-        let (end, mut first) = (input.seek(SeekFrom::End(0))?, Vec::new());
+        let end = input.seek(SeekFrom::End(0))?;
+        let mut first = Vec::new();
         input.rewind()?;
         input.by_ref().take(AGE_HEADER_BYTES_MAX as u64).read_to_end(&mut first)?;
         let header = Header::parse(&first)?;
         let file_key = file_key(&header.stanzas)?;
         header.authenticate(&file_key)?;
-        let (start, mut salt) = ((header.size_bytes + SALT_BYTES) as u64, [0; SALT_BYTES]);
+        let start = (header.size_bytes + SALT_BYTES) as u64;
+        let mut salt = [0; SALT_BYTES];
         if end <= start {
             return Err(Error::Truncated(end));
         }
         input.seek(SeekFrom::Start(header.size_bytes as u64))?;
         input.read_exact(&mut salt)?;
-        let (key, chunks) =
-            (PayloadKey::new(&file_key, &salt)?, (end - start).div_ceil(SEALED_BYTES));
+        let key = PayloadKey::new(&file_key, &salt)?;
+        let chunks = (end - start).div_ceil(SEALED_BYTES);
         let mut file = Self { input, key, start, end, chunks, cache: VecDeque::new(), position: 0 };
         for number in 0..chunks {
             progress(file.chunk(number)?.len() as u64);
@@ -115,7 +117,8 @@ impl AgeFile {
     /// Tries the nonces that the chunk would have in another place.
     fn diagnose(&self, expected: u64, sealed: &[u8]) -> Error {
         let opens = |number, is_last| self.key.open(number, is_last, &mut sealed.to_vec());
-        let (offset, is_last) = (self.start + expected * SEALED_BYTES, expected + 1 == self.chunks);
+        let offset = self.start + expected * SEALED_BYTES;
+        let is_last = expected + 1 == self.chunks;
         let is_full = sealed.len() as u64 == SEALED_BYTES;
         let mut near = expected.saturating_sub(REORDER_CHUNKS_MAX)..=expected + REORDER_CHUNKS_MAX;
         let fits = |number: u64| {

@@ -68,7 +68,8 @@ fn every_recipient_reads_sizes_around_a_chunk() {
 
 #[test]
 fn encrypted_file_is_read_anywhere_through_a_bounded_cache() {
-    let (pair, plain) = (pair(), noise(2, 12 * CHUNK_BYTES + 5));
+    let pair = pair();
+    let plain = noise(2, 12 * CHUNK_BYTES + 5);
     let keys = BackupIdentities::parse(&pair.private).unwrap();
     let mut file = open(&keys, &encrypt(&pair.public, &plain)).unwrap();
     for offset in (0..plain.len() - 4096).step_by(31_000).rev() {
@@ -82,7 +83,8 @@ fn encrypted_file_is_read_anywhere_through_a_bounded_cache() {
 
 #[test]
 fn damage_is_refused_by_name() {
-    let (pair, other) = (pair(), pair());
+    let other = pair();
+    let pair = pair();
     let file = encrypt(&pair.public, &noise(3, 4 * CHUNK_BYTES));
     let start = file.len() - 4 * SEALED;
     let refusal = |edit: &dyn Fn(&mut Vec<u8>)| {

@@ -32,11 +32,12 @@ pub struct ReadBackKey(pub(crate) FileKey);
 impl<W: Write> AgeWriter<W> {
     /// Draws a file key, and writes the header.
     pub fn begin(mut out: W, recipients: &BackupRecipients) -> Result<Self> {
-        let (file_key, salt) = (random()?, random()?);
+        let file_key = random()?;
+        let salt = random()?;
         out.write_all(&header::encode(&recipients.wrap(&file_key)?, &file_key)?)?;
         out.write_all(&*salt)?;
-        let (key, chunk) =
-            (PayloadKey::new(&file_key, &salt)?, Vec::with_capacity(CHUNK_BYTES + TAG_BYTES));
+        let key = PayloadKey::new(&file_key, &salt)?;
+        let chunk = Vec::with_capacity(CHUNK_BYTES + TAG_BYTES);
         Ok(Self { out, file_key, key, chunk, number: 0, has_failed: false })
     }
 

@@ -42,7 +42,8 @@ impl Bounded {
         if abandoned.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return Err(Error::Hangs(self.timeout));
         }
-        let (target, (sender, result)) = (Arc::clone(&self.target), mpsc::channel());
+        let target = Arc::clone(&self.target);
+        let (sender, result) = mpsc::channel();
         let work = move || drop(sender.send(call(&*target)));
         let thread = thread::Builder::new().name("archive-target".into()).spawn(work);
         let thread = thread.map_err(Error::Thread)?;
@@ -69,7 +70,8 @@ impl Target for Bounded {
     }
 
     fn list(&self, prefix: &str, after: &str) -> Result<Page, Error> {
-        let (prefix, after) = (prefix.to_owned(), after.to_owned());
+        let prefix = prefix.to_owned();
+        let after = after.to_owned();
         self.call(move |target| target.list(&prefix, &after))
     }
 

@@ -122,7 +122,8 @@ impl Target for Directory {
             None => String::new(),
         };
         self.check_root()?;
-        let (mut names, mut is_truncated) = (SortedSet::new(), false);
+        let mut names = SortedSet::new();
+        let mut is_truncated = false;
         self.walk(&folder, prefix, &mut |name| {
             if name.as_str() > after && names.insert(name) && names.len() > self.page_names_max {
                 names.pop_last();
@@ -207,7 +208,8 @@ mod tests {
     #[test]
     fn vanished_directory_is_not_created_again() {
         let home = tempfile::tempdir().unwrap();
-        let (target, away) = (Directory::new(home.path().join("root")), home.path().join("away"));
+        let target = Directory::new(home.path().join("root"));
+        let away = home.path().join("away");
         target.put("a", Bytes::new()).unwrap();
         fs::rename(&target.root, &away).unwrap();
         assert!(target.put("b", Bytes::new()).is_err() && !target.root.exists());

@@ -148,7 +148,8 @@ impl Parallel {
         let mut names: Vec<String> = Vec::new();
         loop {
             let page = self.target.list(prefix, names.last().map_or(after, String::as_str))?;
-            let (before, listed) = (names.len(), page.names.len());
+            let before = names.len();
+            let listed = page.names.len();
             let is_inside = |name: &String| last.is_none_or(|last| name.as_str() <= last);
             names.extend(page.names.into_iter().take_while(is_inside));
             let is_truncated = names.len() < before + listed;
@@ -200,10 +201,12 @@ impl Target for Parallel {
         }
         let state =
             State { first: 0, slots: VecDeque::new(), expected_bytes: FIRST_EXPECTED_BYTES };
-        let (has_room, has_arrived) = (Condvar::new(), Condvar::new());
+        let has_room = Condvar::new();
+        let has_arrived = Condvar::new();
         let window = Arc::new(Window { names, state: Mutex::new(state), has_room, has_arrived });
         for _ in 0..window.names.len().min(READ_AHEAD_OBJECTS_MAX) {
-            let (own, target) = (Arc::clone(&window), Arc::clone(&self.target));
+            let own = Arc::clone(&window);
+            let target = Arc::clone(&self.target);
             let builder = thread::Builder::new().name("archive-read".into());
             // With fewer threads, or none, the reader is only slower.
             if builder.spawn(move || own.fill(&*target)).is_err() {
@@ -219,7 +222,8 @@ impl Target for Parallel {
     fn list_split(&self, prefix: &str, splits: &[String]) -> Result<Vec<String>, Error> {
         let Page { mut names, is_truncated } = self.target.list(prefix, "")?;
         let Some(begun) = names.last().filter(|_| is_truncated).cloned() else { return Ok(names) };
-        let (mut bounds, mut after) = (Vec::new(), begun.as_str());
+        let mut bounds = Vec::new();
+        let mut after = begun.as_str();
         for split in splits {
             if split.as_str() > after {
                 bounds.push((after, Some(split.as_str())));

@@ -26,7 +26,9 @@ impl Loader {
     pub(crate) fn of(member: &NewMember) -> Result<Self> {
         let first = member.identity.members.values().find(|it| !it.id.is_witness());
         let first = first.context("--initial-cluster has no member with data")?;
-        let (name, id, own) = (first.name.clone(), first.id, member.identity.me);
+        let name = first.name.clone();
+        let id = first.id;
+        let own = member.identity.me;
         Ok(Self { name, id: id.0, is_own: id == own, is_own_witness: own.is_witness() })
     }
 

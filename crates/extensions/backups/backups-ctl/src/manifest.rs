@@ -180,7 +180,8 @@ impl WholeBackup {
 
     /// Reads the manifest, and checks every file against it.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
-        let (shown, path) = (dir.display(), dir.join(MANIFEST));
+        let shown = dir.display();
+        let path = dir.join(MANIFEST);
         if let Some(kind) = quorate_ctl::backup_keys::kind_of(dir) {
             bail!("{shown} is no directory of a whole backup, but {kind}");
         }

@@ -96,7 +96,8 @@ impl CopyUpload {
                 return Err(plain_refusal(url));
             }
         }
-        let (target, listing) = (url.open()?, || format!("list {url}"));
+        let target = url.open()?;
+        let listing = || format!("list {url}");
         copies::is_repository(&*target).with_context(listing)?;
         if !is_encrypted && copies::is_encrypted(&*target).with_context(listing)? {
             return Err(plain_refusal(url));
@@ -117,7 +118,8 @@ impl CopyUpload {
     /// Stores `backup` and reads it back. `facts` has its cluster, revision and times.
     pub(crate) fn store(self, backup: &WholeBackup, facts: FullCopy) -> Result<SavedCopy> {
         let Self { url, keep } = self;
-        let (target, manifest) = (url.open()?, &backup.manifest);
+        let target = url.open()?;
+        let manifest = &backup.manifest;
         // Only the backup tells which of the repository's clusters it is of.
         let encrypted = || {
             copies::encrypted_of(&*target, facts.cluster_id, &facts.label, facts.timeline.as_ref())
@@ -141,7 +143,8 @@ impl CopyUpload {
         });
         let writing = || format!("write the copy to {url}");
         progress.end(stored).with_context(writing)?;
-        let (gaps, warnings) = (manifest.gaps.clone(), manifest.warnings.clone());
+        let gaps = manifest.gaps.clone();
+        let warnings = manifest.warnings.clone();
         let facts = FullCopy { keep: keep.unwrap_or_default(), gaps, warnings, ..facts };
         let progress = ProgressReporter::begin("read backup back", ProgressUnit::Bytes, None);
         let copy = progress.end(out.finish(facts)).with_context(writing)?;

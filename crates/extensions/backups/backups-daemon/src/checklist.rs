@@ -42,7 +42,8 @@ pub(crate) fn weak_backups(backups: &BackupSchedule) -> Vec<HealthFinding> {
 
 /// Has each examination look at the mounts, since a share may come and go.
 pub(crate) fn watch_disks(config: &ServerConfig, registry: &SubsystemRegistry) {
-    let (backups, data_dir) = (schedule(config).clone(), config.data_dir.clone());
+    let backups = schedule(config).clone();
+    let data_dir = config.data_dir.clone();
     if backups.directories().next().is_some() {
         registry.add_to_checklist(move |report| {
             report.check("the backups' disk", beside_data(&backups, &data_dir, &Mounts::read()));

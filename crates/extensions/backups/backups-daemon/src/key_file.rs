@@ -65,10 +65,12 @@ mod tests {
 
     #[test]
     fn replaced_or_unusable_key_is_reported_until_it_is_put_back() {
-        let (home, registry) = (tempfile::tempdir().unwrap(), SubsystemRegistry::default());
+        let home = tempfile::tempdir().unwrap();
+        let registry = SubsystemRegistry::default();
         let [own, other] =
             [(); 2].map(|()| BackupKeyPair::generate(BackupKeySuite::Hybrid).unwrap());
-        let (path, draft) = (home.path().join("backup.pub"), home.path().join("draft"));
+        let path = home.path().join("backup.pub");
+        let draft = home.path().join("draft");
         fs::write(&path, &own.public).unwrap();
         watch(&path, &registry).unwrap();
         let commented = format!("# ours\n{}", own.public);

@@ -61,7 +61,8 @@ impl Mounts {
 
     /// The path without `..`; or, as the error, the path with its first link replaced.
     fn follow(&self, path: &Path) -> Result<PathBuf, PathBuf> {
-        let (mut plain, mut rest) = (PathBuf::new(), path.components());
+        let mut plain = PathBuf::new();
+        let mut rest = path.components();
         while let Some(part) = rest.next() {
             if part == Component::ParentDir {
                 plain.pop();

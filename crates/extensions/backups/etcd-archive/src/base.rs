@@ -31,7 +31,8 @@ pub fn write_base(
     let hash = reader.hash_kv(0)?.hash;
     let compresses = reader.feature_level()? >= FEATURE_LEVEL_PROMISES;
     let store = if compresses { object::put_compressed } else { object::put };
-    let (mut parts, mut size_bytes) = (0, 0);
+    let mut parts = 0;
+    let mut size_bytes = 0;
     let mut put = |part: &[u8]| {
         let head = Head { name: name.part(history, parts), ..Head::default() };
         parts += 1;

@@ -89,7 +89,8 @@ impl Catalog {
                 && fork.is_none_or(|fork| it.last < fork.index)
                 && apart.iter().all(|other| it.last < other.after || other.last < it.after)
         };
-        let (mut segments, mut count) = (Vec::<SegmentName>::new(), 0);
+        let mut segments = Vec::<SegmentName>::new();
+        let mut count = 0;
         visit_all(target, &names::changes(history), &mut |name| {
             let Some(mut next) = SegmentName::parse(name) else { return };
             let is_empty = |it: &SegmentName| it.after == it.last;
@@ -197,7 +198,8 @@ impl Catalog {
 
     /// The steps of the range that begins at `base`, up to the first hole.
     pub(crate) fn steps(&self, base: Point) -> impl Iterator<Item = Step> {
-        let (first, mut from) = (Step { from: base, to: base, segment: None }, base);
+        let first = Step { from: base, to: base, segment: None };
+        let mut from = base;
         let later = self.segments.iter().filter_map(move |&segment| {
             let SegmentName { last, after, until_ms, revision } = segment;
             if after > from.index || (last, until_ms) <= (base.index, base.time_ms) {
@@ -221,7 +223,9 @@ impl Catalog {
             while let Some(joined) = spans.pop_if(|span| span.end.index >= after) {
                 after = after.min(joined.after);
             }
-            let (index, revision, time_ms) = (segment.last, segment.revision, segment.until_ms);
+            let index = segment.last;
+            let revision = segment.revision;
+            let time_ms = segment.until_ms;
             let end = Point { index, revision, time_ms };
             spans.push(Span { after, end });
         }
@@ -267,8 +271,9 @@ mod tests {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 (state >> 33) % below
             };
-            let (target, mut last, mut all) =
-                (crate::tests::MemoryTarget::default(), 1, Vec::new());
+            let target = crate::tests::MemoryTarget::default();
+            let mut last = 1;
+            let mut all = Vec::new();
             for time_ms in (1..=400).map(|it| it * 1000) {
                 let after = last + u64::from(draw(200) == 0);
                 last = after + draw(2);

@@ -364,7 +364,8 @@ impl<'t> CopyWriter<'t> {
     /// Makes a file of the bytes that were written since the last call.
     pub fn end_file(&mut self, kind: CopyFileKind) -> Result<(), Error> {
         self.put_part()?;
-        let (name, sha256) = (kind.file_name(self.is_encrypted), self.hash.finalize_reset());
+        let name = kind.file_name(self.is_encrypted);
+        let sha256 = self.hash.finalize_reset();
         let file = std::mem::take(&mut self.file);
         self.files.push(CopyFile { name, sha256: sha256.to_vec(), ..file });
         Ok(())
@@ -372,7 +373,8 @@ impl<'t> CopyWriter<'t> {
 
     /// Reads all parts back, and then writes the manifest: `facts`, with the name and the files.
     pub fn finish(mut self, facts: FullCopy) -> Result<FullCopy, Error> {
-        let (name, files) = (self.name.clone(), std::mem::take(&mut self.files));
+        let name = self.name.clone();
+        let files = std::mem::take(&mut self.files);
         let copy = FullCopy { name, files, is_encrypted: self.is_encrypted, ..facts };
         copy.check(self.target)?;
         // A write that reports a failure may still arrive, so the parts stay from here on.

@@ -95,7 +95,8 @@ impl Dating {
         }
         if now.wall_ms > expected_ms {
             let until_ms = last.wall_ms + (now.wall_ms - expected_ms);
-            let (after, from_ms) = (last.index, last.wall_ms);
+            let after = last.index;
+            let from_ms = last.wall_ms;
             self.jump = Some(Undated { last: after, after, from_ms, until_ms });
         } else if let Some(jump) = self.jump.take() {
             // The entries in between are dated in the future.
@@ -178,7 +179,8 @@ fn of_late(
 /// The record of a jump, if this is the segment whose times span it.
 fn of_jump(jump: Undated, before_ms: u64, segment: SegmentName) -> Option<Undated> {
     let middle_ms = jump.from_ms.midpoint(jump.until_ms);
-    let (from_ms, until_ms) = (jump.from_ms.max(before_ms), jump.until_ms.min(segment.until_ms));
+    let from_ms = jump.from_ms.max(before_ms);
+    let until_ms = jump.until_ms.min(segment.until_ms);
     let record = Undated { last: segment.last, after: segment.last, from_ms, until_ms };
     (before_ms < middle_ms && middle_ms <= segment.until_ms).then_some(record)
 }

@@ -88,7 +88,8 @@ impl HistoryRecord {
 
     /// Writes a later record under a new name, since a bucket may forbid overwriting.
     pub(crate) fn put_update(&self, target: &dyn Target, history: &str) -> Result<(), Error> {
-        let (earlier, body) = (updates(target, history)?, self.encode_to_vec());
+        let earlier = updates(target, history)?;
+        let body = self.encode_to_vec();
         let serial = earlier.last().map_or(1, |(serial, _)| serial.saturating_add(1));
         let name = format!("{history}/{UPDATES}{serial:010}-{:08x}", crc32c::crc32c(&body));
         object::put(target, None, Head { name, ..Head::default() }, &body)?;

@@ -131,7 +131,8 @@ impl Object {
 
     /// The body as it was given to [`put`].
     pub(crate) fn plaintext(&self, identities: Option<&BackupIdentities>) -> Result<Bytes, Error> {
-        let (body, size) = (self.decrypted(identities)?, self.head.expanded_bytes);
+        let body = self.decrypted(identities)?;
+        let size = self.head.expanded_bytes;
         if size == 0 {
             return Ok(body);
         }

@@ -68,7 +68,9 @@ impl RestoreNote {
     /// keep the number equal on all hosts while an old cluster still writes. A host that the new
     /// cluster's own history still awaits takes the number from there.
     pub fn raise(&self, targets: &[&dyn Target], member: u64) -> Result<Raise, Error> {
-        let (mut highest, mut repeats, mut ran_in) = (self.revision, Vec::new(), None);
+        let mut highest = self.revision;
+        let mut repeats = Vec::new();
+        let mut ran_in = None;
         let mut listed = Vec::new();
         for &target in targets {
             let names = unless_denied(histories(target))?.unwrap_or_default();
@@ -85,7 +87,8 @@ impl RestoreNote {
             let lineage = lineage.unwrap_or_default();
             let Some(note) = lineage.restored else { continue };
             highest = highest.max(note.revision.saturating_add_unsigned(note.bump));
-            let (bump, has_started) = (note.bump, !lineage.awaited.contains(&member));
+            let bump = note.bump;
+            let has_started = !lineage.awaited.contains(&member);
             // One state may be restored under several names, and gives one cluster id under all.
             if has_started && (Self { history: self.history.clone(), ..note }) == *self {
                 ran_in = Some(history.clone());

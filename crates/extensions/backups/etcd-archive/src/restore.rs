@@ -193,7 +193,8 @@ impl<'a> Restore<'a> {
             return Err(Error::damaged(name, "it does not restore to its recorded hash").into());
         }
         drop(reader);
-        let (mut position, mut unsynced_bytes) = (*last, 0);
+        let mut position = *last;
+        let mut unsynced_bytes = 0;
         let chain = self.archive.catalog.chain(position.index);
         let needed = chain.filter(|segment| segment.after < self.moment.index);
         let names = needed.map(|segment| segment.object(&self.moment.history)).collect();
@@ -304,7 +305,8 @@ fn apply(
 ) -> Result<(), Error> {
     entries.retain(|it| !matches!(Command::decode(&it.command), Ok(Command::LeaseCheckpoint(_))));
     while !entries.is_empty() {
-        let (Applied { index, term }, mut revision) = (store.applied(), store.revision());
+        let Applied { index, term } = store.applied();
+        let mut revision = store.revision();
         let run: Vec<_> = (index + 1..)
             .zip(entries.iter().map(|entry| &entry.command))
             .map(|(index, it)| Committed { index, term, command: Some(it), reply_bytes_max: 0 })

@@ -111,7 +111,8 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let target = Directory::new(home.path().into());
         for (index, minute) in (1..).zip([5, 10, 15, 20, 9000]) {
-            let (time_ms, revision) = (minute * 60_000, 1);
+            let time_ms = minute * 60_000;
+            let revision = 1;
             let segment =
                 SegmentName { last: index, after: index - 1, until_ms: time_ms, revision };
             for name in [segment.object("h"), BaseName { index, time_ms, revision }.manifest("h")] {

@@ -35,7 +35,8 @@ impl RestorableTimes {
         let ranges = catalog.stretches().into_iter().filter(|it| it.is_restorable);
         let steps: Vec<_> =
             ranges.flat_map(|it| catalog.steps(it.from).map(move |step| (step, it.to))).collect();
-        let (records, mut unknown) = (Undated::list(target, catalog.history())?, SortedMap::new());
+        let records = Undated::list(target, catalog.history())?;
+        let mut unknown = SortedMap::new();
         for record in &records {
             let first = steps.partition_point(|(step, _)| step.to.index < record.after);
             let near = steps.iter().enumerate().skip(first);
@@ -142,7 +143,8 @@ impl RestorableTimes {
             add(times, None);
         }
         edges.shared_sort();
-        let (mut passing, mut pieces) = (SortedSet::new(), Vec::<Piece>::new());
+        let mut passing = SortedSet::new();
+        let mut pieces = Vec::<Piece>::new();
         for (&(from_ms, number), &(next_ms, _)) in edges.iter().zip(edges.iter().skip(1)) {
             if let Some(number) = number
                 && !passing.remove(&number)

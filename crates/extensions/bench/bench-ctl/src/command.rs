@@ -80,7 +80,8 @@ async fn measure(
         fs::write(path, bench.plot(comparisons))
             .with_context(|| format!("write {}", path.display()))
     };
-    let (mut comparisons, mut stop) = (Vec::new(), StopSignals::listen()?);
+    let mut comparisons = Vec::new();
+    let mut stop = StopSignals::listen()?;
     draw(&comparisons)?;
     let is_json = matches!(session.format, Format::Json);
     match bench.floor().await.map_err(anyhow::Error::new)? {

@@ -90,7 +90,8 @@ async fn call_cpu_us() -> Result<f64> {
     let load = Workload::parse_all(&["put".into()], "/", Scope::STARTED)?
         .pop()
         .context("there is no load")?;
-    let (listener, mut channels) = (TcpListener::bind("127.0.0.1:0")?, Vec::new());
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut channels = Vec::new();
     let mut sockets = Vec::new();
     for _ in 0..load.connections() {
         let target = Target::parse(&listener.local_addr()?.to_string(), None)?;
@@ -105,7 +106,8 @@ async fn call_cpu_us() -> Result<f64> {
         });
         anyhow::Ok(processes::cpu("thread-self")?.saturating_sub(before))
     });
-    let (askers, writers) = (Asker::all(&channels, &load), Writers::default());
+    let askers = Asker::all(&channels, &load);
+    let writers = Writers::default();
     let calls = run::ask(askers, &writers, &load, Duration::from_secs(1)).await?.count();
     drop(channels);
     Ok(server.await??.as_secs_f64() * 1e6 / calls as f64)

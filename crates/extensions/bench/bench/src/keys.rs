@@ -79,7 +79,8 @@ impl Workload {
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
-        let (batch, mut writes) = (((1 << 19) / self.value_bytes).clamp(1, 100), JoinSet::new());
+        let batch = ((1 << 19) / self.value_bytes).clamp(1, 100);
+        let mut writes = JoinSet::new();
         for first in (0..keys).step_by(batch as usize) {
             if writes.len() == FILLERS {
                 writes.join_next().await.transpose()?.transpose()?;

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_stall_takes_no_request_off_the_schedule() {
-        let (begun, second) = (Instant::now(), Duration::from_secs(1));
+        let begun = Instant::now();
+        let second = Duration::from_secs(1);
         let mut paced = Pace::new(begun, second, 10, 1, 4);
         let due = std::iter::from_fn(|| paced.next_due(begun + 9 * second));
         assert!(due.map(|due| (due - begun).as_millis()).eq([100, 500, 900]));

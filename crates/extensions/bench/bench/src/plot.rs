@@ -33,7 +33,8 @@ pub(crate) struct Plot<'a> {
 impl fmt::Display for Plot<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = || (LABEL_WIDTH..).step_by(COLUMN_WIDTH);
-        let (rows, row_height) = (self.comparisons, (self.names.len() + 1) * LINE_HEIGHT);
+        let rows = self.comparisons;
+        let row_height = (self.names.len() + 1) * LINE_HEIGHT;
         let runs = || rows.iter().flat_map(|row| row.runs.iter().flatten());
         let figures =
             FIGURES.into_iter().filter(|figure| runs().any(|run| run.contains_key(figure)));

@@ -81,8 +81,8 @@ impl Processes {
         // Under this name Quorate takes etcd's command line.
         let link = std::path::absolute(dir.path().join("etcd"))?;
         std::os::unix::fs::symlink(binary, &link)?;
-        let (log, addresses) =
-            (File::create(dir.path().join("log"))?, free_addresses(3 * members)?);
+        let log = File::create(dir.path().join("log"))?;
+        let addresses = free_addresses(3 * members)?;
         let (triples, _) = addresses.as_chunks();
         let scheme = if has_tls { "https" } else { "http" };
         let name = |peer: &SocketAddr| format!("m{}", peer.port());
@@ -109,7 +109,8 @@ impl Processes {
             }
         }
         let start = |&[address, peer, http]: &[SocketAddr; 3]| {
-            let (name, url) = (name(&peer), format!("{scheme}://{address}"));
+            let name = name(&peer);
+            let url = format!("{scheme}://{address}");
             let target = Target::parse(&url, client_tls.as_ref())?;
             let mut command = Command::new(&link);
             // The caller's environment may name a data directory that is in use.

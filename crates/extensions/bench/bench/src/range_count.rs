@@ -113,7 +113,8 @@ mod tests {
 
     fn response() -> Vec<u8> {
         let pair = KeyValue { value: vec![0x20; 200].into(), ..Default::default() };
-        let (header, kvs) = (Some(pb::ResponseHeader::default()), vec![pair; 2]);
+        let header = Some(pb::ResponseHeader::default());
+        let kvs = vec![pair; 2];
         frame(&pb::RangeResponse { header, kvs, more: true, count: 300 }).unwrap().into()
     }
 
@@ -137,7 +138,8 @@ mod tests {
         for end in 0..response.len() {
             assert!(count(&response[..end], 7).is_err(), "{end}");
         }
-        let (compressed, endless) = (vec![1, 0, 0, 0, 0], [&response[..5], &[0xff; 20]].concat());
+        let compressed = vec![1, 0, 0, 0, 0];
+        let endless = [&response[..5], &[0xff; 20]].concat();
         for wrong in [response.repeat(2), compressed, endless] {
             assert!(count(&wrong, 7).is_err(), "{wrong:?}");
         }

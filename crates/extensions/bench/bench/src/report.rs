@@ -220,7 +220,8 @@ impl Spread {
     fn over(values: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = values.filter(|value| value.is_finite()).collect();
         sorted.shared_sort_by(f64::total_cmp);
-        let (least, most) = (*sorted.first()?, *sorted.last()?);
+        let least = *sorted.first()?;
+        let most = *sorted.last()?;
         let median = sorted.get((sorted.len() - 1) / 2)?.midpoint(*sorted.get(sorted.len() / 2)?);
         Some(Self { least, median, most })
     }

@@ -38,7 +38,8 @@ const SESSION_SECONDS: i64 = 100_000;
 
 /// Reads a range, and returns its count without decoding or keeping its pairs.
 async fn range_count(channel: &Channel, request: &pb::RangeRequest) -> Result<u64> {
-    let (mut call, mut count) = (channel.request(RANGE, request).await?, RangeCount::default());
+    let mut call = channel.request(RANGE, request).await?;
+    let mut count = RangeCount::default();
     while let Some(part) = call.next_part().await? {
         count.read(&part)?;
     }
@@ -136,7 +137,8 @@ pub(crate) async fn fill(
 ) -> Result<()> {
     let write = |positions: Range<u32>| {
         let success = positions.map(|at| put_op(load.scattered(at, keys), load)).collect();
-        let (channel, txn) = (channel.clone(), pb::TxnRequest { success, ..Default::default() });
+        let channel = channel.clone();
+        let txn = pb::TxnRequest { success, ..Default::default() };
         async move { channel.write(TXN, &txn).await }
     };
     load.fill(writers, keys, write).await

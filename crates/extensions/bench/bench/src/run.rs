@@ -118,10 +118,13 @@ pub(crate) async fn ask(
     load: &Workload,
     lasts: Duration,
 ) -> Result<Latencies> {
-    let (begun, latencies, mut clients) = (Instant::now(), Latencies::new(), JoinSet::new());
+    let begun = Instant::now();
+    let latencies = Latencies::new();
+    let mut clients = JoinSet::new();
     for (number, mut asker) in (0..).zip(askers) {
         let mut pace = Pace::new(begun, lasts, load.rate, number, load.clients);
-        let (latencies, mut over) = (latencies.clone(), writers.over());
+        let latencies = latencies.clone();
+        let mut over = writers.over();
         clients.spawn(writers.spawn(async move {
             while let Some(since) = over.unless(pace.next()).await {
                 asker.ask().await?;
@@ -156,7 +159,8 @@ pub(crate) async fn measure(
 ) -> Result<Figures> {
     processes.map(Processes::take_peak_bytes).transpose()?;
     let meter = processes.map(Meter::begin);
-    let (before, begun) = (processes.map(Processes::spent).transpose()?, Instant::now());
+    let before = processes.map(Processes::spent).transpose()?;
+    let begun = Instant::now();
     let generator_cpu = || processes::cpu("self").ok();
     let generator_before = generator_cpu();
     let work = tokio::time::timeout(lasts + ANSWER_WAIT_MAX, work);
@@ -164,7 +168,8 @@ pub(crate) async fn measure(
     let latencies =
         latencies.context("the cluster does not answer, or is far too slow for the rate")??;
     // At a low rate the last request is answered long before the end.
-    let (seconds, count) = (begun.elapsed().max(lasts).as_secs_f64(), latencies.count() as f64);
+    let seconds = begun.elapsed().max(lasts).as_secs_f64();
+    let count = latencies.count() as f64;
     let mut figures = Figures::from([
         (Figure::Rate, count / seconds),
         (Figure::P50, latencies.quantile_ms(0.5)),
@@ -241,7 +246,8 @@ async fn disk(processes: &Processes, load: &Workload) -> Result<Figures> {
 }
 
 async fn restart(processes: &mut Processes) -> Result<Figures> {
-    let (peak_bytes, begun) = (processes.take_peak_bytes()?, Instant::now());
+    let peak_bytes = processes.take_peak_bytes()?;
+    let begun = Instant::now();
     processes.restart()?;
     processes.ready().await?;
     let took_ms = begun.elapsed().as_secs_f64() * 1e3;

@@ -187,7 +187,8 @@ async fn probe(router: &Router, load: &Workload) -> Result<()> {
 /// Infers the mode of the first non-empty region from its column families, which only API V1 lets a
 /// client read.
 async fn mode_of_data(raw: &Router) -> Result<Option<Mode>> {
-    let (operation, mut rest) = (Operation::begin(raw).await?, Bytes::new()..Bytes::new());
+    let operation = Operation::begin(raw).await?;
+    let mut rest = Bytes::new()..Bytes::new();
     loop {
         let mut next = Bytes::new();
         for (family, mode) in [("write", Mode::Txn), ("lock", Mode::Txn), ("", Mode::Raw)] {
@@ -282,13 +283,15 @@ struct Asker {
 impl Asks for Asker {
     async fn ask(&mut self) -> Result<()> {
         self.asked += 1;
-        let (Self { router, load, .. }, turn) = (&*self, self.asked + self.own);
+        let Self { router, load, .. } = &*self;
+        let turn = self.asked + self.own;
         let written = if load.kind == Kind::Swap {
             Some(pair(router, load, self.own))
         } else {
             load.is_put(turn).then(|| pair(router, load, load.random_key(turn)))
         };
-        let (first, mut backoff) = (load.random_key(turn), Policy::FAIL_FAST.backoff());
+        let first = load.random_key(turn);
+        let mut backoff = Policy::FAIL_FAST.backoff();
         let mut operation = Operation::begin(router).await?;
         loop {
             let outcome = match &written {

@@ -106,7 +106,8 @@ pub(crate) async fn write_and_listen(
     load: &Workload,
     lasts: Duration,
 ) -> Result<Latencies> {
-    let (begun, latencies) = (Instant::now(), Latencies::new());
+    let begun = Instant::now();
+    let latencies = Latencies::new();
     let listeners: JoinSet<_> =
         streams.into_iter().map(|it| it.listen(begun, latencies.clone())).collect();
     let put = async |time: u64| {
@@ -115,7 +116,8 @@ pub(crate) async fn write_and_listen(
         let channel = channel.clone();
         writers.spawn(async move { channel.write(requests::PUT, &put).await }).await
     };
-    let (mut pace, mut events) = (Pace::new(begun, lasts, load.rate, 0, 1), 0);
+    let mut pace = Pace::new(begun, lasts, load.rate, 0, 1);
+    let mut events = 0;
     let writing = async {
         while let Some(due) = pace.next().await {
             put((due - begun).as_micros().try_into()?).await?;

@@ -84,8 +84,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_that_was_begun_is_waited_for_but_not_for_ever() {
-        let (writers, began) = (Writers::default(), Instant::now());
-        let ((write, written), mut over) = (oneshot::channel(), writers.over());
+        let writers = Writers::default();
+        let began = Instant::now();
+        let (write, written) = oneshot::channel();
+        let mut over = writers.over();
         drop(writers.spawn(async move {
             over.unless(pending::<Option<()>>()).await;
             write.send(()).map_err(|()| anyhow::anyhow!("the receiver is gone"))

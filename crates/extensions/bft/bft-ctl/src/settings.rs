@@ -42,7 +42,8 @@ struct Survey {
 
 impl Survey {
     async fn of(session: &Session) -> Self {
-        let (mut reached, mut problems) = (SortedMap::new(), Vec::new());
+        let mut reached = SortedMap::new();
+        let mut problems = Vec::new();
         for endpoint in session.endpoints() {
             let ask = async {
                 let channel = session.connect_to(&endpoint).await?;
@@ -138,7 +139,8 @@ pub(crate) async fn change(
     for problem in &survey.problems {
         output::complain(format_args!("Warning: {}", shown_text(problem.as_bytes())));
     }
-    let (count, liars) = (names.len(), faulty(names.len()));
+    let count = names.len();
+    let liars = faulty(names.len());
     let needed = count.saturating_sub(liars).max(1);
     if survey.reached.len() < needed {
         return Err(anyhow!(
@@ -227,7 +229,8 @@ fn wanted_compaction(
     text: Option<&str>,
     is_forced: bool,
 ) -> Result<String, CliError> {
-    let (mut values, mut refusal) = (Vec::new(), None);
+    let mut values = Vec::new();
+    let mut refusal = None;
     for report in survey.reports() {
         match storage::wanted_compaction(flag, text, &flag.stored(report), report, is_forced) {
             Ok(value) => values.push(value.unwrap_or_default()),
@@ -256,12 +259,14 @@ async fn give(
     flag: StorageFlag,
     value: &str,
 ) -> Result<(), CallError> {
-    let (name, value) = (flag.setting().to_owned(), value.to_owned().into());
+    let name = flag.setting().to_owned();
+    let value = value.to_owned().into();
     if let Some(signer) = signed::client(session) {
         return Ok(signer.change_setting(SettingChange { name, version: 0, value }).await?);
     }
     let request = SettingRequest { name, replace: Some(Setting { version: 0, value }) };
-    let (mut is_taken, mut refusal) = (false, None);
+    let mut is_taken = false;
+    let mut refusal = None;
     for member in survey.reached.values_mut() {
         match member.channel.unary(&request).await {
             Ok(_) => is_taken = true,

@@ -106,7 +106,8 @@ impl Poll {
         for (endpoint, answer) in &self.answers {
             members.entry(answer.header.map_or(0, |it| it.member_id)).or_default().push(endpoint);
         }
-        let (needed, answered) = (faulty_max + 1, members.len());
+        let needed = faulty_max + 1;
+        let answered = members.len();
         let head = format!(
             "not verified: {needed} members must agree; of {answered} that answered, too few do"
         );

@@ -103,7 +103,8 @@ impl Pool {
         let mut turns: VecDeque<_> = self.origins.iter().collect();
         let first = usize::try_from(turn).unwrap_or(0).checked_rem(turns.len());
         turns.rotate_left(first.unwrap_or(0));
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         while let Some((id, origin)) = turns.pop_front() {
             let last = last.entry(*id).or_default();
             let Some(batch) = origin.after(*last) else { continue };

@@ -122,7 +122,8 @@ impl Backend for BftHandle {
         if *self.0.is_ready.borrow() {
             return None;
         }
-        let (me, published) = (self.0.origin.member_id(), self.0.published.lock());
+        let me = self.0.origin.member_id();
+        let published = self.0.published.lock();
         let why = if published.receives_snapshot {
             "it receives a snapshot"
         } else if published.members.iter().all(|member| member.id != me) {
@@ -352,7 +353,8 @@ impl BftHandle {
         admit: impl Future<Output = Result<Option<Admitted>, ServerError>>,
     ) -> Result<Outcome, ServerError> {
         let ordered = async {
-            let (admitted, (answerer, answer)) = (admit.await?, oneshot::channel());
+            let admitted = admit.await?;
+            let (answerer, answer) = oneshot::channel();
             self.0.tell(|inbox| inbox.submissions.push(Submission { request, answerer, admitted }));
             answer.await.ok().transpose()
         };
@@ -418,7 +420,8 @@ impl BftHandle {
 
     /// The joining member at these URLs, identified by the key certificate that it presents.
     async fn newcomer(&self, peer_urls: Vec<String>) -> Result<bft::Member, ServerError> {
-        let (url, shared) = (check_urls(&peer_urls)?.clone(), Arc::clone(&self.0));
+        let url = check_urls(&peer_urls)?.clone();
+        let shared = Arc::clone(&self.0);
         let ask = move || {
             let claims =
                 shared.peers.hello_at(&url).and_then(|hello| claims_on(&hello, &shared.keys));

@@ -105,7 +105,8 @@ impl Subsystem for BftKeySpace {
             }
         }
         let published = handle.0.published.lock();
-        let (has_lost_records, ahead_ms) = (published.has_lost_records, published.time_ahead_ms);
+        let has_lost_records = published.has_lost_records;
+        let ahead_ms = published.time_ahead_ms;
         drop(published);
         report.check("lost votes", has_lost_records.then(lost_records));
         report.check("clocks", (ahead_ms > TIME_AHEAD_MS).then(|| time_ahead(ahead_ms)));

@@ -339,7 +339,8 @@ impl BftFounding {
              --initial-cluster names {}",
             listed.len()
         );
-        let (keys, checkpoint_blocks) = (keys.clone(), config.snapshot_count.clamp(16, 4_096));
+        let keys = keys.clone();
+        let checkpoint_blocks = config.snapshot_count.clamp(16, 4_096);
         Ok(Self {
             keys,
             joins: config.joins,
@@ -363,7 +364,8 @@ impl BftFounding {
     /// # Errors
     /// It cannot be signed.
     pub fn hello(&self) -> Result<Vec<u8>> {
-        let (nonce, restored) = (self.nonce.clone(), self.restored.clone());
+        let nonce = self.nonce.clone();
+        let restored = self.restored.clone();
         let Self { checkpoint_blocks, requires_signatures, .. } = *self;
         Hello { checkpoint_blocks, nonce, restored, requires_signatures, ..Hello::default() }
             .seal(&self.keys)
@@ -462,8 +464,10 @@ impl BftFounding {
             MemberRecord { id, key, info }
         };
         let members = self.listed.iter().map(member).collect();
-        let (checkpoint_blocks, checkpoint_bytes) = (self.checkpoint_blocks, CHECKPOINT_BYTES);
-        let (restored, requires_signatures) = (self.restored.clone(), self.requires_signatures);
+        let checkpoint_blocks = self.checkpoint_blocks;
+        let checkpoint_bytes = CHECKPOINT_BYTES;
+        let restored = self.restored.clone();
+        let requires_signatures = self.requires_signatures;
         GenesisRecord {
             members,
             checkpoint_blocks,

@@ -27,7 +27,8 @@ use crate::{
 /// # Errors
 /// The input stopped a member, made the two differ, or was accepted as a certified snapshot.
 pub fn bft_member(input: &[u8]) -> Result<()> {
-    let (mut requests, mut rest) = (Vec::new(), input);
+    let mut requests = Vec::new();
+    let mut rest = input;
     while let Some((&len, tail)) = rest.split_first() {
         let (request, tail) = tail.split_at(tail.len().min(len.into()));
         requests.push(Bytes::copy_from_slice(request));
@@ -63,7 +64,8 @@ pub fn bft_member(input: &[u8]) -> Result<()> {
 /// # Errors
 /// The input stopped a member, passed for signed, or got an answer that a client cannot read.
 pub fn signed_messages(input: &[u8]) -> Result<Option<Answers>> {
-    let (input, genesis) = (Bytes::copy_from_slice(input), [7; 32]);
+    let input = Bytes::copy_from_slice(input);
+    let genesis = [7; 32];
     let keys = MemberKeys::for_tests("fuzz", "member", SignatureSuite::Ed25519)?;
     if let Ok(reply) = Confirmation::decode(input.clone()) {
         ensure!(!reply.is_signed(&keys.claims().key, &genesis, 0), "a confirmation is accepted");

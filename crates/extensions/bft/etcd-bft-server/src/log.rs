@@ -60,7 +60,8 @@ impl RecordLog {
     /// Makes all records durable, with one write and one sync.
     pub(crate) fn sync(&mut self) -> Result<()> {
         if !self.unwritten.is_empty() {
-            let (first, entries) = (Index(self.next()), &*self.unwritten);
+            let first = Index(self.next());
+            let entries = &*self.unwritten;
             let save = LogRecord::Save { group: GROUP, hard_state: None, first, entries };
             self.wal.append(&[save]).context("write the log")?;
             self.heights.extend(self.unwritten.drain(..).map(|entry| entry.meta.term.0));

@@ -73,7 +73,8 @@ pub(crate) struct Outcomes {
 impl Outcomes {
     /// The result of the request `id`, now or once it has run.
     pub(crate) fn wait(&self, id: RequestId) -> Result<oneshot::Receiver<Kept>, ServerError> {
-        let (tables, (waiter, result)) = (&mut *self.tables.lock(), oneshot::channel());
+        let tables = &mut *self.tables.lock();
+        let (waiter, result) = oneshot::channel();
         if let Some(kept) = tables.kept.get(&id) {
             drop(waiter.send(Arc::clone(kept)));
         } else if tables.waiters < AWAITED_MAX {
@@ -87,13 +88,16 @@ impl Outcomes {
 
     /// Takes the results of a block.
     pub(crate) fn publish(&self, executed: Vec<Executed>, state: &Arc<BlockState>) {
-        let (tables, now) = (&mut *self.tables.lock(), Instant::now());
+        let tables = &mut *self.tables.lock();
+        let now = Instant::now();
         for executed in executed {
             // A liar can repeat a request for the view. All members keep to the first.
             if tables.kept.contains_key(&executed.id) {
                 continue;
             }
-            let (id, origin, bytes) = (executed.id, executed.origin, held_bytes(&executed));
+            let id = executed.id;
+            let origin = executed.origin;
+            let bytes = held_bytes(&executed);
             let kept = Arc::new((executed, Arc::clone(state)));
             for waiter in tables.awaited.remove(&id).unwrap_or_default() {
                 tables.waiters -= 1;
@@ -115,7 +119,8 @@ impl Outcomes {
 
     /// Drops old results, and the waiters whose calls have ended.
     pub(crate) fn expire(&self) {
-        let (tables, now) = (&mut *self.tables.lock(), Instant::now());
+        let tables = &mut *self.tables.lock();
+        let now = Instant::now();
         for share in tables.shares.values_mut() {
             while let Some((_, id, bytes)) = share.results.pop_front_if(|it| now - it.0 > KEPT_FOR)
             {

@@ -176,8 +176,8 @@ impl Traits {
         if key_bytes > Some(PUT_KEY_BYTES_MAX) || command.version() > COMMAND_VERSION_FIRST {
             return None;
         }
-        let (is_alarm, is_auth) =
-            (matches!(command, Command::Alarm(_)), matches!(command, Command::Auth(_)));
+        let is_alarm = matches!(command, Command::Alarm(_));
+        let is_auth = matches!(command, Command::Auth(_));
         let grows = key_bytes.is_some() || matches!(command, Command::LeaseGrant(_));
         let is_of_client = grows
             || is_alarm

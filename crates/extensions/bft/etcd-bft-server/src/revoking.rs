@@ -26,7 +26,8 @@ impl BftHandle {
     }
 
     fn add_revocation(&self, revocation: KeyRevocation) -> Result<()> {
-        let (keys, members) = (&self.0.keys, self.0.published.lock().members.clone());
+        let keys = &self.0.keys;
+        let members = self.0.published.lock().members.clone();
         let mut revocations = self.0.revocations.lock();
         let mut next = revocations.clone();
         next.add(revocation, keys)?;

@@ -339,7 +339,8 @@ impl BftHandle {
     /// been removed. They send no blocks to a removed member, so one that missed its removal cannot
     /// learn of it otherwise. It may wait for some seconds.
     pub fn ask_if_removed(&self) -> bool {
-        let (Shared { origin, keys, peers, .. }, (epoch, members)) = (&*self.0, self.epoch());
+        let Shared { origin, keys, peers, .. } = &*self.0;
+        let (epoch, members) = self.epoch();
         let says_so = |peer: &&bft::Member| {
             let urls = Listing::of(peer).peer_urls;
             let hello = urls.first().and_then(|url| peers.hello_at(url).ok());
@@ -387,8 +388,8 @@ impl BftHandle {
     /// Asks the respondent of a member, which may be this one, and may lie. `None`: no answer came
     /// in time.
     pub async fn question(&self, member: u64, question: Bytes, timeout: Duration) -> Option<Bytes> {
-        let (number, (waiter, answer)) =
-            (self.0.next_question.fetch_add(1, Relaxed), oneshot::channel());
+        let number = self.0.next_question.fetch_add(1, Relaxed);
+        let (waiter, answer) = oneshot::channel();
         {
             let mut questions = self.0.questions.lock();
             questions.retain(|_, waiter| !waiter.is_closed());

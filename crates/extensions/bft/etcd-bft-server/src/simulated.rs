@@ -106,7 +106,8 @@ impl SimulatedMember {
     /// Opens the state of a checkpoint.
     pub fn start(founding: &SimulatedFounding, stored: SimulatedSnapshot) -> Result<Self> {
         let layers = Layers::new(stored.files.view()?, stored.digest.clone());
-        let (mut machine, genesis) = (Machine::open(layers, Arc::default())?, founding.genesis);
+        let mut machine = Machine::open(layers, Arc::default())?;
+        let genesis = founding.genesis;
         let trust = Trust { genesis, certificates: Certificates::new(&founding.keys) };
         machine.trust(trust, founding.requires_signatures);
         machine.inject(founding.bug);
@@ -143,9 +144,10 @@ impl SimulatedMember {
         let mut own = block.batches.iter().filter(|it| it.own).flat_map(|it| &it.requests);
         self.is_ready |=
             own.any(|it| matches!(Request::decode(it.clone()).1, Some(Request::Announce(_))));
-        let (reader, clock_ms) = (self.machine.reader()?, self.machine.leases().1);
-        let (members, requires_signatures) =
-            (self.members.clone(), self.machine.requires_signatures());
+        let reader = self.machine.reader()?;
+        let clock_ms = self.machine.leases().1;
+        let members = self.members.clone();
+        let requires_signatures = self.machine.requires_signatures();
         let mut applied = AppliedBlock {
             statements: Vec::new(),
             views: Vec::new(),

@@ -46,7 +46,8 @@ impl StoppedBftMember {
     /// # Errors
     /// The member never started, is running, or is damaged.
     pub fn open(vfs: Arc<dyn Vfs>, data_dir: &Path) -> Result<Self> {
-        let (vfs, shown) = (Arc::new(OverlayVfs::new(vfs)) as Arc<dyn Vfs>, data_dir.display());
+        let vfs = Arc::new(OverlayVfs::new(vfs)) as Arc<dyn Vfs>;
+        let shown = data_dir.display();
         let directory = BftDirectory::open(Arc::clone(&vfs), data_dir)?;
         let origin = BftOrigin::read(&directory)?
             .with_context(|| format!("the member in {shown} has never been part of a cluster"))?;
@@ -55,9 +56,11 @@ impl StoppedBftMember {
         vfs.open(&wal.join("marks"), Open::Read)
             .with_context(|| format!("open the log in {}", wal.display()))?;
         let records = RecordLog::open(vfs, &wal, WalConfig::default())?.records()?;
-        let (certified, mut effects) = (directory.certified()?, Vec::new());
+        let certified = directory.certified()?;
+        let mut effects = Vec::new();
         let config = bft::Config::new(origin.member_id(), origin.genesis.clone());
-        let (crypto, now) = (MemberCrypto::without_key(), bft::Now { mono_ms: 0, wall_ms: 0 });
+        let crypto = MemberCrypto::without_key();
+        let now = bft::Now { mono_ms: 0, wall_ms: 0 };
         let engine =
             bft::Engine::start(config, crypto, certified.anchor, records, now, &mut effects)
                 .context("replay the log")?;
@@ -67,7 +70,8 @@ impl StoppedBftMember {
         let layers = Layers::new(certified.view, certified.digest);
         let mut machine = Machine::open(layers, Arc::default()).context("open the state")?;
         origin.prepare(&mut machine);
-        let (mut members, mut height) = (Vec::new(), certified.height);
+        let mut members = Vec::new();
+        let mut height = certified.height;
         for effect in effects {
             match effect {
                 bft::Effect::Members { members: next, .. } => members = next,

@@ -109,14 +109,16 @@ impl Uploads {
         }
         let Some((certified, asked)) = self.0.get_mut(&peer) else { return Ok(None) };
         *asked = Instant::now();
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         let first = fetch.after.as_ref().map_or(0, |after| after.table);
         for (number, table) in (0..).zip(tables()).filter(|(number, _)| *number >= first) {
             let after = fetch.after.as_ref().filter(|after| after.table == number);
             let low = after.map_or(Bound::Unbounded, |after| Bound::Excluded(&*after.key));
             let mut visit = |key: &[u8], value: &[u8]| {
                 bytes += key.len() + value.len();
-                let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+                let key = Bytes::copy_from_slice(key);
+                let value = Bytes::copy_from_slice(value);
                 rows.extend(Row { table: number, key, value }.encode_length_delimited_to_vec());
                 if bytes < CHUNK_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
@@ -159,7 +161,8 @@ impl Download {
         certified: bft::State,
         writer: IngestWriter,
     ) -> Self {
-        let (digest, begun) = (StateDigest::default(), Instant::now());
+        let digest = StateDigest::default();
+        let begun = Instant::now();
         Self { height, anchor, certified, writer, digest, last: None, begun, heard: begun }
     }
 
@@ -177,7 +180,8 @@ impl Download {
     /// # Errors
     /// The chunk is invalid, or the files cannot be written. The download must be abandoned.
     pub(crate) fn take(&mut self, chunk: &Chunk) -> Result<Fetch> {
-        let (mut rows, before) = (chunk.rows.clone(), self.digest.bytes());
+        let mut rows = chunk.rows.clone();
+        let before = self.digest.bytes();
         while !rows.is_empty() {
             let Row { table: number, key, value } = Row::decode_length_delimited(&mut rows)?;
             let table = tables().nth(number as usize).context("an unknown table")?;

@@ -106,7 +106,8 @@ impl Client {
         } else {
             hash(request.password, &request.hashed_password).await?
         };
-        let (name, options) = (request.name.into(), Some(options));
+        let name = request.name.into();
+        let options = Some(options);
         self.change_auth(AuthChange::UserAdd(User { name, password, options, roles: vec![] })).await
     }
 

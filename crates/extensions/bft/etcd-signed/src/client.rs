@@ -153,7 +153,9 @@ impl Queue {
 
     /// The operations of the next envelope, without those whose callers have gone.
     fn take_batch(&mut self) -> Vec<Queued> {
-        let (mut batch, mut weight, mut bytes) = (Vec::new(), 0, 0);
+        let mut batch = Vec::new();
+        let mut weight = 0;
+        let mut bytes = 0;
         while let Some(next) = self.waiting.pop_front_if(|next| {
             let fits =
                 weight + next.weight <= WEIGHT_MAX && bytes + next.operation.len() <= BATCH_BYTES;
@@ -266,7 +268,8 @@ impl Client {
     /// Runs one operation, and returns its encoded response. `weight`: see [`WEIGHT_MAX`].
     pub(crate) async fn submit(&self, action: Action, weight: usize) -> Result<Bytes, Status> {
         let (answerer, answer) = oneshot::channel();
-        let (operation, weight) = (action.into_bytes(), weight.clamp(1, WEIGHT_MAX));
+        let operation = action.into_bytes();
+        let weight = weight.clamp(1, WEIGHT_MAX);
         let is_single = weight == WEIGHT_MAX;
         {
             let mut queue = self.queue(is_single).lock();
@@ -375,7 +378,8 @@ impl Client {
         if let Some((_, error)) = failure.as_ref().filter(|it| it.0 > called_at) {
             return Err(error.clone());
         }
-        let (began, asked) = (Instant::now(), self.ask_for_view(false).await);
+        let began = Instant::now();
+        let asked = self.ask_for_view(false).await;
         let view = asked.inspect_err(|error| *failure = Some((began, error.clone())))?;
         if !view.view.requires_signatures {
             return Err(Status::failed_precondition(
@@ -388,8 +392,11 @@ impl Client {
 
     /// Replaces the view by the present one. The caller holds `asking`, so views stay in order.
     async fn ask_for_view(&self, needs_all: bool) -> Result<Arc<ConfirmedView>, Status> {
-        let (nonce, asked_at, last) = (random::<32>()?, Instant::now(), self.known_view());
-        let (id, endpoints) = (view_id(&nonce), self.0.watch_links.len());
+        let nonce = random::<32>()?;
+        let asked_at = Instant::now();
+        let last = self.known_view();
+        let id = view_id(&nonce);
+        let endpoints = self.0.watch_links.len();
         let known = last.as_ref().map(|it| &*it.signers);
         let request = ViewRequest { id, user: &self.0.keys, known, endpoints, needs_all };
         let nonce = Bytes::copy_from_slice(&nonce);
@@ -456,7 +463,8 @@ mod tests {
 
     #[test]
     fn signed_batches_and_their_queue_are_bounded() {
-        let (mut queue, mut callers) = (Queue::default(), Vec::new());
+        let mut queue = Queue::default();
+        let mut callers = Vec::new();
         let mut push = |weight, bytes| {
             let (answerer, answer) = oneshot::channel();
             callers.push(answer);

@@ -118,9 +118,11 @@ impl Client {
 
     /// Renews leases concurrently, so that they share signatures, and answers in order.
     fn keep_alive(&self, mut requests: Messages) -> Messages {
-        let (client, (sender, responses)) = (self.clone(), mpsc::channel(1));
+        let client = self.clone();
+        let (sender, responses) = mpsc::channel(1);
         tokio::spawn(async move {
-            let (mut renewals, mut is_open) = (VecDeque::new(), true);
+            let mut renewals = VecDeque::new();
+            let mut is_open = true;
             while is_open || !renewals.is_empty() {
                 let has_room = is_open && renewals.len() < RENEWALS_MAX;
                 let oldest = async {

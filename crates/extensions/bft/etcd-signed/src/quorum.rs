@@ -246,13 +246,17 @@ impl Quorum {
                 calls.spawn(async move { (at, orders, link.submit(ask).await) });
             }
         };
-        let (mut calls, mut orderer) = (JoinSet::new(), self.preferred.load(Relaxed));
+        let mut calls = JoinSet::new();
+        let mut orderer = self.preferred.load(Relaxed);
         for at in 0..self.links.len() {
             start(&mut calls, at, at == orderer);
         }
-        let (mut tally, mut problems) = (Tally::default(), SortedMap::new());
-        let (deadline, mut turn_ends) = (Instant::now() + self.timeout, Instant::now() + PATIENCE);
-        let (mut refusals, mut expired) = (0, 0);
+        let mut tally = Tally::default();
+        let mut problems = SortedMap::new();
+        let deadline = Instant::now() + self.timeout;
+        let mut turn_ends = Instant::now() + PATIENCE;
+        let mut refusals = 0;
+        let mut expired = 0;
         let mut earlier = SortedMap::new();
         while refusals < self.links.len() && Instant::now() < deadline {
             tokio::select! {
@@ -319,13 +323,16 @@ mod tests {
 
     #[test]
     fn unconfirmed_bodies_are_not_kept_and_each_link_has_its_own_room() {
-        let (mut tally, body) = (Tally::default(), Bytes::from(vec![7; 1 << 10]));
-        let (certificate, signature) = (body.clone(), body.to_vec());
+        let mut tally = Tally::default();
+        let body = Bytes::from(vec![7; 1 << 10]);
+        let certificate = body.clone();
+        let signature = body.to_vec();
         let lie = Confirmation { body: body.clone(), certificate, signature, ..Default::default() };
         assert!(tally.add(0, lie, 2).is_none() && body.is_unique());
 
         let link = || Link::new((String::new(), Target::parse("127.0.0.1:1", None).unwrap()));
-        let (liar, honest) = (link(), link());
+        let liar = link();
+        let honest = link();
         let held = [(); 2].map(|()| liar.try_room(MESSAGE_BYTES_MAX).unwrap());
         assert!(liar.try_room(1).is_none() && honest.try_room(MESSAGE_BYTES_MAX).is_some());
         drop(held);

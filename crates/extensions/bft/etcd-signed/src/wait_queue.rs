@@ -69,7 +69,9 @@ impl Client {
     ) -> Result<election::CampaignResponse, Status> {
         let election::CampaignRequest { name, lease, value } = request;
         let (header, own) = self.acquire(name.clone(), lease, value).await?;
-        let (key, rev, lease) = (own.key, own.create_revision, own.lease);
+        let key = own.key;
+        let rev = own.create_revision;
+        let lease = own.lease;
         let leader = Some(election::LeaderKey { name, key, rev, lease });
         Ok(election::CampaignResponse { header, leader })
     }
@@ -111,7 +113,8 @@ impl Client {
         &self,
         request: &election::LeaderRequest,
     ) -> impl Stream<Item = Result<election::LeaderResponse, Status>> + use<> {
-        let (client, (sender, leaders)) = (self.clone(), mpsc::channel(1));
+        let client = self.clone();
+        let (sender, leaders) = mpsc::channel(1);
         let oldest = one_of(&request.name, SortOrder::Ascend);
         tokio::spawn(async move {
             let follow = async {
@@ -122,7 +125,8 @@ impl Client {
                         seen.clone_from(&kv);
                         drop(sender.send(Ok(election::LeaderResponse { header, kv })).await);
                     }
-                    let (key, range_end) = (oldest.key.clone(), oldest.range_end.clone());
+                    let key = oldest.key.clone();
+                    let range_end = oldest.range_end.clone();
                     let queue = pb::WatchCreateRequest { key, range_end, ..Default::default() };
                     client.changed_after(header, queue).await?;
                 }
@@ -150,7 +154,8 @@ impl Client {
             let granted = self.grant(pb::LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?;
             lease = decode::<pb::LeaseGrantResponse>(granted)?.id;
         }
-        let (client, (mut answerer, answer)) = (self.clone(), oneshot::channel());
+        let client = self.clone();
+        let (mut answerer, answer) = oneshot::channel();
         tokio::spawn(async move {
             let key = Bytes::from([&name, format!("/{lease:x}").as_bytes()].concat());
             let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };

@@ -332,7 +332,8 @@ mod tests {
     fn two_streams_of_one_watch_cannot_be_spliced() {
         let keys = UserKeys::for_tests("etcd-cluster", "member", false).unwrap();
         let stream = |bodies: [&'static str; 2]| {
-            let (mut id, mut replies) = ([7; 32], Vec::new());
+            let mut id = [7; 32];
+            let mut replies = Vec::new();
             for (index, body) in (0..).zip(bodies) {
                 let reply = Confirmation { body: body.into(), ..Default::default() };
                 let reply = reply.sign(&keys.key, &id, index).unwrap();
@@ -341,7 +342,8 @@ mod tests {
             }
             replies
         };
-        let (one, other) = (stream(["5", "6 7"]), stream(["5 6", "7"]));
+        let one = stream(["5", "6 7"]);
+        let other = stream(["5 6", "7"]);
         let id = one[0].next_id(&[7; 32]);
         assert!(one[1].is_signed(&keys.claims().key, &id, 1));
         assert!(!other[1].is_signed(&keys.claims().key, &id, 1));

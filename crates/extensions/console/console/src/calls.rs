@@ -139,7 +139,8 @@ pub(crate) fn rights(handle: &impl Backend, visitor: &ConsoleVisitor) -> Value {
 
 /// Logs a line in the format of the API's audit log.
 pub(crate) fn audit(visitor: &ConsoleVisitor, subject: &str, outcome: &Result<Value, Status>) {
-    let (user, error) = (visitor.user.as_deref(), outcome.as_ref().err().map(Status::message));
+    let user = visitor.user.as_deref();
+    let error = outcome.as_ref().err().map(Status::message);
     let subject = format!("{subject:.COMPLAINT_CHARS_MAX$}");
     let remote = visitor.remote.map(tracing::field::display);
     tracing::info!(method = "Console", user, remote, subject, error, "audit");
@@ -151,7 +152,8 @@ impl Console {
         visitor: &ConsoleVisitor,
         body: &[u8],
     ) -> Result<Value, Status> {
-        let (user, call) = (visitor.user.as_deref(), Call::parse(body)?);
+        let user = visitor.user.as_deref();
+        let call = Call::parse(body)?;
         let privilege = call.privilege();
         let is_allowed = privilege.map_or(visitor.is_root, |it| holds(&self.handle, visitor, it));
         if call.needs_root() && !is_allowed {
@@ -160,8 +162,10 @@ impl Console {
         // Awaited only when the call leaves the queue, since the role may be revoked while it
         // waits.
         let confirmed = {
-            let (handle, caller) = (self.handle.clone(), visitor.caller.clone());
-            let (needs_root, needs_majority) = (call.needs_root(), call.needs_majority());
+            let handle = self.handle.clone();
+            let caller = visitor.caller.clone();
+            let needs_root = call.needs_root();
+            let needs_majority = call.needs_majority();
             async move {
                 if needs_majority {
                     handle.read_barrier().await?;
@@ -194,7 +198,8 @@ impl Console {
                 Err(Status::invalid_argument("use the move_leader call to transfer leadership"))
             }
             Call::Ask { member, question } => {
-                let (id, console) = (member_id(&member)?, Arc::clone(self));
+                let id = member_id(&member)?;
+                let console = Arc::clone(self);
                 let ask = async move {
                     confirmed.await?;
                     console.ask(id, question).await.map_err(Status::unavailable)
@@ -223,7 +228,9 @@ impl Console {
                 Ok(json!({ "problem": problem }))
             }
             Call::MoveLeader { to } => {
-                let (to, console, visitor) = (member_id(&to)?, Arc::clone(self), visitor.clone());
+                let to = member_id(&to)?;
+                let console = Arc::clone(self);
+                let visitor = visitor.clone();
                 let act = async move {
                     confirmed.await?;
                     let outcome = console.move_leader(visitor.caller.clone(), to).await;
@@ -252,7 +259,8 @@ impl Console {
                 self.turns.store_reads.turn(user, read).await?
             }
             Call::Placement { route, body } => {
-                let (store, visitor) = (self.store()?, visitor.clone());
+                let store = self.store()?;
+                let visitor = visitor.clone();
                 let change = body.as_ref().map(|body| format!("{route} {body}"));
                 let line =
                     if change.is_some() { &self.turns.actions } else { &self.turns.store_reads };
@@ -297,7 +305,8 @@ impl Console {
 pub(crate) fn yaml_problem(text: &str) -> Option<String> {
     let options = options! { emit_comments: false };
     let error = Parser::new_from_str_with_options(text, options).find_map(Result::err)?;
-    let (at, why) = (error.marker(), error.info());
+    let at = error.marker();
+    let why = error.info();
     Some(format!("line {} column {}: {why:.COMPLAINT_CHARS_MAX$}", at.line(), at.col() + 1))
 }
 

@@ -99,7 +99,8 @@ where
             "silence": report.as_ref().err(),
         }));
     }
-    let (identity, reader) = (handle.identity(), handle.reader());
+    let identity = handle.identity();
+    let reader = handle.reader();
     let alarms = handle.alarms()?.into_iter().map(
         |alarm| json!({ "member": hex(alarm.member_id), "kind": alarm.alarm().as_str_name() }),
     );

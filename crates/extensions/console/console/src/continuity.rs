@@ -22,7 +22,8 @@ pub(crate) fn standby(record: &StandbyRecord) -> Value {
     } else {
         "loading"
     };
-    let (seen, compared) = (record.observation.as_ref(), record.comparison.as_ref());
+    let seen = record.observation.as_ref();
+    let compared = record.comparison.as_ref();
     let members = || compared.into_iter().flat_map(|comparison| &comparison.members);
     let count = |verdict| members().filter(|member| member.verdict() == verdict).count();
     json!({

@@ -45,18 +45,21 @@ impl Taken {
     pub(crate) fn summary(&self) -> Result<Value, FlightError> {
         let recording = Recording::read(&self.file)?;
         let (first, zero) = beginning(&recording);
-        let (mut marks, mut length, mut end) = (Vec::new(), 0, zero);
+        let mut marks = Vec::new();
+        let mut length = 0;
+        let mut end = zero;
         let report = replay(&recording, |scene| {
             let Scene::Step(step) = scene else { return };
-            let (before, now) = (step.before, Standing::of(step.core));
+            let before = step.before;
+            let now = Standing::of(step.core);
             if (before.role, before.term, before.leader) != (now.role, now.term, now.leader) {
                 marks.push((step.number - first, now));
             }
             (length, end) = (step.number - first + 1, step.now);
         });
         let marks = marks.iter().rev().take(MARKS_MAX).rev().map(|(at, now)| {
-            let (role, leader) =
-                (narration::role(now.role), now.leader.map(|leader| hex(leader.0)));
+            let role = narration::role(now.role);
+            let leader = now.leader.map(|leader| hex(leader.0));
             json!({ "at": at, "role": role, "term": now.term.to_string(), "leader": leader })
         });
         let violations = report

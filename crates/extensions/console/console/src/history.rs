@@ -95,7 +95,8 @@ impl History {
         metrics: &Metrics,
         read: impl FnOnce() -> Readings,
     ) {
-        let (term, leader) = (status.raft_term, status.leader);
+        let term = status.raft_term;
+        let leader = status.leader;
         let goes_on =
             |last: &Reign| last.leader == leader && (leader.is_none() || last.term == term);
         if !self.reigns.back().is_some_and(goes_on) {
@@ -235,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_sample_tells_of_its_own_interval_only() {
-        let (mut history, metrics) = (History::default(), Metrics::default());
+        let mut history = History::default();
+        let metrics = Metrics::default();
         for (interval, puts, micros) in [(1, 100, 200), (2, 10, 3000), (3, 0, 0)] {
             let took = Duration::from_micros(micros);
             for _ in 0..puts {
@@ -256,7 +258,8 @@ mod tests {
 
     #[test]
     fn the_history_keeps_an_hour_and_the_last_leaders() {
-        let (mut history, metrics) = (History::default(), Metrics::default());
+        let mut history = History::default();
+        let metrics = Metrics::default();
         for second in 0..=7200 {
             let status = Status { raft_term: second, leader: Some(1), ..Status::default() };
             history.note(Duration::from_secs(second), &status, &metrics, Readings::default);

@@ -163,7 +163,8 @@ impl Console {
     /// Records the history. Call it every [`quorate_etcd_server::TICK`], which is also the
     /// resolution of the recorded leader changes.
     pub fn tick(&self) {
-        let (now, status) = (self.opened.elapsed(), self.handle.status());
+        let now = self.opened.elapsed();
+        let status = self.handle.status();
         self.history.lock().note(now, &status, &self.metrics, || {
             let batch = self.metrics.transport.sampler.drain();
             let tikv = TikvCounts::of(&batch);

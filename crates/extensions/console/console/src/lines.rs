@@ -76,7 +76,8 @@ mod tests {
 
     /// Each user makes one call more than the limit, which is refused.
     async fn flooded(users: &[&'static str]) -> (Arc<FairQueue>, JoinSet<Result<(), ServerError>>) {
-        let (line, mut calls) = (Arc::new(FairQueue::new(2)), JoinSet::new());
+        let line = Arc::new(FairQueue::new(2));
+        let mut calls = JoinSet::new();
         for &user in users {
             for _ in 0..=USER_CALLS_MAX {
                 let line = Arc::clone(&line);

@@ -18,7 +18,8 @@ const PLANS_TIMEOUT: Duration = Duration::from_secs(2);
 impl Console {
     /// The timeline. Its moves name no key, so any user may see them.
     pub(crate) async fn timeline(self: Arc<Self>) -> Result<Value, Status> {
-        let (cluster, plans) = (self.cluster().await?, self.plans().await);
+        let cluster = self.cluster().await?;
+        let plans = self.plans().await;
         Ok(timeline::gather(&cluster, plans.as_ref(), |id, it| self.ask(id, it)).await)
     }
 
@@ -27,7 +28,8 @@ impl Console {
         visitor: ConsoleVisitor,
     ) -> Result<Value, Status> {
         let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
-        let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);
+        let cluster = self.cluster().await?;
+        let timeline = Arc::clone(&self).timeline().await?;
         let stores = match self.views.store.as_ref().map(|source| source.store()) {
             Some(Ok(store)) => {
                 Some(store.answer(StoreCall::Stores).await.map_err(|it| it.message().to_owned()))

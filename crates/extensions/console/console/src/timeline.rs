@@ -27,7 +27,8 @@ where
     F: Future<Output = Result<Value, String>>,
 {
     let members = listed(cluster);
-    let (mut events, mut missing) = (elections(&members), Vec::new());
+    let mut events = elections(&members);
+    let mut missing = Vec::new();
     let (answering, silent): (Vec<&ListedMember<'_>>, Vec<_>) =
         members.iter().partition(|it| it.report.is_some());
     missing.extend(silent.iter().map(|it| format!("the events of {}: no answer", it.name)));

@@ -119,7 +119,8 @@ impl<M: UntrustingMember> UntrustingConsole<M> {
 
     /// Records the history. Call it every [`quorate_etcd_server::TICK`].
     pub fn tick(&self) {
-        let (now, status) = (self.opened.elapsed(), self.handle.status());
+        let now = self.opened.elapsed();
+        let status = self.handle.status();
         self.history.lock().note(now, &status, &self.metrics, || Readings {
             watchers: self.handle.watches().stats().watchers,
             quota_bytes: status.quota_bytes,
@@ -134,11 +135,12 @@ impl<M: UntrustingMember> UntrustingConsole<M> {
         body: &[u8],
     ) -> Result<Value, Status> {
         let call = serde_json::from_slice(body).map_err(|_| Status::unimplemented(NOT_SERVED))?;
-        let (user, console) = (visitor.user.as_deref(), Arc::clone(&self));
+        let user = visitor.user.as_deref();
+        let console = Arc::clone(&self);
         match call {
             Call::Cluster => {
-                let (cluster, rights) =
-                    (self.cluster().await?, calls::rights(&self.handle, &visitor));
+                let cluster = self.cluster().await?;
+                let rights = calls::rights(&self.handle, &visitor);
                 Ok(json!({ "cluster": cluster, "visitor": rights }))
             }
             Call::Events => self.turns.timelines.turn(user, console.timeline()).await?,
@@ -162,7 +164,8 @@ impl<M: UntrustingMember> UntrustingConsole<M> {
             {
                 self.handle.confirm_root(visitor.caller.as_ref()).await?;
                 let list = move || {
-                    let (metrics, watches) = (&console.metrics, console.handle.watches());
+                    let metrics = &console.metrics;
+                    let watches = console.handle.watches();
                     quorate_etcd_api::handle::clients::as_json(metrics, watches, &order)
                 };
                 let list = async { tokio::task::spawn_blocking(list).await };
@@ -219,7 +222,8 @@ impl<M: UntrustingMember> UntrustingConsole<M> {
 
     async fn support_bundle(self: Arc<Self>, visitor: ConsoleVisitor) -> Result<Value, Status> {
         let is_root_confirmed = bundle::confirm(&self.handle, &visitor).await?;
-        let (cluster, timeline) = (self.cluster().await?, Arc::clone(&self).timeline().await?);
+        let cluster = self.cluster().await?;
+        let timeline = Arc::clone(&self).timeline().await?;
         let parts = ClusterParts { cluster, timeline, stores: None, is_root_confirmed };
         Ok(bundle::gather(parts, |id, it| Arc::clone(&self).ask_for_root(id, it)).await)
     }
@@ -244,7 +248,8 @@ impl<M: UntrustingMember> UntrustingConsole<M> {
 impl<M: UntrustingMember> Respondent for UntrustingConsole<M> {
     /// A peer may lie about its user, so it gets only what `/metrics` exposes anyway.
     fn respond(self: Arc<Self>, question: &[u8], respond: Respond) {
-        let (now, history) = (self.opened.elapsed(), &self.history);
+        let now = self.opened.elapsed();
+        let history = &self.history;
         let answer = match serde_json::from_slice(question) {
             Ok(Question::Report) => Ok(member::report(
                 &self.handle,

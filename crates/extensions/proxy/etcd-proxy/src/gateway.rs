@@ -50,7 +50,8 @@ impl Gateway {
 
     /// Serves at most `connections_max` clients at a time; more wait in the listen backlog.
     pub async fn serve(self, listener: TcpListener, connections_max: usize) -> Infallible {
-        let (gateway, slots) = (Arc::new(self), Arc::new(Semaphore::new(connections_max)));
+        let gateway = Arc::new(self);
+        let slots = Arc::new(Semaphore::new(connections_max));
         loop {
             let slot = Arc::clone(&slots).acquire_owned().await;
             match listener.accept().await {
@@ -144,7 +145,9 @@ mod tests {
 
     #[tokio::test]
     async fn members_take_turns_and_a_failed_one_is_skipped() {
-        let (one, two, three) = (port(), port(), port());
+        let one = port();
+        let two = port();
+        let three = port();
         let gateway = gateway(&[&one, &two, &three], 8);
         member(two, 2);
         member(three, 3);

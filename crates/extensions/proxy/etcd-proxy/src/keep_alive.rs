@@ -34,7 +34,8 @@ pub(crate) fn forward(
     caller: Caller,
     requests: ClientRequests,
 ) -> Responses<LeaseKeepAliveResponse> {
-    let (requests, unanswered) = (Some(requests), VecDeque::new());
+    let requests = Some(requests);
+    let unanswered = VecDeque::new();
     let session = Session { upstream, caller, requests, unanswered, open: None };
     Box::pin(stream::try_unfold(session, |mut session| async {
         Ok(session.next().await?.map(|response| (response, session)))

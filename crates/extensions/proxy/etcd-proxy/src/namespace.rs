@@ -98,7 +98,8 @@ impl Namespace {
         let depth_left = depth_left.checked_sub(1).ok_or_else(too_deep)?;
         let malformed = || Status::internal(format!("a field of {} is malformed", kind.name));
         let mut out = Vec::with_capacity(rest.len() + self.0.len());
-        let (mut key, mut name): (&[u8], &[u8]) = (&[], &[]);
+        let mut key: &[u8] = &[];
+        let mut name: &[u8] = &[];
         while !rest.is_empty() {
             let whole = rest;
             let (number, wire) = decode_key(&mut rest).map_err(|_| malformed())?;

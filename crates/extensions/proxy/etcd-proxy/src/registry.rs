@@ -84,7 +84,8 @@ impl Registry {
         };
         tokio::select! { () = register => {}, () = stop => {} }
         if let Some(id) = lease {
-            let (path, request) = (LeaseRevokeRequest::PATH, LeaseRevokeRequest { id });
+            let path = LeaseRevokeRequest::PATH;
+            let request = LeaseRevokeRequest { id };
             let revoke = self.upstream.unary(path, &Caller::default(), encode(&request));
             // If this fails, the lease expires.
             let _ = time::timeout(CALL_TIMEOUT, revoke).await;
@@ -112,7 +113,8 @@ impl Registry {
     }
 
     async fn write(&self, Registration { prefix, ttl }: &Registration) -> Result<i64, Status> {
-        let (caller, Advertisement { name, url, .. }) = (Caller::default(), &self.own);
+        let caller = Caller::default();
+        let Advertisement { name, url, .. } = &self.own;
         let grant = encode(&LeaseGrantRequest { ttl: (*ttl).into(), id: 0 });
         let granted = self.upstream.unary(LeaseGrantRequest::PATH, &caller, grant).await;
         let lease = decode::<LeaseGrantResponse>(granted?)?.id;

@@ -208,7 +208,8 @@ impl Service for Proxy {
     ) -> HttpFuture {
         let (head, _) = request.into_parts();
         Box::pin(async move {
-            let (method, path) = (&head.method, head.uri.path());
+            let method = &head.method;
+            let path = head.uri.path();
             pages::serve(method, path, &*self.upstream, &self.watches, &self.transport).await
         })
     }

@@ -72,7 +72,8 @@ impl SignedMembers {
     }
 
     fn call(&self, path: &'static str, caller: &Caller, requests: Messages) -> Responses<Bytes> {
-        let (client, checked) = (self.client.clone(), check(caller));
+        let client = self.client.clone();
+        let checked = check(caller);
         let responses = async move {
             checked?;
             client.call(path, requests).await

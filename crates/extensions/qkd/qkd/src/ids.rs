@@ -18,7 +18,9 @@ pub struct SaeId(String);
 impl SaeId {
     /// Parses ids that are separated by commas. In an id, `\,` is a comma and `\\` a backslash.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
-        let (mut ids, mut id, mut rest) = (Vec::new(), String::new(), text.chars());
+        let mut ids = Vec::new();
+        let mut id = String::new();
+        let mut rest = text.chars();
         while let Some(next) = rest.next() {
             match next {
                 ',' => ids.push(std::mem::take(&mut id)),

@@ -151,7 +151,8 @@ impl QkdLinks {
         }
         let links = Self(Arc::new(Member { settings, kme, pools, counts: Counts::default() }));
         for peer in links.0.pools.keys() {
-            let (member, peer) = (Arc::clone(&links.0), peer.clone());
+            let member = Arc::clone(&links.0);
+            let peer = peer.clone();
             thread::Builder::new().name("qkd-pool".into()).spawn(move || {
                 if let Some(pool) = member.pools.get(&peer) {
                     pool.refill(&*member.kme, &peer, || count(&member.counts.kme_failures));

@@ -61,7 +61,8 @@ impl Direction {
         let length = u16::try_from(body.len() + OVERHEAD_BYTES).map_err(io::Error::other)?;
         out.reserve(2 + usize::from(length));
         out.extend(length.to_be_bytes());
-        let (start, nonce) = (out.len(), self.next_nonce());
+        let start = out.len();
+        let nonce = self.next_nonce();
         out.push(kind);
         out.extend_from_slice(body);
         let plain = out.get_mut(start..).unwrap_or_default();

@@ -69,10 +69,15 @@ enum Step {
 
 impl Session {
     pub(crate) fn new(standing: Standing, dials: bool, exporter: &[u8; 32]) -> io::Result<Self> {
-        let (secret, mut unsent) = (ChainSecret::first(exporter), Vec::new());
-        let (mut sending, receiving) = (secret.direction(dials)?, secret.direction(!dials)?);
+        let secret = ChainSecret::first(exporter);
+        let mut unsent = Vec::new();
+        let mut sending = secret.direction(dials)?;
+        let receiving = secret.direction(!dials)?;
         sending.seal(HELLO, standing.member.settings.own.to_string().as_bytes(), &mut unsent)?;
-        let (peer, step, keyed_at, received) = (None, Step::Idle, None, Vec::new());
+        let peer = None;
+        let step = Step::Idle;
+        let keyed_at = None;
+        let received = Vec::new();
         Ok(Self {
             standing,
             dials,
@@ -103,7 +108,8 @@ impl Session {
     }
 
     fn take_record(&mut self, kind: u8, body: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-        let (is_first, has_met) = (!self.is_established(), self.peer.is_some());
+        let is_first = !self.is_established();
+        let has_met = self.peer.is_some();
         if kind == DATA && !is_first {
             out.extend_from_slice(body);
             return Ok(());
@@ -244,7 +250,8 @@ impl LinkCipher for Session {
 
     fn open(&mut self, sealed: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         self.advance(Instant::now())?;
-        let (mut received, mut taken) = (std::mem::take(&mut self.received), 0);
+        let mut received = std::mem::take(&mut self.received);
+        let mut taken = 0;
         received.extend_from_slice(sealed);
         while let Some((size, kind, body)) =
             self.receiving.open(received.get_mut(taken..).unwrap_or_default())?

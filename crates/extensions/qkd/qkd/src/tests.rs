@@ -34,7 +34,8 @@ const EXPORTER: &[u8; 32] = &[9; 32];
 const HOUR: Duration = Duration::from_hours(1);
 
 fn ask(kme: &SimulatedKme, caller: &str, path: &str, body: &Value) -> Result<Value, u16> {
-    let (uri, body) = (format!("/api/v1/keys/{path}").parse().unwrap(), body.to_string());
+    let uri = format!("/api/v1/keys/{path}").parse().unwrap();
+    let body = body.to_string();
     kme.0.lock().answer(caller, &Method::POST, &uri, body.as_bytes()).map_err(|it| it.0)
 }
 
@@ -95,7 +96,8 @@ fn member(kme: &SimulatedKme, caller: &'static str, policy: QkdPolicy) -> (QkdLi
 
 /// Sends `plain` in pieces, and returns the received bytes.
 fn pass(from: &mut Session, to: &mut Session, plain: &[u8]) -> io::Result<Vec<u8>> {
-    let (mut sealed, mut opened) = (Vec::new(), Vec::new());
+    let mut sealed = Vec::new();
+    let mut opened = Vec::new();
     from.seal(plain, &mut sealed)?;
     sealed.chunks(777).try_for_each(|piece| to.open(piece, &mut opened))?;
     Ok(opened)
@@ -129,7 +131,8 @@ fn filled(links: &QkdLinks) {
 #[test]
 fn data_is_unreadable_with_the_tls_exporter_alone() {
     let kme = kme(0.0);
-    let (a, b) = (member(&kme, "a", Refuse).0, member(&kme, "b", Refuse).0);
+    let a = member(&kme, "a", Refuse).0;
+    let b = member(&kme, "b", Refuse).0;
     filled(&a);
     let [mut dialler, mut listener] = sessions(&a, &b);
     // An observer that has broken TLS follows the handshake up to the switch.
@@ -157,7 +160,8 @@ fn data_is_unreadable_with_the_tls_exporter_alone() {
 #[test]
 fn link_is_rekeyed_while_data_flows() {
     let kme = kme(0.0);
-    let (a, b) = (member(&kme, "a", Refuse).0, member(&kme, "b", Refuse).0);
+    let a = member(&kme, "a", Refuse).0;
+    let b = member(&kme, "b", Refuse).0;
     filled(&a);
     let [mut dialler, mut listener] = connect(&a, &b).unwrap();
     let data = vec![5; 2 * QKD_RECORD_BYTES_MAX + 1];
@@ -178,7 +182,8 @@ fn link_is_rekeyed_while_data_flows() {
 #[test]
 fn eavesdropped_link_degrades_or_is_refused_and_recovers() {
     let kme = kme(1.0);
-    let (a, b) = (member(&kme, "a", Degrade).0, member(&kme, "b", Degrade).0);
+    let a = member(&kme, "a", Degrade).0;
+    let b = member(&kme, "b", Degrade).0;
     let refusals =
         [connect(&member(&kme, "a", Refuse).0, &b), connect(&a, &member(&kme, "b", Refuse).0)];
     assert!(refusals.into_iter().all(|it| it.unwrap_err().to_string().contains("is refuse")));
@@ -200,7 +205,8 @@ fn eavesdropped_link_degrades_or_is_refused_and_recovers() {
 
 #[test]
 fn log_tells_changes_and_not_each_connection() {
-    let (links, now) = (member(&SimulatedKme::default(), "a", Degrade).0, Instant::now());
+    let links = member(&SimulatedKme::default(), "a", Degrade).0;
+    let now = Instant::now();
     let is_news = |peer: &str, is_keyed, minutes: u32| {
         links.0.is_news(Some(&peer.parse().unwrap()), is_keyed, now + ALARM_INTERVAL * minutes)
     };
@@ -213,7 +219,8 @@ fn log_tells_changes_and_not_each_connection() {
 #[test]
 fn stale_key_meets_the_policy() {
     let kme = kme(0.0);
-    let (a, b) = (member(&kme, "a", Degrade).0, member(&kme, "b", Refuse).0);
+    let a = member(&kme, "a", Degrade).0;
+    let b = member(&kme, "b", Refuse).0;
     filled(&a);
     let [mut dialler, mut listener] = connect(&a, &b).unwrap();
     dialler.advance(Instant::now() + 2 * HOUR).unwrap();
@@ -226,7 +233,8 @@ fn stale_key_meets_the_policy() {
 fn differing_keys_or_an_unlisted_peer_never_establish_a_strict_link() {
     for (caller, corrupts) in [("a", true), ("c", false)] {
         let kme = kme(0.0);
-        let (a, (b, direct)) = (member(&kme, caller, Degrade).0, member(&kme, "b", Refuse));
+        let a = member(&kme, caller, Degrade).0;
+        let (b, direct) = member(&kme, "b", Refuse);
         until(|| a.figures().pooled.iter().all(|(_, keys)| *keys == POOLED_KEYS_MAX));
         direct.corrupts.store(corrupts, Relaxed);
         let [mut dialler, mut listener] = connect(&a, &b).unwrap();
@@ -240,7 +248,8 @@ fn peer_without_the_layer_meets_the_policy() {
     let kme = kme(1.0);
     assert!(member(&kme, "a", Refuse).0.begin(true, None).is_err());
     let links = member(&kme, "a", Degrade).0;
-    let (mut cipher, mut sent) = (links.begin(true, None).unwrap(), Vec::new());
+    let mut cipher = links.begin(true, None).unwrap();
+    let mut sent = Vec::new();
     cipher.seal(b"as it is", &mut sent).unwrap();
     assert_eq!((&sent[..], links.figures().degraded_links), (&b"as it is"[..], 1));
 }

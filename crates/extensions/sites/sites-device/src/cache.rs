@@ -32,7 +32,8 @@ impl Device {
             return Err(Error::ForeignKey);
         }
         let view = self.0.begin_read()?;
-        let (cache, waiting) = (view.open_table(CACHE)?, view.open_table(WAITING)?);
+        let cache = view.open_table(CACHE)?;
+        let waiting = view.open_table(WAITING)?;
         Ok(KeyTables { cache, waiting, sums: view.open_table(SUMS)? }.get(key)?.value)
     }
 
@@ -48,7 +49,8 @@ impl Device {
             Some(last) => *last += 1,
             None => end.push(0),
         }
-        let (key, range_end) = (state.prefix, end.into());
+        let key = state.prefix;
+        let range_end = end.into();
         let request = pb::RangeRequest { key, range_end, limit: PAGE_KEYS, ..Default::default() };
         Ok(CacheRefresh { request, delivered: state.delivered })
     }

@@ -119,7 +119,8 @@ impl Device {
         write.chain = write.chain_behind(state.chain);
         (state.last, state.chain) = (state.last + 1, write.chain);
         {
-            let (mut outbox, mut keys) = (change.open_table(OUTBOX)?, KeyWriter::open(&change)?);
+            let mut outbox = change.open_table(OUTBOX)?;
+            let mut keys = KeyWriter::open(&change)?;
             state.outbox_bytes += write.enqueue(&mut outbox, &mut keys, state.file, state.last)?;
         }
         state.commit(change)
@@ -132,8 +133,10 @@ impl Device {
     pub fn next_delivery(&self) -> Result<Option<Delivery>, Error> {
         let view = self.0.begin_read()?;
         let state = State::read(&view.open_table(STATE)?)?;
-        let (mut requests, mut keys, mut bytes, mut marker) =
-            (Vec::new(), SortedSet::new(), 0, None);
+        let mut requests = Vec::new();
+        let mut keys = SortedSet::new();
+        let mut bytes = 0;
+        let mut marker = None;
         for row in view.open_table(OUTBOX)?.iter()?.take(DELIVERY_WRITES) {
             let (seq, row) = row?;
             let write = Write::read(row.value(), &state, seq.value())?;
@@ -198,7 +201,8 @@ impl Device {
         };
         let through = state.marker.split('.').next().and_then(|seq| seq.parse().ok()).unwrap_or(0);
         {
-            let (mut outbox, mut keys) = (change.open_table(OUTBOX)?, KeyWriter::open(&change)?);
+            let mut outbox = change.open_table(OUTBOX)?;
+            let mut keys = KeyWriter::open(&change)?;
             let found = outbox.get(through)?.map(|row| Write::read(row.value(), &state, through));
             let found = found.transpose()?;
             if found.is_none_or(|write| write.marker(through) != state.marker) {

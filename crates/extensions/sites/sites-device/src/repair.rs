@@ -69,7 +69,9 @@ impl Device {
             name.push(suffix);
             PathBuf::from(name)
         };
-        let (new, mut damaged_file, mut number) = (beside(".new"), beside(".damaged"), 1);
+        let new = beside(".new");
+        let mut damaged_file = beside(".damaged");
+        let mut number = 1;
         while damaged_file.try_exists()? {
             number += 1;
             damaged_file = beside(&format!(".damaged{number}"));
@@ -94,7 +96,8 @@ impl Device {
         let change = self.begin_write()?;
         let mut state = State { file: new_id().max(1), outbox_bytes: 0, ..state };
         {
-            let (mut outbox, mut keys) = (change.open_table(OUTBOX)?, KeyWriter::open(&change)?);
+            let mut outbox = change.open_table(OUTBOX)?;
+            let mut keys = KeyWriter::open(&change)?;
             cache.iter().try_for_each(|(key, rows)| keys.set(key, rows))?;
             for (seq, write) in writes {
                 state.outbox_bytes += write.enqueue(&mut outbox, &mut keys, state.file, *seq)?;
@@ -193,7 +196,8 @@ impl Remains {
         let is_whole = is_old || seal::verify(row.value(), state.file, STATE_SEQ).is_ok();
         let waiting = state.last.checked_sub(state.delivered)?;
         (is_whole && state.version == FORMAT_VERSION && waiting < OUTBOX_BYTES_MAX).then_some(())?;
-        let (numbers, outbox) = (state.delivered + 1..=state.last, view.open_table(OUTBOX));
+        let numbers = state.delivered + 1..=state.last;
+        let outbox = view.open_table(OUTBOX);
         self.state = Some(state);
         let outbox = outbox.ok()?;
         self.rows
@@ -202,7 +206,8 @@ impl Remains {
     }
 
     fn read_cache(&mut self, view: &ReadTransaction, rows_max: usize) -> Option<()> {
-        let (cache, sums) = (view.open_table(CACHE).ok()?, view.open_table(SUMS).ok()?);
+        let cache = view.open_table(CACHE).ok()?;
+        let sums = view.open_table(SUMS).ok()?;
         for (key, value) in cache.iter().ok()?.take(rows_max).map_while(Result::ok) {
             let rows = CachedKey { value: Some(value.value().to_vec()), waiting: None };
             if rows.sum(key.value()) == sums.get(key.value()).ok()?.map(|sum| sum.value()) {

@@ -33,7 +33,10 @@ pub(crate) fn sealed(record: &impl Message, file: u64, seq: u64) -> Vec<u8> {
 pub(crate) fn last_record(bytes: &[u8]) -> Option<(u64, u64, &[u8])> {
     let body_end = bytes.len().checked_sub(SEAL_BYTES)?;
     let mut seal = bytes.get(body_end..)?.strip_prefix(SEAL_HEAD)?;
-    let (file, seq, length, sum) = (seal.get_u64(), seal.get_u64(), seal.get_u32(), seal.get_u32());
+    let file = seal.get_u64();
+    let seq = seal.get_u64();
+    let length = seal.get_u32();
+    let sum = seal.get_u32();
     let row = bytes.get(body_end.checked_sub(length as usize)?..)?;
     (crc32c::crc32c(row.get(..row.len() - 4)?) == sum).then_some((file, seq, row))
 }
@@ -102,7 +105,8 @@ pub(crate) type KeyWriter<'t> =
 
 impl<'t> KeyWriter<'t> {
     pub(crate) fn open(change: &'t WriteTransaction) -> Result<Self, Error> {
-        let (cache, waiting) = (change.open_table(CACHE)?, change.open_table(WAITING)?);
+        let cache = change.open_table(CACHE)?;
+        let waiting = change.open_table(WAITING)?;
         Ok(Self { cache, waiting, sums: change.open_table(SUMS)? })
     }
 

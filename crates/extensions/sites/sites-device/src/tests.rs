@@ -14,7 +14,8 @@ impl Server {
     }
 
     fn run(&mut self, command: &Command) -> Reply {
-        let (index, command) = (self.0.applied().index + 1, command.encode());
+        let index = self.0.applied().index + 1;
+        let command = command.encode();
         let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 1 << 20 };
         self.0.apply(&[entry], Durability::Relaxed).unwrap().replies.remove(0).unwrap()
     }
@@ -45,7 +46,8 @@ impl Server {
     }
 
     fn put(&mut self, key: &str, value: &'static str) {
-        let (key, value) = (key.to_owned().into(), value.into());
+        let key = key.to_owned().into();
+        let value = value.into();
         self.run(&Command::Put(pb::PutRequest { key, value, ..Default::default() }));
     }
 
@@ -63,7 +65,8 @@ fn open(dir: &tempfile::TempDir, name: &str) -> Device {
 
 #[test]
 fn lost_answers_and_restarts_repeat_nothing() {
-    let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Server::new();
     for value in ["1", "2", "3"] {
         open(&dir, "a").put(b"d/k", value.as_bytes()).unwrap();
         let unanswered = open(&dir, "a").next_delivery().unwrap().unwrap();
@@ -81,7 +84,8 @@ fn lost_answers_and_restarts_repeat_nothing() {
 
 #[test]
 fn refresh_never_hides_own_writes() {
-    let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Server::new();
     let device = open(&dir, "a");
     (0..300).for_each(|n| server.put(&format!("d/{n:03}"), "theirs"));
     device.put(b"d/000", b"mine").unwrap();
@@ -108,10 +112,12 @@ fn refresh_never_hides_own_writes() {
 
 #[test]
 fn copy_of_a_device_keeps_its_outbox() {
-    let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Server::new();
     drop(open(&dir, "a"));
     std::fs::copy(dir.path().join("a"), dir.path().join("b")).unwrap();
-    let (original, copy) = (open(&dir, "a"), open(&dir, "b"));
+    let original = open(&dir, "a");
+    let copy = open(&dir, "b");
     original.put(b"d/k", b"a").unwrap();
     copy.put(b"d/k", b"b").unwrap();
     server.drain(&original).unwrap();
@@ -124,7 +130,8 @@ fn copy_of_a_device_keeps_its_outbox() {
 #[test]
 fn device_refuses_writes_beyond_its_limits() {
     let dir = tempfile::tempdir().unwrap();
-    let (device, value) = (open(&dir, "a"), vec![0; DEVICE_WRITE_BYTES_MAX - 3]);
+    let device = open(&dir, "a");
+    let value = vec![0; DEVICE_WRITE_BYTES_MAX - 3];
     assert!(matches!(device.put(b"e/k", b""), Err(Error::ForeignKey)));
     assert!(matches!(device.put(b"d/.devices/1", b""), Err(Error::ForeignKey)));
     assert!(matches!(device.put(b"d/kk", &value), Err(Error::TooLarge)));
@@ -167,7 +174,8 @@ fn present_file(path: &Path) {
 
 #[test]
 fn file_of_the_last_release_opens_whole() {
-    let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Server::new();
     released_file(&dir.path().join("a"));
     assert_eq!(open(&dir, "a").get(b"d/2").unwrap().unwrap(), b"AMOUNT=2");
     open(&dir, "a").put(b"d/2", b"later").unwrap();
@@ -180,7 +188,8 @@ fn file_of_the_last_release_opens_whole() {
 #[test]
 fn changed_write_is_not_delivered_and_repair_saves_the_others() {
     for make in [present_file, released_file] {
-        let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+        let dir = tempfile::tempdir().unwrap();
+        let mut server = Server::new();
         let path = dir.path().join("a");
         make(&path);
         replace_bytes(&path, b"AMOUNT=2", b"AMOUNT=9");
@@ -216,7 +225,8 @@ fn records_that_change_in_an_open_file_fail_their_checksums() {
 
 #[test]
 fn late_answer_to_a_confirmed_delivery_changes_nothing() {
-    let (dir, mut server) = (tempfile::tempdir().unwrap(), Server::new());
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = Server::new();
     let device = open(&dir, "a");
     device.put(b"d/k", b"1").unwrap();
     let first = device.next_delivery().unwrap().unwrap();
@@ -290,7 +300,9 @@ fn loss_of_any_sector_loses_only_the_writes_that_repair_reports() {
     let used = whole.chunks(4096).enumerate().filter(|(_, it)| it.iter().any(|byte| *byte != 0));
     let mut repairs = 0;
     for (sector, _) in used {
-        let (name, mut image, mut server) = (sector.to_string(), whole.clone(), Server::new());
+        let name = sector.to_string();
+        let mut image = whole.clone();
+        let mut server = Server::new();
         image[sector * 4096..][..4096].fill(0);
         std::fs::write(dir.path().join(&name), image).unwrap();
         let repair = Device::repair(&dir.path().join(&name)).unwrap();

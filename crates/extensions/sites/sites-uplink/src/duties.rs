@@ -99,7 +99,8 @@ impl SiteDriver {
                 continue;
             };
             let is_full = self.handle.reader().is_out_of_space();
-            let (mut observed, mut report) = (self.observed.lock(), HealthReport::default());
+            let mut observed = self.observed.lock();
+            let mut report = HealthReport::default();
             if self.parent.is_some() {
                 health::examine_site(&status, observed.failure.as_ref(), &mut report);
             } else if status.link.is_some() {
@@ -172,8 +173,8 @@ mod tests {
             );
             observed.failure.as_ref().map(|failure| failure.fault)
         };
-        let (certificate, unreachable) =
-            (Some(LinkFault::Certificate), Some(LinkFault::Unreachable));
+        let certificate = Some(LinkFault::Certificate);
+        let unreachable = Some(LinkFault::Unreachable);
         assert_eq!(report_after(certificate), certificate);
         assert_eq!(report_after(unreachable), certificate);
         assert_eq!(report_after(None), None);

@@ -91,7 +91,8 @@ impl SiteDriver {
                 )));
             };
             if !outcome.is_overtaken {
-                let (evaluation, shown_at) = (evaluation?, revision?);
+                let evaluation = evaluation?;
+                let shown_at = revision?;
                 let made_at = evaluation.revision(&self.handle.reader(), before + 1..=shown_at)?;
                 return Ok(reply(command, evaluation, made_at.unwrap_or(shown_at)));
             }
@@ -180,8 +181,9 @@ impl Evaluation {
         reader: &Reader,
         delete: &pb::DeleteRangeRequest,
     ) -> Result<(), ServerError> {
-        let (key, range_end, keys_only) =
-            (delete.key.clone(), delete.range_end.clone(), !delete.prev_kv);
+        let key = delete.key.clone();
+        let range_end = delete.range_end.clone();
+        let keys_only = !delete.prev_kv;
         let mut gone =
             read(reader, &pb::RangeRequest { key, range_end, keys_only, ..Default::default() })?
                 .kvs;

@@ -72,7 +72,8 @@ impl SiteDriver {
         spans: Vec<SiteSpan>,
         wish: Option<&ConsistencyWish<'_>>,
     ) -> Result<SiteTicket, ServerError> {
-        let (level, receipt) = (Consistency::Local, Receipt::current(&KeyHome::Parent));
+        let level = Consistency::Local;
+        let receipt = Receipt::current(&KeyHome::Parent);
         let mut ticket = SiteTicket { spans, home: None, level, receipt, is_write: false };
         // `etcdctl endpoint health` reads this key, and asks only whether the cluster has a quorum.
         let is_health = ticket.spans == [SiteSpan::key(&Bytes::from_static(b"health"))];
@@ -83,7 +84,8 @@ impl SiteDriver {
         if levels(wish).all(|(level, _)| matches!(level, Consistency::Global | Consistency::Site)) {
             self.count(&ticket.spans, false)?;
         }
-        let (no_session, mut last_error) = (SessionToken::default(), ServerError::Timeout);
+        let no_session = SessionToken::default();
+        let mut last_error = ServerError::Timeout;
         let session = wish.map_or(&no_session, |wish| &wish.session);
         for (level, has_fallback) in levels(wish) {
             let has_barrier = wish.is_none();
@@ -126,7 +128,8 @@ impl SiteDriver {
                         self.handle.read_barrier().await?;
                         gate.has_barrier = true;
                     }
-                    let (prefix, feed) = (held.prefix, held.id);
+                    let prefix = held.prefix;
+                    let feed = held.id;
                     let question = Forwarded {
                         prefix,
                         feed,

@@ -74,7 +74,8 @@ impl SiteDriver {
     /// At a site's leader, repeats the exchange with the parent.
     pub(crate) async fn exchange(self: Arc<Self>) {
         let Some(parent) = &self.parent else { return };
-        let (mut exchange, mut logged) = (Exchange::default(), (None, self.runtime.now()));
+        let mut exchange = Exchange::default();
+        let mut logged = (None, self.runtime.now());
         loop {
             if !self.leads() {
                 self.runtime.sleep(TICK * 5).await;
@@ -125,7 +126,8 @@ impl SiteDriver {
         parent: &ParentClient,
         exchange: &mut Exchange,
     ) -> Result<(), LinkFailure> {
-        let (name, reader) = (&parent.config.name, self.handle.reader());
+        let name = &parent.config.name;
+        let reader = self.handle.reader();
         let next = reader
             .sites(|view| site::request(view, self.runtime.wall_ms(), false, LINK_BATCH_BYTES));
         let Some(mut request) = next.map_err(|error| own_failure(error.into()))? else {
@@ -162,7 +164,8 @@ impl SiteDriver {
             }
             request.effect.clone_from(effect);
         }
-        let (begun, told) = (self.runtime.now(), progress(&request));
+        let begun = self.runtime.now();
+        let told = progress(&request);
         request.renews = told != exchange.told
             || exchange
                 .renewed
@@ -189,8 +192,8 @@ impl SiteDriver {
             reply.ok_or_else(|| failure(LinkFault::Unreachable, "the parent's reply is empty"))?;
         let withheld =
             self.look(|view| site::withhold_overwrites(view, &mut reply)).map_err(own_failure)?;
-        let (refusal, delivered) =
-            (reply.refusal.clone(), reply.is_bound.then_some(reply.delivered));
+        let refusal = reply.refusal.clone();
+        let delivered = reply.is_bound.then_some(reply.delivered);
         let absorption = SiteChange::Absorb(Absorption::of(&request, reply));
         outcome_of(self.commit(None, absorption).await, LinkFault::Unreachable)?;
         if request.renews {
@@ -212,7 +215,8 @@ impl SiteDriver {
     /// At a parent, wakes the sites' calls when there is news; its leader ends expired grants.
     pub(crate) async fn keep_terms(self: Arc<Self>) {
         let started = self.runtime.now();
-        let (mut checked, mut leads_since) = (started, started);
+        let mut checked = started;
+        let mut leads_since = started;
         while self.parent.is_none() {
             if self.handle.has_sites() {
                 self.runtime.sleep(TICK).await;

@@ -122,7 +122,8 @@ pub fn apply(space: &mut dyn SiteSpace, command: &SiteCommand) -> SiteOutcome {
 }
 
 fn change(space: &mut dyn SiteSpace, command: &SiteCommand) -> Result<SiteOutcome, String> {
-    let (now_ms, change) = (command.now_ms, command.change.as_ref().ok_or("an empty command")?);
+    let now_ms = command.now_ms;
+    let change = command.change.as_ref().ok_or("an empty command")?;
     if !matches!(change, SiteChange::Join(_) | SiteChange::Absorb(_)) && site::link(space).is_some()
     {
         return Err("this cluster is a site: give the order to its parent".to_owned());

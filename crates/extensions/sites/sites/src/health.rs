@@ -53,7 +53,8 @@ fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
 impl KeptSpan {
     /// The keys, for a message.
     pub fn shown(&self) -> String {
-        let (start, end) = (&self.span.start, &self.span.end);
+        let start = &self.span.start;
+        let end = &self.span.end;
         match end {
             _ if *end == prefix_end(start) => shown(start),
             Some(end) => format!("{} up to {}", shown(start), shown(end)),
@@ -65,7 +66,8 @@ impl KeptSpan {
 /// Examines a site, or a cluster that is configured to become one. `status` is
 /// [`crate::parent::status`].
 pub fn examine_site(status: &AdminReply, failure: Option<&LinkFailure>, report: &mut HealthReport) {
-    let (link, now_ms) = (status.link.clone().unwrap_or_default(), status.now_ms);
+    let link = status.link.clone().unwrap_or_default();
+    let now_ms = status.now_ms;
     let silent_ms = now_ms.saturating_sub(link.heard_ms);
     let is_silent = status.link.is_some() && silent_ms >= CUT_OFF_MS;
     let cut_off = |cause: &str| {
@@ -98,7 +100,8 @@ pub fn examine_site(status: &AdminReply, failure: Option<&LinkFailure>, report: 
     report.check("the uplink to the parent", of_link);
     examine_terms(&link, now_ms, report);
 
-    let (bytes, bytes_max) = (link.backlog_bytes, link.backlog_bytes_max);
+    let bytes = link.backlog_bytes;
+    let bytes_max = link.backlog_bytes_max;
     let severity = if bytes >= bytes_max { Severity::Critical } else { Severity::Warning };
     let what = format!("The site's backlog has {bytes} of {bytes_max} bytes.");
     let full = is_nearly_full(bytes, bytes_max);
@@ -112,10 +115,12 @@ pub fn examine_site(status: &AdminReply, failure: Option<&LinkFailure>, report: 
 }
 
 fn examine_terms(link: &LinkState, now_ms: u64, report: &mut HealthReport) {
-    let (mut over, mut ending) = (Vec::new(), Vec::new());
+    let mut over = Vec::new();
+    let mut ending = Vec::new();
     let spent_ms = now_ms.saturating_sub(link.renewed_ms);
     for held in link.holdings.iter().filter(|held| held.is_owned && held.term_ms > 0) {
-        let (prefix, margin_ms) = (shown(&held.prefix), term::margin_ms(held.term_ms));
+        let prefix = shown(&held.prefix);
+        let margin_ms = term::margin_ms(held.term_ms);
         if !term::is_running(held.term_ms, margin_ms, link.renewed_ms, now_ms) {
             over.push(prefix);
         } else if spent_ms >= (held.term_ms / 2).max(CUT_OFF_MS) {
@@ -180,7 +185,9 @@ pub fn examine_parent(
     let ending = status.grants.iter().filter(|grant| grant.term_ms > 0).filter_map(|grant| {
         let at = status.sites.binary_search_by(|site| site.name.cmp(&grant.site)).ok()?;
         let spent_ms = silent_ms(status.sites.get(at)?).filter(|ms| *ms >= grant.term_ms / 2)?;
-        let (prefix, spent, term) = (shown(&grant.prefix), spent_ms / 1000, grant.term_ms / 1000);
+        let prefix = shown(&grant.prefix);
+        let spent = spent_ms / 1000;
+        let term = grant.term_ms / 1000;
         Some(format!("{prefix} of {} ({spent} s of {term} s)", grant.site))
     });
     let lead = "Grants are not renewed";

@@ -52,7 +52,9 @@ pub fn locate(
 }
 
 fn locate_at_parent(view: &dyn SiteView, spans: &[SiteSpan], now_ms: u64) -> KeyHome {
-    let (mut owners, mut lag_ms, mut is_one_owner) = (Vec::<(Bytes, String)>::new(), 0, true);
+    let mut owners = Vec::<(Bytes, String)>::new();
+    let mut lag_ms = 0;
+    let mut is_one_owner = true;
     for span in spans {
         let grants = parent::grants_in(view, span);
         is_one_owner &= grants.first().is_some_and(|grant| span.is_within(&grant.prefix));

@@ -388,7 +388,8 @@ impl ChangeBatch {
     /// Cuts a revision's writes into batches. Only one beyond the default limit of a request is
     /// cut.
     pub(crate) fn split(writes: Vec<KeyWrite>, message_bytes: usize) -> Vec<Self> {
-        let (mut batches, mut bytes) = (Vec::<Self>::new(), 0);
+        let mut batches = Vec::<Self>::new();
+        let mut bytes = 0;
         for write in writes {
             bytes += write.bytes();
             match batches.last_mut() {

@@ -28,7 +28,9 @@ pub struct QuotaUse {
 
 /// At a site: the net effect of its backlog. `None` if that deletes nothing.
 pub fn backlog_effect(view: &dyn SiteView) -> Option<BacklogEffect> {
-    let (mut sizes, mut since_deletion, mut through) = (SortedMap::new(), SortedMap::new(), None);
+    let mut sizes = SortedMap::new();
+    let mut since_deletion = SortedMap::new();
+    let mut through = None;
     let first = site::batch_key(site::link(view)?.acked.seq + 1);
     view.rows(&first, false, &mut |row, value| {
         if !row.starts_with(&[BACKLOG]) {
@@ -45,7 +47,8 @@ pub fn backlog_effect(view: &dyn SiteView) -> Option<BacklogEffect> {
         }
         true
     });
-    let (put_bytes, mut key_bytes) = (sizes.values().sum(), 0);
+    let put_bytes = sizes.values().sum();
+    let mut key_bytes = 0;
     let keys = sizes.into_keys().take_while(|key| {
         key_bytes += key.len();
         key_bytes <= view.limits().batch_bytes
@@ -57,7 +60,8 @@ pub fn backlog_effect(view: &dyn SiteView) -> Option<BacklogEffect> {
 /// there were any.
 pub fn admit_batches(view: &dyn SiteView, request: &mut SyncRequest, quota: QuotaUse) -> bool {
     let QuotaUse { used_bytes, quota_bytes, is_full } = quota;
-    let (site, effect) = (parent::site(view, &request.site), request.effect.take());
+    let site = parent::site(view, &request.site);
+    let effect = request.effect.take();
     let site = site.unwrap_or_default();
     let open_bytes = (quota_bytes - quota_bytes / QUOTA_RESERVE_PART).saturating_sub(used_bytes);
     let mut room = if is_full { 0 } else { open_bytes };

@@ -83,7 +83,8 @@ pub(crate) fn join(space: &mut dyn SiteSpace, enrolment: &SiteEnrolment) -> Resu
                 .to_owned(),
         );
     }
-    let (name, incarnation) = (enrolment.name.clone(), enrolment.nonce.max(1));
+    let name = enrolment.name.clone();
+    let incarnation = enrolment.nonce.max(1);
     save(space, &[LINK], &LinkState { name, incarnation, ..LinkState::default() });
     Ok(())
 }

@@ -163,7 +163,9 @@ pub(crate) fn load_from<M: Message + Default>(
     from: &[u8],
     bytes_max: usize,
 ) -> (Vec<(Vec<u8>, M)>, bool) {
-    let (mut found, mut bytes, mut has_more) = (Vec::new(), 0, false);
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let mut has_more = false;
     view.rows(from, false, &mut |key, value| {
         if !key.starts_with(prefix) {
             return false;
@@ -189,7 +191,8 @@ pub(crate) fn overlapping<M: Message + Default>(
     kind: u8,
     span: &SiteSpan,
 ) -> Vec<M> {
-    let (from, mut found) = (row_key(kind, &[&span.start]), Vec::new());
+    let from = row_key(kind, &[&span.start]);
+    let mut found = Vec::new();
     let mut take = |key: &[u8], value: &[u8]| {
         let overlaps = key.strip_prefix(&[kind]).is_some_and(|prefix| span.overlaps(prefix));
         if overlaps {

@@ -45,7 +45,8 @@ pub fn translate(
 ) -> Result<Option<Bytes>, UnknownEntry> {
     // The others change the members.
     let mut rest = if entry.kind == 0 { entry.data.clone() } else { Bytes::new() };
-    let (mut caller, mut found) = (Caller::default(), None);
+    let mut caller = Caller::default();
+    let mut found = None;
     while rest.has_remaining() {
         let (number, wire_type) = decode_key(&mut rest)?;
         let mut body = rest.clone();

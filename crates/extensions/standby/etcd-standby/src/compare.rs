@@ -41,7 +41,8 @@ impl StandbyDriver {
         let source =
             self.source.as_ref().ok_or_else(|| local(&"this member runs without a source"))?;
         let _alone = self.comparing.lock().await;
-        let (reader, time_ms) = (self.handle.reader(), self.runtime.wall_ms());
+        let reader = self.handle.reader();
+        let time_ms = self.runtime.wall_ms();
         let record = reader.standby().map_err(|error| local(&error))?;
         let record = record.filter(|it| it.is_loaded() && !it.is_written);
         let record = record.ok_or_else(|| local(&"the standby holds no state of its source"))?;

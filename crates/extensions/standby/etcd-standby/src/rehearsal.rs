@@ -68,7 +68,8 @@ impl Rehearsal {
     /// The reasons why the member could not listen at its `--listen-takeover-urls` once the source
     /// has left them.
     pub(crate) fn obstacles(&self) -> Vec<String> {
-        let (mut taken, mut obstacles) = (self.taken.clone(), Vec::new());
+        let mut taken = self.taken.clone();
+        let mut obstacles = Vec::new();
         let mut sockets = Vec::new();
         for address in &self.takeover {
             // One socket serves an address that is named twice, also with and without TLS.
@@ -272,7 +273,8 @@ mod tests {
     async fn held_address_must_be_the_sources() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let held = listener.local_addr().unwrap().port();
-        let (other_cluster, silent) = (Some("another cluster has it"), Some("does not answer"));
+        let other_cluster = Some("another cluster has it");
+        let silent = Some("does not answer");
         for (host, port, source_port, holder, obstacle) in [
             ("http://127.0.0.1", held, held, Holder::Cluster(SOURCE_ID), None),
             ("http://127.0.0.1", held, held, Holder::Cluster(SOURCE_ID + 1), other_cluster),

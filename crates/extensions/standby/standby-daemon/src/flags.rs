@@ -224,7 +224,8 @@ impl StandbyFlags {
     }
 
     fn trial(&self, policy: &Policy) -> Result<TrialConfig, String> {
-        let (urls, own) = (&self.etcd_client_urls, &self.client_files);
+        let urls = &self.etcd_client_urls;
+        let own = &self.client_files;
         if own.cert.is_some() != own.key.is_some() {
             return Err("--standby-client-cert-file and --standby-client-key-file need each other"
                 .to_owned());

@@ -74,7 +74,8 @@ impl Bank {
     pub(crate) async fn run_auditor(self: Arc<Self>) -> Result<()> {
         loop {
             let snapshot = Operation::begin(&self.router).await?;
-            let (mut range, mut pairs) = (key(0)..key(ACCOUNTS), Vec::new());
+            let mut range = key(0)..key(ACCOUNTS);
+            let mut pairs = Vec::new();
             while !range.is_empty() {
                 match snapshot.scan_region(&range, ACCOUNTS.try_into()?, "").await {
                     // An earlier transaction is still committing.

@@ -76,6 +76,7 @@ impl Client {
 }
 
 pub(crate) fn put_request(key: &str, value: &str) -> PutRequest {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     PutRequest { key, value, ..PutRequest::default() }
 }

@@ -282,7 +282,8 @@ impl Cluster {
         let writes = load.finish()?;
         let names: Vec<String> = self.plans.iter().map(|plan| plan.name.clone()).collect();
         names.iter().try_for_each(|name| self.await_writes(name, &writes))?;
-        let (count, failed) = (writes.count(), writes.failed);
+        let count = writes.count();
+        let failed = writes.failed;
         self.conclude(&format!(
             "{measured}\nEvery member has all {count} acknowledged writes of the load. Failed writes: {failed}."
         ))

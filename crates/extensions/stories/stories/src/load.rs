@@ -88,7 +88,8 @@ impl Load {
         for client in clients {
             let number = WRITERS.fetch_add(1, Relaxed);
             let client = client.with_timeout(WRITE_TIMEOUT);
-            let (writes, is_over) = (Arc::clone(&load.writes), Arc::clone(&load.is_over));
+            let writes = Arc::clone(&load.writes);
+            let is_over = Arc::clone(&load.is_over);
             let run = move || {
                 for count in (0..u64::MAX).take_while(|_| !is_over.load(Relaxed)) {
                     write(&client, format!("{PREFIX}{number}/{count}"), &writes);
@@ -136,7 +137,8 @@ mod tests {
 
     #[test]
     fn figures_come_from_their_span_and_a_lost_key_is_counted() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let span = |from, to| start + ms(from)..start + ms(to);
         let times = [("a", 0, 12), ("b", 12, 13), ("c", 13, 43), ("d", 43, 45)];
         let write = |(key, from, to): (&str, _, _)| Write { key: key.into(), time: span(from, to) };

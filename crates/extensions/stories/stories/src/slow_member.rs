@@ -28,7 +28,8 @@ pub(crate) fn switch(home: &Path) -> PathBuf {
 /// Three members, of which the last is started through [`run`].
 pub(crate) fn plans(port: u16, home: &Path) -> Result<Vec<Plan>> {
     let mut plans = three_plans(port, home, false)?;
-    let (port, home) = (format!("--port={port}"), format!("--data-dir={}", home.display()));
+    let port = format!("--port={port}");
+    let home = format!("--data-dir={}", home.display());
     let command = vec!["demo".to_owned(), "--show=slow-disk".to_owned(), port, home];
     plans.last_mut().context("no member")?.command = Some(command);
     Ok(plans)

@@ -58,7 +58,8 @@ pub(crate) fn described(message: String) -> errorpb::Error {
 }
 
 pub(crate) fn region_error(error: &RegionError, region: RegionId) -> errorpb::Error {
-    let (mut answer, region_id) = (described(format!("region {region}: {error}")), region.0);
+    let mut answer = described(format!("region {region}: {error}"));
+    let region_id = region.0;
     match error {
         RegionError::NotFound => {
             answer.region_not_found = Some(errorpb::RegionNotFound { region_id });

@@ -30,8 +30,9 @@ pub(crate) struct RequestCost {
 
 impl TikvStore {
     pub(crate) fn cost_of(&self, request: &KvRequest) -> RequestCost {
-        let (method, context, began) =
-            (request.method(), request.context(), self.agent.clock().elapsed());
+        let method = request.method();
+        let context = request.context();
+        let began = self.agent.clock().elapsed();
         let region = RegionId(context.map_or(0, |context| context.region_id));
         let version = context.and_then(|it| it.region_epoch.as_ref()).map_or(0, |it| it.version);
         let is_v2 = context.is_some_and(|it| it.api_version == i32::from(ApiVersion::V2));
@@ -51,7 +52,9 @@ impl TikvStore {
         cost: RequestCost,
         mut work: Pin<&mut impl Future<Output = Result<KvResponse, UnknownOutcome>>>,
     ) -> Result<KvResponse, UnknownOutcome> {
-        let (clock, mut first, mut busy) = (self.agent.clock(), Some(cost.began), Duration::ZERO);
+        let clock = self.agent.clock();
+        let mut first = Some(cost.began);
+        let mut busy = Duration::ZERO;
         let mut ended = cost.began;
         let response = poll_fn(|context| {
             let began = first.take().unwrap_or_else(|| clock.elapsed());
@@ -150,7 +153,8 @@ mod tests {
     fn sampled_key_becomes_a_short_boundary_that_is_not_above_it() {
         let long = vec![b'k'; 8 << 10];
         for key in [b"user0001234".as_slice(), b"a", b"\0", &long] {
-            let (encoded, raw) = (boundary_near(key, true, true), boundary_near(key, false, false));
+            let encoded = boundary_near(key, true, true);
+            let raw = boundary_near(key, false, false);
             assert!(*encoded <= *memcomparable::encode(key) && *raw <= *key);
             assert_eq!(memcomparable::decode(&encoded).unwrap().len(), key.len().min(1 << 10));
             assert!(raw.is_empty() || memcomparable::decode(&raw).is_some());

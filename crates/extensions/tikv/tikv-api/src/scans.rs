@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn scans_beyond_the_queue_are_dropped() {
-        let (threads, barrier) = (ScanThreads::default(), Arc::new(Barrier::new(SCAN_THREADS + 1)));
+        let threads = ScanThreads::default();
+        let barrier = Arc::new(Barrier::new(SCAN_THREADS + 1));
         for _ in 0..SCAN_THREADS {
             let barrier = Arc::clone(&barrier);
             threads.run(Box::new(move || (0..2).for_each(|_| _ = barrier.wait())));

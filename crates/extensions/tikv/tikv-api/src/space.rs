@@ -94,7 +94,8 @@ impl TikvStore {
     }
 
     pub(crate) fn tick_disks(&self) {
-        let (now_ms, mut disks) = (self.now_ms(), self.disks.write());
+        let now_ms = self.now_ms();
+        let mut disks = self.disks.write();
         disks.full.retain(|_, (_, until_ms)| *until_ms > now_ms);
         let Some(level) = disks.own.as_ref().map(|room| room.level()) else { return };
         let (told, told_ms) = disks.told;

@@ -235,7 +235,8 @@ impl TikvStore {
         let Some(context) = context.filter(|_| region > PLACEMENT_REGION) else {
             return Err(region_error(&RegionError::NotFound, region).into());
         };
-        let (cluster, actual_store_id) = (self.agent.cluster_id(), self.handle.store().0.into());
+        let cluster = self.agent.cluster_id();
+        let actual_store_id = self.handle.store().0.into();
         // After `NotLeader`, the Java client takes a replica read to the leader with the old peer.
         let peer = context.peer.as_ref().filter(|_| !context.replica_read);
         let request_store_id = peer.map_or(actual_store_id, |peer| peer.store_id);

@@ -95,9 +95,11 @@ mod tests {
 
     #[test]
     fn prompt_tasks_run_when_woken_and_are_bounded() {
-        let (tasks, held) = (Arc::<PromptTasks>::default(), Arc::new(()));
+        let tasks = Arc::<PromptTasks>::default();
+        let held = Arc::new(());
         let spawn = |_| {
-            let ((sender, woken), held) = (oneshot::channel::<()>(), Arc::clone(&held));
+            let (sender, woken) = oneshot::channel::<()>();
+            let held = Arc::clone(&held);
             tasks.spawn(async move { drop((woken.await, held)) });
             sender
         };

@@ -121,7 +121,8 @@ mod tests {
     #[test]
     fn keys_keep_their_ttls_when_timestamps_are_ahead() {
         const DAY_MS: u64 = 86_400_000;
-        let (now_ms, mut out) = (unix_ms(), Vec::new());
+        let now_ms = unix_ms();
+        let mut out = Vec::new();
         let ahead_ms = now_ms + 365 * DAY_MS;
         let mut writer = RegionBackupWriter::begin(&mut out, ahead_ms << 18, 1, &[]).unwrap();
         for (key, expiry_ms) in [("a", 0), ("b", now_ms + DAY_MS), ("c", now_ms - DAY_MS)] {

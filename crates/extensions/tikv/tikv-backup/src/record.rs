@@ -93,7 +93,8 @@ pub(crate) enum Record {
 impl Record {
     /// Cuts pairs into records that one request can write.
     pub(crate) fn batches(space: DataSpace, pairs: Vec<Pair>) -> Vec<Self> {
-        let (mut batches, mut bytes) = (Vec::<Vec<Pair>>::new(), 0);
+        let mut batches = Vec::<Vec<Pair>>::new();
+        let mut bytes = 0;
         for pair in pairs {
             bytes += pair.bytes();
             match batches.last_mut() {

@@ -85,7 +85,8 @@ impl TikvClient {
     ) -> Result<Vec<(Bytes, Bytes)>> {
         let prefix_bytes = self.key(Bytes::new()).len();
         let end = if end.is_empty() { self.raw.keyspace().end() } else { self.key(end) };
-        let (mut rest, mut found) = (self.key(start)..end, Vec::new());
+        let mut rest = self.key(start)..end;
+        let mut found = Vec::new();
         let operation = Operation::begin(&self.raw).await?;
         while found.len() < limit && (rest.end.is_empty() || !rest.is_empty()) {
             let asked = u32::try_from(limit - found.len()).unwrap_or(u32::MAX).min(SCAN_KEYS_MAX);
@@ -111,7 +112,8 @@ impl TikvClient {
     /// # Errors
     /// As [`TikvClient::get`].
     pub async fn transaction(&self, start_ts: u64) -> Result<Vec<TxnKeyRecord>> {
-        let (mut start, mut found) = (Bytes::new(), Vec::new());
+        let mut start = Bytes::new();
+        let mut found = Vec::new();
         loop {
             let request = |context, _: &_| pb::MvccGetByStartTsRequest { context, start_ts };
             let (pb::MvccGetByStartTsResponse { error, key, info, .. }, region) =

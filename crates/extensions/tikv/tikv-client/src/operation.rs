@@ -89,7 +89,8 @@ impl<'a> Operation<'a> {
         let Range { start, end } = range;
         let (pairs, region) = if let Some(version) = self.start_ts {
             let request = |context, region: &Region| {
-                let (start_key, end_key) = (start.clone(), region.clip(end));
+                let start_key = start.clone();
+                let end_key = region.clip(end);
                 pb::ScanRequest {
                     context,
                     start_key,
@@ -104,8 +105,9 @@ impl<'a> Operation<'a> {
             (answer.pairs, region)
         } else {
             let request = |context, region: &Region| {
-                let (start_key, end_key, cf) =
-                    (start.clone(), region.clip(end), column_family.into());
+                let start_key = start.clone();
+                let end_key = region.clip(end);
+                let cf = column_family.into();
                 pb::RawScanRequest { context, start_key, limit, cf, end_key, ..Default::default() }
             };
             let (answer, region) = self.router.send(start, request).await?;
@@ -126,7 +128,8 @@ impl<'a> Operation<'a> {
             let KvPair { key, value, .. } = first;
             let (error, region) = if pairs.len() == 1 {
                 let request = |context, _: &_| {
-                    let (key, value) = (key.clone(), value.clone());
+                    let key = key.clone();
+                    let value = value.clone();
                     pb::RawPutRequest { context, key, value, ..Default::default() }
                 };
                 let (pb::RawPutResponse { error, .. }, region) =
@@ -195,7 +198,8 @@ impl<'a> Operation<'a> {
         while start < end {
             let (error, region) = if self.start_ts.is_some() {
                 let request = |context, region: &Region| {
-                    let (start_key, end_key) = (start.clone(), region.clip(&end));
+                    let start_key = start.clone();
+                    let end_key = region.clip(&end);
                     pb::DeleteRangeRequest { context, start_key, end_key, ..Default::default() }
                 };
                 let (pb::DeleteRangeResponse { error, .. }, region) =
@@ -203,7 +207,8 @@ impl<'a> Operation<'a> {
                 (error, region)
             } else {
                 let request = |context, region: &Region| {
-                    let (start_key, end_key) = (start.clone(), region.clip(&end));
+                    let start_key = start.clone();
+                    let end_key = region.clip(&end);
                     pb::RawDeleteRangeRequest { context, start_key, end_key, ..Default::default() }
                 };
                 let (pb::RawDeleteRangeResponse { error, .. }, region) =

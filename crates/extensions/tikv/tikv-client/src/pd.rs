@@ -43,7 +43,9 @@ impl Pd {
         endpoints: &[String],
         policy: Policy,
     ) -> Result<Self> {
-        let (endpoints, cluster_id, known) = (endpoints.to_vec(), 0.into(), Mutex::default());
+        let endpoints = endpoints.to_vec();
+        let cluster_id = 0.into();
+        let known = Mutex::default();
         let leader = Arc::new(Leader { dialer, endpoints, policy, cluster_id, known });
         leader.channel().await?;
         Ok(Self { timestamps: Timestamps::spawn(Arc::clone(&leader)), leader })
@@ -92,7 +94,8 @@ impl Pd {
     /// # Errors
     /// The status is not 200, or the leader cannot be reached.
     pub async fn post(&self, path: &'static str, json: String) -> Result<()> {
-        let (channel, timeout) = (self.leader.channel().await?, self.leader.policy.call_timeout);
+        let channel = self.leader.channel().await?;
+        let timeout = self.leader.policy.call_timeout;
         let response = within(timeout, path, channel.post_json(path, json.into())).await;
         let response = response.inspect_err(|_| self.leader.forget())?;
         let text = format!("{path}: {}", String::from_utf8_lossy(response.body()).trim());
@@ -167,7 +170,8 @@ impl Leader {
             Known { members, .. } => members.clone(),
         };
         let others = members.iter().filter(|url| !self.endpoints.contains(url));
-        let (mut problems, mut is_transient) = (Vec::new(), false);
+        let mut problems = Vec::new();
+        let mut is_transient = false;
         for url in self.endpoints.iter().chain(others) {
             match Box::pin(self.find_through(url)).await {
                 Ok(channel) => return Ok(self.known().channel.insert(channel).clone()),

@@ -80,14 +80,16 @@ impl RegionCache {
         if let Some(region) = self.get(key) {
             return Ok(region);
         }
-        let (header, region_key) = (self.pd.header(), self.keyspace.encode(key));
+        let header = self.pd.header();
+        let region_key = self.keyspace.encode(key);
         let request = pdpb::GetRegionRequest { header, region_key };
         let pdpb::GetRegionResponse { region, leader, .. } =
             self.pd.leader.call_once(GET_REGION, &request).await?;
         let Some((meta, leader)) = region.zip(leader.filter(|peer| peer.store_id != 0)) else {
             return Err(Error::Region(format!("PD knows no leader for {key:?}")));
         };
-        let (id, epoch) = (meta.id, meta.region_epoch.unwrap_or_default());
+        let id = meta.id;
+        let epoch = meta.region_epoch.unwrap_or_default();
         let [start, end] = [&meta.start_key, &meta.end_key].map(|it| self.keyspace.decode(it));
         let region = Region { id, epoch, leader, start, end };
         if !region.contains(key) {
@@ -170,7 +172,8 @@ mod tests {
 
     #[test]
     fn full_region_cache_drops_its_first_region() {
-        let (mut cached, key) = (Cached::default(), |at: usize| Bytes::from(format!("{at:06}")));
+        let mut cached = Cached::default();
+        let key = |at: usize| Bytes::from(format!("{at:06}"));
         for at in 0..=CACHED_REGIONS_MAX {
             cached.insert(region(1, key(at), key(at + 1)));
         }

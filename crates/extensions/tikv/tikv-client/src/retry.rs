@@ -130,7 +130,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_to_tikv_is_retried_for_a_bounded_time() {
-        let (mut backoff, began) = (Policy::FAIL_FAST.backoff(), Instant::now());
+        let mut backoff = Policy::FAIL_FAST.backoff();
+        let began = Instant::now();
         let transient = || Error::Region("no leader".into());
         backoff.after(transient()).await.unwrap();
         assert_eq!(began.elapsed(), Duration::ZERO);

@@ -50,7 +50,8 @@ impl Timestamps {
 }
 
 async fn serve(leader: Arc<Leader>, mut queue: mpsc::Receiver<Waiter>) {
-    let (mut stream, mut batch) = (None, Vec::new());
+    let mut stream = None;
+    let mut batch = Vec::new();
     while queue.recv_many(&mut batch, TIMESTAMPS_MAX).await > 0 {
         let count = u32::try_from(batch.len()).unwrap_or(u32::MAX);
         let first = fetch(&leader, &mut stream, count).await.inspect_err(|_| leader.forget());

@@ -33,7 +33,9 @@ pub(crate) async fn show(
     mut json: Value,
     waits: bool,
 ) -> Result<(), CliError> {
-    let (mut fewest, mut progressed_at, mut silence) = (u64::MAX, Instant::now(), None);
+    let mut fewest = u64::MAX;
+    let mut progressed_at = Instant::now();
+    let mut silence = None;
     loop {
         let Eviction { id, is_evicted, leaders, obstacle } =
             Eviction::deserialize(&json).context("read the state of the eviction")?;

@@ -112,7 +112,8 @@ pub(crate) async fn run(
     }
     // Pin the list, so that a store that fails later is not retired unconfirmed. No store has id 0.
     let path = path(&[&[0], plan.retires.as_slice()].concat());
-    let (mut last, mut changed_at) = (plan, Instant::now());
+    let mut last = plan;
+    let mut changed_at = Instant::now();
     loop {
         let now = next(&pd, &path, true).await.context(
             "the recovery has not ended, and can be repeated. It needs a majority of etcd's \

@@ -198,7 +198,9 @@ async fn await_retirement(
     mut json: Value,
     progress: &ProgressReporter,
 ) -> anyhow::Result<Value> {
-    let (mut total, mut unhindered_at, mut others) = (0, Instant::now(), others.iter().cycle());
+    let mut total = 0;
+    let mut unhindered_at = Instant::now();
+    let mut others = others.iter().cycle();
     let mut silence = None;
     loop {
         let Drain { id, state, replicas, obstacle, .. } = drain_of(&json)?;

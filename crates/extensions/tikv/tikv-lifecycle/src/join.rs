@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn joined_store_opens_only_its_newest_files() {
-        let (mut table, claim) = (table(), StoreClaim { nonce: 6, store: 2 });
+        let mut table = table();
+        let claim = StoreClaim { nonce: 6, store: 2 };
         assert_eq!(joined_start(&table, claim, None), JoinedStart::Create);
         table.stores[1].is_created = true;
         assert_eq!(joined_start(&table, claim, None), JoinedStart::Missing);

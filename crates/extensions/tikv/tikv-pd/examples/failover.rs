@@ -76,7 +76,8 @@ impl StoreNetwork for Wire {
 
 fn main() -> Outcome<()> {
     let count: u32 = std::env::args().nth(1).map_or(Ok(100_000), |text| text.parse())?;
-    let (stores, ids) = (Stores::default(), BTreeSet::from([1, 2, 3].map(StoreId)));
+    let stores = Stores::default();
+    let ids = BTreeSet::from([1, 2, 3].map(StoreId));
     let started = ids.iter().map(|id| Ok((*id, start(*id, &ids, &stores)?)));
     let mut threads: BTreeMap<_, _> = started.collect::<Outcome<_>>()?;
     let agents: Vec<_> = stores.read().values().map(|(_, agent)| Arc::clone(agent)).collect();
@@ -109,7 +110,8 @@ fn main() -> Outcome<()> {
     let dead = first.leader().ok_or("placement has no leader")?;
     let before = wait(first.timestamp())?;
     stores.write().remove(&dead);
-    let (died, stopped) = (Instant::now(), threads.remove(&dead));
+    let died = Instant::now();
+    let stopped = threads.remove(&dead);
     thread::spawn(move || drop(stopped));
     let survivors: Vec<_> = stores.read().values().cloned().collect();
     for (store, agent) in &survivors {
@@ -146,7 +148,8 @@ fn start(id: StoreId, all: &BTreeSet<StoreId>, stores: &Stores) -> Outcome<Store
         version: String::new(),
     };
     let config = PdConfig { schedules: false, ..PdConfig::new(1, info, 3) };
-    let (agent, config) = (PdAgent::new(config, Arc::new(SystemPdClock)), StoreConfig::default());
+    let agent = PdAgent::new(config, Arc::new(SystemPdClock));
+    let config = StoreConfig::default();
     let executor = Arc::new(ThreadExecutor::start(1)?);
     let env = StoreEnv {
         vfs: Arc::new(MemoryVfs::default()),
@@ -155,8 +158,8 @@ fn start(id: StoreId, all: &BTreeSet<StoreId>, stores: &Stores) -> Outcome<Store
         executor: executor.clone(),
         observer: agent.clone(),
     };
-    let (identity, founding) =
-        (StoreIdentity { cluster: 1, store: id }, RegionDescriptor::founding(all, &[]));
+    let identity = StoreIdentity { cluster: 1, store: id };
+    let founding = RegionDescriptor::founding(all, &[]);
     let store =
         RegionStore::open(Path::new("/store"), identity, &founding, config, env, id.0.into())?;
     agent.attach(store.handle());

@@ -91,7 +91,8 @@ pub struct PdConfig {
 impl PdConfig {
     /// The settings that suit a server.
     pub fn new(cluster_id: u64, store: StoreInfo, first_free_region_id: u64) -> Self {
-        let (stores, scheduler) = (StoreConfig::default(), SchedulerConfig::default());
+        let stores = StoreConfig::default();
+        let scheduler = SchedulerConfig::default();
         Self {
             cluster_id,
             store,

@@ -31,7 +31,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     if store_count < 10 || region_count == 0 {
         return Err("it takes at least 10 stores and one region".into());
     }
-    let (stores, mut now) = (stores(store_count), Duration::from_mins(1));
+    let stores = stores(store_count);
+    let mut now = Duration::from_mins(1);
     let (mut table, reports) = regions(store_count - 1, region_count);
     let mut load = LoadTable::default();
     let mut averaging = Duration::ZERO;
@@ -54,10 +55,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     describe("before", &table);
     let mut scheduler = Scheduler::new(SchedulerConfig::default());
     let settings = SchedulerSettings { moves: 32, ..SchedulerSettings::default() };
-    let (mut times, mut plans, mut quiet) = (Vec::new(), 0, 0);
+    let mut times = Vec::new();
+    let mut plans = 0;
+    let mut quiet = 0;
     for _ in 0..ROUNDS {
         now += ROUND_INTERVAL;
-        let (stores, load) = (&stores, &load);
+        let stores = &stores;
+        let load = &load;
         let cluster =
             ClusterFacts { table: &table, load, stores, plans: &[], rules: &[], settings, now };
         let began = Instant::now();
@@ -91,7 +95,8 @@ fn stores(count: u32) -> SortedMap<StoreId, StoreProfile> {
 
 /// Regions on three consecutive stores each, and the stores' reports of their load.
 fn regions(stores: u32, count: u32) -> (RegionTable, SortedMap<StoreId, StoreLoadReport>) {
-    let (mut table, mut reports) = (RegionTable::default(), SortedMap::<_, StoreLoadReport>::new());
+    let mut table = RegionTable::default();
+    let mut reports = SortedMap::<_, StoreLoadReport>::new();
     let mut random = fastrand::Rng::with_seed(1);
     let key = |at: u32| {
         if at == 0 || at == count {
@@ -102,7 +107,8 @@ fn regions(stores: u32, count: u32) -> (RegionTable, SortedMap<StoreId, StoreLoa
     };
     let founded = RegionDescriptor::founding(&[StoreId(1)].into(), &[]);
     for (at, like) in (0..count).zip(founded.iter().cycle()) {
-        let (id, leader) = (RegionId(u64::from(at) + 2), StoreId(at % stores + 1));
+        let id = RegionId(u64::from(at) + 2);
+        let leader = StoreId(at % stores + 1);
         let region = RegionDescriptor { id, start: key(at), end: key(at + 1), ..like.clone() };
         let voters = (at..at + 3).map(|store| StoreId(store % stores + 1)).collect();
         place(&mut table, region, &voters, leader);
@@ -119,7 +125,8 @@ fn regions(stores: u32, count: u32) -> (RegionTable, SortedMap<StoreId, StoreLoa
 fn carry_out(table: &mut RegionTable, draft: &PlanDraft) {
     let Some(entry) = table.get(draft.region) else { return };
     let region = RegionDescriptor::clone(&entry.descriptor);
-    let (mut voters, mut leader) = (region.voter_stores(), entry.leader().map(ReplicaId::store));
+    let mut voters = region.voter_stores();
+    let mut leader = entry.leader().map(ReplicaId::store);
     for step in &draft.steps {
         match step {
             Operator::Place(_, stores) => voters.clone_from(stores),
@@ -141,7 +148,8 @@ fn place(
 ) {
     region.epoch.conf_version += 1;
     region.members.voters = voters.iter().map(|store| ReplicaId::new(*store, 1).member()).collect();
-    let (replica, term) = (ReplicaId::new(leader, 1), region.epoch.conf_version);
+    let replica = ReplicaId::new(leader, 1);
+    let term = region.epoch.conf_version;
     let measured = LeaderReport { size: Some((64 << 20, 1)), ..LeaderReport::default() };
     let report =
         RegionReport { descriptor: region, replica, term, leader: Some(replica), measured };

@@ -126,7 +126,8 @@ impl SteadyClock {
 
     /// The answer to another store's question.
     pub fn report(&self, now: ClockReading) -> ClockReport {
-        let (wall_ms, steady_ms) = (now.unix_ms, self.steady_ms(now));
+        let wall_ms = now.unix_ms;
+        let steady_ms = self.steady_ms(now);
         ClockReport { wall_ms, steady_ms, is_proven: self.is_proven() }
     }
 
@@ -134,7 +135,8 @@ impl SteadyClock {
     pub fn hear(&mut self, from: StoreId, report: ClockReport, asked_at: Duration, now: Duration) {
         if let Some(round_trip) = now.checked_sub(asked_at).filter(|it| *it <= ROUND_TRIP_MAX) {
             let offset = |unix_ms| Offset::of(unix_ms, asked_at + round_trip / 2);
-            let (wall, steady) = (offset(report.wall_ms), offset(report.steady_ms));
+            let wall = offset(report.wall_ms);
+            let steady = offset(report.steady_ms);
             let witness = ClockWitness { wall, steady, is_proven: report.is_proven, heard_at: now };
             self.witnesses.insert(from, witness);
         }
@@ -142,7 +144,8 @@ impl SteadyClock {
 
     /// Checks the wall clock, in a cluster of `stores` stores. Call it several times a second.
     pub fn review(&mut self, now: ClockReading, stores: usize) {
-        let (wall, now) = (Offset::of(now.unix_ms, now.elapsed), now.elapsed);
+        let wall = Offset::of(now.unix_ms, now.elapsed);
+        let now = now.elapsed;
         self.witnesses.retain(|_, it| now < it.heard_at + WITNESS_LIFE);
         if wall.is_within(STEP_MS_MIN, self.steady) {
             (self.steady, self.step) = (wall, None);

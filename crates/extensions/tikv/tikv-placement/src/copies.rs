@@ -86,13 +86,15 @@ impl CopyFacts<'_> {
         let unknown = |why| UnsafeStep::Unknown { why };
         let entry = self.table.get(region);
         let entry = entry.ok_or_else(|| unknown(format!("region {region} is not known here")))?;
-        let (mut group, voters) = (self.group(&entry.descriptor), entry.descriptor.voter_stores());
+        let mut group = self.group(&entry.descriptor);
+        let voters = entry.descriptor.voter_stores();
         let has_source = group.replicas.iter().any(|it| it.is_up && it.state == CopyState::Whole);
         let state = if has_source { CopyState::Whole } else { CopyState::Empty };
         for store in goal.difference(&voters) {
             let profile = self.stores.get(store);
             let profile = profile.ok_or_else(|| unknown(format!("store {store} is not known")))?;
-            let (holder, is_up) = (holder(*store), profile.condition.is_up);
+            let holder = holder(*store);
+            let is_up = profile.condition.is_up;
             check_step([&group], ReplicaStep::Add(holder))?;
             group.replicas.retain(|it| it.holder != holder);
             group.replicas.push(ReplicaCopy { holder, is_up, state });

@@ -193,7 +193,8 @@ impl RegionTable {
         end: &'a [u8],
         limit: usize,
     ) -> Option<Vec<&'a RegionEntry>> {
-        let (mut found, mut key) = (Vec::new(), start);
+        let mut found = Vec::new();
+        let mut key = start;
         while found.len() < limit && (end.is_empty() || key < end) {
             let entry = self.find(key)?;
             found.push(entry);

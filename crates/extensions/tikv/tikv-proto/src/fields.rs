@@ -134,8 +134,8 @@ mod tests {
 
     #[test]
     fn nested_fields_are_refused_or_reported() {
-        let (fields, mut found) =
-            (MessageFields::of("/tikvpb.Tikv/KvResolveLock").unwrap(), vec![]);
+        let fields = MessageFields::of("/tikvpb.Tikv/KvResolveLock").unwrap();
+        let mut found = vec![];
         let mut check =
             |encoded: &[u8]| fields.check(encoded, &mut |name, number| found.push((name, number)));
         // `txn_infos` with field 100, and a context with the fields 6 and 99.

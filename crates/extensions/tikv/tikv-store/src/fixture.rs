@@ -92,7 +92,10 @@ fn entries() -> Vec<String> {
 }
 
 fn raft_messages() -> Vec<Message<Vec<WireEntry>>> {
-    let (term, commit, round, context) = (Term(10), Index(11), 12, ReadContext(13));
+    let term = Term(10);
+    let commit = Index(11);
+    let round = 12;
+    let context = ReadContext(13);
     let entries = [EntryKind::Normal, EntryKind::Noop, EntryKind::Membership].map(|kind| {
         quorate_node::Entry { meta: EntryMeta { term, kind, bytes: 1 }, payload: "e".into() }.into()
     });
@@ -115,7 +118,9 @@ fn raft_messages() -> Vec<Message<Vec<WireEntry>>> {
 }
 
 fn packets() -> Vec<String> {
-    let (region, replica, transfer) = (REGION, REPLICA, 14);
+    let region = REGION;
+    let replica = REPLICA;
+    let transfer = 14;
     let state = RegionState::new(descriptor());
     let offer =
         SnapshotOffer { from: OTHER, to: replica, term: Some(Term(10)), state, applied: ENTRY };

@@ -224,7 +224,8 @@ impl WriteJournal {
         if recent.filter.is_none() || !(recent.floor..=recent.generation).contains(&since) {
             return None;
         }
-        let (buffer, generation) = (take(&mut recent.buffer), recent.generation);
+        let buffer = take(&mut recent.buffer);
+        let generation = recent.generation;
         drop(recent);
         let freed = index.absorb(buffer, generation);
         self.recent.lock().bytes -= freed;
@@ -241,7 +242,8 @@ impl Buffer {
 impl Index {
     /// Returns the bytes of the keys that were listed already.
     fn absorb(&mut self, buffer: Buffer, generation: u64) -> usize {
-        let (mut start, mut freed) = (0, 0);
+        let mut start = 0;
+        let mut freed = 0;
         for (table, end) in buffer.ends {
             let key = buffer.keys.get(start..end).unwrap_or_default();
             if self.keys.entry(table).or_default().insert(key.into(), generation).is_some() {

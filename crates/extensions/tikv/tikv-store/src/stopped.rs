@@ -89,7 +89,8 @@ impl StoppedStore {
             Err(error) => (None, BTreeMap::new(), Some(error.to_string())),
         };
         let problems = problem.map(|why| format!("its log cannot be read: {why}"));
-        let (replicas, problems) = (replicas.collect(), problems.into_iter().collect());
+        let replicas = replicas.collect();
+        let problems = problems.into_iter().collect();
         Ok(Self { identity, engine, wal, logs, replicas, problems })
     }
 
@@ -130,7 +131,8 @@ impl StoppedStore {
         limits: &BTreeMap<GroupId, Index>,
         machine: &dyn RegionMachine,
     ) -> Result<ReplayedStore, StoreError> {
-        let (mut staged, mut failed) = (Staged::new(self.engine.view()?), Vec::new());
+        let mut staged = Staged::new(self.engine.view()?);
+        let mut failed = Vec::new();
         for (group, limit) in limits {
             let region = RegionId::from(*group);
             if let Err(error) = self.replay_region(region, *limit, machine, &mut staged) {
@@ -245,7 +247,8 @@ impl StoppedStore {
 /// A stopped store's files stay as they are, so a range is hidden row by row.
 fn delete_rows(staged: &mut Staged, range: &TableRange) -> Result<(), StoreError> {
     let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let (bounds, mut deletions) = ((Bound::Included(&*range.start), end), Batch::new());
+    let bounds = (Bound::Included(&*range.start), end);
+    let mut deletions = Batch::new();
     staged.scan(range.table, bounds, Direction::Forward, &mut |key, _| {
         deletions.delete(range.table, key);
         ControlFlow::Continue(())

@@ -59,7 +59,8 @@ impl ThreadExecutor {
             let (sender, jobs) = mpsc::channel::<StoreJob>();
             let jobs = Arc::new(Mutex::new(jobs));
             for _ in 0..count {
-                let (jobs, has_panicked) = (Arc::clone(&jobs), Arc::clone(&has_panicked));
+                let jobs = Arc::clone(&jobs);
+                let has_panicked = Arc::clone(&has_panicked);
                 threads.push(spawn(name, move || {
                     for job in std::iter::from_fn(|| jobs.lock().recv().ok()) {
                         let outcome = catch_unwind(AssertUnwindSafe(job));
@@ -143,7 +144,8 @@ impl StoreThreads {
             let is_defect =
                 matches!(outcome, Err(StoreError::Region { .. } | StoreError::Thread(_)));
             let recordings = if is_defect { store.recordings() } else { Vec::new() };
-            let (vfs, dir) = (Arc::clone(&store.env.vfs), store.dir.clone());
+            let vfs = Arc::clone(&store.env.vfs);
+            let dir = store.dir.clone();
             drop(store);
             drop(executor);
             flight::keep(&*vfs, &dir, &recordings);

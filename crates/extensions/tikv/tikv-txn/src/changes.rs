@@ -123,7 +123,8 @@ impl ChangeReader<'_> {
         if span.end != scope.end {
             response.rest.push(part(scope.first_space, scope.end_space, &span.end, &scope.end));
         }
-        let (mut page, spaces) = (Page::default(), scope.first_space..scope.end_space.min(SPACES));
+        let mut page = Page::default();
+        let spaces = scope.first_space..scope.end_space.min(SPACES);
         for (space, table) in (0..).zip(SPACE_TABLES).filter(|(space, _)| spaces.contains(space)) {
             let (is_whole, cut) = self.read_space(table, &span, scope.resume_ts, &mut page)?;
             let end = cut.as_ref().map_or(&span.end, |(key, _)| key).clone();
@@ -156,7 +157,8 @@ impl ChangeReader<'_> {
                 end = Bytes::copy_from_slice(stored);
                 return Ok(false);
             }
-            let (lock, key) = (LockRecord::parse(row)?, decode_key(LOCK, stored)?);
+            let lock = LockRecord::parse(row)?;
+            let key = decode_key(LOCK, stored)?;
             if lock_conflict(&lock, &key, self.to_ts, self.context, Injection::default()).is_some()
             {
                 bytes += size_of::<LockInfo>() + stored.len() + row.len();
@@ -233,7 +235,8 @@ impl ChangeReader<'_> {
             let value = value.transpose()?;
             Ok::<_, Error>(KeyChange { key: key.clone(), commit_ts, value, expiry_ms: 0 })
         };
-        let (mut last_ts, mut is_cut) = (None, false);
+        let mut last_ts = None;
+        let mut is_cut = false;
         let mut add = |record: WriteRecord| {
             let commit_ts = record.commit_ts;
             if record.is_change() && from_ts < commit_ts && commit_ts <= self.to_ts {

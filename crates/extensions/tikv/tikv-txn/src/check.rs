@@ -204,7 +204,8 @@ impl Rules {
             KvRequest::RawPut(put) => self.raw_put(&put.cf, [&put.key], &[put.ttl]),
             KvRequest::RawCas(swap) => self.raw_put(&swap.cf, [&swap.key], &[swap.ttl]),
             KvRequest::RawBatchPut(put) => {
-                let (ttls, pairs) = (put.ttls.len(), put.pairs.len());
+                let ttls = put.ttls.len();
+                let pairs = put.pairs.len();
                 if ttls > 1 && ttls != pairs {
                     return Err(format!("TtlLenNotEqualsToPairs: {ttls} TTLs for {pairs} pairs"));
                 }
@@ -238,7 +239,8 @@ impl Rules {
         start_ts(request.start_version)?;
         sizes(request.secondaries.iter().chain([&request.primary_lock]))?;
         known::<AssertionLevel>("assertion level", request.assertion_level)?;
-        let (actions, mutations) = (request.pessimistic_actions.len(), request.mutations.len());
+        let actions = request.pessimistic_actions.len();
+        let mutations = request.mutations.len();
         if mutations == 0 {
             return Err("a prewrite needs at least one mutation".to_owned());
         }
@@ -342,7 +344,8 @@ impl Rules {
     fn key(&self, key: &Bytes) -> Checked {
         sizes([key])?;
         if self.is_v2 && !self.has_prefix(key) {
-            let (key, mode) = (key.escape_ascii(), char::from(self.mode));
+            let key = key.escape_ascii();
+            let mode = char::from(self.mode);
             return Err(format!(
                 "InvalidKeyMode: API V2 needs '{mode}' and a keyspace id before the key \"{key}\""
             ));

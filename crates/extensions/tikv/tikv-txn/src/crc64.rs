@@ -8,7 +8,8 @@ const TABLE: [u64; 256] = {
     let mut table = [0; 256];
     let mut byte = 0;
     while byte < 256 {
-        let (mut crc, mut bit) = (byte as u64, 0);
+        let mut crc = byte as u64;
+        let mut bit = 0;
         while bit < 8 {
             crc = (crc >> 1) ^ ((crc & 1) * POLYNOMIAL);
             bit += 1;

@@ -73,7 +73,8 @@ impl FinalState<'_> {
         &self,
         visit: &mut PairVisitor<'_, E>,
     ) -> Result<LockOutcomes, E> {
-        let (mut outcomes, mut rest) = (LockOutcomes::default(), KeySpan::default());
+        let mut outcomes = LockOutcomes::default();
+        let mut rest = KeySpan::default();
         loop {
             let keys = self.first_keys(&rest)?;
             let Some(last) = keys.last() else { return Ok(outcomes) };
@@ -135,7 +136,8 @@ impl FinalState<'_> {
         if !primary.use_async_commit {
             return Ok(Some(false));
         }
-        let (mut is_async, mut is_known) = (true, true);
+        let mut is_async = true;
+        let mut is_known = true;
         for key in &primary.secondaries {
             match self.trace(key, lock.start_ts)? {
                 Trace::Missing => is_known = false,

@@ -274,7 +274,8 @@ impl RawScan {
             if is_live(expiry_ms, reading.now_ms) {
                 let value = if key_only { &[] } else { value };
                 reading.budget.charge(key.len() + value.len())?;
-                let (key, value) = (table.client_key(key)?, Bytes::copy_from_slice(value));
+                let key = table.client_key(key)?;
+                let value = Bytes::copy_from_slice(value);
                 pairs.push(KvPair { key, value, ..KvPair::default() });
                 remaining -= 1;
             }

@@ -38,7 +38,8 @@ const OF_LEVEL: &[Family<LevelStats>] = &[
 /// Writes the families, with samples for the engines that are running.
 pub(super) fn write(page: &mut MetricsPage, engines: &[(&str, LsmMonitor)]) {
     let running: Vec<_> = engines.iter().filter_map(|it| Some((it.0, it.1.stats()?))).collect();
-    let (mut wholes, mut levels) = (Vec::new(), Vec::new());
+    let mut wholes = Vec::new();
+    let mut levels = Vec::new();
     for (engine, stats) in &running {
         wholes.push((format!(r#"engine="{engine}""#), stats));
         for it @ LevelStats { table, level, .. } in &stats.levels {

@@ -45,7 +45,8 @@ pub(super) fn start(
 
 impl EngineScrub {
     fn step(&mut self, interval: Duration, now: Moment) {
-        let (engine, total) = (self.engine, self.monitor.disk_bytes());
+        let engine = self.engine;
+        let total = self.monitor.disk_bytes();
         let elapsed = now.since(self.paid_until);
         let Some(due) = due_bytes(total, elapsed, interval) else { return };
         let read = self.monitor.scrub(&mut self.position, due).unwrap_or_else(|error| {

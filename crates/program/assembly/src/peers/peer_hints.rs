@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn damaged_url_is_left_out() {
-        let (vfs, dir) = (quorate_vfs::MemoryVfs::new(), Path::new("data"));
+        let vfs = quorate_vfs::MemoryVfs::new();
+        let dir = Path::new("data");
         vfs.create_dir_all(dir).unwrap();
         let members = [(1, "http://a:1"), (2, "http://b:1")].map(|(id, url)| Member {
             id,

@@ -157,16 +157,15 @@ mod tests {
 
     #[test]
     fn member_clears_its_own_alarm_after_a_restart_and_leaves_an_operators() {
-        let (dir, raised) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+        let dir = tempfile::tempdir().unwrap();
+        let raised = Arc::new(AtomicBool::new(false));
         let run_with = |free_bytes| {
-            let (mut alarm, room) = (
-                DiskAlarm::new(
-                    Box::new(raised.clone()),
-                    Arc::new(quorate_vfs::RealVfs),
-                    dir.path(),
-                ),
-                DiskRoom::default(),
+            let mut alarm = DiskAlarm::new(
+                Box::new(raised.clone()),
+                Arc::new(quorate_vfs::RealVfs),
+                dir.path(),
             );
+            let room = DiskRoom::default();
             room.observe(free_bytes, 100);
             (0..3).for_each(|_| alarm.tend(Moment::default(), &room));
             raised.load(Relaxed)

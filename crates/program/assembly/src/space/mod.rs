@@ -43,7 +43,8 @@ pub fn shrink_factor(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -
 
 /// `config` with the key space's files sized for its disk.
 pub(super) fn fit_keys(volumes: &dyn Volumes, config: &ServerConfig) -> ServerConfig {
-    let (factor, mut config) = (shrink_factor(volumes, config, &config.data_dir), config.clone());
+    let factor = shrink_factor(volumes, config, &config.data_dir);
+    let mut config = config.clone();
     if factor > 1 {
         config.wal_segment_bytes.get_or_insert(WalConfig::default().segment_bytes / factor);
         config.memtable_bytes =

@@ -61,7 +61,8 @@ impl EtcdDir {
     /// etcd is running, or [`EtcdMember::open`] fails.
     pub fn open(dir: &Path, wal_dir: Option<&Path>) -> Result<Option<Self>> {
         let home = home(dir)?;
-        let (database, log) = (home.join(DATABASE), home.join("wal"));
+        let database = home.join(DATABASE);
+        let log = home.join("wal");
         if !database.exists() {
             return Ok(None);
         }
@@ -162,7 +163,8 @@ pub fn take_over(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
     etcd.member.check_log()?;
     tracing::info!(data_dir = %shown, "importing the member of etcd that is in the data directory");
     let Restored { hash, .. } = etcd.replace(COMMAND_VERSION, |engine| etcd.load(engine))?;
-    let (revision, kept) = (hash.hash_revision, dir.join(SET_ASIDE));
+    let revision = hash.hash_revision;
+    let kept = dir.join(SET_ASIDE);
     tracing::info!(revision, hash_kv = hash.hash, etcd_files = %kept.display(), "imported etcd's data");
     Ok(())
 }

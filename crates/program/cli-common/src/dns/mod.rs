@@ -31,7 +31,8 @@ fn urls_of_both(
 ) -> anyhow::Result<Vec<String>> {
     let mut first_failure = None;
     for ending in endings {
-        let (mut urls, mut failure) = (Vec::new(), None);
+        let mut urls = Vec::new();
+        let mut failure = None;
         for (ssl, scheme) in [("-ssl", "https"), ("", "http")] {
             match look_up(ssl, ending) {
                 Ok(targets) => urls.extend(targets.iter().map(|it| format!("{scheme}://{it}"))),

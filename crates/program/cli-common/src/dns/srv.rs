@@ -106,7 +106,8 @@ fn over_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> anyhow::Resu
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(server)?;
     socket.send(query)?;
-    let (mut buffer, sent) = (vec![0; u16::MAX.into()], Instant::now());
+    let mut buffer = vec![0; u16::MAX.into()];
+    let sent = Instant::now();
     loop {
         let left = timeout.checked_sub(sent.elapsed()).context("no answer")?;
         socket.set_read_timeout(Some(left))?;
@@ -137,7 +138,8 @@ mod tests {
     /// The result of a lookup whose reply `fill` builds.
     fn answered(fill: impl FnOnce(&mut Packet<'_>)) -> anyhow::Result<Vec<String>> {
         let server = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let (address, mut query) = (server.local_addr().unwrap(), [0; 512]);
+        let address = server.local_addr().unwrap();
+        let mut query = [0; 512];
         let mut resolver = Resolver::new(b"options timeout:30 attempts:1", "");
         resolver.servers = vec![address];
         let asking =

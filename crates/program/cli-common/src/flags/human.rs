@@ -103,7 +103,8 @@ fn offset_seconds(zone: &str) -> Option<i32> {
         offset.strip_prefix(['+', '-']).filter(|_| name.chars().all(char::is_alphabetic))?;
     let (hours, rest) = digits.split_at_checked(2)?;
     let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
-    let (hours, minutes) = (two_digits(hours)?, two_digits(minutes)?);
+    let hours = two_digits(hours)?;
+    let minutes = two_digits(minutes)?;
     let seconds = i32::from(hours) * 3600 + i32::from(minutes) * 60;
     (hours < 24 && minutes < 60).then_some(if offset.starts_with('-') { -seconds } else { seconds })
 }

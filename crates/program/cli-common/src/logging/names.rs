@@ -63,7 +63,8 @@ impl Names {
     }
 
     fn add(&self, message: &str, fields: &mut Map<String, Value>) {
-        let (mut added, mut within) = (Map::new(), self.within(message).collect::<SortedSet<_>>());
+        let mut added = Map::new();
+        let mut within = self.within(message).collect::<SortedSet<_>>();
         for (key, text) in fields.iter().filter_map(|(key, value)| Some((key, value.as_str()?))) {
             if let Some(name) = self.of(text, 16) {
                 added.insert(format!("{}-name", key.trim_end_matches("-id")), name.into());

@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn the_next_line_tells_how_many_were_left_out() {
-        let (mut window, now) = (Window::default(), Instant::now());
+        let mut window = Window::default();
+        let now = Instant::now();
         assert_eq!((0..250).filter_map(|_| window.admit(now)).count(), 100);
         assert_eq!(window.admit(now + Duration::from_secs(1)), Some(150));
     }

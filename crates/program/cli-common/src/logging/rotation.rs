@@ -72,7 +72,8 @@ impl RotatedFile {
         self.file.set_permissions(permissions)?;
         // If a cleanup is still running, the next one handles the new file.
         if self.tidying.as_ref().is_none_or(JoinHandle::is_finished) {
-            let (path, rotation) = (self.path.clone(), self.rotation);
+            let path = self.path.clone();
+            let rotation = self.rotation;
             let thread = thread::Builder::new().name("old-logs".into());
             self.tidying = Some(thread.spawn(move || tidy(&path, rotation))?);
         }

@@ -57,7 +57,8 @@ impl ProgressReporter {
     pub fn begin(work: &str, unit: ProgressUnit, total: Option<u64>) -> Self {
         let counts = Arc::new(Counts { done: 0.into(), total: total.unwrap_or(0).into() });
         let (end, ended) = mpsc::channel();
-        let (report, counted) = (Report::new(work, unit), Arc::clone(&counts));
+        let report = Report::new(work, unit);
+        let counted = Arc::clone(&counts);
         let follow = move || follow(report, &counted, &ended);
         // If no thread can be started, the task runs without reports.
         let spawn = || thread::Builder::new().name("progress".into()).spawn(follow).ok();
@@ -108,7 +109,8 @@ impl Drop for ProgressReporter {
 
 fn follow(mut report: Report, counts: &Counts, ended: &Receiver<State>) {
     let interval = if Screen::of(&io::stderr()).is_some() { BAR_INTERVAL } else { LINE_INTERVAL };
-    let (began, mut has_reported) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut has_reported = false;
     while report.state == State::Running {
         report.state = match ended.recv_timeout(interval) {
             Err(RecvTimeoutError::Timeout) => State::Running,

@@ -39,7 +39,9 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(work: &str, unit: ProgressUnit) -> Self {
-        let (work, state, past) = (work.to_owned(), State::Running, VecDeque::new());
+        let work = work.to_owned();
+        let state = State::Running;
+        let past = VecDeque::new();
         Self { work, unit, state, elapsed: Duration::ZERO, done: 0, total: None, past }
     }
 
@@ -71,7 +73,8 @@ impl Report {
 
     /// One line that leaves the last column free, so that the terminal does not wrap it.
     pub(super) fn bar(&self, screen: Screen) -> String {
-        let (work, figures) = (&self.work, self.figures());
+        let work = &self.work;
+        let figures = self.figures();
         let plain = format!("{work}  {figures}");
         let columns = screen.columns.saturating_sub(1);
         let width = columns.saturating_sub(plain.chars().count()).min(BAR_COLUMNS);
@@ -103,7 +106,8 @@ impl Report {
         } else {
             String::new()
         };
-        let (rate, done) = (self.amount(self.per_second()), self.amount(self.done));
+        let rate = self.amount(self.per_second());
+        let done = self.amount(self.done);
         format!("{percent}{when}  {rate}/s  {done}{of}{name}")
     }
 
@@ -128,7 +132,8 @@ impl Report {
     }
 
     fn left_seconds(&self) -> Option<u64> {
-        let (left, rate) = (self.total? - self.done, self.per_second());
+        let left = self.total? - self.done;
+        let rate = self.per_second();
         // The first few bytes are no basis for an estimate.
         (rate > 0 && left > 0 && self.share_of(100)? > 0).then(|| left.div_ceil(rate))
     }

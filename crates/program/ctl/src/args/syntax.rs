@@ -39,7 +39,8 @@ fn without_unset_switches(grammar: &Command, mut words: Vec<OsString>) -> Vec<Os
     };
     let trial = || grammar.clone().ignore_errors(true).try_get_matches_from(&words).ok();
     let Some(matches) = words.iter().any(is_no).then(trial).flatten() else { return words };
-    let (mut level, mut unset) = (Some((grammar, &matches)), Vec::new());
+    let mut level = Some((grammar, &matches));
+    let mut unset = Vec::new();
     while let Some((command, matches)) = level {
         for flag in command.get_arguments() {
             // A variable would count again once the flag is gone.

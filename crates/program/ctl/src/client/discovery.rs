@@ -45,7 +45,8 @@ pub fn connect_discovery(flags: Vec<String>) -> Result<Box<dyn DiscoveryClient>,
 
 impl DiscoveryClient for GrpcDiscovery {
     fn list(&self, prefix: &str) -> Result<Vec<KeyValue>, CliError> {
-        let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
+        let key = prefix.to_owned().into();
+        let range_end = prefix_end(prefix.as_bytes());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         Ok(self.retry(&request)?.kvs)
     }

@@ -28,7 +28,8 @@ pub(crate) async fn codes(session: &Session, endpoint: &str) -> Result<TimedHeal
 }
 
 async fn ask(channel: &Channel, member: u64, call: &str) -> Result<TimedHealth, CallError> {
-    let (request, sent_ms) = (AdviceRequest { member, call: call.to_owned() }, wall_clock_ms());
+    let request = AdviceRequest { member, call: call.to_owned() };
+    let sent_ms = wall_clock_ms();
     let response = channel.unary(&request).await?;
     let health: ProcessHealth = serde_json::from_str(&response.answer)
         .map_err(|error| CallError::unanswered(format!("its report can't be read: {error}")))?;

@@ -60,7 +60,8 @@ impl Metrics {
             *buckets.get_mut(&bound)? -= count;
         }
         let rank = share * buckets.get(&Duration::MAX).filter(|all| **all > 0.0)?;
-        let (mut lower, mut below) = (Duration::ZERO, 0.0);
+        let mut lower = Duration::ZERO;
+        let mut below = 0.0;
         for (&bound, &count) in buckets.range(..Duration::MAX) {
             if count >= rank {
                 let within = bound.abs_diff(lower).as_secs_f64() * (rank - below) / (count - below);

@@ -223,7 +223,8 @@ impl Session {
     /// # Errors
     /// The connection fails, or the server does not respond in time.
     pub fn connect_to(&self, endpoint: &str) -> Pending<'_, Result<Channel, CallError>> {
-        let (unsigned, endpoint) = (Self { signer: None, ..self.clone() }, endpoint.to_owned());
+        let unsigned = Self { signer: None, ..self.clone() };
+        let endpoint = endpoint.to_owned();
         Box::pin(async move { unsigned.connect_among([endpoint].into()).await })
     }
 
@@ -296,9 +297,10 @@ impl Session {
     /// library, which etcdctl uses.
     async fn dial(&self, endpoint: &str) -> Result<Connection, String> {
         let target = self.target(endpoint)?;
-        let (connector, is_secure) = (Connector::new(&target), target.is_secure());
-        let (mut greeting, address) =
-            (connector.greeting(), target.tcp_address().map(str::to_owned));
+        let connector = Connector::new(&target);
+        let is_secure = target.is_secure();
+        let mut greeting = connector.greeting();
+        let address = target.tcp_address().map(str::to_owned);
         let named =
             target.endpoint().user_agent(concat!("quorate-ctl/", env!("CARGO_PKG_VERSION")));
         let mut target = named.unwrap_or_else(|_| target.endpoint());
@@ -337,7 +339,8 @@ impl Session {
 
     /// Whether `address` answers a joining member's inquiry, which has no side effects.
     async fn is_peer_port(&self, address: String, is_secure: bool) -> bool {
-        let (tls, timeout) = (self.tls.clone().filter(|_| is_secure), self.global.dial_timeout);
+        let tls = self.tls.clone().filter(|_| is_secure);
+        let timeout = self.global.dial_timeout;
         let ask = move || quorate_net::inquire(&address, None, tls.as_deref(), timeout).is_ok();
         tokio::task::spawn_blocking(ask).await.unwrap_or(false)
     }

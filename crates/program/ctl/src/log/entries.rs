@@ -44,7 +44,8 @@ pub(super) fn request_line(
     entry: &Entry,
     own_commands: bool,
 ) -> anyhow::Result<String> {
-    let (term, request) = (entry.meta.term, request(entry, own_commands)?);
+    let term = entry.meta.term;
+    let request = request(entry, own_commands)?;
     Ok(format!(r#"{{"index":{index},"term":{term},"request":{request}}}"#))
 }
 
@@ -60,7 +61,8 @@ pub(super) fn print(
     let Some(log) = found.groups.get(&GROUP) else {
         bail!("{} holds no log of the key space", found.directory.display());
     };
-    let (first, last) = (log.base().index.next(), log.last_index());
+    let first = log.base().index.next();
+    let last = log.last_index();
     let numbered = (first.0..).map(Index).zip(&log.entries);
     let mut wanted = numbered.filter(|(index, _)| range.contains(index)).peekable();
     if wanted.peek().is_none() {
@@ -68,7 +70,8 @@ pub(super) fn print(
     }
     let mut out = BufWriter::new(io::stdout().lock());
     for (index, entry) in wanted {
-        let (term, bytes) = (entry.meta.term.0, entry.meta.bytes);
+        let term = entry.meta.term.0;
+        let bytes = entry.meta.bytes;
         let request =
             request(entry, true).unwrap_or_else(|error| Value::from(format!("{error:#}")));
         if json {

@@ -106,7 +106,8 @@ pub(super) fn read(directory: &Path) -> anyhow::Result<DirectoryLogs> {
             Err(error) => return Err(error.into()),
         }
     };
-    let (directory, owner) = (directory.to_owned(), Owner::of(directory));
+    let owner = Owner::of(directory);
+    let directory = directory.to_owned();
     Ok(DirectoryLogs { directory, owner, segments, groups, damage })
 }
 

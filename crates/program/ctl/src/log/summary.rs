@@ -21,7 +21,8 @@ struct Part {
 fn parts(log: &GroupLog) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     for (index, entry) in (log.base().index.next().0..).map(Index).zip(&log.entries) {
-        let (term, bytes) = (entry.meta.term.0, u64::from(entry.meta.bytes));
+        let term = entry.meta.term.0;
+        let bytes = u64::from(entry.meta.bytes);
         match parts.last_mut().filter(|part| part.term == term) {
             Some(part) => (part.last, part.bytes) = (index, part.bytes + bytes),
             None => parts.push(Part { term, first: index, last: index, bytes }),
@@ -59,7 +60,8 @@ pub(super) fn text(found: &DirectoryLogs) -> String {
 }
 
 fn group_text(group: GroupId, log: &GroupLog) -> String {
-    let (base, last) = (log.base().index, log.last_index());
+    let base = log.base().index;
+    let last = log.last_index();
     let mut text = format!("\n  group {group}: ");
     if log.entries.is_empty() {
         let _ = write!(text, "no entries after {base}");

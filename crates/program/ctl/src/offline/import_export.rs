@@ -188,7 +188,8 @@ fn import_files(path: &Path, wal_dir: Option<&Path>, member: &MemberArgs) -> Res
         );
         Source::File(member.open(path)?)
     };
-    let (data_dir, load) = (member.data_dir(), |engine| source.load(engine));
+    let data_dir = member.data_dir();
+    let load = |engine| source.load(engine);
     super::bft::refuse_member(&data_dir)?;
     let restored @ Restored { hash, .. } = if let Some(etcd) = EtcdDir::open(&data_dir, wal_dir)? {
         ensure!(
@@ -226,7 +227,8 @@ impl Source {
     /// Guards against a mistyped directory, which would turn one of several members into a cluster
     /// of its own that has the right hash and accepts writes.
     fn check_new_cluster(&self, member: &MemberArgs) -> Result<()> {
-        let (data_dir, members) = (member.data_dir(), self.origin().1.members.len());
+        let data_dir = member.data_dir();
+        let members = self.origin().1.members.len();
         let shown = data_dir.display();
         ensure!(
             !(EtcdDir::is_in(&data_dir) && holds_member(&data_dir)),

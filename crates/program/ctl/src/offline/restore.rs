@@ -160,7 +160,8 @@ pub struct MemberArgs {
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), CliError> {
-    let (file, data_dir) = (super::only(&args.file, "restore")?, args.member.data_dir());
+    let file = super::only(&args.file, "restore")?;
+    let data_dir = args.member.data_dir();
     let member = args.new_member()?;
     tracing::info!(path = %file.display(), "data-dir" = %data_dir.display(), "restoring snapshot");
     let database = args.member.open(file)?;
@@ -350,7 +351,8 @@ impl RestoreArgs {
         timeline: Timeline,
         load: impl FnOnce(Box<dyn Engine>) -> anyhow::Result<Store>,
     ) -> anyhow::Result<()> {
-        let (data_dir, bump_revisions) = (self.member.data_dir(), member.bump_revisions);
+        let data_dir = self.member.data_dir();
+        let bump_revisions = member.bump_revisions;
         let load = |engine| self.with_timeline(load(engine)?, timeline);
         let load = |engine| self.with_chosen_auth(self.with_chosen_protections(load(engine)?)?);
         let load = |engine| self.with_description(load(engine)?);
@@ -444,7 +446,8 @@ impl MemberArgs {
             "data-dir \"{}\" not empty: it holds files of etcd",
             data_dir.display()
         );
-        let (own, all) = (&self.initial_advertise_peer_urls, self.initial_cluster.as_deref());
+        let own = &self.initial_advertise_peer_urls;
+        let all = self.initial_cluster.as_deref();
         let members = flags::first_members(&self.name, own, all).map_err(|text| anyhow!(text))?;
         let identity = initial_identity(&self.name, &members, &self.initial_cluster_token)?;
         let feature_level = self.feature_level();

@@ -23,8 +23,10 @@ fn header(revision: i64) -> ResponseHeader {
 }
 
 fn pair(key: &'static [u8], value: &'static [u8]) -> KeyValue {
-    let (create_revision, mod_revision) = (2, 12);
-    let (key, value) = (key.into(), value.into());
+    let create_revision = 2;
+    let mod_revision = 12;
+    let key = key.into();
+    let value = value.into();
     KeyValue { key, value, create_revision, mod_revision, version: 4, lease: 0 }
 }
 
@@ -166,7 +168,8 @@ fn auth_json_escapes_markup_and_leaves_out_empty_lists() {
 
 #[test]
 fn leases_put_the_header_among_their_own_fields() {
-    let (id, ttl) = (7_587_899_133_937_357_582, 100);
+    let id = 7_587_899_133_937_357_582;
+    let ttl = 100;
     let granted = LeaseGrantResponse { header: Some(header(14)), id, ttl, error: String::new() };
     check(
         &granted,

@@ -170,7 +170,8 @@ async fn print(mut survey: Survey, screen: Option<Screen>) -> Result<(), CliErro
 
 /// Runs the interactive view. The terminal is restored on every return path.
 async fn show(mut survey: Survey, screen: Screen) -> anyhow::Result<()> {
-    let (mut stop, mut keys) = (StopSignals::listen()?, keys()?);
+    let mut stop = StopSignals::listen()?;
+    let mut keys = keys()?;
     let out = io::stdout().into_raw_mode()?.into_alternate_screen()?;
     let mut terminal = Terminal::new(TermionBackend::new(out))?;
     let mut window = view::Window { first_line: 0, has_colour: screen.has_colour };
@@ -195,7 +196,8 @@ async fn show(mut survey: Survey, screen: Screen) -> anyhow::Result<()> {
 
 /// Reads keys from the terminal itself, since standard input may have supplied a password.
 fn keys() -> io::Result<mpsc::Receiver<Key>> {
-    let (terminal, (sender, keys)) = (termion::get_tty()?, mpsc::channel(1));
+    let terminal = termion::get_tty()?;
+    let (sender, keys) = mpsc::channel(1);
     let read =
         move || terminal.keys().map_while(Result::ok).try_for_each(|key| sender.blocking_send(key));
     std::thread::Builder::new().name("keys".into()).spawn(read)?;

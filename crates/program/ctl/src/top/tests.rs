@@ -40,7 +40,8 @@ fn report(member_id: u64, raft_term: u64, leader: u64, raft_index: u64) -> Repor
 
 /// n1 does not know yet that n2 has taken over, and n3 is down.
 fn troubled() -> Cluster {
-    let (mut cluster, now) = (Cluster::new(vec![url(1)]), Instant::now());
+    let mut cluster = Cluster::new(vec![url(1)]);
+    let now = Instant::now();
     cluster.note(&url(1), Ok(report(1, 1, 1, 70)), now);
     cluster.note(&url(2), Ok(report(2, 2, 2, 100)), now);
     cluster.note(&url(3), Err("n3: \x1b[2Jrefused".into()), now);
@@ -79,7 +80,8 @@ fn a_window_of_any_size_is_drawn() {
 
 #[test]
 fn a_member_of_another_cluster_is_a_problem_and_leads_nothing() {
-    let (mut cluster, mut foreign) = (troubled(), report(3, 7, 3, 500));
+    let mut cluster = troubled();
+    let mut foreign = report(3, 7, 3, 500);
     foreign.header.cluster_id = 8;
     cluster.note(&url(3), Ok(foreign), Instant::now());
     let text = view::text(&cluster, 80);

@@ -29,7 +29,8 @@ pub fn verb(word: &str) -> Option<&str> {
 /// Describes a usage error: the parser's message, with a hint where one applies.
 pub(crate) fn explain(error: &clap::Error) -> String {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let (usage, word) = (context(ContextKind::Usage), context(ContextKind::InvalidSubcommand));
+    let usage = context(ContextKind::Usage);
+    let word = context(ContextKind::InvalidSubcommand);
     if error.kind() == ErrorKind::UnknownArgument && context(ContextKind::InvalidArg).contains(':')
     {
         return format!("{error}Give an address with --endpoints.");

@@ -172,7 +172,8 @@ fn run_in(home: &Path, arguments: &Arguments, signals: Signals) -> anyhow::Resul
 /// they would never reach each other.
 fn check_directory(home: &Path, plans: &[Plan]) -> anyhow::Result<()> {
     let Some(ports) = other_ports(plans) else { return Ok(()) };
-    let (home, nodes) = (home.display(), ports.len());
+    let home = home.display();
+    let nodes = ports.len();
     match ports.first() {
         Some(first) => bail!(
             "--data-dir {home} holds the cluster of a demo with --nodes {nodes} --port {}: start it with these, or use another directory",

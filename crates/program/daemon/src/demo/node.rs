@@ -194,8 +194,11 @@ impl Node {
                 .spawn(move || read_output(stdout, &confirmed))
                 .context("start a thread")?;
         }
-        let (name, endpoint, log) = (plan.name.clone(), plan.endpoint(), plan.log.clone());
-        let (is_member, serves_any_key) = (plan.is_member, plan.is_member && plan.site.is_none());
+        let name = plan.name.clone();
+        let endpoint = plan.endpoint();
+        let log = plan.log.clone();
+        let is_member = plan.is_member;
+        let serves_any_key = plan.is_member && plan.site.is_none();
         Ok(Self { name, endpoint, log, child, is_member, serves_any_key, listens })
     }
 
@@ -216,7 +219,9 @@ impl Node {
             Ok(Some(status)) => status.to_string(),
             Err(error) => error.to_string(),
         };
-        let (name, process, log) = (&self.name, self.child.id(), self.log.display());
+        let name = &self.name;
+        let process = self.child.id();
+        let log = self.log.display();
         let last = self.last_line();
         Some(format!("{name} (process {process}) ended: {how}; its log is {log} and ends: {last}"))
     }
@@ -252,7 +257,9 @@ impl Node {
 
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, process, log) = (&self.name, self.child.id(), self.log.display());
+        let name = &self.name;
+        let process = self.child.id();
+        let log = self.log.display();
         write!(f, "{name} process={process} log={log}")?;
         if self.is_member { Ok(()) } else { write!(f, " address={}", self.endpoint) }
     }

@@ -247,7 +247,8 @@ fn apply_given(
             continue;
         };
         let loss = Protects::of_variable(flag, value, Some(stronger));
-        let (value, stronger) = (shown(flag.name, value), shown(flag.name, stronger));
+        let value = shown(flag.name, value);
+        let stronger = shown(flag.name, stronger);
         draft.unused(
             loss,
             format!("{name}={value}: not used, --{}={stronger} is given too", flag.name),
@@ -258,7 +259,8 @@ fn apply_given(
             apply_spelt_as_in_go(draft, flag, value, &format!("--{name}"))?;
         }
         if let Some(later) = given.value(name).filter(|later| *later != value) {
-            let (value, later) = (shown(name, value), shown(name, later));
+            let value = shown(name, value);
+            let later = shown(name, later);
             let lost = format!("--{name}={value}: not used, --{name}={later} is given later");
             draft.warnings.push(lost);
         }

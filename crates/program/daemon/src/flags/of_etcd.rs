@@ -118,7 +118,8 @@ impl EtcdSettings {
         items: Option<Vec<String>>,
         place: &str,
     ) -> Result<(), String> {
-        let (name, place) = (flag.current_name(), place.to_owned());
+        let name = flag.current_name();
+        let place = place.to_owned();
         if name == "enable-v2" && values::boolean(value) != Ok(false) {
             return Err(format!("{place}: the v2 API is not carried over: turn it off in etcd"));
         }

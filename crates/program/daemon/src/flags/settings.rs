@@ -337,7 +337,8 @@ impl Draft {
     }
 
     fn check_times(&mut self) -> Result<(), String> {
-        let (heartbeat, election) = (self.heartbeat_ms, self.election_ms);
+        let heartbeat = self.heartbeat_ms;
+        let election = self.election_ms;
         if heartbeat == 0 {
             return Err(format!("--heartbeat-interval must be >0 (set to {heartbeat}ms)"));
         }
@@ -365,14 +366,16 @@ impl Draft {
     /// would block all later ones. The frame limit is the same on all members, whatever their
     /// flags.
     fn check_sizes(&self) -> Result<(), String> {
-        let (request, largest) = (self.max_request_bytes as usize, request_bytes_max());
+        let request = self.max_request_bytes as usize;
+        let largest = request_bytes_max();
         if request > largest {
             return Err(format!(
                 "--max-request-bytes[{request}] should be at most {largest}: members send each other no more than {} bytes at a time",
                 PeerLimits::default().frame_bytes_max
             ));
         }
-        let (held, least) = (self.limits.client_bytes_max, 4 * request);
+        let held = self.limits.client_bytes_max;
+        let least = 4 * request;
         if held < least {
             return Err(format!(
                 "--max-client-bytes[{held}] should be at least {least}, four times --max-request-bytes: one request would close its connection"

@@ -103,7 +103,8 @@ impl Draft {
     /// A requirement that a port could not enforce stops the start.
     fn check_requirements(&self) -> Result<(), String> {
         let is_strict = |draft: &TlsDraft| draft.post_quantum != PostQuantumParts::default();
-        let (client, peer) = (&self.client_tls, &self.peer_tls);
+        let client = &self.client_tls;
+        let peer = &self.peer_tls;
         for (is_set, flag, urls) in [
             (is_strict(client), "require-post-quantum", &self.listen_client_urls),
             (is_strict(client), "require-post-quantum", &self.listen_client_http_urls),
@@ -146,7 +147,8 @@ impl Draft {
         urls: &[String],
         data_dir: &Path,
     ) -> Result<Option<TlsPlan>, String> {
-        let (prefix, name) = (port.prefix(), port.name());
+        let prefix = port.prefix();
+        let name = port.name();
         let draft = if port == Port::Peer { &self.peer_tls } else { &self.client_tls };
         let identity = draft.identity(prefix)?;
         let Some(url) = urls.iter().find(|url| is_secure(url)) else {

@@ -69,7 +69,8 @@ fn findings(files: &TlsFileReport, now: i64) -> Vec<HealthFinding> {
 
 fn by_dates(item: &DatedItem, now: i64) -> Option<HealthFinding> {
     let DatedItem { kind, path, name, not_before, not_after } = item;
-    let (path, left) = (path.display(), not_after - now);
+    let path = path.display();
+    let left = not_after - now;
     let span = span_text(left.unsigned_abs());
     if *kind == DatedKind::Revocations {
         let what = format!("The list of {name} in {path} was due for an update {span} ago.");
@@ -131,7 +132,9 @@ mod tests {
 
     #[test]
     fn expiry_names_the_renewal_of_the_authority() {
-        let (kind, path, name) = (DatedKind::Trusted, "ca.crt".into(), "ca".into());
+        let kind = DatedKind::Trusted;
+        let path = "ca.crt".into();
+        let name = "ca".into();
         let item = DatedItem { kind, path, name, not_before: -3650 * DAY, not_after: 0 };
         for now in [-DAY, DAY] {
             assert!(by_dates(&item, now).unwrap().remedy.contains("`quorate pki renew DIR`"));

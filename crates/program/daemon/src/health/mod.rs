@@ -74,7 +74,8 @@ pub fn watch_member(
 }
 
 async fn read_clocks(backend: &impl Backend, metrics: &Metrics) -> Vec<(String, ClockOffset)> {
-    let (peers, mut clocks) = (metrics.peers(), Vec::new());
+    let peers = metrics.peers();
+    let mut clocks = Vec::new();
     for member in listed_members(&backend.members()) {
         if member.id == backend.identity().member_id {
             clocks.push((member.name, ClockOffset::default()));

@@ -109,7 +109,8 @@ impl PeerSockets {
             tls: config.peer_tls.clone(),
             limits: limits(config),
         };
-        let (admitter, server) = (handle.clone(), handle.clone());
+        let admitter = handle.clone();
+        let server = handle.clone();
         let stores = store.clone();
         let admits = move |peer, info: PeerInfo| match &stores {
             Some(stores) if is_store_node(peer) => {

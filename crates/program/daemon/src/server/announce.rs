@@ -34,7 +34,8 @@ pub(super) fn log_settings(config: &ServerConfig) {
 
 /// Tells the log and the service manager that the member serves.
 pub fn log_ready(member: u64, cluster: u64) {
-    let (member, cluster) = (format!("{member:x}"), format!("{cluster:x}"));
+    let member = format!("{member:x}");
+    let cluster = format!("{cluster:x}");
     tracing::info!(member, cluster, "ready to serve client requests");
     sd_notify::ready();
 }
@@ -62,7 +63,8 @@ pub fn warn_if_breakable(_: &ServerConfig) {}
 pub fn warn_if_open_to_others(dir: &Path) {
     let mode = std::fs::metadata(dir).map_or(0, |found| found.permissions().mode() & 0o777);
     if mode & 0o077 != 0 {
-        let (dir, mode) = (dir.display(), format!("{mode:03o}"));
+        let dir = dir.display();
+        let mode = format!("{mode:03o}");
         tracing::warn!(%dir, mode, "others on this machine can look into the data directory; 0700 is right");
     }
 }

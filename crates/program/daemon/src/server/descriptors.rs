@@ -49,7 +49,8 @@ pub(crate) fn table_files_max() -> usize {
 
 /// The client connections that the budget allows, at most `--max-connections`.
 pub fn connections_max(config: &ServerConfig) -> usize {
-    let (limit, reserved) = (*LIMIT, reserved(*LIMIT, config));
+    let limit = *LIMIT;
+    let reserved = reserved(*LIMIT, config);
     if limit < reserved + CONNECTIONS_MIN {
         tracing::warn!(limit, reserved, "too few file descriptors: raise the limit of open files");
     }

@@ -93,11 +93,13 @@ fn link_files(dir: &Path, kept: &Path) -> io::Result<()> {
     };
     let fill = || {
         for folder in REPLACED_FOLDERS {
-            let (from, to) = (dir.join(folder), draft.join(folder));
+            let from = dir.join(folder);
+            let to = draft.join(folder);
             RealVfs.create_dir_all(&to)?;
             let names = if from.is_dir() { RealVfs.list(&from)? } else { Vec::new() };
             for name in names.iter().filter(|it| *it != "LOCK" && from.join(it).is_file()) {
-                let (from, to) = (from.join(name), to.join(name));
+                let from = from.join(name);
+                let to = to.join(name);
                 // The folder may be a separate volume.
                 fs::hard_link(&from, &to).or_else(|_| copy(&from, &to))?;
             }

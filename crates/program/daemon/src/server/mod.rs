@@ -194,7 +194,8 @@ impl Server {
         let kept = RecoveredIdentity::find(&(Arc::new(RealVfs) as _), &config.data_dir);
         logging::names::learn_own(kept.as_ref().map_or(&identity, |it| &it.identity), &config.name);
         try_addresses(config)?;
-        let (metrics, peers) = (metrics::of_member(config), Arc::new(PeerSockets::default()));
+        let metrics = metrics::of_member(config);
+        let peers = Arc::new(PeerSockets::default());
         warn_if_breakable(config);
         let (process, traces) =
             system::start(config, Arc::clone(&metrics), &peers, settings, exit)?;
@@ -236,8 +237,10 @@ impl Server {
         extensions().iter().try_for_each(|it| it.before_ports(&mut member, settings))?;
         let tickers = member.attachments.tickers.clone();
         let tasks_stop = Arc::new(AtomicBool::new(false));
-        let (stop, runtime) = (Arc::clone(&tasks_stop), member.process.ports.runtime.clone());
-        let (sockets, counters) = (Arc::clone(&peers), Arc::clone(&metrics));
+        let stop = Arc::clone(&tasks_stop);
+        let runtime = member.process.ports.runtime.clone();
+        let sockets = Arc::clone(&peers);
+        let counters = Arc::clone(&metrics);
         let mut links = directories::RollbackLinks::new(&settings.server.data_dir, handle.clone());
         links.tick();
         let tasks = spawn(exit, "tasks", move || {

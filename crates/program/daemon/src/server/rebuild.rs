@@ -30,7 +30,8 @@ impl std::error::Error for RebuildOrdered {}
 
 /// The hook that accepts a rebuild order, unless the replacement would be refused.
 pub(super) fn hook(config: &ServerConfig, events: mpsc::Sender<ProcessEvent>) -> RebuildHook {
-    let (is_allowed, data_dir) = (config.replaces_damaged, config.data_dir.clone());
+    let is_allowed = config.replaces_damaged;
+    let data_dir = config.data_dir.clone();
     Arc::new(move || {
         if !is_allowed {
             return Err("it runs with --replace-damaged=false".into());

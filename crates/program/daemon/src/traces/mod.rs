@@ -98,7 +98,8 @@ impl Traces {
             report.check("the export of traces", what.map(finding));
         }));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let ((running, stop), (alive, ended)) = (mpsc::channel(), mpsc::channel());
+        let (running, stop) = mpsc::channel();
+        let (alive, ended) = mpsc::channel();
         let work = move || {
             let mut pause = EXPORT_INTERVAL;
             while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {

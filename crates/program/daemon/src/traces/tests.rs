@@ -23,7 +23,8 @@ type Received = Arc<Mutex<Vec<(HeaderMap, Bytes)>>>;
 /// Starts a collector that refuses its first requests with `refusals`, and accepts all others.
 async fn collector(refusals: &'static [Code]) -> (SocketAddr, Received) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, received) = (listener.local_addr().unwrap(), Received::default());
+    let address = listener.local_addr().unwrap();
+    let received = Received::default();
     let log = Arc::clone(&received);
     let service = service_fn(move |request| answer(request, refusals, Arc::clone(&log)));
     tokio::spawn(async move {

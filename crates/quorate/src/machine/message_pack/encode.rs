@@ -23,7 +23,8 @@ pub(crate) struct Encoded {
 }
 
 pub(crate) fn to_vec(value: &impl Serialize) -> Result<Encoded, BoxError> {
-    let (seen, mut bytes) = (Seen::default(), Vec::new());
+    let seen = Seen::default();
+    let mut bytes = Vec::new();
     pass(&mut bytes, value, &seen)?;
     if seen.skipped_field.get() {
         bytes.clear();

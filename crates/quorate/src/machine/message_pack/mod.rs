@@ -97,7 +97,8 @@ mod tests {
     }
 
     fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Vec<u8> {
-        let (bytes, mut streamed) = (MessagePack::encode(value).unwrap(), Vec::new());
+        let bytes = MessagePack::encode(value).unwrap();
+        let mut streamed = Vec::new();
         Survey::of(value).unwrap().write(&mut streamed, value).unwrap();
         assert_eq!(streamed, bytes);
         assert_eq!(from_read::<T>(&mut &*bytes).unwrap(), *value);
@@ -149,7 +150,8 @@ mod tests {
             assert!(to_vec(&wrap(deepest)).is_err_and(|it| it.is::<crate::machine::TooDeep>()));
         }
         let checks = || {
-            let (end, list) = (|| Chain::End(Some(())), |it| Value::Array(vec![it]));
+            let end = || Chain::End(Some(()));
+            let list = |it| Value::Array(vec![it]);
             check(Value::Null, VALUE_DEPTH_MAX, list);
             check(end(), VALUE_DEPTH_MAX - 1, |it| Chain::Newtype(it.into()));
             check(end(), VALUE_DEPTH_MAX / 2 - 1, |it| Chain::Struct { next: it.into() });

@@ -24,7 +24,8 @@ async fn group_moves_before_it_is_opened_and_across_a_restart() {
     second.read(|_| ()).await.unwrap();
     for (group, count) in [(7, 2), (8, 0)] {
         assert_eq!(second.groups()[&group], [1, 2].into());
-        let (old, new) = (open(&second, group).await, open(&members[0], group).await);
+        let old = open(&second, group).await;
+        let new = open(&members[0], group).await;
         roles(&new, &[(1, MemberRole::Voter)]).await;
         has(&new, count).await;
         assert_eq!(second.groups()[&group], [1].into());

@@ -11,7 +11,8 @@ async fn panic_ends_one_replica_which_is_opened_again() {
     for group in [7, 8] {
         members[0].create_group(group, &[1, 2]).await.unwrap();
     }
-    let (failing, other) = (replica(&members[0], 7).await, replica(&members[1], 7).await);
+    let failing = replica(&members[0], 7).await;
+    let other = replica(&members[1], 7).await;
     add(&failing, 0..2).await;
     failing.take_snapshot().await.unwrap();
     add(&failing, 2..3).await;
@@ -86,7 +87,8 @@ async fn group_without_a_majority_blocks_nothing_and_is_restored_alone() {
     members[0].try_transfer_leader(1).await.unwrap();
     drop(members.pop());
     members[0].remove_member(3).await.unwrap();
-    let (voter, leaving) = (MemberRole::Voter, MemberRole::Leaving);
+    let voter = MemberRole::Voter;
+    let leaving = MemberRole::Leaving;
     members[0].demote(2).await.unwrap();
     roles(&members[0], &[(1, voter), (2, MemberRole::Learner), (3, leaving)]).await;
     // The lost member has no vote, so one member is a majority.
@@ -100,7 +102,8 @@ async fn group_without_a_majority_blocks_nothing_and_is_restored_alone() {
 
     drop(first);
     let members = [start(cluster.config(1)).await, start(cluster.config(2)).await];
-    let (survivor, file) = (replica(&members[0], 7).await, cluster.path("stale"));
+    let survivor = replica(&members[0], 7).await;
+    let file = cluster.path("stale");
     until(async || survivor.read(|it| it.0.all.len()).local().await == Ok(3)).await;
     let index = survivor.backup_stale(&file).await.unwrap();
     for (id, backup) in [(7, &file), (8, &file), (9, &cluster.path("each/group-0"))] {
@@ -117,7 +120,8 @@ async fn group_without_a_majority_blocks_nothing_and_is_restored_alone() {
 
 #[tokio::test]
 async fn forced_cluster_answers_from_no_group_that_it_lacks() {
-    let (cluster, all) = (Cluster::new(28514, 2), [6, 7, 8, 9]);
+    let cluster = Cluster::new(28514, 2);
+    let all = [6, 7, 8, 9];
     let members = cluster.start_with(Cluster::config).await;
     for (group, on) in all.into_iter().zip([1, 1, 0, 0]) {
         members[on].create_group(group, &[members[on].id()]).await.unwrap();
@@ -149,7 +153,8 @@ async fn forced_cluster_answers_from_no_group_that_it_lacks() {
 
 #[tokio::test]
 async fn restored_cluster_opens_its_groups_and_a_lone_first_group_names_the_way() {
-    let (old, new) = (Cluster::new(28515, 2), Cluster::new(28516, 1));
+    let old = Cluster::new(28515, 2);
+    let new = Cluster::new(28516, 1);
     let members = old.start_with(Cluster::config).await;
     members[0].create_group(7, &[2]).await.unwrap();
     add(&replica(&members[1], 7).await, 0..2).await;

@@ -75,7 +75,8 @@ async fn removed_group_is_set_aside_before_it_is_deleted() {
         let deleted = Arc::clone(&deleted);
         cluster.config(1).on_group_deleted(move |group| deleted.lock().unwrap().push(group))
     };
-    let (member, aside) = (start(config()).await, cluster.path("1/set-aside/group-7"));
+    let member = start(config()).await;
+    let aside = cluster.path("1/set-aside/group-7");
     member.create_group(7, &[1]).await.unwrap();
     let group = replica(&member, 7).await;
     add(&group, 0..3).await;
@@ -123,7 +124,8 @@ async fn removed_member_with_the_only_copy_can_end_the_move() {
     drop(members);
 
     // The new replica knows only the first voter, which is alive and has left long ago.
-    let (second, _third) = (start(cluster.config(2)).await, start(cluster.config(3)).await);
+    let second = start(cluster.config(2)).await;
+    let _third = start(cluster.config(3)).await;
     second.read(|_| ()).await.unwrap();
     second.set_group_members(7, &[2]).await.unwrap();
     let new = replica(&second, 7).await;

@@ -59,9 +59,11 @@ async fn replica_whose_snapshot_is_damaged_or_lost_is_rebuilt_and_leads() {
 
 #[tokio::test]
 async fn state_on_disk_is_deleted_for_its_successor_and_no_sooner() {
-    let (cluster, disks) = (Cluster::new(28542, 2), Arc::new(Mutex::new(BTreeMap::new())));
+    let cluster = Cluster::new(28542, 2);
+    let disks = Arc::new(Mutex::new(BTreeMap::new()));
     let config = |cluster: &Cluster, id| {
-        let (opens, deletes) = (Arc::clone(&disks), Arc::clone(&disks));
+        let opens = Arc::clone(&disks);
+        let deletes = Arc::clone(&disks);
         let open =
             move |_| Ok(opens.lock().unwrap().entry(id).or_insert_with(Stored::on_disk).clone());
         cluster

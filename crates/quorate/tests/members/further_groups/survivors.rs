@@ -137,7 +137,8 @@ async fn restarted_survivor_saves_all_that_it_acknowledged() {
             *disks.lock().unwrap()[&(1, 7)].content.lock().unwrap() = synced;
         }
 
-        let (survivor, file) = (start(config(&cluster, 1)).await, cluster.path("stale"));
+        let survivor = start(config(&cluster, 1)).await;
+        let file = cluster.path("stale");
         survivor.replica::<Stored>(7).await.unwrap().backup_stale(&file).await.unwrap();
         survivor.recover(8, Recovery::Create, &file).await.unwrap();
         survivor.replica::<Stored>(8).await.unwrap();
@@ -167,7 +168,8 @@ async fn replica_that_is_still_to_be_filled_is_neither_saved_nor_forced() {
     until(async || metric(&members[0], "quorate_groups_under_replicated") == "0").await;
     drop(members.pop());
 
-    let (first, file) = (start(cluster.config(1)).await, cluster.path("stale"));
+    let first = start(cluster.config(1)).await;
+    let file = cluster.path("stale");
     for (group, to) in [(7, &[1][..]), (8, &[1]), (8, &[1, 3])] {
         first.set_group_members(group, to).await.unwrap();
         until(async || {
@@ -190,9 +192,11 @@ async fn replica_that_is_still_to_be_filled_is_neither_saved_nor_forced() {
 
 #[tokio::test]
 async fn report_of_a_failed_leader_does_not_cut_off_the_only_voter() {
-    let (cluster, log) = (Cluster::new(28535, 4), Fragile::default());
+    let cluster = Cluster::new(28535, 4);
+    let log = Fragile::default();
     let config = |cluster: &Cluster, id| {
-        let (config, log) = (cluster.config(id), log.clone());
+        let config = cluster.config(id);
+        let log = log.clone();
         if id == 2 { config.log_storage(move || Ok(log.clone())) } else { config }
     };
     let members = cluster.start_with(config).await;

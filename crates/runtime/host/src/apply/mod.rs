@@ -71,7 +71,8 @@ pub struct ApplyLoop<M> {
 
 impl<M: StateMachine> fmt::Debug for ApplyLoop<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (group, applied) = (self.replica.group, self.machine.applied());
+        let group = self.replica.group;
+        let applied = self.machine.applied();
         let mut debug = f.debug_struct("ApplyLoop");
         debug.field("group", &group).field("applied", &applied).finish_non_exhaustive()
     }
@@ -286,12 +287,14 @@ impl<M: StateMachine> ApplyLoop<M> {
     fn install(&mut self, snapshot: &SnapshotMeta) -> anyhow::Result<()> {
         let replica = &*self.replica;
         let Replica { snapshots, host, members, .. } = replica;
-        let (arrived, dir) = (snapshots.take_ready(snapshot)?, snapshots.dir()?);
+        let arrived = snapshots.take_ready(snapshot)?;
+        let dir = snapshots.dir()?;
         // Set before the new state is visible, so that every node that it names is a member or a
         // removed member.
         members.begin(snapshot.last.index, snapshot.membership.clone());
         let mut counted = ActivityGuard::begin(Activity::Installing, &host.observer, &host.clock);
-        let (replaced, mut is_new_file) = (&mut self.replaced, false);
+        let replaced = &mut self.replaced;
+        let mut is_new_file = false;
         let installed = &mut self.installed;
         let install = |old| {
             let (new, old) = snapshot::install(&dir, arrived, old, replica)?;
@@ -395,7 +398,8 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     fn report_checkpoint(&self, index: Index) {
-        let (group, log_bytes_max) = (self.replica.group, self.machine.log_bytes_max());
+        let group = self.replica.group;
+        let log_bytes_max = self.machine.log_bytes_max();
         let log_bytes_kept = self.machine.log_bytes_kept();
         let log_hold_bytes = self.machine.log_hold_bytes();
         let event =
@@ -410,7 +414,8 @@ fn indexed(apply: Apply) -> impl Iterator<Item = (Index, Entry)> {
 
 /// How many of `entries` fit into one run; at least one. An entry that `ends` a run is its last.
 fn run_length(entries: &VecDeque<(Index, Entry)>, ends: impl Fn(&Entry) -> bool) -> usize {
-    let (mut bytes, mut ended) = (0, false);
+    let mut bytes = 0;
+    let mut ended = false;
     let fitting = entries.iter().take_while(|(_, entry)| {
         let fits = bytes < RUN_BYTES_MAX && !ended;
         bytes += entry.payload.len();

@@ -70,7 +70,8 @@ impl Bootstrap {
         dir: &Path,
         uses_redb: bool,
     ) -> Result<Self, DataDirError> {
-        let (this, path) = (Self::clear(vfs, dir)?, group_files::state(dir, SYSTEM_GROUP));
+        let this = Self::clear(vfs, dir)?;
+        let path = group_files::state(dir, SYSTEM_GROUP);
         open_first_bare_state(vfs, &path, EngineConfig::default(), uses_redb, None).map(|_| this)
     }
 

@@ -126,7 +126,9 @@ impl DataDir {
         let version_1 = found.as_deref().and_then(decode_version_1);
         let found = found.filter(|_| version_1.is_none());
         let (remembered, note) = found.map(|bytes| decode(&path, &bytes)).transpose()?.unzip();
-        let (vfs, dir, note) = (Arc::clone(vfs), dir.to_owned(), note.flatten());
+        let vfs = Arc::clone(vfs);
+        let dir = dir.to_owned();
+        let note = note.flatten();
         Ok(Self { vfs, dir, remembered, version_1, forces: false, note })
     }
 
@@ -244,7 +246,8 @@ impl DataDir {
 
     /// Writes an identity from the configuration, after checking that it decodes to the same value.
     fn write_first(&self, identity: &Identity, note: Option<Marker>) -> Result<(), DataDirError> {
-        let (path, text) = (self.dir.join(IDENTITY_FILE), encode(identity, note));
+        let path = self.dir.join(IDENTITY_FILE);
+        let text = encode(identity, note);
         let is_short = text.len() as u64 <= IDENTITY_BYTES_MAX;
         if !(is_short && decode(&path, text.as_bytes()).is_ok_and(|read| read.0 == *identity)) {
             return Err(DataDirError::IdentityNotStorable(path));
@@ -409,7 +412,9 @@ fn fields<'t>(lines: impl Iterator<Item = &'t str>) -> Option<(Identity, Option<
     }
     let peer = |line: &str| {
         let mut words = line.strip_prefix("peer ")?.splitn(3, ' ');
-        let (id, urls, name) = (NodeId(number(words.next()?)?), words.next()?, words.next()?);
+        let id = NodeId(number(words.next()?)?);
+        let urls = words.next()?;
+        let name = words.next()?;
         let peer_urls = urls.split(',').map(str::to_owned).collect();
         Some((id, MemberConfig { id, name: name.to_owned(), peer_urls }))
     };
@@ -433,7 +438,8 @@ mod tests {
     fn identity(names: &[&str], me: &str) -> Identity {
         let id = |name: &str| NodeId(name.as_bytes()[0].into());
         let member = |name: &&str| {
-            let (name, peer_urls) = ((*name).to_owned(), vec![format!("http://{name}:2380")]);
+            let peer_urls = vec![format!("http://{name}:2380")];
+            let name = (*name).to_owned();
             (id(&name), MemberConfig { id: id(&name), name, peer_urls })
         };
         let members: BTreeMap<_, _> = names.iter().map(member).collect();
@@ -480,7 +486,8 @@ mod tests {
     #[test]
     fn incomplete_directory_is_refused() {
         let vfs = claimed(&identity(&["a", "b"], "a"));
-        let (log, state) = (dir().join("wal/0000000000000001.wal"), dir().join("state/state"));
+        let log = dir().join("wal/0000000000000001.wal");
+        let state = dir().join("state/state");
         let without = |gone: &[&PathBuf]| {
             let copy = vfs.crashed_copy(CrashStyle::KeepAll, 0);
             for path in gone {

@@ -31,7 +31,8 @@ pub(crate) fn fold_log<E>(
     mut apply: impl FnMut(Index, &[Entry]) -> Result<(), E>,
     failed: impl Fn(DataDirError) -> E,
 ) -> Result<GroupLog<EntryMeta>, E> {
-    let (group, last) = (start.group, start.log.last());
+    let group = start.group;
+    let last = start.log.last();
     let mut first = start.applied.index.next();
     while first <= last.index {
         let entries = log.read(group, EntryRange { first, last: last.index }, FOLDED_RUN_BYTES);
@@ -60,7 +61,8 @@ pub(crate) fn make_sole_voter(
     let HardState { term, commit, .. } = start.log.hard_state;
     let hard_state = HardState { term: term.next(), vote: Some(me), commit };
     let payload = alone.to_bytes().into();
-    let (kind, bytes) = (EntryKind::Membership, alone.content_bytes());
+    let kind = EntryKind::Membership;
+    let bytes = alone.content_bytes();
     let entry = Entry { meta: EntryMeta { term: hard_state.term, kind, bytes }, payload };
     let record = LogRecord::Save {
         group: start.group,

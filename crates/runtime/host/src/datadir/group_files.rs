@@ -89,7 +89,8 @@ pub(crate) fn drop_tombstones(
 /// Removes a group's state. The marker goes only when the removal is durable, because a power cut
 /// may bring files back.
 pub(crate) fn remove(vfs: &dyn Vfs, data_dir: &Path, group: GroupId) -> Result<(), DataDirError> {
-    let (state, mark) = (state(data_dir, group), mark(data_dir, group, MADE));
+    let state = state(data_dir, group);
+    let mark = mark(data_dir, group, MADE);
     clear(vfs, data_dir, group)?;
     unless_missing(vfs.sync_dir(&state)).map_err(DataDirError::io("sync", &state))?;
     unless_missing(vfs.remove(&mark)).map_err(DataDirError::io("remove", &mark))
@@ -162,7 +163,8 @@ mod tests {
     #[test]
     fn unremovable_state_does_not_stop_the_start() {
         let vfs = std::sync::Arc::new(MemoryVfs::new());
-        let (data, group) = (Path::new("data"), GroupId(7));
+        let data = Path::new("data");
+        let group = GroupId(7);
         make(&*vfs, data, group).unwrap();
         retire(&*vfs, data, GroupId(3)).unwrap();
         let state = state(data, group);
@@ -179,7 +181,8 @@ mod tests {
     fn unknown_group_is_removed_after_a_crash() {
         let vfs = std::sync::Arc::new(MemoryVfs::new());
         vfs.create_dir_all(Path::new("data")).unwrap();
-        let (data, group) = (Path::new("data"), GroupId(7));
+        let data = Path::new("data");
+        let group = GroupId(7);
         make(&*vfs, data, group).unwrap();
         let opened =
             StateDir::open(vfs.clone(), &state(data, group), EngineConfig::default()).unwrap();

@@ -109,7 +109,8 @@ pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, roster: &PeerRegistry) -> Result<
 fn text(roster: &PeerRegistry) -> String {
     let mut text = format!("{VERSION}\nme {:016x} {:016x}\n", roster.me().0, roster.own().0);
     text.extend(roster.met().map(|(member, peer_info)| {
-        let (directory, version) = (peer_info.directory.0, peer_info.command_version);
+        let directory = peer_info.directory.0;
+        let version = peer_info.command_version;
         format!("met {:016x} {directory:016x} {version:02x}\n", member.0)
     }));
     let sum = crc32c::crc32c(text.as_bytes());

@@ -81,7 +81,8 @@ pub(crate) fn clear(
     dir: &Path,
     is_due: impl FnOnce() -> Result<bool, DataDirError>,
 ) -> Result<(), DataDirError> {
-    let (wal, state) = (dir.join("wal"), dir.join("state"));
+    let wal = dir.join("wal");
+    let state = dir.join("state");
     let held = lock(vfs, dir)?;
     if !is_due()? {
         return Ok(());

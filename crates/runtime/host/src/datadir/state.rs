@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn snapshot_head_without_members_gets_the_first_membership() {
-        let (path, config) = (Path::new("state"), EngineConfig::default());
+        let path = Path::new("state");
+        let config = EngineConfig::default();
         let membership = Membership::of_voters([NodeId(1), NodeId(2)]);
         let last = EntryId { term: Term(3), index: Index(40) };
         for (header_bytes, is_known) in [(0, true), (8, true), (9, false)] {

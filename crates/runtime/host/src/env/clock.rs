@@ -55,7 +55,8 @@ impl Clock {
     /// Resolves at `at`.
     pub fn sleep_until(&self, at: Mono) -> impl Future<Output = ()> + Send + use<> {
         let timer = self.instant(at).map(|at| Box::pin(tokio::time::sleep_until(at.into())));
-        let (clock, mut timer) = (self.clone(), timer);
+        let clock = self.clone();
+        let mut timer = timer;
         poll_fn(move |cx| match &mut timer {
             Some(timer) => timer.as_mut().poll(cx),
             None if clock.now() >= at => Poll::Ready(()),

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn work_ends_the_wait_of_every_task() {
-        let (idleness, mut cx) = (Idleness::default(), Context::from_waker(Waker::noop()));
+        let idleness = Idleness::default();
+        let mut cx = Context::from_waker(Waker::noop());
         assert!(pin!(idleness.ended()).poll(&mut cx).is_ready());
         idleness.observe(Mono(0), PATIENCE);
         idleness.observe(Mono(10), PATIENCE);

@@ -83,7 +83,8 @@ pub(crate) struct ActivityGuard {
 impl ActivityGuard {
     pub(crate) fn begin(activity: Activity, observer: &Arc<dyn Observer>, clock: &Clock) -> Self {
         observer.observe(Observed::Began(activity));
-        let (observer, clock) = (Arc::clone(observer), clock.clone());
+        let observer = Arc::clone(observer);
+        let clock = clock.clone();
         Self { activity, observer, begun: clock.now(), clock, is_done: false }
     }
 

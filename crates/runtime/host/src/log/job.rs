@@ -49,7 +49,8 @@ impl Work {
     /// The size of the batch, if it has entries.
     pub(super) fn batch(&self) -> Option<Observed> {
         let Self::Write(io) = self else { return None };
-        let (mut entries, mut bytes) = (0, 0);
+        let mut entries = 0;
+        let mut bytes = 0;
         for one in io {
             if let NodeIo::Save { entries: saved, .. } = one {
                 entries += saved.len() as u64;
@@ -129,7 +130,8 @@ impl Fetched {
         let ReadRange { group, range, bytes_max } = wanted;
         let skip = range.first.0.checked_sub(self.wanted.range.first.0)?;
         let is_here = group == self.wanted.group && skip < self.entries.len() as u64;
-        let (skip, count) = (usize::try_from(skip).ok()?, usize::try_from(range.len()).ok()?);
+        let skip = usize::try_from(skip).ok()?;
+        let count = usize::try_from(range.len()).ok()?;
         let mut bytes = 0;
         let fits = |(nth, entry): &(usize, &Entry)| {
             bytes += entry.payload.len() as u64;

@@ -297,12 +297,15 @@ mod tests {
         let size = u32::try_from(bytes).unwrap();
         let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes: size };
         let entries = vec![Entry { meta, payload: Bytes::from(vec![7; bytes]) }];
-        let (group, token, first) = (GroupId(group), IoToken(token), Index(token));
+        let group = GroupId(group);
+        let first = Index(token);
+        let token = IoToken(token);
         NodeIo::Save { group, token, hard_state: None, first, entries }
     }
 
     fn writer() -> LogWriter {
-        let (vfs, config) = (Arc::new(MemoryVfs::new()), WalConfig::default());
+        let vfs = Arc::new(MemoryVfs::new());
+        let config = WalConfig::default();
         let (log, _) = Wal::open(vfs, Path::new("wal"), config).unwrap();
         LogWriter::new(Box::new(log), false)
     }
@@ -335,7 +338,8 @@ mod tests {
     fn backlog_is_written_before_the_next_read() {
         let mut writer = writer();
         writer.write_bytes_max = 100;
-        let (mut token, mut jobs) = (0, String::new());
+        let mut token = 0;
+        let mut jobs = String::new();
         for _ in 0..12 {
             for _ in 0..if token < 6 { 3 } else { 0 } {
                 token += 1;
@@ -354,7 +358,8 @@ mod tests {
     fn backlog_is_written_in_order_in_bounded_batches() {
         let mut writer = writer();
         writer.write_bytes_max = 100;
-        let (one, two) = (GroupId(1), GroupId(2));
+        let one = GroupId(1);
+        let two = GroupId(2);
         writer.stage(&mut vec![save(1, 1, 40), save(2, 1, 40), save(1, 2, 40), save(1, 3, 500)]);
         writer.stage(&mut vec![save(2, 2, 60), save(1, 4, 40)]);
         let mut batches = Vec::new();

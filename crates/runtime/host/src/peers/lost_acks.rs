@@ -34,7 +34,8 @@ impl LostAcks {
 }
 
 fn text(member: NodeId, acknowledged: Index, last: EntryId) -> String {
-    let (member, last) = (member.0, last.index);
+    let member = member.0;
+    let last = last.index;
     format!(
         "member {member:x} had acknowledged the log up to {acknowledged}, and came back with one that ends at {last}: an older copy of its data directory was put back, or its disk loses data. It gets the entries again; acknowledged writes may be lost"
     )

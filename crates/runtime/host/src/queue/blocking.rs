@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn full_blocking_queue_refuses_at_once() {
-        let (queue, told) = (BlockingQueue::new("test", 2), Arc::new(Mutex::new(Vec::new())));
+        let queue = BlockingQueue::new("test", 2);
+        let told = Arc::new(Mutex::new(Vec::new()));
         for told in [&told; 3].map(Arc::clone) {
             queue.put(&Never, Box::new(move |has_room| told.lock().push(has_room)));
         }

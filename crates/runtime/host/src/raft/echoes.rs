@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn only_the_first_prompt_repetition_of_an_acknowledgement_is_dropped() {
-        let (mut echoes, term) = (Echoes::new(10), Term(2));
+        let mut echoes = Echoes::new(10);
+        let term = Term(2);
         let mut is_echo = |now, message| {
             echoes.is_echo(Mono(now), NodeId(1), &PeerMessage::Raft { group: GroupId(0), message })
         };

@@ -38,7 +38,8 @@ impl RaftLoop {
     /// A group's first record in the log is its membership.
     fn try_add(&mut self, now: Mono, new: NewGroup) -> Result<(), Error> {
         let NewGroup { replica, config, applied } = new;
-        let (group, membership) = (replica.group, replica.first_membership.clone());
+        let group = replica.group;
+        let membership = replica.first_membership.clone();
         self.host.replicas.check_free(group)?;
         let base = SnapshotMeta { last: applied, membership: membership.clone() };
         let hard_state = HardState { term: applied.term, vote: None, commit: applied.index };
@@ -236,7 +237,8 @@ mod tests {
     /// After a crash at any point, the group either runs as before or has a tombstone.
     #[test]
     fn a_crash_in_a_removal_frees_no_id() {
-        let (mut kept, mut spent) = (0, 0);
+        let mut kept = 0;
+        let mut spent = 0;
         for call in 0..12 {
             let vfs = MemoryVfs::new();
             let mut process = with_seven(&vfs);

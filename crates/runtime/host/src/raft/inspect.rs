@@ -162,7 +162,8 @@ mod tests {
                 peers: Vec::new(),
                 broken: None,
             };
-            let (group, waiter) = (GroupId(group), Waiter::Call(Box::new(note)));
+            let group = GroupId(group);
+            let waiter = Waiter::Call(Box::new(note));
             Captured { asked_at: Mono(0), group, staged: 5, waiter, answer: Some(answer) }
         };
         let mut inspections =

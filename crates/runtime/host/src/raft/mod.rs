@@ -181,7 +181,8 @@ impl RaftLoop {
 
     /// Whether an injected bug makes the loop wait for the disk or a state machine now.
     fn is_stalled_by_bug(&self) -> bool {
-        let (log, host) = (&self.log, &self.host);
+        let log = &self.log;
+        let host = &self.host;
         let writes = host.makes(Bug::RaftWaitsForDisk) && host.log.is_ready();
         let is_done = |input: &RaftInput| matches!(input, RaftInput::Installed(_));
         let installs = host.makes(Bug::DeafWhileInstalling) && log.is_installing();
@@ -565,7 +566,8 @@ impl RaftLoop {
             replica.status.set_role(now, &change);
             self.host.idleness.note_work();
             let leader = change.leader.map(|leader| format!("{:x}", leader.0));
-            let (group, term) = (change.group.0, change.term.0);
+            let group = change.group.0;
+            let term = change.term.0;
             tracing::info!(group, role = ?change.role, term, leader, "role");
             replica.apply.put(ApplyInput::Role(change));
         }

@@ -30,7 +30,8 @@ impl Notices {
                 observer.observe(Observed::TermJumped);
                 if let Some(more) = self.jumps.pass(now.0, LOGGED_EVERY_NS) {
                     let from = format!("{:x}", from.0);
-                    let (claimed, term) = (claimed.0, term.0);
+                    let claimed = claimed.0;
+                    let term = term.0;
                     tracing::warn!(
                         group,
                         from,

@@ -190,12 +190,15 @@ mod tests {
         let mut process = SteppedProcess::start(&vfs);
         let group = &process.groups[0];
         let status = &group.replica.status;
-        let (group_id, term, leader) = (SYSTEM_GROUP, Term(3), Some(ME));
+        let group_id = SYSTEM_GROUP;
+        let term = Term(3);
+        let leader = Some(ME);
         status.set_role(Mono(1), &RoleChange { group: group_id, role: Role::Leader, term, leader });
         assert_eq!((status.leads(), status.leader()), (Some(term), leader));
         let heard = Arc::new(Mutex::new(Vec::new()));
         let waiter = || {
-            let (heard, vfs) = (Arc::clone(&heard), vfs.clone());
+            let heard = Arc::clone(&heard);
+            let vfs = vfs.clone();
             let note = move |outcome| heard.lock().push((outcome, is_kept(&vfs)));
             Waiter::Call(Box::new(note))
         };

@@ -49,7 +49,8 @@ pub struct Stopwatch {
 
 impl Stopwatch {
     pub(crate) fn start(stopwatches: &Arc<Stopwatches>, group: GroupId, sequence: u64) -> Self {
-        let (proposal, moments) = ((group, sequence), Arc::<Moments>::default());
+        let proposal = (group, sequence);
+        let moments = Arc::<Moments>::default();
         TimedProposals { clock: &stopwatches.clock, found: vec![Arc::clone(&moments)] }
             .reach(Milestone::Proposed);
         let mut running = stopwatches.running.lock();

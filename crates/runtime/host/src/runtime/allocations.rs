@@ -14,7 +14,8 @@ use crate::{
 fn allocations(proposals: u64) -> u64 {
     const BATCHES: u64 = 50;
     let SteppedProcess { mut raft, log, groups, .. } = SteppedProcess::leading();
-    let (replica, pending) = (&groups[0].replica, &groups[0].pending);
+    let replica = &groups[0].replica;
+    let pending = &groups[0].pending;
     let mut apply = ApplyLoop::new(Arc::clone(replica), CallingMachine::new(replica, |_| Ok(())));
     let mut batch = || {
         for _ in 0..proposals {

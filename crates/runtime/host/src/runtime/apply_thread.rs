@@ -66,7 +66,8 @@ impl<M> fmt::Debug for ApplyThread<M> {
 impl<M: StateMachine> ApplyThread<M> {
     /// Takes over the loop.
     pub fn new(apply: ApplyLoop<M>) -> Arc<Self> {
-        let (replica, apply) = (Arc::clone(&apply.replica), Some(Box::new(apply)));
+        let replica = Arc::clone(&apply.replica);
+        let apply = Some(Box::new(apply));
         let driver = Mutex::new(Driver { apply, alarm: None, was_quick: true, failure: None });
         Arc::new(Self { replica, driver })
     }
@@ -163,7 +164,8 @@ mod tests {
     /// applied them. A command of 3 bytes is slow, and one of 4 bytes fails.
     fn with_apply_thread(test: impl FnOnce(&dyn Fn(usize, u32) -> ThreadId)) -> anyhow::Result<()> {
         let process = Arc::new(Process::new());
-        let (replica, (ran, ran_on)) = (Arc::clone(&process.replica), mpsc::channel());
+        let replica = Arc::clone(&process.replica);
+        let (ran, ran_on) = mpsc::channel();
         let machine = CallingMachine::new(&replica, move |run| {
             ran.send(thread::current().id())?;
             match run[0].1.meta.bytes {

@@ -160,7 +160,8 @@ impl HostBuilder {
             tuning: Mutex::default(),
             snapshot_env,
         };
-        let (host, groups) = (Arc::new(host), Vec::new());
+        let host = Arc::new(host);
+        let groups = Vec::new();
         Ok(Self { host, directory, forces, log, logs, groups, random })
     }
 
@@ -378,7 +379,8 @@ impl HostBuilder {
         if forces {
             directory.begin_forcing(host.identity.cluster_id)?;
         }
-        let (mut starts, mut replicas) = (Vec::new(), BTreeMap::new());
+        let mut starts = Vec::new();
+        let mut replicas = BTreeMap::new();
         for (replica, mut start) in groups {
             start.log = logs.remove(&replica.group).unwrap_or_default();
             let mut start = catch_up(&host, start, &mut *log)?;

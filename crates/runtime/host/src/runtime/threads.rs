@@ -183,13 +183,15 @@ impl RaftThreads {
     /// # Errors
     /// The Raft loop failed.
     pub fn stand_by(&self) -> anyhow::Result<()> {
-        let (queue, mut tick_at) = (&self.host.raft, Instant::now());
+        let queue = &self.host.raft;
+        let mut tick_at = Instant::now();
         loop {
             if tick_at <= Instant::now() {
                 tick_at = Instant::now() + self.tick;
                 self.watch_blocking_work();
             }
-            let (mut driver, stands_in) = (self.driver.lock(), queue.is_consumer_away());
+            let mut driver = self.driver.lock();
+            let stands_in = queue.is_consumer_away();
             if stands_in && driver.raft.as_ref().is_some_and(|raft| raft.is_ready()) {
                 driver.round()?;
             }

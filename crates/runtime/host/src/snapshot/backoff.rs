@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn failed_snapshots_back_off_exponentially() {
-        let (mut backoff, mut begun) = (Backoff::default(), Vec::new());
+        let mut backoff = Backoff::default();
+        let mut begun = Vec::new();
         for second in 0..120 {
             let now = Mono(second * SECOND);
             let is_ordered = second == 0 || !backoff.take_due(now).is_empty();

@@ -14,7 +14,8 @@ pub(crate) struct BufferedChunk {
 
 impl BufferedChunk {
     pub(crate) fn count(all_bytes: &Arc<AtomicU64>, bytes: usize) -> Self {
-        let (all_bytes, bytes) = (Arc::clone(all_bytes), bytes as u64);
+        let all_bytes = Arc::clone(all_bytes);
+        let bytes = bytes as u64;
         all_bytes.fetch_add(bytes, Relaxed);
         Self { all_bytes, bytes }
     }

@@ -49,6 +49,7 @@ pub(crate) fn install(
 
 /// Whether the engine has not changed since the base was taken from it.
 fn holds(engine: &dyn Engine, base: &Base) -> anyhow::Result<bool> {
-    let (now, then) = (engine.view()?.version(), base.view.version());
+    let now = engine.view()?.version();
+    let then = base.view.version();
     Ok(now.is_some() && now == then)
 }

@@ -42,7 +42,8 @@ mod tests {
 
     /// How many chunks of 1,000 bytes each of three transfers reads in a minute of ticks.
     fn chunks(bytes_per_second: u64) -> [u64; 3] {
-        let (mut rate, mut transfers) = (SendRate::default(), [(Mono(0), 0); 3]);
+        let mut rate = SendRate::default();
+        let mut transfers = [(Mono(0), 0); 3];
         for now in (0..300).map(|tick| Mono(tick * 200_000_000)) {
             for (due, count) in &mut transfers {
                 while *due <= now {

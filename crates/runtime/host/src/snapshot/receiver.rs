@@ -175,7 +175,8 @@ impl Receiver {
             Some(leader) if leader != chunk.from => return refused,
             Some(_) => {}
         }
-        let (new, first) = (TransferId::of(chunk), chunk.number == 0);
+        let new = TransferId::of(chunk);
+        let first = chunk.number == 0;
         match self {
             Self::Ready { .. } | Self::Installing if first => Decision::Ignore,
             Self::Ready { .. } | Self::Installing => refused,
@@ -203,9 +204,12 @@ impl Receiver {
             Decision::Begin => {
                 // The file of an unfinished transfer is overwritten.
                 *self = Self::Nothing;
-                let (head, file) = (TransferId::of(chunk), replica.snapshots().dir()?.receive()?);
-                let (heard_at, base_scan) = (replica.env().clock.now(), None);
-                let (activity, env) = (Activity::Receiving(chunk.from), replica.env());
+                let head = TransferId::of(chunk);
+                let file = replica.snapshots().dir()?.receive()?;
+                let heard_at = replica.env().clock.now();
+                let base_scan = None;
+                let activity = Activity::Receiving(chunk.from);
+                let env = replica.env();
                 let counted = Box::new(ActivityGuard::begin(activity, &env.observer, &env.clock));
                 *self = Self::Receiving { head, file, heard_at, base_scan, counted };
             }
@@ -265,8 +269,8 @@ impl Receiver {
         let Some(screen) = replica.env().screen.get() else { return Ok(()) };
         match self {
             Self::Receiving { file, .. } => {
-                let (bytes, most) =
-                    (file.received_bytes().max(stated_bytes(file)), screen.snapshot_bytes_max());
+                let bytes = file.received_bytes().max(stated_bytes(file));
+                let most = screen.snapshot_bytes_max();
                 anyhow::ensure!(bytes <= most, "it has {bytes} bytes, and the quota allows {most}");
                 Ok(())
             }
@@ -283,7 +287,9 @@ impl Receiver {
         replica: &impl Owner,
         ask: &BaseQuery,
     ) -> Option<PeerMessage> {
-        let (group, transfer, part) = (replica.group(), ask.transfer, ask.part);
+        let group = replica.group();
+        let transfer = ask.transfer;
+        let part = ask.part;
         let progress = match self {
             Self::Receiving { head, file, heard_at, base_scan, .. }
                 if (head.from, head.transfer) == (ask.from, transfer) =>
@@ -334,7 +340,8 @@ impl Receiver {
             return Ok(SnapshotProgress::Expect(file.next_sequence()));
         }
         let progress = file.accept(&chunk.data)?;
-        let (bytes, bytes_max) = (file.received_bytes(), file_bytes_max(file.head())?);
+        let bytes = file.received_bytes();
+        let bytes_max = file_bytes_max(file.head())?;
         anyhow::ensure!(
             bytes <= bytes_max,
             "chunk {} makes it {bytes} bytes, and by its head it has {bytes_max} at most",
@@ -380,7 +387,8 @@ fn stated_bytes(file: &IncomingSnapshot) -> u64 {
 /// Checks that the file has the last entry and the membership that its sender announced.
 fn check_end(file: &IncomingSnapshot, told: &SnapshotMeta) -> anyhow::Result<()> {
     let found = file.head().and_then(read_head).context("its head can't be read")?;
-    let (last, said) = (told.last, found.last);
+    let last = told.last;
+    let said = found.last;
     anyhow::ensure!(said == last, "it was announced for entry {last}, but its head says {said}");
     anyhow::ensure!(found == *told, "its head names other members than its sender did");
     Ok(())
@@ -403,14 +411,17 @@ mod tests {
             last: EntryId { term: Term(2), index: Index(9) },
             ..SnapshotMeta::default()
         };
-        let (from, term, data) = (NodeId(from), Term(term), Bytes::new());
+        let from = NodeId(from);
+        let term = Term(term);
+        let data = Bytes::new();
         ReceivedChunk { from, term, transfer, snapshot, number, data }
     }
 
     fn receiving(begun: &ReceivedChunk) -> Receiver {
         let vfs = Arc::new(MemoryVfs::new());
         let file = IncomingSnapshot::create(vfs, Path::new("incoming")).unwrap();
-        let (nobody, clock) = (Arc::new(crate::NoObserver) as _, crate::Clock::start());
+        let nobody = Arc::new(crate::NoObserver) as _;
+        let clock = crate::Clock::start();
         let counted =
             Box::new(ActivityGuard::begin(Activity::Receiving(begun.from), &nobody, &clock));
         Receiver::Receiving {

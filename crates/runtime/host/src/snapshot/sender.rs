@@ -158,7 +158,8 @@ impl Sender {
             self.source = Some(source);
         }
         let env = replica.env();
-        let (now, rate) = (env.clock.now(), env.bytes_per_second);
+        let now = env.clock.now();
+        let rate = env.bytes_per_second;
         self.read_at = env.send_rate.lock().charge(now, chunk.bytes.len(), rate);
         self.kept.push_back(chunk);
         self.send_window(replica);
@@ -260,8 +261,9 @@ impl Sender {
     fn send_window(&mut self, replica: &impl Owner) {
         let now = replica.env().clock.now();
         if let BaseExchange::Awaiting(part, _) = self.base_exchange {
-            let (group, transfer, piece_bytes) =
-                (self.order.group, self.transfer, self.piece_bytes);
+            let group = self.order.group;
+            let transfer = self.transfer;
+            let piece_bytes = self.piece_bytes;
             let ask = PeerMessage::SnapshotAsk { group, transfer, part, piece_bytes };
             // A lost query is resent after a silence.
             replica.env().peers.send(self.order.to, ask);
@@ -345,8 +347,10 @@ mod tests {
     }
 
     fn watched(replica: &Arc<Replica>) -> Arc<Watched> {
-        let (view, replica) = (testing::state(), Arc::clone(replica));
-        let (scans, keeps_waiting) = (AtomicU64::new(0), AtomicBool::new(false));
+        let view = testing::state();
+        let replica = Arc::clone(replica);
+        let scans = AtomicU64::new(0);
+        let keeps_waiting = AtomicBool::new(false);
         Arc::new(Watched { view, replica, scans, keeps_waiting })
     }
 
@@ -401,7 +405,8 @@ mod tests {
     #[test]
     fn lost_chunks_are_resent_from_memory() {
         let process = Process::new();
-        let (replica, to) = (&process.replica, TWO);
+        let replica = &process.replica;
+        let to = TWO;
         let mut plain = Vec::new();
         let alone = watched(replica);
         let mut reading = source(&alone);
@@ -416,7 +421,8 @@ mod tests {
         begin(replica, to, &view);
         assert_eq!(view.scans.load(SeqCst), 0, "a job reads");
         process.env.jobs.begin();
-        let (mut received, mut losses) = (Vec::new(), 0);
+        let mut received = Vec::new();
+        let mut losses = 0;
         for _ in 0..1_000 {
             if received.len() == plain.len() {
                 break;

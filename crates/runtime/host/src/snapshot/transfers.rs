@@ -232,7 +232,8 @@ impl Snapshots {
         let mut outgoing = replica.snapshots().outgoing.lock();
         let sender = outgoing.get_mut(&transfer)?;
         let outcome = act(sender);
-        let (to, snapshot) = (sender.order.to, sender.snapshot.clone());
+        let to = sender.order.to;
+        let snapshot = sender.snapshot.clone();
         match outcome {
             Ok(TransferState::Active) => return sender.lend(replica.env().clock.now()),
             Ok(TransferState::Done) => {
@@ -270,7 +271,8 @@ impl Snapshots {
     }
 
     fn write_chunk(replica: &Arc<impl Owner>, chunk: &ReceivedChunk) {
-        let (from, transfer) = (chunk.from, chunk.transfer);
+        let from = chunk.from;
+        let transfer = chunk.transfer;
         let mut incoming = replica.snapshots().incoming.lock();
         let accepted = incoming.accept(&**replica, chunk);
         let form = form::name(incoming.has_files());
@@ -282,7 +284,8 @@ impl Snapshots {
         let Some(progress) = accepted else { return };
         note_transfer(replica);
         if progress == SnapshotProgress::Done {
-            let (term, snapshot) = (chunk.term, chunk.snapshot.clone());
+            let term = chunk.term;
+            let snapshot = chunk.snapshot.clone();
             tracing::info!(from = format!("{:x}", from.0), last = %snapshot.last, form, "received a snapshot");
             let event =
                 NodeEvent::SnapshotReceived { group: replica.group(), from, term, snapshot };
@@ -420,7 +423,8 @@ fn log_failure(replica: &Arc<impl Owner>, peer: NodeId, error: &anyhow::Error, w
     let now = replica.env().clock.now();
     let passed = replica.env().failed_transfers.lock().pass(now.0, LOGGED_EVERY_NS);
     let Some(more) = passed else { return };
-    let (group, peer) = (replica.group().0, format!("{:x}", peer.0));
+    let group = replica.group().0;
+    let peer = format!("{:x}", peer.0);
     tracing::warn!(group, peer, error = format!("{error:#}"), more, "{what}");
 }
 

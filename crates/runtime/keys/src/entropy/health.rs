@@ -35,8 +35,10 @@ impl MinEntropy {
 
     /// `1 + CRITBINOM(W, 2^-H, 1 - 2^-exponent)`, with the tail summed from its small end.
     pub(crate) fn proportion_cutoff(self, exponent: u8) -> u16 {
-        let (p, alpha) = ((-self.0).exp2(), (-f64::from(exponent)).exp2());
-        let (mut ln_term, mut tail) = (f64::from(WINDOW_SAMPLES) * p.ln(), 0.0);
+        let p = (-self.0).exp2();
+        let alpha = (-f64::from(exponent)).exp2();
+        let mut ln_term = f64::from(WINDOW_SAMPLES) * p.ln();
+        let mut tail = 0.0;
         for count in (1..=WINDOW_SAMPLES).rev() {
             tail += ln_term.exp();
             if tail > alpha {

@@ -94,7 +94,8 @@ impl EntropyPool {
         self.0.changed.notify_all();
         let key = hkdf::Salt::new(hkdf::HKDF_SHA256, b"quorate/entropy/1").extract(&block);
         for (number, part) in (0_u64..).zip(bytes.chunks_mut(32)) {
-            let (info, mut mask) = (number.to_be_bytes(), Zeroizing::new([0; 32]));
+            let info = number.to_be_bytes();
+            let mut mask = Zeroizing::new([0; 32]);
             if key.expand(&[&info], hmac::HMAC_SHA256).and_then(|it| it.fill(&mut *mask)).is_ok() {
                 part.iter_mut().zip(mask.iter()).for_each(|(byte, mask)| *byte ^= mask);
             }
@@ -131,7 +132,8 @@ impl fmt::Debug for EntropyPool {
 impl Shared {
     /// No sample is used before all of its window has passed the tests.
     fn gather(&self, source: &EntropySource, claim: MinEntropy) -> Result<(), Error> {
-        let (mut input, mut tests) = (source.open()?, HealthTests::new(claim));
+        let mut input = source.open()?;
+        let mut tests = HealthTests::new(claim);
         let mut window = Zeroizing::new([0; WINDOW_SAMPLES as usize]);
         let mut next = |window: &mut [u8]| match input.read_exact(window) {
             Ok(()) => Ok(tests.check(window)?),

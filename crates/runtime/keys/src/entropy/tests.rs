@@ -82,7 +82,8 @@ fn known_source_does_not_replace_the_systems_bytes() {
     let path = dir.path().join("noise");
     let listener = UnixListener::bind(&path).unwrap();
     let mixed = [0, 0xff].map(|system| {
-        let (pool, mut bytes) = (pool(&format!("unix://{}", path.display())), [system; 32]);
+        let pool = pool(&format!("unix://{}", path.display()));
+        let mut bytes = [system; 32];
         listener.accept().unwrap().0.write_all(&noise(5000)).unwrap();
         assert!(pool.wait_for(1, PATIENCE).blocks > 0);
         pool.mix(&mut bytes);

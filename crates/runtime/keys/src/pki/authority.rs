@@ -47,7 +47,8 @@ pub(super) fn write(
     cluster: &str,
     certificate: &Certificate,
 ) -> Result<[PathBuf; 2], PkiError> {
-    let (cluster, certificate_sha256) = (cluster.to_owned(), sha256(&[certificate.der()]));
+    let cluster = cluster.to_owned();
+    let certificate_sha256 = sha256(&[certificate.der()]);
     let endorsement = root.endorse(EndorsedCa { cluster, certificate_sha256 })?;
     let [plain, endorsed] = [PLAIN, ENDORSED].map(|kind| file(directory, kind, serial));
     create_file(&plain, &certificate.pem(), Access::All)?;
@@ -92,7 +93,8 @@ mod tests {
     const DAY: Duration = Duration::from_hours(24);
 
     fn member(name: &str) -> Applicant {
-        let (role, hosts) = (HolderRole::Member, vec!["localhost".to_owned()]);
+        let role = HolderRole::Member;
+        let hosts = vec!["localhost".to_owned()];
         let validity = AUTHORITY_VALIDITY;
         Applicant { role, name: name.to_owned(), member_id: None, hosts, validity, suite: None }
     }

@@ -219,7 +219,8 @@ impl PkiDirectory {
     /// may be missing; the id is then that of an earlier one, or of the last signing key.
     pub fn renew(&self, applicant: &Applicant) -> Result<Renewal, PkiError> {
         let home = self.home(applicant.role, &applicant.name)?;
-        let (serial, mut applicant) = (last_serial(&home, "tls")?, applicant.clone());
+        let serial = last_serial(&home, "tls")?;
+        let mut applicant = applicant.clone();
         let last = home.join(stem("tls", serial)).with_extension("crt");
         let last_key = last_serial_of(&home, "tls", ".key")?;
         if applicant.role.is_server() && (applicant.hosts.is_empty() || last.exists()) {

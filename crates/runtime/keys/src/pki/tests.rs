@@ -48,7 +48,8 @@ fn a_renewed_certificate_keeps_the_hosts_and_the_id_unless_others_are_given() {
     let first = Applicant { hosts: hosts.clone(), member_id: Some(0xab), ..member("a:1") };
     let pki = PkiDirectory::init(&home.path().join("pki"), "c:d", false, &[first]).unwrap();
     let renewed = |it| read_key_file(&pki.renew(it).unwrap().certificate, x509::holder_of).unwrap();
-    let (same, other) = (Applicant { hosts: Vec::new(), ..member("a:1") }, member("a:1"));
+    let same = Applicant { hosts: Vec::new(), ..member("a:1") };
+    let other = member("a:1");
     assert_eq!(renewed(&same), (hosts, Some(0xab)));
     assert_eq!(renewed(&other), (other.hosts.clone(), Some(0xab)));
     assert_eq!(renewed(&same), (other.hosts.clone(), Some(0xab)));

@@ -130,7 +130,8 @@ pub(crate) fn holder_of(pem: &str) -> Result<(Vec<String>, Option<u64>), &'stati
     let (_, pem) = parse_x509_pem(pem.as_bytes()).map_err(|_| UNREADABLE)?;
     let certificate = pem.parse_x509().map_err(|_| UNREADABLE)?;
     let names = certificate.subject_alternative_name().ok().flatten().ok_or(UNREADABLE)?;
-    let (mut hosts, mut member_id) = (Vec::new(), None);
+    let mut hosts = Vec::new();
+    let mut member_id = None;
     for name in &names.value.general_names {
         if let GeneralName::DNSName(host) = name {
             hosts.push((*host).to_owned());

@@ -74,9 +74,11 @@ impl MemberKeys {
     /// [`SigningError::Untrusted`], [`SigningError::WrongCluster`],
     /// [`SigningError::NotPostQuantum`].
     pub fn admit<'a>(&self, other: &'a KeyCertificate) -> Result<&'a KeyClaims, SigningError> {
-        let (claims, expected) = (other.verify(&self.root)?, &self.claims().cluster);
+        let claims = other.verify(&self.root)?;
+        let expected = &self.claims().cluster;
         if claims.cluster != *expected {
-            let (found, expected) = (claims.cluster.clone(), expected.clone());
+            let found = claims.cluster.clone();
+            let expected = expected.clone();
             return Err(SigningError::WrongCluster { found, expected });
         }
         if self.requires_post_quantum && !claims.key.suite().is_post_quantum() {

@@ -22,7 +22,8 @@ pub(crate) fn encode(label: &str, bytes: &[u8]) -> String {
 
 /// The content of each section with this label.
 pub(crate) fn sections(label: &str, text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, SigningError> {
-    let (begin, end) = (format!("-----BEGIN {label}-----"), format!("-----END {label}-----"));
+    let begin = format!("-----BEGIN {label}-----");
+    let end = format!("-----END {label}-----");
     let decode = |rest: &str| {
         let (body, _) = rest.split_once(&end)?;
         let mut digits = Zeroizing::new(String::with_capacity(body.len()));

@@ -168,7 +168,8 @@ impl RootStatement for KeyClaims {
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let (cluster, member) = (take_name(bytes)?, take_name(bytes)?);
+        let cluster = take_name(bytes)?;
+        let member = take_name(bytes)?;
         let member_id = match take(bytes)? {
             [0] => None,
             [1] => Some(u64::from_be_bytes(take(bytes)?)),
@@ -193,7 +194,8 @@ impl RootStatement for RevokedKey {
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let (cluster, member) = (take_name(bytes)?, take_name(bytes)?);
+        let cluster = take_name(bytes)?;
+        let member = take_name(bytes)?;
         Some(Self { cluster, member, serial: u64::from_be_bytes(take(bytes)?) })
     }
 }

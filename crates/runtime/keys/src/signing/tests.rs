@@ -57,7 +57,8 @@ fn no_altered_or_truncated_certificate_is_trusted() {
 
 #[test]
 fn a_member_admits_only_its_root_its_cluster_and_the_required_suite() {
-    let (own, peer) = (keys("c", "a"), keys("c", "b"));
+    let own = keys("c", "a");
+    let peer = keys("c", "b");
     assert_eq!(own.admit(&peer.certificate).unwrap().member, "b");
     let foreign = keys("d", "b").certificate;
     assert!(matches!(own.admit(&foreign), Err(SigningError::WrongCluster { .. })));
@@ -78,7 +79,8 @@ fn a_revocation_covers_one_serial() {
     let revoked = RevokedKey { cluster: "c".into(), member: "a".into(), serial: 1 };
     let text = RootKey::from_pem(&root.to_pem()).unwrap().revoke(revoked).unwrap().to_pem();
     let revocation = KeyRevocation::from_pem(&text).unwrap();
-    let (revoked, claims) = (revocation.verify(&public).unwrap(), keys("c", "a").claims().clone());
+    let revoked = revocation.verify(&public).unwrap();
+    let claims = keys("c", "a").claims().clone();
     assert!(revoked.covers(&claims));
     assert!(!revoked.covers(&KeyClaims { serial: 2, ..claims }));
 }

@@ -39,7 +39,8 @@ impl RootStatement for UserClaims {
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let (cluster, user) = (take_name(bytes)?, take_name(bytes)?);
+        let cluster = take_name(bytes)?;
+        let user = take_name(bytes)?;
         let [flag @ (0 | 1)] = take(bytes)? else { return None };
         let key = VerifyingKey::from_bytes(std::mem::take(bytes)).ok()?;
         Some(Self { cluster, user, is_administrator: flag == 1, key })

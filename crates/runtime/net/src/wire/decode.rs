@@ -101,7 +101,8 @@ fn read(frame: &Bytes) -> Result<Body, DecodeError> {
         kinds::SNAPSHOT_ASK => Body::Message(fields.snapshot_ask()?),
         kinds::SNAPSHOT_HAS => Body::Message(fields.snapshot_has()?),
         kinds::STORE => {
-            let (from, to) = (fields.u32("sending store")?, fields.u32("receiving store")?);
+            let from = fields.u32("sending store")?;
+            let to = fields.u32("receiving store")?;
             Body::Store(StorePacket { from, to, body: fields.bytes("packet")? })
         }
         value => return Err(DecodeError::Value { field: "kind", value }),
@@ -126,7 +127,8 @@ impl Fields {
         let term = self.term()?;
         Ok(match kind {
             kinds::REQUEST_VOTE => {
-                let (pre_vote, last) = (self.flag("pre_vote")?, self.entry_id()?);
+                let pre_vote = self.flag("pre_vote")?;
+                let last = self.entry_id()?;
                 Message::RequestVote { term, pre_vote, last, transfer: self.flag("transfer")? }
             }
             kinds::VOTE => {
@@ -135,7 +137,8 @@ impl Fields {
             }
             kinds::APPEND_ENTRIES => {
                 let prev = self.entry_id()?;
-                let (commit, round) = (self.index("commit")?, self.u64("round")?);
+                let commit = self.index("commit")?;
+                let round = self.u64("round")?;
                 Message::AppendEntries { term, prev, entries: self.entries()?, commit, round }
             }
             kinds::APPENDED => {
@@ -179,47 +182,60 @@ impl Fields {
     }
 
     fn forward(&mut self) -> Result<PeerMessage, DecodeError> {
-        let (group, term) = (GroupId(self.u64("group")?), self.term()?);
-        let (incarnation, number) = (self.u64("incarnation")?, self.u64("number")?);
+        let group = GroupId(self.u64("group")?);
+        let term = self.term()?;
+        let incarnation = self.u64("incarnation")?;
+        let number = self.u64("number")?;
         let proposals = self.list("proposals", 4, |fields| fields.bytes("proposal"))?;
         Ok(PeerMessage::Forward { group, term, incarnation, number, proposals })
     }
 
     fn forward_ack(&mut self) -> Result<PeerMessage, DecodeError> {
-        let (group, term) = (GroupId(self.u64("group")?), self.term()?);
-        let (incarnation, next) = (self.u64("incarnation")?, self.u64("next")?);
+        let group = GroupId(self.u64("group")?);
+        let term = self.term()?;
+        let incarnation = self.u64("incarnation")?;
+        let next = self.u64("next")?;
         Ok(PeerMessage::ForwardAck { group, term, incarnation, next, gap: self.flag("gap")? })
     }
 
     fn forward_refused(&mut self) -> Result<PeerMessage, DecodeError> {
-        let (group, term) = (GroupId(self.u64("group")?), self.term()?);
+        let group = GroupId(self.u64("group")?);
+        let term = self.term()?;
         let incarnation = self.u64("incarnation")?;
         let numbers = self.list("numbers", 8, |fields| fields.u64("number"))?;
         Ok(PeerMessage::ForwardRefused { group, term, incarnation, numbers })
     }
 
     fn snapshot_chunk(&mut self) -> Result<PeerMessage, DecodeError> {
-        let (group, term) = (GroupId(self.u64("group")?), self.term()?);
-        let (transfer, snapshot) = (self.u64("transfer")?, self.snapshot_meta()?);
-        let (number, last) = (self.u64("number")?, self.flag("last")?);
+        let group = GroupId(self.u64("group")?);
+        let term = self.term()?;
+        let transfer = self.u64("transfer")?;
+        let snapshot = self.snapshot_meta()?;
+        let number = self.u64("number")?;
+        let last = self.flag("last")?;
         let data = self.bytes("data")?;
         Ok(PeerMessage::SnapshotChunk { group, term, transfer, snapshot, number, last, data })
     }
 
     fn snapshot_ask(&mut self) -> Result<PeerMessage, DecodeError> {
-        let (group, transfer) = (GroupId(self.u64("group")?), self.u64("transfer")?);
-        let (part, piece_bytes) = (self.u64("part")?, self.u32("piece bytes")?);
+        let group = GroupId(self.u64("group")?);
+        let transfer = self.u64("transfer")?;
+        let part = self.u64("part")?;
+        let piece_bytes = self.u32("piece bytes")?;
         Ok(PeerMessage::SnapshotAsk { group, transfer, part, piece_bytes })
     }
 
     fn snapshot_has(&mut self) -> Result<PeerMessage, DecodeError> {
-        let (group, transfer) = (GroupId(self.u64("group")?), self.u64("transfer")?);
-        let (part, last) = (self.u64("part")?, self.flag("last")?);
+        let group = GroupId(self.u64("group")?);
+        let transfer = self.u64("transfer")?;
+        let part = self.u64("part")?;
+        let last = self.flag("last")?;
         Ok(PeerMessage::SnapshotHas { group, transfer, part, last, names: self.bytes("names")? })
     }
 
     fn snapshot_ack(&mut self) -> Result<PeerMessage, DecodeError> {
-        let (group, transfer) = (GroupId(self.u64("group")?), self.u64("transfer")?);
+        let group = GroupId(self.u64("group")?);
+        let transfer = self.u64("transfer")?;
         let progress = match self.u8("progress")? {
             kinds::EXPECT => SnapshotProgress::Expect(self.u64("expected")?),
             kinds::DONE => SnapshotProgress::Done,
@@ -251,8 +267,10 @@ impl Fields {
 
     fn snapshot_meta(&mut self) -> Result<SnapshotMeta, DecodeError> {
         let last = self.entry_id()?;
-        let (voters, voters_outgoing) = (self.members()?, self.members()?);
-        let (learners, lease_ms) = (self.members()?, self.u32("lease")?);
+        let voters = self.members()?;
+        let voters_outgoing = self.members()?;
+        let learners = self.members()?;
+        let lease_ms = self.u32("lease")?;
         let membership = Membership { voters, voters_outgoing, learners, lease_ms };
         Ok(SnapshotMeta { last, membership })
     }
@@ -297,7 +315,8 @@ impl Fields {
     ) -> Result<Vec<T>, DecodeError> {
         let count = self.count(field, item_bytes_min)?;
         if count > LIST_ITEMS_MAX {
-            let (count, left_bytes) = (u32::try_from(count).unwrap_or(u32::MAX), self.0.len());
+            let count = u32::try_from(count).unwrap_or(u32::MAX);
+            let left_bytes = self.0.len();
             return Err(DecodeError::Count { field, count, left_bytes });
         }
         let mut items = Vec::with_capacity(count);

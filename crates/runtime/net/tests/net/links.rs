@@ -15,20 +15,25 @@ use crate::transport::{
 #[test]
 fn members_speak_under_tls_and_whoever_does_not_is_turned_away() {
     let directory = tempfile::tempdir().unwrap();
-    let (hosts, year) = (["127.0.0.1".to_owned()], Duration::from_hours(9_000));
+    let hosts = ["127.0.0.1".to_owned()];
+    let year = Duration::from_hours(9_000);
     let identity = Some(quorate_tls::self_signed(directory.path(), &hosts, year).unwrap());
     let tls = TlsConfig { identity, trusts_any_server: true, ..TlsConfig::default() };
     let tls = Some(Arc::new(Tls::open(tls).unwrap()));
     let start = |me, listener, peer: (NodeId, SocketAddr), tls| {
         let peers = BTreeMap::from([(peer.0, peer.1.to_string())]);
-        let (address, listen, limits) = (String::new(), Vec::new(), limits());
-        let (cluster_id, peer_info) = (CLUSTER, PEER_INFO);
+        let address = String::new();
+        let listen = Vec::new();
+        let limits = limits();
+        let cluster_id = CLUSTER;
+        let peer_info = PEER_INFO;
         start_with(
             Config { me, cluster_id, peer_info, address, listen, peers, tls, limits },
             listener,
         )
     };
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let one = start(ONE, first, (TWO, at_second), tls.clone());
     let two = start(TWO, second, (ONE, at_first), tls.clone());
     one.connected();
@@ -72,7 +77,8 @@ fn listening(me: NodeId, scheme: &str, tls: &Arc<Tls>) -> (Member, SocketAddr) {
 }
 
 fn self_signed() -> (tempfile::TempDir, Arc<Tls>) {
-    let (home, hosts) = (tempfile::tempdir().unwrap(), ["127.0.0.1".to_owned()]);
+    let home = tempfile::tempdir().unwrap();
+    let hosts = ["127.0.0.1".to_owned()];
     let files = quorate_tls::self_signed(home.path(), &hosts, Duration::from_hours(24)).unwrap();
     let tls = TlsConfig { identity: Some(files), trusts_any_server: true, ..TlsConfig::default() };
     (home, Arc::new(Tls::open(tls).unwrap()))
@@ -92,7 +98,8 @@ fn peers_reach_each_other_at_every_step_from_http_to_https() {
         (TLS, TLS, ""),
         (TLS, TLS, TLS),
     ] {
-        let ((one, first), (two, second)) = (listening(ONE, own, &tls), listening(TWO, real, &tls));
+        let (one, first) = listening(ONE, own, &tls);
+        let (two, second) = listening(TWO, real, &tls);
         two.transport.meet(&[(ONE, format!("{own}{first}"))].into()).unwrap();
         one.transport.meet(&[(TWO, format!("{listed}{second}"))].into()).unwrap();
         one.connected();
@@ -112,7 +119,8 @@ fn peer_listed_under_https_is_never_dialled_in_the_clear() {
     let (plain, address) = listening(TWO, "", &tls);
     plain.transport.serve_member_list(|_| b"roster".to_vec());
     inquire(&format!("https://{address}"), None, Some(&tls), PATIENCE).unwrap_err();
-    let ((one, _), (mute, address)) = (listening(ONE, "", &tls), listener());
+    let (one, _) = listening(ONE, "", &tls);
+    let (mute, address) = listener();
     one.transport.meet(&[(TWO, format!("https://{address}"))].into()).unwrap();
     for attempt in mute.incoming().take(8) {
         let mut first = [0];
@@ -139,10 +147,12 @@ fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
         // Sent on the bulk lane.
         bulk_of(number, Bytes::from(text))
     };
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let one = start(ONE, first, (TWO, at_second), limits());
     let mut two = start(TWO, second.try_clone().unwrap(), (ONE, at_first), limits());
-    let (mut number, mut taught) = (0, false);
+    let mut number = 0;
+    let mut taught = false;
     for _ in 0..2 {
         one.connected();
         // A large message uses no dictionary, and must not count as having carried it.
@@ -158,8 +168,8 @@ fn messages_shrink_more_once_their_like_is_known_also_on_new_connections() {
             }
             number += 100;
             let after = one.transport.stats().remove(0);
-            let (sent, saved) =
-                (after.sent_bytes - before.sent_bytes, after.saved_bytes - before.saved_bytes);
+            let sent = after.sent_bytes - before.sent_bytes;
+            let saved = after.saved_bytes - before.saved_bytes;
             if saved > 2 * sent {
                 break;
             }

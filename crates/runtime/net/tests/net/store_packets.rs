@@ -18,7 +18,8 @@ fn packet(number: u32, bytes: usize) -> StorePacket {
 #[test]
 fn packets_arrive_in_order_on_each_lane_and_over_http() {
     for speaks_http in [false, true] {
-        let ((first, at_first), (second, at_second)) = (listener(), listener());
+        let (first, at_first) = listener();
+        let (second, at_second) = listener();
         let limits = Limits { speaks_http, ..limits() };
         let one = start(ONE, first, (TWO, at_second), limits.clone());
         let two = start(TWO, second, (ONE, at_first), limits);
@@ -38,7 +39,8 @@ fn packets_arrive_in_order_on_each_lane_and_over_http() {
 
 #[test]
 fn packet_over_the_frame_limit_is_refused() {
-    let ((first, _), (_second, at_second)) = (listener(), listener());
+    let (first, _) = listener();
+    let (_second, at_second) = listener();
     let one = start(ONE, first, (TWO, at_second), Limits { frame_bytes_max: 4096, ..limits() });
     let refused = one.transport.send_packet(TWO, Lane::Bulk, packet(1, 4096));
     assert!(matches!(refused, Err(SendError::TooLarge(_))), "{refused:?}");
@@ -46,13 +48,18 @@ fn packet_over_the_frame_limit_is_refused() {
 
 #[test]
 fn joined_store_sees_no_directory_id_and_sends_only_packets() {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
-    let (me, (peer_infos, seen)) = (store_node(4), channel());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
+    let me = store_node(4);
+    let (peer_infos, seen) = channel();
     let member = start(ONE, first, (me, at_second), limits());
     // A change of the members leaves the stores alone.
     member.transport.meet(&BTreeMap::new()).unwrap();
     let peers = BTreeMap::from([(ONE, at_first.to_string())]);
-    let (address, listen, tls, limits) = (String::new(), Vec::new(), None, limits());
+    let address = String::new();
+    let listen = Vec::new();
+    let tls = None;
+    let limits = limits();
     let config = Config {
         me,
         cluster_id: CLUSTER,
@@ -87,7 +94,8 @@ fn joined_store_sees_no_directory_id_and_sends_only_packets() {
 
 #[test]
 fn question_of_a_store_is_answered_up_to_its_limit() {
-    let ((first, at_first), (_second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (_second, at_second) = listener();
     let member = start(ONE, first, (TWO, at_second), limits());
     let ask = |bytes| ask_member(&at_first.to_string(), &vec![1; bytes], None, PATIENCE);
     assert!(ask(1).is_err());

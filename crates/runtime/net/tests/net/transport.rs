@@ -52,7 +52,9 @@ fn start_in(
     limits: Limits,
 ) -> Member {
     let peers = BTreeMap::from([(peer, address.to_string())]);
-    let (address, listen, tls) = (String::new(), Vec::new(), None);
+    let address = String::new();
+    let listen = Vec::new();
+    let tls = None;
     let config =
         Config { me, cluster_id, peer_info: PEER_INFO, address, listen, peers, tls, limits };
     start_with(config, listener)
@@ -78,7 +80,8 @@ pub(super) fn listener() -> (TcpListener, SocketAddr) {
 }
 
 fn pair() -> (Member, Member) {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let one = start(ONE, first, (TWO, at_second), limits());
     let two = start(TWO, second, (ONE, at_first), limits());
     (one, two)
@@ -184,7 +187,8 @@ fn messages_of_both_lanes_arrive_in_order() {
         assert_eq!(one.transport.send_all(&mut batch), [(GroupId(0), ONE)], "it is no peer");
         assert_eq!(batch, []);
     }
-    let (mut requests, mut chunks) = (0, 0);
+    let mut requests = 0;
+    let mut chunks = 0;
     while requests + chunks < 1000 {
         match two.message() {
             message if message == urgent(requests) => requests += 1,
@@ -204,7 +208,8 @@ fn messages_of_both_lanes_arrive_in_order() {
 
 #[test]
 fn members_understand_each_other_over_http() {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let speaks_http =
         Limits { speaks_http: true, ping_interval: Duration::from_millis(5), ..limits() };
     let one = start(ONE, first, (TWO, at_second), speaks_http.clone());
@@ -227,7 +232,8 @@ fn members_understand_each_other_over_http() {
 /// As `curl` does.
 #[test]
 fn whoever_looks_at_the_peer_port_is_told_who_lives_there() {
-    let ((first, _), (_second, at_second)) = (listener(), listener());
+    let (first, _) = listener();
+    let (_second, at_second) = listener();
     let speaks_http = Limits { speaks_http: true, ..limits() };
     let one = start(ONE, first, (TWO, at_second), speaks_http);
     let mut stream = TcpStream::connect(one.transport.addresses()[0]).unwrap();
@@ -241,7 +247,8 @@ fn whoever_looks_at_the_peer_port_is_told_who_lives_there() {
 
 #[test]
 fn a_peer_that_comes_back_is_reached_again() {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let one = start(ONE, first, (TWO, at_second), limits());
     let two = start(TWO, second, (ONE, at_first), limits());
     one.connected();
@@ -267,7 +274,8 @@ fn a_peer_that_has_ended_is_known_to_have_gone() {
 
 #[test]
 fn without_a_connection_a_message_is_refused_at_once() {
-    let ((first, _), (second, at_second)) = (listener(), listener());
+    let (first, _) = listener();
+    let (second, at_second) = listener();
     drop(second);
     let one = start(ONE, first, (TWO, at_second), limits());
     assert_eq!(one.transport.send(TWO, urgent(1)), Err(SendError::Disconnected));
@@ -278,7 +286,8 @@ fn without_a_connection_a_message_is_refused_at_once() {
 #[test]
 fn members_come_and_go_while_it_runs() {
     const THREE: NodeId = NodeId(3);
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let (third, at_third) = listener();
     let one = start(ONE, first, (TWO, at_second), limits());
     let two = start(TWO, second, (ONE, at_first), limits());
@@ -336,7 +345,9 @@ fn dial(address: SocketAddr, hello: &Hello) -> (TcpStream, Welcome) {
 
 fn hello() -> Hello {
     let version = PROTOCOL_VERSION;
-    let (cluster_id, lane, address) = (CLUSTER, Lane::Urgent, String::new());
+    let cluster_id = CLUSTER;
+    let lane = Lane::Urgent;
+    let address = String::new();
     Hello { version, cluster_id, from: TWO, peer_info: PEER_INFO, to: ONE, lane, address }
 }
 
@@ -367,7 +378,8 @@ fn whoever_does_not_belong_is_told_why_and_closed() {
 
 #[test]
 fn members_of_different_clusters_never_connect() {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let one = start_in(1, ONE, first, TWO, at_second, limits());
     let two = start_in(2, TWO, second, ONE, at_first, limits());
     let (_, welcome) = dial(at_first, &Hello { cluster_id: 2, ..hello() });
@@ -397,7 +409,8 @@ fn garbage_costs_its_sender_the_connection_and_nobody_else_anything() {
 
 #[test]
 fn a_peer_that_reads_nothing_costs_a_bounded_amount() {
-    let ((first, _), (second, at_second)) = (listener(), listener());
+    let (first, _) = listener();
+    let (second, at_second) = listener();
     let limits = Limits { queue_messages_max: 50, queue_bytes_max: 4 << 20, ..limits() };
     let one = start(ONE, first, (TWO, at_second), limits);
     // A peer that welcomes both lanes and then reads no more.
@@ -415,7 +428,8 @@ fn a_peer_that_reads_nothing_costs_a_bounded_amount() {
 fn welcome(listener: &TcpListener, peer_info: PeerInfo) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     stream.read_exact(&mut [0; HEADER_BYTES + 46]).unwrap();
-    let (version, verdict) = (PROTOCOL_VERSION, HandshakeResult::Accepted);
+    let version = PROTOCOL_VERSION;
+    let verdict = HandshakeResult::Accepted;
     let body = Welcome { version, cluster_id: CLUSTER, from: TWO, peer_info, verdict }.encode();
     let header = header([&body[..]].into_iter(), 1000).unwrap();
     stream.write_all(&[&header[..], &body].concat()).unwrap();
@@ -426,7 +440,8 @@ fn welcome(listener: &TcpListener, peer_info: PeerInfo) -> TcpStream {
 /// likewise refuses the other's directory.
 #[test]
 fn a_member_from_another_directory_is_met_in_neither_direction() {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let one = start(ONE, first, (TWO, at_second), limits());
     let stream = welcome(&second, OTHER);
     assert_closed(stream);
@@ -512,7 +527,8 @@ fn trickled_handshake_gets_no_extra_time() {
 
 #[test]
 fn unauthenticated_flood_keeps_no_member_out() {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let limits = Limits { handshake_wait: PATIENCE, unauthenticated_max: 8, ..limits() };
     let one = start(ONE, first, (TWO, at_second), limits.clone());
     let silent: Vec<TcpStream> = (0..100).map(|_| TcpStream::connect(at_first).unwrap()).collect();
@@ -542,7 +558,8 @@ fn of_each_lane_of_a_peer_there_is_one_connection() {
 
 #[test]
 fn pings_measure_the_round_trip() {
-    let ((first, at_first), (second, at_second)) = (listener(), listener());
+    let (first, at_first) = listener();
+    let (second, at_second) = listener();
     let limits = Limits { ping_interval: Duration::from_millis(5), ..limits() };
     let one = start(ONE, first, (TWO, at_second), limits.clone());
     let two = start(TWO, second, (ONE, at_first), limits);

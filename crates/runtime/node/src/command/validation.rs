@@ -132,7 +132,8 @@ mod tests {
             };
             let raft = Config { id: NodeId(1), ..Config::default() };
             let node = Node::recover(NodeConfig::new(raft, 5), [start], Mono(0), 1).unwrap();
-            let (log, out) = (MemoryLogStore::default(), NodeEffects::default());
+            let log = MemoryLogStore::default();
+            let out = NodeEffects::default();
             let mut member = Self { node, log, out, now: Mono(0) };
             member.give(NodeEvent::CommandVersion { version: 2 });
             member
@@ -191,7 +192,9 @@ mod tests {
         let term = leader.lead();
         let garbage = Bytes::from_static(&[9; 40]);
         let proposals = vec![garbage, sealed(2), sealed(3), sealed(0), Bytes::new(), sealed(1)];
-        let (group, incarnation, number) = (GROUP, 9, 0);
+        let group = GROUP;
+        let incarnation = 9;
+        let number = 0;
         leader.hear(PeerMessage::Forward { group, term, incarnation, number, proposals });
         assert_eq!(leader.written(), [sealed(2), sealed(1)]);
         let numbers = vec![0, 2, 3, 4];
@@ -208,7 +211,10 @@ mod tests {
             let bytes = u32::try_from(payload.len()).unwrap();
             let meta = EntryMeta { term: Term(1), kind: EntryKind::Normal, bytes };
             let entries = vec![Entry { meta, payload }];
-            let (term, prev, commit, round) = (Term(1), EntryId::default(), Index(1), 0);
+            let term = Term(1);
+            let prev = EntryId::default();
+            let commit = Index(1);
+            let round = 0;
             follower.raft(Message::AppendEntries { term, prev, entries, commit, round });
             (follower.written(), follower.out.unreadable.clone())
         };

@@ -163,7 +163,8 @@ impl Group {
             self.reads.refuse(*context, round.now.after(round.config.refused_read_pause_ns()));
         }
         for &to in &effects.snapshots {
-            let (group, term) = (self.id, self.core.view().term);
+            let group = self.id;
+            let term = self.core.view().term;
             self.holds.begin(to, self.checkpoint.min(self.applied), round.now);
             round.out.snapshots.push(SnapshotOrder { group, to, term });
         }
@@ -232,7 +233,8 @@ impl Group {
 
     fn post(&mut self, send: quorate_raft::Send, round: &mut Round<'_>) {
         if let Message::AppendEntries { term, entries, .. } = &send.message {
-            let (term, range) = (*term, *entries);
+            let term = *term;
+            let range = *entries;
             self.append(send, term, range, round);
         } else {
             self.post_with(send, Vec::new(), round);
@@ -450,10 +452,12 @@ mod tests {
 
     #[test]
     fn only_so_many_appends_wait_for_the_log() {
-        let (mut node, term) = (node(), Term(2));
+        let mut node = node();
+        let term = Term(2);
         let now = Mono(2 * Config::default().election_timeout_ns);
         let mut round = |event, is_busy| {
-            let (mut log, mut out) = (SlowLog { is_busy }, NodeEffects::default());
+            let mut log = SlowLog { is_busy };
+            let mut out = NodeEffects::default();
             node.step(now, event, &mut log, &mut out);
             for (group, token) in NodeIo::newest_tokens(&out.io) {
                 node.step(now, NodeEvent::IoDone { group, token }, &mut log, &mut out);

@@ -21,7 +21,8 @@ const HELD_ENTRIES_MAX: u64 = 1 << 23;
 impl Group {
     /// Keeps up to `bytes` of log before the checkpoint, however many entries the settings allow.
     pub(crate) fn keep_log_bytes(&mut self, bytes: u64) {
-        let (base, durable) = (self.core.view().compacted.index, self.checkpoint.min(self.applied));
+        let base = self.core.view().compacted.index;
+        let durable = self.checkpoint.min(self.applied);
         let cost = |after, upto| self.log_cost(after, upto);
         self.kept_after = (bytes > 0).then(|| kept_after(base, durable, bytes, cost));
     }
@@ -53,7 +54,8 @@ impl Group {
     /// Compacts the checkpointed part of the log down to `bytes_max`, for logs of few but large
     /// entries. At 0, empty entries go too.
     pub(crate) fn compact_large_log(&mut self, bytes_max: u64, round: &mut Round<'_>) {
-        let (base, durable) = (self.core.view().compacted.index, self.checkpoint.min(self.applied));
+        let base = self.core.view().compacted.index;
+        let durable = self.checkpoint.min(self.applied);
         // The entries that leaders begin with have no content, and would pile up otherwise.
         let mut upto = if bytes_max == 0 { durable } else { base };
         while self.core.log_bytes(upto, durable) > bytes_max {
@@ -112,7 +114,8 @@ fn kept_after(
     mut bytes: u64,
     cost: impl Fn(Index, Index) -> u64,
 ) -> Index {
-    let (mut lowest, mut kept) = (base.0.max(end.0.saturating_sub(KEPT_ENTRIES_MAX)), end.0);
+    let mut lowest = base.0.max(end.0.saturating_sub(KEPT_ENTRIES_MAX));
+    let mut kept = end.0;
     while lowest < kept {
         let middle = lowest.midpoint(kept);
         match bytes.checked_sub(cost(Index(middle), Index(kept))) {

@@ -184,7 +184,8 @@ mod tests {
             lone.tell(NodeEvent::ChangeMembership { group: GROUP, id: 1, change });
             lone.node.view(GROUP).unwrap().membership.clone()
         };
-        let (first, demoted) = (of(&[1], &[]), of(&[2], &[1]));
+        let first = of(&[1], &[]);
+        let demoted = of(&[2], &[1]);
         assert_eq!(change(first.clone(), demoted.clone()), first);
         let joint = Membership { voters_outgoing: first.voters.clone(), ..demoted };
         assert_eq!(change(first, joint.clone()), joint);

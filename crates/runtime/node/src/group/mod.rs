@@ -146,7 +146,8 @@ impl Group {
             membership: first_membership,
             ..SnapshotMeta::default()
         });
-        let (hard_state, entries) = (log.hard_state, log.entries);
+        let hard_state = log.hard_state;
+        let entries = log.entries;
         let recovered = Recovered { hard_state, snapshot, entries, memberships, applied };
         let core = Core::recover(raft.clone(), recovered, now, seed)?;
         Ok(Self::new(id, core, applied.index, config))

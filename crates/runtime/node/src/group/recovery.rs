@@ -73,7 +73,9 @@ impl GroupStart {
         let saved = self.log.hard_state;
         let installed = self.installed.clone().filter(|snapshot| snapshot.last == self.applied);
         let Some(snapshot) = installed.filter(|_| saved.commit < self.applied.index) else {
-            let (applied, last, commit) = (self.applied, self.log.last_index(), saved.commit);
+            let applied = self.applied;
+            let last = self.log.last_index();
+            let commit = saved.commit;
             return Err(StateLogMismatch { applied, last, commit, found });
         };
         let hard_state = HardState {

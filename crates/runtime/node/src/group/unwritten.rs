@@ -80,7 +80,8 @@ impl Unwritten {
 
     /// How many of a leader's entries fit, counted from the first.
     pub(crate) fn count_fitting(&self, entries: &[Entry], round: &Round<'_>) -> usize {
-        let (room_bytes, mut bytes) = (self.room_bytes(round), 0);
+        let room_bytes = self.room_bytes(round);
+        let mut bytes = 0;
         let fits = |entry: &&Entry| {
             bytes += entry.payload.len() as u64;
             bytes <= room_bytes
@@ -144,7 +145,9 @@ mod tests {
                 NodeConfig { unwritten_bytes_max: LIMIT_BYTES, ..NodeConfig::new(raft, 5) };
             lower(&mut config);
             let node = Node::recover(config, (0..GROUPS).map(start), Mono(0), 1).unwrap();
-            let (log, staged, sent) = (MemoryLogStore::default(), Vec::new(), Vec::new());
+            let log = MemoryLogStore::default();
+            let staged = Vec::new();
+            let sent = Vec::new();
             Self { node, log, now: Mono(0), staged, sent }
         }
 
@@ -164,7 +167,8 @@ mod tests {
 
         /// Writes all queued records and returns their payload bytes.
         fn write(&mut self) -> u64 {
-            let (bytes, staged) = (self.staged_bytes(), std::mem::take(&mut self.staged));
+            let bytes = self.staged_bytes();
+            let staged = std::mem::take(&mut self.staged);
             let done = NodeIo::newest_tokens(&staged).into_iter();
             self.round(done.map(|(group, token)| NodeEvent::IoDone { group, token }));
             bytes
@@ -260,7 +264,8 @@ mod tests {
     }
 
     fn append_behind(prev: EntryId, group: u64, count: usize) -> NodeEvent {
-        let (term, bytes) = (Term(1), u32::try_from(ENTRY_BYTES).unwrap());
+        let term = Term(1);
+        let bytes = u32::try_from(ENTRY_BYTES).unwrap();
         let meta = EntryMeta { term, kind: EntryKind::Normal, bytes };
         let entries = vec![Entry { meta, payload: command(ENTRY_BYTES) }; count];
         let commit = Index(0);

@@ -60,7 +60,8 @@ impl Group {
         let Amounts { forwarded, forwarded_bytes, .. } = round.allowance;
         let room = Capacity { proposals: forwarded, bytes: forwarded_bytes };
         let taken = self.forwarded_queue.take((from, incarnation), number, proposals, room);
-        let (next, gap) = (taken.next, taken.gap);
+        let next = taken.next;
+        let gap = taken.gap;
         let ack = PeerMessage::ForwardAck { group: self.id, term, incarnation, next, gap };
         round.out.send.push((from, ack));
     }
@@ -167,7 +168,8 @@ impl Group {
         while let Some((number, proposals)) =
             self.proposals.transmit(round.now, batch_entries_max, batch_bytes_max)
         {
-            let (group, incarnation) = (self.id, round.config.incarnation);
+            let group = self.id;
+            let incarnation = round.config.incarnation;
             let forward = PeerMessage::Forward { group, term, incarnation, number, proposals };
             round.out.send.push((leader, forward));
             sent = true;

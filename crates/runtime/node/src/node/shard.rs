@@ -95,7 +95,8 @@ impl Node {
             self.scheduler.due(now).into_iter().for_each(|id| self.make_ready(id, call));
         }
         let count = count.max(1);
-        let (ready, budget) = (self.scheduler.lend_ready(), self.shared.budget.divided(count));
+        let ready = self.scheduler.lend_ready();
+        let budget = self.shared.budget.divided(count);
         let new_shard = |_| NodeShard {
             now,
             held: *budget.held(),
@@ -137,7 +138,8 @@ impl Node {
         self.shared.budget.merge(&shard.held, &shard.shared.budget);
         let mut deadlines = shard.deadlines.into_iter();
         for mut group in shard.groups {
-            let (id, waits_for_log) = (group.id, group.waits_for_log());
+            let id = group.id;
+            let waits_for_log = group.waits_for_log();
             let deadline = deadlines.next().unwrap_or(Some(shard.now));
             self.scheduler.visited(id, &mut group.schedule, deadline, waits_for_log);
             if let Some(slot) = self.groups.get_mut(id) {

@@ -72,7 +72,10 @@ pub(crate) type OnAnswer<'a> = &'a mut dyn FnMut(u64, ProposeError);
 impl Proposals {
     /// An empty set that continues the numbering of `sent_term` at `sent`, after hibernation.
     pub(crate) fn resume(sent_term: Term, sent: u64) -> Self {
-        let (base, acked, transmitted, furthest) = (sent, sent, sent, sent);
+        let base = sent;
+        let acked = sent;
+        let transmitted = sent;
+        let furthest = sent;
         Self { sent_term, base, acked, transmitted, furthest, ..Self::default() }
     }
 
@@ -195,7 +198,8 @@ impl Proposals {
     /// The unacknowledged payload in flight before `end`, in bytes.
     fn bytes_on_the_way(&self, end: u64) -> u64 {
         let place = |number: u64| usize::try_from(number.saturating_sub(self.base)).unwrap_or(0);
-        let (from, to) = (place(self.acked), place(end).min(self.sent.len()));
+        let from = place(self.acked);
+        let to = place(end).min(self.sent.len());
         self.sent.range(from.min(to)..to).map(Waiting::bytes).sum()
     }
 

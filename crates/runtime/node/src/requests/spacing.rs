@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn commit_time_follows_the_timed_batches() {
-        let (mut spacing, mut now) = (Spacing::default(), NOW);
+        let mut spacing = Spacing::default();
+        let mut now = NOW;
         for last in (2..200).step_by(2).map(Index) {
             spacing.appended(now, last, 2, 0);
             spacing.committed(now.after(1), last.previous());

@@ -70,7 +70,8 @@ impl Scheduler {
     /// As [`Scheduler::take_ready`], but the next visits begin at the same group: those that find
     /// no room in a shard get their turns then.
     pub(crate) fn lend_ready(&mut self) -> Vec<GroupId> {
-        let (first, ready) = (self.first, self.take_ready());
+        let first = self.first;
+        let ready = self.take_ready();
         self.first = first;
         ready
     }
@@ -141,8 +142,9 @@ mod tests {
 
     #[test]
     fn round_visits_each_ready_group_once_in_order() {
-        let (mut scheduler, mut one, mut two) =
-            (Scheduler::default(), ScheduleEntry::default(), ScheduleEntry::default());
+        let mut scheduler = Scheduler::default();
+        let mut one = ScheduleEntry::default();
+        let mut two = ScheduleEntry::default();
         scheduler.mark_ready(TWO, &mut two);
         scheduler.mark_ready(ONE, &mut one);
         scheduler.mark_ready(TWO, &mut two);
@@ -171,8 +173,9 @@ mod tests {
 
     #[test]
     fn a_group_is_due_at_its_newest_deadline() {
-        let (mut scheduler, mut one, mut two) =
-            (Scheduler::default(), ScheduleEntry::default(), ScheduleEntry::default());
+        let mut scheduler = Scheduler::default();
+        let mut one = ScheduleEntry::default();
+        let mut two = ScheduleEntry::default();
         scheduler.visited(ONE, &mut one, Some(Mono(5)), false);
         scheduler.visited(TWO, &mut two, Some(Mono(7)), false);
         scheduler.visited(ONE, &mut one, Some(Mono(9)), false);

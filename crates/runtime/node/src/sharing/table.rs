@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn group_table_agrees_with_a_map_when_ids_collide() {
-        let (mut table, mut model) = (GroupTable::default(), BTreeMap::new());
+        let mut table = GroupTable::default();
+        let mut model = BTreeMap::new();
         for step in 0..2_000_u64 {
             let id = GroupId((step * step % 37) << (step % 3 * 20));
             match step % 5 {

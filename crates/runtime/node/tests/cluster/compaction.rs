@@ -34,7 +34,9 @@ fn checkpoint_keeping(
     log_bytes_kept: u64,
     log_bytes_max: u64,
 ) -> u64 {
-    let (group, index, log_hold_bytes) = (GROUP, Index(index), 0);
+    let group = GROUP;
+    let index = Index(index);
+    let log_hold_bytes = 0;
     let event =
         NodeEvent::Checkpointed { group, index, log_bytes_kept, log_bytes_max, log_hold_bytes };
     world.give(NODE, event);

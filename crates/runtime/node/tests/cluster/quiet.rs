@@ -44,8 +44,8 @@ fn quiet_groups_say_nothing_and_are_there_at_once() {
     for group in groups {
         let leader = leader_of(&world, group);
         let follower = world.members().into_iter().find(|id| *id != leader).unwrap();
-        let (number, read) =
-            (world.propose_to(group, follower, Scope::Anywhere), world.read_from(group, follower));
+        let number = world.propose_to(group, follower, Scope::Anywhere);
+        let read = world.read_from(group, follower);
         world.run(10 * MS);
         let outcomes = [world.proposals[&number].outcome, world.reads[&read].outcome];
         assert_eq!(outcomes, [Outcome::Applied; 2], "{group:?}");

@@ -228,7 +228,8 @@ impl World {
             log.append(&[install]).unwrap();
             log.sync().unwrap();
         }
-        let (now, seed) = (self.now, self.choices.below(u64::MAX));
+        let now = self.now;
+        let seed = self.choices.below(u64::MAX);
         let running = self.running.get_mut(&id).unwrap();
         running.node.add_group(start, now, seed).unwrap();
         running.machines.insert(group, machine);
@@ -351,7 +352,8 @@ impl World {
     }
 
     fn asked(&self, group: GroupId, node: NodeId) -> Asked {
-        let (at, must_see) = (self.now, self.acknowledged(group));
+        let at = self.now;
+        let must_see = self.acknowledged(group);
         Asked { group, node, at, answered_at: at, outcome: Outcome::Open, must_see }
     }
 
@@ -422,7 +424,8 @@ impl World {
     fn round(&mut self, id: NodeId) {
         let mut out = std::mem::take(&mut self.effects);
         out.clear();
-        let (now, always_writing) = (self.now, self.always_writing);
+        let now = self.now;
+        let always_writing = self.always_writing;
         let (running, log) = self.parts(id);
         let mut events = std::mem::take(&mut running.inbox);
         if running.busy_until.take().is_some() {
@@ -506,7 +509,8 @@ impl World {
 
     fn apply(&mut self, id: NodeId, apply: &Apply) {
         let mut done = Vec::new();
-        let (group, running) = (apply.group, self.running.get_mut(&id).unwrap());
+        let group = apply.group;
+        let running = self.running.get_mut(&id).unwrap();
         let machine = running.machines.get_mut(&group).unwrap();
         assert_eq!(apply.first, machine.applied.index.next(), "handed over in order");
         for entry in &apply.entries {
@@ -537,7 +541,9 @@ impl World {
     }
 
     fn checkpointed(&mut self, id: NodeId, group: GroupId, index: Index) {
-        let (log_bytes_kept, log_bytes_max, log_hold_bytes) = (0, u64::MAX, self.log_hold_bytes);
+        let log_bytes_kept = 0;
+        let log_bytes_max = u64::MAX;
+        let log_hold_bytes = self.log_hold_bytes;
         let event =
             NodeEvent::Checkpointed { group, index, log_bytes_kept, log_bytes_max, log_hold_bytes };
         self.give(id, event);
@@ -545,7 +551,8 @@ impl World {
 
     fn install(&mut self, id: NodeId, io: &NodeIo) {
         if let NodeIo::Install { group, snapshot, .. } = io {
-            let (group, index) = (*group, snapshot.last.index);
+            let group = *group;
+            let index = snapshot.last.index;
             let mut machine = self.snapshots[&(id, group, index)].clone();
             machine.installed = Some(snapshot.last);
             let machines = &mut self.running.get_mut(&id).unwrap().machines;
@@ -586,7 +593,8 @@ impl World {
     fn close_read(&mut self, id: NodeId, number: u64, result: Result<(), ProposeError>) {
         let asked = self.reads.get_mut(&number).unwrap();
         let machine = self.running[&id].machines.get(&asked.group);
-        let (now, seen) = (self.now, machine.map_or(0, |machine| machine.numbers.len()));
+        let now = self.now;
+        let seen = machine.map_or(0, |machine| machine.numbers.len());
         assert_eq!(asked.outcome, Outcome::Open, "read {number} is answered once");
         asked.answered_at = now;
         asked.outcome = match result {

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn flood_of_refusals_is_limited_and_hides_no_other_client() {
-        let (mut limit, now) = (RefusalLogLimit::default(), Instant::now());
+        let mut limit = RefusalLogLimit::default();
+        let now = Instant::now();
         assert_eq!((0..1000).filter_map(|_| limit.admit(None, "ann", now)).count(), 5);
         assert_eq!(limit.admit(None, "bob", now), Some(995));
         let crowd = (0..200).filter_map(|host| limit.admit(Some([10, 0, 0, host].into()), "", now));

@@ -250,7 +250,8 @@ impl Shared {
 
     /// Grants round-robin while there is capacity. Returns the wakers of the granted requests.
     fn grant(&self, state: &mut State) -> Vec<Waker> {
-        let (mut woken, mut passed) = (Vec::new(), 0);
+        let mut woken = Vec::new();
+        let mut passed = 0;
         while passed < state.turns.len() {
             let Some(client) = state.turns.front().copied() else { break };
             let ticket = state.queues.get(&client).and_then(|queue| queue.tickets.first().copied());
@@ -393,7 +394,8 @@ mod tests {
         let semaphore = FairSemaphore::new(capacity, 100);
         let mut waiting: Vec<_> =
             clients.iter().map(|client| semaphore.acquire(*client, 1).unwrap()).collect();
-        let (mut held, mut order) = (VecDeque::new(), Vec::new());
+        let mut held = VecDeque::new();
+        let mut order = Vec::new();
         while !waiting.is_empty() {
             waiting.retain_mut(|one| match poll(one) {
                 Some(permit) => {

@@ -281,7 +281,8 @@ mod tests {
 
     #[test]
     fn a_shared_value_counts_once_until_its_last_holder_goes() {
-        let (budget, value) = (MemoryBudget::new(100_000), Bytes::from(vec![0; 100_000]));
+        let budget = MemoryBudget::new(100_000);
+        let value = Bytes::from(vec![0; 100_000]);
         let mut charges: Vec<_> =
             (0..9).map(|client| budget.open(client).charge_piece(&value)).collect();
         while !charges.is_empty() {
@@ -293,7 +294,8 @@ mod tests {
 
     #[test]
     fn a_value_on_many_streams_weighs_once_on_their_connection() {
-        let (budget, value) = (MemoryBudget::new(1_000_000), Bytes::from(vec![0; 100_000]));
+        let budget = MemoryBudget::new(1_000_000);
+        let value = Bytes::from(vec![0; 100_000]);
         let [honest, greedy] = [1, 2].map(|client| budget.open(client));
         let _streams = [(); 30].map(|()| honest.charge_piece(&value));
         let _held = greedy.charge(950_000);
@@ -310,8 +312,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_eviction_that_freed_less_than_it_held_is_followed_by_another() {
-        let (budget, value) =
-            (MemoryBudget::new(10 * STEP_BYTES), Bytes::from(vec![0; 8 * STEP_BYTES]));
+        let budget = MemoryBudget::new(10 * STEP_BYTES);
+        let value = Bytes::from(vec![0; 8 * STEP_BYTES]);
         let [mut first, second] = [1, 2].map(|client| budget.open(client).charge_piece(&value));
         first.add(STEP_BYTES);
         let mut modest = budget.open(3).charge(3 * STEP_BYTES);

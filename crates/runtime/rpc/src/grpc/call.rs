@@ -174,7 +174,8 @@ impl CallScope {
             Ok(encoding) => (encoding, None),
             Err(status) => (Encoding::Identity, Some(status)),
         };
-        let (method, connection) = (Arc::clone(method), Arc::clone(connection));
+        let method = Arc::clone(method);
+        let connection = Arc::clone(connection);
         let reader = MessageReader::new(
             body,
             Arc::clone(&method),
@@ -234,7 +235,8 @@ impl CallScope {
         }
         if !method.is_timed_by_service {
             let request = RequestFacts { method: method.log_name(), ..RequestFacts::default() };
-            let (took, error) = (self.begun.elapsed(), error.map(Status::message));
+            let took = self.begun.elapsed();
+            let error = error.map(Status::message);
             let may_wait = method.is_blocking || method.is_response_stream();
             self.connection.report_end(request, took, error, may_wait);
         }

@@ -48,7 +48,8 @@ struct Deframer {
 
 impl Deframer {
     fn new(message_bytes_max: usize, encoding: Encoding) -> Self {
-        let (whole, partial) = (Bytes::new(), BytesMut::new());
+        let whole = Bytes::new();
+        let partial = BytesMut::new();
         Self { message_bytes_max, encoding, whole, partial, kept: Vec::new(), kept_bytes: 0 }
     }
 
@@ -179,7 +180,8 @@ impl MessageReader {
 
     /// Moves the unread messages into a new reader.
     pub(super) fn take(&mut self) -> Self {
-        let (method, connection) = (Arc::clone(&self.method), Arc::clone(&self.connection));
+        let method = Arc::clone(&self.method);
+        let connection = Arc::clone(&self.connection);
         let empty =
             Self::new(RequestBody::default(), method, connection, self.limits, Encoding::Identity);
         std::mem::replace(self, empty)
@@ -392,8 +394,8 @@ mod tests {
         let body: Bytes = (0..100_000_u32).map(|at| at.to_le_bytes()[1]).collect();
         let stream = Bytes::from([&[0][..], &100_000_u32.to_be_bytes(), &body].concat());
         for sizes in [[20_000, 20_000, 40_000], [3, 20_000, 20_000], [20_000, 20_000, 7]] {
-            let (mut deframer, mut rest) =
-                (Deframer::new(1 << 20, Encoding::Identity), stream.clone());
+            let mut deframer = Deframer::new(1 << 20, Encoding::Identity);
+            let mut rest = stream.clone();
             for size in sizes {
                 deframer.push(rest.split_to(size));
                 assert_eq!(deframer.next().unwrap(), None);

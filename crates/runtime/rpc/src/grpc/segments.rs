@@ -164,7 +164,8 @@ impl Segments {
         if self.tail.is_empty() && self.between.is_empty() {
             return;
         }
-        let (mut copied, mut from) = (Bytes::from(std::mem::take(&mut self.tail)), 0);
+        let mut copied = Bytes::from(std::mem::take(&mut self.tail));
+        let mut from = 0;
         self.done.reserve(2 * self.between.len() + 1);
         for (at, value) in std::mem::take(&mut self.between) {
             let before = copied.split_to(at - std::mem::replace(&mut from, at));

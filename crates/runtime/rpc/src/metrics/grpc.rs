@@ -130,7 +130,8 @@ impl GrpcMetrics {
         let mut all = self.0.lock();
         let find_or_add = |(index, spec): (usize, &MethodSpec)| {
             let known = all.iter().find(|it| it.spec.path == spec.path);
-            let (is_new, counts) = (known.is_none(), known.map(|it| Arc::clone(&it.counts)));
+            let is_new = known.is_none();
+            let counts = known.map(|it| Arc::clone(&it.counts));
             let method = MethodMetrics { spec: *spec, index, counts: counts.unwrap_or_default() };
             if is_new {
                 all.push(method.clone());

@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn finer_buckets_do_not_show_in_the_metrics() {
-        let (fine, coarse) = (Histogram::of_latency(), Histogram::doubling(0.001, 14));
+        let fine = Histogram::of_latency();
+        let coarse = Histogram::doubling(0.001, 14);
         for took in [10, 400, 1500].map(Duration::from_micros) {
             fine.observe(took);
             coarse.observe(took);

@@ -150,7 +150,8 @@ impl Server {
         io: Box<dyn ClientSocket>,
         mut stop: watch::Receiver<bool>,
     ) -> bool {
-        let (asked, upgrade) = (Notify::new(), &Mutex::new(None));
+        let asked = Notify::new();
+        let upgrade = &Mutex::new(None);
         // Kept beyond the handler: after a stop, the connection ends when its response is written.
         let unanswered = Mutex::new(None);
         let service = service_fn(|request: Request<Incoming>| {

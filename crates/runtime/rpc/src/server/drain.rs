@@ -47,9 +47,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn shutdown_waits_longer_for_an_unanswered_call() {
-        let (unanswered, period) = (Unanswered::default(), Duration::from_secs(1));
+        let unanswered = Unanswered::default();
+        let period = Duration::from_secs(1);
         for (is_counted, periods) in [(true, DRAIN_PERIODS_MAX), (false, 1)] {
-            let (_call, began) = (is_counted.then(|| unanswered.clone()), Instant::now());
+            let _call = is_counted.then(|| unanswered.clone());
+            let began = Instant::now();
             assert!(!unanswered.drain(period, std::future::pending()).await);
             assert_eq!(began.elapsed(), period * periods);
         }

@@ -191,7 +191,8 @@ impl Listener {
             Bound::Tcp(listener) => Accepting::Tcp(TcpListener::from_std(listener)?),
             Bound::Unix(listener) => Accepting::Unix(UnixListener::from_std(listener)?),
         };
-        let (mut failures, mut refusals) = (LogThrottle::default(), LogThrottle::default());
+        let mut failures = LogThrottle::default();
+        let mut refusals = LogThrottle::default();
         while let Some(mut slot) = slots.take().await {
             match listener.next().await {
                 Ok(AcceptedStream::Tcp(_, remote)) if !slot.assign(remote.ip()) => {
@@ -322,7 +323,8 @@ pub(super) async fn accept_all(
     let workers = WorkerQueues { threads: threads.into(), next: Arc::default() };
     let mut accepting = JoinSet::new();
     for (listener, role) in listeners {
-        let (slots, workers) = (Arc::clone(&slots), workers.clone());
+        let slots = Arc::clone(&slots);
+        let workers = workers.clone();
         accepting.spawn(async move {
             if let Err(error) = listener.accept(role, slots, workers).await {
                 tracing::error!(%error, "a listener stopped accepting connections");

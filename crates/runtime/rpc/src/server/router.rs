@@ -40,7 +40,8 @@ impl Router {
         transport: &ClientTransport,
         services: Vec<Arc<dyn Service>>,
     ) -> Result<Self, ServeError> {
-        let (mut methods, mut prefixes) = (HashMap::new(), Vec::new());
+        let mut methods = HashMap::new();
+        let mut prefixes = Vec::new();
         for (service, spec) in services.iter().map(|it| it.spec()).enumerate() {
             for method in transport.metrics.grpc.register(&spec.methods) {
                 let path = method.spec.path;
@@ -126,7 +127,8 @@ impl Dispatcher<'_> {
         body: RequestBody,
         batch: &mut CallBatch<'_>,
     ) -> Result<Dispatched, tonic::Status> {
-        let (path, methods) = (head.uri.path(), &self.router.methods);
+        let path = head.uri.path();
+        let methods = &self.router.methods;
         let found = methods.get(path).and_then(|it| Some((it, self.services.get(it.service)?)));
         let Some((route, service)) = found else {
             let is_service =

@@ -121,7 +121,8 @@ mod tests {
         let wait = crate::TransportLimits::default().handshake_wait;
         let secure =
             Arc::new(Handshaker::new(Some(Arc::new(tls)), TransportMetrics::default(), wait));
-        let (began, mut handshakes) = (Instant::now(), JoinSet::new());
+        let began = Instant::now();
+        let mut handshakes = JoinSet::new();
         for _ in 0..10_000 {
             let secure = Arc::clone(&secure);
             handshakes.spawn(async move {

@@ -68,7 +68,8 @@ impl Worker {
     }
 
     fn take(&mut self, arrival: Accepted) {
-        let (server, stop) = (Arc::clone(&self.server), self.stop.clone());
+        let server = Arc::clone(&self.server);
+        let stop = self.stop.clone();
         let handshaker = Arc::clone(&self.handshaker);
         self.connections.spawn(async move {
             if let Err(error) = serve(&server, &handshaker, arrival, stop).await {

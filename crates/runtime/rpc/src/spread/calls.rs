@@ -111,7 +111,8 @@ impl<'a> CallBatch<'a> {
 
     fn hand_over(&mut self) {
         if let Some((lender, helper)) = self.lender.zip(self.helper.take()) {
-            let (calls, lent_at) = (mem::take(&mut self.calls).into_iter(), Instant::now());
+            let calls = mem::take(&mut self.calls).into_iter();
+            let lent_at = Instant::now();
             lender.lend(helper, calls.map(move |(call, sender)| run(call, lent_at, sender)));
         }
     }
@@ -226,10 +227,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn wait_for_a_helper_counts_towards_the_deadline() {
-        let (transport, spec) = (Arc::new(ClientTransport::default()), Aborting.spec());
+        let transport = Arc::new(ClientTransport::default());
+        let spec = Aborting.spec();
         let method = transport.metrics.grpc.register(&spec.methods).into_iter().next().unwrap();
         for (waited_seconds, code) in [(1, Code::Aborted), (2, Code::DeadlineExceeded)] {
-            let (timeout, body) = (Some(Duration::from_secs(2)), RequestBody::new(Empty::new()));
+            let timeout = Some(Duration::from_secs(2));
+            let body = RequestBody::new(Empty::new());
             let call = LendableCall {
                 service: Arc::new(Aborting),
                 method: Arc::clone(&method),
@@ -237,7 +240,8 @@ mod tests {
                 connection: transport.connect(ClientInfo::default()),
                 request: CallRequest { metadata: Arc::default(), timeout, body },
             };
-            let (lent_at, (sender, answered)) = (Instant::now(), oneshot::channel());
+            let lent_at = Instant::now();
+            let (sender, answered) = oneshot::channel();
             tokio::time::advance(Duration::from_secs(waited_seconds)).await;
             run(call, lent_at, sender).await;
             let response = answered.await.unwrap().0.into_response();

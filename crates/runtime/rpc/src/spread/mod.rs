@@ -122,7 +122,8 @@ impl Lender {
         W: Iterator<Item: Future<Output = ()> + Send + 'static> + Send + 'static,
     {
         let Some(thread) = self.pool.threads.get(number) else { return };
-        let (pool, at_work) = (Arc::clone(&self.pool), self.pool.at_work.subscribe());
+        let pool = Arc::clone(&self.pool);
+        let at_work = self.pool.at_work.subscribe();
         thread.waiting_batches.fetch_add(1, Relaxed);
         thread.runtime.spawn(async move {
             if let Some(thread) = pool.threads.get(number) {

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn only_a_busy_thread_lends_and_only_to_a_few_idle_ones() {
-        let (mut now, mut busy) = (Instant::now(), [Duration::ZERO; 7]);
+        let mut now = Instant::now();
+        let mut busy = [Duration::ZERO; 7];
         let mut plan = Plan::new(2, busy.len(), now);
         let mut helpers = |percents: [u32; 7]| {
             now += WINDOW;

@@ -141,7 +141,8 @@ async fn make_frames(
     queue: &UnboundedSender<Queued>,
     account: &Arc<MemoryAccount>,
 ) {
-    let (room, began) = (Arc::new(Semaphore::new(AHEAD_BYTES_MAX)), Instant::now());
+    let room = Arc::new(Semaphore::new(AHEAD_BYTES_MAX));
+    let began = Instant::now();
     let mut turn_bytes = 0;
     while began.elapsed() < LOAN
         && !account.is_evicted()
@@ -190,7 +191,8 @@ mod tests {
         let transport = Arc::new(ClientTransport::default());
         let lending = Some(lender.for_connection());
         let connection = transport.connect_lending(ClientInfo::default(), lending);
-        let (made, mut bodies) = (Arc::new(AtomicUsize::new(0)), Vec::new());
+        let made = Arc::new(AtomicUsize::new(0));
+        let mut bodies = Vec::new();
         for _ in 0..STREAMS {
             let made = Arc::clone(&made);
             let frames = tokio_stream::iter(iter::repeat_with(move || {

@@ -150,13 +150,15 @@ impl SpanParent {
     }
 
     fn open(&self, name: &'static str, outcome: SpanOutcome) -> OpenSpan {
-        let (id, begun) = (fastrand::u64(1..), Instant::now());
+        let id = fastrand::u64(1..);
+        let begun = Instant::now();
         OpenSpan { parent: self.clone(), id, name, begun, outcome }
     }
 
     fn record(&self, id: u64, name: &'static str, time: Range<Instant>, outcome: SpanOutcome) {
         let wall = |at: Instant| self.zero.1 + at.saturating_duration_since(self.zero.0);
-        let (trace_id, time) = (self.trace_id, wall(time.start)..wall(time.end));
+        let trace_id = self.trace_id;
+        let time = wall(time.start)..wall(time.end);
         self.tracer.keep(EndedSpan { trace_id, id, parent_id: self.id, name, time, outcome });
     }
 }

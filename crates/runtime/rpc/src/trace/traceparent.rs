@@ -19,7 +19,10 @@ impl TraceParent {
     pub(super) fn of(metadata: &HeaderMap) -> Option<Self> {
         let mut fields = metadata.get("traceparent")?.to_str().ok()?.split('-');
         let mut next = |digits| number(fields.next()?, digits);
-        let (version, trace_id, span_id, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
+        let version = next(2)?;
+        let trace_id = next(32)?;
+        let span_id = next(16)?;
+        let flags = next(2)?;
         let fits_version = version != VERSION_INVALID && (version > 0 || fields.next().is_none());
         let span_id = u64::try_from(span_id).ok()?;
         let is_valid = fits_version && trace_id != 0 && span_id != 0;

@@ -123,7 +123,8 @@ struct Fixture {
 impl Fixture {
     async fn start() -> (Self, Running) {
         let (sender, held) = mpsc::unbounded_channel();
-        let (burns, gate) = (watch::Sender::new(true), Semaphore::new(0));
+        let burns = watch::Sender::new(true);
+        let gate = Semaphore::new(0);
         let service = Arc::new(Where { burns, gate, held: sender });
         let listen = vec!["127.0.0.1:0".parse().unwrap()];
         let config = ListenConfig { listen, threads: 4, drain: PATIENCE, ..Default::default() };
@@ -156,7 +157,8 @@ impl Fixture {
     async fn hold_elsewhere(&mut self) -> (Vec<ResponseFuture>, Vec<mpsc::Receiver<()>>) {
         loop {
             self.check_patience("no call was lent");
-            let (responses, mut held) = (self.burst("Hold").await, Vec::new());
+            let responses = self.burst("Hold").await;
+            let mut held = Vec::new();
             while held.len() < BURST {
                 held.push(self.held.recv().await.unwrap());
             }
@@ -174,7 +176,8 @@ async fn call(client: &mut SendRequest<Bytes>, method: &str, text: &str) -> Resp
     let request = request.header("content-type", "application/grpc").body(()).unwrap();
     std::future::poll_fn(|cx| client.poll_ready(cx)).await.unwrap();
     let (response, mut body) = client.send_request(request, false).unwrap();
-    let (message, mut framed) = (text.to_owned().encode_to_vec(), Vec::new());
+    let message = text.to_owned().encode_to_vec();
+    let mut framed = Vec::new();
     put_prefix(&mut framed, message.len());
     body.send_data([framed, message].concat().into(), true).unwrap();
     response
@@ -230,7 +233,8 @@ async fn calls_of_a_busy_connection_run_on_other_threads_with_the_same_answers()
 #[tokio::test]
 async fn single_calls_with_large_responses_run_on_other_threads() {
     let (mut fixture, _running) = Fixture::start().await;
-    let (mut threads, large) = (BTreeSet::new(), "0".repeat(100_000));
+    let mut threads = BTreeSet::new();
+    let large = "0".repeat(100_000);
     while threads.iter().filter(|thread| *thread != HOME).count() < 2 {
         fixture.check_patience("the calls were not spread");
         threads.extend(threads_of(vec![call(&mut fixture.client, "Echo", &large).await]).await);

@@ -110,7 +110,8 @@ impl Fixture {
             metrics.clone(),
         );
         let any_port = || vec!["127.0.0.1:0".parse().unwrap()];
-        let (listen, listen_metrics) = (any_port(), any_port());
+        let listen = any_port();
+        let listen_metrics = any_port();
         let config = ListenConfig { listen, listen_metrics, threads: 1, ..ListenConfig::default() };
         let services: Vec<Arc<dyn Service>> = vec![Arc::new(Spell), Arc::new(Measure)];
         let running = serve(&Arc::new(transport), services, &config).unwrap();
@@ -165,7 +166,8 @@ fn gzipped(text: &str) -> Bytes {
 
 async fn replies(response: ResponseFuture) -> Result<Vec<String>, (Code, String)> {
     let (head, mut body) = response.await.unwrap().into_parts();
-    let (mut status, mut bytes) = (Status::from_header_map(&head.headers), Vec::new());
+    let mut status = Status::from_header_map(&head.headers);
+    let mut bytes = Vec::new();
     while status.is_none() {
         match body.data().await {
             Some(data) => bytes.extend(data.unwrap()),
@@ -175,7 +177,8 @@ async fn replies(response: ResponseFuture) -> Result<Vec<String>, (Code, String)
     if let Some(status) = status.filter(|status| status.code() != Code::Ok) {
         return Err((status.code(), status.message().to_owned()));
     }
-    let (mut bytes, mut messages) = (Bytes::from(bytes), Vec::new());
+    let mut bytes = Bytes::from(bytes);
+    let mut messages = Vec::new();
     while !bytes.is_empty() {
         let length = bytes.split_to(PREFIX_BYTES).slice(1..).get_u32() as usize;
         messages.push(String::decode(bytes.split_to(length)).unwrap());

@@ -49,7 +49,8 @@ fn leaves(issuer: &Party) -> [Party; 4] {
 #[test]
 fn leaves_that_go_accepts_are_accepted_in_both_tls_versions() {
     let root = Party::root("root");
-    let (middle, site) = (root.issue("middle", authority), Site::new(&[&root], None));
+    let middle = root.issue("middle", authority);
+    let site = Site::new(&[&root], None);
     for issuer in [&root, &middle] {
         let any_usage = issuer.issue("any usage", used_for(Usage::Any));
         for leaf in leaves(issuer).iter().chain([&any_usage]) {
@@ -81,7 +82,8 @@ fn servers_may_present_the_same_leaves_but_need_their_name() {
 #[test]
 fn leaf_of_the_wrong_signer_is_refused() {
     let site = Site::new(&[&Party::root("root")], None);
-    let (namesake, other) = (Party::root("root"), Party::root("other"));
+    let namesake = Party::root("root");
+    let other = Party::root("other");
     for leaf in leaves(&namesake) {
         site.assert_refuses(&[&leaf], "BadSignature");
         site.call(&[&leaf, &namesake]).unwrap_err();
@@ -109,7 +111,8 @@ fn leaf_with_any_changed_byte_is_refused() {
 
 #[test]
 fn expired_certificate_is_refused_at_any_depth() {
-    let (root, old_root) = (Party::root("root"), Party::new("old", None, authority_and(expired)));
+    let root = Party::root("root");
+    let old_root = Party::new("old", None, authority_and(expired));
     let old_middle = root.issue("middle", authority_and(expired));
     let site = Site::new(&[&root, &old_root], None);
     site.assert_refuses(&[&root.issue_version_1("ann", expired)], "expired");
@@ -182,9 +185,10 @@ fn authority_of_version_1_issues_from_the_trusted_file() {
 #[test]
 fn pinned_leaf_vouches_only_for_itself() {
     let away = Party::root("away");
-    let (pinned, old) = (away.issue("pinned", plain), away.issue("old", expired));
-    let (first, server) =
-        (away.issue_version_1("first", plain), away.issue("server", used_for(Usage::ServerAuth)));
+    let pinned = away.issue("pinned", plain);
+    let old = away.issue("old", expired);
+    let first = away.issue_version_1("first", plain);
+    let server = away.issue("server", used_for(Usage::ServerAuth));
     let site = Site::new(&[&pinned, &old, &first, &server], None);
     site.call(&[&pinned]).unwrap();
     site.call(&[&first]).unwrap();

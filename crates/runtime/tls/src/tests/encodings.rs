@@ -21,13 +21,16 @@ fn inner(key: &KeyPair) -> &[u8] {
 #[test]
 fn keys_are_read_in_every_common_form() {
     let root = Party::root("root");
-    let (ann, site) = (root.issue("ann", plain), Site::new(&[&root], None));
+    let ann = root.issue("ann", plain);
+    let site = Site::new(&[&root], None);
     let p256: &[u8] = &[6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
-    let (curve, mut fields) = (wrap(0xa0, &[p256]), children(inner(&ann.key)).unwrap());
+    let curve = wrap(0xa0, &[p256]);
+    let mut fields = children(inner(&ann.key)).unwrap();
     fields.retain(|field| field[0] != 0xa0);
     fields.insert(2, &curve);
     let sec1 = pem("EC PRIVATE KEY", &wrap(SEQUENCE, &fields));
-    let (config, certificate) = (site.client(&[&ann]), bundle(&[&ann]));
+    let config = site.client(&[&ann]);
+    let certificate = bundle(&[&ann]);
     for key in [
         pem("EC PARAMETERS", p256) + &sec1,
         sec1,
@@ -52,7 +55,8 @@ fn rsa_keys_are_read_as_pkcs1_and_judged_by_size() {
     rustls::crypto::aws_lc_rs::sign::any_supported_type(&read).unwrap();
     let public = |label, der: &[u8]| public_key(pem(label, der).as_bytes());
     assert_eq!(public("RSA PUBLIC KEY", key.der_bytes()).unwrap(), key.der_bytes());
-    let (weak, too_small) = (WeakKey::new(), Some(KeyError::RsaSize(1024)));
+    let weak = WeakKey::new();
+    let too_small = Some(KeyError::RsaSize(1024));
     assert_eq!(public("RSA PUBLIC KEY", &weak.0).err(), too_small);
     assert_eq!(public("PUBLIC KEY", &weak.subject_public_key_info()).err(), too_small);
     let mut fields = children(inner(&key)).unwrap();
@@ -93,7 +97,8 @@ fn legacy_cipher_suites_are_left_out() {
         Tls::open(TlsConfig { policy, ..config.client(&[&root]) })
     };
     let tls12 = Some(TlsVersion::Tls12);
-    let (mixed, only_old) = (side(&[OLD, GOOD], None).unwrap(), side(&[OLD], None).unwrap());
+    let mixed = side(&[OLD, GOOD], None).unwrap();
+    let only_old = side(&[OLD], None).unwrap();
     assert_eq!(mixed.config.policy.legacy_suites(), [OLD]);
     shake(&side(&[], tls12).unwrap(), &mixed).unwrap();
     shake(&side(&["TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305"], tls12).unwrap(), &mixed).unwrap_err();

@@ -17,13 +17,15 @@ use crate::{FileHealth, Policy, TlsConfig, TlsVersion, watched::FILE_BYTES_MAX};
 #[test]
 fn side_that_verifies_certificates_never_resumes() {
     let root = Party::root("root");
-    let (ann, site) = (root.issue("ann", plain), Site::new(&[&root], None));
+    let ann = root.issue("ann", plain);
+    let site = Site::new(&[&root], None);
     for version in [TlsVersion::Tls12, TlsVersion::Tls13] {
         let policy = Policy { version_max: Some(version), ..Policy::default() };
         let client = open(TlsConfig { policy, ..site.client(&[&ann]) }).client();
         let server = site.server.server().unwrap();
         let resumes = |client_would: bool, server_would: bool| {
-            let (mut client, mut server) = ((*client).clone(), ServerConfig::clone(&server));
+            let mut client = (*client).clone();
+            let mut server = ServerConfig::clone(&server);
             if client_would {
                 client.resumption = Resumption::default();
             }
@@ -31,7 +33,8 @@ fn side_that_verifies_certificates_never_resumes() {
                 server.session_storage = ServerSessionMemoryCache::new(32);
                 server.send_tls13_tickets = 2;
             }
-            let (client, server) = (Arc::new(client), Arc::new(server));
+            let client = Arc::new(client);
+            let server = Arc::new(server);
             connect(Arc::clone(&client), Arc::clone(&server)).unwrap();
             connect(client, server).unwrap().1.handshake_kind() == Some(HandshakeKind::Resumed)
         };
@@ -42,8 +45,10 @@ fn side_that_verifies_certificates_never_resumes() {
 
 #[test]
 fn broken_file_holds_no_other_back() {
-    let (root, next) = (Party::root("root"), Party::root("next"));
-    let (ann, bob) = (root.issue("ann", plain), root.issue("bob", plain));
+    let root = Party::root("root");
+    let next = Party::root("next");
+    let ann = root.issue("ann", plain);
+    let bob = root.issue("bob", plain);
     let site = Site::new(&[&root], Some(&root.revoke(&[])));
     site.replace("server", "garbage");
     site.replace("trusted", "garbage");
@@ -58,8 +63,10 @@ fn broken_file_holds_no_other_back() {
 
 #[test]
 fn change_that_keeps_size_and_time_is_seen() {
-    let (root, next) = (Party::root("root"), Party::root("next"));
-    let (ann, site) = (root.issue("ann", plain), Site::new(&[&root], None));
+    let root = Party::root("root");
+    let next = Party::root("next");
+    let ann = root.issue("ann", plain);
+    let site = Site::new(&[&root], None);
     site.replace("trusted", format!("{:2000}", bundle(&[&root])));
     site.call(&[&ann]).unwrap();
     site.replace("trusted", format!("{:2000}", bundle(&[&next])));

@@ -17,9 +17,13 @@ fn text(list: &[u8]) -> Vec<u8> {
 
 #[test]
 fn every_list_of_a_file_counts() {
-    let (root, other) = (Party::root("root"), Party::root("other"));
-    let (ann, bob) = (root.issue_version_1("ann", plain), root.issue("bob", plain));
-    let (empty, new, foreign) = (root.revoke(&[]), root.revoke(&[&ann]), other.revoke(&[&bob]));
+    let root = Party::root("root");
+    let other = Party::root("other");
+    let ann = root.issue_version_1("ann", plain);
+    let bob = root.issue("bob", plain);
+    let empty = root.revoke(&[]);
+    let new = root.revoke(&[&ann]);
+    let foreign = other.revoke(&[&bob]);
     let edited = format!("\u{feff}{}0 more\n", pem("X509 CRL", &new)).replace('\n', "\r\n");
     let site = Site::new(&[&root, &other], Some(&empty));
     site.call(&[&ann]).unwrap();
@@ -79,7 +83,8 @@ fn revoked_server_is_not_dialled() {
     let root = Party::root("root");
     let server = root.issue("server", plain);
     let site = Site::new(&[&root], Some(&root.revoke(&[&server])));
-    let (trusted_ca_file, crl_file) = (Some(site.path("trusted")), Some(site.path("crl")));
+    let trusted_ca_file = Some(site.path("trusted"));
+    let crl_file = Some(site.path("crl"));
     let client = open(TlsConfig { trusted_ca_file, crl_file, ..TlsConfig::default() });
     assert!(shake(&client, &open(site.client(&[&server]))).unwrap_err().contains("Revoked"));
 }
@@ -87,7 +92,8 @@ fn revoked_server_is_not_dialled() {
 #[test]
 fn unusable_list_refuses_everybody_until_it_is_mended() {
     let root = Party::root("root");
-    let (ann, good) = (root.issue("ann", plain), root.revoke(&[]));
+    let ann = root.issue("ann", plain);
+    let good = root.revoke(&[]);
     let site = Site::new(&[&root], Some(&good));
     let cut = |list: &[u8]| list[..list.len() - 30].to_vec();
     for file in [
@@ -122,7 +128,8 @@ fn unusable_list_refuses_everybody_until_it_is_mended() {
 fn open_connections_are_judged_by_the_last_usable_list() {
     let root = Party::root("root");
     let middle = root.issue("middle", authority);
-    let (ann, bob) = (root.issue("ann", plain), middle.issue("bob", plain));
+    let ann = root.issue("ann", plain);
+    let bob = middle.issue("bob", plain);
     let site = Site::new(&[&root, &middle], Some(&root.revoke(&[])));
     let revoked = || [&ann, &bob].map(|it| site.server.is_revoked(&[it.der.clone().into()]));
     assert_eq!(revoked(), [false, false]);

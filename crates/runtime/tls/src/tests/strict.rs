@@ -22,7 +22,8 @@ fn chain(
     name: &str,
     algorithms: &[&'static SignatureAlgorithm],
 ) -> (String, CertificateFiles) {
-    let (mut issuer, mut certificates) = (None::<Issuer<'_, KeyPair>>, Vec::new());
+    let mut issuer = None::<Issuer<'_, KeyPair>>;
+    let mut certificates = Vec::new();
     for (depth, algorithm) in algorithms.iter().enumerate() {
         let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, format!("{name} {depth}"));
@@ -35,7 +36,8 @@ fn chain(
         certificates.insert(0, made.unwrap().pem());
         issuer = Some(Issuer::new(params, key));
     }
-    let (root, path) = (certificates.pop().unwrap(), home.join(name));
+    let root = certificates.pop().unwrap();
+    let path = home.join(name);
     fs::write(&path, certificates.concat() + &issuer.unwrap().key().serialize_pem()).unwrap();
     (root, CertificateFiles { cert_file: path.clone(), key_file: path })
 }
@@ -60,8 +62,8 @@ fn one_classical_key_anywhere_in_a_trusted_chain_is_refused() {
             policy: policy.clone(),
             ..TlsConfig::default()
         };
-        let (other, strict) =
-            (open(config(&identity, &Policy::default())), open(config(&own, &policy)));
+        let other = open(config(&identity, &Policy::default()));
+        let strict = open(config(&own, &policy));
         let (seen, _) = connect(other.client(), other.server().unwrap()).unwrap();
         assert_eq!(certificate_algorithm(&seen), expected);
         let is_taken = expected == "ml-dsa-65";
@@ -81,8 +83,8 @@ fn an_authority_without_endorsement_is_not_trusted_on_a_reload_either() {
         |text: &str, _: &[u8]| text.contains("endorsed").then_some(()).ok_or_else(String::new);
     let trusted = home.path().join("trusted");
     fs::write(&trusted, classical).unwrap();
-    let (trusted_ca_file, endorsement) =
-        (Some(trusted.clone()), Some(EndorsementCheck::new(check)));
+    let trusted_ca_file = Some(trusted.clone());
+    let endorsement = Some(EndorsementCheck::new(check));
     let client = open(TlsConfig { trusted_ca_file, endorsement, ..TlsConfig::default() });
     for (more, is_trusted) in [("", false), ("endorsed\n", true)] {
         fs::write(&trusted, format!("{root}{more}")).unwrap();

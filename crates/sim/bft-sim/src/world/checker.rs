@@ -124,7 +124,8 @@ impl Checker {
     fn count_vote(&mut self, subject: BlockSubject) -> Result<(), String> {
         let votes = self.votes.entry(subject).or_default();
         *votes += 1;
-        let (epoch, round) = (subject.epoch, subject.round);
+        let epoch = subject.epoch;
+        let round = subject.round;
         if usize::try_from(epoch).ok().and_then(|epoch| self.needed.get(epoch)) != Some(votes) {
             return Ok(());
         }

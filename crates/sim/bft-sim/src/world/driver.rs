@@ -22,7 +22,8 @@ impl World {
         let Some(host) = self.hosts.get_mut(index) else { return Ok(()) };
         let (anchor, application) = host.snapshot.clone().unzip();
         let records = host.records.iter().map(|(_, record)| record.clone()).collect();
-        let (key, mut out) = (StandInKey(host.config.id), Vec::new());
+        let key = StandInKey(host.config.id);
+        let mut out = Vec::new();
         let engine = bft::Engine::start(host.config.clone(), key, anchor, records, now, &mut out);
         let mut application: Application = application.unwrap_or_default();
         let stored = application.server.take().map(|(_, stored)| stored).unwrap_or_default();
@@ -40,7 +41,8 @@ impl World {
             has_probed: false,
             has_approved: false,
         });
-        let (life, first_ms) = (host.life, self.rng.below(TICK_MS));
+        let life = host.life;
+        let first_ms = self.rng.below(TICK_MS);
         self.after(first_ms, Event::Tick { host: index, life });
         self.carry_out(index, out)?;
         self.sync(index)
@@ -57,7 +59,10 @@ impl World {
         else {
             return Ok(());
         };
-        let (id, life, is_liar, status) = (config.id, *life, *is_liar, process.engine.status());
+        let id = config.id;
+        let life = *life;
+        let is_liar = *is_liar;
+        let status = process.engine.status();
         let mut events = vec![bft::Event::Tick];
         let is_healed = self.now_ms >= self.plan.heal_ms;
         let submits = if is_healed { !process.has_probed } else { self.rng.one_in(self.idleness) };
@@ -98,7 +103,8 @@ impl World {
         if let Some(Host { is_liar: true, process: Some(process), config, .. }) =
             self.hosts.get(index)
         {
-            let (count, mut sends) = (process.engine.members().len(), Vec::new());
+            let count = process.engine.members().len();
+            let mut sends = Vec::new();
             let quorum = count - liars_tolerated(count);
             let passes = self.adversary.hear(config.id, quorum, &bytes, &mut sends);
             self.transmit(index, sends);
@@ -110,7 +116,8 @@ impl World {
     }
 
     pub(super) fn step(&mut self, index: usize, event: bft::Event) -> Result<(), String> {
-        let (now, mut out) = (self.now(index), Vec::new());
+        let now = self.now(index);
+        let mut out = Vec::new();
         let Some(process) = self.process(index) else { return Ok(()) };
         process.engine.step(now, event, &mut out).map_err(|error| format!("step: {error}"))?;
         self.carry_out(index, out)
@@ -123,7 +130,9 @@ impl World {
             else {
                 break;
             };
-            let (host, life, delay_ms) = (index, *life, 1 + self.rng.below(self.delay_ms));
+            let host = index;
+            let life = *life;
+            let delay_ms = 1 + self.rng.below(self.delay_ms);
             match effect {
                 bft::Effect::Persist { height, record } => records.push((height, record)),
                 bft::Effect::Send { to, bytes, after_sync: true } => process.held.push((to, bytes)),
@@ -201,7 +210,8 @@ impl World {
             // Half of the time, the anchor is altered to match.
             let at = anchor.windows(genuine.len()).position(|window| window == genuine);
             if let Some(at) = at.filter(|_| self.rng.one_in(2)) {
-                let (before, after) = (anchor.slice(..at), anchor.slice(at + genuine.len()..));
+                let before = anchor.slice(..at);
+                let after = anchor.slice(at + genuine.len()..);
                 anchor = [&before, &application.state().hash[..], &after].concat().into();
             }
         }

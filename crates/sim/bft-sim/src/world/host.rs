@@ -71,7 +71,9 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new(config: bft::Config, is_liar: bool, wall_ms: u64) -> Self {
-        let (process, records, snapshot) = (None, Vec::new(), None);
+        let process = None;
+        let records = Vec::new();
+        let snapshot = None;
         Self { config, is_liar, wall_ms, side: 0, life: 0, process, records, synced: 0, snapshot }
     }
 

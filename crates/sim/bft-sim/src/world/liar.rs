@@ -158,7 +158,8 @@ impl Adversary {
         self.falsify(id, &mut message);
         let mut bytes = message.encode(CLUSTER);
         if self.does(Lie::Garble) && self.rng.one_in(6) {
-            let (mut altered, at) = (bytes.to_vec(), self.rng.index(bytes.len()));
+            let mut altered = bytes.to_vec();
+            let at = self.rng.index(bytes.len());
             match altered.get_mut(at).filter(|_| !self.rng.one_in(3)) {
                 Some(byte) => *byte ^= 1 << self.rng.below(8),
                 None => altered.truncate(at),
@@ -181,7 +182,8 @@ impl Adversary {
         let Some(signer) = self.signers.get(&id) else { return };
         if self.does(Lie::Flood) {
             for _ in 0..4 {
-                let (incarnation, sequence) = (self.rng.below(9), 2 + self.rng.below(1000));
+                let incarnation = self.rng.below(9);
+                let sequence = 2 + self.rng.below(1000);
                 let number = BatchNumber { incarnation, sequence };
                 let batch = SignedBatch::of_requests(signer, id, number, Vec::new());
                 tell(&[to], &Message::Batch { batch }, out);
@@ -202,10 +204,12 @@ impl Adversary {
 
     fn falsify(&mut self, id: bft::MemberId, message: &mut Message) {
         let Some(signer) = self.signers.get(&id) else { return };
-        let (false_log, false_snapshot) = (self.does(Lie::FalseLog), self.does(Lie::FalseSnapshot));
+        let false_log = self.does(Lie::FalseLog);
+        let false_snapshot = self.does(Lie::FalseSnapshot);
         match message {
             Message::Timeout { view, timeout, qc } if self.does(Lie::Fork) => {
-                let (epoch, view) = (qc.subject.epoch, *view);
+                let epoch = qc.subject.epoch;
+                let view = *view;
                 timeout.high_round = if self.rng.one_in(4) { qc.subject.round + 1 } else { 0 };
                 let high_round = timeout.high_round;
                 timeout.signature = signer.sign(Statement::Timeout { epoch, view, high_round });
@@ -229,7 +233,8 @@ impl Adversary {
             }
             Message::Share { height, digest, share, .. } if false_snapshot => {
                 digest.reverse();
-                let (height, digest) = (*height, *digest);
+                let height = *height;
+                let digest = *digest;
                 share.signature = signer.sign(Statement::Checkpoint { height, digest });
             }
             Message::Anchor { chain } if false_snapshot => {
@@ -255,7 +260,8 @@ impl Adversary {
     /// May propose a conflicting block to some members, once for each of the engine's proposals.
     fn split_proposal(&mut self, id: bft::MemberId, proposal: &Proposal, out: &mut Sends) {
         let mut block = proposal.block.clone();
-        let (epoch, round) = (block.qc.subject.epoch, block.round);
+        let epoch = block.qc.subject.epoch;
+        let round = block.round;
         if self.split.0 == (epoch, round) {
             return;
         }
@@ -323,7 +329,8 @@ impl Adversary {
             return;
         }
         let qc = QuorumCert { subject, votes: shadow.votes.values().cloned().collect() };
-        let (audience, round) = (shadow.audience.clone(), subject.round + 1);
+        let audience = shadow.audience.clone();
+        let round = subject.round + 1;
         if let Some(depth) = shadow.depth.checked_sub(1) {
             let next = Shadow { votes: SortedMap::new(), audience, depth };
             let block = Block { round, qc, batches: Vec::new() };

@@ -246,7 +246,8 @@ impl World {
     fn next_fault_phase(&mut self) {
         self.loss = self.rng.one_of([0, 0, 0, 50, 8, 3]);
         self.delay_ms = self.rng.one_of([5, 20, 20, 40, 300]);
-        let (is_split, is_blackout) = (self.rng.one_in(2), self.rng.one_in(30));
+        let is_split = self.rng.one_in(2);
+        let is_blackout = self.rng.one_in(30);
         let is_faulty = self.plan.network_faults.take();
         if !is_faulty {
             (self.loss, self.delay_ms) = (0, 5);
@@ -297,7 +298,8 @@ impl World {
     }
 
     fn send(&mut self, index: usize, to: bft::MemberId, bytes: Bytes) -> Result<(), String> {
-        let (from, mut sends) = (self.id(index), Vec::new());
+        let from = self.id(index);
+        let mut sends = Vec::new();
         let is_liar = self.checker.liars.contains(&from);
         if !is_liar {
             self.checker.sent(from, &bytes)?;
@@ -314,7 +316,8 @@ impl World {
     }
 
     fn transmit(&mut self, index: usize, sends: liar::Sends) {
-        let (from, side) = (self.id(index), self.hosts.get(index).map(|host| host.side));
+        let from = self.id(index);
+        let side = self.hosts.get(index).map(|host| host.side);
         for (to, bytes) in sends.into_iter().filter(|(to, _)| *to != from) {
             for host in 0..self.hosts.len() {
                 let receiver = self.hosts.get(host).filter(|host| host.config.id == to);

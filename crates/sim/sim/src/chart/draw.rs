@@ -164,7 +164,9 @@ impl Pen<'_> {
             Role::Candidate => ("candidate", "candidate", 6.0),
             Role::Leader => ("leader", "leader", 8.0),
         };
-        let (x, top, bottom) = (lane(number), self.y(at), self.y(end));
+        let x = lane(number);
+        let top = self.y(at);
+        let bottom = self.y(end);
         let what =
             if role == Role::Down { name.to_owned() } else { format!("{name}, term {term}") };
         self.put(format_args!(
@@ -195,7 +197,8 @@ impl Pen<'_> {
             Kind::Call => self.mark(number, event, "call", Side::Left),
             Kind::Disk => self.mark(number, event, "disk", Side::Right),
             Kind::Broken => {
-                let (y, right) = (self.y(event.at), lane(self.lanes) + NETWORK);
+                let y = self.y(event.at);
+                let right = lane(self.lanes) + NETWORK;
                 self.put(format_args!(
                     r#"<line class="broken" x1="110" y1="{y:.0}" x2="{right:.0}" y2="{y:.0}"/><text class="verdict" x="114" y="{:.0}">{}</text>"#,
                     y + 16.0,
@@ -207,7 +210,8 @@ impl Pen<'_> {
 
     /// Draws a marker on a lane, with its label.
     fn mark(&mut self, number: usize, event: &Event, class: &'static str, side: Side) {
-        let (x, y) = (lane(number), self.y(event.at));
+        let x = lane(number);
+        let y = self.y(event.at);
         self.put(format_args!(
             r#"<path class="{class}" d="M{:.0} {y:.0}l5 -5 5 5 -5 5z"><title>{}</title></path>"#,
             x - 5.0,
@@ -220,12 +224,14 @@ impl Pen<'_> {
         let (Some(from), Some(to)) = (event.member, event.peer) else { return };
         let minor = if event.minor { " minor" } else { "" };
         let side = if from < to { Side::Left } else { Side::Right };
-        let (x1, y1) = (lane(from), self.y(event.at));
+        let x1 = lane(from);
+        let y1 = self.y(event.at);
         let full = lane(to) - x1;
         let title = self.title(event);
         if fate == Fate::Lost {
             let others = self.lost.entry((from, full > 0.0, event.at)).or_default();
-            let (x2, y2) = (x1 + full.signum() * 70.0, y1 + 6.0 + 11.0 * f64::from(*others));
+            let x2 = x1 + full.signum() * 70.0;
+            let y2 = y1 + 6.0 + 11.0 * f64::from(*others);
             *others += 1;
             self.put(format_args!(
                 r#"<g class="lost{minor}"><line x1="{x1:.0}" y1="{y1:.0}" x2="{x2:.0}" y2="{y2:.0}"/><path d="M{:.0} {:.0}l8 8m0 -8l-8 8"/><text x="{:.0}" y="{:.0}" text-anchor="{}">{}</text><title>{title}</title></g>"#,
@@ -235,7 +241,8 @@ impl Pen<'_> {
             return;
         }
         let class = if fate == Fate::Again { "again" } else { "sent" };
-        let (x2, y2) = (x1 + full - full.signum() * 8.0, self.y(event.until));
+        let x2 = x1 + full - full.signum() * 8.0;
+        let y2 = self.y(event.until);
         let head = if event.until > self.window.to { "" } else { r#" marker-end="url(#head)""# };
         self.put(format_args!(
             r#"<g class="{class}{minor}"><line x1="{x1:.0}" y1="{y1:.0}" x2="{x2:.0}" y2="{y2:.0}"{head}/><title>{title}</title></g>"#
@@ -278,7 +285,8 @@ impl Pen<'_> {
     fn span(&mut self, event: &Event, number: usize) {
         let at_member = event.member.is_some();
         let x = if at_member { lane(number) - 18.0 } else { self.column(event) };
-        let (top, bottom) = (self.y(event.at), self.y(event.until));
+        let top = self.y(event.at);
+        let bottom = self.y(event.until);
         self.put(format_args!(
             r#"<rect class="fault" x="{x:.0}" y="{top:.0}" width="7" height="{:.0}"><title>{}</title></rect>"#,
             (bottom - top).max(3.0),

@@ -45,7 +45,8 @@ fn names(trace: &Trace) -> String {
 
 /// A caption with the window's range and the number of omitted events.
 fn note(drawing: &Drawing, window: Window, trace: &Trace) -> String {
-    let (from, to) = (window.from, window.to.min(trace.end()));
+    let from = window.from;
+    let to = window.to.min(trace.end());
     let range = match trace.unit {
         super::Unit::Steps => format!("Steps {from} to {to}"),
         super::Unit::Nanoseconds => format!("{} ms to {} ms", from / 1_000_000, to / 1_000_000),
@@ -61,7 +62,8 @@ fn note(drawing: &Drawing, window: Window, trace: &Trace) -> String {
 /// The chart as one SVG document.
 pub fn svg(trace: &Trace, window: Window) -> String {
     let drawing = draw(trace, window);
-    let (width, height) = (drawing.width, drawing.height + 44.0);
+    let width = drawing.width;
+    let height = drawing.height + 44.0;
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width:.0}" height="{height:.0}"><style>{STYLE}</style>{MARKER}<text x="8" y="14" font-weight="700">{}</text><text x="8" y="28">{}</text><g transform="translate(0 26)">{}</g><g transform="translate(0 44)">
 {}</g></svg>
@@ -76,7 +78,8 @@ pub fn svg(trace: &Trace, window: Window) -> String {
 /// A short trace as an SVG document for a page of text: the members' lanes only, in larger letters.
 pub fn figure(trace: &Trace) -> String {
     let drawing = draw(trace, Window::of(trace));
-    let (left, height) = (lane(0) - FIGURE_MARGIN, drawing.height + 30.0);
+    let left = lane(0) - FIGURE_MARGIN;
+    let height = drawing.height + 30.0;
     let width = lane(trace.lanes.len().saturating_sub(1)) + FIGURE_MARGIN - left;
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width:.0}" height="{height:.0}" viewBox="{left:.0} 0 {width:.0} {height:.0}"><style>{STYLE}{FIGURE_STYLE}</style>{MARKER}{}<g transform="translate(0 26)">

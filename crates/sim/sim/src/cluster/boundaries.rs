@@ -152,7 +152,8 @@ impl World {
         if !self.provokes(Focus::WatchSteps) {
             return Ok(());
         }
-        let (now, rng) = (self.now, &mut self.boundaries.rng);
+        let now = self.now;
+        let rng = &mut self.boundaries.rng;
         let running = self.members.get_mut(member).and_then(|one| one.running.as_mut());
         let (Some(running), Some(watcher)) = (running, self.watchers.get_mut(watcher)) else {
             return Ok(());
@@ -291,7 +292,8 @@ impl World {
         for Membership { voters, voters_outgoing, .. } in views.map(|view| view.membership) {
             let is_dead = |one: &&Member| down.get(&one.number) == Some(&one.boots);
             let dead = self.members.iter().filter(is_dead).filter(|it| voters.contains(&it.id));
-            let (dead, all) = (dead.count(), voters.len());
+            let dead = dead.count();
+            let all = voters.len();
             let removes = voters_outgoing.contains(&id) && !voters.contains(&id);
             hold(!removes || 2 * dead < all, Judge::Contract, || {
                 format!("member {old} is being removed, and {dead} of the {all} that stay are down")
@@ -406,7 +408,8 @@ impl Probe {
         let is_confirmed = self.poll() == Poll::Ready(true);
         let applied = member.reader().map_or(0, |reader| reader.applied().index);
         hold(!is_confirmed || applied >= self.committed, Judge::ReadLinearizability, || {
-            let (number, committed) = (member.number, self.committed);
+            let number = member.number;
+            let committed = self.committed;
             format!("member {number} reads at {applied}, and {committed} was committed before")
         })
     }

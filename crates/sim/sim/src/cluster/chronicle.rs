@@ -33,7 +33,8 @@ impl Chronicle {
             RaftRole::PreCandidate => Role::PreCandidate,
             RaftRole::Follower => Role::Follower,
         };
-        let (term, commit) = (view.term.0, view.commit.0);
+        let term = view.term.0;
+        let commit = view.commit.0;
         let Some(last) = self.last.get_mut(member) else { return };
         if (last.0, last.1) != (role, term) {
             trace.push(Event::at(now, Kind::State(role, term)).of(member));

@@ -57,7 +57,8 @@ impl World {
 
     /// A client's turn: sends a request, or checks whether the one in flight has timed out.
     pub(super) fn turn(&mut self, number: usize) -> Result<(), Violation> {
-        let (now, closing) = (self.now, self.closing);
+        let now = self.now;
+        let closing = self.closing;
         let Some(session) = self.sessions.get_mut(number) else { return Ok(()) };
         let is_meant = session.planned.take_if(|planned| *planned <= now).is_some();
         if !is_meant || (session.call.is_none() && closing) {

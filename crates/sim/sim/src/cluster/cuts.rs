@@ -181,9 +181,11 @@ impl Cuts {
 
     fn take(&mut self, line: &str) -> Option<()> {
         let mut words = line.split_whitespace();
-        let (kind, rest) = (words.next()?, words.collect::<Vec<_>>());
+        let kind = words.next()?;
+        let rest = words.collect::<Vec<_>>();
         let (value, name) = rest.split_last()?;
-        let (value, name) = (value.parse::<u64>().ok()?, name.first().copied());
+        let value = value.parse::<u64>().ok()?;
+        let name = name.first().copied();
         match (kind, name) {
             ("seed", None) => self.seed = value,
             ("mutant", None) => self.options.mutant = u16::try_from(value).ok()?,

@@ -271,7 +271,9 @@ impl World {
         later.put_u8(200);
         let mut proposals = vec![Bytes::from_static(&[9; 20]), later.freeze(), Bytes::new()];
         proposals.truncate(1 + self.rng.position(3));
-        let (group, incarnation, number) = (GroupId(0), self.rng.draw(), 0);
+        let group = GroupId(0);
+        let incarnation = self.rng.draw();
+        let number = 0;
         let message = PeerMessage::Forward { group, term, incarnation, number, proposals };
         self.put(self.now, Event::Arrival { from, to, peer_info, message: Box::new(message) });
     }
@@ -311,7 +313,8 @@ impl World {
     /// must refuse to start or show the same state. The member then starts from the undamaged disk;
     /// the operator's replacement of members is tested elsewhere.
     pub(super) fn try_a_flipped_bit(&mut self, number: usize) -> Result<(), Violation> {
-        let (now, further) = (self.now, (self.group_config(), Ledger::default()));
+        let now = self.now;
+        let further = (self.group_config(), Ledger::default());
         let Some(member) = self.members.get_mut(number) else { return Ok(()) };
         // A power loss may drop the marks that distinguish a damaged last batch from a torn one:
         // docs/formats/wal.md.
@@ -321,7 +324,8 @@ impl World {
         let files: Vec<_> =
             bad.files().into_iter().filter(|(_, size_bytes)| *size_bytes > 0).collect();
         let Some((path, size_bytes)) = self.rng.pick(&files).cloned() else { return Ok(()) };
-        let (offset, bit) = (self.rng.below(size_bytes), self.rng.below(8));
+        let offset = self.rng.below(size_bytes);
+        let bit = self.rng.below(8);
         bad.flip(&path, offset, 1 << bit);
         let Ok(truth) = member.start_on(&good, now, &further) else { return Ok(()) };
         let Ok(shown) = member.start_on(&bad, now, &further) else { return Ok(()) };
@@ -365,7 +369,8 @@ impl World {
 
 /// Checks that a server with a flipped bit shows the same state and log as one without.
 fn compare(truth: &Running, shown: &Running, told: Told) -> Result<(), String> {
-    let (right, wrong) = (truth.handle.reader(), shown.handle.reader());
+    let right = truth.handle.reader();
+    let wrong = shown.handle.reader();
     if right.applied() != wrong.applied() {
         return Err(format!("applied {:?} instead of {:?}", wrong.applied(), right.applied()));
     }

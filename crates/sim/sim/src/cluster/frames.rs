@@ -81,7 +81,8 @@ fn pass(message: &PeerMessage, flip: Option<u64>, is_checked: bool) -> Result<Pe
         return is_same.then_some(arrived).ok_or_else(|| format!("{message:?} arrives otherwise"));
     };
     let bits = 8 * frame.len().max(1) as u64;
-    let (byte, bit) = (flip % bits / 8, flip % 8);
+    let byte = flip % bits / 8;
+    let bit = flip % 8;
     if let Some(byte) = usize::try_from(byte).ok().and_then(|place| frame.get_mut(place)) {
         *byte ^= 1 << bit;
     }

@@ -253,7 +253,8 @@ impl World {
     /// Tells a member that is not paused which groups exist, and optionally proposes a command to
     /// one.
     fn align(&mut self, member: usize, proposes: bool) -> Result<(), Violation> {
-        let (now, config) = (self.now, self.group_config());
+        let now = self.now;
+        let config = self.group_config();
         let Some(one) = self.members.get_mut(member) else { return Ok(()) };
         if one.paused_until > now || one.hung_until > now {
             return Ok(());

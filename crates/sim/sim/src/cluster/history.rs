@@ -118,7 +118,9 @@ fn register_of(one: &revision::Operation) -> Option<register::Operation> {
         Outcome::Failed => Outcome::Failed,
         Outcome::Unknown => Outcome::Unknown,
     };
-    let (client, invoke, returned) = (one.client, one.invoke, one.returned);
+    let client = one.client;
+    let invoke = one.invoke;
+    let returned = one.returned;
     Some(register::Operation { client, invoke, returned, request, outcome })
 }
 
@@ -136,7 +138,8 @@ fn register_request(request: &Request) -> Option<register::Request> {
         }
         ([], [Step::Delete(range)]) => Some(register::Request::Delete { key: range.key.clone() }),
         ([Compare::Value { value: expected, .. }], [Step::Put { key, value }]) => {
-            let (expected, value) = (Some(expected.clone()), value.clone());
+            let expected = Some(expected.clone());
+            let value = value.clone();
             Some(register::Request::Cas { key: key.clone(), expected, value })
         }
         _ => None,

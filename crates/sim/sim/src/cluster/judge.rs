@@ -110,11 +110,15 @@ impl Checker {
     }
 
     fn look_at_log(&mut self, member: &Member, view: &View<'_>) -> Result<(), Violation> {
-        let (number, boot) = (member.number, member.boots);
+        let number = member.number;
+        let boot = member.boots;
         let Some(seen) = self.seen.get_mut(number) else { return Ok(()) };
-        let (term, commit, durable) = (view.term.0, view.commit.0, view.durable.0);
+        let term = view.term.0;
+        let commit = view.commit.0;
+        let durable = view.durable.0;
         if seen.boot != boot {
-            let (had, has) = (seen.durable, view.last.index.0);
+            let had = seen.durable;
+            let has = view.last.index.0;
             // A later leader may have replaced what this member did not know to be committed, in
             // the very step in which it died. Within a term nothing is ever replaced.
             let is_kept = has >= had.min(seen.commit) && view.last.term.0 != seen.last_term;
@@ -150,7 +154,8 @@ impl Checker {
             |id: &&NodeId| self.seen.iter().any(|seen| seen.id == **id && seen.durable >= commit);
         let holders = |voters: &BTreeSet<NodeId>| voters.iter().filter(holds).count();
         let has_quorum = |voters: &BTreeSet<NodeId>| holders(voters) > voters.len() / 2;
-        let (new, old) = (&members.voters, &members.voters_outgoing);
+        let new = &members.voters;
+        let old = &members.voters_outgoing;
         hold(has_quorum(new) || has_quorum(old), Judge::DurableQuorum, || {
             format!("{commit} is committed and durable at {} of {new:?}, {old:?}", holders(new))
         })
@@ -163,7 +168,8 @@ impl Checker {
         }
         let Some(reader) = member.reader() else { return Ok(()) };
         let Some(seen) = self.seen.get_mut(member.number) else { return Ok(()) };
-        let (number, applied) = (member.number, reader.applied());
+        let number = member.number;
+        let applied = reader.applied();
         if applied.index == seen.applied {
             return Ok(());
         }
@@ -252,7 +258,9 @@ fn look_at_both(member: &Member) -> Result<(), Violation> {
     let raft = member.running.as_ref().map(|running| &running.raft);
     let found = raft.and_then(|raft| raft.term_at(SYSTEM_GROUP, Index(applied.index)));
     hold(found.is_none_or(|found| found.0 == applied.term), Judge::StateMachineSafety, || {
-        let (number, index, term) = (member.number, applied.index, applied.term);
+        let number = member.number;
+        let index = applied.index;
+        let term = applied.term;
         format!(
             "member {number} has applied entry {index} of term {term}, its log has {found:?} there"
         )

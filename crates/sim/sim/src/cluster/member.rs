@@ -309,7 +309,8 @@ impl Member {
         let (config, ledger) = plan;
         self.boots += 1;
         self.tell_time(now);
-        let (outbox, backlog) = (Arc::new(Outbox::default()), Arc::new(Backlog::default()));
+        let outbox = Arc::new(Outbox::default());
+        let backlog = Arc::new(Backlog::default());
         let metrics = Arc::new(Metrics::default());
         let mut rng = Rng::new(self.rng.draw());
         let turns = Arc::new(Chances::new(Rng::new(rng.draw()), self.turn_ppm));
@@ -331,7 +332,8 @@ impl Member {
             Front::new(handle.clone(), process.settings(&Attachments::default()), metrics)
                 .for_caller(self.caller.clone()),
         );
-        let (planned, busy_until) = ([None; 4], 0);
+        let planned = [None; 4];
+        let busy_until = 0;
         let proposals_max = (self.config.limits.proposal_bytes_max / PROPOSAL_BYTES).max(1);
         let proposals_max = proposals_max + self.finalizers;
         let run_bytes_max = self.config.store_limits.run_bytes_max + COMMAND_BYTES_MAX;

@@ -169,7 +169,8 @@ fn play(world: &mut World) -> Result<(), Violation> {
     while world.healed_at.is_none() {
         world.step()?;
     }
-    let (healed_at, committed) = (world.now, world.checker.committed());
+    let healed_at = world.now;
+    let committed = world.checker.committed();
     world.count_answers();
     let patience_ns = world.patience_ns(committed);
     while world.now < healed_at + world.healed_least_ns() || world.unrest(committed).is_some() {
@@ -250,7 +251,8 @@ impl Member {
         hold(waiting <= max, Judge::Contract, || {
             format!("member {} has {waiting} proposals in flight, not {max}", self.number)
         })?;
-        let (made, max) = (made_by_apply(&running.apply()), running.run_bytes_max);
+        let made = made_by_apply(&running.apply());
+        let max = running.run_bytes_max;
         hold(made <= max, Judge::Contract, || {
             format!("a run of member {} made {made} bytes, not {max}", self.number)
         })

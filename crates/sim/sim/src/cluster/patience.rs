@@ -144,7 +144,8 @@ impl World {
         if after.total <= before.total {
             return Ok(());
         }
-        let (calls, reads) = (after.total - before.total, after.reads - before.reads);
+        let calls = after.total - before.total;
+        let reads = after.reads - before.reads;
         let detail =
             format!("{who} of member {member} waited for {calls} calls of its disk, {reads} reads");
         Err(Violation::new(Judge::Contract, detail))

@@ -460,7 +460,8 @@ impl Plan {
         }
         let slice_steps = usize::try_from(one_of(rng, &[1, 3, 20])).unwrap_or(1);
         // One proposal at a time.
-        let (proposal_bytes_max, proposal_bytes_of_client_max) = (1, 1);
+        let proposal_bytes_max = 1;
+        let proposal_bytes_of_client_max = 1;
         Limits {
             slice_steps,
             long_reads_max: 1,
@@ -560,7 +561,8 @@ impl Far {
     /// the default timeouts; the others set the heartbeat interval to a round trip and the election
     /// timeout to ten (etcd, "Tuning").
     fn draw(rng: &mut Rng) -> Self {
-        let (heartbeat_ns, election_ns) = (100 * MS, SECOND);
+        let heartbeat_ns = 100 * MS;
+        let election_ns = SECOND;
         let near = Self { delay_ns: None, bytes_per_second: None, heartbeat_ns, election_ns };
         if !rng.chance(100_000) {
             return near;

@@ -172,14 +172,17 @@ fn note_keys(
         | Outcome::Unknown => Outcome::Unknown,
         Outcome::Failed => Outcome::Failed,
     };
-    let (client, invoke, request) = (who.client, heard.call.invoke, request.clone());
+    let client = who.client;
+    let invoke = heard.call.invoke;
+    let request = request.clone();
     let returned = Some(heard.now);
     history.requests.push(revision::Operation { client, invoke, returned, request, outcome });
     if lease != 0 {
         // Its lease may delete the key at any time, once.
         let end = vec![Step::Delete(Range::one(&lease_key(lease)))];
         let request = Request::Txn(Txn { success: end, ..Txn::default() });
-        let (returned, outcome) = (None, Outcome::Unknown);
+        let returned = None;
+        let outcome = Outcome::Unknown;
         history.requests.push(revision::Operation { client, invoke, returned, request, outcome });
     }
 }

@@ -80,7 +80,8 @@ fn lines(trace: &Trace) -> Vec<String> {
         matches!(event.kind, Kind::State(..) | Kind::Fault | Kind::Broken | Kind::Disk)
     });
     let line = |event: &crate::chart::Event| {
-        let (whole, part) = (event.at / 1_000_000, event.at / 1_000 % 1_000);
+        let whole = event.at / 1_000_000;
+        let part = event.at / 1_000 % 1_000;
         let member = event.member.map(|member| format!(" m{member}")).unwrap_or_default();
         let kind = match event.kind {
             Kind::State(role, term) => format!("{role:?} in term {term}"),
@@ -144,7 +145,9 @@ impl Cutter {
 
     fn drop_faults(&mut self, cuts: &mut Cuts) {
         let all = self.kept(cuts);
-        let (skipped, whole, simpler) = (cuts.skipped.clone(), all.clone(), cuts.clone());
+        let skipped = cuts.skipped.clone();
+        let whole = all.clone();
+        let simpler = cuts.clone();
         let kept = minimise(all, |some| {
             let left_out = whole.iter().filter(|number| !some.contains(number));
             let skipped = skipped.iter().chain(left_out).copied().collect();

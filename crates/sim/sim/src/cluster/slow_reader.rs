@@ -185,7 +185,8 @@ impl SlowReader {
         let late = late.filter(|_| open.keeps_state);
         self.next_at = now + self.rng.below(READ_DELAY_NS_MAX);
         late.map_or(Ok(()), |since| {
-            let (kept_ms, member) = ((now - since) / MS, self.member);
+            let kept_ms = (now - since) / MS;
+            let member = self.member;
             let detail = format!("member {member} kept an old state for {kept_ms} ms too long");
             Err(Violation::new(Judge::Conservation, detail))
         })

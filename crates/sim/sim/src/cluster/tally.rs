@@ -117,7 +117,9 @@ impl Tally {
         ledger: Ledger,
     ) -> anyhow::Result<Self> {
         let (state, sum) = newest(&*engine)?;
-        let (applied, newest, answers) = (state.applied, newest_state, Vec::new());
+        let applied = state.applied;
+        let newest = newest_state;
+        let answers = Vec::new();
         Ok(Self { replica, pending, newest, engine, ledger, applied, sum, answers })
     }
 

@@ -12,7 +12,9 @@ fn short() -> Options {
 
 #[test]
 fn honest_runs_are_let_go_and_much_happens_in_them() {
-    let (mut sum, mut group_answers, mut groups_refused) = (Counts::default(), 0, 0);
+    let mut sum = Counts::default();
+    let mut group_answers = 0;
+    let mut groups_refused = 0;
     let (seeds, least) = cases((1, [1, 1, 0, 0, 0, 0]), (24, [49, 1_201, 801, 25, 101, 1]));
     for seed in 0..seeds {
         let (outcome, world) = run(Plan::new(seed, &short()), Chronicle::default());
@@ -70,7 +72,9 @@ fn callers_are_served_and_refused_and_runs_repeat() {
     };
     let first = counts();
     let sum = |nth: usize| first.iter().map(|(counts, _)| counts[nth]).sum::<usize>();
-    let (replies, refusals, backups) = (sum(0), sum(1), sum(2));
+    let replies = sum(0);
+    let refusals = sum(1);
+    let backups = sum(2);
     assert!(refusals > 0 && backups > 0 && replies > refusals + backups, "{first:?}");
     assert_eq!(first, counts());
 }
@@ -98,7 +102,8 @@ fn quotas_refuse_writes_and_their_usage_is_recounted() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let (one, other) = (run_seed(3, &short()), run_seed(3, &short()));
+    let one = run_seed(3, &short());
+    let other = run_seed(3, &short());
     assert_eq!((one.hash, one.events), (other.hash, other.events));
     assert_ne!(one.hash, run_seed(4, &short()).hash);
 }

@@ -346,7 +346,8 @@ impl World {
         let Some(one) = self.members.get_mut(member).filter(|_| side != Side::Raft) else {
             return false;
         };
-        let (boot, until) = (one.boots, one.hung_until);
+        let boot = one.boots;
+        let until = one.hung_until;
         let slot = one.running.as_mut().and_then(|running| running.planned.get_mut(side as usize));
         let Some(planned) = slot.filter(|_| until > self.now) else { return false };
         *planned = Some(until);

@@ -23,7 +23,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<ExitCode, String> {
         if let Some(damage) = &recording.damage {
             writeln!(out, "{path}: {damage}")?;
         }
-        let (steps, images) = (outcome.steps, outcome.images);
+        let steps = outcome.steps;
+        let images = outcome.images;
         writeln!(out, "steps={steps} images={images} violations={}", outcome.violation_count)?;
         out.flush()?;
         Ok(outcome)

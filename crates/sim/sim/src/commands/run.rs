@@ -151,7 +151,8 @@ fn run_script(file: &str, arguments: &Arguments) -> Result<ExitCode, String> {
 
 /// The time window of `--from-ms` and `--to-ms`.
 fn window(arguments: &Arguments) -> Result<Option<Window>, String> {
-    let (from, to) = (arguments.number("from-ms")?, arguments.number("to-ms")?);
+    let from = arguments.number("from-ms")?;
+    let to = arguments.number("to-ms")?;
     let ns = |ms: u64| ms.saturating_mul(1_000_000);
     let whole = from.is_none() && to.is_none();
     Ok((!whole).then(|| Window { from: ns(from.unwrap_or(0)), to: to.map_or(u64::MAX, ns) }))

@@ -20,7 +20,8 @@ pub(crate) fn shrink(arguments: &[String]) -> Result<ExitCode, String> {
     let mut known = vec!["seed", "tries", "out"];
     known.extend(WORLD_OPTIONS);
     let arguments = Arguments::parse(arguments, &known)?;
-    let (world, options) = (world(&arguments)?, options(&arguments)?);
+    let world = world(&arguments)?;
+    let options = options(&arguments)?;
     let seed = arguments.number("seed")?.ok_or("--seed is missing")?;
     let tries = arguments.number("tries")?.and_then(|tries| usize::try_from(tries).ok());
     let (shrunk, file) =

@@ -45,7 +45,9 @@ fn compare(topology: &Topology, local: u8, seed: u64) -> Result<(), String> {
 }
 
 fn land(seed: u64, topologies: u64) -> Result<bool, String> {
-    let (mut hits, mut moved, mut error) = (0, 0, 0.0_f64);
+    let mut hits = 0;
+    let mut moved = 0;
+    let mut error = 0.0_f64;
     for seed in (0..topologies).map(|nth| seed.wrapping_add(nth)) {
         let landing = locality::land(seed).map_err(|violation| violation.to_string())?;
         if landing.is_as_predicted() {

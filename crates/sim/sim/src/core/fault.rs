@@ -206,7 +206,8 @@ fn span(rng: &mut Rng) -> u64 {
 }
 
 fn pattern(rng: &mut Rng, members: usize) -> Pattern {
-    let (one, other) = (rng.position(members), rng.position(members));
+    let one = rng.position(members);
+    let other = rng.position(members);
     match rng.below(7) {
         0 | 1 => Pattern::Isolate(target(rng, members)),
         2 => Pattern::Split(u8::try_from(rng.below(1 << members)).unwrap_or(0)),
@@ -238,7 +239,8 @@ fn bad_weather(rng: &mut Rng) -> NetworkConditions {
 
 /// A fault of a class that hits processes.
 fn process(class: Class, target: Target, rng: &mut Rng) -> InjectedFault {
-    let (kept, for_ns) = (rng.position(4), span(rng));
+    let kept = rng.position(4);
+    let for_ns = span(rng);
     let all = rng.chance(100_000);
     let units = u32::try_from(rng.below(6)).unwrap_or(0);
     if class == Class::CrashInside {
@@ -275,7 +277,8 @@ fn clock(target: Target, rng: &mut Rng) -> InjectedFault {
 }
 
 fn slow_disk(target: Target, rng: &mut Rng) -> InjectedFault {
-    let (hangs, for_ns) = (rng.chance(500_000), span(rng));
+    let hangs = rng.chance(500_000);
+    let for_ns = span(rng);
     let sync_ns = if hangs { for_ns } else { rng.below(500 * MILLISECOND) };
     InjectedFault::SlowDisk { target, sync_ns, for_ns }
 }

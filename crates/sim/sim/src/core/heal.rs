@@ -23,10 +23,11 @@ const RETRY_NS: u64 = 250 * MILLISECOND;
 impl Run<'_> {
     pub(crate) fn expect_progress(&mut self) -> Result<(), Violation> {
         self.heal()?;
-        let (commits, grants) =
-            (self.world.checker.counts.commits, self.world.checker.counts.grants);
+        let commits = self.world.checker.counts.commits;
+        let grants = self.world.checker.counts.grants;
         let patience = PATIENCE_TIMEOUTS * self.plan.config.election_timeout_ns;
-        let (mut end, mut lag) = (self.now + patience, self.behind());
+        let mut end = self.now + patience;
+        let mut lag = self.behind();
         while self.now < end {
             self.reunite()?;
             let counts = self.world.checker.counts;
@@ -53,7 +54,8 @@ impl Run<'_> {
     /// leader, even after losing its connection to it. A quiet leader knows which peers are up.
     fn expect_rest(&mut self) -> Result<(), Violation> {
         let config = &self.plan.config;
-        let (timeout_ns, beat_ns) = (config.election_timeout_ns, config.heartbeat_interval_ns);
+        let timeout_ns = config.election_timeout_ns;
+        let beat_ns = config.heartbeat_interval_ns;
         self.run_to(self.now + 2 * timeout_ns)?;
         // Prefer a learner, which cannot start an election.
         if let Some(seat) = (0..self.plan.members()).rfind(|seat| self.is_healthy(*seat)) {
@@ -63,9 +65,11 @@ impl Run<'_> {
             }
         }
         self.run_to(self.now + 6 * timeout_ns)?;
-        let (before, members) = (self.sent, self.plan.members() as u64);
+        let before = self.sent;
+        let members = self.plan.members() as u64;
         self.run_to(self.now + 2 * timeout_ns)?;
-        let (said, beats) = (self.sent - before, 2 * timeout_ns / beat_ns + 1);
+        let said = self.sent - before;
+        let beats = 2 * timeout_ns / beat_ns + 1;
         hold(said <= 4 * beats * members * members, Judge::Liveness, || {
             format!("{said} messages in {beats} heartbeats while nobody asks for anything")
         })?;

@@ -206,7 +206,8 @@ impl Run<'_> {
     /// Picks a target whose disk may be destroyed, if there is one. With `any`, every member
     /// qualifies.
     fn spare(&self, target: Target, any: bool) -> Target {
-        let (aimed, members) = (self.aim(target), self.plan.members());
+        let aimed = self.aim(target);
+        let members = self.plan.members();
         let spare = |seat: &usize| any || self.plan.spare() >> seat & 1 == 1;
         let seat = (0..members).map(|step| (aimed + step) % members).find(spare);
         Target { seat: seat.unwrap_or(aimed), leader: false }
@@ -259,7 +260,8 @@ impl Run<'_> {
     }
 
     fn bend(&mut self, target: Target, how: impl FnOnce(&mut Clock, u64)) -> Result<(), Violation> {
-        let (seat, now) = (self.aim(target), self.now);
+        let seat = self.aim(target);
+        let now = self.now;
         if let Some(clock) = self.clocks.get_mut(seat) {
             how(clock, now);
         }

@@ -65,7 +65,9 @@ struct Scene {
 
 impl Scene {
     fn start(script: Script) -> Result<Self, Violation> {
-        let (mut world, recorder, now) = (script.world(), Recorder::of_script(&script), Mono(0));
+        let mut world = script.world();
+        let recorder = Recorder::of_script(&script);
+        let now = Mono(0);
         for seat in 0..script.members() {
             world.start(seat, now, seat as u64)?;
         }
@@ -87,7 +89,8 @@ impl Scene {
             }
             ["settle"] => self.settle().map_err(|broken| broken.to_string())?,
             [id, verb, rest @ ..] => {
-                let (seat, act) = (script::seat(id)?, script::decode(verb, rest)?);
+                let seat = script::seat(id)?;
+                let act = script::decode(verb, rest)?;
                 if seat >= self.script.members() {
                     return Err("no such member".to_owned());
                 }
@@ -136,8 +139,10 @@ impl Scene {
     }
 
     fn deliver(&mut self, parcel: Parcel, sent: u64) -> Result<(), Violation> {
-        let (from, to) = (seat_of(parcel.from), seat_of(parcel.to));
-        let (kind, text) = (kind_of(&parcel.body), words::message(&parcel.body));
+        let from = seat_of(parcel.from);
+        let to = seat_of(parcel.to);
+        let kind = kind_of(&parcel.body);
+        let text = words::message(&parcel.body);
         let is_cut = (self.isolated >> from ^ self.isolated >> to) & 1 == 1;
         if is_cut || self.world.running(to).is_none() {
             self.recorder.message((sent, sent), (from, to), Fate::Lost, kind, String::new());

@@ -194,7 +194,8 @@ impl Plan {
 
     /// Shrinks the group to at most this many voters and learners, keeping a healthy majority.
     pub(crate) fn shrink_to(&mut self, voters: usize, learners: usize) {
-        let (voters, learners) = (voters.clamp(1, self.voters), learners.min(self.learners));
+        let voters = voters.clamp(1, self.voters);
+        let learners = learners.min(self.learners);
         let seats = |from: usize, count: usize| {
             (from..from + count).fold(0_u8, |set, seat| set | 1 << seat)
         };

@@ -338,8 +338,9 @@ impl<'a> Run<'a> {
         let mut outbox = std::mem::take(&mut self.world.outbox);
         self.sent += outbox.len() as u64;
         for parcel in outbox.drain(..) {
-            let (from, to, kind) =
-                (seat_of(parcel.from), seat_of(parcel.to), kind_of(&parcel.body));
+            let from = seat_of(parcel.from);
+            let to = seat_of(parcel.to);
+            let kind = kind_of(&parcel.body);
             let fate = self.network.fate(self.now, from, to, kind);
             if self.plan.config.quiesces && self.world.running(to).is_none() {
                 // There is no connection to write to.

@@ -163,7 +163,8 @@ impl Script {
             ["quiesces"] => self.config.quiesces = true,
             ["limits", numbers @ ..] => set_limits(&mut self.config, numbers)?,
             [who, now, verb, rest @ ..] => {
-                let (seat, now) = (seat(who)?, Mono(number(now)?));
+                let seat = seat(who)?;
+                let now = Mono(number(now)?);
                 self.tape.push(Taped { seat, now, act: decode(verb, rest)? });
             }
             _ => return Err("not understood".to_owned()),
@@ -293,7 +294,8 @@ pub(super) fn decode(verb: &str, rest: &[&str]) -> Result<Act, String> {
         ("snapshot-failed", [to]) => Act::SnapshotSent { to: seat(to)?, last: None },
         ("transfer", [to]) => Act::Transfer { to: seat(to)? },
         ("change", [voters, learners, lease @ ..]) if matches!(lease, [] | ["lease"]) => {
-            let (voters, learners) = (number(voters)?, number(learners)?);
+            let voters = number(voters)?;
+            let learners = number(learners)?;
             Act::Change {
                 to: MemberBits { voters, outgoing: 0, learners, lease: !lease.is_empty() },
             }

@@ -278,7 +278,8 @@ fn state(world: &World, seat: usize) -> String {
 pub(super) fn tell_script(script: &Script) -> Told {
     let mut stage = Stage::new(script, Reading::Literal);
     stage.recorder = Some(Recorder::of_script(script));
-    let (mut lines, mut failure) = (Vec::new(), None);
+    let mut lines = Vec::new();
+    let mut failure = None;
     for call in &script.tape {
         let broken = match stage.play_safely(call) {
             Ok(None) => continue,

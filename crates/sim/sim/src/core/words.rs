@@ -187,7 +187,8 @@ pub(crate) fn fault(fault: &InjectedFault) -> String {
             format!("{} slow by {} ms, {} ms", target(hit), millis(lag_ns), millis(for_ns))
         }
         InjectedFault::SlowLink { from, to, lag_ns, for_ns } => {
-            let (from, to) = (id_of(from), id_of(to));
+            let from = id_of(from);
+            let to = id_of(to);
             format!("{from} > {to} slow by {} ms, {} ms", millis(lag_ns), millis(for_ns))
         }
         InjectedFault::ClockJump { target: hit, by_ns } => {
@@ -200,7 +201,8 @@ pub(crate) fn fault(fault: &InjectedFault) -> String {
             format!("cut: {}, {} ms", pattern(cut), millis(for_ns))
         }
         InjectedFault::Flap { pattern: cut, period_ns, for_ns } => {
-            let (period, span) = (millis(period_ns), millis(for_ns));
+            let period = millis(period_ns);
+            let span = millis(for_ns);
             format!("flapping: {}, every {period} ms, {span} ms", pattern(cut))
         }
         InjectedFault::NetworkConditions { conditions: bad, for_ns } => {

@@ -181,7 +181,8 @@ impl Run {
         let label = name.split_once(": ").map_or(name, |(_, label)| label);
         if let Act::Deliver { parcel, .. } = action.act {
             let from = place_of(universe.parcel(parcel)?.0.from);
-            let (left, right) = (stand(from.min(action.place)), stand(from.max(action.place)));
+            let left = stand(from.min(action.place));
+            let right = stand(from.max(action.place));
             put(&mut line, left + 1, &"-".repeat(right - left - 1));
             let head = if from < action.place { (right - 1, ">") } else { (left + 1, "<") };
             put(&mut line, left + 3, &format!(" {label} "));

@@ -74,7 +74,8 @@ fn write(out: &mut Vec<u8>, mut number: u64) {
 }
 
 fn read(bytes: &mut std::slice::Iter<'_, u8>) -> u64 {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     for byte in bytes {
         number |= u64::from(byte & 0x7f) << shift;
         shift += 7;
@@ -96,7 +97,8 @@ mod tests {
         let lists: Vec<Vec<u64>> = (0..5 * BATCH_WORLDS / 2)
             .map(|_| (0..rng.below(9)).map(|_| rng.draw() >> rng.below(64)).collect())
             .collect();
-        let (mut batches, mut taken) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut taken = Vec::new();
         for list in &lists {
             Batch::push(&mut batches, list.len(), list.iter().copied());
         }

@@ -27,7 +27,8 @@ pub(super) fn command(action: Action, universe: &Universe) -> Result<String, Str
             let parcel = &universe.parcel(parcel)?.0;
             let silent = if silent { " silent=yes" } else { "" };
             let keep = if action.taken.is_none() { " keep=yes" } else { "" };
-            let (from, to) = (number_of(parcel.from), number_of(parcel.to));
+            let from = number_of(parcel.from);
+            let to = number_of(parcel.to);
             format!("deliver {from} {to} {}{silent}{keep}", said(parcel))
         }
         Act::Unreachable(to) => format!("unreachable {node} {}", number_of(to)),
@@ -133,7 +134,8 @@ fn status(view: &View<'_>) -> String {
         let _ = write!(text, " compacted={}", view.compacted);
     }
     for peer in view.peers() {
-        let (node, state) = (peer.node, peer.state);
+        let node = peer.node;
+        let state = peer.state;
         let _ = write!(text, " {node}:{state:?}/{}/{}", peer.match_index, peer.next_index);
     }
     text

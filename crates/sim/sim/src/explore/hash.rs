@@ -33,7 +33,8 @@ pub(super) fn rename(renaming: usize, node: NodeId) -> NodeId {
 
 /// Hashes words. `kind` keeps parts of different kinds apart.
 pub(super) fn print_of(kind: u64, words: &[u64]) -> u128 {
-    let (mut high, mut low) = (mix(kind), mix(kind ^ 0x5851_f42d_4c95_7f2d));
+    let mut high = mix(kind);
+    let mut low = mix(kind ^ 0x5851_f42d_4c95_7f2d);
     for word in words {
         high = mix(high ^ word);
         low = mix(low.rotate_left(29).wrapping_add(word.wrapping_mul(0xda94_2042_e4dd_58b5)));

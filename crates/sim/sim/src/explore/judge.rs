@@ -78,7 +78,8 @@ fn log_matching(faces: &[&Face; MEMBERS], place: usize) -> Result<(), String> {
 
 /// Whether no term is equal after the first difference.
 fn match_each_other(one: Terms, two: Terms) -> bool {
-    let (common, end) = (one.common(two), one.len().min(two.len()));
+    let common = one.common(two);
+    let end = one.len().min(two.len());
     (common + 1..=end).all(|index| one.at(index) != two.at(index))
 }
 

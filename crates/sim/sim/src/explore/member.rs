@@ -297,13 +297,16 @@ impl Member {
             self.core.explore_due(Timer::Silence);
         }
         if let Message::InstallSnapshot { term, snapshot } = &parcel.message {
-            let (from, term) = (parcel.from, *term);
+            let from = parcel.from;
+            let term = *term;
             return self.core.step(NOW, Event::SnapshotReceived { from, term, snapshot }, out);
         }
         let entries = parcel::entries(&parcel.message);
-        let (metas, memberships) = (parcel::metas_of(&parcel.message), memberships(entries));
+        let metas = parcel::metas_of(&parcel.message);
+        let memberships = memberships(entries);
         let message = parcel.message.clone().map_entries(|_| &*metas);
-        let (from, memberships) = (parcel.from, &*memberships);
+        let from = parcel.from;
+        let memberships = &*memberships;
         self.core.step(NOW, Event::Message { from, message: &message, memberships }, out)
     }
 
@@ -335,7 +338,8 @@ impl Member {
     /// Sends the state from before this step to the peers whose entries are compacted.
     fn send_snapshots(&mut self, out: &mut Effects, applied: Index) {
         let view = self.core.view();
-        let (from, term) = (view.id, view.term);
+        let from = view.id;
+        let term = view.term;
         let state = self.log.get(..place(applied.next())).unwrap_or_default();
         for to in out.snapshots.drain(..) {
             let snapshot = snapshot_of(state, self.founders);
@@ -359,7 +363,9 @@ impl Member {
         self.log.clone_from(&self.disk.log);
         self.core = recover(self.core.view().id, &self.disk, self.founders, self.starts, bug)?;
         self.spec = self.spec.restarted(&self);
-        let (sent, grants, dropped) = (Vec::new(), Vec::new(), Vec::new());
+        let sent = Vec::new();
+        let grants = Vec::new();
+        let dropped = Vec::new();
         Ok(Stepped { member: self, sent, grants, dropped })
     }
 
@@ -435,7 +441,8 @@ impl Member {
         let past = Past::of(&before.core);
         let checks = self.core.check().and_then(|()| past.check(&self.core));
         checks.map_err(|broken| format!("member {id}: {broken}"))?;
-        let (old, new) = (before.disk.hard_state, self.disk.hard_state);
+        let old = before.disk.hard_state;
+        let new = self.disk.hard_state;
         if new.term < old.term
             || (new.term == old.term && old.vote.is_some() && new.vote != old.vote)
         {

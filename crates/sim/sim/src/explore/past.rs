@@ -30,7 +30,8 @@ pub(super) struct Past {
 
 impl Default for Past {
     fn default() -> Self {
-        let (committed, committed_in) = (Terms::default(), Terms::default());
+        let committed = Terms::default();
+        let committed_in = Terms::default();
         Self { committed, committed_in, seats: ALL, leaders: [0; SLOTS], reads: [0; SLOTS] }
     }
 }

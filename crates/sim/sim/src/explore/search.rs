@@ -83,7 +83,9 @@ impl Search {
     pub fn new(bound: Bound, bug: Bug) -> Result<Self, String> {
         let mut universe = Universe::new(bound, bug);
         let world = World::first(&mut universe)?;
-        let (visited, mut worlds, tally) = (Visited::new(), Vec::new(), Tally::default());
+        let visited = Visited::new();
+        let mut worlds = Vec::new();
+        let tally = Tally::default();
         visited.insert(world.print());
         world.pack(&mut worlds);
         tally.unique.store(1, Ordering::Relaxed);
@@ -297,7 +299,8 @@ mod tests {
     #[test]
     fn the_way_back_is_found() {
         // World 0 leads to 1 and 2, world 1 to nothing, world 2 to 3.
-        let (actions, children) = ([0, 7, 8, 9], [2, 0, 1]);
+        let actions = [0, 7, 8, 9];
+        let children = [2, 0, 1];
         assert_eq!(path_to(3, &actions, &children), [8, 9]);
         assert_eq!(path_to(1, &actions, &children), [7]);
         assert_eq!(path_to(0, &actions, &children), [0_u8; 0]);

@@ -110,7 +110,8 @@ impl Server {
     /// "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert to
     /// follower" (5.1), and then what each message does in its own term.
     fn receive(&mut self, parcel: &Parcel, seen: &Self) -> Result<(), String> {
-        let (from, message) = (parcel.from, &parcel.message);
+        let from = parcel.from;
+        let message = &parcel.message;
         let rehearsal = matches!(
             message,
             Message::RequestVote { pre_vote: true, .. }

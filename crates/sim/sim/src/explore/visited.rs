@@ -93,7 +93,8 @@ impl Shard {
     /// Inserts an element at `place`, shifting the elements from there to the next gap.
     fn put(&mut self, place: usize, print: u128) {
         let run = self.slots.get(place..).unwrap_or_default();
-        let (gap, end) = (run.iter().position(|slot| *slot == 0), run.len());
+        let gap = run.iter().position(|slot| *slot == 0);
+        let end = run.len();
         if gap.is_none() {
             self.append(0);
         }
@@ -145,7 +146,8 @@ mod tests {
     use crate::Rng;
 
     fn check(prints: impl Iterator<Item = u128>) -> Visited {
-        let (visited, mut naive) = (Visited::new(), BTreeSet::new());
+        let visited = Visited::new();
+        let mut naive = BTreeSet::new();
         for print in prints {
             assert_eq!(visited.insert(print), naive.insert(print.max(1)), "{print:x}");
         }

@@ -45,7 +45,8 @@ pub fn walk(
 /// An internal error of the explorer.
 pub fn stroll(bound: Bound, bug: Bug, seed: u64) -> Result<Story, String> {
     let mut universe = Universe::new(bound, bug);
-    let (mut path, mut report) = (Vec::new(), Report::default());
+    let mut path = Vec::new();
+    let mut report = Report::default();
     let what = one(&mut universe, &mut Rng::new(seed), &mut path, &mut report)?;
     let what = what.unwrap_or_else(|| chart::NOTHING_BROKEN.to_owned());
     chart::by_numbers(what, &path, &mut universe)
@@ -59,7 +60,8 @@ fn one(
     report: &mut Report,
 ) -> Result<Option<String>, String> {
     let mut world = World::first(universe)?;
-    let (mut next, mut actions) = (World::default(), Vec::new());
+    let mut next = World::default();
+    let mut actions = Vec::new();
     for depth in 1..=STEPS_MAX {
         world.actions(universe, &mut actions)?;
         let Some((number, place, fate)) = step(&world, universe, rng, &actions, &mut next) else {

@@ -60,7 +60,8 @@ impl World {
     /// # Errors
     /// The core refuses to start, or a command of the bound's prelude is not possible.
     pub(super) fn first(universe: &mut Universe) -> Result<Self, String> {
-        let (mut world, mut next) = (Self::fresh(universe)?, Self::default());
+        let mut world = Self::fresh(universe)?;
+        let mut next = Self::default();
         for command in universe.bound.prelude {
             let action = golden::action(command, &world, universe)?;
             if world.act_alone(action, universe, &mut next)? != Fate::Next {
@@ -159,7 +160,8 @@ impl World {
     fn deliveries(&self, id: Id, universe: &Universe, out: &mut Vec<Action>) -> Result<(), String> {
         let parcel = &universe.parcel(id)?.0;
         let place = place_of(parcel.to);
-        let (taken, deliver) = (Some(id), Act::Deliver { parcel: id, silent: false });
+        let taken = Some(id);
+        let deliver = Act::Deliver { parcel: id, silent: false };
         out.push(Action { place, act: deliver, taken, spend: None });
         let asks = matches!(parcel.message, Message::RequestVote { .. });
         let member = self.members.get(place).copied().unwrap_or_default();

@@ -201,7 +201,8 @@ impl Run<'_> {
     }
 
     fn serve(&mut self, request: Request) -> Result<(), Violation> {
-        let (now, leader) = (self.mono(), self.leading());
+        let now = self.mono();
+        let leader = self.leading();
         let verdict = match leader {
             Some(seat) if request.is_write => self.world.propose(seat, 1, now)?,
             Some(seat) => self.world.read(seat, self.events, now)?,
@@ -297,7 +298,8 @@ impl Run<'_> {
             self.record.latencies.push((request.source, latency.as_secs_f64()));
         }
         for parcel in std::mem::take(&mut self.world.outbox) {
-            let (from, to) = (seat_of(parcel.from), seat_of(parcel.to));
+            let from = seat_of(parcel.from);
+            let to = seat_of(parcel.to);
             let arrival = self.now + self.one_way(self.place(from), self.place(to));
             let busy_until = self.busy_until.entry((from, to)).or_default();
             *busy_until = arrival.max(*busy_until);

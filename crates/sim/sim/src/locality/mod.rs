@@ -26,7 +26,8 @@ pub const SHIFT_TIME: Duration = Duration::from_hours(4);
 
 /// A demand of `requests` per second from a place, half of them writes.
 fn demand(place: usize, requests: f64) -> Demand {
-    let (half, bytes) = (requests / 2.0, requests / 2.0 * REQUEST_BYTES);
+    let half = requests / 2.0;
+    let bytes = requests / 2.0 * REQUEST_BYTES;
     Demand { place, reads: half, writes: half, read_bytes: bytes, written_bytes: bytes }
 }
 
@@ -64,7 +65,8 @@ pub fn compare(
     local: f64,
     seed: u64,
 ) -> Result<[DesignLatencies; 2], Violation> {
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut others = Vec::new();
     for (place, spec) in topology.places.iter().enumerate() {
         let site = topology.sites.iter().find(|site| site.place == place);
         let share = if site.is_some() { local } else { 0.0 };

@@ -78,7 +78,9 @@ impl FaultyBucket {
 
 impl BucketFault {
     fn error(self, action: &'static str, name: &str) -> Error {
-        let (name, place, why) = (name.to_owned(), "memory".to_owned(), format!("{self:?}"));
+        let name = name.to_owned();
+        let place = "memory".to_owned();
+        let why = format!("{self:?}");
         match self {
             Self::Refused | Self::AnswerLost => Error::Bucket { action, name, place, why },
             Self::Hangs => Error::Hangs(Duration::ZERO),

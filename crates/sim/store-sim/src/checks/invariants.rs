@@ -106,7 +106,9 @@ impl Invariants {
         }
         let ranges = ranges_of(store, &replicas)?;
         let has_placement = replicas.iter().any(|it| !it.status.descriptor.has_range());
-        let (view, mut checksums, mut stray) = (process.store.view(), BTreeMap::new(), None);
+        let view = process.store.view();
+        let mut checksums = BTreeMap::new();
+        let mut stray = None;
         for kind in [PLACEMENT_REGION, RegionId(PLACEMENT_REGION.0 + 1)] {
             for table in machine.tables(kind) {
                 let scanned = view.scan(*table, ALL_KEYS, Direction::Forward, &mut |key, value| {

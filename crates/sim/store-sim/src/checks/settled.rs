@@ -58,7 +58,8 @@ pub(crate) fn unquiet(cluster: &StoreCluster) -> Option<String> {
     cluster.hosts.iter().find_map(|(store, host)| {
         let process = host.process.as_ref()?;
         let awake: Vec<_> = process.store.awake_regions().collect();
-        let (bytes, jobs) = (process.store.handle().stats().log_bytes, process.jobs.len());
+        let bytes = process.store.handle().stats().log_bytes;
+        let jobs = process.jobs.len();
         (!awake.is_empty() || bytes > 0 || jobs > 0).then(|| {
             format!("store {store} has {bytes} bytes of log, {jobs} jobs, awake {awake:?}")
         })
@@ -67,8 +68,11 @@ pub(crate) fn unquiet(cluster: &StoreCluster) -> Option<String> {
 
 fn describe(replicas: &[ReplicaSummary]) -> String {
     let describe = |ReplicaSummary { status, applied, is_frozen, .. }: &ReplicaSummary| {
-        let (region, leader) = (&status.descriptor, status.leader.map(|leader| leader.to_string()));
-        let (replica, term, epoch) = (status.replica, status.term, region.epoch);
+        let region = &status.descriptor;
+        let leader = status.leader.map(|leader| leader.to_string());
+        let replica = status.replica;
+        let term = status.term;
+        let epoch = region.epoch;
         format!(
             "\n  {}/{replica} at {applied}, term {term}, leader {leader:?}, {epoch:?}, frozen {is_frozen}",
             region.id

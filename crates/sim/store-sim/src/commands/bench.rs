@@ -110,7 +110,8 @@ impl Bench {
     /// Fills the first region, removes its replica from one store, and adds it back. The time
     /// includes the membership change.
     fn clear(&mut self) -> Outcome<()> {
-        let (region, (count, value_bytes)) = (RegionId(2), LARGE_VALUES);
+        let region = RegionId(2);
+        let (count, value_bytes) = LARGE_VALUES;
         let small = std::mem::replace(&mut self.value, vec![7; value_bytes]);
         self.write(count, 1)?;
         self.value = small;
@@ -171,13 +172,15 @@ impl Bench {
     /// Prints the load of the first window that is not much below the one before.
     fn idle(&self, what: &str) -> Outcome<()> {
         let window = || -> Outcome<f64> {
-            let (cpu, began) = (cpu_time()?, Instant::now());
+            let cpu = cpu_time()?;
+            let began = Instant::now();
             thread::sleep(IDLE_WINDOW);
             Ok(100.0 * cpu_time()?.saturating_sub(cpu).div_duration_f64(began.elapsed()))
         };
         // A leader takes 50 heartbeats to give up on a store, and logs are truncated after a delay.
         thread::sleep(2 * IDLE_WINDOW);
-        let (mut earlier, mut load) = (window()?, window()?);
+        let mut earlier = window()?;
+        let mut load = window()?;
         while load < earlier / 2.0 {
             (earlier, load) = (load, window()?);
         }
@@ -188,7 +191,8 @@ impl Bench {
     /// Sends `count` writes round-robin to the first `busy` regions. A refused write is retried.
     fn write(&mut self, count: u64, busy: u64) -> Outcome<()> {
         let (done, answers) = mpsc::channel();
-        let (mut sent, mut served) = (0, 0);
+        let mut sent = 0;
+        let mut served = 0;
         while served < count {
             while sent < count && sent - served < IN_FLIGHT {
                 self.put(sent % busy, done.clone())?;
@@ -217,7 +221,8 @@ impl Bench {
         let leader = self.stores.leader(RegionId(nth + 2), TIMEOUT);
         let (handle, route) = leader.ok_or("a region has no leader")?;
         let key = format!("{nth:012}{:012x}", self.rng.draw() >> 16);
-        let (key, value) = (key.as_bytes(), Some(self.value.as_slice()));
+        let key = key.as_bytes();
+        let value = Some(self.value.as_slice());
         let command = PairCommand { id: 0, table: 0, key, value, compares: false, expected: None };
         handle.write(route, &command.encode(), move |reply| {
             // The receiver is gone only after an error.
@@ -228,7 +233,8 @@ impl Bench {
 }
 
 fn timed(what: &str, work: impl FnOnce() -> Outcome<()>) -> Outcome<()> {
-    let (cpu, began) = (cpu_time()?, Instant::now());
+    let cpu = cpu_time()?;
+    let began = Instant::now();
     work()?;
     println!("{what}: {:.2?}, CPU {:.2?}", began.elapsed(), cpu_time()?.saturating_sub(cpu));
     Ok(())
@@ -243,8 +249,8 @@ fn thread_nanos() -> Outcome<BTreeMap<String, u64>> {
     let mut nanos = BTreeMap::new();
     for task in fs::read_dir("/proc/self/task")? {
         let task = task?.path();
-        let (name, text) =
-            (fs::read_to_string(task.join("comm"))?, fs::read_to_string(task.join("schedstat"))?);
+        let name = fs::read_to_string(task.join("comm"))?;
+        let text = fs::read_to_string(task.join("schedstat"))?;
         let used = text.split(' ').next().unwrap_or_default().parse::<u64>()?;
         *nanos.entry(name.trim().to_owned()).or_default() += used;
     }

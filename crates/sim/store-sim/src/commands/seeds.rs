@@ -28,7 +28,8 @@ pub(crate) fn run(words: &[String]) -> Outcome {
         let hashes = Hashes(runs.iter().map(|(seed, run)| (*seed, run.hash)).collect());
         fs::write(path, hashes.to_string()).map_err(|error| format!("write {path}: {error}"))?;
     }
-    let (mut coverage, mut failed) = (Coverage::default(), Vec::new());
+    let mut coverage = Coverage::default();
+    let mut failed = Vec::new();
     for (seed, run) in &runs {
         coverage.merge(&run.coverage);
         failed.extend(run.breach.is_some().then_some(*seed));
@@ -55,7 +56,8 @@ fn plan(words: &[String]) -> Outcome<StorePlan> {
 
 /// Returns whether the plan passes.
 fn print_shrunk(plan: StorePlan) -> bool {
-    let (seed, shrunk) = (plan.seed, quorate_sim_kit::shrink(plan));
+    let seed = plan.seed;
+    let shrunk = quorate_sim_kit::shrink(plan);
     match &shrunk {
         Some(shrunk) => println!("seed {seed} {shrunk}"),
         None => println!("seed {seed} does not fail"),

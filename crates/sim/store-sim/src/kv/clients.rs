@@ -106,7 +106,8 @@ impl PairWorkload {
     }
 
     fn random_call(&mut self, nth: usize, cluster: &mut StoreCluster) -> Option<Call> {
-        let (rng, count) = (&mut cluster.rng, self.keys.len());
+        let rng = &mut cluster.rng;
+        let count = self.keys.len();
         let at =
             if rng.one_in(2) { rng.index(HOT_KEYS) * count / HOT_KEYS } else { rng.index(count) };
         let key = self.keys.get(at)?;
@@ -123,7 +124,8 @@ impl PairWorkload {
             routes.insert(fresh.region.start.clone(), fresh.clone());
             fresh
         };
-        let (rng, region) = (&mut cluster.rng, &location.region);
+        let rng = &mut cluster.rng;
+        let region = &location.region;
         let guess = location.leader.filter(|_| !rng.one_in(10));
         let mut call = Call {
             client: Some(nth),
@@ -138,7 +140,8 @@ impl PairWorkload {
             write: None,
         };
         let padding = "x".repeat(rng.one_of([0, 0, 20, 120]));
-        let (key, value) = (call.register(key), format!("{VALUE_PREFIX}{}{padding}", self.calls));
+        let key = call.register(key);
+        let value = format!("{VALUE_PREFIX}{}{padding}", self.calls);
         match rng.between(0, 11) {
             0..=3 => call.write = Some(Request::Put { key, value }),
             4 | 5 => {
@@ -156,7 +159,8 @@ impl PairWorkload {
     }
 
     fn send(&mut self, call: Call, cluster: &mut StoreCluster) {
-        let (id, answers) = (self.calls, Arc::clone(&self.answers));
+        let id = self.calls;
+        let answers = Arc::clone(&self.answers);
         self.calls += 1;
         cluster.note(|| format!("call {id}: {call:?}"));
         let answer = move |answer| answers.lock().push((id, answer));
@@ -168,7 +172,8 @@ impl PairWorkload {
             (Some(handle), Some(Request::Delete { .. })) if id.is_multiple_of(2) => {
                 let tables = self.machine.tables(call.route.region).get(call.table..=call.table);
                 let start = call.keys.concat();
-                let (end, done) = (format!("{start}\0"), |()| Answer::Written(true));
+                let end = format!("{start}\0");
+                let done = |()| Answer::Written(true);
                 handle.clear(
                     call.route,
                     tables.unwrap_or_default(),
@@ -226,7 +231,8 @@ impl PairWorkload {
                 return Ok(());
             };
             for key in &call.keys {
-                let (value, key) = (pairs.remove(key), call.register(key));
+                let value = pairs.remove(key);
+                let key = call.register(key);
                 self.seen.insert(key.clone(), value.clone());
                 results.push((Request::Get { key }, Outcome::Ok(Reply::Value(value))));
             }
@@ -236,7 +242,9 @@ impl PairWorkload {
         if answer.is_ok() && call.client.is_none() {
             self.finished.insert((call.route.region, call.route.version, call.step()));
         }
-        let (client, invoke, returned) = (id, call.invoke, Some(cluster.now));
+        let client = id;
+        let invoke = call.invoke;
+        let returned = Some(cluster.now);
         self.history.extend(results.into_iter().map(|(request, outcome)| {
             (id, Operation { client, invoke, returned, request, outcome })
         }));
@@ -318,7 +326,9 @@ impl StoreWorkload for PairWorkload {
                 }
                 is_finished = false;
                 let (Some(store), Some(first)) = (leader, keys.first()) else { continue };
-                let (invoke, table, keys) = (cluster.now, step % 2, keys.clone());
+                let invoke = cluster.now;
+                let table = step % 2;
+                let keys = keys.clone();
                 let mut call =
                     Call { client: None, invoke, store, route, table, keys, write: None };
                 let value = format!("{VALUE_PREFIX}{}", self.calls);

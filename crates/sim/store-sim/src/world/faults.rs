@@ -77,7 +77,8 @@ impl World<'_> {
         let longest = self.cluster.rng.one_of([60, 400, 1_200]) * MS;
         let duration = self.cluster.rng.between(5 * MS, longest);
         self.cluster.note(|| format!("fault at store {store}: {fault:?}, {} ms", duration / MS));
-        let (until, rng) = (self.cluster.now + duration, &mut self.cluster.rng);
+        let until = self.cluster.now + duration;
+        let rng = &mut self.cluster.rng;
         let Some(host) = self.cluster.hosts.get_mut(&store) else { return };
         let others: Vec<_> = stores.iter().copied().filter(|other| *other != store).collect();
         let is_noticed = rng.one_in(3);

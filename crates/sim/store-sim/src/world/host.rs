@@ -148,7 +148,8 @@ impl World<'_> {
             self.apply_fault(super::Fault::PowerCut, id);
         }
         self.cluster.note(|| format!("store {id} starts"));
-        let (seed, now) = (self.cluster.rng.draw(), self.cluster.now);
+        let seed = self.cluster.rng.draw();
+        let now = self.cluster.now;
         let Some(host) = self.cluster.hosts.get_mut(&id) else { return Ok(()) };
         let ports = Arc::new(Ports::default());
         let env = StoreEnv {
@@ -158,8 +159,8 @@ impl World<'_> {
             executor: ports.clone(),
             observer: ports.clone(),
         };
-        let (identity, config) =
-            (StoreIdentity { cluster: 1, store: id }, self.plan.config.clone());
+        let identity = StoreIdentity { cluster: 1, store: id };
+        let config = self.plan.config.clone();
         let dir = Path::new("/store");
         let store = match RegionStore::open(dir, identity, &self.founding, config, env, seed) {
             Ok(store) => store,

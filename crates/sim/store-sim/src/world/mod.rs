@@ -277,7 +277,8 @@ impl<'a> World<'a> {
     }
 
     fn queue_job(&mut self, store: StoreId, kind: JobKind, job: quorate_tikv_store::StoreJob) {
-        let (odds, number) = (self.odds(self.plan.delay_odds), self.events.pushed());
+        let odds = self.odds(self.plan.delay_odds);
+        let number = self.events.pushed();
         let StoreCluster { hosts, rng, now, .. } = &mut self.cluster;
         let Some(host) = hosts.get_mut(&store) else { return };
         let usual = if kind == JobKind::Log { MS } else { 6 * MS };

@@ -39,7 +39,8 @@ pub fn login(name: &str) -> AuthCall {
 /// Each user with a role, and authentication on.
 pub fn setup() -> impl Iterator<Item = AuthCall> {
     let account = |(user, role): (&str, &str)| {
-        let (name, password) = (user.into(), PASSWORD.into());
+        let name = user.into();
+        let password = PASSWORD.into();
         [
             AuthCall::UserAdd(pb::AuthUserAddRequest { name, password, ..Default::default() }),
             AuthCall::RoleAdd(pb::AuthRoleAddRequest { name: role.into() }),
@@ -139,7 +140,8 @@ pub fn turn(
     holder: Option<&KeyValue>,
     observes: bool,
 ) -> TurnCall {
-    let (name, value) = (Bytes::from(name), generator.value());
+    let name = Bytes::from(name);
+    let value = generator.value();
     let (key, rev, held_by) = match holder {
         Some(holder) => (holder.key.clone(), holder.create_revision, holder.lease),
         None => ([&name[..], b"/1"].concat().into(), 1, 1),

@@ -51,7 +51,9 @@ impl Nemesis<'_> {
         tokio::time::sleep(time).await;
         let (first, all) =
             self.resume_without(Some(victim), Fault::FreezeDisk, Instant::now()).await;
-        let (time, first, all) = (time.as_millis(), first.as_millis(), all.as_millis());
+        let time = time.as_millis();
+        let first = first.as_millis();
+        let all = all.as_millis();
         Ok(format!("n{victim}, {role}, for {time} ms; others served after {first} and {all} ms"))
     }
 

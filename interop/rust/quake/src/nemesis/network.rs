@@ -104,7 +104,8 @@ impl Nemesis<'_> {
         let (first, all) = self.resume(Fault::Strangers, Instant::now()).await;
         let count = strangers.len();
         let lasted = self.hold().await;
-        let (first, all) = (first.as_millis(), all.as_millis());
+        let first = first.as_millis();
+        let all = all.as_millis();
         Ok(format!("{count} at n{victim}, served after {first} and {all} ms, {lasted}"))
     }
 

@@ -37,7 +37,8 @@ impl Nemesis<'_> {
                 matches!(timeout(RESUME_MAX, client.defragment()).await, Ok(Ok(_)))
             });
         }
-        let (victim, time) = (self.dice.place(calls.len()), self.dice.milliseconds(0, 300));
+        let victim = self.dice.place(calls.len());
+        let time = self.dice.milliseconds(0, 300);
         tokio::time::sleep(time).await;
         self.cluster.members[victim].kill();
         let done = calls.join_all().await.into_iter().filter(|is_done| *is_done).count();

@@ -9,8 +9,10 @@ use super::{Nemesis, RESUME_MAX};
 impl Nemesis<'_> {
     /// Stops the next member, and chooses the build that it is started with.
     pub(super) async fn roll(&mut self, leader: usize) -> Result<String> {
-        let (step, members) = (usize::try_from(self.tally.faults)?, self.cluster.members.len());
-        let (at, goes_forth) = (step % members, (step / members).is_multiple_of(2));
+        let step = usize::try_from(self.tally.faults)?;
+        let members = self.cluster.members.len();
+        let at = step % members;
+        let goes_forth = (step / members).is_multiple_of(2);
         let began = self.world.clock.now();
         let took = self.terminate(at).await;
         self.cluster.launch.binary = if goes_forth {
@@ -26,7 +28,8 @@ impl Nemesis<'_> {
 
     /// Sends SIGTERM, and waits for an orderly end: how long that took.
     async fn terminate(&mut self, at: usize) -> Duration {
-        let (member, began) = (&mut self.cluster.members[at], Instant::now());
+        let member = &mut self.cluster.members[at];
+        let began = Instant::now();
         member.signal(libc::SIGTERM);
         if !member.await_end(RESUME_MAX).await.is_some_and(|status| status.success()) {
             self.tally

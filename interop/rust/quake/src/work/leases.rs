@@ -87,7 +87,8 @@ pub async fn grant(session: &mut Session) -> Option<Lease> {
 
 /// Renews a lease; tells the lease's judge.
 pub async fn renew(session: &mut Session, lease: &mut Lease) -> bool {
-    let (mut client, id) = (session.client(), lease.id);
+    let mut client = session.client();
+    let id = lease.id;
     let asked = async move {
         match client.lease_keep_alive(id).await {
             Ok(_) => Ok(true),
@@ -112,7 +113,8 @@ pub async fn renew(session: &mut Session, lease: &mut Lease) -> bool {
 
 /// Ends a lease; tells the lease's judge.
 pub async fn revoke(session: &mut Session, lease: Lease) {
-    let (mut client, id) = (session.client(), lease.id);
+    let mut client = session.client();
+    let id = lease.id;
     let Some(timed) = session.ask(async move { client.lease_revoke(id).await }).await else {
         return;
     };

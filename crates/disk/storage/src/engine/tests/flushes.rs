@@ -87,10 +87,13 @@ proptest! {
     fn a_crash_finds_a_commit_that_is_not_older_than_the_last_ended_flush(
         steps in prop::collection::vec((0..9_usize, 0..600_u32, 1..150_u32), 1..30),
     ) {
-        let (vfs, mut model) = (MemoryVfs::new(), MemoryEngine::new());
-        let (mut engine, mut jobs) = (open_small(&vfs), Vec::new());
+        let vfs = MemoryVfs::new();
+        let mut model = MemoryEngine::new();
+        let mut engine = open_small(&vfs);
+        let mut jobs = Vec::new();
         let mut commits = vec![(engine.view().unwrap(), content(&model))];
-        let (mut begun, mut durable) = (0, 0);
+        let mut begun = 0;
+        let mut durable = 0;
         for (fill, (what, low, keys)) in (0..).zip(steps) {
             match what {
                 0 | 1 => {

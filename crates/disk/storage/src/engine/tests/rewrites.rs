@@ -53,7 +53,8 @@ fn a_crash_at_every_call_of_a_rewrite_loses_nothing_durable() {
     let first = all(&*engine.view().unwrap()).unwrap();
     drop(engine);
     for call in sweep(0.., 29) {
-        let (vfs, mut may_be) = (made.crashed_copy(CrashStyle::KeepAll, 0), vec![first.clone()]);
+        let vfs = made.crashed_copy(CrashStyle::KeepAll, 0);
+        let mut may_be = vec![first.clone()];
         vfs.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         let outcome = rewrite_under_writes(&vfs, &mut may_be);
         for style in CrashStyle::ALL {

@@ -13,7 +13,8 @@ const PIECE_BYTES: u32 = 64;
 fn chunks_over(new: &Arc<dyn View>, base: &Base, chunk_bytes: usize) -> Vec<Chunk> {
     let mut writer = writer(new, chunk_bytes);
     let mut chunks: Vec<Chunk> = writer.next_chunk().unwrap().into_iter().collect();
-    let (mut known, mut pieces) = (Known::default(), Pieces::new(base.clone(), SALT, PIECE_BYTES));
+    let mut known = Known::default();
+    let mut pieces = Pieces::new(base.clone(), SALT, PIECE_BYTES);
     loop {
         let (names, is_last) = pieces.next_part().unwrap();
         assert!(known.add(&names));
@@ -94,8 +95,10 @@ fn what_is_sent_follows_the_change() {
     engine.commit(batch(&many(None)), Durability::Durable).unwrap();
     let base = base(&engine);
     let new = view_of(&many(Some(7)));
-    let (whole, change) = (chunks(&new, 1_000), chunks_over(&new, &base, 1_000));
-    let (whole_bytes, change_bytes) = (sent_bytes(&whole), sent_bytes(&change));
+    let whole = chunks(&new, 1_000);
+    let change = chunks_over(&new, &base, 1_000);
+    let whole_bytes = sent_bytes(&whole);
+    let change_bytes = sent_bytes(&change);
     assert!(change_bytes * 10 < whole_bytes, "{change_bytes} of {whole_bytes}");
     let incoming = receive(&dir, &change).unwrap();
     let before = engine.view().unwrap();
@@ -135,7 +138,8 @@ fn a_crash_at_any_call_leaves_the_old_state_or_the_changed_one() {
     let (dir, mut engine) = open(&made);
     engine.commit(batch(&many(None)), Durability::Durable).unwrap();
     drop((dir, engine));
-    let (old, new) = (many(None), many(Some(99)));
+    let old = many(None);
+    let new = many(Some(99));
     let sender = view_of(&new);
     let attempt = |vfs: &MemoryVfs| {
         let opened = StateDir::open(Arc::new(vfs.clone()), Path::new(DIR), SMALL);

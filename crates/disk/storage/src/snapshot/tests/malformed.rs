@@ -35,7 +35,8 @@ fn disk(file: &[u8]) -> MemoryVfs {
 }
 
 fn count_records(file: &[u8]) -> Result<usize, SnapshotError> {
-    let (mut reader, mut count) = (SnapshotReader::open(&disk(file), Path::new(FILE))?, 0);
+    let mut reader = SnapshotReader::open(&disk(file), Path::new(FILE))?;
+    let mut count = 0;
     while reader.next_record()?.is_some() {
         count += 1;
     }
@@ -53,7 +54,8 @@ fn assert_corrupt(file: &[u8], words: &str) {
 
 #[test]
 fn lost_or_changed_pair_is_detected_by_the_end_record() {
-    let (mut lost, mut changed) = (stream(T), stream(T));
+    let mut lost = stream(T);
+    let mut changed = stream(T);
     let end = lost.len() - END_BYTES;
     lost.drain(end - PAIR_BYTES..end);
     changed[end - 1] ^= 1;
@@ -64,7 +66,8 @@ fn lost_or_changed_pair_is_detected_by_the_end_record() {
 
 #[test]
 fn file_or_stream_that_is_cut_anywhere_is_corrupt() {
-    let (stream, file) = (stream(T), only_chunk(&stream(T)).bytes);
+    let file = only_chunk(&stream(T)).bytes;
+    let stream = stream(T);
     assert_eq!(count_records(&file).unwrap(), 5);
     for length in 0..file.len() {
         assert_corrupt(&file[..length], "the file ends inside a chunk");

@@ -60,7 +60,8 @@ fn sweep(vfs: &MemoryVfs, stride: usize, mut check: impl FnMut(&MemoryVfs, &Path
         let content = vfs.content(&path).unwrap();
         let mut offset = 0;
         while let Some(rest) = content.get(offset..).filter(|rest| !rest.is_empty()) {
-            let (at, mask) = (offset as u64, 1 << (offset % 8));
+            let at = offset as u64;
+            let mask = 1 << (offset % 8);
             vfs.flip(&path, at, mask);
             check(vfs, &path, at);
             vfs.flip(&path, at, mask);

@@ -95,7 +95,8 @@ fn gets_nothing_new(vfs: &MemoryVfs) {
 
 #[test]
 fn damage_to_a_log_of_version_1_is_harmless_or_reported() {
-    let (whole, expected) = (kept("v1"), written().1);
+    let whole = kept("v1");
+    let expected = written().1;
     let mut reported = 0;
     for (path, bytes) in whole.files() {
         for offset in (0..64).chain((4096..bytes).step_by(7)) {

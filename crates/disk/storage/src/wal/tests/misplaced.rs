@@ -34,7 +34,8 @@ fn segment_of_another_log_is_refused() {
         (3, 3, "the next segment does not follow"),
         (1, 1, "another batch than the acknowledged one"),
     ] {
-        let (vfs, other) = (log_of(1, segments), log_of(2, segments));
+        let vfs = log_of(1, segments);
+        let other = log_of(2, segments);
         vfs.put(&segment(replaced), &other.content(&segment(replaced)).unwrap());
         assert_corrupt(open(&vfs), words);
     }

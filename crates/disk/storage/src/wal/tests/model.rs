@@ -70,7 +70,8 @@ fn step(model: &MemoryLogStore, term: u64, act: &Act) -> Option<Step> {
         }
         Act::Install { group, ahead } => {
             let (_, next) = ends(*group);
-            let (hard_state, base) = (hard_state(term, None), base(next + ahead, term));
+            let hard_state = hard_state(term, None);
+            let base = base(next + ahead, term);
             Some(Step::Install { group: *group, hard_state, base })
         }
         Act::Remove { group } => Some(Step::Removed { group: *group }),

@@ -22,7 +22,8 @@ impl Ran {
 }
 
 fn run() -> Ran {
-    let (vfs, mut model) = (RecordingVfs::new(), MemoryLogStore::new());
+    let vfs = RecordingVfs::new();
+    let mut model = MemoryLogStore::new();
     let mut ran =
         Ran { root: tempfile::tempdir().unwrap(), calls: Vec::new(), acknowledged: Vec::new() };
     let mut acknowledge = |vfs: &RecordingVfs, model: &MemoryLogStore| {

@@ -114,7 +114,8 @@ impl JsonCall {
     /// That request is malformed, too large or too slow. Errors of the call itself are among the
     /// answers.
     async fn start(mut self, front: &Arc<Front>, json: Pieces) -> Result<Answers, Status> {
-        let (timeout, begun) = (self.take_timeout()?, Instant::now());
+        let timeout = self.take_timeout()?;
+        let begun = Instant::now();
         let turn = front.admission.gateway_calls.acquire(front.client, 1);
         let place = turn.map_err(ServerError::from)?.await;
         let requests = Requests::new(front, self.rpc.request, json);

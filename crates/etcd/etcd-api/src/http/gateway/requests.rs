@@ -112,7 +112,8 @@ impl Requests {
 
     /// Reads up to the end of the document that has begun, or of the body.
     async fn document(&mut self) -> Result<Vec<u8>, Status> {
-        let (mut document, mut nesting) = (Vec::new(), Nesting::default());
+        let mut document = Vec::new();
+        let mut nesting = Nesting::default();
         loop {
             let end = self.unread.iter().position(|byte| nesting.ends_with(*byte));
             let piece = self.unread.split_to(end.map_or(self.unread.len(), |last| last + 1));

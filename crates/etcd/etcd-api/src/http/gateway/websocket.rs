@@ -114,7 +114,8 @@ pub(super) fn accept(front: &Arc<Front>, mut call: JsonCall, head: &Parts) -> Re
         let token = bearer.and_then(|token| HeaderValue::from_bytes(token.trim_ascii()).ok());
         call.metadata.append(AUTHORIZATION, token.unwrap_or_else(|| protocols.clone()));
     }
-    let (front, socket) = (Arc::clone(front), WebSocket { upgrade: upgrade.clone(), call });
+    let front = Arc::clone(front);
+    let socket = WebSocket { upgrade: upgrade.clone(), call };
     response.extensions_mut().insert(UpgradeTask::new(async move {
         if let Err(error) = socket.serve(&front).await {
             tracing::debug!(%error, "a connection ended with an error");

@@ -80,7 +80,8 @@ impl BoltFile {
             file.read_exact_at(&mut fields, HEADER_BYTES as u64)?;
         }
         let mut fields = &fields[..];
-        let (magic, found) = (fields.get_u32_le(), fields.get_u32_le());
+        let magic = fields.get_u32_le();
+        let found = fields.get_u32_le();
         ensure!(
             magic != MAGIC || found <= VERSION,
             "unknown version of bbolt's format: it says {found} at offset {}, and this program reads {VERSION}",
@@ -277,7 +278,8 @@ mod tests {
             content.extend([0, page + 1].map(u64::to_le_bytes).concat());
         }
         content.resize(40 * 4096, 0);
-        let (vfs, path) = (MemoryVfs::new(), Path::new("db"));
+        let vfs = MemoryVfs::new();
+        let path = Path::new("db");
         vfs.put(path, &content);
         BoltFile::open(vfs.open(path, Open::Read)?)?.walk(|_| true, |_| Ok(()))
     }

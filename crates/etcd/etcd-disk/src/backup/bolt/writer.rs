@@ -91,7 +91,8 @@ struct Pages {
 impl Pages {
     /// Adds a node, and returns its first page.
     fn push(&mut self, kind: u16, elements: usize, [table, data]: [&[u8]; 2]) -> u64 {
-        let (page, bytes) = (self.next, HEADER_BYTES + table.len() + data.len());
+        let page = self.next;
+        let bytes = HEADER_BYTES + table.len() + data.len();
         let pages = bytes.div_ceil(PAGE_BYTES);
         self.next += pages as u64;
         if let Some(out) = &mut self.out {
@@ -107,7 +108,8 @@ impl Pages {
     }
 
     fn push_branch(&mut self, children: Vec<Child>) -> Child {
-        let (mut table, mut keys) = (Vec::new(), Vec::new());
+        let mut table = Vec::new();
+        let mut keys = Vec::new();
         for child in &children {
             table.put_u32_le(narrow(children.len() * ELEMENT_BYTES - table.len() + keys.len()));
             table.put_u32_le(narrow(child.first.len()));
@@ -151,7 +153,8 @@ impl Tree {
     }
 
     fn close_leaf(&mut self, pages: &mut Pages) -> Child {
-        let (mut table, mut at) = (Vec::new(), self.sizes.len() * ELEMENT_BYTES);
+        let mut table = Vec::new();
+        let mut at = self.sizes.len() * ELEMENT_BYTES;
         for &(key, value) in &self.sizes {
             for field in [self.flags, narrow(at - table.len()), narrow(key), narrow(value)] {
                 table.put_u32_le(field);

@@ -19,7 +19,8 @@ fn entry(term: u64, index: u64, key: &str) -> (i64, Vec<u8>) {
 
 pub(super) fn segment(records: &[(i64, Vec<u8>)]) -> Vec<u8> {
     let owner = (METADATA, Metadata { member: 1, cluster: 9 }.encode_to_vec());
-    let (mut bytes, mut crc) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut crc = 0;
     for (kind, data) in [&owner].into_iter().chain(records).cloned() {
         crc = crc32c::crc32c_append(crc, &data);
         let record = Record { kind, crc, data }.encode_to_vec();

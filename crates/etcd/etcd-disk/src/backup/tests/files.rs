@@ -42,7 +42,8 @@ fn history_leases_and_alarms_come_back() {
     for (member_id, alarm) in [(300, 1), (2, 2), (129, 1)] {
         apply(&mut store, &Command::Alarm(pb::AlarmRequest { action: 1, member_id, alarm }));
     }
-    let (before, after) = (store.reader(), loaded(&saved(store.reader(), 1)).unwrap().reader());
+    let before = store.reader();
+    let after = loaded(&saved(store.reader(), 1)).unwrap().reader();
     assert_eq!(after.hash().unwrap(), before.hash().unwrap());
     assert_eq!(after.events(7, 9, usize::MAX).unwrap(), before.events(7, 9, usize::MAX).unwrap());
     assert_eq!([5, -5].map(|id| after.lease_keys(id).unwrap()), [["d\0"], ["a"]]);
@@ -51,7 +52,8 @@ fn history_leases_and_alarms_come_back() {
 
 #[test]
 fn a_backup_is_the_same_however_far_the_purge_has_come() {
-    let (mut store, mut more) = (sample(), true);
+    let mut store = sample();
+    let mut more = true;
     while more {
         more = store.purge(1).unwrap();
         assert!(saved(store.reader(), 1).content(Path::new(FILE)) == Some(sample_file()));
@@ -105,7 +107,8 @@ fn a_branch_that_leads_astray_is_refused() {
 #[test]
 fn whatever_byte_is_changed_the_file_is_read_or_refused() {
     let content = sample_file();
-    let (vfs, path) = (holding(&content), Path::new(FILE));
+    let vfs = holding(&content);
+    let path = Path::new(FILE);
     let is_structure = |at: &usize| {
         at % 4096 < 500 && content[*at..].iter().take(8).any(|it| ![0, 7].contains(it))
     };

@@ -14,7 +14,8 @@ use super::*;
 use crate::backup::{BackupCipher, BackupDir, BackupSource};
 
 fn take(vfs: &MemoryVfs, series: u64, keep: usize, seconds: u64) -> anyhow::Result<PathBuf> {
-    let (vfs, keep) = (Arc::new(vfs.clone()), keep.try_into().unwrap());
+    let vfs = Arc::new(vfs.clone());
+    let keep = keep.try_into().unwrap();
     let dir = BackupDir { vfs, dir: "backups".into(), series, keep };
     Ok(dir.take(&BackupSource::new(sample().reader(), Provenance::default())?, seconds)?.0)
 }
@@ -95,7 +96,8 @@ fn backup_that_restores_to_other_data_replaces_no_older_one() {
 
 #[test]
 fn a_backup_that_stalls_lets_its_state_go_and_leaves_no_file() {
-    let (vfs, reader) = (MemoryVfs::new(), sample().reader());
+    let vfs = MemoryVfs::new();
+    let reader = sample().reader();
     let view = Arc::downgrade(reader.view());
     let source = BackupSource::new(reader, Provenance::default()).unwrap();
     assert!(view.upgrade().is_some());

@@ -12,8 +12,9 @@ use crate::backup::{NewMember, Reached, Stage, StoppedMember, restore};
 
 /// Restores a member of two, measures its backup and defragments it.
 fn told(backup: &MemoryVfs) -> Vec<Reached> {
-    let (mut told, disk, dir) =
-        (Vec::new(), Arc::new(MemoryVfs::new()) as Arc<dyn Vfs>, Path::new("d"));
+    let mut told = Vec::new();
+    let disk = Arc::new(MemoryVfs::new()) as Arc<dyn Vfs>;
+    let dir = Path::new("d");
     let meter = &mut |reached| told.push(reached);
     let member = |id| {
         let config =

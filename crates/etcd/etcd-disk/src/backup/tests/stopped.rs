@@ -16,7 +16,8 @@ const DIR: &str = "d";
 fn member(last: Option<(u64, u64)>) -> Result<StoppedMember, crate::backup::Error> {
     let disk: Arc<dyn Vfs> = Arc::new(MemoryVfs::new());
     let (bootstrap, engine) = Bootstrap::begin(&disk, Path::new(DIR)).unwrap();
-    let (mut store, command) = (Store::open(engine).unwrap(), put("a", 1, 0).encode());
+    let mut store = Store::open(engine).unwrap();
+    let command = put("a", 1, 0).encode();
     let entry = Committed { index: 1, term: 2, command: Some(&command), reply_bytes_max: 0 };
     store.apply(&[entry], Durability::Durable).unwrap();
     drop(store);

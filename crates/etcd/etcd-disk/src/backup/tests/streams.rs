@@ -13,7 +13,8 @@ const CHUNK_HEADER_BYTES: usize = 40;
 
 /// One chunk whose stream is of version 1, and zeroes after it.
 fn stream(store: &Store, tables: &[Table]) -> MemoryVfs {
-    let (view, head) = (Arc::clone(store.reader().view()), SnapshotHead::default());
+    let view = Arc::clone(store.reader().view());
+    let head = SnapshotHead::default();
     let mut writer = SnapshotWriter::new(view, tables.to_vec(), head, 1 << 20, 77);
     let mut file = writer.next_chunk().unwrap().unwrap().bytes.to_vec();
     let length = file.len();
@@ -33,7 +34,8 @@ fn a_stream_is_loaded_without_the_old_directories() {
     let mut store = sample();
     let members = vec![MemberDirectory { member: 1, directory: 2 }];
     apply(&mut store, &Command::MemberDirectories(MemberDirectories { members }));
-    let (before, after) = (store.reader(), loaded(&stream(&store, &TABLES)).unwrap().reader());
+    let before = store.reader();
+    let after = loaded(&stream(&store, &TABLES)).unwrap().reader();
     assert_eq!(after.hash_kv(0).unwrap(), before.hash_kv(0).unwrap());
     assert_eq!(after.leases().unwrap(), before.leases().unwrap());
     assert_eq!([before, after].map(|it| it.member_directories().unwrap().len()), [1, 0]);
@@ -45,7 +47,8 @@ fn a_stream_with_damage_or_an_unknown_table_is_refused() {
     vfs.flip(Path::new(FILE), 5_000, 1);
     assert_refused(loaded(&vfs), "its checksum is");
 
-    let (mut engine, mut batch) = (MemoryEngine::new(), Batch::new());
+    let mut engine = MemoryEngine::new();
+    let mut batch = Batch::new();
     batch.put(Table("other"), &b"key"[..], &b"value"[..]);
     engine.commit(batch, Durability::Relaxed).unwrap();
     let store = Store::open(Box::new(engine)).unwrap();

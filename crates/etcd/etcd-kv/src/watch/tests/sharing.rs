@@ -72,7 +72,8 @@ fn poll_passes_a_bounded_number_of_known_spans() {
     let mut world = noisy(WatchLimits { slice_steps: 64, ..WatchLimits::default() });
     let mut first = stream_of(&mut world, &on("none", "", 2));
     world.drain(&mut first);
-    let (mut second, mut polls) = (stream_of(&mut world, &on("none", "", 2)), 0);
+    let mut second = stream_of(&mut world, &on("none", "", 2));
+    let mut polls = 0;
     world.past.scanned_keys.set(0);
     while second.has_more() {
         world.poll_once(&mut second, usize::MAX);
@@ -97,7 +98,8 @@ fn index_of_keys_stays_within_its_bytes() {
 #[test]
 fn span_of_a_newer_view_reveals_nothing_to_an_older_one() {
     let limits = WatchLimits { ring_revisions_max: 0, ..WatchLimits::default() };
-    let (mut world, mut older) = (World::new(limits), World::new(limits));
+    let mut world = World::new(limits);
+    let mut older = World::new(limits);
     world.puts("a", 3);
     older.puts("a", 3);
     let [mut early, mut late] = [(); 2].map(|()| stream_of(&mut world, &on("a", "", 2)));
@@ -112,7 +114,8 @@ fn span_of_a_newer_view_reveals_nothing_to_an_older_one() {
 #[test]
 fn restored_store_shares_nothing_with_the_one_before() {
     let limits = WatchLimits { ring_revisions_max: 0, ..WatchLimits::default() };
-    let (mut world, mut restored) = (World::new(limits), World::new(limits));
+    let mut world = World::new(limits);
+    let mut restored = World::new(limits);
     world.puts("a", 2);
     restored.puts("b", 2);
     let mut stream = stream_of(&mut world, &on("a", "", 2));

@@ -94,7 +94,8 @@ impl History for Past {
     ) -> Result<Vec<Arc<RevisionEvents>>, ReadError> {
         self.read()?;
         assert!(wanted.is_sorted() && wanted[0] >= self.compact_revision);
-        let (mut run, mut bytes) = (Vec::new(), 0);
+        let mut run = Vec::new();
+        let mut bytes = 0;
         for revision in wanted {
             let at = self.revisions.binary_search_by_key(revision, |it| it.revision).unwrap();
             run.push(Arc::clone(&self.revisions[at]));

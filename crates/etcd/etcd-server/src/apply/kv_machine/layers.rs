@@ -64,7 +64,8 @@ impl KvMachine {
 
     /// Passes the applied part of a run to the feed.
     fn feed(&self, run: &Run, committed: &[Committed<'_>], output: &ApplyOutput) {
-        let (Applied { index, term }, revision) = (self.store.applied(), self.store.revision());
+        let Applied { index, term } = self.store.applied();
+        let revision = self.store.revision();
         let applied = committed.iter().zip(run).take_while(|(it, _)| it.index <= index);
         let id = |entry: &Entry| Envelope::open(&entry.payload).map_or(0, |it| it.sequence);
         let entries = applied.map(|(it, (_, entry))| (*it, id(entry)));

@@ -46,7 +46,8 @@ fn leaving_leader_hands_over_to_a_living_voter() {
         let leader = cluster.leader();
         cluster.pass_ms(500);
         cluster.cut.insert((leader + distance) % 5);
-        let (began, leaves) = (cluster.now_ms(), id(&cluster, leader));
+        let began = cluster.now_ms();
+        let leaves = id(&cluster, leader);
         assert_eq!(change(&mut cluster, leader, MembersChange::Remove(leaves)), Ok(leaves));
         assert!(cluster.now_ms() - began < 500, "a transfer to the dead member timed out first");
     }
@@ -56,7 +57,8 @@ fn leaving_leader_hands_over_to_a_living_voter() {
 fn move_leader_to_a_dead_member_holds_up_no_write() {
     let (mut cluster, [leader, dead, _]) = three(&ServerConfig::default());
     cluster.cut.insert(dead);
-    let (handle, to) = (cluster.handle(leader), id(&cluster, dead));
+    let handle = cluster.handle(leader);
+    let to = id(&cluster, dead);
     let mut slowest_ms = 0;
     let moved = cluster.wait_while(handle.move_leader(to), |cluster| {
         let began = cluster.now_ms();
@@ -130,7 +132,9 @@ fn founder_may_start_late_until_it_has_been_met() {
 fn health_checks_are_bounded_and_end() {
     let (mut cluster, [leader, dead, alive]) = three(&ServerConfig::default());
     cluster.cut.insert(dead);
-    let (handle, dead, alive) = (cluster.handle(leader), id(&cluster, dead), id(&cluster, alive));
+    let handle = cluster.handle(leader);
+    let dead = id(&cluster, dead);
+    let alive = id(&cluster, alive);
     let mut cx = Context::from_waker(Waker::noop());
     let mut running: Vec<_> = (0..64).map(|_| Box::pin(handle.move_leader(dead))).collect();
     for _ in 0..2 {

@@ -15,7 +15,8 @@ use crate::testing::at_level;
 fn five_with_stores(level: u8) -> (Cluster, [usize; 5]) {
     let mut cluster = Cluster::new(5, &at_level(2));
     let leader = cluster.leader();
-    let (handle, order) = (cluster.handle(leader), [0, 1, 2, 3, 4].map(|it| (leader + it) % 5));
+    let handle = cluster.handle(leader);
+    let order = [0, 1, 2, 3, 4].map(|it| (leader + it) % 5);
     cluster.wait(handle.raise_level(None, level.into())).unwrap();
     let members = order.map(|number| id(&cluster, number)).into();
     let founding = StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members });
@@ -41,7 +42,8 @@ fn removal(
     asked: usize,
     leaves: usize,
 ) -> impl Future<Output = Result<u64, ServerError>> + use<> {
-    let (handle, leaving) = (cluster.handle(asked), id(cluster, leaves));
+    let handle = cluster.handle(asked);
+    let leaving = id(cluster, leaves);
     let relies_on = relied_on(cluster, asked, leaving);
     async move {
         handle.change_members_relying_on(None, MembersChange::Remove(leaving), relies_on).await
@@ -56,7 +58,8 @@ fn only_one_of_two_overlapping_removals_is_made() {
         let (one, other) = if level == 5 { (one, other) } else { (leader, leader) };
         let mut early = pin!(removal(&cluster, one, first));
         let mut late = pin!(removal(&cluster, other, second));
-        let (mut outcomes, began) = ([None, None], cluster.now_ms());
+        let mut outcomes = [None, None];
+        let began = cluster.now_ms();
         let mut cx = Context::from_waker(Waker::noop());
         while outcomes.iter().any(Option::is_none) {
             let count = if cluster.now_ms() < began + delay_ms { 1 } else { 2 };
@@ -80,7 +83,8 @@ fn only_one_of_two_overlapping_removals_is_made() {
 #[test]
 fn leader_refuses_a_removal_from_a_member_that_has_missed_the_earlier_one() {
     let (mut cluster, [leader, _, stale, first, second]) = five_with_stores(5);
-    let (early, late) = (removal(&cluster, leader, first), removal(&cluster, stale, second));
+    let early = removal(&cluster, leader, first);
+    let late = removal(&cluster, stale, second);
     cluster.hung.insert(stale);
     cluster.wait(early).unwrap();
     assert_eq!(membership(&cluster, stale).voters.len(), 5);

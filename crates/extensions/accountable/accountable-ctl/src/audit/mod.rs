@@ -149,7 +149,9 @@ async fn confirm(session: &Session, channel: Channel, member: &str) -> Result<()
 
 async fn audit_members(session: &Session, args: &AuditArgs) -> Result<(), CliError> {
     let root = args.trusted_root_file.as_ref().context("--trusted-root-file is missing")?;
-    let (mut auditor, mut asked, mut read) = (Auditor::new(&verify::root(root)?), 0, 0);
+    let mut auditor = Auditor::new(&verify::root(root)?);
+    let mut asked = 0;
+    let mut read = 0;
     // One journal is in memory at a time.
     let mut take = |source: String, journal: anyhow::Result<Vec<u8>>| {
         asked += 1;
@@ -214,7 +216,8 @@ async fn endpoints(session: &Session) -> Result<Vec<String>, CliError> {
 }
 
 async fn call(session: &Session, channel: &Channel, request: Value) -> anyhow::Result<Value> {
-    let (request, timeout) = (json!({ "consensus": request }), session.global.command_timeout);
+    let request = json!({ "consensus": request });
+    let timeout = session.global.command_timeout;
     let (status, body) = console::post(channel, &request, timeout, EVIDENCE_BYTES_MAX).await?;
     check_values(&body)?;
     let Ok(answer) = serde_json::from_slice::<Value>(&body) else {

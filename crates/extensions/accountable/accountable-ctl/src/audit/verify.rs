@@ -92,7 +92,8 @@ fn verify(bytes: &[u8], root: RootPublicKey, signers: usize) -> anyhow::Result<(
         names.len()
     );
     let command = Command::decode(Envelope::open(&receipt.content)?.command)?;
-    let (index, term) = (receipt.at.index, receipt.at.term);
+    let index = receipt.at.index;
+    let term = receipt.at.term;
     output::line(format_args!("valid receipt: index {index}, term {term}, cluster {cluster:?}"))?;
     output::line(format_args!(
         "signed by {}",

@@ -82,14 +82,16 @@ impl Accounting {
     }
 
     fn status(&self, state: &AccountState) -> Value {
-        let (accountant, cluster) = (&state.accountant, Cluster::of(&self.handle, self.me));
+        let accountant = &state.accountant;
+        let cluster = Cluster::of(&self.handle, self.me);
         let figure = |name, value: u64| json!({ "name": name, "value": value.to_string() });
         let evidence = cluster.accused(accountant).map(|found| {
             let member = format!("{:x}", found.by.member);
             json!({ "member": member, "name": found.name(), "what": what(found), "advice": advice(found) })
         });
         let counters = accountant.counters().iter().map(|((peer, anomaly), count)| {
-            let (peer, kind) = (format!("{peer:x}"), anomaly.name());
+            let peer = format!("{peer:x}");
+            let kind = anomaly.name();
             json!({ "peer": peer, "kind": kind, "count": count, "explanation": anomaly.explanation() })
         });
         let keys = accountant.keys().into_iter().map(|(holder, state)| {
@@ -189,12 +191,14 @@ impl Accounting {
 
 /// The newer key in the member's key files.
 fn read_keys(state: &AccountState) -> anyhow::Result<MemberKeys> {
-    let (files, old) = (&state.keys, &state.keys.keys);
+    let files = &state.keys;
+    let old = &state.keys.keys;
     anyhow::ensure!(state.registry.is_some(), NOT_FIXED);
     let key = read_key_file(&files.key_file, SigningKey::from_pem)?;
     let certificate = read_key_file(&files.cert_file, KeyCertificate::from_pem)?;
     let new = MemberKeys::new(key, certificate, old.root.clone(), old.requires_post_quantum)?;
-    let (now, next) = (holder_of(old.claims()), holder_of(new.claims()));
+    let now = holder_of(old.claims());
+    let next = holder_of(new.claims());
     let file = files.cert_file.display();
     anyhow::ensure!(
         (&next.cluster, &next.name, new.claims().member_id)

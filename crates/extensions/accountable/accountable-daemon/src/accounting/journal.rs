@@ -151,7 +151,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         Journal::create(dir.path(), &[JournalRecord::Certificate(vec![7; 40])]).unwrap();
         let path = dir.path().join(JOURNAL_FILE);
-        let (whole, version) = (fs::read(&path).unwrap(), JOURNAL_MAGIC.len() - 2);
+        let whole = fs::read(&path).unwrap();
+        let version = JOURNAL_MAGIC.len() - 2;
         for offset in 0..whole.len() {
             let mut bytes = whole.clone();
             bytes[offset] ^= 2;
@@ -171,8 +172,10 @@ mod tests {
     fn grown_journal_is_rewritten_with_what_the_accountant_keeps() {
         let dir = tempfile::tempdir().unwrap();
         let keys = MemberKeys::for_tests("c", "m", SignatureSuite::Ed25519).unwrap();
-        let (me, root) = (Signatory { cluster: 1, member: 1, directory: 1 }, keys.root.clone());
-        let (signer, root) = (Arc::new(MemberSigner(keys)), Arc::new(RootVerifier::Offline(root)));
+        let me = Signatory { cluster: 1, member: 1, directory: 1 };
+        let root = keys.root.clone();
+        let signer = Arc::new(MemberSigner(keys));
+        let root = Arc::new(RootVerifier::Offline(root));
         let accountant = Accountant::recover(me, signer, root, Vec::new());
         let mut journal = Journal::create(dir.path(), &[]).unwrap();
         let half = vec![JournalRecord::Certificate(vec![0; JOURNAL_APPENDED_BYTES_MAX / 16]); 8];

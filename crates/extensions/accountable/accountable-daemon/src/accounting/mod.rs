@@ -212,7 +212,8 @@ impl Accounting {
     /// # Errors
     /// The journal or the key failed, or the cluster runs in another mode.
     pub(crate) fn drive(&self) -> anyhow::Result<()> {
-        let (mut due, mut ticks) = (Instant::now(), 0);
+        let mut due = Instant::now();
+        let mut ticks = 0;
         while !self.stops.load(Relaxed) {
             let inputs = self.inbox.take(due);
             let tick = (Instant::now() >= due).then(|| {
@@ -232,7 +233,8 @@ impl Accounting {
         state.is_settled = false;
         state.follow(&self.handle);
         let cluster = Cluster::of(&self.handle, self.me);
-        let (accountant, out) = (&mut state.accountant, &mut state.effects);
+        let accountant = &mut state.accountant;
+        let out = &mut state.effects;
         for ((peer, anomaly), count) in self.handle.take_anomalies() {
             accountant.count_many(peer.0, anomaly, count);
         }
@@ -299,7 +301,8 @@ impl Accounting {
             );
         }
         for found in effects.alarms.drain(..) {
-            let (name, misdeed) = (found.name(), found.misdeed.description());
+            let name = found.name();
+            let misdeed = found.misdeed.description();
             tracing::error!(name, misdeed, term = found.term, "a member's misdeed is proved");
         }
     }

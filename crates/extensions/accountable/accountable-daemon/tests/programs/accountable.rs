@@ -78,11 +78,14 @@ fn append(home: &Path, node: &str, records: &[JournalRecord]) {
 
 #[test]
 fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let home = home.path();
     let demo = start(home, port);
     let at = |node| format!("ctl --endpoints {}", demo.endpoint(node));
-    let (first, third, root) = (at(0), at(2), "--trusted-root-file pki/root.pub");
+    let first = at(0);
+    let third = at(2);
+    let root = "--trusted-root-file pki/root.pub";
 
     check(home, &format!("{third} audit put k v --receipt r"), 0, "OK");
     check(home, &format!("audit verify r {root}"), 0, "put \"k\" \"v\"");
@@ -135,7 +138,8 @@ fn accountable_cluster_gives_receipts_and_removes_a_proved_liar() {
 
 #[test]
 fn accountable_member_is_refused_by_a_plain_cluster_and_refuses_regions() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let home = home.path();
     check(home, "pki init pki --members a,b,c", 0, "");
     let all = cluster_flag([("a", port), ("b", port + 100), ("c", port + 200)]);
@@ -154,7 +158,8 @@ fn accountable_member_is_refused_by_a_plain_cluster_and_refuses_regions() {
 
 #[test]
 fn parent_of_sites_is_not_converted() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let home = home.path();
     check(home, "pki init pki --members a", 0, "");
     let plain = Program::server(home, "a", port, "");

@@ -67,7 +67,8 @@ impl Members {
     /// Replaces the directory of `member` by the restore of `backup`.
     fn restore(&self, member: usize, backup: &str) -> Result<(), String> {
         let all = cluster_flag(NAMES.into_iter().zip([0, 100, 200].map(|more| self.port + more)));
-        let (name, url) = (NAMES[member], self.url(member, 1));
+        let name = NAMES[member];
+        let url = self.url(member, 1);
         _ = fs::remove_dir_all(self.path(name));
         self.run(&format!(
             "snapshot restore {backup} --name {name} --data-dir {name} {all} \

@@ -121,7 +121,9 @@ impl Guarded {
             return Ok(known.len() < MEMBER_ROWS_MAX || known.iter().any(|it| it.id == said.id));
         }
         if let Command::Alarm(request) = &self.0 {
-            let (raised, member_id, alarm) = (state.alarms()?, request.member_id, request.alarm);
+            let raised = state.alarms()?;
+            let member_id = request.member_id;
+            let alarm = request.alarm;
             return Ok(request.action() != AlarmAction::Activate
                 || raised.len() < ALARM_ROWS_MAX
                 || raised.contains(&AlarmMember { member_id, alarm }));

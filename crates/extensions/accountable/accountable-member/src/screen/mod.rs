@@ -76,7 +76,8 @@ impl PeerScreen for Screen {
         message: PeerMessage,
     ) -> Option<PeerMessage> {
         let (core, applied) = group;
-        let (live_bytes, quota_bytes) = (self.state.live_bytes(), self.quota_bytes());
+        let live_bytes = self.state.live_bytes();
+        let quota_bytes = self.quota_bytes();
         let situation = Situation { now, core, applied, live_bytes, quota_bytes };
         self.raft.lock().admit(&situation, from, message)
     }

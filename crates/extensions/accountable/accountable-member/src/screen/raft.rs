@@ -65,7 +65,8 @@ impl Allowance {
     /// Takes up to `wanted` tokens, and returns how many.
     fn take(&mut self, now: Mono, rate: Rate, wanted: u64) -> u64 {
         let Rate { burst, per_second } = rate;
-        let (token_ns, owed_ns) = (SECOND_NS / per_second, self.0.since(now));
+        let token_ns = SECOND_NS / per_second;
+        let owed_ns = self.0.since(now);
         let taken = wanted.min(burst.saturating_sub(owed_ns.div_ceil(token_ns)));
         self.0 = now.after(owed_ns + taken * token_ns);
         taken
@@ -139,7 +140,8 @@ impl RaftScreen {
         from: NodeId,
         message: &mut Message<Vec<Entry>>,
     ) -> Result<(), PeerAnomaly> {
-        let (view, term) = (at.core.view(), message.term());
+        let view = at.core.view();
+        let term = message.term();
         let is_hypothetical = matches!(
             message,
             Message::RequestVote { pre_vote: true, .. }
@@ -240,7 +242,8 @@ fn first_refused(
     told_commit: Index,
     entries: &[Entry],
 ) -> Option<(usize, PeerAnomaly)> {
-    let (core, view) = (at.core, at.core.view());
+    let core = at.core;
+    let view = at.core.view();
     let commit = view.commit.max(told_commit);
     // The core keeps its own version of these, whatever the message holds.
     let held = held_of(core, prev, entries);

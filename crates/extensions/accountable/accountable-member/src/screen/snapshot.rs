@@ -24,7 +24,9 @@ pub(crate) const SNAPSHOT_RECORDS_BYTES_MAX: usize = 64 << 20;
 pub(crate) fn read(vfs: &dyn Vfs, file: &Path, base: Option<&Base>) -> anyhow::Result<Reader> {
     let mut reader = SnapshotReader::open(vfs, file)?;
     let mut check = StateCheck::new(RandomState::new());
-    let (mut tables, mut table, mut behind) = (TABLES.into_iter(), None, Bytes::new());
+    let mut tables = TABLES.into_iter();
+    let mut table = None;
+    let mut behind = Bytes::new();
     while let Some(record) = reader.next_record()? {
         if let Record::Table(name) = &record {
             let known = tables.find(|table| table.0 == name);
@@ -46,7 +48,8 @@ pub(crate) fn read(vfs: &dyn Vfs, file: &Path, base: Option<&Base>) -> anyhow::R
         } else if let Record::Kept(first, last) = &record {
             ensure!(behind < first && first <= last, "the keys of {} do not ascend", table.0);
             let base = base.context("it leaves out data that this member does not have")?;
-            let (range, mut done) = ((Bound::Included(&**first), Bound::Included(&**last)), Ok(()));
+            let range = (Bound::Included(&**first), Bound::Included(&**last));
+            let mut done = Ok(());
             base.view.scan(table, range, Direction::Forward, &mut |key, value| {
                 done = row(key, value);
                 if done.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

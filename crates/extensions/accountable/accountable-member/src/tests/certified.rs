@@ -42,7 +42,8 @@ fn certifying() -> (Cluster, AccountHandle) {
 
 /// Returns the write's index, and whether it has been answered.
 fn write(cluster: &mut Cluster, bytes: usize) -> (u64, Arc<AtomicBool>) {
-    let (handle, is_answered) = (cluster.handle(0), Arc::new(AtomicBool::new(false)));
+    let handle = cluster.handle(0);
+    let is_answered = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_answered);
     let member = Internals(&handle);
     let revision = member.applied().revision();
@@ -62,7 +63,8 @@ fn commits_are_not_certified_below_feature_level_5() {
 #[test]
 fn clients_see_a_write_only_with_its_certificate() {
     let (mut cluster, handle) = certifying();
-    let (first, second) = (write(&mut cluster, 1), write(&mut cluster, 1));
+    let first = write(&mut cluster, 1);
+    let second = write(&mut cluster, 1);
     let seen = || (handle.reader().revision(), first.1.load(SeqCst), second.1.load(SeqCst));
     assert_eq!(seen(), (1, false, false));
     handle.certify(first.0);

@@ -50,7 +50,8 @@ fn commands_beyond_fixed_limits_stay_out_of_the_log() {
         Command::MemberInfo(MemberInfo { peer_urls: vec!["x".repeat(bytes)], ..Default::default() })
     };
     let taken = |command: Command| version_of(&command.encode()).is_some();
-    let (bytes, operations) = (SCREENED_COMMAND_BYTES_MAX, SCREENED_OPERATIONS_MAX);
+    let bytes = SCREENED_COMMAND_BYTES_MAX;
+    let operations = SCREENED_OPERATIONS_MAX;
     assert!(taken(put("k", bytes - 20)) && !taken(put("k", bytes)), "{bytes} bytes");
     assert!(taken(txn(operations)) && !taken(txn(operations + 1)), "{operations} operations");
     assert!(taken(note(MEMBER_NOTE_BYTES_MAX - 9)) && !taken(note(MEMBER_NOTE_BYTES_MAX)));
@@ -79,7 +80,8 @@ fn false_directory_of_a_member_stops_it_neither_now_nor_at_a_restart() {
 fn records_of_members_and_alarms_are_bounded() {
     let info = |id| MemberInfo { id, is_gone: true, ..MemberInfo::default() };
     let alarm = |member_id| Command::Alarm(AlarmRequest { action: 1, member_id, alarm: 1 });
-    let (mut engine, mut rows) = (MemoryEngine::new(), Batch::new());
+    let mut engine = MemoryEngine::new();
+    let mut rows = Batch::new();
     for id in 1..=MEMBER_ROWS_MAX as u64 {
         rows.put(Table("member_info"), id.to_be_bytes(), info(id).encode_to_vec());
     }
@@ -121,7 +123,8 @@ fn small_command_cannot_rewrite_large_values_once_the_mode_is_fixed() {
 #[test]
 fn member_stops_only_on_the_word_of_a_majority() {
     let (cluster, _) = accountable(3);
-    let (handle, id) = (account(&cluster, 0), |member| cluster.handle(member).membership().me);
+    let handle = account(&cluster, 0);
+    let id = |member| cluster.handle(member).membership().me;
     handle.is_removed(id(1));
     handle.is_removed(NodeId(99));
     handle.peer_connected(id(1));
@@ -134,7 +137,8 @@ fn member_stops_only_on_the_word_of_a_majority() {
 #[test]
 fn only_the_called_member_answers_a_call() {
     let (cluster, _) = accountable(3);
-    let (handle, id) = (account(&cluster, 0), |member| cluster.handle(member).membership().me);
+    let handle = account(&cluster, 0);
+    let id = |member| cluster.handle(member).membership().me;
     let member = Internals(&handle);
     member.during_call(id(1), |call, reply| {
         handle.take_peer_message(id(2), reply.clone());
@@ -201,7 +205,8 @@ fn cluster_whose_sites_are_only_in_its_log_is_not_converted() {
     for command in [Command::RaiseLevel(3), Command::RaiseLevel(4), add_site()] {
         cluster.propose(leader, &command).unwrap();
     }
-    let (disk, now) = (Arc::new(cluster.copy_disk(leader)), Arc::new(AtomicU64::new(1)));
+    let disk = Arc::new(cluster.copy_disk(leader));
+    let now = Arc::new(AtomicU64::new(1));
     let config = in_mode(with_sites());
     let mut server = testing::started(&disk, &now, config);
     let handle = AccountHandle::of(&server.handle).unwrap();

@@ -25,7 +25,8 @@ fn account(cluster: &Cluster, member: usize) -> AccountHandle {
 }
 
 fn put(key: &str, value_bytes: usize) -> Command {
-    let (key, value) = (key.to_owned().into(), vec![7; value_bytes].into());
+    let key = key.to_owned().into();
+    let value = vec![7; value_bytes].into();
     Command::Put(PutRequest { key, value, ..PutRequest::default() })
 }
 

@@ -62,7 +62,8 @@ impl Follower {
 
     fn admit(&mut self, from: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         let Self { now, live_bytes, quota_bytes, .. } = *self;
-        let (core, applied) = (&self.core, Index(0));
+        let core = &self.core;
+        let applied = Index(0);
         let at = Situation { now, core, applied, live_bytes, quota_bytes };
         self.screen.admit(&at, from, message)
     }
@@ -91,7 +92,8 @@ impl Follower {
         entries: Vec<Entry>,
         commit: u64,
     ) -> u64 {
-        let (term, prev) = (Term(term), prev.unwrap_or(self.core.view().last));
+        let term = Term(term);
+        let prev = prev.unwrap_or(self.core.view().last);
         let commit = Index(commit);
         self.give(from, Message::AppendEntries { term, prev, entries, commit, round: 0 });
         self.core.view().last.index.0
@@ -99,7 +101,8 @@ impl Follower {
 
     /// Whether each of the `commands` is passed on. `None`: the message is dropped.
     fn forward(&mut self, incarnation: u64, proposals: Vec<Bytes>) -> Option<Vec<bool>> {
-        let (group, term) = (SYSTEM_GROUP, self.core.view().term);
+        let group = SYSTEM_GROUP;
+        let term = self.core.view().term;
         let message = PeerMessage::Forward { group, term, incarnation, number: 0, proposals };
         let PeerMessage::Forward { proposals, .. } = self.admit(LIAR, message)? else {
             return None;
@@ -114,7 +117,8 @@ impl Follower {
 
 #[test]
 fn peer_raises_the_term_only_at_a_rate_that_others_can_follow() {
-    let (mut follower, Rate { burst, per_second }) = (Follower::new(), TERM_RISE_MAX);
+    let mut follower = Follower::new();
+    let Rate { burst, per_second } = TERM_RISE_MAX;
     (0..3).for_each(|_| follower.give(LIAR, heartbeat(1 << 60)));
     assert_eq!((follower.core.view().term, follower.core.view().leader), (Term(burst), None));
     follower.now = follower.now.after(1_000_000_000);
@@ -140,7 +144,8 @@ fn second_leader_of_a_term_ends_the_term_and_not_the_member() {
 
 #[test]
 fn uncommitted_entries_are_bounded_and_the_next_leader_can_add_its_first() {
-    let (mut follower, full) = (Follower::new(), TAIL_ENTRIES_MAX + TAIL_NOOPS_MAX.burst);
+    let mut follower = Follower::new();
+    let full = TAIL_ENTRIES_MAX + TAIL_NOOPS_MAX.burst;
     assert_eq!(follower.append(LIAR, 1, None, noops(1, full + 9), 0), full);
     assert_eq!(follower.append(LIAR, 2, None, noops(2, 1), 0), full);
     assert_eq!(follower.append(HONEST, 3, None, noops(3, 1), 0), full + 1);
@@ -154,7 +159,8 @@ fn uncommitted_entries_are_bounded_and_the_next_leader_can_add_its_first() {
 
 #[test]
 fn uncommitted_bytes_are_bounded_by_what_the_log_holds() {
-    let (mut follower, count) = (Follower::new(), TAIL_BYTES_MAX >> 20);
+    let mut follower = Follower::new();
+    let count = TAIL_BYTES_MAX >> 20;
     let large = entry(1, EntryKind::Normal, vec![0; 1 << 20].into());
     assert_eq!(follower.append(LIAR, 1, None, vec![large.clone(); 99], 0), count);
     let restated = [noops(1, count), vec![large]].concat();
@@ -238,14 +244,17 @@ fn forwarded_proposals_are_their_senders_own_and_stop_at_twice_the_quota() {
 #[test]
 fn lists_and_calls_larger_than_an_honest_members_are_refused() {
     let append = |count: usize| {
-        let (term, prev, commit) = (Term(1), EntryId::default(), Index(0));
+        let term = Term(1);
+        let prev = EntryId::default();
+        let commit = Index(0);
         let entries = noops(1, count as u64);
         let message = Message::AppendEntries { term, prev, entries, commit, round: 0 };
         sizes::check(&PeerMessage::Raft { group: SYSTEM_GROUP, message })
     };
     let call =
         |bytes| sizes::check(&PeerMessage::ServiceRequest { id: 0, body: vec![0; bytes].into() });
-    let (items, bytes) = (sizes::MESSAGE_ITEMS_MAX, sizes::PEER_CALL_BYTES_MAX);
+    let items = sizes::MESSAGE_ITEMS_MAX;
+    let bytes = sizes::PEER_CALL_BYTES_MAX;
     assert_eq!([append(items), append(items + 1)], [Ok(()), Err(Oversized)]);
     assert_eq!([call(bytes), call(bytes + 1)], [Ok(()), Err(Oversized)]);
 }

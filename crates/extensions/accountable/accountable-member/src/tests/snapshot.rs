@@ -37,8 +37,10 @@ fn store_of(commands: &[Command]) -> Store {
 fn refusal(index: u64, tables: &[Table], change: impl FnOnce(&mut Batch, &[u8])) -> String {
     let mut store = store_of(&commands());
     store.purge(12).unwrap();
-    let (mut engine, mut batch) = (store.into_engine(), Batch::new());
-    let (view, everything) = (engine.view().unwrap(), (Bound::Unbounded, Bound::Unbounded));
+    let mut engine = store.into_engine();
+    let mut batch = Batch::new();
+    let view = engine.view().unwrap();
+    let everything = (Bound::Unbounded, Bound::Unbounded);
     let mut newest = Vec::new();
     let mut note = |key: &[u8], _: &[u8]| {
         newest = key.to_vec();
@@ -48,14 +50,17 @@ fn refusal(index: u64, tables: &[Table], change: impl FnOnce(&mut Batch, &[u8]))
     change(&mut batch, &newest);
     engine.commit(batch, Durability::Relaxed).unwrap();
 
-    let (vfs, path) = (Arc::new(MemoryVfs::new()), Path::new("/snapshot"));
+    let vfs = Arc::new(MemoryVfs::new());
+    let path = Path::new("/snapshot");
     let mut file = IncomingSnapshot::create(vfs.clone(), path).unwrap();
-    let (view, head) = (engine.view().unwrap(), SnapshotHead::default());
+    let view = engine.view().unwrap();
+    let head = SnapshotHead::default();
     let mut writer = SnapshotWriter::new(view, tables.to_vec(), head, 1 << 20, 0);
     while let Some(chunk) = writer.next_chunk().unwrap() {
         file.accept(&chunk.bytes).unwrap();
     }
-    let (own, last) = (store_of(&[]).reader(), EntryId { term: Term(1), index: Index(index) });
+    let own = store_of(&[]).reader();
+    let last = EntryId { term: Term(1), index: Index(index) };
     let checked = read(&*vfs, path, None).and_then(|offered| check(&offered, &own, last));
     checked.err().map(|error| format!("{error:#}")).unwrap_or_default()
 }
@@ -89,7 +94,8 @@ fn snapshot_that_would_stop_a_member_is_refused() {
 
 #[test]
 fn snapshot_must_not_take_a_state_back() {
-    let (own, mut longer) = (store_of(&[put("a", 1), put("b", 1)]), vec![put("a", 1)]);
+    let own = store_of(&[put("a", 1), put("b", 1)]);
+    let mut longer = vec![put("a", 1)];
     longer.extend([Command::RaiseLevel(3), Command::RaiseLevel(4)]);
     let last = EntryId { term: Term(1), index: Index(3) };
     let error = check(&store_of(&longer).reader(), &own.reader(), last).unwrap_err();

@@ -63,7 +63,8 @@ impl Accountant {
         cluster: &dyn AccountedCluster,
         out: &mut AccountantEffects,
     ) -> Result<(), EvidenceError> {
-        let (head, previous) = (self.window.head, self.last_signed());
+        let head = self.window.head;
+        let previous = self.last_signed();
         if cluster.leadership() != (head.last.term, Some(self.me.member)) {
             return Ok(());
         }
@@ -123,7 +124,8 @@ impl Accountant {
                 continue;
             };
             let Some(own) = self.window.hash_at(index) else { continue };
-            let (term, signer) = (batch.body.term, batch.body.by.member);
+            let term = batch.body.term;
+            let signer = batch.body.by.member;
             if own != hash || (term == head.last.term && base != head.base) {
                 let disputed = &mut self.dossiers.entry(signer).or_default().disputed;
                 if disputed.replace(batch.clone()) != Some(batch) {

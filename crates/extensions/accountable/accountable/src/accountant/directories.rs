@@ -21,7 +21,8 @@ impl Accountant {
         cluster: &dyn AccountedCluster,
         out: &mut AccountantEffects,
     ) -> Result<(), EvidenceError> {
-        let (by, key) = (self.me, sha256(&[self.signer.certificate()]));
+        let by = self.me;
+        let key = sha256(&[self.signer.certificate()]);
         if !self.directories.iter().any(|claim| (claim.by, claim.key) == (by, key)) {
             let mut claim = DirectoryClaim { by, key, met: cluster.met(), signature: Vec::new() };
             claim.signature = self.signer.sign(&claim.message())?;
@@ -56,7 +57,8 @@ impl Accountant {
         &self,
         cluster: &dyn AccountedCluster,
     ) -> SortedMap<u64, SortedSet<u64>> {
-        let (is_believed, mut signed) = (self.belief(cluster), SortedMap::<_, SortedSet<_>>::new());
+        let is_believed = self.belief(cluster);
+        let mut signed = SortedMap::<_, SortedSet<_>>::new();
         for claim in self.directories.iter().filter(|claim| is_believed(claim)) {
             signed.entry(claim.by.member).or_default().insert(claim.by.directory);
         }
@@ -65,7 +67,8 @@ impl Accountant {
 
     /// The packets that pass the voters' claims on. Release 0.1.4 does not read them.
     pub fn directory_packets(&self, cluster: &dyn AccountedCluster) -> Vec<Vec<u8>> {
-        let (is_believed, voters) = (self.belief(cluster), cluster.voters());
+        let is_believed = self.belief(cluster);
+        let voters = cluster.voters();
         let is_passed = |it: &&DirectoryClaim| voters.contains(&it.by.member) && is_believed(it);
         let packet = |claim: &DirectoryClaim| {
             let certificate = self.keyring.certificate(&claim.key)?.to_vec();
@@ -82,7 +85,8 @@ impl Accountant {
     ) -> Result<(), PeerAnomaly> {
         let DirectoryPacket { certificate, claim } = packet;
         self.learn(&certificate, out).ok_or(PeerAnomaly::Forged)?;
-        let (member, message) = (claim.by.member, claim.message());
+        let member = claim.by.member;
+        let message = claim.message();
         let verified = self.keyring.verify_message(&claim.key, member, &message, &claim.signature);
         verified.or(Err(PeerAnomaly::Altered))?;
         let is_believed = self.belief(cluster);

@@ -106,7 +106,8 @@ impl Accountant {
         out: &mut AccountantEffects,
     ) {
         let StatementClaim::Vote { candidate, last, transfer } = body.claim else { return };
-        let (from, term) = (body.by.member, Term(body.term));
+        let from = body.by.member;
+        let term = Term(body.term);
         if candidate == self.me.member {
             out.votes
                 .push((from, Message::RequestVoteReply { term, pre_vote: false, granted: true }));

@@ -159,7 +159,8 @@ impl Member {
             applied: entry_id(&disk.state),
         };
         let core = Core::recover(config, recovered, now, seed).ok()?;
-        let (me, key) = (setup.signatory(), Arc::new(SimKey::of(setup.id)));
+        let me = setup.signatory();
+        let key = Arc::new(SimKey::of(setup.id));
         let mut accountant = Accountant::recover(me, key, SimKey::root(), disk.journal.clone());
         let mut feed = ChainFeed::default();
         feed.restart(disk.state);
@@ -301,7 +302,8 @@ impl Member {
     }
 
     fn step(&mut self, now: Mono, event: Event<'_>, given: &[Entry], snapshot: Option<ChainHead>) {
-        let (mut effects, mut feed) = (Effects::default(), ChainFeed::default());
+        let mut effects = Effects::default();
+        let mut feed = ChainFeed::default();
         self.core.step(now, event, &mut effects);
         for io in &effects.io {
             self.unsynced = Some(io.token());

@@ -270,7 +270,8 @@ fn inject(world: &mut World, term: u64, claim: StatementClaim) {
     world.run(64);
     write(world, 1..4);
     world.with(0, |liar, _| {
-        let (by, key) = (liar.setup.signatory(), SimKey::of(LIAR));
+        let by = liar.setup.signatory();
+        let key = SimKey::of(LIAR);
         let fresh = key.forge(StatementBody { by, key: [0; 32], term, sequence: 1000, claim });
         let packet =
             Packet { certificate: key.0.to_vec(), fresh: Some(fresh), ..Packet::default() };

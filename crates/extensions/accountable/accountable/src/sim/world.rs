@@ -69,7 +69,8 @@ impl World {
         certifies: bool,
         bug: Option<AccountBug>,
     ) -> Self {
-        let (mut random, voters) = (SplitMix64::new(seed), election_ms.len() as u64);
+        let mut random = SplitMix64::new(seed);
+        let voters = election_ms.len() as u64;
         let start = |(id, election_ms): (u64, &u64)| {
             let setup = Setup { id, voters, directory, election_ms: *election_ms, certifies, bug };
             Member::start(setup, Disk::default(), Mono(0), random.draw())

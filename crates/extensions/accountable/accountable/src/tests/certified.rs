@@ -50,7 +50,8 @@ fn random_cheats_are_named_whenever_they_fork() {
 
 #[test]
 fn each_injected_bug_is_detected() {
-    let (unnamed, framed) = ("a fork names no member", "an honest member is named");
+    let unnamed = "a fork names no member";
+    let framed = "an honest member is named";
     for (bug, cheat, violation) in [
         (AccountBug::ServesUncertified, Cheat::SignsOneSide, unnamed),
         (AccountBug::CountsMinority, Cheat::AcknowledgesUnsigned, unnamed),
@@ -66,15 +67,17 @@ fn each_injected_bug_is_detected() {
 
 #[test]
 fn only_a_promise_that_covers_the_earlier_entry_is_broken() {
-    let (key, digests) = (SimKey::of(1), vec![[5; 32]; 2]);
-    let (own, other) = ([1; 32], [2; 32]);
+    let key = SimKey::of(1);
+    let digests = vec![[5; 32]; 2];
+    let own = [1; 32];
+    let other = [2; 32];
     let verdict = |since, fork| {
         let earlier = super::body(1, 1, 1, StatementClaim::Ack { index: 7, hash: other });
         let hash = chain::follow(fork, &digests);
         let later =
             super::body(1, 2, 2, StatementClaim::Commit { since, index: 9, hash, batch: None });
-        let (statements, certificates) =
-            ([key.forge(earlier), key.forge(later)], vec![key.0.into()]);
+        let statements = [key.forge(earlier), key.forge(later)];
+        let certificates = vec![key.0.into()];
         let proof = MisdeedProof { statements, certificates, fork: Some((fork, digests.clone())) };
         proof.verify(&SimKey::root()).map(|found| found.misdeed)
     };

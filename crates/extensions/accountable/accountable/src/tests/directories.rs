@@ -46,8 +46,10 @@ fn start(member: u64, records: Vec<JournalRecord>) -> Accountant {
 
 /// A claim for member 3, signed with the key of member `signer`.
 fn claim(signer: u64, directory: u64, met: &[(u64, u64)]) -> Vec<u8> {
-    let (signer, by) = (SimKey::of(signer), Signatory { cluster: 7, member: 3, directory });
-    let (key, met) = (chain::sha256(&[&signer.0]), met.iter().copied().collect());
+    let signer = SimKey::of(signer);
+    let by = Signatory { cluster: 7, member: 3, directory };
+    let key = chain::sha256(&[&signer.0]);
+    let met = met.iter().copied().collect();
     let mut claim = DirectoryClaim { by, key, met, signature: Vec::new() };
     claim.signature = signer.sign(&claim.message()).unwrap();
     DirectoryPacket { certificate: signer.0.into(), claim }.encode()
@@ -55,7 +57,8 @@ fn claim(signer: u64, directory: u64, met: &[(u64, u64)]) -> Vec<u8> {
 
 /// Member 2, after these packets and a crash.
 fn told(packets: &[Vec<u8>]) -> Accountant {
-    let (mut reader, mut out) = (start(2, Vec::new()), AccountantEffects::default());
+    let mut reader = start(2, Vec::new());
+    let mut out = AccountantEffects::default();
     for packet in packets {
         reader.receive(1, packet, &MetFirst, &mut out);
     }
@@ -68,10 +71,12 @@ fn believed(reader: &Accountant) -> Vec<u64> {
 
 #[test]
 fn only_a_members_own_key_pins_its_directory() {
-    let (mut third, out) = (start(3, Vec::new()), &mut AccountantEffects::default());
+    let mut third = start(3, Vec::new());
+    let out = &mut AccountantEffects::default();
     third.claim_directory(&MetFirst, out).unwrap();
     let [own] = third.directory_packets(&MetFirst).try_into().unwrap();
-    let (forged, mut altered) = (claim(1, 66, &[(1, 10)]), own.clone());
+    let forged = claim(1, 66, &[(1, 10)]);
+    let mut altered = own.clone();
     *altered.last_mut().unwrap() ^= 1;
     assert_eq!(believed(&told(&[forged.clone(), altered])), [0; 0]);
     let mut reader = told(&[forged, own.clone()]);
@@ -99,8 +104,10 @@ fn claims_of_one_member_are_bounded() {
 
 #[test]
 fn statements_of_an_earlier_cluster_neither_count_nor_frame() {
-    let (key, mut world) = (SimKey::of(1), World::new(1, 5, &[1_000_000; 3]));
-    let (old, mut new) = (body(1, 1, 1, vote(2)), body(1, 1, 1, vote(3)));
+    let key = SimKey::of(1);
+    let mut world = World::new(1, 5, &[1_000_000; 3]);
+    let old = body(1, 1, 1, vote(2));
+    let mut new = body(1, 1, 1, vote(3));
     new.by.directory = 5;
     assert_eq!(give(&mut idle(), &packet(key, old).encode()), 1);
     give(&mut world, &packet(key, new).encode());
@@ -113,7 +120,8 @@ fn statements_of_an_earlier_cluster_neither_count_nor_frame() {
     };
     assert_eq!(proof([old, new]).verify(&SimKey::root()), Err(EvidenceError::DifferentSigners));
     // A misdeed in the earlier cluster raises no alarm in this one.
-    let (certificate, proof) = (key.0.into(), Some(proof([old, body(1, 1, 2, vote(3))])));
+    let certificate = key.0.into();
+    let proof = Some(proof([old, body(1, 1, 2, vote(3))]));
     let relayed = vec![key.forge(old)];
     give(&mut world, &Packet { certificate, fresh: None, relayed, proof }.encode());
     assert_eq!(world.members[1].accountant.convictions().count(), 0);

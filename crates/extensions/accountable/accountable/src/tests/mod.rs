@@ -35,7 +35,8 @@ fn packet(key: SimKey, body: StatementBody) -> Packet {
 
 /// Gives member 2 a packet from member 1. Returns the number of votes that reach its core.
 fn give(world: &mut World, packet: &[u8]) -> usize {
-    let (view, mut out) = (world.members[1].view(), AccountantEffects::default());
+    let view = world.members[1].view();
+    let mut out = AccountantEffects::default();
     world.members[1].accountant.receive(1, packet, &view, &mut out);
     out.votes.len()
 }
@@ -69,7 +70,8 @@ fn audit_decodes_and_compares_within_limits() {
     assert_eq!(auditor.read(&file(&many)), Err(EvidenceError::TooManyRecords(AUDITED_RECORDS_MAX)));
     let records = written().journals();
     let Some(JournalRecord::Statement(signed)) = records.last().cloned() else { unreachable!() };
-    let (statements, certificates) = ([signed.clone(), signed], vec![Vec::new(); 3]);
+    let statements = [signed.clone(), signed];
+    let certificates = vec![Vec::new(); 3];
     let proof =
         JournalRecord::Proof(Box::new(MisdeedProof { statements, certificates, fork: None }));
     for record in [proof, JournalRecord::Certificate(vec![0; JOURNAL_RECORD_BYTES_MAX])] {
@@ -136,10 +138,12 @@ fn guard_allows_no_contradiction_whatever_it_is_asked() {
     let mut random = SplitMix64::new(1);
     let mut allowed = 0;
     for _ in 0..300 {
-        let (mut guard, mut signed) = (SigningGuard::default(), Vec::<StatementBody>::new());
+        let mut guard = SigningGuard::default();
+        let mut signed = Vec::<StatementBody>::new();
         for sequence in 1..60 {
             let mut near = |scale: u64| sequence / scale + random.draw() % 3;
-            let (term, index) = (near(12) + 1, near(3));
+            let term = near(12) + 1;
+            let index = near(3);
             let last = LogPosition { term: near(12), index: near(3) };
             let hash = [near(100).to_le_bytes()[0]; 32];
             let previous = guard.attestation.and_then(|it| it.attests()).unwrap_or_default().0;
@@ -181,7 +185,8 @@ fn journal_keeps_a_member_from_voting_twice_when_raft_forgets() {
 
 #[test]
 fn bad_packets_are_refused_and_counted_by_kind() {
-    let (mut world, key) = (idle(), SimKey::of(1));
+    let mut world = idle();
+    let key = SimKey::of(1);
     let good = packet(key, body(1, 1, 1, vote(1)));
     let mut altered = good.clone();
     altered.fresh.as_mut().unwrap().body.term = 2;
@@ -209,7 +214,9 @@ fn bad_packets_are_refused_and_counted_by_kind() {
 
 #[test]
 fn liar_cannot_frame_another_member() {
-    let (root, liar, victim) = (SimKey::root(), SimKey::of(1), SimKey::of(3));
+    let root = SimKey::root();
+    let liar = SimKey::of(1);
+    let victim = SimKey::of(3);
     let proof = |keys: [SimKey; 2], second| MisdeedProof {
         statements: [keys[0].forge(body(3, 1, 1, vote(1))), keys[1].forge(second)],
         certificates: keys.map(|key| key.0.to_vec()).into(),
@@ -231,7 +238,9 @@ fn liar_cannot_frame_another_member() {
 
 #[test]
 fn rotation_retires_and_revocation_voids_a_key() {
-    let (mut world, old, new) = (idle(), SimKey([1, 1]), SimKey([1, 2]));
+    let mut world = idle();
+    let old = SimKey([1, 1]);
+    let new = SimKey([1, 2]);
     let mut registry = KeyRegistry::default();
     let mut change = |world: &mut World, change| {
         registry.apply(1, change);
@@ -250,7 +259,9 @@ fn rotation_retires_and_revocation_voids_a_key() {
 
 #[test]
 fn liar_that_fills_the_registry_neither_blocks_nor_undoes_a_revocation() {
-    let (mut world, key, mut registry) = (idle(), SimKey::of(1), KeyRegistry::default());
+    let mut world = idle();
+    let key = SimKey::of(1);
+    let mut registry = KeyRegistry::default();
     let fill = |registry: &mut KeyRegistry, byte| {
         for length in 3..3 + REGISTRY_ROWS_MAX {
             registry.apply(1, RegistryChange::Revoke(vec![byte; length]));
@@ -271,7 +282,8 @@ fn liar_that_fills_the_registry_neither_blocks_nor_undoes_a_revocation() {
 
 #[test]
 fn far_statements_do_not_hide_a_liars_later_misdeeds() {
-    let (mut world, key) = (idle(), SimKey::of(1));
+    let mut world = idle();
+    let key = SimKey::of(1);
     let ack = |index, byte| StatementClaim::Ack { index, hash: [byte; 32] };
     let far = 1 << 40;
     let last = LogPosition { term: far, index: 2 * far };
@@ -297,7 +309,8 @@ fn proof_survives_compaction_and_restart() {
 
 #[test]
 fn receipt_verifies_and_no_changed_byte_of_it_does() {
-    let (world, root) = (written(), SimKey::root());
+    let world = written();
+    let root = SimKey::root();
     let accountant = &world.members[1].accountant;
     assert_eq!(accountant.begin_receipt(77), None);
     let mut receipt = accountant.begin_receipt(8).unwrap();
@@ -321,7 +334,8 @@ fn late_and_stale_members_are_counted_and_not_blamed() {
     world.with(0, |leader, now| leader.propose(now, 10));
     world.run(500);
     assert_eq!(world.members[1].accountant.counters()[&(3, PeerAnomaly::LateAck)], 1);
-    let (view, mut out) = (world.members[1].view(), AccountantEffects::default());
+    let view = world.members[1].view();
+    let mut out = AccountantEffects::default();
     let last = LogPosition { term: 1, index: 3 };
     let claim = StatementClaim::Vote { candidate: 3, last, transfer: false };
     let accountant = &mut world.members[1].accountant;
@@ -366,7 +380,8 @@ fn parsers_take_any_bytes() {
 
 #[test]
 fn statements_of_a_flooding_member_are_bounded() {
-    let (mut world, key) = (idle(), SimKey::of(1));
+    let mut world = idle();
+    let key = SimKey::of(1);
     for number in 1..=LEDGER_ATTESTATIONS_MAX as u64 + 9 {
         let batch =
             StatementClaim::Batch { after: number - 1, index: number, hash: [0; 32], base: None };
@@ -402,7 +417,8 @@ fn verified_signatures_are_cached_up_to_the_limit() {
         }
     }
 
-    let (counting, key) = (Arc::new(Counting::default()), SimKey::of(1));
+    let counting = Arc::new(Counting::default());
+    let key = SimKey::of(1);
     let mut keyring = Keyring::new(Arc::clone(&counting) as _);
     keyring.learn(&key.0);
     let most = VERIFIED_SIGNATURES_MAX as u64;
@@ -414,9 +430,11 @@ fn verified_signatures_are_cached_up_to_the_limit() {
 
 #[test]
 fn chain_window_is_bounded() {
-    let (mut window, mut head) = (ChainWindow::default(), ChainHead::default());
+    let mut window = ChainWindow::default();
+    let mut head = ChainHead::default();
     for revision in 1..=i64::try_from(WINDOW_LINKS_MAX).unwrap() + 2 {
-        let (mut feed, mut link) = (ChainFeed::default(), head.append(1, EntryKind::Normal, b"x"));
+        let mut feed = ChainFeed::default();
+        let mut link = head.append(1, EntryKind::Normal, b"x");
         link.write = (revision > 9 && revision < 13)
             .then(|| (revision, vec![0; WINDOW_CONTENT_BYTES_MAX / 2].into()));
         feed.extend(vec![link], head);
@@ -438,7 +456,8 @@ fn extend(accountant: &mut Accountant, head: &mut ChainHead, count: usize) {
 #[test]
 fn batches_without_a_quorum_are_bounded() {
     let mut world = written();
-    let (view, mut head) = (world.members[0].view(), world.members[0].head);
+    let view = world.members[0].view();
+    let mut head = world.members[0].head;
     let leader = &mut world.members[0].accountant;
     for _ in 0..=accountant::OPEN_BATCHES_MAX {
         extend(leader, &mut head, 1);
@@ -450,7 +469,8 @@ fn batches_without_a_quorum_are_bounded() {
 #[test]
 fn fork_is_proved_only_along_a_path_that_fits_a_packet() {
     for (more, is_proved) in [(0, true), (1, false)] {
-        let (mut world, mut head) = (idle(), ChainHead::default());
+        let mut world = idle();
+        let mut head = ChainHead::default();
         extend(
             &mut world.members[1].accountant,
             &mut head,
@@ -460,7 +480,8 @@ fn fork_is_proved_only_along_a_path_that_fits_a_packet() {
             let batch = StatementClaim::Batch { after: index - 1, index, hash, base: head.base };
             give(&mut world, &packet(SimKey::of(1), body(1, 1, index, batch)).encode());
         }
-        let (view, mut out) = (world.members[1].view(), AccountantEffects::default());
+        let view = world.members[1].view();
+        let mut out = AccountantEffects::default();
         world.members[1].accountant.acknowledge(&view, &mut out).unwrap();
         assert_eq!(
             (!out.alarms.is_empty(), counted(&world, PeerAnomaly::Diverged)),

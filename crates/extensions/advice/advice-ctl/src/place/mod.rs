@@ -112,7 +112,8 @@ async fn observe<'a>(
             regions.counts().await?;
         }
     }
-    let (seconds, mut findings) = (began.elapsed().as_secs_f64(), Vec::new());
+    let seconds = began.elapsed().as_secs_f64();
+    let mut findings = Vec::new();
     if let Some(owners) = owners {
         findings.extend(owners.end(session, topology, seconds).await?);
     }

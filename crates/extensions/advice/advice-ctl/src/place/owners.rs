@@ -49,8 +49,10 @@ impl OwnerSurvey {
                 sum.writes += sign * amount(count.writes);
             }
             let rates = |Demand { place, reads, writes, .. }| {
-                let (reads, writes) = (reads.max(0.0) / seconds, writes.max(0.0) / seconds);
-                let (read_bytes, written_bytes) = (reads * key_bytes, writes * key_bytes);
+                let reads = reads.max(0.0) / seconds;
+                let writes = writes.max(0.0) / seconds;
+                let read_bytes = reads * key_bytes;
+                let written_bytes = writes * key_bytes;
                 Demand { place, reads, writes, read_bytes, written_bytes }
             };
             let demand: Vec<Demand> = demand.into_values().map(rates).collect();
@@ -155,20 +157,22 @@ pub(super) async fn hand_over(
 ) -> Result<(), CliError> {
     let name = |site: Option<usize>| Some(topology.name(topology.sites.get(site?)?.place));
     let from = name(finding.assessment.present.as_ref().and_then(|present| present.site));
-    let (to, prefix) = (name(finding.choice()?.site), Bytes::from(finding.data.prefix.clone()));
+    let to = name(finding.choice()?.site);
+    let prefix = Bytes::from(finding.data.prefix.clone());
     if from == to {
         return Ok(());
     }
     let is_permitted = |site: &&str| {
         let place = topology.place(site).and_then(|place| topology.places.get(place));
-        let (wanted, own) =
-            (&finding.data.jurisdictions, place.and_then(|it| it.jurisdiction.as_ref()));
+        let wanted = &finding.data.jurisdictions;
+        let own = place.and_then(|it| it.jurisdiction.as_ref());
         wanted.is_empty() || own.is_some_and(|own| wanted.contains(own))
     };
     let status = site::admin(session, AdminRequest::status()).await?;
     let lacks_share = |site: &&str| shares(&status, site, finding.data).next().is_none();
     if let Some(from) = from.filter(is_permitted).filter(lacks_share) {
-        let (site, prefix) = (from.to_owned(), prefix.clone());
+        let site = from.to_owned();
+        let prefix = prefix.clone();
         let order = PrefixOrder { site, prefix, is_writable: true, ..PrefixOrder::default() };
         site::admin(session, AdminRequest::order(SiteChange::Share(order))).await?;
     }

@@ -101,7 +101,8 @@ impl RegionSurvey {
         topology: &'a Topology,
         seconds: f64,
     ) -> anyhow::Result<Vec<Finding<'a>>> {
-        let (after, pd) = (self.counts().await?, PdHttp::connect(session).await?);
+        let after = self.counts().await?;
+        let pd = PdHttp::connect(session).await?;
         let unplaced =
             after.iter().map(|it| it.client).filter(|it| topology.place_of(*it).is_none());
         let unplaced: SortedSet<IpAddr> = unplaced.collect();
@@ -189,9 +190,11 @@ fn bounds(data: &DataSpec) -> (String, String) {
 }
 
 pub(super) fn rule(topology: &Topology, finding: &Finding<'_>) -> anyhow::Result<Rule> {
-    let ((start_key, end_key), layout) = (bounds(finding.data), &finding.choice()?.layout);
+    let (start_key, end_key) = bounds(finding.data);
+    let layout = &finding.choice()?.layout;
     let names = |places: &[usize]| places.iter().map(|it| topology.name(*it).to_owned()).collect();
-    let (permitted, zones) = (names(&finding.permitted), names(&layout.voters));
+    let permitted = names(&finding.permitted);
+    let zones = names(&layout.voters);
     Ok(Rule { start_key, end_key, permitted, zones, leader: topology.name(layout.leader).into() })
 }
 

@@ -13,7 +13,8 @@ const CANDIDATE_HEAD: &[&str] = &["PREFIX", "CANDIDATE", "LATENCY", "COST", "VER
 const EXPLAINED_CANDIDATES: usize = 12;
 
 pub(super) fn plan(topology: &Topology, findings: &[Finding<'_>]) -> PdListing {
-    let (mut rows, mut json) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut json = Vec::new();
     for finding in findings {
         let both = [finding.assessment.present.as_ref(), finding.assessment.choice()];
         let each = |text: &dyn Fn(&Candidate) -> String| both.map(|it| it.map_or("-".into(), text));
@@ -41,9 +42,11 @@ pub(super) fn plan(topology: &Topology, findings: &[Finding<'_>]) -> PdListing {
 }
 
 pub(super) fn candidates(topology: &Topology, findings: &[Finding<'_>]) -> PdListing {
-    let (mut rows, mut json) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut json = Vec::new();
     for finding in findings {
-        let (assessment, present) = (&finding.assessment, finding.assessment.present.as_ref());
+        let assessment = &finding.assessment;
+        let present = finding.assessment.present.as_ref();
         let others = assessment.candidates.iter().filter(|it| Some(*it) != present);
         for candidate in present.into_iter().chain(others.take(EXPLAINED_CANDIDATES)) {
             let verdict = match (&candidate.forbidden, assessment.choice()) {
@@ -58,7 +61,8 @@ pub(super) fn candidates(topology: &Topology, findings: &[Finding<'_>]) -> PdLis
             // An empty sum is -0.0, and would print its sign.
             let [waiting, traffic, storage] = [waiting, traffic, storage].map(|cost| cost + 0.0);
             let now = if Some(candidate) == present { " (now)" } else { "" };
-            let (prefix, shape) = (&finding.data.prefix, shape(topology, finding, candidate));
+            let prefix = &finding.data.prefix;
+            let shape = shape(topology, finding, candidate);
             json.push(json!({ "prefix": prefix, "candidate": shape, "verdict": verdict }));
             rows.push(vec![
                 go::quoted_visibly(prefix.as_bytes()),

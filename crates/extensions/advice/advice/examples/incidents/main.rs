@@ -65,7 +65,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let numbers: Vec<u32> =
         std::env::args().skip(1).map(|it| it.parse()).collect::<Result<_, _>>()?;
     let number = |at: usize, default| u64::from(numbers.get(at).copied().unwrap_or(default));
-    let (first, clusters, count) = (number(0, 1000), number(1, 10), number(2, 50));
+    let first = number(0, 1000);
+    let clusters = number(1, 10);
+    let count = number(2, 50);
     println!("synthetic: {clusters} clusters from seed {first} on, {count} incidents each\n");
     let kinds = SymptomKind::ALL.map(SymptomKind::name).join(" | ");
     println!("| policy | unavailable s | actions | quorums lost by an action | {kinds} |");

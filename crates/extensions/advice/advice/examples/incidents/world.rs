@@ -65,7 +65,8 @@ pub(crate) struct Incident {
 pub(crate) fn incidents(seed: u64, count: usize) -> Vec<Incident> {
     let mut random = SplitMix64::new(seed);
     let mut below = |bound: u64| random.draw() % bound;
-    let (voters, has_spare) = (3 + 2 * below(2), below(2) == 0);
+    let voters = 3 + 2 * below(2);
+    let has_spare = below(2) == 0;
     let usual = SymptomKind::ALL.map(|kind| (kind, below(12)));
     let draw = |&(kind, usual): &(SymptomKind, u64)| {
         let pick = if below(10) < 7 { usual } else { below(12) };
@@ -141,7 +142,8 @@ impl World {
 
     /// Elections, rebuilds and cures. An election takes a second.
     fn pass_second(&mut self) {
-        let (second, cause) = (self.second, self.incident.cause);
+        let second = self.second;
+        let cause = self.incident.cause;
         for machine in &mut self.machines {
             if machine.rebuilt_at.take_if(|at| *at <= second).is_some() {
                 machine.is_voter = true;
@@ -208,7 +210,8 @@ impl World {
             if let Some(own) = vitals.as_mut().filter(|_| it.id == me) {
                 own.throttle_ms = adviser.throttle_ms(now_ms);
             }
-            let (name, awaits_vote) = (format!("m{}", it.number), it.rebuilt_at.is_some());
+            let name = format!("m{}", it.number);
+            let awaits_vote = it.rebuilt_at.is_some();
             MemberView {
                 id: it.id,
                 name,
@@ -257,7 +260,8 @@ pub(crate) fn run(adviser: &mut Adviser, mut now_ms: u64, incident: Incident, co
         assert_eq!(output.action, None, "an action in a healthy cluster");
     }
     (world.incident, world.is_ill) = (incident, true);
-    let (mut harmed_at, mut lost_quorum) = (incident.second_fault.map_or(0, |(_, at)| at), false);
+    let mut harmed_at = incident.second_fault.map_or(0, |(_, at)| at);
+    let mut lost_quorum = false;
     while world.second < harmed_at + CALM_FOR {
         world.pass_second();
         let harm = world.harm();

@@ -70,9 +70,12 @@ fn grid() -> Vec<KnobSetting> {
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let number = |nth, default| std::env::args().nth(nth).map_or(Ok(default), |it| it.parse());
-    let (first, runs): (u64, u64) = (number(1, 1_000)?, number(2, 5)?);
+    let first: u64 = number(1, 1_000)?;
+    let runs: u64 = number(2, 5)?;
     let plan = TuningPlan::new("p99", 1_800, 10)?;
-    let (mut all_blocks, mut all_unsafe, mut gaps) = (0, 0, (0.0, 0.0));
+    let mut all_blocks = 0;
+    let mut all_unsafe = 0;
+    let mut gaps = (0.0, 0.0);
     println!(
         "| disk | load | default p99 ms | best of grid | tuned | gap closed | runs with a gain | unsafe blocks |"
     );
@@ -81,12 +84,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let mut oracle = Oracle(disk, load, Vec::new());
         let default = oracle.p99(KnobSetting::default());
         let best = grid().into_iter().map(|setting| oracle.p99(setting)).fold(default, f64::min);
-        let (mut tuned, mut gains, mut blocks, mut unsafe_blocks) = (0.0, 0, 0, 0);
+        let mut tuned = 0.0;
+        let mut gains = 0;
+        let mut blocks = 0;
+        let mut unsafe_blocks = 0;
         for seed in first..first + runs {
             let mut model = Model::new(disk, load, 600.0, seed);
             let mut run = TuningExperiment::new(plan, !seed);
             while !run.is_over() {
-                let (setting, before) = (run.setting(), run.blocks());
+                let setting = run.setting();
+                let before = run.blocks();
                 run.second(&model.observe(setting));
                 unsafe_blocks +=
                     u64::from(run.blocks() > before && oracle.p99(setting) > 1.1 * default);

@@ -74,8 +74,8 @@ impl Model {
     /// Runs one second, and gives the latency of each write that ends in it.
     pub(crate) fn run(&mut self, setting: KnobSetting, mut done: impl FnMut(f64)) {
         let value = |knob, default| setting.value(knob).unwrap_or(default);
-        let (interval, appends) =
-            (value(knobs::LOG_SYNC_INTERVAL, 0.0) / 1e3, value(knobs::INFLIGHT_APPENDS, 256.0));
+        let interval = value(knobs::LOG_SYNC_INTERVAL, 0.0) / 1e3;
+        let appends = value(knobs::INFLIGHT_APPENDS, 256.0);
         let entries = |knob, default| value(knob, default) * 1_024.0 / self.load.bytes;
         let per_append =
             value(knobs::BATCH_ENTRIES, 4_096.0).min(entries(knobs::APPEND_SIZE, 1_024.0));

@@ -242,7 +242,8 @@ mod tests {
     fn guard_keeps_the_quorum_and_its_margin() {
         let refusal = |action: ClusterAction, cluster: &_| action.check(cluster, &[]).err();
         let margin = Some("one more failure would then cost the quorum".to_owned());
-        let (mut three, mut five) = (ObservedCluster::healthy(3), ObservedCluster::healthy(5));
+        let mut three = ObservedCluster::healthy(3);
+        let mut five = ObservedCluster::healthy(5);
         assert_eq!(refusal(MoveLeader { to: 2 }, &three), None);
         assert!(refusal(Demote { member: 2 }, &three).unwrap().contains("only three"));
         assert_eq!(refusal(Rebuild { member: 2 }, &three), margin);

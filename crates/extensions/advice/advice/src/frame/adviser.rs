@@ -353,7 +353,8 @@ mod tests {
 
     #[test]
     fn only_act_changes_anything_and_off_reverts_it() {
-        let (mut adviser, cluster) = (eager(0), ObservedCluster::healthy(3));
+        let mut adviser = eager(0);
+        let cluster = ObservedCluster::healthy(3);
         let tick = |adviser: &mut Adviser, second: u64| {
             let output = adviser.tick(second * 1000, cluster.clone());
             (output.knobs, output.action.is_some())
@@ -373,7 +374,8 @@ mod tests {
 
     #[test]
     fn cool_down_of_the_last_leader_holds_for_the_next() {
-        let (mut adviser, mut cluster) = (eager(0), ObservedCluster::healthy(3));
+        let mut adviser = eager(0);
+        let mut cluster = ObservedCluster::healthy(3);
         adviser.set_mode("all", AdviceMode::Act).unwrap();
         cluster.vitals_mut(3).acted_ms_ago = Some(2000);
         assert_eq!(adviser.tick(0, cluster).action, None);
@@ -387,7 +389,8 @@ mod tests {
             assert_eq!(Vitals::decode(&vitals.encode()).unwrap().shared.len(), shared);
         }
         for (bytes, restored) in [(SAVED_BYTES_MAX, SAVED_BYTES_MAX), (SAVED_BYTES_MAX + 1, 0)] {
-            let (mut adviser, mut saved) = (eager(0), eager(bytes).save());
+            let mut adviser = eager(0);
+            let mut saved = eager(bytes).save();
             assert!(adviser.restore(&saved));
             assert_eq!(adviser.reports()[0].report.state, restored.to_string());
             saved[8] ^= 1;

@@ -32,7 +32,8 @@ pub(super) fn of_cluster(
     }
     let sync = median(last(history, Series::FsyncMean, now_ms, 60_000).into_iter());
     if sync >= 0.05 && cluster.others(cluster.me, Series::FsyncMean).all(|peer| peer >= 0.025) {
-        let (name, sync) = (cluster.name(cluster.me), duration_text(sync));
+        let name = cluster.name(cluster.me);
+        let sync = duration_text(sync);
         let what = format!("All disks are slow: a sync takes {sync} on {name}.");
         findings.push(DISK_SLOW.finding(Warning, what));
     }
@@ -51,7 +52,8 @@ fn explain(now_ms: u64, cluster: &ObservedCluster, symptom: &Symptom) -> Option<
         SymptomKind::Overload => (&OVERLOAD, "leads an overloaded cluster"),
     };
     let lasted = duration_text((now_ms.saturating_sub(symptom.since_ms) / 1000) as f64);
-    let (name, evidence) = (cluster.name(symptom.member), &symptom.evidence);
+    let name = cluster.name(symptom.member);
+    let evidence = &symptom.evidence;
     Some(code.finding(Warning, format!("{name} {what}, known for {lasted}: {evidence}.")))
 }
 
@@ -64,11 +66,14 @@ pub(super) fn filling_disk(
     // Both halves of the hour must fall: one large file is no trend.
     let free = last(history, Series::DiskFreeBytes, now_ms, HOUR_MS);
     let at = |step: usize| median(free.iter().skip(step).take(12).copied());
-    let (first, middle, latest) = (at(0), at(354), at(708));
+    let first = at(0);
+    let middle = at(354);
+    let latest = at(708);
     let fall = (first - middle).min(middle - latest);
     let left = latest / fall * 1770.0;
     (fall > 0.0 && first.is_finite() && latest.is_finite() && left < 86_400.0).then(|| {
-        let (name, left) = (cluster.name(cluster.me), duration_text(left));
+        let name = cluster.name(cluster.me);
+        let left = duration_text(left);
         let what = format!("At the last hour's rate, {name}'s disk is full in {left}.");
         DISK_FILLING.finding(Warning, what)
     })
@@ -99,7 +104,8 @@ mod tests {
     #[test]
     fn one_election_in_a_partial_step_counts_once() {
         let count = |seconds: std::ops::RangeInclusive<u64>, elections: &[u64]| {
-            let (mut history, now_ms) = (SeriesHistory::default(), seconds.end() * 1000);
+            let mut history = SeriesHistory::default();
+            let now_ms = seconds.end() * 1000;
             for second in seconds {
                 let rate = f64::from(u8::from(elections.contains(&second)));
                 history
@@ -113,7 +119,8 @@ mod tests {
 
     #[test]
     fn steady_fall_of_free_space_is_reported() {
-        let (cluster, mut history) = (ObservedCluster::healthy(3), SeriesHistory::default());
+        let cluster = ObservedCluster::healthy(3);
+        let mut history = SeriesHistory::default();
         assert_eq!(of_cluster(HOUR_MS, &cluster, &history, &[]), []);
         assert_eq!(filling_disk(HOUR_MS, &cluster, &history), None);
         for second in 0..=3600 {

@@ -27,7 +27,8 @@ impl SeriesHistory {
         if !file.starts_with(Self::FILE_HEADER) {
             return None;
         }
-        let (mut history, mut damaged) = (Self::default(), 0);
+        let mut history = Self::default();
+        let mut damaged = 0;
         let mut slots = file.as_chunks::<ROW_BYTES>().0.iter().skip(1);
         for resolution in Resolution::ALL {
             let mut rows = Vec::new();
@@ -72,8 +73,8 @@ mod tests {
 
     #[test]
     fn damage_costs_its_row_and_a_foreign_file_is_refused() {
-        let (mut history, mut file) =
-            (SeriesHistory::default(), SeriesHistory::FILE_HEADER.to_vec());
+        let mut history = SeriesHistory::default();
+        let mut file = SeriesHistory::FILE_HEADER.to_vec();
         file.resize(SeriesHistory::FILE_BYTES as usize, 0);
         assert!(file.len() < 3_000_000);
         for second in 0..8000 {

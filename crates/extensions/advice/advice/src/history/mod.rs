@@ -121,7 +121,8 @@ impl SeriesHistory {
         resolution: Resolution,
         from_ms: u64,
     ) -> impl Iterator<Item = (u64, &SeriesSample)> {
-        let (rows, millis) = (&self.ring(resolution).rows, resolution.millis());
+        let rows = &self.ring(resolution).rows;
+        let millis = resolution.millis();
         let first = rows.partition_point(|(step, _)| step * millis < from_ms);
         rows.range(first..).map(move |(step, sample)| (step * millis, sample))
     }
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn history_keeps_ten_weeks_and_no_more() {
-        let (mut history, week) = (SeriesHistory::default(), 7 * 86_400_000);
+        let mut history = SeriesHistory::default();
+        let week = 7 * 86_400_000;
         for now_ms in (0..=11 * week).step_by(600_000) {
             history.record(now_ms, &SeriesSample::default());
         }

@@ -56,7 +56,8 @@ impl Distances {
         let mut shortest = self.clone();
         for via in places.clone() {
             for (from, to) in pairs() {
-                let (first, second) = (shortest.hop(from, via), shortest.hop(via, to));
+                let first = shortest.hop(from, via);
+                let second = shortest.hop(via, to);
                 let Some(way) = first.zip(second).map(|(first, second)| first.then(second)) else {
                     continue;
                 };

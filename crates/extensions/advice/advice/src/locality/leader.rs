@@ -118,7 +118,8 @@ pub struct LeaderPlacer {
 impl LeaderPlacer {
     /// For a member that has become the leader at `now`.
     pub fn new(policy: LeaderPolicy, now: Duration) -> Self {
-        let (averages, better_since) = (SortedMap::new(), SortedMap::new());
+        let averages = SortedMap::new();
+        let better_since = SortedMap::new();
         Self { policy, leading_since: now, last_look: now, averages, better_since }
     }
 

@@ -60,7 +60,8 @@ impl LatencyModel<'_> {
     /// majority or of a client.
     pub fn mean_latency(&self, layout: &GroupLayout, demand: &[Demand]) -> Option<f64> {
         let sum = |figure: fn(&Demand) -> f64| demand.iter().map(figure).sum::<f64>();
-        let (writes, written_bytes) = (sum(|it| it.writes), sum(|it| it.written_bytes));
+        let writes = sum(|it| it.writes);
+        let written_bytes = sum(|it| it.written_bytes);
         let commit = self.majority(layout, writes, written_bytes)? + self.sync.as_secs_f64();
         let confirm = if self.has_read_leases { 0.0 } else { self.majority(layout, 0.0, 0.0)? };
         let mut waited = 0.0;

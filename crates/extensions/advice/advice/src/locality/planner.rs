@@ -237,7 +237,8 @@ fn ranked(present: Option<Candidate>, mut candidates: Vec<Candidate>) -> Assessm
 
 /// Each sorted choice of `count` zones in which no zone has a second replica before all have one.
 fn spreads(zones: &[usize], count: usize, room: &dyn Fn(usize) -> usize) -> Vec<Vec<usize>> {
-    let (mut fixed, mut open) = (Vec::new(), zones.to_vec());
+    let mut fixed = Vec::new();
+    let mut open = zones.to_vec();
     for layer in 1.. {
         if open.is_empty() || fixed.len() + open.len() >= count {
             break;

@@ -80,7 +80,8 @@ impl LstmNetwork {
                 // The forget gate begins open.
                 let gates = [sigmoid(admit), sigmoid(keep + 1.0), sigmoid(show), new.tanh()];
                 let [admit, keep, show, new] = gates;
-                let (before, state) = (cell.state, keep * cell.state + admit * new);
+                let before = cell.state;
+                let state = keep * cell.state + admit * new;
                 let squashed = state.tanh();
                 *cell = CellStep { gates, before, state, squashed, output: show * squashed };
             }
@@ -100,9 +101,10 @@ impl LstmNetwork {
     fn add_gradient(&self, series: &[f64], wanted: &[f64], sum: &mut [f64]) {
         let steps = self.forward(series);
         let outputs = outputs(&steps);
-        let ((gates, head), (gate_sums, head_sums)) =
-            (self.weights.split_at(GATE_WEIGHTS), sum.split_at_mut(GATE_WEIGHTS));
-        let (mut by_input, mut by_state) = ([0.0; INPUTS], [0.0; CELLS]);
+        let (gates, head) = self.weights.split_at(GATE_WEIGHTS);
+        let (gate_sums, head_sums) = sum.split_at_mut(GATE_WEIGHTS);
+        let mut by_input = [0.0; INPUTS];
+        let mut by_state = [0.0; CELLS];
         for ((row, sums), wanted) in head.chunks(CELLS).zip(head_sums.chunks_mut(CELLS)).zip(wanted)
         {
             let error = (dot(row, &outputs) - wanted).clamp(-1.0, 1.0);
@@ -159,7 +161,8 @@ mod tests {
         let mut network = LstmNetwork::new(&mut SplitMix64::new(1));
         let (gates, head) = network.weights.split_at_mut(GATE_WEIGHTS);
         head.copy_from_slice(&gates[..HORIZON * CELLS]);
-        let (series, wanted) = ([0.5, -1.0, 0.3, 0.9], [0.1; HORIZON]);
+        let series = [0.5, -1.0, 0.3, 0.9];
+        let wanted = [0.1; HORIZON];
         let loss = |network: &LstmNetwork| -> f64 {
             network.predict(&series).iter().map(|value| (value - 0.1).powi(2) / 2.0).sum()
         };

@@ -115,7 +115,8 @@ impl PeerComparison {
     /// For each connection to `to`: its observer, its round trip, and whether that is unusual.
     fn links(&self, cluster: &ObservedCluster, to: u64) -> Vec<(u64, f64, bool)> {
         let judged = cluster.links_to(to).map(|(from, link)| {
-            let (now, usual) = (f64::from(link.round_trip), self.usual.get(&(from, to)));
+            let now = f64::from(link.round_trip);
+            let usual = self.usual.get(&(from, to));
             (from, now, now >= SLOW_FROM && usual.is_some_and(|usual| now >= RATIO * usual))
         });
         judged.collect()
@@ -135,7 +136,8 @@ impl PeerComparison {
             SymptomKind::SlowDisk => {
                 own(Series::FsyncMean).zip(worst(Series::FsyncMean)).map(|(own, peers)| {
                     Verdict::of(own >= SLOW_FROM && own >= RATIO * peers, || {
-                        let (own, peers) = (duration_text(own), duration_text(peers));
+                        let own = duration_text(own);
+                        let peers = duration_text(peers);
                         format!("a sync takes {own}, and at most {peers} on its peers")
                     })
                 })
@@ -147,7 +149,8 @@ impl PeerComparison {
             SymptomKind::Memory => {
                 own(Series::MemoryBytes).zip(worst(Series::MemoryBytes)).map(|(own, peers)| {
                     Verdict::of(own >= 1024.0 * MIB && own >= RATIO * peers, || {
-                        let (own, peers) = (size_text(own), size_text(peers));
+                        let own = size_text(own);
+                        let peers = size_text(peers);
                         format!("it takes {own} of memory, and its peers at most {peers}")
                     })
                 })
@@ -215,7 +218,8 @@ mod tests {
     use super::*;
 
     fn after(ticks: &[(&ObservedCluster, usize)]) -> Vec<(SymptomKind, u64)> {
-        let (mut comparison, mut symptoms) = (PeerComparison::default(), Vec::new());
+        let mut comparison = PeerComparison::default();
+        let mut symptoms = Vec::new();
         let each = ticks.iter().flat_map(|(cluster, count)| std::iter::repeat_n(*cluster, *count));
         for (second, cluster) in (0..).zip(each) {
             symptoms = comparison.tick(second * 1000, cluster);
@@ -271,7 +275,8 @@ mod tests {
     /// Each sync time is drawn from 1 to 500 ms, evenly in its logarithm, and independently.
     #[test]
     fn hours_on_an_overloaded_machine_show_no_symptom() {
-        let (mut comparison, mut random) = (PeerComparison::default(), SplitMix64::new(1));
+        let mut comparison = PeerComparison::default();
+        let mut random = SplitMix64::new(1);
         let mut cluster = ObservedCluster::healthy(3);
         for second in 0..10_000 {
             for id in 1..=3 {

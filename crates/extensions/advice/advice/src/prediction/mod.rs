@@ -64,7 +64,8 @@ impl Learned {
     }
 
     fn trusts_model(&self) -> bool {
-        let (model, plain) = (self.tally(Predictor::Model), self.tally(Predictor::Threshold));
+        let model = self.tally(Predictor::Model);
+        let plain = self.tally(Predictor::Threshold);
         model.hits + model.misses >= FAILURES_TO_JUDGE && model.f1() > plain.f1()
     }
 }
@@ -93,7 +94,8 @@ pub struct FailurePrediction {
 impl FailurePrediction {
     /// An untrained instance. The seed picks the examples that are kept.
     pub fn new(seed: u64) -> Self {
-        let (learned, watched) = (Learned::default(), SortedMap::new());
+        let learned = Learned::default();
+        let watched = SortedMap::new();
         Self { learned, watched, random: SplitMix64::new(seed), now_ms: 0, fit_at_ms: 0 }
     }
 
@@ -113,7 +115,8 @@ impl FailurePrediction {
 
     fn watch(&mut self, cluster: &ObservedCluster, symptoms: &[Symptom], member: &MemberView) {
         let Self { learned, random, now_ms, .. } = self;
-        let (now_ms, watched) = (*now_ms, self.watched.entry(member.id).or_default());
+        let now_ms = *now_ms;
+        let watched = self.watched.entry(member.id).or_default();
         let has = |kinds: &[SymptomKind]| {
             symptoms.iter().find(|it| it.member == member.id && kinds.contains(&it.kind))
         };
@@ -219,7 +222,8 @@ impl Family for FailurePrediction {
     }
 
     fn report(&self, _: &ObservedCluster) -> FamilyReport {
-        let (learned, trusts_model) = (&self.learned, self.learned.trusts_model());
+        let learned = &self.learned;
+        let trusts_model = self.learned.trusts_model();
         let open = self.watched.values().flat_map(|watched| &watched.open);
         // The doctor already reports the symptoms.
         let speaks = |it: &&Watched| trusts_model || it.windows.degraded_disk().is_some();

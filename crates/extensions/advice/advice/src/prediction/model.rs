@@ -46,9 +46,11 @@ impl Model {
         if self.before_failure.kept.is_empty() || self.healthy.kept.is_empty() {
             return;
         }
-        let (mut weights, mut bias) = (Features::default(), 0.0);
+        let mut weights = Features::default();
+        let mut bias = 0.0;
         for _ in 0..EPOCHS {
-            let (mut gradient, mut bias_gradient) = (weights.map(|weight| 0.002 * weight), 0.0);
+            let mut gradient = weights.map(|weight| 0.002 * weight);
+            let mut bias_gradient = 0.0;
             let classes = [(&self.before_failure, 1.0, 1.0), (&self.healthy, 0.0, HEALTHY_WEIGHT)];
             for (class, label, weight) in classes {
                 for example in &class.kept {
@@ -93,7 +95,8 @@ mod tests {
 
     #[test]
     fn model_keeps_a_bounded_sample_of_its_examples() {
-        let (mut model, mut random) = (Model::default(), SplitMix64::new(1));
+        let mut model = Model::default();
+        let mut random = SplitMix64::new(1);
         for nth in 0..10 * EXAMPLES_MAX {
             model.learn([nth as f32; 8], false, &mut random);
         }

@@ -29,7 +29,8 @@ impl Scene {
 
 #[test]
 fn predictions_are_scored_as_hits_false_alarms_and_misses() {
-    let (mut scene, healthy) = (Scene::new(), ObservedCluster::healthy(3));
+    let mut scene = Scene::new();
+    let healthy = ObservedCluster::healthy(3);
     let slow = healthy.clone().with(3, Series::FsyncMean, 0.03);
     for (seconds, cluster) in [(100, &healthy), (20, &slow), (700, &healthy), (90, &slow)] {
         scene.run(seconds, cluster);
@@ -47,7 +48,8 @@ fn predictions_are_scored_as_hits_false_alarms_and_misses() {
 /// The apply lag grows before each crash, which no threshold looks at.
 #[test]
 fn model_leaves_the_shadow_once_it_beats_the_threshold_and_keeps_that() {
-    let (mut scene, healthy) = (Scene::new(), ObservedCluster::healthy(3));
+    let mut scene = Scene::new();
+    let healthy = ObservedCluster::healthy(3);
     let ailing = healthy.clone().with(3, Series::ApplyLag, 900.0);
     for failures in 0..11 {
         scene.run(700, &healthy);
@@ -65,7 +67,8 @@ fn model_leaves_the_shadow_once_it_beats_the_threshold_and_keeps_that() {
 
 #[test]
 fn model_stays_in_shadow_when_failures_have_no_signs() {
-    let (mut scene, healthy) = (Scene::new(), ObservedCluster::healthy(3));
+    let mut scene = Scene::new();
+    let healthy = ObservedCluster::healthy(3);
     for _ in 0..6 {
         scene.run(800, &healthy);
         assert!(scene.crash().state.contains("is in shadow"));

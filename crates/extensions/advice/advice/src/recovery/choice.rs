@@ -65,7 +65,9 @@ pub(super) fn rank(
     let candidate = |(place, &remedy): (usize, &Remedy)| {
         let attempts = log.attempts().filter(|it| (it.kind, it.remedy) == (symptom.kind, remedy));
         let alike = attempts.clone().filter(|it| it.led == leads).take(ATTEMPTS_COUNTED);
-        let (mut tried, mut helped, mut cost) = (0, 0, 10.0 + 2.0 * place as f64);
+        let mut tried = 0;
+        let mut helped = 0;
+        let mut cost = 10.0 + 2.0 * place as f64;
         for record in alike {
             tried += 1;
             helped += usize::from(record.stage == Stage::Helped);

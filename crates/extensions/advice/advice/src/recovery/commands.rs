@@ -135,7 +135,8 @@ fn approve(
             "recovery is in shadow: `quorate ctl advice mode recovery advise` ends that".into()
         );
     }
-    let (remedy, wanted) = (other.unwrap_or(record.remedy), (record.member, record.kind));
+    let remedy = other.unwrap_or(record.remedy);
+    let wanted = (record.member, record.kind);
     if manager.run.is_some() || manager.log.runs_elsewhere(cx.now_ms) {
         return Err("another recovery is running".into());
     }
@@ -164,7 +165,8 @@ pub(super) fn report(manager: &RecoveryManager) -> FamilyReport {
         *cost += record.cost_seconds;
     }
     let record = tallies.into_iter().map(|((kind, remedy), (tried, helped, took, cost))| {
-        let (took, cost) = (took / tried as f32, cost / tried as f32);
+        let took = took / tried as f32;
+        let cost = cost / tried as f32;
         let text =
             format!("helped {helped} of {tried} times; mean time {took:.0} s, cost {cost:.1} s");
         (format!("{} for {}", remedy.name(), kind.name()), text)

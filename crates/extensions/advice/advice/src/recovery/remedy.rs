@@ -75,7 +75,8 @@ impl Remedy {
         symptom: &Symptom,
         demoted: &[u64],
     ) -> Result<Steps, String> {
-        let (cluster, member) = (cx.cluster, symptom.member);
+        let cluster = cx.cluster;
+        let member = symptom.member;
         let name = cluster.name(member);
         if !cluster.member(member).is_some_and(|it| it.is_voter) {
             return Err(format!("{name} has no vote, so it delays no commit"));

@@ -29,7 +29,8 @@ pub(super) struct Harm(VecDeque<f64>);
 
 impl Harm {
     pub(super) fn note(&mut self, cluster: &ObservedCluster) {
-        let (mut bad, mut all) = (0.0, 0.0);
+        let mut bad = 0.0;
+        let mut all = 0.0;
         for member in &cluster.members {
             let rate = |series| member.value(series).max(0.0);
             let is_slow = member.value(Series::WriteMean) >= SLOW_WRITE;
@@ -132,7 +133,8 @@ impl Run {
             return false;
         }
         let Some(has_helped) = self.judge(cx, record, harm) else { return true };
-        let (before, after) = (self.harm_before * 100.0, harm.recent() * 100.0);
+        let before = self.harm_before * 100.0;
+        let after = harm.recent() * 100.0;
         let figures = format!("failed or slow requests: {before:.0} % before, {after:.0} % after");
         if has_helped {
             record.note(now_ms, &figures);

@@ -58,7 +58,8 @@ fn leader_leaves_a_slow_disk_for_the_fastest_and_its_peers_learn_of_it() {
     assert_eq!(scene.run(60), [MoveLeader { to: 3 }]);
     let told = "recovery 1, move-leader for slow-disk on m1: helped";
     assert_eq!(scene.say("why 1"), told);
-    let (mut peer, mut vitals) = (Scene::new(DEFAULT, 3, 1), Vitals::default());
+    let mut peer = Scene::new(DEFAULT, 3, 1);
+    let mut vitals = Vitals::default();
     scene.adviser.complete(scene.now_ms, &mut vitals);
     *peer.cluster.vitals_mut(2) = vitals;
     peer.run(1);

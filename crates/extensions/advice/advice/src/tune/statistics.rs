@@ -26,7 +26,8 @@ pub(crate) fn quantile(values: &[f64], share: f64) -> f64 {
 
 /// The mean and half the width of its 95 % confidence interval; `None` below three values.
 pub(crate) fn interval(values: &[f64]) -> Option<(f64, f64)> {
-    let (count, centre) = (values.len() as f64, mean(values));
+    let count = values.len() as f64;
+    let centre = mean(values);
     let freedom = count - 1.0;
     let variance = values.iter().map(|value| (value - centre).powi(2)).sum::<f64>() / freedom;
     // Student's t at 97.5 %, to within 1 %.
@@ -37,7 +38,8 @@ pub(crate) fn interval(values: &[f64]) -> Option<(f64, f64)> {
 /// The least-squares line through `points`, as intercept and slope.
 pub(crate) fn line(points: &[(f64, f64)]) -> Option<(f64, f64)> {
     let (xs, ys): (Vec<f64>, Vec<f64>) = points.iter().copied().unzip();
-    let (x_mean, y_mean) = (mean(&xs), mean(&ys));
+    let x_mean = mean(&xs);
+    let y_mean = mean(&ys);
     let spread: f64 = xs.iter().map(|x| (x - x_mean).powi(2)).sum();
     let shared: f64 = points.iter().map(|(x, y)| (x - x_mean) * (y - y_mean)).sum();
     (spread > 0.0).then(|| (y_mean - shared / spread * x_mean, shared / spread))

@@ -88,7 +88,8 @@ impl BucketLocation {
 
 impl Settings {
     fn parse(service: Service, query: &str) -> Result<Self, String> {
-        let (mut settings, is_s3) = (Self::default(), service == Service::S3);
+        let mut settings = Self::default();
+        let is_s3 = service == Service::S3;
         for setting in query.split('&').filter(|setting| !setting.is_empty()) {
             let (name, value) = setting.split_once('=').unwrap_or(("", ""));
             let value = percent_decode_str(value).decode_utf8_lossy().into_owned();

@@ -101,8 +101,8 @@ impl Bucket {
         (action, name): (&'static str, &str),
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> Result<Option<(T, Answer)>, Error> {
-        let (record, (sender, result)) =
-            (Arc::new(Mutex::new(Exchange::default())), mpsc::channel());
+        let record = Arc::new(Mutex::new(Exchange::default()));
+        let (sender, result) = mpsc::channel();
         let work = Box::pin(async move { drop(sender.send(work.await)) });
         let work = EXCHANGE.scope(Arc::clone(&record), work);
         let task = self.runtime.as_ref().map(|runtime| runtime.spawn(work));
@@ -137,7 +137,8 @@ impl Bucket {
             (_, Some(Ok(answer))) if !answer.status.is_success() => {
                 let why = answer.explain(self.service, action);
                 if answer.is_denial() {
-                    let (name, place) = (name.to_owned(), self.place.clone());
+                    let name = name.to_owned();
+                    let place = self.place.clone();
                     return Err(Error::Denied { action, name, place, why });
                 }
                 why
@@ -166,12 +167,14 @@ impl Bucket {
         let offset = has_offset.then(|| format!("{}{after}", self.prefix));
         let options =
             PaginatedListOptions { offset, page_token, ..PaginatedListOptions::default() };
-        let (pages, whole) = (Arc::clone(&self.store.pages), format!("{}{prefix}", self.prefix));
+        let pages = Arc::clone(&self.store.pages);
+        let whole = format!("{}{prefix}", self.prefix);
         let work = async move { pages.list_paginated(Some(&whole), options).await };
         let unusable = || self.error("list", prefix, "the answer is no listing of a bucket".into());
         let (page, answer) = self.call(("list", prefix), work)?.ok_or_else(unusable)?;
         // The library takes any page of XML or HTML for a listing that is complete.
-        let (text, token) = (answer.text(), page.page_token.filter(|token| !token.is_empty()));
+        let text = answer.text();
+        let token = page.page_token.filter(|token| !token.is_empty());
         let is_listing = text.contains("<ListBucketResult") || text.contains("<EnumerationResults");
         if !is_listing || (token.is_none() && answer.element("IsTruncated") == Some("true")) {
             return Err(unusable());
@@ -188,7 +191,8 @@ impl Bucket {
 
 impl Target for Bucket {
     fn put(&self, name: &str, content: Bytes) -> Result<(), Error> {
-        let (key, failed) = (self.key(name)?, |why| self.error("write", name, why));
+        let key = self.key(name)?;
+        let failed = |why| self.error("write", name, why);
         let store = self.store.writer(&content).map_err(failed)?;
         let work = async move { store.put(&key, content.into()).await };
         let stored = match self.call(("write", name), work) {
@@ -202,7 +206,8 @@ impl Target for Bucket {
     }
 
     fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        let (key, store) = (self.key(name)?, Arc::clone(&self.store.objects));
+        let key = self.key(name)?;
+        let store = Arc::clone(&self.store.objects);
         let work = async move { store.get(&key).await?.bytes().await };
         Ok(self.call(("read", name), work)?.map(|(content, _)| content))
     }
@@ -229,7 +234,8 @@ impl Target for Bucket {
     }
 
     fn delete(&self, name: &str) -> Result<(), Error> {
-        let (key, store) = (self.key(name)?, Arc::clone(&self.store.objects));
+        let key = self.key(name)?;
+        let store = Arc::clone(&self.store.objects);
         self.call(("remove", name), async move { store.delete(&key).await }).map(drop)
     }
 

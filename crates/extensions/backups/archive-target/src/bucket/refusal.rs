@@ -88,7 +88,9 @@ impl Answer {
 
     /// The summary of a bucket's refusal, with the remedy if one is known.
     pub(super) fn explain(&self, service: Service, action: &str) -> String {
-        let (status, answer, is_denial) = (self.status, self.summary(), self.is_denial());
+        let status = self.status;
+        let answer = self.summary();
+        let is_denial = self.is_denial();
         let may_be_late = matches!(status.as_u16(), 400 | 403) && !is_denial;
         if let Some(skew) = self.skew().filter(|_| may_be_late) {
             let seconds = skew.as_secs();

@@ -94,7 +94,8 @@ fn first(environment: &Environment<'_>, names: &[&str]) -> Option<String> {
 }
 
 fn s3(location: &BucketLocation, environment: &Environment<'_>) -> Result<Store, String> {
-    let (settings, bucket) = (&*location.settings, &location.bucket);
+    let settings = &*location.settings;
+    let bucket = &location.bucket;
     let named = || first(environment, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
     let own = settings.endpoint.clone().or_else(named);
     let own = own.map(|text| checked_endpoint(Service::S3, &text)).transpose()?;

@@ -210,7 +210,8 @@ async fn unless_silent<T>(
     record: &Mutex<Exchange>,
     work: impl Future<Output = T>,
 ) -> Result<T, Failure> {
-    let (begun, mut work) = (Instant::now(), pin!(work));
+    let begun = Instant::now();
+    let mut work = pin!(work);
     let end = || record.lock().moved.map_or(begun, |it| it.max(begun)) + ATTEMPT_SILENCE_MAX;
     while end() > Instant::now() {
         if let Ok(done) = timeout_at(end().into(), &mut work).await {
@@ -222,7 +223,8 @@ async fn unless_silent<T>(
 
 impl Shared {
     fn client(&self, is_direct: bool) -> reqwest::Result<Client> {
-        let (tls, mut clients) = (self.tls.client(), self.clients.lock());
+        let tls = self.tls.client();
+        let mut clients = self.clients.lock();
         let current = match clients.take().filter(|clients| Arc::ptr_eq(&clients.tls, &tls)) {
             Some(current) => current,
             None => {

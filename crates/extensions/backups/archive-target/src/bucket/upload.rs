@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn each_piece_counts_as_a_move_until_the_sockets_may_have_drained() {
-        let (record, begun) = (Arc::<Mutex<Exchange>>::default(), Instant::now());
+        let record = Arc::<Mutex<Exchange>>::default();
+        let begun = Instant::now();
         let mut upload = Upload::new(vec![7; 2 * PIECE_BYTES + 1].into(), Arc::clone(&record));
         let mut sizes = Vec::new();
         while let Poll::Ready(Some(Ok(frame))) =

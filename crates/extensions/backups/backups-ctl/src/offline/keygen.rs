@@ -33,7 +33,8 @@ pub(crate) fn run(args: KeygenArgs) -> anyhow::Result<()> {
     for path in [&private, &public] {
         ensure!(!path.exists(), "{} exists, and backups may need it", path.display());
     }
-    let (mut private_draft, mut public_draft) = (draft_of(&private)?, draft_of(&public)?);
+    let mut private_draft = draft_of(&private)?;
+    let mut public_draft = draft_of(&public)?;
     if let Some(source) = args.entropy_source {
         let pool = EntropyPool::start(source.clone(), args.entropy_bits_per_byte)?;
         let status = quorate_keys::entropy::install(pool).wait_for(SEEDS, SOURCE_TIMEOUT);

@@ -107,8 +107,8 @@ impl TikvImportArgs {
             let global = Global { user, password, auth_jwt_token, discovery_srv, ..global };
             Session::new(Program::Quorate, global.unsigned(), "")
         };
-        let (source, destination) =
-            (session(Global { endpoints, ..client })?, session(destination)?);
+        let source = session(Global { endpoints, ..client })?;
+        let destination = session(destination)?;
         block_on(Box::pin(import(&source, selection, &destination, &self.start_over, self.pace)))
     }
 
@@ -120,7 +120,8 @@ impl TikvImportArgs {
                  holds, --mode (raw, txn or raw,txn) and --api-version (1, 1ttl or 2)",
             ));
         };
-        let (raw, txn) = (self.mode.contains(&Mode::Raw), self.mode.contains(&Mode::Txn));
+        let raw = self.mode.contains(&Mode::Raw);
+        let txn = self.mode.contains(&Mode::Txn);
         let version = match version {
             ApiVersion::V1 => TikvApiVersion::V1,
             ApiVersion::V1Ttl if txn => {

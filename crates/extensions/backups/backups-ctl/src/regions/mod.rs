@@ -119,8 +119,8 @@ pub(crate) async fn save(
     let draft = draft_of(path)?;
     let saved = stop.cancels(async {
         let progress = ProgressReporter::begin("save regions", ProgressUnit::Bytes, None);
-        let (mut out, count) =
-            (BackupSink::begin(draft.as_file(), recipients)?, |bytes| progress.add(bytes));
+        let mut out = BackupSink::begin(draft.as_file(), recipients)?;
+        let count = |bytes| progress.add(bytes);
         let saved = match scope {
             SavedCluster::Whole => quorate_tikv_backup::save(cluster, &mut out, &count).await,
             SavedCluster::Unfinished => {
@@ -128,7 +128,8 @@ pub(crate) async fn save(
             }
         };
         progress.end(saved).context("save the regions")?;
-        let (key, written) = (out.finish()?, draft.path().to_owned());
+        let key = out.finish()?;
+        let written = draft.path().to_owned();
         let checked = tokio::task::spawn_blocking(move || check_written(&written, key.as_ref()));
         Ok(checked.await.context("check the backup")??)
     });

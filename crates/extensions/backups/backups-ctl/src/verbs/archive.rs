@@ -115,7 +115,8 @@ impl ShownTerms {
             u64::MAX => "forever".to_owned(),
             ms => go::duration(Duration::from_millis(ms)),
         };
-        let (target, recipients) = (terms.target.clone(), terms.recipients.clone());
+        let target = terms.target.clone();
+        let recipients = terms.recipients.clone();
         terms.has_target().then_some(Self { target, retention, recipients })
     }
 

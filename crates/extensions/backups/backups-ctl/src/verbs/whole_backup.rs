@@ -87,7 +87,8 @@ async fn save_copy(
 ) -> Result<(), CliError> {
     let is_encrypted = recipients.is_some();
     let upload = spawn_blocking(move || upload.check(is_encrypted).map(|()| upload));
-    let (upload, staging) = (upload.await.context("check the target")??, staging_dir()?);
+    let upload = upload.await.context("check the target")??;
+    let staging = staging_dir()?;
     let dir = staging.path().join("backup");
     let Saved { backup, facts, keys_key, mut stop } =
         Box::pin(save(session, &dir, recipients.as_ref(), pace)).await?;
@@ -163,7 +164,8 @@ async fn save(
             "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
              backup save --data-dir` reads stopped stores)",
         )?;
-        let (cluster, scope) = (cluster.with_pace(pace.into()), regions::SavedCluster::Whole);
+        let cluster = cluster.with_pace(pace.into());
+        let scope = regions::SavedCluster::Whole;
         Box::pin(regions::save(&cluster, scope, &path, recipients, &mut stop)).await?;
         let warnings = &mut draft.manifest.warnings;
         let fetch =

@@ -68,8 +68,10 @@ mod tests {
 
     #[test]
     fn follower_reports_an_archive_until_it_grows() {
-        let (now, period) = (Moment::default(), Duration::from_secs(30));
-        let (mut audit, ends) = (Audit::new(now, period), |end: &str| Ok(vec![end.to_owned()]));
+        let now = Moment::default();
+        let period = Duration::from_secs(30);
+        let mut audit = Audit::new(now, period);
+        let ends = |end: &str| Ok(vec![end.to_owned()]);
         assert!(audit.is_due(now) && audit.note(ends("1"), now).is_none());
         assert!(!audit.is_due(now) && audit.is_due(now + period));
         assert!(audit.note(ends("1"), now + period / 2).is_none() && !audit.has_seen_growth());

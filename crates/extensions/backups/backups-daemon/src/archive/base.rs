@@ -85,7 +85,8 @@ impl Bases {
         archiver.flush(member)?;
         self.shared.promise.note_own_copy(self.shared.handle.status().raft_term, state.1);
         self.demands[0] = demand;
-        let (shared, target) = (Arc::clone(&self.shared), Arc::clone(&self.target));
+        let shared = Arc::clone(&self.shared);
+        let target = Arc::clone(&self.target);
         let work = move || run(&shared, &*target, &history, state).map(|base| (history, base));
         let job = self.shared.runtime.spawn_blocking("archive-base", work);
         self.running = Some((self.shared.runtime.now(), job.context("start a thread")?));
@@ -117,15 +118,18 @@ fn write(
     history: &str,
     (reader, time_ms): (Reader, u64),
 ) -> anyhow::Result<BaseName> {
-    let (begun, handle) = (shared.runtime.now(), &shared.handle);
+    let begun = shared.runtime.now();
+    let handle = &shared.handle;
     ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised");
     let own = handle.feed().and_then(|it| it.buffer().read(FeedPosition::of(&reader), 0).ok());
     let mark = own.map_or(0, |own| own.after.mark);
-    let (state, recipients) = ((reader, handle.provenance()), shared.recipients.as_deref());
+    let state = (reader, handle.provenance());
+    let recipients = shared.recipients.as_deref();
     let (base, size_bytes) = write_base((target, history), recipients, state, (mark, time_ms))?;
     shared.metrics.bases.increment();
     shared.metrics.bytes.add(size_bytes);
-    let (revision, took) = (base.revision, shared.runtime.elapsed(begun));
+    let revision = base.revision;
+    let took = shared.runtime.elapsed(begun);
     tracing::info!(history, revision, size_bytes, ?took, "archived a full copy");
     Ok(base)
 }

@@ -135,7 +135,8 @@ mod tests {
     #[test]
     fn birth_survives_writes_and_a_rename() {
         let home = tempfile::tempdir().unwrap();
-        let (dir, moved) = (home.path().join("data"), home.path().join("moved"));
+        let dir = home.path().join("data");
+        let moved = home.path().join("moved");
         std::fs::create_dir(&dir).unwrap();
         let born = birth(&dir).unwrap();
         std::fs::write(dir.join("file"), "content").unwrap();

@@ -164,7 +164,8 @@ impl ArchiveHealth {
             return self.passive.lock().iter().cloned().collect();
         };
         let lag = now.since(leader.archived);
-        let (subject, slow) = (self.names.1, (lag > self.lag_max).then_some(self.slow));
+        let subject = self.names.1;
+        let slow = (lag > self.lag_max).then_some(self.slow);
         let aside = leader.base_failure.as_ref().or(leader.upkeep_failure.as_ref());
         let failing = match (leader.failure.as_deref().or(slow), aside) {
             (Some(why), _) => Some(format!("The {subject} is {} s behind: {why}.", lag.as_secs())),

@@ -211,8 +211,11 @@ struct Leading {
 impl Segments {
     async fn run(mut self, mut stopping: oneshot::Receiver<()>) {
         let runtime = self.shared.runtime.clone();
-        let (handle, interval) = (self.shared.handle.clone(), self.shared.settings.interval);
-        let (mut known, mut leading, mut audit) = (None, None, None);
+        let handle = self.shared.handle.clone();
+        let interval = self.shared.settings.interval;
+        let mut known = None;
+        let mut leading = None;
+        let mut audit = None;
         loop {
             let round = leading.as_ref().map(|it| self.next_round(it));
             let due = round.or_else(|| audit.as_ref().and_then(Audit::due));
@@ -309,7 +312,8 @@ impl Segments {
     }
 
     async fn lead(&mut self, leading: &mut Leading) {
-        let (begun, before) = (self.shared.runtime.now(), self.archiver.progress());
+        let begun = self.shared.runtime.now();
+        let before = self.archiver.progress();
         leading.round = Some(begun);
         let outcome = self.round(leading).await;
         self.shared.promise.note_round(&self.archiver);

@@ -22,8 +22,8 @@ pub(crate) struct OwnCluster {
 impl OwnCluster {
     /// Dials nothing yet.
     pub(crate) fn new(config: &ServerConfig, handle: &Handle) -> Self {
-        let (dialer, own_urls) =
-            (DirectDialer(config.client_tls.clone()), config.advertise_client_urls.clone());
+        let dialer = DirectDialer(config.client_tls.clone());
+        let own_urls = config.advertise_client_urls.clone();
         Self { handle: handle.clone(), dialer, own_urls }
     }
 

@@ -145,7 +145,8 @@ impl Regions {
 
     /// Waits for the next round. A stop ends the wait, unless the last round has failed.
     async fn pause(&self, pause: Duration, is_failing: bool) {
-        let (runtime, begun) = (&self.shared.runtime, self.shared.runtime.now());
+        let runtime = &self.shared.runtime;
+        let begun = self.shared.runtime.now();
         let least = if is_failing { ROUND_RETRY } else { Duration::ZERO };
         while runtime.elapsed(begun) < if self.shared.stop.has_begun() { least } else { pause } {
             runtime.sleep(pause.saturating_sub(runtime.elapsed(begun)).min(TICK)).await;
@@ -153,7 +154,9 @@ impl Regions {
     }
 
     async fn lead(self: &Arc<Self>, history: &str, bases: &mut Bases) {
-        let (mut session, mut is_failing, mut is_after_gap) = (None, false, false);
+        let mut session = None;
+        let mut is_failing = false;
+        let mut is_after_gap = false;
         let mut expired: Option<Moment> = None;
         while self.history().as_deref() == Some(history) {
             let begun = self.shared.runtime.now();
@@ -232,8 +235,8 @@ impl Regions {
         let archive = self.archive(&self.increments_target, history);
         archive.expect_regions()?;
         ensure!(!self.pending.exists(), "the restored regions are not loaded yet");
-        let (cluster, newest_base) =
-            (self.cluster.connect_for_backup().await?, archive.newest_base()?);
+        let cluster = self.cluster.connect_for_backup().await?;
+        let newest_base = archive.newest_base()?;
         let member = Arc::new(RecordedMember(Arc::clone(&self.shared)));
         let writer = IncrementWriter::resume(archive)?.beside(member);
         Ok(Session { cluster, writer, newest_base, rounds: 0, lost_until: 0 })
@@ -241,8 +244,9 @@ impl Regions {
 
     /// Writes a base and asks for the retention. Returns the base's timestamp.
     fn write_base(&self, history: &str) -> Option<u64> {
-        let (archive, begun, mut written) =
-            (self.archive(&self.bases_target, history), self.shared.runtime.now(), None);
+        let archive = self.archive(&self.bases_target, history);
+        let begun = self.shared.runtime.now();
+        let mut written = None;
         let mut write = || {
             let base = async { archive.write_base(&self.cluster.connect().await?).await };
             let (timestamp, size_bytes) =
@@ -284,7 +288,8 @@ impl Bases {
 
     fn begin(&mut self, regions: &Arc<Regions>, history: &str) -> anyhow::Result<()> {
         if self.running.is_none() && self.runtime.now() >= self.not_before {
-            let (regions, own) = (Arc::clone(regions), history.to_owned());
+            let regions = Arc::clone(regions);
+            let own = history.to_owned();
             let thread = self
                 .runtime
                 .spawn_blocking("archive-regions-base", move || regions.write_base(&own))

@@ -85,10 +85,12 @@ pub(super) async fn archive_last_moment(shared: &Arc<Archiving>, cluster: Option
 async fn await_round(shared: &Arc<Archiving>, cluster: Arc<OwnCluster>) -> anyhow::Result<()> {
     let is_soon = shared.history().is_some() || shared.settings.interval < LAST_ROUND_WAIT_MAX / 2;
     let wait = if is_soon { LAST_ROUND_WAIT_MAX } else { JOINT_STOP_WAIT };
-    let (runtime, own) = (&shared.runtime, Arc::clone(shared));
+    let runtime = &shared.runtime;
+    let own = Arc::clone(shared);
     // The thread may hang in a call of the cluster or the target, and ends with the process.
     let job = runtime.spawn_blocking("archive-stop", move || watch_target(&own, &cluster));
-    let (job, begun) = (job.context("start a thread")?, runtime.now());
+    let job = job.context("start a thread")?;
+    let begun = runtime.now();
     let mut led = begun;
     while !job.is_finished() {
         if shared.handle.status().leader.is_some() {

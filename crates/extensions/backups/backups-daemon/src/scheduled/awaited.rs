@@ -24,7 +24,8 @@ const LOST_REMEDY: &str = "Look whether TiKV's API has the backup's keys. If it 
 /// Whether a peer reports an unfinished restore. A member that has joined since has no note. It
 /// waits only for a majority's answers, so that a dead member delays no backup.
 pub(crate) async fn is_unfinished_at_peers(handle: &Handle) -> bool {
-    let (members, own) = (handle.members(), handle.identity().member_id);
+    let members = handle.members();
+    let own = handle.identity().member_id;
     let peers = members.iter().filter(|it| it.id != own && !it.is_learner);
     // A witness has no note either.
     let peers: Vec<_> = peers.filter(|it| !NodeId(it.id).is_witness()).collect();
@@ -85,7 +86,8 @@ impl AwaitedRestore {
 
     fn report(&self) {
         let members = self.handle.members();
-        let (loader, note) = (self.loader, self.note.display());
+        let loader = self.loader;
+        let note = self.note.display();
         let finding = |what| RESTORE_UNFINISHED.finding(Severity::Critical, what);
         // The list is empty until the member has opened its state.
         let finding = if members.is_empty() || members.iter().any(|it| it.id == loader) {

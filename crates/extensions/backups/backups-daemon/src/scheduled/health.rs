@@ -35,7 +35,8 @@ impl Series {
         let failed =
             failure.as_ref().map(|why| format!("The last backup of {what} failed: {why}."));
         let overdue = is_overdue.then(|| {
-            let (age, interval) = (age.as_secs(), interval.as_secs());
+            let age = age.as_secs();
+            let interval = interval.as_secs();
             format!("No backup of {what} has succeeded for {age} s; one is due every {interval} s.")
         });
         let failed = failed.map(|what| BACKUP_FAILED.finding(Severity::Warning, what));
@@ -79,8 +80,8 @@ impl BackupHealth {
 
     /// Begins to watch a schedule whose next backup is due after `pause`.
     pub(super) fn watch(&self, part: BackupPart, interval: Duration, pause: Duration) {
-        let ((series, what), newest) =
-            (self.series(part), (interval.saturating_sub(pause), Instant::now()));
+        let (series, what) = self.series(part);
+        let newest = (interval.saturating_sub(pause), Instant::now());
         *series.lock() =
             Some(Series { what, interval, newest, took: Duration::ZERO, failure: None });
     }
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn failed_backup_of_regions_names_no_key() {
-        let (health, mut report) = (BackupHealth::default(), HealthReport::default());
+        let health = BackupHealth::default();
+        let mut report = HealthReport::default();
         health.watch(BackupPart::Regions, Duration::from_hours(1), Duration::ZERO);
         health.failed(BackupPart::Regions, r#"no leader for b"secret""#.into());
         health.examine(&mut report);
@@ -189,7 +191,8 @@ mod tests {
 
     #[test]
     fn failed_and_overdue_backups_are_reported_until_one_succeeds() {
-        let (health, hour) = (BackupHealth::default(), Duration::from_hours(1));
+        let health = BackupHealth::default();
+        let hour = Duration::from_hours(1);
         let codes = |later| {
             let mut report = HealthReport::default();
             health.examine_at(Instant::now() + later, &mut report);

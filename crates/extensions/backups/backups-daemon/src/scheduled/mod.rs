@@ -128,7 +128,8 @@ pub(super) fn begin(
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     let own =
         RecoveredIdentity::find(&vfs, &config.data_dir).context("read the data directory's id")?;
-    let (series, keep) = (own.directory.0, crate::schedule(config).keep);
+    let series = own.directory.0;
+    let keep = crate::schedule(config).keep;
     let regions_keep = crate::schedule(config).regions_keep.map_or(Some(keep), NonZeroUsize::new);
     let freshness = Arc::new(Freshness {
         metrics: metrics.registry.group(),
@@ -258,7 +259,8 @@ impl<M: SavedMember> Freshness<M> {
             if pause == interval && !is_early {
                 self.handle.await_trough(interval);
             }
-            let (seconds, begun) = (now_seconds(), Instant::now());
+            let seconds = now_seconds();
+            let begun = Instant::now();
             pause = interval;
             let checked = self.plain_directory.as_ref().map_or(Ok(()), PlainDirectory::check);
             let auth_revision = self.handle.reader().auth().revision();
@@ -364,7 +366,8 @@ impl<M: SavedMember> Backups<M> {
     }
 
     fn take(&self, seconds: u64) -> anyhow::Result<()> {
-        let (begun, Freshness { handle, metrics, .. }) = (Instant::now(), &*self.freshness);
+        let begun = Instant::now();
+        let Freshness { handle, metrics, .. } = &*self.freshness;
         // A partitioned member must not save stale state as a new backup.
         self.runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
         if let Some(timeline) = self.freshness.timeline(&self.runtime)? {

@@ -50,7 +50,8 @@ impl PlainDirectory {
 fn are_encrypted(names: &[String], series: u64) -> bool {
     let is_encrypted = |name: &String| name.strip_suffix(".db.age").is_some();
     let is_backup = |name: &&String| is_encrypted(name) || name.strip_suffix(".db").is_some();
-    let (backups, prefix) = (|| names.iter().filter(is_backup), format!("{series:016x}-"));
+    let backups = || names.iter().filter(is_backup);
+    let prefix = format!("{series:016x}-");
     match backups().filter(|name| name.starts_with(&prefix)).max() {
         Some(newest) => is_encrypted(newest),
         None => backups().any(is_encrypted),

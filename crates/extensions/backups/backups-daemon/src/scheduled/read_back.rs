@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn damaged_copy_is_found_in_its_turn_and_reported_until_it_is_gone() {
         let home = tempfile::tempdir().unwrap();
-        let (target, mut read_back) = (Directory::new(home.path().into()), ReadBack::default());
+        let target = Directory::new(home.path().into());
+        let mut read_back = ReadBack::default();
         let names = [1000, 2000, 3000].map(|time_ms| {
             let mut out = CopyWriter::begin(&target, copies::new_name(time_ms, 1, 0), false);
             out.write_all(b"x").unwrap();

@@ -122,8 +122,8 @@ impl<M: SavedMember> CopySchedule<M> {
                 .regions
                 .as_ref()
                 .is_some_and(|it| runtime.block_on(super::is_unfinished_at_peers(&it.handle)));
-        let (mut out, mut facts) =
-            (self.begin_copy()?, FullCopy { timeline, ..FullCopy::default() });
+        let mut out = self.begin_copy()?;
+        let mut facts = FullCopy { timeline, ..FullCopy::default() };
         let Some(cluster) = self.regions.as_ref().filter(|_| has_stores) else {
             if has_stores {
                 facts.gaps.push("the regions are left out by --backup-regions-keep 0".to_owned());
@@ -230,13 +230,16 @@ impl<M: SavedMember> CopySchedule<M> {
         mut out: CopyWriter<'_>,
         facts: FullCopy,
     ) -> Result<()> {
-        let (keys_ms, Freshness { handle, metrics, health, .. }) = (now_ms(), &*self.freshness);
+        let keys_ms = now_ms();
+        let Freshness { handle, metrics, health, .. } = &*self.freshness;
         // A partitioned member must not save stale state as a new backup.
         runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
-        let (reader, ended_ms) = (handle.reader(), now_ms());
+        let reader = handle.reader();
+        let ended_ms = now_ms();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         handle.check_complete(&reader)?;
-        let (revision, cluster_id) = (reader.revision(), self.series.cluster_id);
+        let revision = reader.revision();
+        let cluster_id = self.series.cluster_id;
         let provenance = handle.provenance()?;
         let label = ClusterLabel::new(&self.config.initial_cluster_token, &provenance.members);
         let facts = FullCopy {
@@ -252,7 +255,8 @@ impl<M: SavedMember> CopySchedule<M> {
             FullCopy { cluster_id, revision, keys_ms, ended_ms, is_scheduled: true, ..facts };
         let copy = out.finish(facts)?;
         self.last_written.set(Some(Instant::now()));
-        let (size_bytes, is_complete) = (copy.size_bytes(), copy.gaps.is_empty());
+        let size_bytes = copy.size_bytes();
+        let is_complete = copy.gaps.is_empty();
         metrics.backup_bytes.set(size_bytes.cast_signed());
         tracing::info!(repository = %self.url, copy = copy.name, revision, size_bytes, is_complete, "saved a copy and read it back");
         health.note_expiry(expiry_failure(self.series.prune(&self.target, &copy)));
@@ -263,8 +267,8 @@ impl<M: SavedMember> CopySchedule<M> {
     }
 
     fn read_earlier_copies(&self) -> Result<()> {
-        let (mut names, mut read_back) =
-            (self.series.names(&self.target)?, self.read_back.borrow_mut());
+        let mut names = self.series.names(&self.target)?;
+        let mut read_back = self.read_back.borrow_mut();
         // The newest was just read.
         names.pop();
         let read = read_back.step(&self.target, &names);

@@ -86,7 +86,8 @@ impl PendingRestore {
     fn run(&self) {
         let note = self.path.with_file_name(STOPPED_RESTORE);
         let earlier = stop_reason(&note).inspect(|reason| self.report(reason));
-        let (mut is_refused, mut logged) = (earlier.is_some(), String::new());
+        let mut is_refused = earlier.is_some();
+        let mut logged = String::new();
         // An operator who restores by hand, or gives up, deletes the file.
         while !matches!(self.path.try_exists(), Ok(false)) {
             if !is_refused && self.cluster.handle.serves() {
@@ -171,7 +172,8 @@ impl PendingRestore {
         })?;
         fs::remove_file(&self.path).context("they are verified, but the file cannot be deleted")?;
         self.path.parent().map_or(Ok(()), |dir| RealVfs.sync_dir(dir))?;
-        let (keys, expired_keys) = (outcome.contents.total().keys, outcome.expired_keys);
+        let keys = outcome.contents.total().keys;
+        let expired_keys = outcome.expired_keys;
         tracing::info!(keys, expired_keys, "restored and verified the regions of the backup");
         Ok(())
     }

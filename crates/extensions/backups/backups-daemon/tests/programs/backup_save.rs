@@ -47,7 +47,8 @@ fn restored_value(home: &Path, name: &str, source: &str) -> String {
 #[test]
 fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     let home = tempfile::tempdir().unwrap();
-    let (home, flags) = (home.path(), "--data-dir=m --archive-to=all");
+    let home = home.path();
+    let flags = "--data-dir=m --archive-to=all";
     let (member, endpoint) = cluster(home, &["m"], |_| flags.to_owned());
     ctl_at_last(&endpoint, &["put", "key", "first-value"]);
     wait_logged(&home.join("m.log"), "archived a full copy");
@@ -65,7 +66,8 @@ fn copies_of_a_running_and_a_stopped_member_lie_beside_its_archive() {
     drop(member);
 
     let saved: Value = serde_json::from_str(&save("all --data-dir m -w json").unwrap()).unwrap();
-    let (copies, last) = (names_in(&home.join("all/copies")), saved["copy"].as_str().unwrap());
+    let copies = names_in(&home.join("all/copies"));
+    let last = saved["copy"].as_str().unwrap();
     let cluster_id = history.split('-').nth(1).unwrap();
     assert!(copies.len() == 3 && copies.iter().all(|it| it.contains(cluster_id)), "{copies:?}");
     assert_eq!(restored_value(home, "r1", "all --copy first --decrypt-with a.key"), "first-value");
@@ -146,7 +148,8 @@ fn url_never_becomes_a_local_directory() {
     let home = tempfile::tempdir().unwrap();
     let (_member, endpoint) = cluster(home.path(), &["m"], |_| "--data-dir=m".to_owned());
     ctl_at_last(&endpoint, &["put", "key", "value"]);
-    let (before, client) = (names_in(home.path()), format!("--endpoints {endpoint}"));
+    let before = names_in(home.path());
+    let client = format!("--endpoints {endpoint}");
     for line in [
         format!("backup save s3:/saved/prod {client}"),
         format!("backup save ftp://saved/prod {client}"),
@@ -168,7 +171,8 @@ fn url_never_becomes_a_local_directory() {
 /// Starts a cluster whose last member writes copies to the repository `all`, and saves one by hand
 /// too. Returns that one's name, once the cluster is stopped.
 fn save_both_ways(home: &Path, names: &[&str], flags: impl Fn(&str) -> String) -> String {
-    let (last, all) = (names.last().unwrap(), home.join("all"));
+    let last = names.last().unwrap();
+    let all = home.join("all");
     let schedule =
         format!("--backup-dir=file://{} --backup-interval=1s --backup-keep=1", text(&all));
     let (_members, endpoint) = cluster(home, names, |name| {
@@ -212,7 +216,8 @@ fn site_is_saved_to_a_repository_by_hand_and_on_a_schedule() {
 #[test]
 fn first_scheduled_copy_has_its_timeline_and_no_plain_one_follows_it() {
     let home = tempfile::tempdir().unwrap();
-    let (home, all) = (home.path(), home.path().join("all"));
+    let all = home.path().join("all");
+    let home = home.path();
     run(home, "backup keygen a").unwrap();
     let plain = format!("--data-dir=m --backup-dir=file://{}", text(&all));
     let (member, _) = cluster(home, &["m"], |_| format!("{plain} --backup-encrypt-to=a.pub"));
@@ -239,7 +244,8 @@ fn first_scheduled_copy_has_its_timeline_and_no_plain_one_follows_it() {
 #[test]
 fn no_plain_copy_joins_an_archive_whose_encryption_began_later() {
     let home = tempfile::tempdir().unwrap();
-    let (home, port) = (home.path(), free_ports());
+    let home = home.path();
+    let port = free_ports();
     run(home, "backup keygen a").unwrap();
     let plain = format!("{} --data-dir=m --archive-to=all", cluster_flag([("m", port)]));
     let save = |rest| run(home, &format!("backup save all --endpoints {} {rest}", local_url(port)));

@@ -15,14 +15,16 @@ impl Archiver {
     /// Claims the history for this term, unless that is done, and looks for rivals. The leader
     /// calls it before it writes. Afterwards there is no cursor if the member has been deposed.
     pub(super) async fn hold(&mut self, origin: &impl Origin, now_ms: u64) -> Result<(), Error> {
-        let (writer, token) = (origin.writer(), self.token(origin));
+        let writer = origin.writer();
+        let token = self.token(origin);
         let Some(term) = writer.leading_term else {
             self.forget();
             return Ok(());
         };
         let mut has_claimed = false;
         while let Some(cursor) = &self.cursor {
-            let (target, history) = (&*self.target, cursor.history.as_str());
+            let target = &*self.target;
+            let history = cursor.history.as_str();
             let writers = Writers::read(target, history, term)?;
             let (own, rivals): (Vec<Claim>, Vec<Claim>) =
                 writers.claims.iter().partition(|claim| claim.token == token);

@@ -10,7 +10,8 @@ impl Archiver {
         self.confirm(origin)?;
         let (Some(cursor), usable) = (&self.cursor, self.base()) else { return Ok(()) };
         let from = usable.map_or(cursor.since_index, |it| it.index).min(cursor.inspected_index);
-        let (target, history) = (&*self.target, cursor.history.clone());
+        let target = &*self.target;
+        let history = cursor.history.clone();
         let catalog = Catalog::read_from(target, &history, from)?;
         if let Some(fork) = self.foreign_fork(cursor, &catalog, origin).await? {
             fork.mark(target, &history)?;
@@ -21,7 +22,8 @@ impl Archiver {
             Some(base) if base::is_listed(target, &history, base)? => Some(base),
             _ => None,
         };
-        let (index, spans) = (cursor.position.index, catalog.spans());
+        let index = cursor.position.index;
+        let spans = catalog.spans();
         let span = spans.iter().find(|span| (span.after..=span.end.index).contains(&index));
         let since_index = span.map_or(index, |span| span.after).max(cursor.since_index);
         let inspected = Cursor::at(history.clone(), cursor.position, base);

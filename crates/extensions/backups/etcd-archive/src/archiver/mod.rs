@@ -125,7 +125,8 @@ struct Cursor {
 impl Cursor {
     /// At `position`, with no segment that leads there.
     fn at(history: String, position: FeedPosition, base: Option<BaseName>) -> Self {
-        let (index, own) = (position.index, Vec::new());
+        let index = position.index;
+        let own = Vec::new();
         Self {
             history,
             position,
@@ -313,7 +314,8 @@ impl Archiver {
     /// Writes segments up to the member's present position. With `confirmed_ms`, up to which that
     /// position is complete, it writes at least one.
     fn append(&mut self, origin: &impl Origin, mut confirmed_ms: Option<u64>) -> Result<(), Error> {
-        let (goal, directories) = (origin.head().index, origin.directories()?);
+        let goal = origin.head().index;
+        let directories = origin.directories()?;
         while let Some(cursor) = &mut self.cursor
             && (cursor.position.index < goal || confirmed_ms.is_some())
         {
@@ -337,14 +339,16 @@ impl Archiver {
             };
             let place = (&*self.target, cursor.history.as_str());
             origin.dating().record(place, cursor.until_ms, segment, &entries)?;
-            let (name, directories) = (segment.object(&cursor.history), directories.clone());
+            let name = segment.object(&cursor.history);
+            let directories = directories.clone();
             let head = Head { name, after, last, directories, ..Head::default() };
             let put = if origin.compresses() { object::put_compressed } else { object::put };
             let bytes = put(&*self.target, self.recipients.as_deref(), head, &entries)?;
             (cursor.position, cursor.until_ms) = (last, until_ms);
             cursor.own.extend(applied.map(|_| segment));
             let Progress { segments, bytes: before, gaps, .. } = self.progress;
-            let (segments, bytes) = (segments + 1, before + bytes);
+            let segments = segments + 1;
+            let bytes = before + bytes;
             self.progress = Progress { segments, bytes, gaps, position: last, until_ms };
         }
         Ok(())
@@ -356,7 +360,8 @@ impl Archiver {
     /// The promised history is the only candidate, since the child that a copy has begun may look
     /// like the cluster's own.
     async fn find(&self, origin: &impl Origin, catches_up: bool) -> Result<Found, Error> {
-        let (mut found, mut exposed) = (Found::Nothing(None), None);
+        let mut found = Found::Nothing(None);
+        let mut exposed = None;
         let mut promised = origin.writer().promised;
         if promised.is_some() {
             promised =
@@ -369,7 +374,9 @@ impl Archiver {
             if catches_up {
                 origin.catch_up().await?;
             }
-            let (own, head, writer) = (origin.directories()?, origin.head(), origin.writer());
+            let own = origin.directories()?;
+            let head = origin.head();
+            let writer = origin.writer();
             let is_alike = names::cluster_of(&history) == Some(origin.cluster_id());
             let end =
                 end.filter(|(_, it)| is_alike && it.directories.iter().any(|it| own.contains(it)));
@@ -485,7 +492,8 @@ impl Archiver {
         lineage.put(&*self.target, &history)?;
         timeline.iter().try_for_each(|it| tag_history(&*self.target, &history, it))?;
         self.put_marker(origin, &history, last)?;
-        let (parent, revision) = (lineage.parent.as_ref(), last.revision);
+        let parent = lineage.parent.as_ref();
+        let revision = last.revision;
         if let Some(Parent { history: parent, is_restore: false, .. }) = parent {
             tracing::warn!(
                 history,
@@ -526,7 +534,8 @@ impl Archiver {
         history: &str,
         last: FeedPosition,
     ) -> Result<(), Error> {
-        let (name, directories) = (names::marker(history), origin.directories()?);
+        let name = names::marker(history);
+        let directories = origin.directories()?;
         let marker = Head { name, last, directories, ..Head::default() };
         object::put(&*self.target, self.recipients.as_deref(), marker, &[]).map(drop)
     }

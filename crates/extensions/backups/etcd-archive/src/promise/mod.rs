@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn promise_is_bounded_and_fits_its_setting() {
-        let (mut promise, far) = (Promise::default(), u64::MAX >> 4);
+        let mut promise = Promise::default();
+        let far = u64::MAX >> 4;
         let terms = Terms::new(&"t".repeat(2 * TARGET_CHARS_MAX), u64::MAX, "r".repeat(16));
         for number in 0..100 {
             promise.enter(&format!("{number:036}"), range(far, far, 1).to);

@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn accepted_loss_stays_accepted_and_hides_no_later_one() {
-        let (mut part, written) = (Part::default(), |to| Range { from: mark(5), to: mark(to) });
+        let mut part = Part::default();
+        let written = |to| Range { from: mark(5), to: mark(to) };
         part.extend(written(20));
         assert_eq!(lost(&mut part, &[(5, 9)], None), [(10, 20)]);
         part.accept_losses();

@@ -117,10 +117,12 @@ mod tests {
 
     #[test]
     fn terms_change_with_the_last_restart() {
-        let (first, second) = (terms("a", 720, "key"), terms("b", 2, ""));
+        let first = terms("a", 720, "key");
+        let second = terms("b", 2, "");
         let mut promise = Promise::default();
         let mut roll = |terms: &Terms| MEMBERS.map(|it| restart(&mut promise, it, terms));
-        let (old, new) = (Some(first.clone()), Some(second.clone()));
+        let old = Some(first.clone());
+        let new = Some(second.clone());
         assert_eq!(roll(&Terms::default()), [None, None, None]);
         assert_eq!(roll(&first), [None, None, old.clone()]);
         assert_eq!(roll(&second), [old.clone(), old, new.clone()]);

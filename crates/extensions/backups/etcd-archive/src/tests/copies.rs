@@ -93,7 +93,8 @@ fn copy_is_stored_in_parts_and_every_damage_is_found() {
     assert!(!copies::is_repository(target).unwrap());
     let name = &write(target, FullCopy { regions_ms: 1, ..on(0) });
     let copy = FullCopy::read(target, name).unwrap();
-    let (keys, mut fetched) = (copy.file(CopyFileKind::Keys).unwrap(), Vec::new());
+    let keys = copy.file(CopyFileKind::Keys).unwrap();
+    let mut fetched = Vec::new();
     copy.fetch(target, keys, &mut fetched).unwrap();
     assert_eq!((fetched, keys.parts, copy.size_bytes()), (content(), 3, 2507));
     let intact = target.objects().by_name.clone();
@@ -109,7 +110,8 @@ fn copy_is_stored_in_parts_and_every_damage_is_found() {
 
 #[test]
 fn copy_that_does_not_read_back_gets_no_manifest_and_leaves_no_part() {
-    let (target, name) = (&MemoryTarget::default(), copies::new_name(0, 1, 0));
+    let target = &MemoryTarget::default();
+    let name = copies::new_name(0, 1, 0);
     let mut out = CopyWriter::begin(target, name.clone(), false);
     out.write_all(&content()).unwrap();
     out.end_file(CopyFileKind::Keys).unwrap();
@@ -191,7 +193,8 @@ fn later_copy_of_less_data_replaces_nothing() {
 
 #[test]
 fn unfinished_copy_is_abandoned_once_a_later_copy_shows_that_a_day_has_passed() {
-    let (target, name) = (&MemoryTarget::default(), copies::new_name(START_MS, 1, 9));
+    let target = &MemoryTarget::default();
+    let name = copies::new_name(START_MS, 1, 9);
     abandon(target, &name);
     assert_eq!(abandoned_copies(target, u64::MAX).unwrap(), (vec![], vec![name.clone()]));
     write(target, on(2));
@@ -243,7 +246,8 @@ fn history_is_removed_once_it_has_ended_and_its_cluster_has_another_backup() {
 
 #[test]
 fn unfinished_copy_is_in_use_for_a_whole_day() {
-    let (target, name) = (&MemoryTarget::default(), copies::new_name(START_MS, 1, 9));
+    let target = &MemoryTarget::default();
+    let name = copies::new_name(START_MS, 1, 9);
     abandon(target, &name);
     write(target, on(2));
     let last_ms = START_MS + DAY_MS + 999;

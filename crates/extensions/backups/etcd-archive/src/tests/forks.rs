@@ -120,12 +120,14 @@ fn copied_files_begin_a_child_while_the_original_is_down() {
 fn later_changes_of_the_original_hide_no_loss_of_its_copy() {
     let scan = |promise: &mut Promise, world: &World| {
         let (present, former) = promise.histories.split_last().unwrap();
-        let (histories, forever) = ((present.name.as_str(), former), (u64::MAX, IDLE_MS));
+        let histories = (present.name.as_str(), former);
+        let forever = (u64::MAX, IDLE_MS);
         let (keys, _) = Scan::of_keys(&*world.target, histories, &[], forever, false).unwrap();
         promise.compare(&keys, &Scan::default());
         (promise.keys.promised.last().unwrap().to.revision, promise.keys.lost.len())
     };
-    let (mut original, mut promise) = (original(), Promise::default());
+    let mut original = original();
+    let mut promise = Promise::default();
     promise.enter(&history(&original), Mark::default());
     assert_eq!(scan(&mut promise, &original), (3, 0));
     let mut copy = copy_of(&original);
@@ -173,7 +175,8 @@ fn moved_cluster_stays_in_its_child_whichever_member_leads() {
 #[test]
 fn leader_whose_claim_is_overtaken_marks_the_fork() {
     let mut original = original();
-    let (parent, mut clone) = (history(&original), copy_of(&original));
+    let parent = history(&original);
+    let mut clone = copy_of(&original);
     clone.elect(0);
     clone.archive_puts(2);
     assert_eq!(history(&clone), parent, "it looks like a restart");
@@ -196,7 +199,8 @@ fn leader_whose_claim_is_overtaken_marks_the_fork() {
 #[test]
 fn inspection_marks_the_fork_of_a_writer_without_a_claim() {
     let mut original = original();
-    let (parent, mut clone) = (history(&original), copy_of(&original));
+    let parent = history(&original);
+    let mut clone = copy_of(&original);
     clone.put("the clone's");
     let (member, archiver) = &mut clone.members[1];
     at_once(archiver.fill(member)).unwrap();
@@ -224,7 +228,8 @@ fn deposed_leader_takes_its_successor_for_no_copy() {
 #[test]
 fn original_prefers_its_promised_history_to_the_child_of_an_idle_copy() {
     let mut original = original();
-    let (own, mut copy) = (history(&original), copy_of(&original));
+    let own = history(&original);
+    let mut copy = copy_of(&original);
     copy.base().unwrap();
     assert_ne!(history(&copy), own);
     for (member, _) in &mut original.members {

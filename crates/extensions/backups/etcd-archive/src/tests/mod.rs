@@ -176,7 +176,8 @@ fn damaged_base_is_replaced_by_the_one_before_and_stops_the_retention() {
 #[test]
 fn base_that_fails_leaves_no_parts() {
     let world = World::begun();
-    let (before, state) = (world.target.names(""), world.log.borrow()[1].state.clone());
+    let before = world.target.names("");
+    let state = world.log.borrow()[1].state.clone();
     world.target.objects().refused = Some("-000001");
     let written =
         write_base((&*world.target, "other"), None, (state, Provenance::default()), (0, 0));
@@ -358,7 +359,8 @@ fn member_without_the_public_key_adds_nothing_to_an_encrypted_history() {
     world.base().unwrap();
     world.members[1].1 = Archiver::new(Arc::clone(&world.target) as _, None);
     world.put("a secret");
-    let (before, (member, plain)) = (world.target.names(""), &mut world.members[1]);
+    let before = world.target.names("");
+    let (member, plain) = &mut world.members[1];
     assert!(matches!(world::at_once(plain.fill(member)), Err(Error::WouldExpose(_))));
     assert!(matches!(world.lead(1), Err(Error::WouldExpose(_))));
     world.members[1].0.restart();
@@ -392,7 +394,8 @@ fn restored_cluster_begins_no_plain_history_beside_its_encrypted_source() {
 #[test]
 fn follower_that_encrypts_does_not_count_a_plain_end() {
     let pair = BackupKeyPair::generate(BackupKeySuite::Hybrid).unwrap();
-    let (mut world, recipients) = (World::begun(), BackupRecipients::parse(&pair.public).unwrap());
+    let mut world = World::begun();
+    let recipients = BackupRecipients::parse(&pair.public).unwrap();
     world.members[1].1 = Archiver::new(Arc::clone(&world.target) as _, Some(recipients.into()));
     let ends = |world: &World| world.members[1].1.ends(&world.members[1].0).unwrap().len();
     assert_eq!(ends(&world), 0);

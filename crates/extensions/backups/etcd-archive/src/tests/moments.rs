@@ -32,7 +32,9 @@ fn changes_that_are_applied_again_have_no_time() {
     let mut world = World::begun();
     world.archive_put();
     let archived_ms = world.now_ms;
-    let (_, between_ms, _) = (world.put("a"), world.now_ms, world.put("b"));
+    let _ = world.put("a");
+    let between_ms = world.now_ms;
+    let _ = world.put("b");
     crash(&mut world, 60_000);
     world.pass(IDLE_MS);
     world.round().unwrap();
@@ -98,7 +100,8 @@ impl Seen {
     /// Does something during which the clock is not set, and at most one change is made: after the
     /// first 100 ms.
     fn during(&mut self, world: &mut World, act: impl FnOnce(&mut World)) {
-        let (from_ms, before) = (world.now_ms, world.revision());
+        let from_ms = world.now_ms;
+        let before = world.revision();
         act(world);
         self.0.push((from_ms, world.now_ms.max(from_ms + 1) - 1, before));
         self.0.push((world.now_ms, world.now_ms, world.revision()));
@@ -113,7 +116,8 @@ fn run(world: &mut World, dice: &mut SplitMix64, sets_clock: bool) -> Seen {
     let mut seen = Seen::default();
     seen.0.push((START_MS, world.now_ms, 1));
     for _ in 0..120 {
-        let (number, pause_ms) = (dice.index(3), dice.below(IDLE_MS));
+        let number = dice.index(3);
+        let pause_ms = dice.below(IDLE_MS);
         match dice.below(30) {
             0 => seen.during(world, |world| crash(world, 10 * pause_ms)),
             1 => seen.during(world, |world| world.elect(number)),
@@ -148,9 +152,11 @@ fn run(world: &mut World, dice: &mut SplitMix64, sets_clock: bool) -> Seen {
 
 #[test]
 fn every_offered_time_has_the_state_that_the_cluster_had_then() {
-    let (mut offered, mut unknown) = (0, 0);
+    let mut offered = 0;
+    let mut unknown = 0;
     for seed in 0..cases(12, 100) {
-        let (mut world, dice) = (World::begun(), &mut SplitMix64::mixed(seed));
+        let mut world = World::begun();
+        let dice = &mut SplitMix64::mixed(seed);
         let seen = run(&mut world, dice, seed % 2 == 1);
         let offers = offers(&world);
         let ends = offers.iter().flat_map(|it| [*it.times.start(), *it.times.end()]);

@@ -12,8 +12,10 @@ const RETENTION_MS: u64 = 30_000;
 
 /// Many of them fail.
 fn command(dice: &mut SplitMix64, revision: i64) -> Command {
-    let (key, lease) = (format!("k{}", dice.below(6)), dice.one_of([0, 0, 1, 2]));
-    let (value, nospace) = (dice.draw().to_string().into(), pb::AlarmType::Nospace.into());
+    let key = format!("k{}", dice.below(6));
+    let lease = dice.one_of([0, 0, 1, 2]);
+    let value = dice.draw().to_string().into();
+    let nospace = pb::AlarmType::Nospace.into();
     match dice.below(16) {
         0 => Command::LeaseGrant(pb::LeaseGrantRequest { ttl: 60, id: lease.max(1) }),
         1 => Command::LeaseRevoke(pb::LeaseRevokeRequest { id: lease }),
@@ -65,7 +67,8 @@ fn run(world: &mut World, dice: &mut SplitMix64, has_restarts: bool) -> usize {
             }
             8 | 9 if world.base().is_ok() => {
                 let since_ms = world.now_ms - RETENTION_MS;
-                let (before, history) = (promised(world, since_ms), world.catalog().history);
+                let before = promised(world, since_ms);
+                let history = world.catalog().history;
                 removed += expire(&*world.target, &history, RETENTION_MS, 4 * IDLE_MS).unwrap_or(0);
                 assert_eq!(promised(world, since_ms), before);
             }
@@ -97,7 +100,8 @@ fn draw_limits(world: &mut World, seed: u64) {
 }
 
 fn check_revisions(world: &World, dice: &mut SplitMix64) {
-    let (stretches, log) = (world.catalog().stretches(), world.log.borrow());
+    let stretches = world.catalog().stretches();
+    let log = world.log.borrow();
     for revision in (0..=world.revision() + 1).filter(|_| dice.one_in(4)) {
         let mut ranges = stretches.iter().filter(|it| it.is_restorable);
         let range = ranges.rfind(|it| (it.from.revision..=it.to.revision).contains(&revision));
@@ -116,7 +120,8 @@ fn check_revisions(world: &World, dice: &mut SplitMix64) {
 }
 
 fn check_times(world: &World, dice: &mut SplitMix64) {
-    let (stretches, log) = (world.catalog().stretches(), world.log.borrow());
+    let stretches = world.catalog().stretches();
+    let log = world.log.borrow();
     for time_ms in (0..20).map(|_| dice.between(START_MS, world.now_ms)) {
         let mut ranges = stretches.iter().filter(|it| it.is_restorable);
         let is_covered = ranges.any(|it| (it.from.time_ms..=it.to.time_ms).contains(&time_ms));
@@ -133,11 +138,13 @@ fn check_times(world: &World, dice: &mut SplitMix64) {
 
 #[test]
 fn every_listed_moment_is_restored_exactly_and_no_other() {
-    let (mut gaps, mut removed) = (0, 0);
+    let mut gaps = 0;
+    let mut removed = 0;
     for seed in 0..cases(8, 24) {
         println!("seed {seed}");
-        let (mut world, dice, has_restarts) =
-            (World::begun(), &mut SplitMix64::mixed(seed), seed % 2 == 1);
+        let mut world = World::begun();
+        let dice = &mut SplitMix64::mixed(seed);
+        let has_restarts = seed % 2 == 1;
         draw_limits(&mut world, seed);
         removed += run(&mut world, dice, has_restarts);
         assert_eq!(world.target.names("histories/").len(), 1);

@@ -144,7 +144,8 @@ impl Member {
 
     fn follow_at(&self, late_ms: Option<u64>) {
         let mut feed = self.feed.borrow_mut();
-        let (log, next) = (self.log.borrow(), feed.head().index + 1);
+        let log = self.log.borrow();
+        let next = feed.head().index + 1;
         for entry in log.iter().skip(next.try_into().unwrap()).filter(|_| !self.is_cut_off) {
             let FeedPosition { index, term, .. } = FeedPosition::of(&entry.state);
             let command = entry.command.as_deref();
@@ -262,15 +263,17 @@ impl World {
         recipients: Option<BackupRecipients>,
         twin: u32,
     ) -> Self {
-        let (store, recipients) =
-            (Store::open(Box::new(MemoryEngine::new())).unwrap(), recipients.map(Arc::new));
-        let (state, output) = (store.reader(), ApplyOutput::default());
+        let store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+        let recipients = recipients.map(Arc::new);
+        let state = store.reader();
+        let output = ApplyOutput::default();
         let head = FeedPosition::of(&state);
         let log =
             Rc::new(RefCell::new(vec![Logged { command: None, id: 0, output, time_ms: 0, state }]));
         let timeline = Arc::default();
         let member = |number: u32| {
-            let (log, feed) = (Rc::clone(&log), RefCell::new(FeedBuffer::new(head, 1 << 20)));
+            let log = Rc::clone(&log);
+            let feed = RefCell::new(FeedBuffer::new(head, 1 << 20));
             let random = Cell::new(twin * 1000 + number * 100);
             let member = Member {
                 log,
@@ -288,7 +291,8 @@ impl World {
             };
             (member, Archiver::new(Arc::clone(&target) as _, recipients.clone()))
         };
-        let (members, first_id) = ((0..3).map(member).collect(), u64::from(twin) << 20);
+        let members = (0..3).map(member).collect();
+        let first_id = u64::from(twin) << 20;
         let mut world = Self {
             store,
             log,
@@ -307,11 +311,14 @@ impl World {
     /// Takes 100 ms, and returns the revision.
     pub(super) fn commit(&mut self, command: Option<&Command>) -> i64 {
         self.now_ms += 100;
-        let (index, command) = (self.store.applied().index + 1, command.map(Command::encode));
+        let index = self.store.applied().index + 1;
+        let command = command.map(Command::encode);
         let entry =
             Committed { index, term: self.term, command: command.as_deref(), reply_bytes_max: 0 };
         let output = self.store.apply(&[entry], Durability::Relaxed).unwrap();
-        let (id, time_ms, state) = (self.first_id + index, self.now_ms, self.store.reader());
+        let id = self.first_id + index;
+        let time_ms = self.now_ms;
+        let state = self.store.reader();
         self.log.borrow_mut().push(Logged { command, id, output, time_ms, state });
         for (member, _) in &self.members {
             member.follow();
@@ -373,8 +380,8 @@ impl World {
         self.round()?;
         let (member, archiver) = &mut self.members[self.leader];
         let history = archiver.history().unwrap().to_owned();
-        let (state, recipients) =
-            ((self.store.reader(), Provenance::default()), self.recipients.as_deref());
+        let state = (self.store.reader(), Provenance::default());
+        let recipients = self.recipients.as_deref();
         let when = (member.head().mark, self.now_ms);
         let (base, _) = write_base((&*self.target, &history), recipients, state, when)?;
         archiver.note_base(&history, base);

@@ -73,7 +73,8 @@ impl ApiServer {
         let lease = if let Some(lease) = kept.filter(is_usable) {
             lease
         } else {
-            let (asked, ttl) = (Instant::now(), LEASE_TTL.as_secs().try_into()?);
+            let asked = Instant::now();
+            let ttl = LEASE_TTL.as_secs().try_into()?;
             let grant = pb::LeaseGrantRequest { id: 0, ttl };
             let pb::LeaseGrantResponse { id, .. } =
                 self.connection(Resource::Events).call(GRANT, &grant).await?;

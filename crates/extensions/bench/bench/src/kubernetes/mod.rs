@@ -74,8 +74,11 @@ pub(crate) async fn run(
     let compacted = come_to_rest(&leader, processes, load).await?;
     let plane = patiently(ControlPlane::connect(processes, &objects, load, compacted)).await?;
 
-    let (before, mut operations, mut peak_bytes) = (processes.spent()?, 0, 0);
-    let (timings, mut by_kind) = (Arc::new(Timings::new()), Figures::new());
+    let before = processes.spent()?;
+    let mut operations = 0;
+    let mut peak_bytes = 0;
+    let timings = Arc::new(Timings::new());
+    let mut by_kind = Figures::new();
     let work = async {
         by_kind = tokio::select! {
             ran = plane.run(&timings, load, lasts) => ran?,
@@ -89,11 +92,13 @@ pub(crate) async fn run(
     figures.extend(by_kind);
     come_to_rest(&leader, processes, load).await?;
 
-    let (after, members) = (processes.spent()?, processes.targets().count() as f64);
+    let after = processes.spent()?;
+    let members = processes.targets().count() as f64;
     let cpu_us = after.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6;
     let put_bytes = objects.take_put_bytes() as f64 * members;
     figures.extend(after.device.since(before.device, operations as f64, put_bytes));
-    let (stored_bytes, live_bytes) = (processes.stored_bytes()?, objects.bytes() as f64 * members);
+    let stored_bytes = processes.stored_bytes()?;
+    let live_bytes = objects.bytes() as f64 * members;
     figures.extend([
         (Figure::Cpu, cpu_us / operations as f64),
         (Figure::Stored, stored_bytes as f64 / live_bytes),
@@ -138,19 +143,22 @@ impl ControlPlane {
         load: &Workload,
         compacted: i64,
     ) -> Result<Self> {
-        let (retries, pools): (Retries, _) =
-            (load.nodes.map(|_| Arc::default()), traffic::pools(load));
-        let (mut servers, mut connections) = (Vec::new(), Vec::new());
+        let retries: Retries = load.nodes.map(|_| Arc::default());
+        let pools = traffic::pools(load);
+        let mut servers = Vec::new();
+        let mut connections = Vec::new();
         for member in processes.targets().take(load.members as usize) {
             servers.push(ApiServer::connect(member, &retries).await?);
         }
         for member in processes.targets().cycle().take(load.connections.unwrap_or(0) as usize) {
             connections.push(Connection::open(member, &retries).await?);
         }
-        let (mut workers, mut connections) = (Vec::new(), connections.iter().cycle());
+        let mut workers = Vec::new();
+        let mut connections = connections.iter().cycle();
         for &pool in &pools {
             for (number, server) in (0..pool.workers).zip(servers.iter().cycle()) {
-                let (server, connection) = (Arc::clone(server), connections.next().cloned());
+                let server = Arc::clone(server);
+                let connection = connections.next().cloned();
                 let objects = Arc::clone(objects);
                 workers.push(Worker { server, connection, objects, pool, number });
             }
@@ -171,7 +179,9 @@ impl ControlPlane {
         lasts: Duration,
     ) -> Result<Figures> {
         let Self { workers, watches, caches, compactor, compacted, retries } = self;
-        let (begun, may_give_up, servers) = (Instant::now(), load.nodes.is_some(), caches.len());
+        let begun = Instant::now();
+        let may_give_up = load.nodes.is_some();
+        let servers = caches.len();
         let mut listeners = JoinSet::new();
         for (number, caches) in caches.into_iter().enumerate() {
             let times = watches::reconnects(load.reconnect_interval(), lasts, number, servers);
@@ -221,8 +231,8 @@ async fn compact(
         let revision = watches.revision();
         tokio::time::sleep(load.interval()).await;
         if revision > compacted {
-            let (sent, request) =
-                (Instant::now(), pb::CompactionRequest { revision, physical: false });
+            let sent = Instant::now();
+            let request = pb::CompactionRequest { revision, physical: false };
             match connection.call::<()>(requests::COMPACT, &request).await {
                 // An attempt that timed out was applied.
                 Err(error) if connection.repeats() && has_code(&error, Code::OutOfRange) => {}

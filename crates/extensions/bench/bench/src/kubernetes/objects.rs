@@ -97,7 +97,8 @@ impl Objects {
         let objects = Arc::new(Self::new(load)?);
         for resource in Resource::ALL {
             let write = |numbers: Range<u32>| {
-                let (channel, objects) = (channel.clone(), Arc::clone(&objects));
+                let channel = channel.clone();
+                let objects = Arc::clone(&objects);
                 async move {
                     let put = |number| pb::RequestOp {
                         request: Some(Request::RequestPut(objects.put(resource, number))),
@@ -140,8 +141,10 @@ impl Objects {
 
     /// Pods that are created together lie in different namespaces, and all names in no order.
     pub(super) fn key(&self, resource: Resource, number: u32) -> Bytes {
-        let (prefix, name) = (&self.prefix, number.wrapping_mul(0x9e37_79b1));
-        let (directory, team) = (resource.name(), number % self.namespaces());
+        let prefix = &self.prefix;
+        let name = number.wrapping_mul(0x9e37_79b1);
+        let directory = resource.name();
+        let team = number % self.namespaces();
         Bytes::from(match resource {
             Resource::Pods => format!("{prefix}{directory}/team-{team}/service-{name:08x}"),
             Resource::Leases => format!("{prefix}{directory}/kube-node-lease/node-{name:08x}"),

@@ -39,7 +39,8 @@ struct Placeholder {
 
 impl Sample {
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let (mut sample, text) = (Self::default(), text.lines().collect::<String>());
+        let mut sample = Self::default();
+        let text = text.lines().collect::<String>();
         let mut rest = text.as_str();
         while let Some((plain, marked)) = rest.find(['%', '<']).map(|at| rest.split_at(at)) {
             sample.bytes.extend(plain.bytes());
@@ -77,7 +78,8 @@ impl Sample {
 
     /// The value of the object `identity`. It ends with `stamp`, where a lease has its `renewTime`.
     pub(super) fn value(&self, identity: u64, stamp: u64) -> Bytes {
-        let (mut value, mut rng) = (self.bytes.clone(), Rng::with_seed(identity));
+        let mut value = self.bytes.clone();
+        let mut rng = Rng::with_seed(identity);
         for Placeholder { at, repeats } in &self.placeholders {
             if let Some(earlier) = repeats {
                 value.copy_within(earlier.clone(), at.start);
@@ -108,7 +110,9 @@ mod tests {
     #[test]
     fn object_keeps_its_identifiers_and_carries_its_stamp() {
         let sample = Sample::parse("a%0a<8>-<4>\n<8=0>12345678").unwrap();
-        let (first, updated, other) = (sample.value(1, 7), sample.value(1, 8), sample.value(2, 7));
+        let first = sample.value(1, 7);
+        let updated = sample.value(1, 8);
+        let other = sample.value(2, 7);
         assert_eq!((&first[..2], &first[2..10], first.len()), (&b"a\n"[..], &first[15..23], 31));
         assert_eq!(first[..23], updated[..23]);
         assert_ne!(first[2..10], other[2..10]);

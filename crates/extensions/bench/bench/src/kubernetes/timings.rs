@@ -84,7 +84,8 @@ impl Timings {
     /// The figures of the kinds that occurred in a run that `lasted` so long. `is_sustained` is
     /// `None` if the run had no rate.
     pub(super) fn figures(&self, lasted: Duration, is_sustained: Option<bool>) -> Figures {
-        let (mut figures, writes) = (Figures::new(), self.writes());
+        let mut figures = Figures::new();
+        let writes = self.writes();
         let of = |kind| if kind == Timed::Write { &writes } else { self.of(kind) };
         for kind in Timed::ALL.into_iter().filter(|kind| of(*kind).count() > 0) {
             let latencies = of(kind);

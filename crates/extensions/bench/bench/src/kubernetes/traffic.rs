@@ -59,7 +59,8 @@ pub(super) struct Pool {
 /// With `nodes`, each mix has a pool of its own, so that a slow list delays no write in the
 /// generator.
 pub(super) fn pools(load: &Workload) -> Vec<Pool> {
-    let (workers, rate) = (load.clients, load.rate);
+    let workers = load.clients;
+    let rate = load.rate;
     if load.nodes.is_none() {
         return vec![Pool { mix: Mix::Pods, workers, rate }];
     }

@@ -53,14 +53,17 @@ impl Watches {
         watched: Vec<Resource>,
         revision: i64,
     ) -> Result<(Self, Vec<Caches>)> {
-        let (mut reached, mut all) = (Vec::new(), Vec::new());
+        let mut reached = Vec::new();
+        let mut all = Vec::new();
         for server in servers {
             let mut caches = Vec::new();
             for resource in Resource::ALL {
                 objects.updates(resource).store(0, Relaxed);
-                let (connection, mut opened) = (Arc::clone(server.connection(resource)), None);
+                let connection = Arc::clone(server.connection(resource));
+                let mut opened = None;
                 if watched.contains(&resource) {
-                    let (objects, last) = (Arc::clone(objects), Arc::new(revision.into()));
+                    let objects = Arc::clone(objects);
+                    let last = Arc::new(revision.into());
                     reached.push((resource, Arc::clone(&last)));
                     let watch = Watch { objects, resource, last, events: 0 };
                     let call = watch.open(&connection).await?;
@@ -103,7 +106,8 @@ impl Caches {
         times: &[Instant],
     ) {
         for Cache { connection, opened } in self.0 {
-            let (timings, times) = (Arc::clone(timings), times.to_vec());
+            let timings = Arc::clone(timings);
+            let times = times.to_vec();
             tasks.spawn(async move {
                 if let Some((watch, call)) = opened {
                     return watch.follow(call, &connection, &timings, times).await;
@@ -176,8 +180,8 @@ impl Watch {
             for event in next(call).await?.events {
                 let kv = event.kv.unwrap_or_default();
                 let Some(sent) = self.objects.put_at(&kv.value) else {
-                    let (events, updates) =
-                        (self.events, self.objects.updates(self.resource).load(Relaxed));
+                    let events = self.events;
+                    let updates = self.objects.updates(self.resource).load(Relaxed);
                     ensure!(events == updates, "{events} of {updates} events came");
                     return Ok(());
                 };

@@ -54,7 +54,8 @@ impl Worker {
         let Pool { mix, workers, rate } = self.pool;
         let mut pace = Pace::new(begun, lasts, rate, self.number, workers);
         // The workers are spread evenly over the period, and so are their lists.
-        let (mut turn, mut has_kept_up) = (self.number * PERIOD / workers, true);
+        let mut turn = self.number * PERIOD / workers;
+        let mut has_kept_up = true;
         while let Some(since) = pace.next().await {
             has_kept_up &= begun.elapsed() < lasts + BACKLOG_MAX;
             if !has_kept_up && may_give_up {
@@ -97,7 +98,8 @@ impl Worker {
     }
 
     async fn update(&self, resource: Resource, choice: u32) -> Result<()> {
-        let (objects, number) = (&self.objects, self.own(resource, choice));
+        let objects = &self.objects;
+        let number = self.own(resource, choice);
         let revision = objects.revision(resource, number);
         let put = objects.put(resource, number);
         revision.store(self.swap(resource, put, revision.load(Relaxed)).await?, Relaxed);
@@ -118,7 +120,8 @@ impl Worker {
 
     /// Puts a key if it has this revision, 0 for none. Returns the new one.
     async fn swap(&self, resource: Resource, put: pb::PutRequest, revision: i64) -> Result<i64> {
-        let (connection, value) = (self.connection(resource), put.value.clone());
+        let connection = self.connection(resource);
+        let value = put.value.clone();
         let compare = pb::Compare {
             key: put.key.clone(),
             target: CompareTarget::Mod.into(),
@@ -144,7 +147,8 @@ impl Worker {
     }
 
     async fn get(&self) -> Result<()> {
-        let (objects, pods) = (&self.objects, Resource::Pods);
+        let objects = &self.objects;
+        let pods = Resource::Pods;
         let number = self.own(pods, fastrand::u32(..));
         let request =
             pb::RangeRequest { key: objects.key(pods, number), limit: 1, ..Default::default() };
@@ -168,7 +172,9 @@ impl Worker {
     /// Reads a namespace in pages, all at the revision of the first.
     async fn list_pages(&self) -> Result<()> {
         let (keys, pods) = self.objects.random_namespace();
-        let (key, range_end, mut left) = (keys.start, keys.end, i64::from(pods));
+        let key = keys.start;
+        let range_end = keys.end;
+        let mut left = i64::from(pods);
         let mut request =
             pb::RangeRequest { key, range_end, limit: PAGE_KEYS, ..Default::default() };
         while left > 0 {

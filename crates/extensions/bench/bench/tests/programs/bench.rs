@@ -11,7 +11,8 @@ use crate::process::{
 
 #[test]
 fn a_bench_leaves_the_keys_of_a_running_cluster_as_they_were() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let url = format!("https://127.0.0.1:{port}");
     let mut member = Program::start_line(&format!(
         "server --auto-tls --bcrypt-cost 4 {} --data-dir {}",

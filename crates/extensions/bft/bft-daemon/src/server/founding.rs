@@ -77,7 +77,8 @@ pub(super) fn find_origin(
     let transport = Transport::start(waiting, |_, _| Admission::Unavailable, |_, _| {});
     let transport = transport.context("listen for peers")?;
     transport.serve_member_list(move |_| hello.clone());
-    let (sockets, mut logged) = (BftSockets::new(config), SortedMap::new());
+    let sockets = BftSockets::new(config);
+    let mut logged = SortedMap::new();
     loop {
         for (name, url) in founding.others() {
             if let Err(error) =

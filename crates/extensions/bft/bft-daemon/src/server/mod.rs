@@ -89,7 +89,8 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
 
     let sockets = Arc::new(BftSockets::new(config));
     server::warn_if_breakable(config);
-    let (peers, counted) = (Arc::clone(&sockets), Arc::clone(&metrics));
+    let peers = Arc::clone(&sockets);
+    let counted = Arc::clone(&metrics);
     #[cfg(feature = "mutants")]
     let peers = Arc::new(quorate_etcd_bft_server::BftLiar::new(peers));
     let way = Arc::clone(&peers);
@@ -122,7 +123,8 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         BftStop::Removed => Err(Removed { member: identity.member_id }.into()),
     })?;
 
-    let (mut counts, mut is_ready) = (PeerCounts::default(), false);
+    let mut counts = PeerCounts::default();
+    let mut is_ready = false;
     loop {
         match events.recv_timeout(if is_ready { TICK } else { TICK / 10 }) {
             Ok(ProcessEvent::Signal(SIGUSR1)) => {
@@ -160,7 +162,8 @@ fn watch_for_removal(
     handle: &BftHandle,
     exit: &mpsc::Sender<ProcessEvent>,
 ) -> Result<mpsc::Sender<()>> {
-    let (handle, (running, stop)) = (handle.clone(), mpsc::channel());
+    let handle = handle.clone();
+    let (running, stop) = mpsc::channel();
     server::spawn(exit, "removal", move || {
         while stop.recv_timeout(REMOVAL_PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) {
             if handle.leaderless_for().is_some() && handle.ask_if_removed() {

@@ -40,7 +40,8 @@ impl BftSockets {
 
     /// Starts listening. Call it before the member's loop runs and registers the peers.
     pub(super) fn open(&self, config: &ServerConfig, handle: &BftHandle) -> Result<()> {
-        let (identity, member) = (handle.identity(), handle.clone());
+        let identity = handle.identity();
+        let member = handle.clone();
         let take = move |from: NodeId, event| {
             if let PeerEvent::Store(packet) = event {
                 match BftChannel::numbered(packet.from) {

@@ -57,7 +57,8 @@ fn next_peer(members: &[Member], own: MemberId, last: MemberId) -> Option<&Membe
 impl<C: Crypto> Engine<C> {
     pub(super) fn send_status(&mut self) {
         let stable_height = self.checkpoints.stable_height();
-        let (high, commit) = (self.epoch.high.clone(), self.epoch.commit.clone());
+        let high = self.epoch.high.clone();
+        let commit = self.epoch.commit.clone();
         let tc = self.epoch.tc.clone();
         self.broadcast(&Message::Status { stable_height, high, commit, tc });
         for member in &self.ledger.members {
@@ -108,7 +109,8 @@ impl<C: Crypto> Engine<C> {
             self.catch_up.asked = None;
             return;
         }
-        let (members, own) = (&self.ledger.members, self.config.id);
+        let members = &self.ledger.members;
+        let own = self.config.id;
         let peer = match self.catch_up.asked {
             Some((_, at_ms)) if self.elapsed_ms(at_ms) < self.config.heartbeat_ms => None,
             Some((last, _)) => next_peer(members, own, last).map(|member| member.id),
@@ -117,7 +119,8 @@ impl<C: Crypto> Engine<C> {
         };
         if let Some(peer) = peer {
             self.catch_up.asked = Some((peer, self.now.mono_ms));
-            let (epoch, above) = (self.ledger.epoch, self.ledger.height);
+            let epoch = self.ledger.epoch;
+            let above = self.ledger.height;
             self.send(peer, &Message::Fetch { epoch, above });
         }
     }
@@ -129,7 +132,8 @@ impl<C: Crypto> Engine<C> {
         rare!("peer asks for blocks too often", peer.fetches >= self.config.fetches_max);
         Refusal::Flood.unless(peer.fetches < self.config.fetches_max)?;
         peer.fetches += 1;
-        let (mut blocks, mut bytes) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut bytes = 0;
         for held in self.epoch.tree.chain_above(above).take(self.config.chunk_blocks) {
             let is_next = held.subject.height - 1 == above + blocks.len() as u64;
             let Some(cert) = held.cert.as_ref().filter(|_| is_next && bytes < CHUNK_BYTES) else {
@@ -141,7 +145,8 @@ impl<C: Crypto> Engine<C> {
             rare!("answer with blocks is full", blocks.len() == self.config.chunk_blocks);
         }
         let Some((_, last)) = blocks.last() else { return Ok(()) };
-        let (which, at_ms) = ((above, last.subject.hash), self.repeat_at_ms(bytes));
+        let which = (above, last.subject.hash);
+        let at_ms = self.repeat_at_ms(bytes);
         let answered = &mut self.catch_up.peers.entry(from).or_default().answered;
         if answered.is_none_or(|(last, at_ms)| last != which || self.now.mono_ms >= at_ms) {
             *answered = Some((which, at_ms));
@@ -155,7 +160,8 @@ impl<C: Crypto> Engine<C> {
         from: MemberId,
         blocks: Vec<(Block, QuorumCert)>,
     ) -> Checked {
-        let (mut above, mut is_news) = (None, false);
+        let mut above = None;
+        let mut is_news = false;
         for (block, cert) in blocks {
             self.check_epoch(cert.subject.epoch)?;
             let subject = cert.subject;
@@ -188,7 +194,8 @@ impl<C: Crypto> Engine<C> {
             return Ok(());
         };
         verify_chain(&self.signer, self.ledger.epoch, &self.ledger.members, &chain)?;
-        let (height, (epoch, members)) = (last.ledger.height, last.ledger.successors());
+        let height = last.ledger.height;
+        let (epoch, members) = last.ledger.successors();
         let members = (epoch, members.to_vec());
         for cert in chain {
             if cert.ledger.epoch == self.ledger.epoch {

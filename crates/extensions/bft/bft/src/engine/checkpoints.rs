@@ -58,7 +58,8 @@ impl Checkpoints {
 impl<C: Crypto> Engine<C> {
     /// Counts a committed block, and begins a checkpoint if one is due.
     pub(super) fn count_for_checkpoint(&mut self, bytes: usize) {
-        let (checkpoints, genesis) = (&mut self.checkpoints, &self.config.genesis);
+        let checkpoints = &mut self.checkpoints;
+        let genesis = &self.config.genesis;
         checkpoints.blocks += 1;
         checkpoints.bytes += bytes as u64;
         if checkpoints.blocks >= genesis.checkpoint_blocks
@@ -66,7 +67,8 @@ impl<C: Crypto> Engine<C> {
             || self.ledger.next_members.is_some()
         {
             (checkpoints.blocks, checkpoints.bytes) = (0, 0);
-            let (height, ledger) = (self.ledger.height, self.ledger.clone());
+            let height = self.ledger.height;
+            let ledger = self.ledger.clone();
             checkpoints.open.insert(height, Open { ledger, own: None, cert: None });
             self.out.push(Effect::Checkpoint { height });
         }
@@ -119,7 +121,8 @@ impl<C: Crypto> Engine<C> {
 
     /// Takes a verified certificate of this epoch, if this member has reached its height.
     pub(super) fn adopt(&mut self, cert: CheckpointCert) {
-        let (height, ends_epoch) = (cert.ledger.height, cert.ledger.next_members.is_some());
+        let height = cert.ledger.height;
+        let ends_epoch = cert.ledger.next_members.is_some();
         if ends_epoch {
             self.commit_through(cert.ledger.hash);
         }
@@ -142,7 +145,8 @@ impl<C: Crypto> Engine<C> {
     pub(super) fn begin_epoch(&mut self) {
         let ending = self.checkpoints.endings.last().map(|cert| &cert.ledger);
         let (height, hash) = ending.map_or((0, self.signer.genesis), |end| (end.height, end.hash));
-        let (epoch, members) = (self.ledger.epoch, self.ledger.members.clone());
+        let epoch = self.ledger.epoch;
+        let members = self.ledger.members.clone();
         let base = QuorumCert::base(epoch, height, hash);
         self.epoch = Epoch::new(base, &self.ledger, self.config.mutant);
         self.checkpoints.shares.clear();

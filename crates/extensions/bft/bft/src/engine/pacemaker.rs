@@ -19,7 +19,9 @@ impl<C: Crypto> Engine<C> {
         if !self.takes_part() {
             return;
         }
-        let (epoch, view, id) = (self.ledger.epoch, self.view(), self.config.id);
+        let epoch = self.ledger.epoch;
+        let view = self.view();
+        let id = self.config.id;
         if self.has_timed_out() {
             if is_heartbeat {
                 self.time_out();
@@ -134,7 +136,8 @@ impl<C: Crypto> Engine<C> {
 
     /// Abandons the current view, or repeats the timeout message for it.
     fn time_out(&mut self) {
-        let (epoch, view) = (self.ledger.epoch, self.view());
+        let epoch = self.ledger.epoch;
+        let view = self.view();
         let message = if let Some((_, sent)) =
             self.epoch.timed_out.as_ref().filter(|(timed_out, _)| *timed_out == view)
         {

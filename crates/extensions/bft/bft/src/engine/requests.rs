@@ -69,7 +69,8 @@ impl Outbox {
         if let Some((epoch, members)) = self.approval.take() {
             return Some(Body::Approval { epoch, members });
         }
-        let (mut requests, mut bytes) = (Vec::new(), 0);
+        let mut requests = Vec::new();
+        let mut bytes = 0;
         while bytes < CHUNK_BYTES - REQUEST_OVERHEAD_BYTES && requests.len() < requests_max {
             let Some(request) = self.queue.pop_front() else { break };
             bytes += charge(&request);
@@ -174,7 +175,8 @@ impl<C: Crypto> Engine<C> {
     pub(super) fn relay_overdue(&mut self) {
         let overdue = self.epoch.pool.overdue(self.now.mono_ms, self.config.heartbeat_ms);
         for batch in overdue.cloned().collect::<Vec<_>>() {
-            let (is_own, which) = (batch.origin == self.config.id, (batch.number, self.view()));
+            let is_own = batch.origin == self.config.id;
+            let which = (batch.number, self.view());
             let relayed = self.epoch.relayed.get(&batch.origin);
             if relayed.is_some_and(|(last, at_ms)| *last == which && self.now.mono_ms < *at_ms) {
                 continue;

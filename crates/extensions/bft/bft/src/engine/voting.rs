@@ -11,7 +11,8 @@ use crate::{
 impl<C: Crypto> Engine<C> {
     /// Proposes if this member leads the round and has a reason to.
     pub(super) fn propose(&mut self) {
-        let (round, parent) = (self.round(), self.epoch.high.subject);
+        let round = self.round();
+        let parent = self.epoch.high.subject;
         let may = self.leader() == self.config.id
             && round > self.epoch.rules.voted_round
             && self.may_vote()
@@ -76,7 +77,8 @@ impl<C: Crypto> Engine<C> {
         self.check_epoch(block.qc.subject.epoch)?;
         Refusal::Replayed.unless(block.round >= self.round())?;
         Refusal::Oversized.unless(block.bytes() <= BLOCK_BYTES_MAX)?;
-        let (subject, leader) = (block.subject(&self.signer), self.leader_of(block.round));
+        let subject = block.subject(&self.signer);
+        let leader = self.leader_of(block.round);
         let statement = Statement::Proposal { subject };
         self.signer.verify(&self.ledger.members, leader, statement, signature)?;
         self.verify_qc(&block.qc)?;

@@ -65,9 +65,11 @@ impl Cluster {
     /// Starts a member, or restarts it with its records.
     pub(crate) fn start(&mut self, id: MemberId, anchor: Option<Bytes>) {
         let records = self.members.remove(&id).map(|old| old.records).unwrap_or_default();
-        let (mut config, mut out) = (Config::new(id, self.genesis.clone()), Vec::new());
+        let mut config = Config::new(id, self.genesis.clone());
+        let mut out = Vec::new();
         config.entropy = self.entropy;
-        let (key, now) = (StandInKey(id), self.now());
+        let key = StandInKey(id);
+        let now = self.now();
         let engine = Engine::start(config, key, anchor.clone(), records.clone(), now, &mut out);
         let member = Member { engine: engine.unwrap(), records, commits: Vec::new(), anchor };
         self.members.insert(id, member);
@@ -78,7 +80,8 @@ impl Cluster {
     pub(crate) fn step(&mut self, id: MemberId, event: Event) {
         self.pending.push_back((id, event));
         while let Some((id, event)) = self.pending.pop_front() {
-            let (now, mut out) = (self.now(), Vec::new());
+            let now = self.now();
+            let mut out = Vec::new();
             let Some(member) = self.members.get_mut(&id) else { continue };
             if let Err(error) = member.engine.step(now, event, &mut out) {
                 self.errors.push((id, error));

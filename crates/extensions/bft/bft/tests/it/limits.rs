@@ -47,7 +47,8 @@ fn bft_oversized_messages_are_refused() {
     cluster.wait(100);
     let block = Block { round: 9, ..cluster.proposals(1).remove(0).block };
     let with = |batches| cluster.proposal(1, Block { batches, ..block.clone() }, None);
-    let (small, bytes) = (batch(&cluster, 1), |length| Bytes::from(vec![0; length]));
+    let small = batch(&cluster, 1);
+    let bytes = |length| Bytes::from(vec![0; length]);
     let signature = bytes(FIELD_BYTES_MAX + 1);
     for message in [
         with(vec![small.clone(); BLOCK_BATCHES_MAX + 1]),
@@ -151,8 +152,10 @@ fn bft_epochs_are_limited() {
         // An anchor is that message without its kind.
         let mut anchor = Message::Anchor { chain: chain.collect() }.encode(CLUSTER).to_vec();
         anchor.remove(9);
-        let (config, now) = (Config::new(1, genesis(4)), Now { mono_ms: 0, wall_ms: 0 });
-        let (anchor, out) = (Some(anchor.into()), &mut Vec::new());
+        let config = Config::new(1, genesis(4));
+        let now = Now { mono_ms: 0, wall_ms: 0 };
+        let anchor = Some(anchor.into());
+        let out = &mut Vec::new();
         let mut engine = Engine::start(config, CredulousKey, anchor, Vec::new(), now, out)?;
         engine.step(now, Event::Approve(members(1..=5)), out)
     };

@@ -147,8 +147,8 @@ fn damaged_record_or_missing_epoch_stops_the_start() {
     (1..=3).for_each(|id| cluster.step(id, Event::Approve(members(1..=5))));
     let last = cluster.members[&1].records.last().unwrap().clone();
     let start = |record: Bytes| {
-        let (config, now) =
-            (Config::new(1, cluster.genesis.clone()), Now { mono_ms: 0, wall_ms: 0 });
+        let config = Config::new(1, cluster.genesis.clone());
+        let now = Now { mono_ms: 0, wall_ms: 0 };
         Engine::start(config, StandInKey(1), None, vec![record], now, &mut Vec::new()).err()
     };
     let refused = |reason| Some(Error::Record { index: 0, reason });

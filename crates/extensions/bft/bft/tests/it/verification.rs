@@ -127,7 +127,8 @@ fn mutated_conversations_cause_no_panic() {
     for _ in 0..cases(100, 2000) {
         let mut input = corpus.clone();
         for _ in 0..=below(4) {
-            let (at, byte) = (below(input.len() - 8), [0, 1, 0xff][below(3)]);
+            let at = below(input.len() - 8);
+            let byte = [0, 1, 0xff][below(3)];
             input[at..=at + 7 * below(2)].fill(byte);
         }
         fuzz::feed(&input);

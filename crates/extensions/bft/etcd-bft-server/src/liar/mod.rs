@@ -48,7 +48,8 @@ pub struct BftLiar {
 impl BftLiar {
     /// It passes messages on unchanged until [`Self::begin`].
     pub fn new(peers: Arc<dyn BftPeers>) -> Self {
-        let (random, kept) = (SplitMix64::new(1), Bytes::new());
+        let random = SplitMix64::new(1);
+        let kept = Bytes::new();
         let progress = Mutex::new(Progress { random, batches: 0, round: 0, kept });
         Self { peers, member: OnceLock::new(), progress }
     }
@@ -61,7 +62,8 @@ impl BftLiar {
 
     /// Returns the message that `to` gets in place of `body`, if it differs.
     fn lie(&self, member: &Arc<Shared>, to: u64, body: &Bytes) -> Option<Bytes> {
-        let (genesis, me) = (&member.origin.genesis, member.origin.member_id());
+        let genesis = &member.origin.genesis;
+        let me = member.origin.member_id();
         let signer = Signer::new(genesis, MemberCrypto::new(&member.keys.key)).ok()?;
         let message = Message::decode(genesis.cluster, body).ok()?;
         let (round, proposal) = if let Message::Proposal { proposal } = message {

@@ -108,7 +108,8 @@ impl BftNode {
             return Ok(());
         }
         self.catch_up.source = None;
-        let (shared, peer) = (Arc::clone(&self.handle.0), format!("{from:x}"));
+        let shared = Arc::clone(&self.handle.0);
+        let peer = format!("{from:x}");
         let checked = self.continue_download(from, bytes).and_then(|whole| {
             let Some(download) = whole else { return Ok(None) };
             Ok(Some((download.height, download.anchor.clone(), download.finish()?)))
@@ -147,7 +148,8 @@ impl BftNode {
 
     /// Takes a chunk and asks for the next. Returns the download after its last chunk.
     fn continue_download(&mut self, from: u64, bytes: Bytes) -> Result<Option<Download>> {
-        let (shared, running) = (&self.handle.0, self.catch_up.download.take());
+        let shared = &self.handle.0;
+        let running = self.catch_up.download.take();
         let chunk = Chunk::decode(bytes)?;
         let mut download = if let Some(download) = running {
             download

@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn agreed_time_goes_on_after_the_clocks_are_set_back_until_they_catch_up() {
-        let (mut clock, mut agreed_ms) = (VoteClock::default(), 1_010_000);
+        let mut clock = VoteClock::default();
+        let mut agreed_ms = 1_010_000;
         // Each vote becomes the agreed time of the next block.
         let mut vote = |mono_ms: u64| {
             let now = bft::Now { mono_ms, wall_ms: 1_000_000 + mono_ms };

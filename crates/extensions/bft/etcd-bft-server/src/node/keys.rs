@@ -93,7 +93,8 @@ impl BftNode {
     }
 
     fn send_keys(&self, bytes: &[u8]) {
-        let (shared, bytes) = (&self.handle.0, Bytes::copy_from_slice(bytes));
+        let shared = &self.handle.0;
+        let bytes = Bytes::copy_from_slice(bytes);
         for member in self.members.iter().filter(|it| it.id != shared.origin.member_id()) {
             shared.peers.send(member.id, BftChannel::Keys, bytes.clone());
         }

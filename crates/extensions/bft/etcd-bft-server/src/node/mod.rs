@@ -295,9 +295,11 @@ impl BftNode {
     /// Processes messages in order. No peer delays the others by more than one time slice and one
     /// message.
     fn take_messages(&mut self, messages: Vec<PeerMessage>) -> Result<()> {
-        let (mut took, mut left) = (SortedMap::<u64, Duration>::new(), Vec::new());
+        let mut took = SortedMap::<u64, Duration>::new();
+        let mut left = Vec::new();
         for (from, channel, bytes) in messages {
-            let (took, begun) = (took.entry(from).or_default(), Instant::now());
+            let took = took.entry(from).or_default();
+            let begun = Instant::now();
             if *took >= PEER_SLICE {
                 left.push((from, channel, bytes));
                 continue;
@@ -352,7 +354,8 @@ impl BftNode {
                 self.certified = written;
             }
         }
-        let (status, reader) = (self.engine.status(), shared.reader.load());
+        let status = self.engine.status();
+        let reader = shared.reader.load();
         if let Some(damage) = reader.damage() {
             return Err(damage).context("read the state");
         }
@@ -380,7 +383,8 @@ impl BftNode {
 
     /// Carries out the engine's effects.
     fn settle(&mut self) -> Result<()> {
-        let (mut votes, mut must_sync) = (Vec::new(), self.note_lost_records());
+        let mut votes = Vec::new();
+        let mut must_sync = self.note_lost_records();
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 bft::Effect::Persist { height, record } => self.log.push(height, record)?,
@@ -454,7 +458,8 @@ impl BftNode {
     }
 
     fn commit(&mut self, block: &bft::Commit) -> Result<()> {
-        let (shared, begun) = (Arc::clone(&self.handle.0), Instant::now());
+        let shared = Arc::clone(&self.handle.0);
+        let begun = Instant::now();
         let room = |number| self.waiters.reply_room(number);
         let BlockOutput { answers, revisions, skipped, executed } =
             self.machine.apply(block, self.members.len(), room).context("apply a block")?;
@@ -525,7 +530,8 @@ impl BftNode {
     }
 
     fn publish_report(&self) {
-        let (shared, status) = (&self.handle.0, self.engine.status());
+        let shared = &self.handle.0;
+        let status = self.engine.status();
         let refusals = self.engine.refusals().iter();
         let refusals = refusals.map(|((peer, kind), count)| ((*peer, kind.name()), *count));
         let mut published = shared.published.lock();
@@ -569,7 +575,8 @@ fn start_engine(
     // Leases end only with a block.
     config.heartbeat_ms = (config.timeout_ms / 8).clamp(1, 500);
     config.entropy = u32::from_be_bytes(random()?);
-    let (crypto, anchor) = (MemberCrypto::new(&shared.keys.key), certified.anchor.clone());
+    let crypto = MemberCrypto::new(&shared.keys.key);
+    let anchor = certified.anchor.clone();
     let engine = bft::Engine::start(config, crypto, anchor, log.records()?, now(shared), effects)
         .context("start the engine")?;
     // The record names this start. If a crash lost it, the directory would look like an old copy.

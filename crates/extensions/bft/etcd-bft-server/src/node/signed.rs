@@ -48,7 +48,8 @@ impl BftNode {
         if executed.is_empty() {
             return;
         }
-        let (shared, mut members) = (&self.handle.0, self.members.clone());
+        let shared = &self.handle.0;
+        let mut members = self.members.clone();
         members.shared_sort_by_key(|member| member.id);
         let state = BlockState {
             reader: Reader::clone(&shared.reader.load()),

@@ -89,8 +89,8 @@ impl BftNode {
     fn space_request(&self) -> Option<Request> {
         let shared = &self.handle.0;
         let room = &shared.config.disk.keys;
-        let (due, last) =
-            (self.announcement(), self.machine.announcement_of(shared.origin.member_id()));
+        let due = self.announcement();
+        let last = self.machine.announcement_of(shared.origin.member_id());
         // The quota has the marks of a full disk too.
         if last.is_some_and(|last| last.quota_bytes != due.quota_bytes) {
             Some(Request::Announce(due))

@@ -140,7 +140,8 @@ impl Waiters {
         if !self.retried.is_empty() {
             return;
         }
-        let (mut operations, mut group) = (0, Vec::new());
+        let mut operations = 0;
+        let mut group = Vec::new();
         while operations < BLOCK_OPERATIONS_MAX / 2
             && let Some((number, waiting)) = self.deferred.pop_first()
         {
@@ -225,7 +226,8 @@ mod tests {
 
     #[test]
     fn requests_keep_to_the_allowance_and_deferred_ones_are_sent_while_their_clients_wait() {
-        let (mut waiters, half) = (Waiters::default(), vec![7; BLOCK_OPERATIONS_MAX / 2]);
+        let mut waiters = Waiters::default();
+        let half = vec![7; BLOCK_OPERATIONS_MAX / 2];
         let mut answers = admit(&mut waiters, vec![Request::Renew(half); 4]);
         assert_eq!(released(&mut waiters), [1, 2]);
         waiters.answer(1, Ok(Outcome::Deferred));
@@ -241,7 +243,8 @@ mod tests {
 
     #[test]
     fn deferred_requests_do_not_starve_later_ones() {
-        let (mut waiters, full) = (Waiters::default(), vec![7; BLOCK_OPERATIONS_MAX]);
+        let mut waiters = Waiters::default();
+        let full = vec![7; BLOCK_OPERATIONS_MAX];
         let _costly = admit(&mut waiters, vec![Request::Renew(full); 3]);
         let _read = admit(&mut waiters, [Request::Barrier]);
         let mut sent = Vec::new();

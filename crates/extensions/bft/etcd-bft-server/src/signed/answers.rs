@@ -62,7 +62,8 @@ pub(crate) async fn body(
         };
         return Ok(Some(view.encode_to_vec().into()));
     };
-    let (member_id, room) = (executed.origin, REPLY_BYTES_MAX);
+    let member_id = executed.origin;
+    let room = REPLY_BYTES_MAX;
     let mut replier = Replier { state, caller, cluster_id, member_id, room, bytes_max };
     let mut list = Vec::with_capacity(steps.len());
     for step in steps {
@@ -73,7 +74,9 @@ pub(crate) async fn body(
             }
             Step::Done(Ok(outcome)) => replier.written(outcome).await,
             Step::Renewed(id, ttl) => {
-                let (header, id, ttl) = (replier.header(), *id, ttl.unwrap_or(0));
+                let header = replier.header();
+                let id = *id;
+                let ttl = ttl.unwrap_or(0);
                 Ok(pb::LeaseKeepAliveResponse { header, id, ttl }.encode_to_vec())
             }
             Step::Read(action) => replier.read(action).await,
@@ -194,13 +197,15 @@ impl Replier<'_> {
     }
 
     async fn read(&self, action: &Action) -> Response {
-        let (header, auth) = (self.header(), self.state.reader.auth());
+        let header = self.header();
+        let auth = self.state.reader.auth();
         let response = match action {
             Action::Range(request) => self.range(request).await?,
             Action::LeaseTimeToLive(request) => self.time_to_live(request).await?,
             Action::LeaseLeases(()) => self.leases().await?,
             Action::AuthStatus(()) => {
-                let (enabled, auth_revision) = (auth.is_enabled(), auth.revision());
+                let enabled = auth.is_enabled();
+                let auth_revision = auth.revision();
                 pb::AuthStatusResponse { header, enabled, auth_revision }.encode_to_vec()
             }
             Action::UserGet(name) => {
@@ -243,7 +248,8 @@ impl Replier<'_> {
 
     async fn range(&self, request: &pb::RangeRequest) -> Response {
         self.access()?.keys(Right::Read, &request.key, &request.range_end)?;
-        let (mut range, mut kvs) = (self.state.reader.clone().long_range(request)?, Vec::new());
+        let mut range = self.state.reader.clone().long_range(request)?;
+        let mut kvs = Vec::new();
         loop {
             if let Some(end) = range.advance(&mut Budget::new(SLICE_STEPS), &mut kvs)? {
                 let header = Some(self.complete(end.header));
@@ -269,10 +275,13 @@ impl Replier<'_> {
     }
 
     async fn time_to_live(&self, request: &pb::LeaseTimeToLiveRequest) -> Response {
-        let (reader, id, mut keys) = (&self.state.reader, request.id, Vec::new());
+        let reader = &self.state.reader;
+        let id = request.id;
+        let mut keys = Vec::new();
         if request.keys {
             self.access()?.lease(Right::Read, id)?;
-            let (mut counted, mut bytes) = (0, 0);
+            let mut counted = 0;
+            let mut bytes = 0;
             while !reader.more_lease_keys(id, &mut keys, &mut Budget::new(SLICE_STEPS))? {
                 bytes += keys.iter().skip(counted).map(Bytes::len).sum::<usize>();
                 counted = keys.len();
@@ -282,12 +291,14 @@ impl Replier<'_> {
         }
         let left =
             remaining_seconds(&**reader.view(), id, self.state.clock_ms).map_err(internal)?;
-        let (header, (ttl, granted_ttl)) = (self.header(), left.unwrap_or((-1, 0)));
+        let header = self.header();
+        let (ttl, granted_ttl) = left.unwrap_or((-1, 0));
         Ok(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }.encode_to_vec())
     }
 
     async fn leases(&self) -> Response {
-        let (mut ids, mut is_whole) = (Vec::new(), false);
+        let mut ids = Vec::new();
+        let mut is_whole = false;
         while !is_whole {
             let known = ids.len();
             is_whole = self.state.reader.more_lease_ids(&mut ids, &mut Budget::new(SLICE_STEPS))?;
@@ -330,7 +341,8 @@ impl Replier<'_> {
         if member.listed() != next {
             return Err(ServerError::Refused("the members have changed meanwhile".into()));
         }
-        let (header, members) = (self.header(), described(&next, &self.state.reader));
+        let header = self.header();
+        let members = described(&next, &self.state.reader);
         Ok(Ok(if is_add {
             let member = members.iter().find(|member| member.id == id).cloned();
             pb::MemberAddResponse { header, member, members }.encode_to_vec()

@@ -99,7 +99,8 @@ impl LargeReplies {
     /// The pieces of a reply. A task holds it, since a stream that is not read is not polled.
     pub(super) fn send(&self, reply: SharedReply) -> ReceiverStream<Result<Bytes, ServerError>> {
         let (sender, pieces) = mpsc::channel(1);
-        let (bytes, patience) = (self.bytes.clone(), self.patience);
+        let bytes = self.bytes.clone();
+        let patience = self.patience;
         let deadline = Instant::now() + self.stall_max;
         tokio::spawn(async move {
             let sent = async {
@@ -137,7 +138,8 @@ mod tests {
 
     #[tokio::test]
     async fn large_signed_replies_are_shared_wait_for_room_and_are_taken_from_slow_clients() {
-        let (answer_bytes_max, stall_max) = (1 << 20, Duration::from_hours(1));
+        let answer_bytes_max = 1 << 20;
+        let stall_max = Duration::from_hours(1);
         let limits = Limits { answer_bytes_max, stall_max, ..Limits::default() };
         let large = LargeReplies::new(&limits, Duration::ZERO);
         let whole = Confirmation { body: vec![7; 1 << 20].into(), ..Default::default() };

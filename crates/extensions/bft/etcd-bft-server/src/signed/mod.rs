@@ -129,7 +129,8 @@ impl SignedService {
         bytes_max: usize,
     ) -> Result<Option<Confirmation>, ServerError> {
         let begin = || {
-            let (handle, kept) = (self.handle.clone(), Arc::clone(kept));
+            let handle = self.handle.clone();
+            let kept = Arc::clone(kept);
             async move { answers::body(&handle, &kept, bytes_max).await }
         };
         let body = if answers::waits_for_members(kept) {
@@ -188,7 +189,8 @@ impl SignedService {
 
     async fn is_revoked(&self, client: ClientId, claims: &UserClaims) -> Result<bool, ServerError> {
         let begin = || {
-            let (reader, claims) = (self.handle.reader(), claims.clone());
+            let reader = self.handle.reader();
+            let claims = claims.clone();
             async move { is_revoked(&**reader.view(), &claims).map_err(internal) }
         };
         self.front.read_in_slices(client, begin).await?
@@ -202,7 +204,8 @@ impl SignedService {
         statement: &Statement,
     ) -> Result<CallReply, ServerError> {
         let begin = || {
-            let (reader, statement) = (self.handle.reader(), statement.clone());
+            let reader = self.handle.reader();
+            let statement = statement.clone();
             async move { has_run(&**reader.view(), &statement).map_err(internal) }
         };
         let has_run = self.front.read_in_slices(client, begin).await??;
@@ -221,7 +224,8 @@ impl SignedService {
         id: &RequestId,
         index: u64,
     ) -> Result<Confirmation, ServerError> {
-        let (shared, member) = (&self.handle.0, self.handle.0.origin.member_id());
+        let shared = &self.handle.0;
+        let member = self.handle.0.origin.member_id();
         Confirmation { member, ..reply }.sign(&shared.keys.key, id, index).map_err(internal)
     }
 }

@@ -76,14 +76,16 @@ impl SignedService {
         else {
             return Err(ServerError::Refused("the signed request is not a watch".into()));
         };
-        let (caller, reader) = (caller_of(&claims), self.handle.reader());
+        let caller = caller_of(&claims);
+        let reader = self.handle.reader();
         let access = reader.access(Some(&caller));
         if access.and_then(|it| it.keys(Right::Read, &create.key, &create.range_end)).is_err() {
             // A refusal is signed, so it must not come from a member that lags behind a grant.
             self.handle.read_barrier().await?;
         }
         let front = Arc::new(self.front.for_client().for_caller(Some(caller)));
-        let ((asker, requests), (sender, replies)) = (mpsc::channel(1), mpsc::channel(1));
+        let (asker, requests) = mpsc::channel(1);
+        let (sender, replies) = mpsc::channel(1);
         let session = WatchSession::new(&front, ReceiverStream::new(requests));
         // A task polls the session to its next response, so that a client that stops reading never
         // holds a turn at the history.
@@ -110,7 +112,8 @@ impl SignedService {
         asker: &mpsc::Sender<Result<WatchRequest, ServerError>>,
         sender: &mpsc::Sender<Result<Confirmation, Status>>,
     ) -> Result<(), ServerError> {
-        let (mut index, mut polls) = (0, interval(PROGRESS_POLL));
+        let mut index = 0;
+        let mut polls = interval(PROGRESS_POLL);
         loop {
             let response: WatchResponse = tokio::select! {
                 response = session.next() => response.unwrap_or(Err(ServerError::Stopped))?,

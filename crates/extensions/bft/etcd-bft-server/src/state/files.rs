@@ -57,7 +57,8 @@ pub(crate) struct Certified {
 impl Certified {
     fn read(lsm: &Lsm) -> Result<Self> {
         let view = lsm.view()?;
-        let (mut height, mut digest) = (0, StateDigest::default());
+        let mut height = 0;
+        let mut digest = StateDigest::default();
         let anchor = view.get(LOCAL, ANCHOR_KEY)?;
         if anchor.is_some() {
             let stored = view.get(LOCAL, HEIGHT_KEY)?.and_then(|it| (*it).try_into().ok());
@@ -142,7 +143,8 @@ impl BftDirectory {
             "{} is not empty: it holds a member",
             self.path.display()
         );
-        let (mut begun, mut done) = (Batch::new(), Batch::new());
+        let mut begun = Batch::new();
+        let mut done = Batch::new();
         begun.put(LOCAL, RESTORING_KEY, "");
         self.lsm.commit(begun, Durability::Durable)?;
         let mut writer = self.lsm.ingest_writer();
@@ -162,7 +164,8 @@ impl BftDirectory {
     }
 
     pub(crate) fn stored_settings(&self) -> Result<OwnSettings> {
-        let (view, mut loaded) = (self.lsm.view()?, OwnSettings::default());
+        let view = self.lsm.view()?;
+        let mut loaded = OwnSettings::default();
         for name in settings::NAMES {
             let stored = view.get(LOCAL, format!("{SETTING_PREFIX}{name}").as_bytes());
             if let Some(record) = stored.context("read this member's settings")? {
@@ -230,8 +233,10 @@ impl StateFiles {
         let lsm = Arc::new(Mutex::new(directory.lsm));
         let (done, written) = mpsc::channel();
         // A disk that is two checkpoints behind blocks the member.
-        let ((jobs, waiting), (wake, woken)) = (mpsc::sync_channel(1), mpsc::sync_channel(1));
-        let (own, weak) = (Arc::clone(&lsm), Arc::downgrade(&lsm));
+        let (jobs, waiting) = mpsc::sync_channel(1);
+        let (wake, woken) = mpsc::sync_channel(1);
+        let own = Arc::clone(&lsm);
+        let weak = Arc::downgrade(&lsm);
         let state_dir = directory.path.join("state");
         let free_bytes = move || directory.vfs.free_bytes(&state_dir).unwrap_or(u64::MAX);
         let compacts = move |done: &Done| {

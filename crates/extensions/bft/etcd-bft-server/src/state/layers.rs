@@ -47,7 +47,9 @@ pub(crate) struct Layers(Arc<Mutex<Stack>>);
 impl Layers {
     /// Empty layers over files that have this digest.
     pub(crate) fn new(files: Arc<dyn View>, digest: StateDigest) -> Self {
-        let (below, frozen, open) = (Arc::clone(&files), VecDeque::new(), Batch::new());
+        let below = Arc::clone(&files);
+        let frozen = VecDeque::new();
+        let open = Batch::new();
         let stack = Stack { frozen, below, open, replaced_bytes: 0, top: files, digest };
         Self(Arc::new(Mutex::new(stack)))
     }
@@ -60,7 +62,8 @@ impl Layers {
     /// Ends the open batch at a checkpoint.
     pub(crate) fn freeze(&self, height: u64) -> bft::State {
         let stack = &mut *self.0.lock();
-        let (batch, digest) = (std::mem::take(&mut stack.open), stack.digest.clone());
+        let batch = std::mem::take(&mut stack.open);
+        let digest = stack.digest.clone();
         stack.frozen.push_back(Frozen { height, batch, digest, is_handed_out: false });
         stack.below = Arc::clone(&stack.top);
         stack.replaced_bytes = 0;
@@ -69,7 +72,8 @@ impl Layers {
 
     /// The changes that bring the files to the checkpoint at `height`, after those returned before.
     pub(crate) fn changes_up_to(&self, height: u64) -> Option<(Batch, StateDigest)> {
-        let (stack, mut changes) = (&mut *self.0.lock(), Batch::new());
+        let stack = &mut *self.0.lock();
+        let mut changes = Batch::new();
         let last = stack.frozen.iter().find(|it| it.height == height && !it.is_handed_out)?;
         let digest = last.digest.clone();
         for frozen in stack.frozen.iter_mut().filter(|it| it.height <= height) {

@@ -128,7 +128,8 @@ impl Machine {
     pub(crate) fn open(layers: Layers, metrics: Arc<Metrics>) -> Result<Self> {
         let view = layers.view()?;
         let mut totals = view.get(TOTALS, TOTALS_KEY)?.unwrap_or_else(|| vec![0; 24].into());
-        let (clock_ms, agreed_ms) = (totals.try_get_u64()?, totals.try_get_u64()?);
+        let clock_ms = totals.try_get_u64()?;
+        let agreed_ms = totals.try_get_u64()?;
         let store = Store::open(Box::new(layers.clone()))?;
         Ok(Self {
             leases: Leases::load(&*view, clock_ms, agreed_ms)?,
@@ -371,7 +372,8 @@ impl Machine {
             && self.layers.bytes() > self.quota_bytes(members)
             && !self.store.reader().is_out_of_space()
         {
-            let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+            let action = AlarmAction::Activate.into();
+            let alarm = AlarmType::Nospace.into();
             self.queue_own(Command::Alarm(AlarmRequest { action, member_id: origin, alarm }));
             self.flush()?;
         }
@@ -438,7 +440,8 @@ impl Machine {
                     .unwrap_or(0),
             })
             .collect();
-        let (mut rest, mut waiters) = (&*entries, run.iter());
+        let mut rest = &*entries;
+        let mut waiters = run.iter();
         while !rest.is_empty() {
             let output = self.store.apply(rest, Durability::Relaxed)?;
             rest = rest.get(output.replies.len()..).unwrap_or_default();

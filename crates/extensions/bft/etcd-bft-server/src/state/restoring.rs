@@ -47,7 +47,8 @@ impl BftDirectory {
             // They refer to the earlier cluster's members.
             loader.clear_space_alarms()?;
             let store = loader.finish(Applied { index: 1, term: 1 })?;
-            let (reader, mut digest) = (store.reader(), StateDigest::default());
+            let reader = store.reader();
+            let mut digest = StateDigest::default();
             revision = reader.revision();
             if !reader.alarms()?.is_empty() {
                 tracing::warn!(
@@ -75,7 +76,8 @@ impl BftDirectory {
 
 /// The rows beside the key space. Each lease gets its whole TTL from the first block on.
 fn own_rows(reader: &Reader) -> Result<Batch> {
-    let (mut batch, mut leases) = (Batch::new(), Leases::default());
+    let mut batch = Batch::new();
+    let mut leases = Leases::default();
     for (id, lease) in reader.leases()? {
         leases.grant(id, lease.ttl);
     }
@@ -88,7 +90,8 @@ fn own_rows(reader: &Reader) -> Result<Batch> {
             }
         }
     }
-    let (key, range_end) = ("\0".into(), "\0".into());
+    let key = "\0".into();
+    let range_end = "\0".into();
     let all = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     batch.put(TOTALS, TOTALS_KEY, [0, 0, reader.range(&all)?.count].map(i64::to_be_bytes).concat());
     Ok(batch)

@@ -72,7 +72,8 @@ pub(crate) struct Certificates {
 
 impl Certificates {
     pub(crate) fn new(keys: &MemberKeys) -> Self {
-        let (root, cluster) = (keys.root.clone(), keys.claims().cluster.clone());
+        let root = keys.root.clone();
+        let cluster = keys.claims().cluster.clone();
         Self { root, cluster, known: SortedMap::new() }
     }
 
@@ -83,7 +84,8 @@ impl Certificates {
         }
         let claims = UserCertificate::from_bytes(certificate)?.verify(&self.root)?.clone();
         if claims.cluster != self.cluster {
-            let (found, expected) = (claims.cluster, self.cluster.clone());
+            let found = claims.cluster;
+            let expected = self.cluster.clone();
             return Err(SigningError::WrongCluster { found, expected });
         }
         if self.known.len() >= CERTIFICATES_KEPT {
@@ -104,8 +106,8 @@ impl Certificates {
 
     pub(crate) fn decode(stored: &[u8]) -> Option<Self> {
         let (root, cluster) = stored.split_first_chunk::<33>()?;
-        let (root, cluster) =
-            (RootPublicKey::from_bytes(root).ok()?, str::from_utf8(cluster).ok()?);
+        let root = RootPublicKey::from_bytes(root).ok()?;
+        let cluster = str::from_utf8(cluster).ok()?;
         Some(Self { root, cluster: cluster.to_owned(), known: SortedMap::new() })
     }
 }
@@ -132,7 +134,8 @@ pub(super) struct Signers {
 
 impl Signers {
     pub(super) fn load(view: &dyn View) -> Result<Self> {
-        let (mut signers, mut outcome) = (Self::default(), Some(()));
+        let mut signers = Self::default();
+        let mut outcome = Some(());
         view.scan(SIGNERS, ALL_KEYS, Direction::Forward, &mut |key, value| {
             outcome = outcome.and_then(|()| signers.load_row(key, value));
             ControlFlow::Continue(())
@@ -145,8 +148,8 @@ impl Signers {
             (&ROOT_ROW, []) => self.adopted = Some(Certificates::decode(value)?),
             (&SESSION_ROW, key) => {
                 let (user, id) = key.split_first_chunk()?;
-                let (sequence, deadline_ms) =
-                    (value.try_get_u64().ok()?, value.try_get_u64().ok()?);
+                let sequence = value.try_get_u64().ok()?;
+                let deadline_ms = value.try_get_u64().ok()?;
                 self.keep((*user, id.try_into().ok()?), Session { sequence, deadline_ms });
             }
             (&REVOKED_ROW, key) => drop(self.revoked.insert(key.try_into().ok()?)),
@@ -180,7 +183,8 @@ impl Signers {
     /// Records that a statement runs.
     pub(super) fn note(&mut self, key: SessionKey, statement: &Statement, batch: &mut Batch) {
         let earlier_ms = self.sessions.get(&key).map_or(0, |session| session.deadline_ms);
-        let (sequence, deadline_ms) = (statement.sequence, statement.deadline_ms.max(earlier_ms));
+        let sequence = statement.sequence;
+        let deadline_ms = statement.deadline_ms.max(earlier_ms);
         self.keep(key, Session { sequence, deadline_ms });
         let value = [sequence, deadline_ms].map(u64::to_be_bytes);
         batch.put(SIGNERS, session_row(&key), value.as_flattened());
@@ -250,7 +254,8 @@ mod tests {
 
     #[test]
     fn sessions_and_revoked_keys_are_bounded() {
-        let (mut signers, mut batch) = (Signers::default(), Batch::new());
+        let mut signers = Signers::default();
+        let mut batch = Batch::new();
         let key = |number: usize| {
             let user = u8::try_from(number / USER_SESSIONS_MAX).unwrap();
             ([user; 32], (number as u128).to_be_bytes())

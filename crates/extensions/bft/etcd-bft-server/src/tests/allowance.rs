@@ -53,7 +53,8 @@ fn outcomes(output: &BlockOutput) -> Vec<&'static str> {
 
 #[test]
 fn a_block_takes_a_limited_number_of_operations_from_each_member() {
-    let (mut machine, full) = (empty_machine(), Request::Renew(vec![7; BLOCK_OPERATIONS_MAX]));
+    let mut machine = empty_machine();
+    let full = Request::Renew(vec![7; BLOCK_OPERATIONS_MAX]);
     let batch = |origin, requests: &[Request]| bft::Batch {
         origin,
         own: true,
@@ -78,7 +79,8 @@ fn a_block_takes_a_limited_number_of_operations_from_each_member() {
 #[test]
 fn fields_that_overrun_their_message_are_counted() {
     // A transaction in a transaction's operation, and a user in a change of users.
-    let (in_txn, in_change) = ([0x32, 8, 0x12, 0x84, 0x80, 4, 0x22], [0xd2, 0xea, 0x30, 4, 0x1a]);
+    let in_txn = [0x32, 8, 0x12, 0x84, 0x80, 4, 0x22];
+    let in_change = [0xd2, 0xea, 0x30, 4, 0x1a];
     for (head, item) in [(&in_txn[..], [0x12, 0]), (&in_change[..], [0x1a, 0])] {
         let bytes = [&[1], head, &[0x80, 0x80, 4], &item.repeat(1 << 15)].concat();
         let error = Command::decode(&bytes).unwrap_err().to_string();
@@ -90,7 +92,8 @@ fn fields_that_overrun_their_message_are_counted() {
 
 #[test]
 fn users_and_roles_are_never_too_many_to_be_removed() {
-    let (reader, removal) = (empty_machine().reader().unwrap(), AuthChange::UserDelete("u".into()));
+    let reader = empty_machine().reader().unwrap();
+    let removal = AuthChange::UserDelete("u".into());
     let work = reader.work(&removal.into(), 50).unwrap();
     assert!(work.steps > 50 && !work.is_excessive, "{work:?}");
 }
@@ -112,7 +115,8 @@ fn costly_requests_wait_until_their_member_has_paid_also_after_a_restart() {
 
 #[test]
 fn values_that_are_written_again_are_limited_between_checkpoints() {
-    let (mut machine, mut second) = (empty_machine(), 0);
+    let mut machine = empty_machine();
+    let mut second = 0;
     apply(&mut machine, 1, 0, &[put("k", vec![1; LARGE], 0)]);
     let again = pb::PutRequest { key: "k".into(), ignore_value: true, ..Default::default() };
     let again = [request(&Command::Put(again))];
@@ -131,7 +135,8 @@ fn values_that_are_written_again_are_limited_between_checkpoints() {
 fn one_deletion_is_never_too_large_and_many_permissions_are_paid_for() {
     let mut machine = empty_machine();
     let grant = |at: usize| {
-        let (key, range_end) = (format!("k{at:03}").into(), format!("k{:03}", at + 1).into());
+        let key = format!("k{at:03}").into();
+        let range_end = format!("k{:03}", at + 1).into();
         let perm = Some(authpb::Permission { perm_type: 2, key, range_end });
         let name = ["even", "odd"][at % 2].into();
         AuthChange::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest { name, perm })
@@ -166,7 +171,9 @@ fn one_deletion_is_never_too_large_and_many_permissions_are_paid_for() {
 fn members_with_different_files_skip_the_same_hostile_requests() {
     let directory = BftDirectory::open(Arc::new(MemoryVfs::new()), "/member".as_ref()).unwrap();
     let (files, _) = StateFiles::start(directory).unwrap();
-    let (mut one, mut other, mut reasons) = (empty_machine(), empty_machine(), Vec::new());
+    let mut one = empty_machine();
+    let mut other = empty_machine();
+    let mut reasons = Vec::new();
     // Scans follow the compaction, which leaves removals behind.
     for (height, number) in (1..).zip((0..HOSTILE_KINDS).chain([5, 6])) {
         let mut requests = hostile(number, one.reader().unwrap().revision());
@@ -178,8 +185,10 @@ fn members_with_different_files_skip_the_same_hostile_requests() {
         reasons.extend(first.skipped.into_keys().map(|(_, reason)| reason));
         assert_eq!(one.checkpoint(height).unwrap(), other.checkpoint(height).unwrap(), "{number}");
 
-        let (digest, view) = (other.layers.changes_up_to(height).unwrap().1, other.layers.view());
-        let (view, mut writer) = (view.unwrap(), files.ingest_writer());
+        let digest = other.layers.changes_up_to(height).unwrap().1;
+        let view = other.layers.view();
+        let view = view.unwrap();
+        let mut writer = files.ingest_writer();
         for table in tables() {
             let mut copy = |key: &[u8], value: &[u8]| {
                 writer.put(table, key, value).unwrap();

@@ -127,7 +127,8 @@ impl Running {
 
 #[tokio::test]
 async fn a_late_member_that_the_quorum_needs_catches_up_from_restarted_ones() {
-    let (network, disks) = (Network::default(), NAMES.map(|_| Arc::new(MemoryVfs::new())));
+    let network = Network::default();
+    let disks = NAMES.map(|_| Arc::new(MemoryVfs::new()));
     let start = |at: usize| Running::start(NAMES[at], &disks[at], &network);
     let first = [0, 1, 2].map(start);
     first[0].0.ready().await.unwrap();
@@ -218,7 +219,8 @@ pub(super) async fn await_quota(member: &BftHandle, bytes: u64) {
 
 #[tokio::test]
 async fn own_settings_count_without_a_restart_and_after_one() {
-    let (network, disks) = (Network::default(), NAMES.map(|_| Arc::new(MemoryVfs::new())));
+    let network = Network::default();
+    let disks = NAMES.map(|_| Arc::new(MemoryVfs::new()));
     let start = |at: usize| Running::start(NAMES[at], &disks[at], &network);
     let first = [0, 1, 2].map(start);
     let replace = Some(Setting { version: 0, value: "periodic 100000000".into() });
@@ -269,8 +271,8 @@ async fn full_quota_is_a_finding_whose_remedy_works() {
     assert!(alarm.remedy.contains("does not clear by itself"), "{alarm:?}");
     assert!(low.remedy.contains("at least 2 members"), "{low:?}");
 
-    let (action, member_id) =
-        (pb::alarm_request::AlarmAction::Deactivate, member.identity().member_id);
+    let action = pb::alarm_request::AlarmAction::Deactivate;
+    let member_id = member.identity().member_id;
     for command in [
         Command::DeleteRange(pb::DeleteRangeRequest { key: "k".into(), ..Default::default() }),
         Command::Compaction(pb::CompactionRequest { revision: 3, physical: false }),
@@ -299,7 +301,8 @@ fn a_start_is_on_disk_before_the_member_can_send_a_batch() {
 #[test]
 fn a_flooding_peer_loses_only_its_own_messages() {
     let node = node("a", &Arc::new(MemoryVfs::new()), &Network::default());
-    let (handle, half) = (node.handle(), Bytes::from(vec![0; PEER_INBOX_BYTES_MAX / 2]));
+    let handle = node.handle();
+    let half = Bytes::from(vec![0; PEER_INBOX_BYTES_MAX / 2]);
     for peer in [7, 7, 7, 8] {
         handle.deliver(peer, BftChannel::Engine, half.clone());
     }
@@ -339,7 +342,8 @@ async fn a_long_key_is_refused_by_name_and_skipped_in_a_block() {
     let nested = Command::By(Caller::certified("ann"), Box::new(nested));
     let [fits, long] = [0, 1].map(|more| Command::Put(put(PUT_KEY_BYTES_MAX + more)));
 
-    let (mut machine, requests) = (empty_machine(), [&fits, &long, &nested].map(request));
+    let mut machine = empty_machine();
+    let requests = [&fits, &long, &nested].map(request);
     let skipped = apply(&mut machine, 1, 0, &requests).skipped;
     assert_eq!((skipped, machine.keys), ([((1, "request"), 2)].into(), 1));
     let handle = node("a", &Arc::new(MemoryVfs::new()), &Network::default()).handle();
@@ -362,7 +366,8 @@ fn foreign_hellos_and_a_lost_directory_are_refused_by_name() {
     assert_eq!(refusal(&forged), "its hello is forged");
     assert_eq!(refusal(&founding("c").hello().unwrap()), "its key certificate is for \"c\"");
 
-    let (mut wiped, id) = (founding("a"), origin("a").member_id());
+    let mut wiped = founding("a");
+    let id = origin("a").member_id();
     wiped.take("b", &origin("b").hello(&keys("b"), vec![id], 0, &[]).unwrap()).unwrap();
     assert!(wiped.origin().unwrap().is_none(), "one member may lie");
     wiped.take("c", &origin("c").hello(&keys("c"), vec![id], 0, &[]).unwrap()).unwrap();

@@ -31,7 +31,8 @@ fn request(command: &Command) -> Request {
 }
 
 fn put(key: &str, value: impl Into<Bytes>, lease: i64) -> Request {
-    let (key, value) = (key.to_owned().into(), value.into());
+    let key = key.to_owned().into();
+    let value = value.into();
     request(&Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }))
 }
 

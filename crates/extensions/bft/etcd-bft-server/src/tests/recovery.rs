@@ -64,7 +64,8 @@ fn found(disks: &[Disk; 4]) {
 }
 
 fn node(at: usize, disk: &Disk, network: &Network) -> anyhow::Result<BftNode> {
-    let (name, directory) = (NAMES[at], directory(disk));
+    let name = NAMES[at];
+    let directory = directory(disk);
     let origin = BftOrigin::stored(&directory, &keys(name))?.unwrap();
     let link = Arc::new(Link(origin.member_id(), Arc::clone(network)));
     BftNode::start(&config(name), keys(name), origin, directory, link, Arc::default())
@@ -125,7 +126,8 @@ fn founders_with_different_data_do_not_found() {
 
 #[tokio::test]
 async fn member_on_an_old_copy_reports_it_and_its_acknowledged_put_runs() {
-    let (network, disks) = (Network::default(), disks());
+    let network = Network::default();
+    let disks = disks();
     found(&disks);
     let others = [0, 1, 2].map(|at| start(at, &disks[at], &network));
     // Only the first of these starts reaches the disk.
@@ -146,7 +148,9 @@ async fn member_on_an_old_copy_reports_it_and_its_acknowledged_put_runs() {
 
 #[tokio::test]
 async fn survivors_data_founds_a_new_cluster_in_which_its_leases_end() {
-    let (network, old, new) = (Network::default(), disks(), disks());
+    let network = Network::default();
+    let old = disks();
+    let new = disks();
     found(&old);
     let members = [0, 1, 2].map(|at| start(at, &old[at], &network));
     while members[0].0.report().certified_height == 0 {
@@ -164,7 +168,8 @@ async fn survivors_data_founds_a_new_cluster_in_which_its_leases_end() {
     let survivors = [open(&old[1]).unwrap(), open(&old[2]).unwrap()];
     let newest = StoppedBftMember::newest(&survivors).unwrap();
     assert_eq!((newest.lacking(&survivors), newest.lacking(&survivors[..1])), (0, 1));
-    let (file, path) = (MemoryVfs::new(), Path::new("/backup"));
+    let file = MemoryVfs::new();
+    let path = Path::new("/backup");
     Export::new(newest.store().reader(), Provenance::default()).save(&file, path).unwrap();
     let load = || Ok(Database::open_backup(&file, path)?.load(Box::new(MemoryEngine::new()))?);
     for disk in &new {
@@ -193,7 +198,8 @@ async fn survivors_data_founds_a_new_cluster_in_which_its_leases_end() {
 
 #[tokio::test]
 async fn revocation_spreads_survives_a_restart_and_stops_its_member() {
-    let (network, disks) = (Network::default(), disks());
+    let network = Network::default();
+    let disks = disks();
     found(&disks);
     let [a, b, c, d] = [0, 1, 2, 3].map(|at| start(at, &disks[at], &network));
     a.0.ready().await.unwrap();
@@ -245,7 +251,8 @@ async fn restored_cluster_refuses_the_members_that_its_own_root_has_revoked() {
 
 #[tokio::test]
 async fn bad_revocations_of_one_survivor_cost_neither_the_backup_nor_good_ones() {
-    let (network, disks) = (Network::default(), disks());
+    let network = Network::default();
+    let disks = disks();
     found(&disks);
     let mut lists = [Revocations::default(), Revocations::default()];
     lists[0].list = vec![revocation(0, "d", 1)];
@@ -270,7 +277,8 @@ async fn bad_revocations_of_one_survivor_cost_neither_the_backup_nor_good_ones()
 
 #[test]
 fn revocations_are_bounded_and_spare_a_member_that_shows_another_serial() {
-    let (own, mut revocations) = (keys("a"), Revocations::default());
+    let own = keys("a");
+    let mut revocations = Revocations::default();
     let listing = Listing { name: "b".into(), ..Listing::default() };
     let member = listing.into_member(2, keys("b").key.public_key().as_bytes());
     for serial in 2..2 + REVOCATIONS_MAX as u64 {
@@ -285,7 +293,8 @@ fn revocations_are_bounded_and_spare_a_member_that_shows_another_serial() {
 
 #[test]
 fn removal_is_believed_only_from_enough_members_of_a_later_epoch() {
-    let (network, disks) = (Network::default(), disks());
+    let network = Network::default();
+    let disks = disks();
     found(&disks);
     let nodes = [0, 1, 2, 3].map(|at| node(at, &disks[at], &network).unwrap());
     let all = nodes[0].handle().0.origin.genesis.members.clone();

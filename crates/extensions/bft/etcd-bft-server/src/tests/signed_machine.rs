@@ -150,7 +150,8 @@ fn disk_alarm_and_padding_do_not_change_how_blocks_are_applied() {
 
 #[test]
 fn envelope_of_a_watchs_stream_takes_no_session() {
-    let (mut machine, ann) = (adopted(), user("ann"));
+    let mut machine = adopted();
+    let ann = user("ann");
     let watch = statement(&ann, 2, 0, vec![Action::Watch(WatchStart::default())]);
     let watch = Statement { session: vec![2; STREAM_SESSION_BYTES].into(), ..watch };
     let output = apply(&mut machine, LIAR, 0, &[ordered(&watch.seal(&ann).unwrap())]);
@@ -200,7 +201,8 @@ fn automatic_compaction_needs_an_honest_member() {
 
 #[test]
 fn forgeries_deadlines_and_envelopes_are_bounded() {
-    let (mut machine, ann) = (adopted(), user("ann"));
+    let mut machine = adopted();
+    let ann = user("ann");
     let unsigned = statement(&ann, 2, 0, vec![]).encode_to_vec().into();
     let forged = ordered(&Envelope { statement: unsigned, signature: vec![0; 64] });
     let skipped = apply(&mut machine, LIAR, 0, &vec![forged; BLOCK_FORGERIES_MAX + 1]).skipped;
@@ -240,7 +242,8 @@ fn mutated_signed_requests_and_replies_stop_no_member_and_pass_no_check() {
     let is_ok: Vec<_> = answers.list.iter().map(|answer| answer.code == 0).collect();
     assert_eq!(is_ok, [true, true, true, true, false]);
 
-    let (envelope, member) = (statement.seal(&user("ann")).unwrap(), keys("a"));
+    let envelope = statement.seal(&user("ann")).unwrap();
+    let member = keys("a");
     let reply = |body: Vec<u8>| {
         let certificate = Bytes::copy_from_slice(member.certificate.as_bytes());
         let reply = Confirmation { certificate, body: body.into(), ..Default::default() };
@@ -264,7 +267,8 @@ fn mutated_signed_requests_and_replies_stop_no_member_and_pass_no_check() {
 
 #[test]
 fn results_and_their_waiters_are_bounded_and_a_liar_displaces_only_its_own() {
-    let (outcomes, reader) = (Outcomes::default(), empty_machine().reader().unwrap());
+    let outcomes = Outcomes::default();
+    let reader = empty_machine().reader().unwrap();
     let state = BlockState { reader, clock_ms: 0, members: vec![], requires_signatures: true };
     let id = |number: usize| quorate_keys::signing::sha256(&[&number.to_be_bytes()]);
     let result = |number| Executed {
@@ -318,7 +322,8 @@ fn a_setting_leaves_the_state_of_a_release_that_does_not_know_it() {
     let change = Some(quorate_etcd_kv::SettingChange { name, version: 0, value: "7".into() });
     let setting = quorate_etcd_signed::wire::SettingOperation { change }.encode_to_vec();
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-    let (put, admin) = (action(Command::Put(put)).into_bytes(), user("admin"));
+    let put = action(Command::Put(put)).into_bytes();
+    let admin = user("admin");
     let state_after = |list: Vec<Bytes>| {
         let operations = Operations { list }.encode_to_vec().into();
         let statement = Statement { operations, ..statement(&admin, 2, 0, vec![]) };

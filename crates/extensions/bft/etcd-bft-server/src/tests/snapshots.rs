@@ -29,13 +29,16 @@ fn download(lie: impl Fn(&mut Chunk)) -> Result<Certified> {
     let compaction =
         request(&Command::Compaction(CompactionRequest { revision: 4, physical: true }));
     apply(&mut machine, 1, 0, &[put("a", "new", 0), compaction]);
-    let (state, anchor) = (machine.checkpoint(2)?, Bytes::from_static(b"anchor"));
-    let (digest, view) = (machine.layers.changes_up_to(2).unwrap().1, machine.layers.view()?);
+    let state = machine.checkpoint(2)?;
+    let anchor = Bytes::from_static(b"anchor");
+    let digest = machine.layers.changes_up_to(2).unwrap().1;
+    let view = machine.layers.view()?;
     let sender = Certified { height: 2, anchor: Some(anchor.clone()), digest, view, file_bytes: 0 };
     let directory = BftDirectory::open(Arc::new(MemoryVfs::new()), "/member".as_ref())?;
     let (files, _) = StateFiles::start(directory)?;
     let mut download = Download::new(2, anchor.clone(), state, files.ingest_writer());
-    let (mut uploads, mut fetch) = (Uploads::default(), Fetch::default());
+    let mut uploads = Uploads::default();
+    let mut fetch = Fetch::default();
     loop {
         let mut chunk = uploads.serve(9, &fetch, &sender)?.unwrap();
         lie(&mut chunk);
@@ -104,7 +107,8 @@ impl RateLimiter for Held {
 
 #[test]
 fn checkpoints_are_stored_while_a_compaction_is_held_up() {
-    let ((has_begun, begun), (holder, release)) = (mpsc::channel(), mpsc::channel());
+    let (has_begun, begun) = mpsc::channel();
+    let (holder, release) = mpsc::channel();
     let monitor = LsmMonitor::with_limiter(Arc::new(Held(Mutex::new((has_begun, release)))));
     let resources = LsmResources { monitor, ..LsmResources::default() };
     let directory =

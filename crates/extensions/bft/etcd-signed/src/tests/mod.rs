@@ -82,7 +82,8 @@ impl World {
     ) -> Option<Bytes> {
         let mut replies = vec![(0, self.signed(LIAR, LIAR, &lie, (ID, 0)))];
         for at in [1, 2] {
-            let (honest, other) = (self.random.between(1, 3), *self.random.choose(stolen).unwrap());
+            let honest = self.random.between(1, 3);
+            let other = *self.random.choose(stolen).unwrap();
             let (key, member, id) = self.random.one_of([
                 (LIAR, LIAR, ID),
                 (LIAR, honest, ID),
@@ -105,7 +106,8 @@ impl World {
 
     /// A member's stream with these revisions in each response.
     fn stream(&self, member: u64, responses: &[&[i64]]) -> Vec<Confirmation> {
-        let (mut id, mut replies) = (ID, Vec::new());
+        let mut id = ID;
+        let mut replies = Vec::new();
         for (index, revisions) in (0..).zip(responses) {
             let pair = |&mod_revision| Some(KeyValue { mod_revision, ..Default::default() });
             let events = revisions.iter().map(|it| Event { kv: pair(it), ..Default::default() });
@@ -126,7 +128,8 @@ impl World {
         let mut streams = [hiding(LIAR), Vec::new(), whole(2), whole(3)];
         streams[1].clone_from(self.random.choose(&second).unwrap());
         let mut chains = [(); ENDPOINTS].map(|()| Chain::new(ID));
-        let (mut merge, mut delivered) = (Merge::new(4, signers.needed), Vec::new());
+        let mut merge = Merge::new(4, signers.needed);
+        let mut delivered = Vec::new();
         while let Some(at) = self.random.pick((0..ENDPOINTS).filter(|at| !streams[*at].is_empty()))
         {
             let reply = streams[at].remove(0);
@@ -149,7 +152,8 @@ impl World {
         self.random = SplitMix64::mixed(seed);
         let mut view = self.view(&[LIAR, 1, 2, 3], 9);
         view.members.push(MemberKey { id: REVOKED, key: Bytes::new() });
-        let (signers, user) = (Signers::of(&view, ENDPOINTS).unwrap(), self.user.clone());
+        let signers = Signers::of(&view, ENDPOINTS).unwrap();
+        let user = self.user.clone();
         let truth = Bytes::from(view.encode_to_vec());
         for (known, stolen, violation) in [
             (None, &[REMOVED][..], "a false first view"),

@@ -186,7 +186,8 @@ mod tests {
 
     /// The items that are delivered when the streams arrive one after the other.
     fn merged(needed: usize, streams: &[(u64, &[Item])]) -> Vec<Item> {
-        let (mut merge, mut delivered) = (Merge::new(4, needed), Vec::new());
+        let mut merge = Merge::new(4, needed);
+        let mut delivered = Vec::new();
         for (endpoint, (member, items)) in streams.iter().enumerate() {
             for item in *items {
                 merge.push(endpoint, *member, item.clone(), ());

@@ -87,7 +87,8 @@ impl Watch {
         place: OwnedSemaphorePermit,
         progress_at: Option<i64>,
     ) -> Result<Vec<(i64, WatchResponse)>, Status> {
-        let (place, mut confirmed) = (Arc::new(place), Vec::new());
+        let place = Arc::new(place);
+        let mut confirmed = Vec::new();
         for item in &split.items {
             self.merge.push(endpoint, member, item.clone(), Arc::clone(&place));
         }
@@ -142,8 +143,8 @@ impl Client {
     where
         R: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin + 'static,
     {
-        let ((responses, stream), (inbox, received)) =
-            (mpsc::channel(1), mpsc::unbounded_channel());
+        let (responses, stream) = mpsc::channel(1);
+        let (inbox, received) = mpsc::unbounded_channel();
         let watches = Watches {
             client: self.clone(),
             by_id: SortedMap::new(),
@@ -174,7 +175,8 @@ impl Watches {
         mut received: mpsc::UnboundedReceiver<Received>,
     ) -> Result<(), Status> {
         let period = self.client.0.timeout.clamp(Duration::from_millis(1), RESTART_INTERVAL);
-        let (mut is_open, mut checks) = (true, interval(period));
+        let mut is_open = true;
+        let mut checks = interval(period);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -201,7 +203,8 @@ impl Watches {
             create.key = vec![0].into();
         }
         let start = WatchStart { create: Some(create.clone()), progress_at: 0 };
-        let (key, end) = (&create.key, &create.range_end);
+        let key = &create.key;
+        let end = &create.range_end;
         let checked = match self.client.submit(Action::Watch(start), 1).await {
             Err(error) if error.code() == Code::Unavailable => return Err(error),
             // Clients compare the text with a status as Go formats it.
@@ -383,7 +386,9 @@ impl Watches {
         };
         let asked = watch.asked.subscribe();
         self.streams += 1;
-        let (client, inbox, stream) = (self.client.clone(), self.inbox.clone(), self.streams);
+        let client = self.client.clone();
+        let inbox = self.inbox.clone();
+        let stream = self.streams;
         let task = tokio::spawn(async move {
             let tell = |report| drop(inbox.send(Received { watch: id, endpoint, stream, report }));
             stream::follow(client, &link, start, asked, tell).await;

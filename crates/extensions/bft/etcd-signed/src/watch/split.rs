@@ -72,7 +72,8 @@ impl Split {
             let reason = head.cancel_reason.get(..REASON_BYTES_MAX).unwrap_or(&head.cancel_reason);
             return only(Item::Canceled(String::from_utf8_lossy(reason).into_owned()));
         }
-        let (mut split, mut rest) = (Self::default(), &**response);
+        let mut split = Self::default();
+        let mut rest = &**response;
         let mut runs: Vec<(i64, usize, usize)> = Vec::new();
         while !rest.is_empty() {
             let start = response.len() - rest.len();
@@ -125,8 +126,10 @@ mod tests {
 
     #[test]
     fn unconfirmed_events_stay_encoded_and_their_revisions_are_bounded() {
-        let (one, other) = (Split::of(&encoded([5, 6, 6])), Split::of(&encoded([6, 6, 7])));
-        let (one, other) = (one.unwrap(), other.unwrap());
+        let one = Split::of(&encoded([5, 6, 6]));
+        let other = Split::of(&encoded([6, 6, 7]));
+        let one = one.unwrap();
+        let other = other.unwrap();
         assert_eq!(one.items[1], other.items[0]);
         assert!(one.encoded.values().any(|it| *it == encoded([6, 6])) && !one.is_cut);
         assert_eq!(Split::of(&encoded(vec![5; 10_000])).unwrap().items.len(), 1);

@@ -77,9 +77,10 @@ async fn read(
     tell: impl Fn(Report),
 ) -> Result<(), String> {
     let text = |error: tonic::Status| error.message().to_owned();
-    let (channel, view) = (link.channel().await?, client.view().await.map_err(text)?);
-    let (mut session, operations) =
-        (Session::for_stream().map_err(text)?, vec![Action::Watch(start).into_bytes()]);
+    let channel = link.channel().await?;
+    let view = client.view().await.map_err(text)?;
+    let mut session = Session::for_stream().map_err(text)?;
+    let operations = vec![Action::Watch(start).into_bytes()];
     let envelope = client.seal(&view, &mut session, operations).map_err(text)?;
     let mut chain = Chain::new(envelope.id());
     let responses = async {

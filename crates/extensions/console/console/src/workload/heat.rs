@@ -27,7 +27,8 @@ pub(crate) fn heat(
     // For each key: the windows in which it was sampled, with its rate there.
     let mut keys = SortedMap::<&[u8], Vec<_>>::new();
     for window in workload.since(now.saturating_sub(LAG + filter.span())) {
-        let (from, to) = (window.from.as_secs_f64() - begin, window.to.as_secs_f64() - begin);
+        let from = window.from.as_secs_f64() - begin;
+        let to = window.to.as_secs_f64() - begin;
         for sample in window.batch.samples.iter().filter(|sample| filter.admits(sample)) {
             let rate = query.measure.of(sample) / window.seconds();
             if let Some(key) = sample.key.as_deref().filter(|_| rate > 0.0) {
@@ -38,7 +39,8 @@ pub(crate) fn heat(
     let keys: Vec<_> = keys.into_iter().collect();
     let rows = keys.chunks(keys.len().div_ceil(HEAT_ROWS_MAX).max(1)).map(|row| {
         let rate = |column: u32| {
-            let (left, right) = (f64::from(column), f64::from(column + 1));
+            let left = f64::from(column);
+            let right = f64::from(column + 1);
             let uses = row.iter().flat_map(|(_, uses)| uses);
             let parts = uses.map(|(from, to, rate)| rate * (to.min(right) - from.max(left)));
             rounded(parts.fold(0.0, |sum, part| sum + part.max(0.0)))

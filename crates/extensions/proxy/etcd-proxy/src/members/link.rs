@@ -136,7 +136,8 @@ struct Filtered {
 
 impl Transport for Filtered {
     fn exchange(&mut self, request: http::Request<Body>) -> Exchange {
-        let (response, filter) = (self.channel.exchange(request), self.filter.take());
+        let response = self.channel.exchange(request);
+        let filter = self.filter.take();
         Box::pin(async move {
             let Some(mut filter) = filter else { return response.await };
             Ok(response.await?.map(|body| {
@@ -279,7 +280,8 @@ impl Link {
             call.response_bytes_max = call.response_bytes_max.max(HEAD_BYTES);
             OversizeFilter::new(call.response_bytes_max)
         });
-        let (channel, endpoint) = (connection.clone(), self.endpoint.clone());
+        let channel = connection.clone();
+        let endpoint = self.endpoint.clone();
         let response = call.open(Box::new(Filtered { channel, filter }), requests).await;
         let failure = move |status| Failure::of(&endpoint, status);
         Ok(Box::pin(response.map_err(&failure)?.map_err(failure)))

@@ -156,9 +156,11 @@ impl Members {
         is_read: bool,
         attempt: impl Fn(Arc<Link>) -> F,
     ) -> Result<T, Status> {
-        let (began, mut pauses) = (time::Instant::now(), 0);
+        let began = time::Instant::now();
+        let mut pauses = 0;
         loop {
-            let (mut last, mut may_recover) = (no_endpoint(), false);
+            let mut last = no_endpoint();
+            let mut may_recover = false;
             for link in self.links() {
                 let can_leave = is_read && is_current(&self.links.borrow(), &link);
                 let reply = tokio::select! {
@@ -203,7 +205,8 @@ impl Members {
         let Some(link) = self.links.borrow().first().cloned() else {
             return Box::pin(stream::iter([Err(no_endpoint())]));
         };
-        let (opener, caller) = (Arc::clone(&link), caller.clone());
+        let opener = Arc::clone(&link);
+        let caller = caller.clone();
         let opening = async move { opener.open(path, &caller, requests).await };
         let responses = Box::pin(stream::once(opening).try_flatten());
         Box::pin(stream::try_unfold(
@@ -257,7 +260,8 @@ impl Members {
 
     /// Replaces the endpoints by the client URLs of the voting members.
     async fn sync(&self) -> Result<(), Status> {
-        let (caller, request) = (Caller::default(), MemberListRequest { linearizable: true });
+        let caller = Caller::default();
+        let request = MemberListRequest { linearizable: true };
         let list = in_time(self.call(MEMBER_LIST, &caller, encode(&request))).await;
         let list: MemberListResponse = decode(list?)?;
         let voters = list.members.iter().filter(|member| !member.is_learner);
@@ -316,7 +320,8 @@ async fn in_time(call: impl Future<Output = Result<Bytes, Status>>) -> Result<By
 
 impl Upstream for Members {
     fn unary(&self, path: &'static str, caller: &Caller, request: Bytes) -> Reply {
-        let (members, caller) = (self.clone(), caller.clone());
+        let members = self.clone();
+        let caller = caller.clone();
         Box::pin(async move { members.call(path, &caller, request).await })
     }
 
@@ -340,7 +345,8 @@ impl Upstream for Members {
         caller: &Caller,
         request: Bytes,
     ) -> Responses<Bytes> {
-        let (members, caller) = (self.clone(), caller.clone());
+        let members = self.clone();
+        let caller = caller.clone();
         let opening = async move {
             let caller = &caller;
             let attempt = |link: Arc<Link>| {

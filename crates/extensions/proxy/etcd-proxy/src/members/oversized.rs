@@ -90,7 +90,8 @@ impl OversizeFilter {
     /// The message that replaces one of `bytes`, which begins with `held`. Members write fields in
     /// the order of their numbers.
     fn cancellation(&self, held: &[u8], bytes: usize) -> Option<BytesMut> {
-        let (mut head, mut response) = (held.get(PREFIX_BYTES..)?, WatchResponse::default());
+        let mut head = held.get(PREFIX_BYTES..)?;
+        let mut response = WatchResponse::default();
         loop {
             let (field, kind) = decode_key(&mut head).ok()?;
             if field > WATCH_ID_FIELD {
@@ -146,7 +147,8 @@ mod tests {
         let sent = sent.map(|(id, bytes)| response(id, bytes));
         let body: Vec<u8> = sent.iter().flat_map(framed).collect();
         for piece_bytes in (1..40).chain([1029, 2000, body.len()]) {
-            let (mut filter, mut out) = (OversizeFilter::new(2000), BytesMut::new());
+            let mut filter = OversizeFilter::new(2000);
+            let mut out = BytesMut::new();
             for piece in body.chunks(piece_bytes) {
                 out.put(filter.filter(Bytes::copy_from_slice(piece)));
                 assert!(filter.held.len() < PREFIX_BYTES + HEAD_BYTES);

@@ -78,7 +78,8 @@ async fn write_waits_for_a_member_only_while_it_is_unsent() {
 
 #[tokio::test(start_paused = true)]
 async fn outage_logs_one_round_of_endpoints() {
-    let (members, caller) = (members(&["a:1", "b:1"]), Caller::default());
+    let members = members(&["a:1", "b:1"]);
+    let caller = Caller::default();
     let down = |_| std::future::ready(Err::<(), _>(Failure::Unsent(String::new())));
     members.try_members(&caller, false, down).await.unwrap_err();
     assert_eq!(members.logged_changes.load(Relaxed), 2);

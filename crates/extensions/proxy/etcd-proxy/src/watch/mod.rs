@@ -114,7 +114,8 @@ impl Watches {
     /// Changes the hub, and starts the sessions that it asks for.
     fn with_hub<T>(self: &Arc<Self>, change: impl FnOnce(&mut Hub) -> T) -> T {
         let mut hub = self.hub.lock();
-        let (result, sessions) = (change(&mut hub), hub.take_new_sessions());
+        let result = change(&mut hub);
+        let sessions = hub.take_new_sessions();
         drop(hub);
         for (id, caller) in sessions {
             tokio::spawn(Arc::clone(self).run_session(id, caller));
@@ -125,7 +126,8 @@ impl Watches {
     /// Keeps a session open until the hub drops it.
     async fn run_session(self: Arc<Self>, id: SessionId, caller: Caller) {
         // The streams in a row that had no response, and those that ended soon.
-        let (mut failures, mut pauses) = (0_u32, 0_u32);
+        let mut failures = 0_u32;
+        let mut pauses = 0_u32;
         loop {
             let began = Instant::now();
             let Some(status) = self.run_stream(id, &caller, &mut failures).await else { return };
@@ -152,9 +154,11 @@ impl Watches {
         let is_shared = self.upstream.multiplexes_watches();
         let mut interval = pin!(time::sleep(PROGRESS_INTERVAL));
         let mut retry = pin!(time::sleep(PROGRESS_RETRY));
-        let (mut awaits_retry, mut asked_at) = (false, Instant::now());
+        let mut awaits_retry = false;
+        let mut asked_at = Instant::now();
         // An answer does not name its request, and may be late. So it counts for the oldest one.
-        let (mut unanswered, mut answered) = (VecDeque::new(), 0);
+        let mut unanswered = VecDeque::new();
+        let mut answered = 0;
         loop {
             let next_request = async {
                 let room = sender.reserve().await;

@@ -27,7 +27,8 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(events: Vec<Event>) -> Self {
         let bytes = encoding::message::encoded_len_repeated(EVENTS_FIELD, &events);
-        let (mut encoded, mut starts) = (Vec::with_capacity(bytes), Vec::new());
+        let mut encoded = Vec::with_capacity(bytes);
+        let mut starts = Vec::new();
         for event in events {
             starts.push((event.kv.as_ref().map_or(0, |pair| pair.mod_revision), encoded.len()));
             encoding::message::encode(EVENTS_FIELD, &event, &mut encoded);

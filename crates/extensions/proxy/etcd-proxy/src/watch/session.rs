@@ -187,7 +187,8 @@ impl Session {
 
     fn created(&mut self, head: &WatchResponse, created_at: i64) -> Route {
         let Some(create) = self.creating.pop_front() else { return Route::Nowhere };
-        let (feed, id) = (create.feed, head.watch_id);
+        let feed = create.feed;
+        let id = head.watch_id;
         let replaced_start = self.watches.get(&feed).map(|old| old.create.start_revision);
         let route = if replaced_start.is_some() { Route::Nowhere } else { Route::Feed(feed) };
         if head.canceled {

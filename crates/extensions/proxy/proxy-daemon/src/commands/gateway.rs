@@ -37,7 +37,8 @@ pub(super) struct Flags {
 
 pub(super) fn run(mut flags: Flags) -> Result<(), CliError> {
     forget_empty(&mut flags.trusted_ca_file);
-    let (listen, mut endpoints) = (flags.addresses.listen()?, flags.addresses.endpoints()?);
+    let listen = flags.addresses.listen()?;
+    let mut endpoints = flags.addresses.endpoints()?;
     check_no_loop(listen, &endpoints)?;
     let has_port = |it: &str| it.rsplit_once(':').is_some_and(|(_, it)| it.parse::<u16>().is_ok());
     let is_tcp = |it: &str| !it.starts_with("unix:") && !it.starts_with("unixs:");

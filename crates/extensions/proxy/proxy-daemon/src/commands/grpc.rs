@@ -29,7 +29,8 @@ const CLIENT_SEND_BYTES: usize = 2 << 20;
 
 pub(super) fn run(flags: &Flags) -> Result<(), CliError> {
     flags.check().map_err(CliError::Usage)?;
-    let (address, endpoints) = (flags.addresses.listen()?, flags.addresses.endpoints()?);
+    let address = flags.addresses.listen()?;
+    let endpoints = flags.addresses.endpoints()?;
     check_no_loop(address, &endpoints)?;
     let level = if flags.debug { Level::DEBUG } else { Level::INFO };
     logging::start(&LogConfig { level, ..LogConfig::default() })?;

@@ -26,7 +26,9 @@ fn link(misalignment: f64, bits: usize, seed: u64) -> Result<Bb84Link> {
 
 fn eavesdropped(runs: u16, seed: u64) -> Result<()> {
     let channel = OpticalChannel { intercepted: 1.0, ..OpticalChannel::default() };
-    let (mut link, mut rates, mut aborted) = (Bb84Link::new(channel, RUN_BITS, seed)?, 0.0, 0);
+    let mut link = Bb84Link::new(channel, RUN_BITS, seed)?;
+    let mut rates = 0.0;
+    let mut aborted = 0;
     for _ in 0..runs {
         let run = link.reconcile();
         rates += run.sampled_error_rate;
@@ -57,7 +59,9 @@ fn efficiencies(seed: u64) -> Result<()> {
 
 /// Searches for the highest error rate at which a run still leaves secret bits.
 fn end_of_key(bits: usize, seed: u64) -> Result<()> {
-    let (mut low, mut high, mut last) = (0.05_f64, 0.11, None);
+    let mut low = 0.05_f64;
+    let mut high = 0.11;
+    let mut last = None;
     for _ in 0..SEARCH_STEPS {
         let middle = low.midpoint(high);
         match link(middle, bits, seed)?.reconcile().outcome {

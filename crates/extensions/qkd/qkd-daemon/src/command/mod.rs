@@ -141,7 +141,8 @@ fn simulate(arguments: Simulate) -> anyhow::Result<()> {
     let mut drawn = [0; 8];
     quorate_keys::entropy::fill(&mut drawn)?;
     let mut link = Bb84Link::new(channel, RUN_BITS, seed.unwrap_or(u64::from_le_bytes(drawn)))?;
-    let (tls, kme) = (Arc::new(files.open(None)?), SimulatedKme::default());
+    let tls = Arc::new(files.open(None)?);
+    let kme = SimulatedKme::default();
     kme.distil(&mut link);
     let filled = kme.clone();
     thread::Builder::new().name("bb84".into()).spawn(move || filled.keep_filled(link))?;

@@ -141,7 +141,8 @@ fn alerted_counters() -> Vec<(&'static str, String)> {
 /// It is here because quantum keys are the one feature whose counters need another process.
 #[test]
 fn every_counter_that_an_alert_reads_exists_before_its_first_event() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports();
     let home = home.path();
     assert!(Program::start_in(home, "pki init pki --members kme,a").ended().0.success());
     let kme_port = port + 100;

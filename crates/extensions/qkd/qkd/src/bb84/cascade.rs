@@ -43,7 +43,8 @@ pub(crate) fn correct(
     chance: &mut Chance,
 ) -> CascadeCost {
     let first_bits = ((1.0 / error_rate.max(0.002)) as usize).next_power_of_two();
-    let (mut passes, mut cost) = (Vec::<Pass>::new(), CascadeCost::default());
+    let mut passes = Vec::<Pass>::new();
+    let mut cost = CascadeCost::default();
     for number in 0..PASSES {
         let block_bits = [first_bits, 4 * first_bits].get(number).copied().unwrap_or(usize::MAX);
         let pass = Pass::new(alice, block_bits.min(alice.len().div_ceil(2)), chance);
@@ -74,7 +75,8 @@ impl Pass {
     fn new(bits: &[bool], block_bits: usize, chance: &mut Chance) -> Self {
         let mut order: Vec<_> = (0..bits.len() as u32).collect();
         chance.shuffle(&mut order);
-        let (mut places, mut alice) = (vec![0; bits.len()], vec![false; bits.len() + 1]);
+        let mut places = vec![0; bits.len()];
+        let mut alice = vec![false; bits.len() + 1];
         for (place, bit) in order.iter().enumerate() {
             places[*bit as usize] = place as u32;
             alice[place + 1] = alice[place] ^ bits[*bit as usize];

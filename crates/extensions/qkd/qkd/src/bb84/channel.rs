@@ -46,11 +46,13 @@ impl OpticalChannel {
     pub(crate) fn transmit(&self, bits: usize, chance: &mut Chance) -> (u64, Vec<(bool, bool)>) {
         let arrives = 10_f64.powf(-self.loss_db / 10.0);
         let clicks = 1.0 - (1.0 - arrives) * (1.0 - self.dark_count).powi(2);
-        let (mut pulses, mut sifted) = (0, Vec::with_capacity(bits));
+        let mut pulses = 0;
+        let mut sifted = Vec::with_capacity(bits);
         while sifted.len() < bits {
             pulses += chance.trials(clicks);
             let sent = Photon { basis: chance.coin(), bit: chance.coin() };
-            let (mut photon, basis) = (sent, chance.coin());
+            let mut photon = sent;
+            let basis = chance.coin();
             if chance.occurs(self.intercepted) {
                 photon = photon.measure(chance.coin(), chance);
             }

@@ -137,7 +137,8 @@ impl Bb84Link {
         estimate: f64,
     ) -> Result<ReconciledKeys, Bb84Abort> {
         let cost = cascade::correct(&alice, &mut bob, estimate, &mut self.chance);
-        let (bits, sides) = (alice.len(), [alice, bob]);
+        let bits = alice.len();
+        let sides = [alice, bob];
         let [alice, bob] = toeplitz::hash_both(&sides, VERIFICATION_BITS / 8, &mut self.chance);
         if alice != bob {
             return Err(Bb84Abort::Verification);

@@ -17,7 +17,8 @@ pub fn error_rate_of_zero_key(efficiency: f64) -> f64 {
 /// The phase errors of each basis are bounded by the bit errors of the other, plus the deviation
 /// that random sampling of two equal halves allows.
 pub(crate) fn secret_bits(bits: usize, error_rate: f64, disclosed_bits: usize) -> usize {
-    let (bits, h) = (bits as f64, binary_entropy);
+    let bits = bits as f64;
+    let h = binary_entropy;
     let deviation = least(0.5 - error_rate, |by| {
         let exponent = h(error_rate + by / 2.0) - h(error_rate).midpoint(h(error_rate + by));
         bits * exponent >= FAILURE_EXPONENT

@@ -45,7 +45,8 @@ fn cascade_is_within_a_quarter_of_the_shannon_limit() {
 #[test]
 fn loss_costs_pulses_and_lets_dark_counts_weigh() {
     let channel = OpticalChannel { loss_db: 40.0, dark_count: 5e-6, ..misaligned(0.0) };
-    let (run, clicks) = (link(channel, 4).reconcile(), 1e-4 + 1e-5);
+    let run = link(channel, 4).reconcile();
+    let clicks = 1e-4 + 1e-5;
     assert!((run.pulses as f64 * clicks / 2.0 / 65_536.0 - 1.0).abs() < 0.02);
     assert!((run.outcome.unwrap().error_rate - 5e-6 / clicks).abs() < 0.004);
 }

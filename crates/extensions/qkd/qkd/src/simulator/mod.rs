@@ -44,7 +44,8 @@ impl SimulatedKme {
         let run = link.reconcile();
         let key = run.outcome.and_then(|keys| link.amplify(&keys));
         let mut store = self.0.lock();
-        let (error_rate, before) = (format!("{:.3}", run.sampled_error_rate), store.last_run);
+        let error_rate = format!("{:.3}", run.sampled_error_rate);
+        let before = store.last_run;
         store.last_run = Some((run.sampled_error_rate, key.as_ref().err().copied()));
         let is_news = before.is_none_or(|(_, abort)| abort.is_some() != key.is_err());
         match key {

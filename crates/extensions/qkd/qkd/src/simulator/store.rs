@@ -120,7 +120,8 @@ impl KeyStore {
             None => Ok(default),
             Some(value) => value.as_u64().and_then(|it| it.try_into().ok()).ok_or(MALFORMED),
         };
-        let (number, bits) = (count("number", 1)?, count("size", KEY_BYTES * 8)?);
+        let number = count("number", 1)?;
+        let bits = count("size", KEY_BYTES * 8)?;
         if !(1..=REQUESTED_KEYS_MAX).contains(&number) {
             return Err(Refusal(400, "number shall be 1 to max_key_per_request"));
         }

@@ -28,7 +28,8 @@ fn params(name: &str, hosts: &[&str]) -> (CertificateParams, KeyPair) {
 
 impl Site {
     fn new() -> Self {
-        let (home, (mut authority, key)) = (tempfile::tempdir().unwrap(), params("ca", &[]));
+        let home = tempfile::tempdir().unwrap();
+        let (mut authority, key) = params("ca", &[]);
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         fs::write(home.path().join("ca"), authority.self_signed(&key).unwrap().pem()).unwrap();
         Self { home, issuer: Issuer::new(authority, key), runtime: Runtime::new().unwrap() }
@@ -37,7 +38,8 @@ impl Site {
     fn tls(&self, name: &str, hosts: &[&str]) -> TlsConfig {
         let (params, key) = params(name, hosts);
         let own = tempfile::tempdir_in(&self.home).unwrap().keep();
-        let (cert_file, key_file) = (own.join("crt"), own.join("key"));
+        let cert_file = own.join("crt");
+        let key_file = own.join("key");
         fs::write(&cert_file, params.signed_by(&key, &self.issuer).unwrap().pem()).unwrap();
         fs::write(&key_file, key.serialize_pem()).unwrap();
         TlsConfig {
@@ -51,7 +53,8 @@ impl Site {
     fn serve(&self, tls: TlsConfig) -> KmeUrl {
         let listener = self.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap()).parse().unwrap();
-        let (kme, tls) = (super::kme(0.0), Arc::new(Tls::open(tls).unwrap()));
+        let kme = super::kme(0.0);
+        let tls = Arc::new(Tls::open(tls).unwrap());
         self.runtime.spawn(async move { kme.serve(listener, tls).await });
         url
     }
@@ -67,7 +70,8 @@ fn kme_is_asked_over_https_with_bounded_bodies() {
     let site = Site::new();
     let url = site.serve(site.tls("kme", &["127.0.0.1"]));
     let [a, b] = ["a", "b"].map(|name| site.client(&url, name, None));
-    let (master, slave) = ("a".parse().unwrap(), "b".parse().unwrap());
+    let master = "a".parse().unwrap();
+    let slave = "b".parse().unwrap();
     assert!(b.key_with_id(&master, "unknown").is_err() && b.is_simulated());
     let key = a.new_key(&slave, 256).unwrap();
     assert_eq!(b.key_with_id(&master, &key.id).unwrap().bytes, key.bytes);

@@ -82,7 +82,8 @@ fn links_are_keyed_with_the_sizes_of_the_kme() {
 
 #[test]
 fn short_key_waits_for_its_second_half() {
-    let (kme, peer) = (kme(0.0), id("b"));
+    let kme = kme(0.0);
+    let peer = id("b");
     let [a, b] = ["a", "b"].map(|name| fixed(&kme, name, 128, range(128, 128)));
     let mut supply = KeySupply::new(&a, &peer);
     a.keys_left.store(1, Relaxed);
@@ -95,7 +96,8 @@ fn short_key_waits_for_its_second_half() {
 
 #[test]
 fn kme_key_sizes_outside_the_limits_are_refused() {
-    let (kme, peer) = (kme(0.0), id("b"));
+    let kme = kme(0.0);
+    let peer = id("b");
     for bits in [KME_KEY_BITS_MIN - 8, KME_KEY_BITS_MAX + 8, u64::MAX] {
         let a = fixed(&kme, "a", bits, range(bits, bits));
         let refusal = KeySupply::new(&a, &peer).next_key().err().unwrap().to_string();

@@ -25,7 +25,8 @@ impl<'a> Backups<'a> {
 
     /// The lines of an archive in a configuration. `recipients` is the path of the public key.
     pub(super) fn settings(&self, recipients: &str) -> String {
-        let (target, recipients) = (yaml(self.target), yaml(recipients));
+        let target = yaml(self.target);
+        let recipients = yaml(recipients);
         let retention = Self::RETENTION;
         format!(
             "archive-to: {target}\narchive-retention: {retention}\nbackup-encrypt-to: {recipients}\n"

@@ -44,7 +44,8 @@ fn init(scratch: &Path, names: &[&str]) -> PathBuf {
     let home = scratch.join("it's \"here\" $HOME");
     fs::create_dir(&home).unwrap();
     let hosts: Vec<_> = names.iter().map(|it| format!("{it}=127.0.0.1:{}", free_ports())).collect();
-    let (hosts, backups) = (hosts.join(","), scratch.join("backups"));
+    let hosts = hosts.join(",");
+    let backups = scratch.join("backups");
     let line = format!(
         "init prod --in-place --clients=app --hosts={hosts} --backup-to={}",
         text(&backups)
@@ -57,7 +58,8 @@ fn init(scratch: &Path, names: &[&str]) -> PathBuf {
 
 #[test]
 fn cluster_starts_with_users_and_encrypted_backups() {
-    let (scratch, names) = (tempfile::tempdir().unwrap(), ["a", "b", "c"]);
+    let scratch = tempfile::tempdir().unwrap();
+    let names = ["a", "b", "c"];
     let home = init(scratch.path(), &names);
     let members = start(&home, &names);
     assert!(ctl(&home, "auth status").unwrap().contains("Status: true"));
@@ -294,11 +296,13 @@ fn restore_and_check_name_a_certificate_of_the_former_member() {
 fn signing_modes_are_restored_with_authentication() {
     for (mode, count) in [("accountable", 1), ("bft", 4)] {
         let scratch = tempfile::tempdir().unwrap();
-        let (home, names) = (scratch.path(), &["a", "b", "c", "d"][..count]);
+        let home = scratch.path();
+        let names = &["a", "b", "c", "d"][..count];
         let hosts: Vec<_> =
             names.iter().map(|it| format!("{it}=127.0.0.1:{}", free_ports())).collect();
         let first = hosts[0].replace("a=", "https://");
-        let (hosts, backups) = (hosts.join(","), format!("{}/backups", text(home)));
+        let hosts = hosts.join(",");
+        let backups = format!("{}/backups", text(home));
         let flags = format!("--consensus={mode} --hosts={hosts} --backup-to={backups}");
         run(home, &format!("init prod --in-place {flags}")).unwrap();
         let members = start(home, names);
@@ -415,9 +419,11 @@ fn hosts_get_no_key_but_their_own() {
 #[test]
 fn plan_from_etcd_starts_as_a_standby_and_as_an_ordinary_member() {
     let home = tempfile::tempdir().unwrap();
-    let (home, port) = (home.path(), free_ports());
+    let home = home.path();
+    let port = free_ports();
     run(home, "pki init pki --members=a").unwrap();
-    let (at, peer) = (text(home), port + 1);
+    let at = text(home);
+    let peer = port + 1;
     let tls = format!(
         "{{cert-file: {at}/pki/members/a/tls.crt, key-file: {at}/pki/members/a/tls.key, \
          trusted-ca-file: {at}/pki/ca.crt, client-cert-auth: true}}"

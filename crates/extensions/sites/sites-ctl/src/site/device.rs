@@ -112,7 +112,8 @@ pub(crate) async fn run(session: &Session, args: DeviceArgs) -> Result<(), CliEr
         DeviceVerb::Put { key, value } => device.put(&bytes(key), &bytes(value)).map_err(failed)?,
         DeviceVerb::Del { key } => device.delete(&bytes(key)).map_err(failed)?,
         DeviceVerb::Get { key } => {
-            let (key, mut out) = (bytes(key), Lines::new(session.global.hex));
+            let key = bytes(key);
+            let mut out = Lines::new(session.global.hex);
             if let Some(value) = device.get(&key).map_err(failed)? {
                 out.bytes(&key);
                 out.bytes(&value);
@@ -130,8 +131,9 @@ pub(crate) async fn run(session: &Session, args: DeviceArgs) -> Result<(), CliEr
 
 fn show(device: &Device) -> Result<(), CliError> {
     let status = device.status().map_err(failed)?;
-    let (prefix, delivered, waiting) =
-        (status.prefix.escape_ascii(), status.delivered, status.waiting);
+    let prefix = status.prefix.escape_ascii();
+    let delivered = status.delivered;
+    let waiting = status.waiting;
     Ok(output::line(format_args!("{prefix}: {delivered} delivered, {waiting} in the outbox"))?)
 }
 

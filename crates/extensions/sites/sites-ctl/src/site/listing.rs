@@ -124,13 +124,16 @@ pub(super) fn sites(reply: &AdminReply) -> Result<Listing, CliError> {
 }
 
 pub(super) fn accesses(reply: &AdminReply) -> Listing {
-    let (mut rows, mut counts) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut counts = Vec::new();
     for count in &reply.accesses {
         let grant = reply.grants.iter().find(|grant| count.prefix.starts_with(&grant.prefix));
-        let (prefix, owner) = (text(&count.prefix), grant.map_or("", |grant| &grant.site));
+        let prefix = text(&count.prefix);
+        let owner = grant.map_or("", |grant| &grant.site);
         let place =
             |name: &str| if name.is_empty() { "the parent".to_owned() } else { name.to_owned() };
-        let (reads, writes) = (count.reads, count.writes);
+        let reads = count.reads;
+        let writes = count.writes;
         counts.push(json!({ "prefix": prefix, "site": count.site, "owner": owner, "reads": reads, "writes": writes }));
         rows.push(vec![
             prefix,
@@ -206,7 +209,8 @@ pub(super) fn writes(writes: &[KeyWrite]) -> Listing {
     let kind = |write: &KeyWrite| if write.is_delete { "DELETE" } else { "PUT" };
     let row = |it: &KeyWrite| vec![kind(it).to_owned(), text(&it.key), text(&it.value)];
     let json = |it: &KeyWrite| {
-        let (key, value) = (BASE64_STANDARD.encode(&it.key), BASE64_STANDARD.encode(&it.value));
+        let key = BASE64_STANDARD.encode(&it.key);
+        let value = BASE64_STANDARD.encode(&it.value);
         json!({ "type": kind(it), "key": key, "value": value, "epoch": it.epoch })
     };
     Listing {

@@ -235,7 +235,8 @@ async fn wait(
             return Ok(());
         }
         if tokio::time::Instant::now() >= deadline {
-            let (prefix, site) = (shown(prefix), grant.map_or("", |grant| &grant.site));
+            let prefix = shown(prefix);
+            let site = grant.map_or("", |grant| &grant.site);
             return Err(coded(
                 1,
                 format!(
@@ -249,7 +250,8 @@ async fn wait(
 }
 
 async fn list_writes(session: &Session, about: PrefixOrder) -> Result<(), CliError> {
-    let (mut writes, mut next) = (Vec::new(), Some(Bytes::new()));
+    let mut writes = Vec::new();
+    let mut next = Some(Bytes::new());
     while let Some(from) = next {
         let listing =
             Some(WriteListing { site: about.site.clone(), prefix: about.prefix.clone(), from });
@@ -268,7 +270,8 @@ async fn recover_between_grants(
     session: &Session,
     order: PrefixOrder,
 ) -> Result<(u64, u64), CliError> {
-    let (mut taken, site) = (Vec::new(), order.site.clone());
+    let mut taken = Vec::new();
+    let site = order.site.clone();
     let recovery = async {
         let grants = admin(session, AdminRequest::status()).await?.grants;
         for grant in grants.into_iter().filter(|it| it.site == site && !it.is_releasing) {
@@ -303,7 +306,8 @@ async fn resolve(
     order: PrefixOrder,
     change: fn(PrefixOrder) -> SiteChange,
 ) -> Result<(u64, u64), CliError> {
-    let (mut counts, mut next) = ((0, 0), Some(Bytes::new()));
+    let mut counts = (0, 0);
+    let mut next = Some(Bytes::new());
     while let Some(from) = next {
         let request = AdminRequest::order(change(PrefixOrder { from, ..order.clone() }));
         let outcome = admin(session, request).await?.outcome.unwrap_or_default();

@@ -30,7 +30,8 @@ impl Links {
         let hop = self.topology.distances.hop(way.0, way.1).unwrap_or_default();
         let bytes = f64::from(u32::try_from(bytes).unwrap_or(u32::MAX));
         let sending = hop.bytes_per_second.map_or(0.0, |bandwidth| bytes / bandwidth);
-        let (now, mut busy_until) = (Instant::now(), self.busy_until.lock());
+        let now = Instant::now();
+        let mut busy_until = self.busy_until.lock();
         let busy_until = busy_until.entry(way).or_insert(now);
         *busy_until = now.max(*busy_until) + Duration::from_secs_f64(sending);
         *busy_until + hop.round_trip / 2

@@ -86,7 +86,8 @@ impl Network {
 pub(super) fn run(path: &Path, port: u16, home: &Path, signals: Signals) -> anyhow::Result<()> {
     let (network, plans) = Network::start(quorate_topology_file::read(path)?, port, home)?;
     let Some(demo) = network.start_members(&plans, home, signals)? else { return Ok(()) };
-    let (topology, links) = (&network.topology, Arc::clone(&network.links));
+    let topology = &network.topology;
+    let links = Arc::clone(&network.links);
     for site in topology.sites.iter().map(|site| topology.name(site.place)) {
         output::line(format_args!("site {site} endpoints={}", endpoints(&plans, Some(site))))?;
     }

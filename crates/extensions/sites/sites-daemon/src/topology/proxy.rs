@@ -79,7 +79,8 @@ async fn relay(
     let far = TcpStream::connect(("127.0.0.1", port)).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
-    let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+    let (near_in, near_out) = near.into_split();
+    let (far_in, far_out) = far.into_split();
     tokio::try_join!(
         carry(first.as_slice().chain(near_in), far_out, (from, to), &links),
         carry(far_in, near_out, (to, from), &links),

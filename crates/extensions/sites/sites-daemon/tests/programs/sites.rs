@@ -47,7 +47,8 @@ fn site_stays_insecure_until_told_otherwise_and_lists_no_sites() {
 #[test]
 fn site_refuses_what_would_not_fit_its_link() {
     let home = tempfile::tempdir().unwrap();
-    let (home, (_parent, hq)) = (home.path(), member(home.path(), "hq", "--max-txn-ops=500"));
+    let (_parent, hq) = member(home.path(), "hq", "--max-txn-ops=500");
+    let home = home.path();
     let flags = format!("--site-parent=shop={hq} --max-request-bytes=10000000");
     let (_site, shop) = member(home, "shop", &flags);
     at_last(&hq, "site add shop --insecure");

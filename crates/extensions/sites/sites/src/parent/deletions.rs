@@ -43,7 +43,8 @@ pub(super) fn track(space: &mut dyn SiteSpace, prefix: &Bytes) {
 pub(super) fn note(space: &mut dyn SiteSpace, writes: &[KeyWrite]) {
     for write in writes.iter().filter(|write| write.is_delete) {
         let Some(mut log) = log_of(space, &write.key) else { continue };
-        let (row, revision) = (row_of(&log, &write.key), space.revision());
+        let row = row_of(&log, &write.key);
+        let revision = space.revision();
         log.rows += u64::from(space.row(&row).is_none());
         if log.rows > space.limits().tracked_deletions {
             rare!("log of deletions is full");

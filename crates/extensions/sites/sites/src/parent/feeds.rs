@@ -38,12 +38,14 @@ pub(super) fn read(
 }
 
 pub(crate) fn share(space: &mut dyn SiteSpace, order: &PrefixOrder) -> Result<(), String> {
-    let (mut site, prefix) = (known_site(space, &order.site)?, &order.prefix);
+    let mut site = known_site(space, &order.site)?;
+    let prefix = &order.prefix;
     roster::check_room(&site, prefix)?;
     let mut feed = match overlapping::<Feed>(space, FEED, &SiteSpan::prefix(prefix)).pop() {
         Some(feed) if feed.prefix == prefix => feed,
         Some(other) => {
-            let (prefix, other) = (shown(prefix), shown(&other.prefix));
+            let prefix = shown(prefix);
+            let other = shown(&other.prefix);
             return Err(format!(
                 "{prefix} overlaps {other}: shared prefixes are equal or disjoint"
             ));
@@ -123,7 +125,8 @@ fn trim(space: &mut dyn SiteSpace, feed: &mut Feed, bytes_max: u64) {
 /// # Errors
 /// The prefix is not shared with the site in this way, or a site owns keys of the request.
 pub fn position(view: &dyn SiteView, request: &Forwarded) -> Result<SiteOutcome, String> {
-    let (site, prefix) = (known_site(view, &request.site)?, &request.prefix);
+    let site = known_site(view, &request.site)?;
+    let prefix = &request.prefix;
     let share = site.shares.iter().find(|share| share.prefix == prefix);
     let feed = get(view, prefix).filter(|feed| feed.id == request.feed);
     let Some((share, feed)) = share.zip(feed) else {

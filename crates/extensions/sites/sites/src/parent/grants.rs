@@ -38,7 +38,8 @@ pub(crate) fn grant(
         }
         None => issue(space, order, now_ms),
         Some(old) if old.prefix != prefix => {
-            let (prefix, other) = (shown(prefix), shown(&old.prefix));
+            let prefix = shown(prefix);
+            let other = shown(&old.prefix);
             return Err(format!("{prefix} overlaps {other}, which site {} owns", old.site));
         }
         Some(old) if old.site == *site && old.term_ms == *term_ms && !old.is_releasing => {}
@@ -135,7 +136,8 @@ pub(super) fn end(space: &mut dyn SiteSpace, prefix: &Bytes, is_handed_over: boo
     });
     announce(space, |_| ());
     if !grant.successor.is_empty() {
-        let (prefix, term_ms) = (prefix.clone(), grant.successor_term_ms);
+        let prefix = prefix.clone();
+        let term_ms = grant.successor_term_ms;
         issue(space, &GrantOrder { prefix, site: grant.successor, term_ms }, now_ms);
     }
     roster::forget_counts(space, &grant.site, prefix);
@@ -147,6 +149,7 @@ fn issue(space: &mut dyn SiteSpace, order: &GrantOrder, now_ms: u64) {
         site.promised.retain(|it| *it != prefix);
         site.granted.push(prefix.clone());
     });
-    let (epoch, granted_ms) = (next_id(space), now_ms);
+    let epoch = next_id(space);
+    let granted_ms = now_ms;
     put(space, &PrefixGrant { prefix, site, epoch, term_ms, granted_ms, ..Default::default() });
 }

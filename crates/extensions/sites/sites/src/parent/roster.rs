@@ -20,7 +20,8 @@ pub(crate) fn add(space: &mut dyn SiteSpace, enrolment: &SiteEnrolment) -> Resul
         return Err(format!("a parent has at most {SITES_MAX} sites"));
     } else {
         announce(space, |head| head.sites += 1);
-        let (name, nonce) = (enrolment.name.clone(), enrolment.nonce.max(1));
+        let name = enrolment.name.clone();
+        let nonce = enrolment.nonce.max(1);
         SiteRecord { name, nonce, backlog_bytes_max: BACKLOG_BYTES_DEFAULT, ..Default::default() }
     };
     record.is_insecure = enrolment.is_insecure.unwrap_or(record.is_insecure);
@@ -64,7 +65,8 @@ pub(super) fn check_room(site: &SiteRecord, prefix: &Bytes) -> Result<(), String
     if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
         return Err(format!("a prefix has 1 to {PREFIX_BYTES_MAX} bytes"));
     }
-    let (given, name) = (prefixes(site), &site.name);
+    let given = prefixes(site);
+    let name = &site.name;
     if given.contains(prefix) {
         return Ok(());
     }

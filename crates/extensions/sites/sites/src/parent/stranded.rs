@@ -40,7 +40,8 @@ pub(super) fn keep(space: &mut dyn SiteSpace, site: &mut SiteRecord, seq: u64, w
 
 /// Whether the last stranded write of the key has the same effect.
 pub(super) fn is_repeated(view: &dyn SiteView, site: &str, write: &KeyWrite) -> bool {
-    let (rows, mut last) = (rows_of_key(site, &write.key), None::<KeyWrite>);
+    let rows = rows_of_key(site, &write.key);
+    let mut last = None::<KeyWrite>;
     view.rows(&[&rows[..], &u64::MAX.to_be_bytes()].concat(), true, &mut |row, value| {
         last = row.starts_with(&rows).then(|| decode(view, row, value));
         false
@@ -99,7 +100,8 @@ pub(crate) fn resolve(
     rare!("recovery takes several parts", has_more);
     let mut keys: Vec<Bytes> = rows.into_iter().map(|(_, write)| write.key).collect();
     keys.dedup();
-    let (mut outcome, mut recovered) = (SiteOutcome::default(), Vec::new());
+    let mut outcome = SiteOutcome::default();
+    let mut recovered = Vec::new();
     let behind = |key: &Bytes| [&rows_of(&site.name, key)[..], &[0, 1]].concat().into();
     outcome.next = keys.last().filter(|_| has_more).map(behind);
     for key in keys {

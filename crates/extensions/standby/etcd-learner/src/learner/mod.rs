@@ -253,7 +253,8 @@ impl Learner {
 
     /// The next message for the leader. Responses that were not fetched in time are merged.
     pub fn next_response(&mut self) -> Option<Message> {
-        let (last, leader) = (self.position + self.held.len() as u64, &mut self.leader);
+        let last = self.position + self.held.len() as u64;
+        let leader = &mut self.leader;
         let blank =
             Message { to: leader.id, from: self.id, term: leader.term, ..Message::default() };
         if self.is_loading || self.owed_vote.is_some() {

@@ -209,7 +209,8 @@ fn applied_entries_are_the_committed_ones_under_loss_reordering_and_restarts() {
     for seed in 0..300 {
         let mut random = SplitMix64::mixed(seed);
         let mut source = Source { term: 1, ..Source::default() };
-        let (mut learner, mut network) = (Learner::new(ME, 0), Vec::new());
+        let mut learner = Learner::new(ME, 0);
+        let mut network = Vec::new();
         let mut applied: Vec<Entry> = Vec::new();
         for step in 0..1200 {
             let is_calm = step >= 600;

@@ -56,7 +56,8 @@ impl StandbyDriver {
     ) -> Result<u64, SourceError> {
         // A step of an abandoned attempt may still be on its way.
         self.handle.read_barrier().await?;
-        let (path, reader) = (self.base_path.clone(), self.handle.reader());
+        let path = self.base_path.clone();
+        let reader = self.handle.reader();
         let vfs = Arc::clone(&self.vfs);
         let attempt = self.runtime.random();
         // A simulator runs the whole job before the first step is taken.
@@ -103,7 +104,8 @@ impl<'a> Steps<'a> {
     }
 
     fn merge(mut self, database: &Database, reader: Reader) -> Result<()> {
-        let (revision, compacted) = (reader.revision(), self.next.compact_revision);
+        let revision = reader.revision();
+        let compacted = self.next.compact_revision;
         let record = reader.standby()?.unwrap_or_default();
         let is_whole = record.loading.is_none();
         ensure!(self.next.index >= record.position, OtherHistory);
@@ -192,7 +194,8 @@ fn row(key: &[u8], value: &[u8]) -> BaseRow {
 /// standby's. A history that has branched differs in those first. A restore that skips revisions
 /// leaves no change that differs, but its mark, which a running source never writes.
 fn continues(database: &Database, reader: &Reader, is_whole: bool) -> Result<bool> {
-    let (mut newest, mut last) = (database.compact_revision().unwrap_or(0), VecDeque::new());
+    let mut newest = database.compact_revision().unwrap_or(0);
+    let mut last = VecDeque::new();
     let mut was_restored = false;
     database.rows(&[Bucket::Key], |_, key, value| {
         let (main, is_deletion) = parse_revision(key)?;

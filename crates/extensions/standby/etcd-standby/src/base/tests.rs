@@ -23,7 +23,8 @@ impl KeySpace {
     }
 
     fn apply(&mut self, command: impl Into<Command>) -> bool {
-        let (index, command) = (self.0.applied().index + 1, command.into().encode());
+        let index = self.0.applied().index + 1;
+        let command = command.into().encode();
         let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
         self.0.apply(&[entry], Durability::Relaxed).unwrap().replies[0].is_ok()
     }
@@ -34,7 +35,8 @@ impl KeySpace {
     }
 
     fn change_at_random(&mut self, random: &mut SplitMix64) {
-        let (key, id) = (format!("k{}", random.below(12)), random.below(3).cast_signed());
+        let key = format!("k{}", random.below(12));
+        let id = random.below(3).cast_signed();
         let revision = self.0.revision() - random.below(3).cast_signed();
         self.apply(match random.below(14) {
             0 => Command::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 60 }),
@@ -45,7 +47,8 @@ impl KeySpace {
             3 => AuthChange::RoleAdd(key).into(),
             4 => AuthChange::RoleDelete(key).into(),
             5 | 6 => {
-                let (key, range_end) = (key.into(), random.one_of(["", "k5"]).into());
+                let key = key.into();
+                let range_end = random.one_of(["", "k5"]).into();
                 Command::DeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv: false })
             }
             _ => Command::Put(pb::PutRequest { key: key.into(), lease: id, ..<_>::default() }),
@@ -100,7 +103,8 @@ impl KeySpace {
 fn merged_bases_give_the_state_of_the_source_despite_abandoned_ones_and_compactions() {
     for seed in 0..40 {
         let mut random = SplitMix64::mixed(seed);
-        let (mut source, mut standby) = (KeySpace::new(), KeySpace::standby());
+        let mut source = KeySpace::new();
+        let mut standby = KeySpace::standby();
         for _ in 0..10 {
             for _ in 0..random.between(1, 25) {
                 source.change_at_random(&mut random);
@@ -125,8 +129,9 @@ fn merged_bases_give_the_state_of_the_source_despite_abandoned_ones_and_compacti
 
 #[test]
 fn base_of_a_restored_source_is_refused() {
-    let (mut source, mut restored, mut standby) =
-        (KeySpace::new(), KeySpace::new(), KeySpace::standby());
+    let mut source = KeySpace::new();
+    let mut restored = KeySpace::new();
+    let mut standby = KeySpace::standby();
     source.put("k1", "same");
     source.put("k2", "lost");
     standby.load(standby.steps_from(&source).unwrap());
@@ -146,8 +151,10 @@ fn base_of_a_restored_source_is_refused() {
 
 #[test]
 fn restore_that_skips_revisions_is_refused_unless_the_standby_began_after_it() {
-    let (mut source, mut backup) = (KeySpace::new(), KeySpace::new());
-    let (mut earlier, mut later) = (KeySpace::standby(), KeySpace::standby());
+    let mut source = KeySpace::new();
+    let mut backup = KeySpace::new();
+    let mut earlier = KeySpace::standby();
+    let mut later = KeySpace::standby();
     backup.put("k1", "same");
     source.put("k1", "same");
     source.put("k2", "lost");

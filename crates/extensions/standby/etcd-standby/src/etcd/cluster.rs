@@ -66,7 +66,8 @@ impl Cluster {
     /// members must not be recorded, since a forced take-over stops the recorded ones.
     pub(super) async fn list(source: &EtcdSource) -> Result<Self, SourceError> {
         let recorded_id = *source.recorded_id.lock();
-        let (mut failure, mut other) = (None, None);
+        let mut failure = None;
+        let mut other = None;
         for url in source.urls() {
             match Self::list_at(source, &url).await {
                 Ok(Self { id, .. }) if ![0, id].contains(&recorded_id) => {
@@ -189,13 +190,15 @@ impl Cluster {
     pub(super) async fn release(&self, source: &Arc<EtcdSource>) -> Result<Release, SourceError> {
         let mut asked = JoinSet::new();
         for member in self.others(source) {
-            let (source, urls) = (Arc::clone(source), member.peer_urls.clone());
+            let source = Arc::clone(source);
+            let urls = member.peer_urls.clone();
             asked.spawn(async move {
                 let answer = source.get(&urls, "/version").await?;
                 anyhow::Ok(serde_json::from_slice::<VersionAnswer>(answer.body())?.etcdserver)
             });
         }
-        let (mut releases, mut failure) = (Vec::new(), "none has started".to_owned());
+        let mut releases = Vec::new();
+        let mut failure = "none has started".to_owned();
         for answer in asked.join_all().await {
             match answer {
                 Ok(version) => releases.push(Release::parse(&version).ok_or_else(|| {
@@ -217,7 +220,8 @@ impl Cluster {
     pub(super) async fn hashes(&self, source: &Arc<EtcdSource>, revision: i64) -> Vec<SourceHash> {
         let mut asked = JoinSet::new();
         for member in self.others(source).filter(|member| !member.is_learner) {
-            let (source, cluster_id) = (Arc::clone(source), self.id);
+            let source = Arc::clone(source);
+            let cluster_id = self.id;
             let Member { id, name, peer_urls, client_urls, .. } = member.clone();
             asked.spawn(async move {
                 let hash = hash_of(&source, cluster_id, &peer_urls, revision).await;
@@ -263,7 +267,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
-            let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            let mut socket = listener.accept().await.unwrap().0;
+            let mut request = Vec::new();
             while !request.ends_with(b"\r\n\r\n") {
                 request.push(socket.read_u8().await.unwrap());
             }
@@ -322,7 +327,8 @@ mod tests {
     #[tokio::test]
     async fn members_of_another_cluster_are_never_listed() {
         let list = async |source_id, answers: &[u64]| {
-            let (source, mut seen) = (source(), Observation::default());
+            let source = source();
+            let mut seen = Observation::default();
             for id in answers {
                 let members = format!(r#"[{{"name":"etcd","peerURLs":["of {id}"]}}]"#);
                 let answer = format!("HTTP/1.1 200 OK\r\n{CLUSTER_ID}: {id:x}\r\n\r\n{members}");

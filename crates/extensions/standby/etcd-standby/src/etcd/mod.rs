@@ -96,7 +96,8 @@ impl EtcdSource {
 
     /// The configured peer URLs, then those that were last listed, then the recorded ones.
     fn urls(&self) -> Vec<String> {
-        let (known, recorded) = (self.known_urls.lock().clone(), self.recorded_urls.lock().clone());
+        let known = self.known_urls.lock().clone();
+        let recorded = self.recorded_urls.lock().clone();
         let mut urls = Vec::new();
         for url in self.config.source_urls.iter().cloned().chain(known).chain(recorded) {
             if !urls.contains(&url) {

@@ -183,9 +183,11 @@ impl Session {
     /// Translates on another thread, since hashing a password takes long.
     async fn batch(&self, entries: Vec<Entry>) -> Result<Option<FollowedBatch>, SourceError> {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return Ok(None) };
-        let (after_index, last_index) = (first.index - 1, last.index);
+        let after_index = first.index - 1;
+        let last_index = last.index;
         let last_term = if self.sink.0.records_source_details() { last.term } else { 0 };
-        let (release, members) = (self.release, self.cluster.others(&self.source).count());
+        let release = self.release;
+        let members = self.cluster.others(&self.source).count();
         let cost = self.sink.0.bcrypt_cost;
         let translated = spawn_blocking(move || commands(&entries, release, members, cost)).await;
         Ok(Some(FollowedBatch {
@@ -262,7 +264,8 @@ impl Session {
 
     /// Keeps the time and the report, until it has to halt the standby.
     async fn tick(&self) -> SourceError {
-        let (version, mut was_heard) = (self.release.to_string(), false);
+        let version = self.release.to_string();
+        let mut was_heard = false;
         while !self.learner.lock().has_other_log() {
             sleep(TICK).await;
             let mut learner = self.learner.lock();

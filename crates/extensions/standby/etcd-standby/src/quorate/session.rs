@@ -40,7 +40,8 @@ impl QuorateSource {
     /// Tries each member in turn. Takes a base when none that answers can continue.
     pub(super) async fn read_feed(&self, sink: &Sink) -> Result<Infallible, SourceError> {
         'round: loop {
-            let (mut failures, mut giver) = (Vec::new(), None);
+            let mut failures = Vec::new();
+            let mut giver = None;
             for url in self.port.urls() {
                 let mut was_heard = false;
                 let Err(end) = self.read_at(&url, sink, &mut was_heard).await;

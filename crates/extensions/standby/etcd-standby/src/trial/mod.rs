@@ -95,8 +95,10 @@ impl TrialSource {
     async fn follow_until_listed(&self, sink: &Sink) -> Result<(), SourceError> {
         let mut has_base = false;
         'round: loop {
-            let (mut failures, mut other) = (Vec::new(), None);
-            let (follows_base, mut fault) = (std::mem::take(&mut has_base), Fault::Unreachable);
+            let mut failures = Vec::new();
+            let mut other = None;
+            let follows_base = std::mem::take(&mut has_base);
+            let mut fault = Fault::Unreachable;
             for url in self.port.urls() {
                 let mut has_followed = false;
                 let Err(end) =

@@ -110,7 +110,8 @@ async fn compaction<F: Future<Output = Result<bool>>>(
     newest: i64,
     is_compacted: impl Fn(i64) -> F,
 ) -> Result<Option<i64>> {
-    let (mut gone, mut kept) = (own.max(1), newest);
+    let mut gone = own.max(1);
+    let mut kept = newest;
     if !is_compacted(gone).await? || is_compacted(kept).await? {
         return Ok(None);
     }

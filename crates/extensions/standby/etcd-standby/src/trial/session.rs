@@ -122,7 +122,8 @@ impl<'a> Session<'a> {
     /// Checks that the member continues the standby's history, and does not list the learner.
     async fn look(&self) -> Result<Head, End> {
         let Member { url, version, cluster_id, .. } = &self.member;
-        let (record, own_revision) = (self.sink.record(), self.reader().revision());
+        let record = self.sink.record();
+        let own_revision = self.reader().revision();
         if ![0, *cluster_id].contains(&record.source_id) {
             let text = format!(
                 "the standby has the data of cluster {:x}, and etcd is cluster {cluster_id:x} at {url}: correct --standby-etcd-client-urls. If etcd was restored, save a snapshot here, then start a new standby",
@@ -175,7 +176,8 @@ impl<'a> Session<'a> {
             Some((response, call))
         });
         let mut responses = std::pin::pin!(responses.ready_chunks(RESPONSES_AT_ONCE));
-        let (mut polls, mut heard) = (Polls::default(), Instant::now());
+        let mut polls = Polls::default();
+        let mut heard = Instant::now();
         loop {
             let due = Instant::now() + POLL_INTERVAL;
             while Instant::now() < due
@@ -210,7 +212,8 @@ impl<'a> Session<'a> {
 
     /// Reports the lag, and applies what no watch shows. Returns whether there is no lag.
     async fn poll(&mut self, polls: &mut Polls) -> Result<bool, End> {
-        let (head, reader) = (self.look().await?, self.reader());
+        let head = self.look().await?;
+        let reader = self.reader();
         let lag = head.revision.abs_diff(reader.revision());
         let commands = polls.changes(&self.member, &reader, head.index).await?;
         let revision = reader.revision();
@@ -245,7 +248,8 @@ impl<'a> Session<'a> {
         let grants = polls::grants(&self.member, &Vec::from_iter(unknown)).await?;
         let mut entries: Vec<_> = grants.iter().map(|it| entry(it, reader.revision())).collect();
         drop(reader);
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
         let mut revisions = revisions.into_iter().peekable();
         while let Some(revision) = revisions.next() {
             let number = revision.number;

@@ -106,7 +106,8 @@ impl Answer for Shown {
         }
         out.line(format_args!("follows as: {}", self.follows_as()));
         if let Some(seen) = self.record.observation.as_ref().filter(|it| !it.version.is_empty()) {
-            let (age, version) = (self.age(seen.time_ms), &seen.version);
+            let age = self.age(seen.time_ms);
+            let version = &seen.version;
             out.line(format_args!("version: {version}"));
             if seen.learner_id != 0 {
                 out.line(format_args!("learner: {:x}", seen.learner_id));
@@ -119,7 +120,9 @@ impl Answer for Shown {
         let Some(compared) = &self.record.comparison else {
             return out.line("hash: not compared yet");
         };
-        let (hash, revision, age) = (compared.hash, compared.revision, self.age(compared.time_ms));
+        let hash = compared.hash;
+        let revision = compared.revision;
+        let age = self.age(compared.time_ms);
         out.line(format_args!("hash: {hash} at revision {revision}, {age} ago"));
         for member in self.members() {
             let detail = match (member.verdict(), member.note.as_str()) {

@@ -48,7 +48,8 @@ pub(crate) fn slow_disk(setup: Setup) -> Result<()> {
     ), leader, term)?;
     let after = cluster.observe(&load)?;
 
-    let (writes, lasted) = (load.so_far(), (slow.end - slow.start).as_secs_f64());
+    let writes = load.so_far();
+    let lasted = (slow.end - slow.start).as_secs_f64();
     let [well, slow, after] = [well, slow, after].map(|span| {
         let slowest = writes.latencies(&span).pop().unwrap_or_default();
         writes.median(&span).map(|median| format!("median {}, slowest {}", ms(median), ms(slowest)))
@@ -82,7 +83,8 @@ pub(crate) fn far_leader(setup: Setup) -> Result<()> {
     )?;
     let near = cluster.observe(&load)?;
     let writes = load.so_far();
-    let (far, near) = (ms(writes.median(&far)?), ms(writes.median(&near)?));
+    let far = ms(writes.median(&far)?);
+    let near = ms(writes.median(&near)?);
     cluster.finish(load, &format!("The median write took {far}, and {near} after the move."))
 }
 

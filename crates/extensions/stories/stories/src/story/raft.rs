@@ -84,7 +84,8 @@ pub(crate) fn partition(setup: Setup) -> Result<()> {
     ))?;
     let span = cut..cluster.observe(&load)?.end;
 
-    let (writes, own_term) = (load.so_far(), cluster.client("node3")?.raft()?.term);
+    let writes = load.so_far();
+    let own_term = cluster.client("node3")?.raft()?.term;
     cluster.say(&format!(
         "The links heal. node3 is in term {own_term}: it raises its term only after a pre-vote,\n\
          so its return forces no election."
@@ -92,8 +93,10 @@ pub(crate) fn partition(setup: Setup) -> Result<()> {
     let healed = Instant::now();
     cluster.change_links("heal")?;
     cluster.await_writes("node3", &writes)?;
-    let (caught_up, node3) = (ms(healed.elapsed()), cluster.client("node3")?);
-    let (colour, term) = (node3.get("colour")?, node3.raft()?.term);
+    let caught_up = ms(healed.elapsed());
+    let node3 = cluster.client("node3")?;
+    let colour = node3.get("colour")?;
+    let term = node3.raft()?.term;
     ensure!(colour == "green", "node3 has served the stale value {colour:?}");
     cluster.say(&format!("node3 has caught up in term {term}, and reads {colour}."))?;
     cluster.observe(&load)?;

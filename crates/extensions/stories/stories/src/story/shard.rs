@@ -115,7 +115,9 @@ fn tell_plans(cluster: &mut Cluster, told: &mut SortedSet<u64>) -> Result<bool> 
         if text("state") == "done" {
             has_split |= text("kind") == "split";
             if told.insert(number("id")) {
-                let (region, kind, reason) = (number("region"), text("kind"), text("reason"));
+                let region = number("region");
+                let kind = text("kind");
+                let reason = text("reason");
                 cluster.say(&format!("Region {region}, {kind}: {reason}."))?;
             }
         }

@@ -45,7 +45,8 @@ pub(crate) fn site_cut_off(setup: Setup) -> Result<()> {
         let outcome = cluster.client(name)?.with_timeout(Duration::from_secs(2)).put(key, "4");
         outcome.err().with_context(|| format!("{name} has written {key} without its owner"))
     };
-    let (price, sale) = (refusal(SITE, "/prices/tea")?, refusal(PARENT, "/sales/open")?);
+    let price = refusal(SITE, "/prices/tea")?;
+    let sale = refusal(PARENT, "/sales/open")?;
     cluster.say(&format!(
         "Each key has one owner, so there will be no conflict to merge.\n\
          A price written at the shop: {price}.\n\
@@ -62,7 +63,8 @@ pub(crate) fn site_cut_off(setup: Setup) -> Result<()> {
     let delivered = ms(healed.elapsed());
     cluster.say("The shop has delivered them.")?;
     cluster.observe(&load)?;
-    let (linked, alone) = (ms(writes.median(&linked)?), ms(writes.median(&alone)?));
+    let linked = ms(writes.median(&linked)?);
+    let alone = ms(writes.median(&alone)?);
     let measured = format!(
         "The median write took {linked} with the link, and {alone} without it.\n\
          hq had the backlog {delivered} after the link healed."

@@ -83,7 +83,8 @@ impl TikvStore {
         let mut schedule = self.cleanup.schedule.lock();
         let collectable = self.agent.gc_safe_point();
         let points = Points { announced: self.agent.announced_safe_point(), collectable };
-        let (now_ms, (last_points, due_ms)) = (self.now_ms(), schedule.last);
+        let now_ms = self.now_ms();
+        let (last_points, due_ms) = schedule.last;
         let is_due = points != last_points || due_ms <= now_ms;
         // A write that passed an earlier safe point may still add a lock below this one.
         if schedule.running.is_none()
@@ -116,7 +117,8 @@ impl TikvStore {
         let regions = self.agent.led_regions().into_iter();
         let work = regions.map(|status| {
             let region = status.descriptor.id;
-            let (known, written) = (known.remove(&region), written.get(&region).copied());
+            let known = known.remove(&region);
+            let written = written.get(&region).copied();
             self.clean_region(status, known, written.unwrap_or_default(), points)
         });
         let work: Vec<_> = work.collect();
@@ -139,7 +141,8 @@ impl TikvStore {
         written: Written,
         points: Points,
     ) -> Option<(RegionStatus, Findings)> {
-        let (region, version) = (status.descriptor.id, status.descriptor.epoch.version);
+        let region = status.descriptor.id;
+        let version = status.descriptor.epoch.version;
         let route = RegionRoute { region, version, term: Some(status.term) };
         rare!("region has changed since the last pass", known.is_some_and(|it| it.route != route));
         let known = known.filter(|known| known.route == route);

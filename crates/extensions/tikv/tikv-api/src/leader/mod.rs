@@ -107,7 +107,8 @@ impl Leaderships {
     /// Registers a leadership, unless the same or a later one is there.
     fn register(&self, new: Leadership) -> Arc<Leadership> {
         let mut registry = self.0.lock();
-        let (region, new) = (new.route.region, Arc::new(new));
+        let region = new.route.region;
+        let new = Arc::new(new);
         let (known, _) = registry.current.entry(region).or_insert_with(|| (Arc::clone(&new), true));
         let order = |it: &Leadership| (it.route.term, it.route.version);
         match order(known).cmp(&order(&new)) {

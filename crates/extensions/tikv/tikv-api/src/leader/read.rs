@@ -54,7 +54,8 @@ impl TikvStore {
         account: Option<&Arc<MemoryAccount>>,
     ) -> Result<KvResponse, Refusal> {
         let method = query.request().method();
-        let (now_ms, bugs) = (self.agent.ttl_read_ms(), self.config.bugs);
+        let now_ms = self.agent.ttl_read_ms();
+        let bugs = self.config.bugs;
         let evaluate = move |budget_bytes| {
             let span = span_of(&view.region);
             quorate_tikv_txn::read_with(bugs, &query, &span, &*view.view, now_ms, budget_bytes)

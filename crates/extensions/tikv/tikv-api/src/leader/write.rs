@@ -95,7 +95,8 @@ impl TikvStore {
         {
             return Box::pin(self.collect_later(gc.safe_point)).await;
         }
-        let (mut elections, mut withheld_bytes) = (0, None);
+        let mut elections = 0;
+        let mut withheld_bytes = None;
         loop {
             let permit = CommandPermit::acquire(budget, &mut command, withheld_bytes).await?;
             let applied = self.propose(&leadership, &mut command, permit, began_ms).await;
@@ -175,8 +176,9 @@ impl TikvStore {
         };
         let (sender, applied) = oneshot::channel();
         let tag = command.tag().clone();
-        let (store, leadership, route) =
-            (self.this.clone(), Arc::clone(leadership), leadership.route);
+        let store = self.this.clone();
+        let route = leadership.route;
+        let leadership = Arc::clone(leadership);
         self.handle.write(route, &command.encode(), move |result| {
             drop(change);
             let mut state = leadership.state.lock();

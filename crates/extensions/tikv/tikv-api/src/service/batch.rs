@@ -142,14 +142,16 @@ impl BatchStream {
     }
 
     fn take_in(&mut self, batch: EncodedBatch) -> Result<(), Status> {
-        let (count, bytes) = (batch.requests.len(), batch.check()?);
+        let count = batch.requests.len();
+        let bytes = batch.check()?;
         self.connection.activity.count_calls(count as u64);
         // All requests share the message's buffer, so it is held until the last one ends.
         let charge: Arc<Charge> =
             Arc::new(self.connection.account.charge(bytes + count * REQUEST_OVERHEAD_BYTES));
         for (id, request) in batch.request_ids.into_iter().zip(batch.requests) {
             let checked = self.service.store.agent.check_fields(self.fields, &request);
-            let (request_bytes, request) = (request.len(), Request::decode(request));
+            let request_bytes = request.len();
+            let request = Request::decode(request);
             let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
             match request.cmd.map(KvRequest::from_batch) {
                 Some(Ok(request)) => {
@@ -157,9 +159,10 @@ impl BatchStream {
                         self.ready.push((id, request.method().refusal(why).into_batch()));
                         continue;
                     }
-                    let (service, charge) = (Arc::clone(&self.service), Arc::clone(&charge));
-                    let (connection, budget) =
-                        (Arc::clone(&self.connection), Arc::clone(&self.budget));
+                    let service = Arc::clone(&self.service);
+                    let charge = Arc::clone(&charge);
+                    let connection = Arc::clone(&self.connection);
+                    let budget = Arc::clone(&self.budget);
                     self.running.push(Box::pin(async move {
                         let response =
                             service.execute(request, request_bytes, &connection, &budget).await;
@@ -231,7 +234,8 @@ impl BatchStream {
                 None => self.requests = None,
             }
         }
-        let (mut batch, mut bytes) = (BatchCommandsResponse::default(), 0);
+        let mut batch = BatchCommandsResponse::default();
+        let mut bytes = 0;
         while bytes < BATCH_RESPONSE_BYTES {
             let finished =
                 self.ready.pop().or_else(|| match Pin::new(&mut self.running).poll_next(cx) {

@@ -18,8 +18,10 @@ use crate::{
 
 impl TikvStore {
     pub(crate) async fn mark_journal(&self, request: MarkRequest) -> Result<JournalCursor, Status> {
-        let (journal, keep) = (self.handle.journal(), self.own_generation(request.keep));
-        let (store_id, run) = (self.handle.store().0.into(), journal.run());
+        let journal = self.handle.journal();
+        let keep = self.own_generation(request.keep);
+        let store_id = self.handle.store().0.into();
+        let run = journal.run();
         let generation = offload(&*self.config.scans, move || journal.mark(is_change_row, keep));
         let generation =
             generation.await.ok_or_else(|| Status::unavailable("the store is busy"))?;
@@ -58,7 +60,8 @@ impl TikvStore {
         if !range.contains(&scope.start) {
             return refused(RegionError::EpochChanged(Vec::new()).into());
         }
-        let (journal, since) = (self.handle.journal(), self.own_generation(cursor));
+        let journal = self.handle.journal();
+        let since = self.own_generation(cursor);
         let mut context = context.unwrap_or_default();
         context.resolved_locks.sort_unstable();
         let read = move || {

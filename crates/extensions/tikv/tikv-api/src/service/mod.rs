@@ -226,7 +226,8 @@ impl TikvService {
             let response = method.refusal(why);
             return Ok(framed(response.encoded_len(), |out| response.encode(out)));
         }
-        let (request_bytes, request) = (request.len(), method.decode(request));
+        let request_bytes = request.len();
+        let request = method.decode(request);
         let request = request.map_err(|error| Status::internal(format!("grpc: {error}")))?;
         let budget = ClientBudget::of_call(&call.connection().account);
         let response = self.execute(request, request_bytes, call.connection(), &budget).await;

@@ -59,7 +59,8 @@ impl TikvStore {
         let bounds = SenderBounds::of(request.is_raw_kv, request.context.as_ref());
         match self.split_parts(request, bounds).await {
             Ok(regions) => {
-                let (left, right) = (regions.first().cloned(), regions.last().cloned());
+                let left = regions.first().cloned();
+                let right = regions.last().cloned();
                 SplitRegionResponse { left, right, regions, ..Default::default() }
             }
             Err(mut error) => {

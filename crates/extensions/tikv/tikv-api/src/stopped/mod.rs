@@ -118,7 +118,8 @@ impl StoppedRegions {
     pub fn assemble(stores: &[ReplayedStore]) -> Self {
         let mut candidates = Vec::new();
         for store in stores {
-            let (id, has_log) = (store.identity.store, store.has_log);
+            let id = store.identity.store;
+            let has_log = store.has_log;
             for (replicas, view) in [(&store.replicas, Some(&store.view)), (&store.failed, None)] {
                 candidates.extend(replicas.iter().map(|(region, applied)| Candidate {
                     store: id,

@@ -44,7 +44,8 @@ fn assemble(replicas: &[Replica]) -> (String, Vec<String>) {
         let mut region =
             RegionDescriptor { start: (*start).into(), end: (*end).into(), ..founded.clone() };
         region.epoch.version = *version;
-        let (mut engine, mut batch) = (MemoryEngine::new(), Batch::new());
+        let mut engine = MemoryEngine::new();
+        let mut batch = Batch::new();
         for key in b'a'..=b'f' {
             batch.put(Table("raw1_default"), [key], [0, b'0' + applied]);
         }
@@ -59,7 +60,8 @@ fn assemble(replicas: &[Replica]) -> (String, Vec<String>) {
         applied: EntryId { term: Term(1), index: Index(replica.3.into()) },
         view: Some(view),
     });
-    let (regions, mut pairs) = (StoppedRegions::of(candidates.collect()), Vec::new());
+    let regions = StoppedRegions::of(candidates.collect());
+    let mut pairs = Vec::new();
     let read = regions.read(|state| {
         state.visit_raw(false, "", &mut |key, value, _| {
             pairs.extend([&key[..], &value].concat());

@@ -36,7 +36,8 @@ impl View for EqualReplicas {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), Error> {
-        let (mut last, mut failures) = (None::<Vec<u8>>, 0);
+        let mut last = None::<Vec<u8>>;
+        let mut failures = 0;
         for view in self.0.iter().cycle() {
             let resumed = last.clone();
             let rest = match (resumed.as_deref(), direction) {

@@ -108,7 +108,8 @@ fn collection_rolls_back_an_async_commit_that_fell_back() {
 #[test]
 fn deposed_leader_does_not_report_its_region_as_resolved() {
     on_two_regions(short_life(), async |cluster, client| {
-        let ([deposed, second, third, fourth], m) = (STORES, key("m"));
+        let [deposed, second, third, fourth] = STORES;
+        let m = key("m");
         // Placement's leader receives messages from all stores, and has no replica of the region of
         // "m".
         while let Some(leader) = cluster.tikv(deposed).unwrap().agent.leader().or(Some(deposed))
@@ -162,7 +163,8 @@ fn repeated_commit_whose_record_is_collected_has_an_unknown_outcome() {
 fn expired_raw_key_goes_without_further_writes() {
     on_two_regions(Settings::default(), async |cluster, client| {
         for (name, ttl) in [("a", 100), ("b", 1)] {
-            let (key, value) = (key(name), key("value"));
+            let value = key("value");
+            let key = key(name);
             let put = |context| RawPutRequest {
                 context,
                 key: key.clone(),
@@ -193,7 +195,9 @@ fn raw_keys_outlive_steps_of_all_clocks() {
             for store in STORES {
                 cluster.set_skew(store, skew_ms);
             }
-            let (key, value, ttl) = (key(name), key("value"), 3_600);
+            let value = key("value");
+            let key = key(name);
+            let ttl = 3_600;
             let put = RawPutRequest { key: key.clone(), value, ttl, ..Default::default() };
             let put = |context| RawPutRequest { context, ..put.clone() };
             assert_eq!(client.send(&key, put).await, Some(RawPutResponse::default()));
@@ -214,7 +218,8 @@ fn swapped_key_counts_its_ttl_from_a_clock_that_has_stepped_ahead() {
             cluster.set_skew(store, 172_800_000);
         }
         cluster.wait(15_000).await;
-        let (key, value) = (key("a"), key("value"));
+        let value = key("value");
+        let key = key("a");
         let swap = |context| RawCasRequest {
             context,
             key: key.clone(),

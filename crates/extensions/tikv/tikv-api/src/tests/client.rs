@@ -182,7 +182,10 @@ impl Client {
 
     /// The values from `start` to `end` at `version`.
     pub(super) async fn scan(&self, start: &str, end: &str, version: u64) -> Option<Vec<Bytes>> {
-        let (mut start, end, mut values, mut attempt) = (key(start), key(end), Vec::new(), 0);
+        let mut start = key(start);
+        let end = key(end);
+        let mut values = Vec::new();
+        let mut attempt = 0;
         while attempt < ATTEMPTS {
             let request = |context| ScanRequest {
                 context,
@@ -211,7 +214,8 @@ impl Client {
     /// Removes `lock` if its transaction has ended or expired. A reader gives its
     /// `caller_start_ts`.
     pub(super) async fn resolve(&self, lock: &LockInfo, caller_start_ts: u64) -> Option<Action> {
-        let (current_ts, start_version) = (self.timestamp().await, lock.lock_version);
+        let current_ts = self.timestamp().await;
+        let start_version = lock.lock_version;
         let is_expired = (start_version >> 18) + lock.lock_ttl < current_ts >> 18;
         let is_pessimistic = lock.lock_type() == Op::PessimisticLock;
         let check = async |force_sync_commit| {
@@ -267,7 +271,8 @@ impl Client {
 
     /// The commit timestamp, or 0 for a rollback. It counts unless a prewrite fell back.
     async fn async_outcome(&self, primary: &LockInfo) -> Option<(u64, bool)> {
-        let (mut commit_ts, mut is_async) = (primary.min_commit_ts, true);
+        let mut commit_ts = primary.min_commit_ts;
+        let mut is_async = true;
         for key in &primary.secondaries {
             let request = |context| CheckSecondaryLocksRequest {
                 context,

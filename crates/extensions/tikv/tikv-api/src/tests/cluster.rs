@@ -278,7 +278,8 @@ impl Cluster {
         region: &RegionDescriptor,
         order: RegionOrder,
     ) -> bool {
-        let (id, epoch) = (region.id, region.epoch);
+        let id = region.id;
+        let epoch = region.epoch;
         let give = async move |tikv: Arc<TikvStore>| {
             let (sender, done) = oneshot::channel();
             tikv.handle.order(id, epoch, order, move |result| _ = sender.send(result.is_ok()));
@@ -333,7 +334,8 @@ impl Cluster {
         if self.tikv(id).is_some() {
             return;
         }
-        let (ms, settings) = (Duration::from_millis, self.settings);
+        let ms = Duration::from_millis;
+        let settings = self.settings;
         let founding = founding_regions(&STORES[..3].iter().copied().collect());
         let info = StoreInfo {
             id,
@@ -371,7 +373,8 @@ impl Cluster {
         };
         let mut hosts = self.hosts.borrow_mut();
         let host = hosts.get_mut(&id).unwrap();
-        let (agent, ports) = (PdAgent::new(placement, host.clock.clone()), Arc::<Ports>::default());
+        let agent = PdAgent::new(placement, host.clock.clone());
+        let ports = Arc::<Ports>::default();
         let env = StoreEnv {
             vfs: Arc::new(host.vfs.clone()),
             machine: Arc::new(MutantMachine(settings.bugs)),
@@ -379,12 +382,14 @@ impl Cluster {
             executor: ports.clone(),
             observer: agent.clone(),
         };
-        let (identity, seed) = (StoreIdentity { cluster: 1, store: id }, self.below(u64::MAX));
+        let identity = StoreIdentity { cluster: 1, store: id };
+        let seed = self.below(u64::MAX);
         let store =
             RegionStore::open(Path::new("/store"), identity, &founding, config, env, seed).unwrap();
         agent.attach(store.handle());
         agent.set_stores(STORES.into());
-        let (scans, bugs) = (Arc::new(InlineScans), settings.bugs);
+        let scans = Arc::new(InlineScans);
+        let bugs = settings.bugs;
         let config = TikvConfig { scans, cleanup_interval: ms(500), bugs };
         let tikv = TikvStore::new(store.handle(), agent, config);
         host.process =

@@ -31,7 +31,8 @@ use crate::peers::context_of;
 /// Whether the answers contain `text`: to a flushed put, a flushed deletion, a shared lock, a
 /// compare-and-delete and a put of the empty key.
 async fn answered_with(client: &Client, text: &str) -> Vec<bool> {
-    let ((region, leader), start_ts) = (client.look_up(&key("a")).await, client.timestamp().await);
+    let (region, leader) = client.look_up(&key("a")).await;
+    let start_ts = client.timestamp().await;
     let context = || Some(context_of(&region));
     let one = |op: Op, name| vec![Mutation { op: op.into(), key: key(name), ..Default::default() }];
     let flush = |op| FlushRequest {
@@ -64,7 +65,8 @@ async fn answered_with(client: &Client, text: &str) -> Vec<bool> {
 #[test]
 fn new_commands_wait_for_their_level_and_for_room() {
     on_two_regions(Settings::default(), async |cluster, client| {
-        let (tikv, room) = (cluster.tikv(STORES[0]).unwrap(), Arc::new(DiskRoom::default()));
+        let tikv = cluster.tikv(STORES[0]).unwrap();
+        let room = Arc::new(DiskRoom::default());
         tikv.handle.set_feature_level(4);
         assert_eq!(answered_with(client, "needs feature level 5").await, [true; 5]);
         tikv.handle.set_feature_level(5);
@@ -115,8 +117,9 @@ fn deadlock_through_the_second_holder_of_a_shared_lock_is_found() {
             transaction.lock(&key(primary)).await.unwrap();
             transaction
         };
-        let (mut first, mut second, mut writer) =
-            (holding("b").await, holding("c").await, holding("d").await);
+        let mut first = holding("b").await;
+        let mut second = holding("c").await;
+        let mut writer = holding("d").await;
         for holder in [&mut first, &mut second] {
             holder.share(&key("m")).await.unwrap();
         }

@@ -64,7 +64,8 @@ fn check_visibility(history: &[Record]) -> Result<(), String> {
         }
     }
     for record in history {
-        let (mut last_without, mut first_with) = (0, u64::MAX);
+        let mut last_without = 0;
+        let mut first_with = u64::MAX;
         for step in &record.steps {
             let Step::Append { key, element } = step else { continue };
             for (ts, list) in &reads[key.as_str()] {

@@ -51,7 +51,8 @@ enum Change {
 
 fn commits_above_the_read(change: Change, bugs: Injection) -> bool {
     on_two_regions(Settings { bugs, ..Settings::default() }, async |cluster, client| {
-        let (a, n) = (key("a"), key("n"));
+        let a = key("a");
+        let n = key("n");
         let writer = client.writing(Protocol::OnePhase, &["n"], "new").await;
         if matches!(change, Change::TransferAndBack) {
             client.lead(&n, STORES[2]).await;
@@ -146,7 +147,8 @@ fn read_waits_for_a_prewrite_in_flight() {
 /// Whether a commit after a read and a prewrite far in the future is visible at once.
 fn survives_absurd_timestamps(bugs: Injection) -> bool {
     on_two_regions(Settings { bugs, ..Settings::default() }, async |_, client| {
-        let (a, absurd) = (key("a"), client.timestamp().await + (3_600_000 << 18));
+        let a = key("a");
+        let absurd = client.timestamp().await + (3_600_000 << 18);
         let read = client.get_once(&a, absurd).await.unwrap();
         let mut writer = client.writing(Protocol::Async, &["b"], "new").await;
         writer.start_ts = absurd;
@@ -209,7 +211,8 @@ fn lock_wait_ends_with_the_release_or_its_timeout() {
         let a = key("a");
         let mut holder = client.begin(Protocol::TwoPhase).await;
         assert_eq!(holder.lock(&a).await.unwrap(), "old");
-        let (mut waiter, began_ms) = (client.begin(Protocol::TwoPhase).await, cluster.now_ms());
+        let mut waiter = client.begin(Protocol::TwoPhase).await;
+        let began_ms = cluster.now_ms();
         assert!(waiter.lock_once(&a).await.unwrap().errors[0].locked.is_some());
         assert!((200..300).contains(&(cluster.now_ms() - began_ms)));
 
@@ -238,7 +241,8 @@ fn lock_wait_ends_with_the_release_or_its_timeout() {
 #[test]
 fn deadlock_across_two_stores_has_one_victim() {
     on_two_regions(Settings::default(), async |cluster, client| {
-        let (a, m) = (key("a"), key("m"));
+        let a = key("a");
+        let m = key("m");
         let mut first = client.begin(Protocol::TwoPhase).await;
         let mut second = client.begin(Protocol::TwoPhase).await;
         assert!(first.lock(&a).await.is_some() && second.lock(&m).await.is_some());
@@ -273,7 +277,8 @@ fn request_for_the_placement_region_is_refused() {
 #[test]
 fn oversized_prewrite_is_refused_and_changes_nothing() {
     on_two_regions(Settings::default(), async |_, client| {
-        let (keys, mut writer) = ([key("a"), key("b")], client.begin(Protocol::OnePhase).await);
+        let keys = [key("a"), key("b")];
+        let mut writer = client.begin(Protocol::OnePhase).await;
         for key in &keys {
             writer.put(key, vec![7; 6 << 20].into());
         }
@@ -298,7 +303,8 @@ fn long_scan_is_whole_or_refused() {
     on_two_regions(Settings::default(), async |cluster, client| {
         let a = key("a");
         for name in ["a", "b", "c"] {
-            let (key, value) = (key(name), Bytes::from(vec![7; 400 << 10]));
+            let key = key(name);
+            let value = Bytes::from(vec![7; 400 << 10]);
             let put = |context| RawPutRequest {
                 context,
                 key: key.clone(),

@@ -47,7 +47,8 @@ fn second_service(cluster: &Cluster, config: TikvConfig) -> Arc<TikvStore> {
 #[test]
 fn read_reports_the_lock_after_sixteen_waits() {
     on_two_regions(Settings::default(), async |cluster, client| {
-        let (a, tikv) = (key("a"), cluster.tikv(STORES[0]).unwrap());
+        let a = key("a");
+        let tikv = cluster.tikv(STORES[0]).unwrap();
         let writer = client.writing(Protocol::OnePhase, &["a"], "new").await;
         let context = Some(context_of(&client.look_up(&a).await.0));
         let get =
@@ -71,7 +72,8 @@ fn read_reports_the_lock_after_sixteen_waits() {
 #[test]
 fn request_gives_up_after_three_elections() {
     on_two_regions(Settings::default(), async |cluster, client| {
-        let (a, tikv) = (key("a"), cluster.tikv(STORES[0]).unwrap());
+        let a = key("a");
+        let tikv = cluster.tikv(STORES[0]).unwrap();
         let context = Some(context_of(&client.look_up(&a).await.0));
         let version = client.timestamp().await;
         let get = GetRequest { context, key: a.clone(), version, ..Default::default() };
@@ -140,8 +142,8 @@ fn store_cleans_sixteen_regions_at_a_time() {
 #[test]
 fn calls_between_stores_are_bounded_at_both_ends() {
     on_two_regions(Settings::default(), async |cluster, _| {
-        let (tikv, edge) =
-            (second_service(cluster, TikvConfig::default()), WaitForEntry::default());
+        let tikv = second_service(cluster, TikvConfig::default());
+        let edge = WaitForEntry::default();
         let mut calls: Vec<_> =
             (0..=16_384).map(|_| Box::pin(tikv.detect_deadlock(&edge))).collect();
         let ended = calls.iter_mut().position(|call| call.now_or_never().is_some());
@@ -161,7 +163,9 @@ fn destroying_a_range_gives_up_on_a_region_without_a_leader() {
             cluster.crash(*store, None);
             cluster.announce_gone(*store);
         }
-        let (start_key, end_key, began_ms) = (key("m"), key("n"), cluster.now_ms());
+        let start_key = key("m");
+        let end_key = key("n");
+        let began_ms = cluster.now_ms();
         let request = UnsafeDestroyRangeRequest { context: None, start_key, end_key };
         let response =
             cluster.tikv(STORES[0]).unwrap().execute(request.into(), None).await.unwrap();
@@ -173,7 +177,8 @@ fn destroying_a_range_gives_up_on_a_region_without_a_leader() {
 #[test]
 fn response_over_128_mib_is_an_error() {
     on_two_regions(Settings::default(), async |_, client| {
-        let (a, value) = (key("a"), Bytes::from(vec![7; 1 << 20]));
+        let a = key("a");
+        let value = Bytes::from(vec![7; 1 << 20]);
         let put = |context| RawPutRequest {
             context,
             key: key("a"),
@@ -183,7 +188,8 @@ fn response_over_128_mib_is_an_error() {
         assert_eq!(client.send(&a, put).await, Some(RawPutResponse::default()));
         let (region, leader) = client.look_up(&a).await;
         let get = async |count| {
-            let (context, keys) = (Some(context_of(&region)), vec![a.clone(); count]);
+            let context = Some(context_of(&region));
+            let keys = vec![a.clone(); count];
             let request = RawBatchGetRequest { context, keys, ..Default::default() };
             let response = client.execute(leader, request.into()).await.unwrap();
             (response.encoded_len() >> 20, response.region_error().is_some())

@@ -18,7 +18,8 @@ fn large_range_is_cut_out_from_level_5() {
             for store in STORES {
                 cluster.tikv(store).unwrap().handle.set_feature_level(level);
             }
-            let (a, name) = (key("a"), |nth: u32| key(&format!("a{nth:04}")));
+            let a = key("a");
+            let name = |nth: u32| key(&format!("a{nth:04}"));
             let pair = |nth| KvPair { key: name(nth), value: key("v"), ..Default::default() };
             let put = |context| RawBatchPutRequest {
                 context,

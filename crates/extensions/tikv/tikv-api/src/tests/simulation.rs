@@ -138,7 +138,8 @@ impl Simulation {
                 .filter(|it| seen.insert(*it))
                 .collect::<Vec<_>>()
         };
-        let (is_pessimistic, key) = (cluster.one_in(3), |name: &str| self.key(name));
+        let is_pessimistic = cluster.one_in(3);
+        let key = |name: &str| self.key(name);
         match cluster.below(10) {
             0 => {
                 self.think().await;
@@ -216,8 +217,10 @@ impl Simulation {
     }
 
     async fn change_regions(&self) {
-        let (cluster, client) = (&self.cluster, Client::new(&self.cluster));
-        let (names, gap_ms) = ([&ACCOUNTS[..], &LISTS].concat(), cluster.pick(&[60, 200, 600]));
+        let cluster = &self.cluster;
+        let client = Client::new(&self.cluster);
+        let names = [&ACCOUNTS[..], &LISTS].concat();
+        let gap_ms = cluster.pick(&[60, 200, 600]);
         while self.is_running() {
             cluster.wait(cluster.below(gap_ms)).await;
             let key = key(cluster.pick(&names));
@@ -259,7 +262,8 @@ impl Simulation {
         while self.is_running() {
             cluster.faults.replace(Faults { odds, ..Faults::default() });
             cluster.wait(cluster.below(900)).await;
-            let (store, mut faults) = (cluster.pick(&STORES), Faults { odds, ..Faults::default() });
+            let store = cluster.pick(&STORES);
+            let mut faults = Faults { odds, ..Faults::default() };
             let others = || STORES.into_iter().filter(move |other| *other != store);
             match cluster.below(8) {
                 0 | 1 => {
@@ -361,7 +365,8 @@ fn check_seed(seed: u64, groups: usize) -> [usize; 9] {
         simulate(seed, groups, Injection::default());
     let records = || histories.iter().flatten();
     let count = |ending| records().filter(|record| record.ending == ending).count();
-    let (failed, unknown) = (count(Ending::Failed), count(Ending::Unknown));
+    let failed = count(Ending::Failed);
+    let unknown = count(Ending::Unknown);
     let committed = || records().filter(|record| matches!(record.ending, Ending::Committed(_)));
     let pipelined = committed().filter(|record| record.is_pipelined).count();
     let sharing = committed().filter(|record| record.shared.is_some()).count();
@@ -389,8 +394,8 @@ fn seeds_show_no_anomaly() {
     let usual = if goal.is_some() { "0..1000000000" } else { cases("0..1", "0..6") };
     let range = std::env::var("QUORATE_TXN_SEEDS").unwrap_or_else(|_| usual.into());
     let (first, end) = range.split_once("..").expect("QUORATE_TXN_SEEDS is FIRST..END");
-    let (seeds, sums) =
-        (Mutex::new(first.parse().unwrap()..end.parse().unwrap()), Mutex::new([0; 9]));
+    let seeds = Mutex::new(first.parse().unwrap()..end.parse().unwrap());
+    let sums = Mutex::new([0; 9]);
     let next_seed = || seeds.lock().next();
     let work = || {
         while goal.is_none_or(|goal| sums.lock()[0] < goal)

@@ -71,7 +71,8 @@ fn full_store_that_is_gone_stops_no_write() {
 #[test]
 fn withheld_response_reaches_its_client_whole() {
     on_two_regions(Settings::default(), async |_, client| {
-        let (a, value) = (key("a"), Bytes::from(vec![7; 100_000]));
+        let a = key("a");
+        let value = Bytes::from(vec![7; 100_000]);
         let (region, leader) = client.look_up(&a).await;
         let context = Some(context_of(&region));
         let swap =

@@ -50,8 +50,11 @@ pub(super) struct Transaction<'a> {
 
 impl Client {
     pub(super) async fn begin(&self, protocol: Protocol) -> Transaction<'_> {
-        let (start_ts, keys, values) = (self.timestamp().await, Vec::new(), BTreeMap::new());
-        let (max_commit_ts, for_update_ts) = (0, 0);
+        let start_ts = self.timestamp().await;
+        let keys = Vec::new();
+        let values = BTreeMap::new();
+        let max_commit_ts = 0;
+        let for_update_ts = 0;
         Transaction {
             client: self,
             start_ts,
@@ -166,7 +169,8 @@ impl Transaction<'_> {
             let flushed = join_all(self.keys.iter().map(|key| self.flush(key, generation))).await;
             flushed.into_iter().collect::<Option<()>>()?;
         }
-        let (last, version) = (self.keys.last()?, self.start_ts);
+        let last = self.keys.last()?;
+        let version = self.start_ts;
         let request =
             |context| BufferBatchGetRequest { context, keys: vec![last.clone()], version };
         self.client.send::<_, BufferBatchGetResponse>(last, request).await?.pairs.pop().map(drop)
@@ -227,12 +231,14 @@ impl Transaction<'_> {
         commit_version: u64,
         context: Option<Context>,
     ) -> CommitRequest {
-        let (start_version, keys) = (self.start_ts, vec![key.clone()]);
+        let start_version = self.start_ts;
+        let keys = vec![key.clone()];
         CommitRequest { context, start_version, keys, commit_version }
     }
 
     pub(super) async fn commit_primary(&self) -> Ending {
-        let (primary, is_in_doubt) = (&self.keys[0], Cell::new(false));
+        let primary = &self.keys[0];
+        let is_in_doubt = Cell::new(false);
         for _ in 0..ATTEMPTS {
             let commit_ts = self.client.timestamp().await;
             let request = |context| self.commit_request(primary, commit_ts, context);
@@ -282,7 +288,8 @@ impl Transaction<'_> {
                 self.client.send::<_, CommitResponse>(key, request).await;
             }
             Ending::Failed => {
-                let (start_version, keys) = (self.start_ts, slice::from_ref(key));
+                let start_version = self.start_ts;
+                let keys = slice::from_ref(key);
                 let request =
                     |context| BatchRollbackRequest { context, start_version, keys: keys.to_vec() };
                 self.client.send::<_, BatchRollbackResponse>(key, request).await;

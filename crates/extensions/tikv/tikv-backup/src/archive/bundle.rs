@@ -105,7 +105,8 @@ impl RegionArchive {
         identities: Option<&BackupIdentities>,
     ) -> Result<Box<dyn Read>> {
         let Manifest { is_encrypted, is_compressed, .. } = manifest;
-        let (name, reader) = (self.name(&manifest.name), BundleReader::new(self, manifest));
+        let name = self.name(&manifest.name);
+        let reader = BundleReader::new(self, manifest);
         let input: Box<dyn Read> = match (is_encrypted, identities) {
             (false, _) => Box::new(reader),
             (true, Some(keys)) => Box::new(AgeFile::open(Box::new(reader), keys, &|_| {})?),
@@ -202,7 +203,8 @@ impl<'a> BundleWriter<'a> {
 impl Write for BundleWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.tail.len() == BUNDLE_PART_BYTES {
-            let (name, part) = (self.part_name(self.parts.len()), take(&mut self.tail));
+            let name = self.part_name(self.parts.len());
+            let part = take(&mut self.tail);
             self.parts.push(Bytes::copy_from_slice(&Sha256::digest(&part)));
             self.archive.target.put(&name, part.into()).map_err(io::Error::other)?;
         }
@@ -334,7 +336,8 @@ mod tests {
 
     #[test]
     fn regions_stream_is_compressed_only_on_request() {
-        let (home, stream) = (tempfile::tempdir().unwrap(), vec![1; 5000]);
+        let home = tempfile::tempdir().unwrap();
+        let stream = vec![1; 5000];
         let archive = RegionArchive::new(Arc::new(Directory::new(home.path().into())), "h", None);
         for (compresses, version) in [(false, 1), (true, 2)] {
             let writing = archive.clone().compressing(compresses);
@@ -344,7 +347,8 @@ mod tests {
             out.finish().unwrap();
             assert_eq!(bundle.commit("one", Manifest::default()).unwrap() < 200, compresses);
             assert_eq!(archive.object("one").unwrap()[MAGIC.len()], version);
-            let (manifest, mut found) = (archive.manifest("one").unwrap(), Vec::new());
+            let manifest = archive.manifest("one").unwrap();
+            let mut found = Vec::new();
             archive.stream(manifest, None).unwrap().read_to_end(&mut found).unwrap();
             assert_eq!(found, stream);
         }

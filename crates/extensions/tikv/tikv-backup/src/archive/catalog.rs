@@ -39,7 +39,8 @@ impl Entry {
 /// step from one base to the next counts as `step_max` at most.
 pub(super) fn oldest_needed(bases: &[Entry], retention: u64, step_max: u64) -> Option<&Entry> {
     let newest = bases.last()?.timestamp;
-    let (mut later, mut age) = (newest, 0);
+    let mut later = newest;
+    let mut age = 0;
     bases.iter().rfind(|base| {
         age += (later - base.timestamp).min(step_max);
         later = base.timestamp;
@@ -75,7 +76,8 @@ impl RegionArchive {
     /// The target's.
     pub fn catalog(&self) -> Result<RegionCatalog> {
         let is_expected = self.target.get(&self.name(EXPECTED))?.is_some();
-        let (bases, prefix) = (self.entries(BASES, 0)?, self.name(CHANGES));
+        let bases = self.entries(BASES, 0)?;
+        let prefix = self.name(CHANGES);
         let splits: Vec<_> =
             bases.iter().map(|it| format!("{prefix}{:020}", it.timestamp)).collect();
         let names = self.target.list_split(&prefix, &splits)?;
@@ -87,10 +89,12 @@ impl RegionArchive {
     /// memory does not grow with the history's age. The `damaged` ones stay single. Returns the
     /// number of increments too.
     pub(super) fn survey(&self, damaged: &[String]) -> Result<(RegionCatalog, usize)> {
-        let (bases, prefix) = (self.entries(BASES, 0)?, self.name(CHANGES));
+        let bases = self.entries(BASES, 0)?;
+        let prefix = self.name(CHANGES);
         let named = damaged.iter().filter_map(|it| Entry::parse(it.strip_prefix(&prefix)?));
         let apart: Vec<_> = named.collect();
-        let (mut increments, mut count) = (Vec::<Entry>::new(), 0);
+        let mut increments = Vec::<Entry>::new();
+        let mut count = 0;
         visit_all(&*self.target, &prefix, &mut |name| {
             let Some(next) = Entry::parse(name) else { return };
             let before = increments.pop_if(|before| {
@@ -105,7 +109,8 @@ impl RegionArchive {
     /// The base of the timestamp `base`, if the target lists it and all increments from there up to
     /// `timestamp`.
     pub(super) fn base_leading_to(&self, base: u64, timestamp: u64) -> Result<Option<Entry>> {
-        let (bases, increments) = (self.entries(BASES, base)?, self.entries(CHANGES, base)?);
+        let bases = self.entries(BASES, base)?;
+        let increments = self.entries(CHANGES, base)?;
         let catalog = RegionCatalog { bases, increments, is_expected: true };
         let end = |first| catalog.chain(first).last().map_or(base, |last| last.timestamp);
         Ok(catalog
@@ -154,7 +159,8 @@ impl RegionCatalog {
 
     /// The first base of each range, and its increments.
     pub(super) fn chains(&self) -> Vec<(Entry, Vec<Entry>)> {
-        let (mut chains, mut covered) = (Vec::new(), 0);
+        let mut chains = Vec::new();
+        let mut covered = 0;
         for base in &self.bases {
             if base.timestamp < covered {
                 continue;

@@ -63,7 +63,8 @@ impl Checkpoint {
         let numbers: Option<Vec<u64>> = name.split('-').map(|it| it.parse().ok()).collect();
         let [to, sealed, index, revision, begun_ms, wall_ms, interval_ms, flags] =
             numbers?.try_into().ok()?;
-        let (revision, is_stopping) = (revision.try_into().ok()?, flags & IS_STOP != 0);
+        let revision = revision.try_into().ok()?;
+        let is_stopping = flags & IS_STOP != 0;
         let member = MemberReading { index, revision, wall_ms, interval_ms, is_stopping };
         let checkpoint = Self { to, sealed, begun_ms, member, has_states: flags & HAS_STATES != 0 };
         (to <= sealed).then_some(checkpoint)

@@ -52,7 +52,8 @@ pub(super) struct ItemReader<'r>(FrameReader<'r>);
 impl<'r> ItemReader<'r> {
     pub(super) fn begin(input: &'r mut dyn Read, increment: Entry) -> Result<Self> {
         let mut frames = FrameReader::begin(input)?;
-        let (offset, (kind, body)) = (frames.offset(), frames.next()?);
+        let offset = frames.offset();
+        let (kind, body) = frames.next()?;
         if kind != HEAD || body != head(increment) {
             return Err(Error::Damaged { offset, what: "it is not the increment of this name" });
         }
@@ -61,7 +62,8 @@ impl<'r> ItemReader<'r> {
 
     /// The next item; `None` at the stream's proper end.
     pub(super) fn next(&mut self) -> Result<Option<Item>> {
-        let (offset, (kind, body)) = (self.0.offset(), self.0.next()?);
+        let offset = self.0.offset();
+        let (kind, body) = self.0.next()?;
         let item = match kind {
             SECTION => ChangeSection::decode(body).ok().map(Item::Section),
             KEYSPACE => KeyspaceMeta::decode(body).ok().map(Item::Keyspace),

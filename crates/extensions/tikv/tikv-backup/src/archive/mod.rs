@@ -151,7 +151,8 @@ impl RegionArchive {
     }
 
     fn delete_before(&self, folder: &str, timestamp: u64) -> Result<()> {
-        let (prefix, mut after) = (self.name(folder), String::new());
+        let prefix = self.name(folder);
+        let mut after = String::new();
         let timestamp_of = |name: &str| match folder {
             MOMENTS => Checkpoint::parse(name).map(|it| it.to),
             _ => Entry::parse(name).map(|it| it.timestamp),

@@ -69,7 +69,8 @@ impl Overlay {
     }
 
     fn replace(&mut self, space: DataSpace, ReplacedRange { start, end }: &ReplacedRange) {
-        let (start, end) = ((space, Bytes::copy_from_slice(start)), Bytes::copy_from_slice(end));
+        let start = (space, Bytes::copy_from_slice(start));
+        let end = Bytes::copy_from_slice(end);
         let later = self.keys.range((Bound::Included(&start), Bound::Unbounded)).map(|it| it.0);
         let inside: Vec<_> =
             later.take_while(|key| ends_after(space, &end, key)).cloned().collect();
@@ -91,7 +92,8 @@ impl Overlay {
         replaced.shared_sort();
         let writer = FileWriter::begin(out, timestamp, input.info().contents.cluster_id)?;
         let mut output = Output { writer, space: DataSpace::Txn, pairs: Vec::new(), bytes: 0 };
-        let (mut keys, mut replaced) = (keys.into_iter().peekable(), replaced.iter().peekable());
+        let mut keys = keys.into_iter().peekable();
+        let mut replaced = replaced.iter().peekable();
         while let Some((record, _)) = input.next()? {
             match record {
                 Record::Boundaries(_) => output.writer.push(&record)?,
@@ -168,7 +170,8 @@ impl Output<'_> {
         }
         (self.space, self.bytes) = (space, self.bytes + bytes);
         // A copy, so that a record of sparse survivors does not hold all their frames.
-        let (key, value) = (Bytes::copy_from_slice(&pair.key), Bytes::copy_from_slice(&pair.value));
+        let key = Bytes::copy_from_slice(&pair.key);
+        let value = Bytes::copy_from_slice(&pair.value);
         self.pairs.push(Pair { key, value, ..*pair });
         Ok(())
     }

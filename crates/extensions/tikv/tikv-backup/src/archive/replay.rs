@@ -106,7 +106,8 @@ fn merge_into(
     input: Box<dyn Read>,
     timestamp: u64,
 ) -> Result<BackupFileInfo> {
-    let (draft, mut input) = (path.with_extension("part"), BufReader::new(input));
+    let draft = path.with_extension("part");
+    let mut input = BufReader::new(input);
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
     let file = file.map_err(failed("create", &draft))?;
     let info = FileReader::begin(&mut input)

@@ -47,8 +47,8 @@ impl RegionArchive {
             entries.retain(|it| !found.contains(it));
             found
         };
-        let (bases, increments) =
-            (take(&mut catalog.bases, BASES), take(&mut catalog.increments, CHANGES));
+        let bases = take(&mut catalog.bases, BASES);
+        let increments = take(&mut catalog.increments, CHANGES);
         let kept = kept.filter(|it| !bases.contains(it));
         // The first damaged increment after a base stands for all up to the next base.
         let mut stretches = SortedSet::new();

@@ -50,8 +50,8 @@ impl Fixture {
 
     /// An increment of ten timestamps, which is sealed two later.
     fn increment(&self, to: u64, sections: &[ChangeSection]) {
-        let (entry, mut bundle) =
-            (Entry { timestamp: to, other: to - 10 }, BundleWriter::new(&self.archive, to));
+        let entry = Entry { timestamp: to, other: to - 10 };
+        let mut bundle = BundleWriter::new(&self.archive, to);
         let mut items = ItemWriter::begin(&mut bundle, entry).unwrap();
         for section in sections {
             items.push(&Item::Section(section.clone())).unwrap();
@@ -65,7 +65,8 @@ impl Fixture {
         let moment = self.archive.catalog()?.moment(timestamp).unwrap();
         let path = self.home.path().join("restored");
         self.archive.restore_within(overlay_bytes_max, &moment, None, &path, &|| {})?;
-        let (file, mut model) = (fs::read(path).unwrap(), Model::new());
+        let file = fs::read(path).unwrap();
+        let mut model = Model::new();
         let mut input = &file[..];
         let mut reader = FileReader::begin(&mut input)?;
         while let Some((record, _)) = reader.next()? {
@@ -102,8 +103,8 @@ fn random_section(random: &mut fastrand::Rng, to: u64, models: &mut [Model]) -> 
         }
     }
     for _ in 0..3 {
-        let (key, value) =
-            (random.u8(..20), random.bool().then(|| Bytes::from(vec![random.u8(..)])));
+        let key = random.u8(..20);
+        let value = random.bool().then(|| Bytes::from(vec![random.u8(..)]));
         let commit_ts = if space == DataSpace::Txn { to - random.u64(..10) } else { 0 };
         let from = if commit_ts == 0 { sealed } else { usize::try_from(commit_ts).unwrap() };
         for model in &mut models[from..] {
@@ -120,7 +121,8 @@ fn random_section(random: &mut fastrand::Rng, to: u64, models: &mut [Model]) -> 
 #[test]
 fn regions_are_restored_to_any_timestamp_in_any_number_of_passes() {
     for seed in 0..4 {
-        let (fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(seed));
+        let fixture = Fixture::new();
+        let mut random = fastrand::Rng::with_seed(seed);
         let keys =
             SPACES.into_iter().flat_map(|space| (0..20).map(move |key| (space, vec![key].into())));
         let mut models: Vec<Model> = vec![keys.map(|key| (key, "base".into())).collect(); 63];
@@ -234,7 +236,8 @@ fn object_that_expires_during_a_check_is_no_fault() {
     for timestamp in [10, 20, 30, 40] {
         fixture.base(timestamp, &Model::new());
     }
-    let (archive, bases) = (&fixture.archive, fixture.names(BASES));
+    let archive = &fixture.archive;
+    let bases = fixture.names(BASES);
     let expire_and_damage = |done, _| {
         if done == 1 {
             archive.expire(10, 10).unwrap();
@@ -249,7 +252,8 @@ fn object_that_expires_during_a_check_is_no_fault() {
 
 #[test]
 fn damaged_base_of_regions_is_replaced_by_the_one_before() {
-    let (fixture, model) = (Fixture::new(), Model::from([((SPACES[1], "k".into()), "v".into())]));
+    let fixture = Fixture::new();
+    let model = Model::from([((SPACES[1], "k".into()), "v".into())]);
     for timestamp in [10, 25, 35] {
         fixture.base(timestamp, &model);
     }
@@ -258,7 +262,8 @@ fn damaged_base_of_regions_is_replaced_by_the_one_before() {
     }
     let moment = fixture.archive.catalog().unwrap().moment(40).unwrap();
     let restore = || fixture.archive.restore(&moment, None, &fixture.home.path().join("f"), &|| {});
-    let (intact, bases) = (restore().unwrap().checksum, fixture.names(BASES));
+    let intact = restore().unwrap().checksum;
+    let bases = fixture.names(BASES);
     fixture.archive.target.put(&bases[2], "damaged".into()).unwrap();
     fixture.archive.target.delete(&bases[1]).unwrap();
     assert_eq!(restore().unwrap().checksum, intact);
@@ -331,8 +336,8 @@ fn damaged_or_renamed_increment_of_regions_is_refused() {
     fixture.increment(20, &[]);
     fixture.increment(30, &[]);
     let [first, second] = [0, 1].map(|nth| fixture.home.path().join(&fixture.names(CHANGES)[nth]));
-    let (intact, error) =
-        (fs::read(&first).unwrap(), || fixture.restore(15, 0).unwrap_err().to_string());
+    let intact = fs::read(&first).unwrap();
+    let error = || fixture.restore(15, 0).unwrap_err().to_string();
     for (offset, cause) in [(0, "is no object"), (9, "later version"), (40, "is damaged")] {
         let mut damaged = intact.clone();
         damaged[offset] ^= 1;

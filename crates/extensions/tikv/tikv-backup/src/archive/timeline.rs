@@ -172,7 +172,8 @@ impl RegionTimeline {
         let edges = all.flat_map(|it| [(*it.start(), 1), (it.end().saturating_add(1), -1)]);
         let mut edges: Vec<(u64, i64)> = edges.collect();
         edges.shared_sort();
-        let (mut rounds, mut times) = (0, Vec::<RangeInclusive<u64>>::new());
+        let mut rounds = 0;
+        let mut times = Vec::<RangeInclusive<u64>>::new();
         for (&(from_ms, change), &(next_ms, _)) in edges.iter().zip(edges.iter().skip(1)) {
             rounds += change;
             if rounds == 1 && from_ms < next_ms {
@@ -259,7 +260,8 @@ fn rounds(base: Entry, chain: &[Entry], checkpoints: &[Checkpoint]) -> Vec<Round
     let (Some(first), Some(last)) = (rounds.first(), rounds.last().cloned()) else { return rounds };
     if first.is_on_time {
         // The first increment's checkpoint vouches for the base's timestamps.
-        let (checkpoint, age_ms_max) = (first.checkpoint, first.age_ms_max);
+        let checkpoint = first.checkpoint;
+        let age_ms_max = first.age_ms_max;
         let round = Round::new(base.timestamp, base.other, None, 0);
         rounds.insert(0, Round { checkpoint, age_ms_max, ..round });
     }

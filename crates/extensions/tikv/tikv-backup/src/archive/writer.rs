@@ -168,10 +168,12 @@ impl IncrementWriter {
         let cursors = mark(cluster, tip.map(|tip| &tip.cursors)).await?;
         let (to, begun) = timestamp_after_marks(cluster, || self.reading()).await?;
         let (chain_start, from) = tip.map_or((to, to), |tip| (tip.chain_start, tip.to));
-        let (entry, archive) = (Entry { timestamp: to, other: from }, self.archive.clone());
+        let entry = Entry { timestamp: to, other: from };
+        let archive = self.archive.clone();
         let mut bundle = BundleWriter::new(&archive, to);
         let mut out = bundle.encoder()?;
-        let (mut items, mut keyspaces) = (ItemWriter::begin(&mut out, entry)?, Vec::new());
+        let mut items = ItemWriter::begin(&mut out, entry)?;
+        let mut keyspaces = Vec::new();
         let mut has_states = true;
         if let Some(tip) = tip {
             // The first increment has read nothing, so a prewrite from before the journals began
@@ -186,8 +188,8 @@ impl IncrementWriter {
         }
         items.finish()?;
         out.finish()?;
-        let (sealed, listed) =
-            (cluster.pd().timestamp().await?, cursors.values().copied().collect());
+        let sealed = cluster.pd().timestamp().await?;
+        let listed = cursors.values().copied().collect();
         if let Some((begun, now)) = begun.zip(self.reading()) {
             let member = MemberReading { is_stopping: begun.is_stopping, ..now };
             archive.record(&Checkpoint {
@@ -219,7 +221,8 @@ impl IncrementWriter {
         items: &mut ItemWriter<'_>,
     ) -> Result<bool> {
         let mut scopes: Vec<_> = scopes.into_iter().map(|scope| (scope, false)).collect();
-        let (mut bytes, mut has_states) = (0, false);
+        let mut bytes = 0;
+        let mut has_states = false;
         // Scopes do not overlap, and the rest of a page is read after it. So the sections of one
         // key keep their order.
         let mut reads = FuturesUnordered::new();
@@ -303,7 +306,8 @@ async fn read_page(
 async fn mark(cluster: &ClusterClient, older: Option<&Cursors>) -> Result<Cursors> {
     let mark = async |store_id: u64| {
         let keep = older.and_then(|older| older.get(&store_id)).copied();
-        let (router, request) = (cluster.router(DataSpace::RawV1), MarkRequest { keep });
+        let router = cluster.router(DataSpace::RawV1);
+        let request = MarkRequest { keep };
         let answer = timeout(STORE_TIMEOUT, router.call_store(store_id, MARK_PATH, &request)).await;
         Some((store_id, answer.ok().and_then(Result::ok).or(keep)?))
     };
@@ -329,7 +333,8 @@ async fn timestamp_after_marks<T>(
 }
 
 async fn all_keyspaces(cluster: &ClusterClient) -> Result<Vec<KeyspaceMeta>> {
-    let (mut all, mut next_id) = (Vec::new(), Some(0));
+    let mut all = Vec::new();
+    let mut next_id = Some(0);
     while let Some(start_id) = next_id {
         let listed = cluster.keyspaces(start_id).await?.unwrap_or_default();
         next_id = listed.last().and_then(|last| last.id.checked_add(1));

@@ -143,7 +143,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_of_a_region_backup_is_given_up_with_its_last_failure() {
-        let (mut backoff, began) = (POLICY.backoff(), Instant::now());
+        let mut backoff = POLICY.backoff();
+        let began = Instant::now();
         let refused = Error::Refused("denied".into());
         assert_eq!(backoff.after(refused.clone()).await, Err(refused));
         let error = loop {

@@ -46,7 +46,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn concurrent_batches_share_one_rate() {
         for (rate, seconds) in [(1_000, 5), (0, 0)] {
-            let (pace, began) = (TransferPace::new(4, rate), Instant::now());
+            let pace = TransferPace::new(4, rate);
+            let began = Instant::now();
             join_all((0..11).map(|_| pace.pay(500))).await;
             assert_eq!(began.elapsed().as_secs(), seconds);
         }

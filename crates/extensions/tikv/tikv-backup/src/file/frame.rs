@@ -121,18 +121,21 @@ impl<'r> FrameReader<'r> {
 
     /// The next frame's kind and body.
     pub(crate) fn next(&mut self) -> Result<(u8, Bytes)> {
-        let (offset, expected) = (self.chain.offset, self.chain.frames);
+        let offset = self.chain.offset;
+        let expected = self.chain.frames;
         let damaged = |what| Error::Damaged { offset, what };
         let mut header = self.exactly(HEADER_BYTES)?;
         let mut fields = header.split_to(HEADER_BYTES - size_of::<u32>());
         if crc32c::crc32c(&fields) != header.get_u32_le() {
             return Err(damaged("the checksum of a frame's header is wrong"));
         }
-        let (found, kind) = (fields.get_u64_le(), fields.get_u8());
+        let found = fields.get_u64_le();
+        let kind = fields.get_u8();
         if found != expected {
             return Err(Error::OutOfOrder { offset, expected, found });
         }
-        let (size, compressed_size) = (fields.get_u32_le() as usize, fields.get_u32_le() as usize);
+        let size = fields.get_u32_le() as usize;
+        let compressed_size = fields.get_u32_le() as usize;
         if size.max(compressed_size) > BACKUP_FRAME_BYTES_MAX {
             return Err(damaged("a frame is too large"));
         }

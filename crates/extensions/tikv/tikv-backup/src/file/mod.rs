@@ -47,7 +47,8 @@ pub(crate) fn check(
     input: &mut dyn Read,
     progress: &dyn Fn(u64),
 ) -> Result<(BackupFileInfo, Checkpoints)> {
-    let (mut reader, mut reported) = (FileReader::begin(input)?, 0);
+    let mut reader = FileReader::begin(input)?;
+    let mut reported = 0;
     let mut checkpoints = Checkpoints::new(&reader);
     loop {
         let is_over = reader.next()?.is_none();
@@ -186,7 +187,8 @@ fn list<T>(
 }
 
 fn pair(body: &mut Bytes) -> Result<Pair, &'static str> {
-    let (key, value) = (string(body)?, string(body)?);
+    let key = string(body)?;
+    let value = string(body)?;
     Ok(Pair { key, value, expiry_ms: body.try_get_u64_le().map_err(|_| SHORT)? })
 }
 

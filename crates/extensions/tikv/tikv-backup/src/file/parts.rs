@@ -144,7 +144,8 @@ mod tests {
         }
         for space in [DataSpace::Txn, DataSpace::RawV1] {
             for number in 0..pairs {
-                let (key, value) = (number.to_be_bytes().to_vec(), std::mem::take(&mut value));
+                let key = number.to_be_bytes().to_vec();
+                let value = std::mem::take(&mut value);
                 let pair = Pair { key: key.into(), value: value.into(), expiry_ms: 0 };
                 writer.push(&Record::Pairs(space, vec![pair])).unwrap();
             }
@@ -158,8 +159,8 @@ mod tests {
 
     /// Reads `later` by the checkpoints of `checked`.
     fn read(checked: &[u8], later: &[u8], count: usize) -> Result<Vec<Placed>> {
-        let ((info, checkpoints), mut input) =
-            (check(&mut &*checked, &|_| {})?, Cursor::new(later));
+        let (info, checkpoints) = check(&mut &*checked, &|_| {})?;
+        let mut input = Cursor::new(later);
         assert!(checkpoints.all.len() <= CHECKPOINTS_MAX);
         let mut reader = PartReader::new(&mut input, &info, &checkpoints, count);
         std::iter::from_fn(|| reader.next().transpose()).collect()
@@ -203,7 +204,8 @@ mod tests {
 
     #[test]
     fn part_that_was_replaced_after_the_check_is_noticed() {
-        let (checked, other) = (file(50, "v"), file(50, "w"));
+        let checked = file(50, "v");
+        let other = file(50, "w");
         let (_, Checkpoints { all, .. }) = check(&mut &*checked, &|_| {}).unwrap();
         // Each frame of the first of two parts has a valid checksum.
         let middle = usize::try_from(all[all.len() / 2].chain.offset).unwrap();

@@ -110,10 +110,14 @@ fn every_bit_flip_is_refused() {
 
 #[test]
 fn moved_missing_repeated_and_foreign_frames_are_refused() {
-    let ((file, _), (other, _)) = (written(7), written(8));
-    let (own, other) = (parts(&file), parts(&other));
+    let (file, _) = written(7);
+    let (other, _) = written(8);
+    let own = parts(&file);
+    let other = parts(&other);
     for at in 1..own.len() - 1 {
-        let (mut moved, mut missing, mut repeated) = (own.clone(), own.clone(), own.clone());
+        let mut moved = own.clone();
+        let mut missing = own.clone();
+        let mut repeated = own.clone();
         moved.swap(at, at + 1);
         missing.remove(at);
         repeated.insert(at, own[at]);

@@ -184,7 +184,9 @@ mod tests {
 
     /// The simulated seconds, and the most MiB that were buffered.
     async fn read(regions: u8, value_bytes: usize, concurrency: usize) -> Result<(u64, u64)> {
-        let (value, began, mut most) = (Bytes::from(vec![0; value_bytes]), Instant::now(), 0);
+        let value = Bytes::from(vec![0; value_bytes]);
+        let began = Instant::now();
+        let mut most = 0;
         let mut reader = ReadAhead::new(&value, vec![0].into()..vec![regions].into(), concurrency);
         for key in (0..regions).flat_map(|region| (0..PAGES).map(move |page| [region, page])) {
             let Some(Record::Pairs(_, pairs)) = reader.next().await? else { panic!("no {key:?}") };

@@ -106,7 +106,8 @@ impl<'c> ClusterReader<'c> {
         client: &'c ClusterClient,
         ImportSelection { version, raw, txn }: ImportSelection,
     ) -> Result<Self> {
-        let (is_quorate, is_v2) = (client.is_quorate().await?, version == TikvApiVersion::V2);
+        let is_quorate = client.is_quorate().await?;
+        let is_v2 = version == TikvApiVersion::V2;
         if raw && txn && !is_v2 && !is_quorate {
             let why = "under API version 1, TiKV holds raw or transactional keys, and not both";
             return Err(Error::Refused(why.into()));
@@ -178,7 +179,8 @@ impl<'c> ClusterReader<'c> {
     }
 
     async fn boundaries(&mut self, start_key: Bytes, mut last: Bytes) -> Result<Stage<'c>> {
-        let (header, limit) = (self.client.pd().header(), REGIONS_PER_CALL);
+        let header = self.client.pd().header();
+        let limit = REGIONS_PER_CALL;
         let request = pdpb::ScanRegionsRequest { header, start_key, limit, end_key: Bytes::new() };
         let mut backoff = POLICY.backoff();
         let (regions, end) = loop {
@@ -275,7 +277,8 @@ async fn refuse_unfinished(client: &ClusterClient, is_quorate: bool) -> Result<(
 
 /// The names of a cluster's keyspaces, by id.
 pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<SortedMap<u32, String>> {
-    let (mut names, mut next_id) = (SortedMap::new(), Some(0));
+    let mut names = SortedMap::new();
+    let mut next_id = Some(0);
     while let Some(start_id) = next_id {
         let listed = client.keyspaces(start_id).await?.unwrap_or_default();
         next_id = listed.last().and_then(|last| last.id.checked_add(1));

@@ -46,7 +46,8 @@ impl<'c> Scanner<'c> {
         range: Range<Bytes>,
         reader: SnapshotReader,
     ) -> Self {
-        let (router, Range { start, end }) = (client.router_of(scope), range);
+        let router = client.router_of(scope);
+        let Range { start, end } = range;
         let start = Some(start);
         Self { router, scope, reader, start, end, limit: FIRST_PAGE_KEYS, blocked_size: (0, 0) }
     }

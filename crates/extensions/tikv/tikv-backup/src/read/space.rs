@@ -95,7 +95,8 @@ pub async fn read_snapshot(
     let end = if range.end.is_empty() { keyspace.end() } else { keyspace.key(range.end) };
     let reader = SnapshotReader { timestamp, is_backup: false };
     let mut scanner = Scanner::new(client, scope, keyspace.key(range.start)..end, reader);
-    let (prefix_bytes, mut found) = (keyspace.key(Bytes::new()).len(), Vec::new());
+    let prefix_bytes = keyspace.key(Bytes::new()).len();
+    let mut found = Vec::new();
     while found.len() < limit {
         scanner.limit = scanner.limit.min(limit - found.len());
         let Some(page) = scanner.next_page().await? else { break };

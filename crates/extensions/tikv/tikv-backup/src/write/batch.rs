@@ -28,7 +28,8 @@ impl Writer<'_> {
     pub(super) async fn put(self, space: DataSpace, pairs: &[Pair]) -> Result<u64> {
         let now_ms = self.clock.now_ms();
         let live: Vec<_> = pairs.iter().filter(|pair| !pair.has_expired(now_ms)).collect();
-        let (mut rest, mut backoff) = (&live[..], POLICY.backoff());
+        let mut rest = &live[..];
+        let mut backoff = POLICY.backoff();
         while let Some(first) = rest.first() {
             let written = if space == DataSpace::Txn {
                 self.commit(&first.key, rest).await
@@ -84,7 +85,8 @@ impl Writer<'_> {
 
     async fn put_raw(self, space: DataSpace, first: &Bytes, pairs: &[&Pair]) -> Result<usize> {
         let request = |context, region: &_| {
-            let (pairs, now_ms) = (inside(region, pairs), self.clock.now_ms());
+            let pairs = inside(region, pairs);
+            let now_ms = self.clock.now_ms();
             let pair = |it: &&Pair| KvPair {
                 key: it.key.clone(),
                 value: it.value.clone(),
@@ -155,14 +157,16 @@ impl Writer<'_> {
         let router = self.client.router(space);
         let (error, region) = if space == DataSpace::Txn {
             let request = |context, region: &Region| {
-                let (start_key, end_key) = (first(), region.clip(end));
+                let start_key = first();
+                let end_key = region.clip(end);
                 pb::DeleteRangeRequest { context, start_key, end_key, ..Default::default() }
             };
             let (response, region) = router.send(start, request).await?;
             (response.error, region)
         } else {
             let request = |context, region: &Region| {
-                let (start_key, end_key) = (start.clone(), region.clip(end));
+                let start_key = start.clone();
+                let end_key = region.clip(end);
                 pb::RawDeleteRangeRequest { context, start_key, end_key, cf: space.column_family() }
             };
             let (response, region) = router.send(start, request).await?;

@@ -62,12 +62,14 @@ async fn create(client: &ClusterClient, wanted: &KeyspaceMeta) -> Result<()> {
 /// The state changes that lead from `from` to `to`. States advance one at a time; PD refuses a step
 /// back that it does not allow.
 fn steps(from: KeyspaceState, to: KeyspaceState) -> Vec<i32> {
-    let (from, to) = (i32::from(from), i32::from(to));
+    let from = i32::from(from);
+    let to = i32::from(to);
     if to < from { vec![to] } else { (from + 1..=to).collect() }
 }
 
 fn placeholder(id: u32) -> KeyspaceMeta {
-    let (name, state) = (format!("unused-id-{id}"), KeyspaceState::Tombstone.into());
+    let name = format!("unused-id-{id}");
+    let state = KeyspaceState::Tombstone.into();
     KeyspaceMeta { id, name, state, ..KeyspaceMeta::default() }
 }
 

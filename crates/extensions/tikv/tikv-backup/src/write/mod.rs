@@ -60,7 +60,9 @@ pub(crate) async fn fill(
     // For each space, the key behind the ranges of all its batches.
     let mut uncovered: SortedMap<_, _> =
         DataSpace::ALL.map(|space| (space, Scope::from(space).range().start)).into();
-    let (mut batches, mut keyspaces, mut expired_keys) = (FuturesUnordered::new(), Vec::new(), 0);
+    let mut batches = FuturesUnordered::new();
+    let mut keyspaces = Vec::new();
+    let mut expired_keys = 0;
     while let Some((record, before)) = next().await? {
         let bytes = record.data_bytes();
         match record {

@@ -112,8 +112,10 @@ impl ServerFlags {
 
     fn fit_timeouts(&mut self, left: &mut SortedMap<String, String>) {
         let millis = |flag| self.get(flag).and_then(|it| it.parse::<u64>().ok());
-        let (tick, election) = (millis("--heartbeat-interval"), millis("--election-timeout"));
-        let (beat, timeout) = (tick.unwrap_or(HEARTBEAT_MS), election.unwrap_or(PD_ELECTION_MS));
+        let tick = millis("--heartbeat-interval");
+        let election = millis("--election-timeout");
+        let beat = tick.unwrap_or(HEARTBEAT_MS);
+        let timeout = election.unwrap_or(PD_ELECTION_MS);
         if beat > 0 && (beat.saturating_mul(5)..=50_000).contains(&timeout) {
             // The server's own default of 1 s would be too short.
             let implied = (beat > 2 * HEARTBEAT_MS).then(|| timeout.to_string());

@@ -28,7 +28,8 @@ const LABELS_BYTES: usize = 1 << 10;
 type Items<'v> = SortedMap<String, &'v Value<'v>>;
 
 pub(crate) fn translate_file(path: &Path) -> Result<String> {
-    let (mut bytes, name) = (Vec::new(), || path.display().to_string());
+    let mut bytes = Vec::new();
+    let name = || path.display().to_string();
     let file = File::open(path).with_context(name)?;
     file.take(TOML_BYTES_MAX + 1).read_to_end(&mut bytes).with_context(name)?;
     translate(&bytes).with_context(name)
@@ -45,8 +46,10 @@ fn translate(file: &[u8]) -> Result<String> {
     flatten("", &root, &mut items)?;
     let is_set = |key: &str| items.get(key).is_some_and(|value| value.as_str() != Some(""));
     let is_secure = is_set("security.ca-path") || is_set("security.cacert-path");
-    let (mut flags, mut commands) = (ServerFlags::default(), Vec::new());
-    let (mut sources, mut left) = (SortedMap::new(), SortedMap::<String, String>::new());
+    let mut flags = ServerFlags::default();
+    let mut commands = Vec::new();
+    let mut sources = SortedMap::new();
+    let mut left = SortedMap::<String, String>::new();
     for &(key, form, target) in EQUIVALENTS {
         let Some(value) = items.remove(key) else { continue };
         let value = match sources.get(target) {

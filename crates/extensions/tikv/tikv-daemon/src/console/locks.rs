@@ -108,7 +108,8 @@ impl ConsoleStore {
         let waits = self.tikv.lock_waits().into_iter().take(LISTED_LOCKS_MAX as usize);
         waits
             .map(|wait| {
-                let (waiter, holder) = (wait.txn.to_string(), wait.wait_for_txn.to_string());
+                let waiter = wait.txn.to_string();
+                let holder = wait.wait_for_txn.to_string();
                 json!({ "waiter": waiter, "holder": holder, "key": shown(&wait.key) })
             })
             .collect()

@@ -89,7 +89,8 @@ impl StoreAdmission {
     }
 
     async fn settle(&self, question: &StoreQuestion) -> anyhow::Result<StoreAnswer> {
-        let (handle, cluster_id) = (&self.handle, self.handle.membership().cluster_id);
+        let handle = &self.handle;
+        let cluster_id = self.handle.membership().cluster_id;
         loop {
             handle.read_barrier().await?;
             let table = match handle.reader().store_table()? {

@@ -36,7 +36,8 @@ pub(super) fn read<T>(
     path: &Path,
     parse: impl Fn(&str) -> Option<T>,
 ) -> anyhow::Result<Option<T>> {
-    let (copy_path, shown) = (path.with_extension("sum"), path.display());
+    let copy_path = path.with_extension("sum");
+    let shown = path.display();
     let copy = read_copy(vfs, &copy_path);
     let text = match (read_small(vfs, path), &copy) {
         (Err(error), None) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -101,7 +102,8 @@ mod tests {
     #[test]
     fn flipped_bit_is_refused_or_harmless_and_the_named_remedy_works() {
         let home = tempfile::tempdir().unwrap();
-        let (path, copy) = (home.path().join("claim"), home.path().join("claim.sum"));
+        let path = home.path().join("claim");
+        let copy = home.path().join("claim.sum");
         let number =
             || read(&RealVfs, &path, |text| text.strip_prefix("store ")?.trim().parse::<u8>().ok());
         assert_eq!(number().unwrap(), None);
@@ -125,7 +127,8 @@ mod tests {
     #[test]
     fn file_without_a_copy_gets_one_only_if_it_parses() {
         let home = tempfile::tempdir().unwrap();
-        let (path, copy) = (home.path().join("id"), home.path().join("id.sum"));
+        let path = home.path().join("id");
+        let copy = home.path().join("id.sum");
         for (text, is_valid) in [("x", false), ("7", true)] {
             fs::write(&path, text).unwrap();
             assert_eq!(read(&RealVfs, &path, |text| text.parse::<u8>().ok()).is_ok(), is_valid);

@@ -158,10 +158,8 @@ mod tests {
     #[test]
     fn directory_counts_as_a_store_only_with_files_and_a_claim() {
         let home = tempfile::tempdir().unwrap();
-        let (directory, claim) = (
-            StoreDirectory::of(&(Arc::new(RealVfs) as _), home.path()),
-            Claim { nonce: 7, store: 2 },
-        );
+        let directory = StoreDirectory::of(&(Arc::new(RealVfs) as _), home.path());
+        let claim = Claim { nonce: 7, store: 2 };
         directory.claim(claim).unwrap();
         assert_eq!(directory.contents().unwrap(), None);
         fs::create_dir(directory.path().join("wal")).unwrap();

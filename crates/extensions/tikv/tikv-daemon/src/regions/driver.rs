@@ -143,7 +143,8 @@ impl Driver {
             observer: Arc::clone(&agent) as _,
         };
         let identity = StoreIdentity { cluster: table.cluster_id, store: id };
-        let (dir, seed) = (self.directory.path(), self.random()?);
+        let dir = self.directory.path();
+        let seed = self.random()?;
         let store = RegionStore::open(dir, identity, &founding, config, env, seed)?;
         Ok(Opened { store, runner, agent })
     }
@@ -154,7 +155,8 @@ impl Driver {
         id: StoreId,
         founding: &[RegionDescriptor],
     ) -> PdConfig {
-        let (config, (member_id, peer_urls)) = (&self.config, self.cluster.own(id));
+        let config = &self.config;
+        let (member_id, peer_urls) = self.cluster.own(id);
         let store = StoreInfo {
             id,
             member_id,
@@ -202,9 +204,11 @@ impl Driver {
             regions: Arc::clone(&tikv),
         });
         self.cluster.opened();
-        let (mut led_at, mut looked_at) = (runtime.now(), runtime.now());
+        let mut led_at = runtime.now();
+        let mut looked_at = runtime.now();
         let mut retired = BTreeSet::new();
-        let (mut trough, mut held) = (quorate_etcd_server::TroughWait::new(BALANCE_WAIT), false);
+        let mut trough = quorate_etcd_server::TroughWait::new(BALANCE_WAIT);
+        let mut held = false;
         while self.wakeups.pause().await? {
             if let Some(newer) = self.cluster.newer_table(&table)? {
                 table = newer;

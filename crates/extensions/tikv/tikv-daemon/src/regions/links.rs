@@ -98,11 +98,13 @@ impl Links {
 
     /// Connects to the joined stores, once they run.
     fn meet_joined(&self, table: &StoreTable) {
-        let (mut directories, mut addresses) = (BTreeMap::new(), BTreeMap::new());
+        let mut directories = BTreeMap::new();
+        let mut addresses = BTreeMap::new();
         for store in
             table.joined.iter().filter(|it| table.store(it.id).is_some_and(|row| row.is_created))
         {
-            let (node, name) = (store_node(store.id), format!("store-{}", store.id));
+            let node = store_node(store.id);
+            let name = format!("store-{}", store.id);
             names::learn(&[Member { id: node.0, name, ..Member::default() }]);
             directories.insert(node, DirectoryId(store.directory));
             addresses.insert(node, dial_address(&store.peer_url).to_owned());

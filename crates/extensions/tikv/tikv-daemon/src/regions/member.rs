@@ -66,7 +66,8 @@ impl MemberStore<'_> {
     /// Waits until the member has caught up and the cluster allows stores. A directory that already
     /// has a store is checked at any level. Returns whether to continue.
     async fn await_level(&self) -> anyhow::Result<bool> {
-        let (mut serves_since, mut has_warned) = (None, false);
+        let mut serves_since = None;
+        let mut has_warned = false;
         while self.driver.wakeups.pause().await? {
             if !self.handle.serves() {
                 continue;
@@ -94,13 +95,15 @@ impl MemberStore<'_> {
 
     /// Runs the steps of [`MemberStart::next`]. Returns `None` if the process stops.
     async fn open(&self) -> anyhow::Result<Option<(Opened, StoreTable)>> {
-        let (driver, mut progress) = (self.driver, Progress::default());
+        let driver = self.driver;
+        let mut progress = Progress::default();
         loop {
             // The readers are dropped at once, because a reader pins its state's files.
             let level = self.handle.reader().feature_level()?;
             let table = self.handle.reader().store_table()?;
             let step = self.decide(table.as_ref(), level, &mut progress).await?;
-            let (table, is_last) = (table.unwrap_or_default(), matches!(step, StartStep::Open(_)));
+            let table = table.unwrap_or_default();
+            let is_last = matches!(step, StartStep::Open(_));
             let pause = self.take(step, &table, &mut progress).unwrap_or_else(|error| {
                 let obstacle = StoreObstacle::Unopened(format!("{error:#}"));
                 let may_pass = error.chain().any(<dyn std::error::Error>::is::<std::io::Error>);
@@ -147,7 +150,8 @@ impl MemberStore<'_> {
             return Ok(StartStep::Hold(obstacle.clone()));
         }
         let members: Vec<_> = self.handle.members().iter().map(|member| member.id).collect();
-        let (member, counted) = (self.handle.membership().me.0, progress.counted);
+        let member = self.handle.membership().me.0;
+        let counted = progress.counted;
         let known = table.cloned().unwrap_or_default();
         let start = MemberStart { table, level, member, members: &members, found, counted };
         let step = self.next_step(start, &known).await?;

@@ -28,7 +28,8 @@ pub(super) async fn ask(
     table: &StoreTable,
     store: u32,
 ) -> StoreNeed {
-    let (me, members) = (handle.membership().me.0, handle.members());
+    let me = handle.membership().me.0;
+    let members = handle.members();
     let others = members.iter().filter(|it| it.id != me && table.of_member(it.id).is_some());
     let urls = others.filter_map(|member| member.peer_ur_ls.first());
     let urls = urls.chain(table.joined.iter().map(|joined| &joined.peer_url));

@@ -53,7 +53,8 @@ impl DiskGauge for StoreDisk {
 
 /// Applies the flags for balancing to the agent of the store in `dir`.
 pub(super) fn configure(pd: &mut PdConfig, config: &ServerConfig, vfs: &Arc<dyn Vfs>, dir: &Path) {
-    let (settings, room) = (crate::settings(config), Arc::clone(&config.disk.regions));
+    let settings = crate::settings(config);
+    let room = Arc::clone(&config.disk.regions);
     pd.store.labels.clone_from(&settings.labels);
     let is_given = |name: &SettingName| settings.given_flags.contains(&name.flag());
     pd.given_flags = SettingName::ALL.into_iter().filter(is_given).collect();

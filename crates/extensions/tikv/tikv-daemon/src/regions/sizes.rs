@@ -11,7 +11,8 @@ use quorate_tikv_store::StoreConfig;
 
 /// A store's usual settings, with its files sized for the disk of `dir`.
 pub(super) fn fit_store(volumes: &dyn Volumes, config: &ServerConfig, dir: &Path) -> StoreConfig {
-    let (factor, mut store) = (shrink_factor(volumes, config, dir), StoreConfig::default());
+    let factor = shrink_factor(volumes, config, dir);
+    let mut store = StoreConfig::default();
     store.wal.segment_bytes /= factor;
     // A size that the key space has chosen is meant for its volume only.
     if shrink_factor(volumes, config, &config.data_dir) == 1 {

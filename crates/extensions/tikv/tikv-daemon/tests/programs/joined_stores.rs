@@ -104,7 +104,8 @@ fn joined_stores_get_regions_and_return_after_a_kill_at_another_address() {
     let _member = member.serve("--tikv");
     member.ctl("raw put kept value");
     let join = member.join_flag();
-    let (two, three) = (second.serve(&join), third.serve(&join));
+    let two = second.serve(&join);
+    let three = third.serve(&join);
     second.wait_replicas(3);
     assert_eq!(second.ctl("member list").lines().count(), 1);
     let refusal = second.try_ctl("put key value").unwrap_err();
@@ -128,7 +129,8 @@ fn joined_stores_get_regions_and_return_after_a_kill_at_another_address() {
 
 #[test]
 fn store_restarts_without_the_member_that_it_joined_through() {
-    let (members, store) = ([(); 3].map(|()| Machine::new()), Machine::new());
+    let members = [(); 3].map(|()| Machine::new());
+    let store = Machine::new();
     let mut programs = start_members(&members, &["", "--tikv", "--tikv"]);
     let join = members[0].join_flag();
     let program = store.serve(&join);
@@ -168,7 +170,8 @@ fn drained_store_ends_and_stays_out() {
 #[test]
 fn directories_of_other_kinds_and_clusters_are_refused() {
     let [member, other, store] = [(); 3].map(|()| Machine::new());
-    let (_member, other_program) = (member.serve("--tikv"), other.serve("--tikv"));
+    let _member = member.serve("--tikv");
+    let other_program = other.serve("--tikv");
     let join = member.join_flag();
     assert!(store.serve(&join).end(Signal::TERM).success());
     assert!(store.refusal(&other.join_flag()).contains("a store of another cluster"));
@@ -184,7 +187,8 @@ fn directories_of_other_kinds_and_clusters_are_refused() {
 
 #[test]
 fn stores_close_when_authentication_is_on_or_unknown() {
-    let (members, store) = ([(); 2].map(|()| Machine::new()), Machine::new());
+    let members = [(); 2].map(|()| Machine::new());
+    let store = Machine::new();
     let mut programs = start_members(&members, &["--tikv --tikv-replicas=1", ""]);
     let _store = store.serve(&members[1].join_flag());
     let answers = |status: &str| store.get("/pd/api/v1/stores").starts_with(status);
@@ -218,7 +222,8 @@ fn removal_that_costs_a_region_its_majority_is_refused() {
         let line = listed.lines().find(|line| line.contains(&machine.peer_url())).unwrap();
         format!("member remove {}", line.split(',').next().unwrap())
     };
-    let (second, third) = (removal(&machines[1]), removal(&machines[2]));
+    let second = removal(&machines[1]);
+    let third = removal(&machines[2]);
     first.ctl(&third);
     wait_until("the refusal", || {
         let refusal = first.try_ctl(&second).unwrap_err();
@@ -231,8 +236,8 @@ fn removal_that_costs_a_region_its_majority_is_refused() {
 fn stores_run_from_configuration_files_and_join_only_with_a_peer_certificate() {
     let site = Site::new();
     let start = |name: &str, port: u16, more: &str| {
-        let (client, peer) =
-            (format!("https://127.0.0.1:{port}"), format!("https://127.0.0.1:{}", port + 1));
+        let client = format!("https://127.0.0.1:{port}");
+        let peer = format!("https://127.0.0.1:{}", port + 1);
         let tls = "{cert-file: @/member, key-file: @/member, trusted-ca-file: @/ca, client-cert-auth: true}";
         let file = format!(
             "name: {name}\ndata-dir: @/{name}\nbcrypt-cost: 4\nlisten-client-urls: {client}\n\
@@ -247,7 +252,8 @@ fn stores_run_from_configuration_files_and_join_only_with_a_peer_certificate() {
         lines_until(&mut program.stderr, SERVING);
         program
     };
-    let (member_port, store_port) = (free_ports(), free_ports());
+    let member_port = free_ports();
+    let store_port = free_ports();
     let _member = start("first", member_port, "tikv: true\ntikv-gc-life-time: 1m");
     let seed = format!("https://127.0.0.1:{}", member_port + 1);
     let _store = start("second", store_port, &format!("tikv-join: {seed}"));

@@ -173,7 +173,8 @@ fn acknowledged_writes_survive_splits_merges_moves_and_a_kill() {
     let mut programs = members.start_all();
     wait_until("four stores", || members.list("store").len() == 4);
     let urls: Vec<_> = members.endpoints().iter().map(|at| format!("http://{at}")).collect();
-    let (load, endpoints) = (&Load::default(), &urls);
+    let load = &Load::default();
+    let endpoints = &urls;
     let written: Vec<String> = thread::scope(|scope| {
         let ends = Ends(load);
         let writers = [0, 1].map(|writer| {
@@ -268,7 +269,8 @@ fn only_store_is_not_replaced_by_an_empty_one() {
 fn restored_cluster_has_the_newest_level_unless_a_lower_one_is_given() {
     let members = Members::new(1);
     let program = members.start(0, "");
-    let (home, peer) = (text(members.home.path()), members.ports[0] + 1);
+    let home = text(members.home.path());
+    let peer = members.ports[0] + 1;
     members.ctl(&format!("snapshot save {home}/backup"));
     assert!(members.try_ctl("store list").unwrap_err().contains("start it with --tikv"));
     assert!(program.end(Signal::TERM).success() && !members.store_dir(0).exists());

@@ -55,7 +55,8 @@ where
     Q: prost::Message + 'static,
     A: prost::Message + Default + 'static,
 {
-    let (mut client, path) = (Grpc::new(channel.clone()), PathAndQuery::from_static(path));
+    let mut client = Grpc::new(channel.clone());
+    let path = PathAndQuery::from_static(path);
     client.ready().await.unwrap();
     Ok(client.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
 }
@@ -86,8 +87,8 @@ async fn authentication_closes_calls_routes_and_open_streams() {
         pdpb::TsoRequest { header: header(&channel).await, count: 1, ..Default::default() };
     let (requests, queued) = tokio::sync::mpsc::unbounded_channel();
     requests.send(request.clone()).unwrap();
-    let (mut client, path) =
-        (Grpc::new(channel.clone()), PathAndQuery::from_static("/pdpb.PD/Tso"));
+    let mut client = Grpc::new(channel.clone());
+    let path = PathAndQuery::from_static("/pdpb.PD/Tso");
     client.ready().await.unwrap();
     let stream = Request::new(UnboundedReceiverStream::new(queued));
     let stream = client.streaming(stream, path, ProstCodec::default()).await.unwrap();
@@ -155,8 +156,11 @@ async fn opened_api_brings_two_calls_of_etcd_and_no_other() {
 
 #[test]
 fn required_certificate_opens_the_api_and_a_plain_port_does_not() {
-    let (site, secure, plain) = (Site::new(), free_ports(), free_ports());
-    let (secure, plain) = (format!("https://127.0.0.1:{secure}"), format!("127.0.0.1:{plain}"));
+    let site = Site::new();
+    let secure = free_ports();
+    let plain = free_ports();
+    let secure = format!("https://127.0.0.1:{secure}");
+    let plain = format!("127.0.0.1:{plain}");
     let caller = site.issue("no-user", &[], &[]);
     let flags = format!("--tikv --bcrypt-cost=4 --advertise-client-urls={secure}");
     let _member = site.alone(&format!("{secure},http://{plain}"), &flags);

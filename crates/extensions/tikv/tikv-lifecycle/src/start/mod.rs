@@ -193,7 +193,8 @@ impl MemberStart<'_> {
         found: FoundStore,
         mut need: impl FnMut(u32) -> StoreNeed,
     ) -> StartStep {
-        let (store, own) = (found.claim.store, self.own_created(table));
+        let store = found.claim.store;
+        let own = self.own_created(table);
         let is_alone = !table.stores.iter().any(|row| row.is_created);
         let verdict = need(store);
         let can_run = self.level >= FEATURE_LEVEL_RECOVERY && !found.is_old_copy(table);

@@ -46,7 +46,8 @@ fn adopt(store: u32, member: u64, from: u64) -> StartStep {
 
 #[test]
 fn store_runs_only_after_its_creation_and_its_start_are_recorded() {
-    let (mut table, own) = (table(), found(1, 2));
+    let mut table = table();
+    let own = found(1, 2);
     let empty = start(&table, 50, None);
     assert_eq!(step(MemberStart { table: None, ..empty }, &unknown()), Found);
     assert_eq!(step(empty, &unknown()), Propose(StoreChange::Register(50)));

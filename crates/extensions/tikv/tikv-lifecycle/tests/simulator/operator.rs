@@ -88,7 +88,8 @@ impl World {
                 if let Some(now) = refounded.get(&region) {
                     let empty = self.regions[region].replica();
                     let id = ReplicaId::from(*now.members.voters.first().unwrap());
-                    let (members, any) = (now.members.clone(), survivor(id.store(), now, &empty));
+                    let members = now.members.clone();
+                    let any = survivor(id.store(), now, &empty);
                     found = vec![SurvivingReplica { id, members, descriptor: now.clone(), ..any }];
                 }
                 replicas.append(&mut found);

@@ -145,7 +145,8 @@ impl World {
         if !self.replicate(region)? {
             return Ok(());
         }
-        let (before, mut group) = (self.good_keys(region), self.group(region));
+        let before = self.good_keys(region);
+        let mut group = self.group(region);
         let Region { voters, index, .. } = self.regions[region].clone();
         let replica = |store: &u32| self.open_replica(*store, region);
         // A leader verifies a copy through the log, so one that lags on a full disk is not whole.

@@ -97,7 +97,9 @@ impl World {
         let Ok(table) = StoreTable::changed(None, &founding, |_| Ok::<_, Infallible>(false));
         let table = table.unwrap();
         let regions = vec![Region::founded(&table.founders); REGIONS];
-        let (machines, seen, random) = (Vec::new(), BTreeSet::new(), SplitMix64::new(seed));
+        let machines = Vec::new();
+        let seen = BTreeSet::new();
+        let random = SplitMix64::new(seed);
         let mut world = Self { bug, table, machines, regions, seen, random, last_member: 0 };
         (0..2 + seed % 4).for_each(|_| world.add_machine(None));
         world.settle()?;
@@ -106,7 +108,8 @@ impl World {
 
     pub(crate) fn add_machine(&mut self, directory: Option<Directory>) {
         self.last_member += 1;
-        let (member, clock) = (self.last_member, 100 * DAY);
+        let member = self.last_member;
+        let clock = 100 * DAY;
         self.machines.push(Machine { member, is_up: true, directory, clock, ..Machine::default() });
     }
 
@@ -121,16 +124,18 @@ impl World {
     }
 
     pub(crate) fn step(&mut self) -> Result<(), Violation> {
-        let (at, region, key) =
-            (self.below(self.machines.len()), self.below(REGIONS), self.below(KEYS));
-        let (kind, other) = (self.below(100), self.below(60));
+        let at = self.below(self.machines.len());
+        let region = self.below(REGIONS);
+        let key = self.below(KEYS);
+        let kind = self.below(100);
+        let other = self.below(60);
         let machine = &mut self.machines[at];
         match kind {
             0..25 => return (0..=other % 8).try_for_each(|_| self.advance(at)),
             25..42 => return self.write(region, key),
             42..57 => return self.repair(region),
             57..75 => machine.is_up = true,
-            75..78 => machine.is_full = other % 3 == 0,
+            75..78 => machine.is_full = other.is_multiple_of(3),
             78..80 => machine.clock = machine.clock + other as u64 * DAY / 10 - 3 * DAY,
             80..85 => {
                 let replica =
@@ -140,7 +145,7 @@ impl World {
                 }
             }
             85..88 => return self.replace_itself(at),
-            88 => self.replace_by_hand(at, other % 2 == 0),
+            88 => self.replace_by_hand(at, other.is_multiple_of(2)),
             _ => {
                 machine.stop();
                 Self::mishandle_directory(machine, other);
@@ -190,7 +195,8 @@ impl World {
             found.is_forced |= self.bug == Some(Bug::OldCopyRuns);
         }
         let members: Vec<_> = self.machines.iter().map(|it| it.member).collect();
-        let (table, level) = (self.table.clone(), FEATURE_LEVEL_RECOVERY);
+        let table = self.table.clone();
+        let level = FEATURE_LEVEL_RECOVERY;
         let start =
             MemberStart { table: Some(&table), level, member, members: &members, found, counted };
         let counts_stores = self.bug == Some(Bug::LossByCountOfStores) && table.stores.len() > 2;

@@ -69,7 +69,8 @@ impl Core {
         let profile = |(store, condition)| {
             let record = state.catalog.stores.get(&store);
             let location = record.map(|it| StoreLocation::of(&it.info.labels)).unwrap_or_default();
-            let (stage, disk) = (state.catalog.stage(store), self.disk_of(state, store));
+            let stage = state.catalog.stage(store);
+            let disk = self.disk_of(state, store);
             let is_evicted = state.is_evicted(store);
             (store, StoreProfile { condition, stage, disk, location, is_evicted })
         };

@@ -131,7 +131,8 @@ impl Core {
                 self.hurry(&mut state, region);
                 return Err(PdError::Unavailable(format!("region {region} has no leader")));
             };
-            let (ticket, deadline) = (state.ticket(), self.now() + patience);
+            let ticket = state.ticket();
+            let deadline = self.now() + patience;
             state.calls.insert(ticket, PendingCall { region, to, deadline, sender });
             (to, ticket)
         };

@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn unknown_fields_are_counted_by_request_and_logged_up_to_a_limit() {
-        let (unknown, mut encoded) = (UnknownFields::default(), Vec::new());
+        let unknown = UnknownFields::default();
+        let mut encoded = Vec::new();
         (100..1000).for_each(|number| prost::encoding::bool::encode(number, &true, &mut encoded));
         for request in [&encoded[..], b"\x10\x01", &encoded] {
             unknown.check(MessageFields::of("/pdpb.PD/Tso").unwrap(), request).unwrap();

@@ -125,7 +125,8 @@ impl Core {
         }
         let start_s = self.steady.read().latest_ms(self.wall_clocks()) / 1_000;
         let expires_s = if ttl_s == 0 { 0 } else { start_s.saturating_add(ttl_s) };
-        let (point, now_s) = (ServiceSafePoint { point, expires_s }, self.proven_seconds());
+        let point = ServiceSafePoint { point, expires_s };
+        let now_s = self.proven_seconds();
         let command = PlacementCommand::SetServiceSafePoint { service, point, now_s };
         safe_points(self.write(command).await?)
     }
@@ -150,7 +151,8 @@ impl Core {
         let leader = state.leader_of(PLACEMENT_REGION).filter(|it| *it != self.config.store.id);
         let Resolved { point, coverage, next_key } = &mut state.resolved;
         let Some(leader) = leader.filter(|_| *point > state.catalog.gc.collectable) else { return };
-        let (mut ranges, mut bytes) = (Vec::new(), 0);
+        let mut ranges = Vec::new();
+        let mut bytes = 0;
         for (start, end) in coverage.ranges_from(std::mem::take(next_key)) {
             if bytes >= RESOLVED_BYTES_MAX {
                 *next_key = start.clone();
@@ -167,7 +169,8 @@ impl Core {
     pub(super) fn pace_safe_point(&self, state: &mut State) {
         let life_time = self.gc_life_time(state).filter(|_| state.catalog.revision > 0);
         let Some(life_time) = life_time else { return };
-        let (now, announced_ms) = (self.clocks(), state.catalog.gc.announced >> LOGICAL_BITS);
+        let now = self.clocks();
+        let announced_ms = state.catalog.gc.announced >> LOGICAL_BITS;
         if !state.pace.has_begun() && announced_ms > 0 {
             state.pace.note(announced_ms, life_time, now.elapsed);
         }
@@ -190,7 +193,9 @@ impl Core {
     /// The next step of the safe point, if one is due. A point is announced only when the one
     /// before is collectable, so that a slow region can't be outrun for ever.
     pub(super) fn gc_duty(&self, state: &mut State) -> Option<PlacementCommand> {
-        let (gc, resolved, now) = (&state.catalog.gc, &state.resolved, self.clocks());
+        let gc = &state.catalog.gc;
+        let resolved = &state.resolved;
+        let now = self.clocks();
         if resolved.point.min(gc.announced) > gc.collectable && resolved.coverage.is_complete() {
             return Some(PlacementCommand::AllowCollection(resolved.point));
         }
@@ -200,7 +205,8 @@ impl Core {
         {
             return None;
         }
-        let (life_time, now_s) = (self.gc_life_time(state)?, self.proven_seconds());
+        let life_time = self.gc_life_time(state)?;
+        let now_s = self.proven_seconds();
         let interval = STEP_INTERVAL_MAX.min(life_time / STEPS_PER_LIFE_TIME);
         state.duties.next_announcement = now.elapsed + interval;
         let point = state.timestamps.oracle.as_mut()?.safe_point(life_time, now);

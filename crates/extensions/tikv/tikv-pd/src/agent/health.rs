@@ -133,7 +133,8 @@ impl Examples {
 
     /// Such as `2, 3 and 7 more`; `None` if there are none.
     fn text(&self) -> Option<String> {
-        let (named, more) = (self.1.join(", "), self.0 - self.1.len());
+        let named = self.1.join(", ");
+        let more = self.0 - self.1.len();
         (self.0 > 0).then(|| if more > 0 { format!("{named} and {more} more") } else { named })
     }
 }
@@ -182,7 +183,8 @@ fn too_few_stores_for(regions: &str, stores: usize) -> HealthFinding {
 impl PdAgent {
     /// Adds the findings about regions, stores, placement and clocks. It needs no quorum.
     pub fn examine(&self, report: &mut HealthReport) {
-        let (core, now) = (&self.core, self.core.now());
+        let core = &self.core;
+        let now = self.core.now();
         let state = core.state.lock();
         let mut stores = core.known_profiles(&state);
         stores.retain(|_, it| it.stage != StoreStage::Retired);
@@ -340,7 +342,8 @@ impl Core {
         state: &State,
         stores: &SortedMap<StoreId, StoreProfile>,
     ) -> Option<HealthFinding> {
-        let (count, wanted) = (stores.len(), self.replicas_in(state));
+        let count = stores.len();
+        let wanted = self.replicas_in(state);
         let has_had_others = state.catalog.stores.keys().any(|it| *it != self.config.store.id);
         (count < wanted && (count > 1 || has_had_others)).then(|| {
             let what = format!(
@@ -374,7 +377,8 @@ impl Core {
         state: &State,
         stores: &SortedMap<StoreId, StoreProfile>,
     ) -> Vec<HealthFinding> {
-        let (mut damaged, mut severity) = (Examples::default(), Warning);
+        let mut damaged = Examples::default();
+        let mut severity = Warning;
         for (store, region) in state.table.damaged().filter(|(it, _)| stores.contains_key(it)) {
             let entry = state.table.get(region);
             let Some(entry) = entry.filter(|it| it.descriptor.replica_on(store).is_some()) else {
@@ -428,7 +432,8 @@ impl Core {
     }
 
     fn held_garbage(&self, state: &State) -> Vec<HealthFinding> {
-        let (gc, now) = (&state.catalog.gc, self.now());
+        let gc = &state.catalog.gc;
+        let now = self.now();
         let mut findings = Vec::new();
         let waited = now.saturating_sub(state.watch.collected.1);
         if waited >= STALL_GRACE {
@@ -449,7 +454,8 @@ impl Core {
             return findings;
         };
         // The collector's own claim is its life time.
-        let (due_ms, now_s) = (state.pace.limit_ms(now), self.proven_seconds());
+        let due_ms = state.pace.limit_ms(now);
+        let now_s = self.proven_seconds();
         let claims =
             gc.services.iter().filter(|(name, it)| *name != GC_WORKER && it.expires_s > now_s);
         let held = claims.filter_map(|(name, claim)| {
@@ -465,7 +471,9 @@ impl Core {
     }
 
     fn clock_skews(&self, state: &State) -> Vec<HealthFinding> {
-        let (me, now, steady) = (self.config.store.id, self.wall_clocks(), self.steady.read());
+        let me = self.config.store.id;
+        let now = self.wall_clocks();
+        let steady = self.steady.read();
         let own = steady.own_skew_ms(now).map(|skew_ms| (me, skew_ms));
         let skews = own.into_iter().chain(steady.other_skews_ms()).map(|(store, skew_ms)| {
             let by = seconds(Duration::from_millis(skew_ms.unsigned_abs().saturating_add(500)));

@@ -53,7 +53,8 @@ impl Core {
         self.drain_status(id).await?;
         self.refresh().await?;
         let state = self.state.lock();
-        let (table, stores) = (&state.table, self.known_profiles(&state));
+        let table = &state.table;
+        let stores = self.known_profiles(&state);
         let leads = |it: &&RegionEntry| state.leader_of(it.descriptor.id) == Some(id);
         let led: Vec<_> = table.on_store_after(id, RegionId(0)).filter(leads).collect();
         let has_heir = |entry: &RegionEntry| {

@@ -134,7 +134,8 @@ impl Meter {
         if length < LOAD_WINDOW {
             return None;
         }
-        let (mut ranges, mut rest) = (SortedMap::<Range, Tally>::new(), LoadRates::default());
+        let mut ranges = SortedMap::<Range, Tally>::new();
+        let mut rest = LoadRates::default();
         for shard in &self.shards {
             let mut shard = shard.0.lock();
             rest += std::mem::take(&mut shard.overflow);
@@ -155,7 +156,8 @@ impl Meter {
         };
         let mut ranges: Vec<_> = ranges.into_iter().collect();
         ranges.shared_sort_by_key(|(_, tally)| Reverse(tally.counts.load()));
-        let (mut earlier, mut regions) = (std::mem::take(&mut window.samples), Vec::new());
+        let mut earlier = std::mem::take(&mut window.samples);
+        let mut regions = Vec::new();
         window.totals += rest;
         let sampled = ranges.iter().take(SAMPLED_REGIONS_MAX);
         let contended = sampled.filter(|(_, tally)| tally.is_contended(length));
@@ -170,7 +172,8 @@ impl Meter {
                 window.samples.insert(range, samples);
             }
             if rank < REPORTED_REGIONS_MAX {
-                let ((region, version), rates) = (range, rates(counts));
+                let (region, version) = range;
+                let rates = rates(counts);
                 regions.push(RegionLoadReport { region, version, rates, median });
             } else {
                 rest += counts;

@@ -96,10 +96,13 @@ impl PdAgent {
     /// An agent that does nothing until it is [`attach`](Self::attach)ed.
     pub fn new(config: PdConfig, clock: Arc<dyn PdClock>) -> Arc<Self> {
         let state = State::new(&config, clock.elapsed());
-        let (store, listeners) = (OnceLock::new(), Mutex::default());
-        let (meter, origins) = (Meter::default(), Origins::default());
+        let store = OnceLock::new();
+        let listeners = Mutex::default();
+        let meter = Meter::default();
+        let origins = Origins::default();
         let now = ClockReading { elapsed: clock.elapsed(), unix_ms: clock.unix_millis() };
-        let (steady, state) = (RwLock::new(SteadyClock::new(now)), Mutex::new(state));
+        let steady = RwLock::new(SteadyClock::new(now));
+        let state = Mutex::new(state);
         let core = Core {
             config,
             clock,
@@ -391,7 +394,8 @@ impl Core {
     }
 
     fn observe(self: &Arc<Self>, events: Vec<StoreEvent>) {
-        let (mut for_listeners, mut messages) = (Vec::new(), Vec::new());
+        let mut for_listeners = Vec::new();
+        let mut messages = Vec::new();
         let now = self.now();
         let mut state = self.state.lock();
         for event in events {

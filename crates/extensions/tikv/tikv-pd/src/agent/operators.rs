@@ -128,7 +128,8 @@ impl Core {
         let reservation = self.reserve(NAME, &place)?;
         let leader = chosen.iter().find(|store| stores.get(store).is_some_and(|it| !it.is_evicted));
         let lead = leader.map(|store| Operator::Lead(region, *store));
-        let (core, operators) = (Arc::clone(self), [place].into_iter().chain(lead).collect());
+        let core = Arc::clone(self);
+        let operators = [place].into_iter().chain(lead).collect();
         task::spawn(async move {
             // This store's copy of the rules may be behind.
             let rules = core.rules(None).await;

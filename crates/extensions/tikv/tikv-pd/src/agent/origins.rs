@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn origins_are_bounded_and_forgotten_when_nobody_asks() {
-        let (origins, client) = (Origins::default(), IpAddr::from([10, 0, 0, 1]));
+        let origins = Origins::default();
+        let client = IpAddr::from([10, 0, 0, 1]);
         let read = LoadRates { reads: 1, ..LoadRates::default() };
         origins.ask(Duration::ZERO);
         for region in (0..COUNTED_ORIGINS_MAX as u64 + 2).chain([0]) {

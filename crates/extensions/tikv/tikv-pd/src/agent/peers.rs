@@ -55,7 +55,8 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) fn new(me: StoreId, now: Duration) -> Self {
-        let (others, removed) = (SortedMap::new(), BTreeSet::new());
+        let others = SortedMap::new();
+        let removed = BTreeSet::new();
         Self {
             others,
             me,
@@ -185,7 +186,8 @@ impl Core {
     }
 
     pub(super) fn store_views(&self, state: &State) -> Vec<StoreView> {
-        let (peers, now) = (&state.peers, self.now());
+        let peers = &state.peers;
+        let now = self.now();
         // The catalog overrides a store's last report from before it went down.
         let heard = |is_up| {
             let peers = peers.others.values().filter(move |peer| peer.condition.is_up == is_up);
@@ -265,7 +267,8 @@ impl Core {
     }
 
     fn send_heartbeat(&self, state: &State, to: StoreId) {
-        let (info, catalog_revision) = (self.config.store.clone(), state.catalog.revision);
+        let info = self.config.store.clone();
+        let catalog_revision = state.catalog.revision;
         let (engine_bytes, free_bytes) = self.space_of(state, state.peers.me);
         self.send(to, Message::Heartbeat { info, catalog_revision, engine_bytes, free_bytes });
     }

@@ -98,7 +98,8 @@ impl Core {
             self.read_plans(term).await?;
         }
         if let Some(store) = retired {
-            let (stage, replicas) = (StoreStage::Retired, self.replicas());
+            let stage = StoreStage::Retired;
+            let replicas = self.replicas();
             let command = PlacementCommand::SetStoreStage { store, stage, replicas };
             if let PlacementReply::Catalog(_) = self.write_here(&command, Some(term)).await? {
                 tracing::info!(%store, "a store is drained and retired");
@@ -120,7 +121,8 @@ impl Core {
         let stored = quorate_tikv_placement::query(&PlacementQuery::Plans, &*view.view);
         let (open, ended): (Vec<_>, Vec<_>) =
             plans_of(stored.map_err(unreadable)?)?.into_iter().partition(|it| it.state.is_open());
-        let (now, State { plans, scheduler, .. }) = (self.now(), &mut *self.state.lock());
+        let now = self.now();
+        let State { plans, scheduler, .. } = &mut *self.state.lock();
         if read_at.is_none_or(|(read_in, _)| read_in != term) {
             plans.watches.clear();
         }
@@ -131,8 +133,8 @@ impl Core {
         }
         let mut earlier = std::mem::take(&mut plans.watches);
         for plan in &open {
-            let (position, step) =
-                (plan.position(), StepWatch { since: now, ..StepWatch::default() });
+            let position = plan.position();
+            let step = StepWatch { since: now, ..StepWatch::default() };
             let watch = match earlier.remove(&plan.id) {
                 Some(watch) if watch.position == position => watch,
                 // An order in flight has to end before the next position's first one goes out.
@@ -148,11 +150,14 @@ impl Core {
     }
 
     fn decide(&self, state: &mut State) -> Decisions {
-        let (now, now_s, mut decisions) = (self.now(), self.unix_seconds(), Decisions::default());
+        let now = self.now();
+        let now_s = self.unix_seconds();
+        let mut decisions = Decisions::default();
         let Some(stores) = self.profiles(state) else { return decisions };
         self.configure_scheduler(state);
         let State { table, load, plans, scheduler, catalog, .. } = state;
-        let (rules, settings) = (catalog.rules.as_slice(), catalog.scheduler);
+        let rules = catalog.rules.as_slice();
+        let settings = catalog.scheduler;
         let cluster =
             ClusterFacts { table, load, stores: &stores, plans: &plans.open, rules, settings, now };
         let mut arranged = SortedSet::new();
@@ -236,7 +241,8 @@ impl Core {
         self: &Arc<Self>,
         change: PlanChange,
     ) -> Result<RegionPlan, PdError> {
-        let (changes, now_s) = (vec![change], self.unix_seconds());
+        let changes = vec![change];
+        let now_s = self.unix_seconds();
         let reply = self.write(PlacementCommand::ChangePlans { changes, now_s }).await?;
         plans_of(reply)?.pop().ok_or_else(unexpected_reply)
     }
@@ -280,7 +286,8 @@ impl Core {
             }
             Operator::Split(_) | Operator::Lead(..) => return Err("it needs no plan".into()),
         };
-        let (region, voters) = (entry.descriptor.id, entry.descriptor.voter_stores());
+        let region = entry.descriptor.id;
+        let voters = entry.descriptor.voter_stores();
         let is_merge = matches!(operator, Operator::Merge { .. });
         for store in &goal {
             let is_new = !voters.contains(store);
@@ -310,7 +317,8 @@ impl Core {
         }
         let first = operator.step(&state.table);
         self.with_copies(state, |it| it.check_order(&first)).map_err(|why| why.to_string())?;
-        let (reason, steps) = ("a client has asked for it".to_owned(), vec![operator.clone()]);
+        let reason = "a client has asked for it".to_owned();
+        let steps = vec![operator.clone()];
         let draft = PlanDraft::new(&state.table, entry, PlanCause::Request, reason, steps);
         let effect =
             if is_merge { "one region".into() } else { format!("{} replicas", goal.len()) };
@@ -323,11 +331,14 @@ fn plans_of(reply: PlacementReply) -> Result<Vec<RegionPlan>, PdError> {
 }
 
 fn log_end(plan: &RegionPlan) {
-    let (id, kind, PlanDraft { region, reason, .. }) = (plan.id, plan.draft.kind(), &plan.draft);
+    let id = plan.id;
+    let kind = plan.draft.kind();
+    let PlanDraft { region, reason, .. } = &plan.draft;
     if plan.state == PlanState::Done {
         tracing::info!(plan = id, %region, kind, reason, "a plan is done");
     } else {
-        let (state, note) = (plan.state.name(), &plan.note);
+        let state = plan.state.name();
+        let note = &plan.note;
         tracing::warn!(plan = id, %region, kind, reason, state, note, "a plan was not completed");
     }
 }

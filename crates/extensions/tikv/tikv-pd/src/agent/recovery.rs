@@ -301,7 +301,8 @@ impl Core {
     }
 
     fn outlook(&self) -> Result<StoreOutlook, PdError> {
-        let (state, now) = (self.state.lock(), self.now());
+        let state = self.state.lock();
+        let now = self.now();
         let unread = || PdError::Unavailable("the store table has not been read yet".into());
         let mut stores = state.peers.conditions(now).ok_or_else(unread)?;
         stores.retain(|store, _| state.catalog.stage(*store) != StoreStage::Retired);
@@ -407,7 +408,8 @@ mod tests {
 
     #[test]
     fn empty_range_is_cut_at_the_founding_boundaries() {
-        let (store, base) = (StoreId(1), EntryId { term: Term(1), index: Index(1) });
+        let store = StoreId(1);
+        let base = EntryId { term: Term(1), index: Index(1) };
         let regions = RegionDescriptor::founding(&[store].into(), &["g".into()]);
         let steps =
             regions.into_iter().map(|region| (store, RecoveryStep::Create { region, base }));

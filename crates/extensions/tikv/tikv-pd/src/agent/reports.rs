@@ -47,7 +47,8 @@ impl Feed {
     }
 
     fn next_piece(&mut self, local: &SortedMap<RegionId, RegionStatus>) -> Vec<RegionReport> {
-        let (mut reports, mut bytes) = (Vec::new(), 0);
+        let mut reports = Vec::new();
+        let mut bytes = 0;
         while reports.len() < REPORTS_PER_PIECE_MAX
             && bytes < PIECE_KEY_BYTES_MAX
             && let Some(region) = self.changed.pop_first().or_else(|| self.next_unsent(local))
@@ -130,7 +131,8 @@ impl Core {
             if !reports.is_empty() {
                 last_ticket.sequence += 1;
                 let regions = reports.iter().map(|report| report.descriptor.id).collect();
-                let (ticket, resend_at) = (*last_ticket, now + RESEND_DELAY);
+                let ticket = *last_ticket;
+                let resend_at = now + RESEND_DELAY;
                 feed.in_flight = Some(Piece { ticket, regions, resend_at });
                 self.send(*store, Message::Reports(ticket, reports));
             }

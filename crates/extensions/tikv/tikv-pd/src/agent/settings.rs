@@ -21,7 +21,8 @@ const SEED_WAIT: Duration = Duration::from_secs(3);
 impl PdAgent {
     /// The cluster's settings beside this store's flags; none until they are seeded.
     pub fn cluster_settings(&self) -> Vec<ClusterSetting> {
-        let (config, settings) = (&self.core.config, self.core.state.lock().settings.clone());
+        let config = &self.core.config;
+        let settings = self.core.state.lock().settings.clone();
         let setting = |(name, value): (SettingName, u64)| ClusterSetting {
             name: name.flag().to_owned(),
             value: name.text(value),
@@ -106,7 +107,8 @@ impl Core {
         if state.settings.revision > 0 || !self.has_status_level() {
             return None;
         }
-        let (mut best, mut are_all_heard) = (self.seeds(), true);
+        let mut best = self.seeds();
+        let mut are_all_heard = true;
         for peer in state.peers.others.values() {
             if peer.condition.is_up && peer.seeds.is_none() {
                 return None;

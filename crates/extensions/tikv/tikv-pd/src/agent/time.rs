@@ -10,7 +10,8 @@ impl PdAgent {
     /// For a write that both checks a TTL and sets one: the Unix time of a read, and the seconds by
     /// which a new TTL starts later than that.
     pub fn ttl_swap_time(&self) -> (u64, u64) {
-        let (now, steady) = (self.core.wall_clocks(), self.core.steady.read());
+        let now = self.core.wall_clocks();
+        let steady = self.core.steady.read();
         let read_ms = steady.earliest_ms(now);
         (read_ms, steady.latest_ms(now).saturating_sub(read_ms).div_ceil(1_000))
     }

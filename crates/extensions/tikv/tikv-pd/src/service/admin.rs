@@ -58,7 +58,8 @@ pub(super) fn safe_points(core: &Core, gc: &SafePoints) -> Value {
 
 /// Ends the claim that [`safe_points`] lists under `name`.
 pub(super) async fn release(core: &Arc<Core>, name: &[u8]) -> Result<Value, PdError> {
-    let (gc, name) = (core.safe_points().await?, String::from_utf8_lossy(name));
+    let gc = core.safe_points().await?;
+    let name = String::from_utf8_lossy(name);
     let service = gc.services.into_keys().find(|it| String::from_utf8_lossy(it) == name);
     let unknown = || PdError::Invalid(format!("no service {name:?} holds a safe point"));
     Ok(safe_points(core, &core.hold_safe_point(service.ok_or_else(unknown)?, 0, 0).await?))

@@ -71,7 +71,8 @@ pub(super) fn balance(stores: &[StoreView], loads: &SortedMap<StoreId, LoadRates
     };
     let load = |store: &StoreView| loads.get(&store.info.id).map_or(0, LoadRates::load);
     let loads: Vec<u64> = stores.iter().filter(serves).map(load).collect();
-    let (count, total) = (loads.len() as u64, loads.iter().copied().fold(0, u64::saturating_add));
+    let count = loads.len() as u64;
+    let total = loads.iter().copied().fold(0, u64::saturating_add);
     let highest = loads.into_iter().max().unwrap_or(0);
     let percent = highest.saturating_mul(100 * count).checked_div(total).unwrap_or(100);
     let imbalance = f64::from(u32::try_from(percent).unwrap_or(u32::MAX)) / 100.0;
@@ -79,7 +80,8 @@ pub(super) fn balance(stores: &[StoreView], loads: &SortedMap<StoreId, LoadRates
 }
 
 pub(super) fn load(core: &Core, limit: usize) -> Value {
-    let (stores, loads) = (core.stores(), core.store_loads());
+    let stores = core.stores();
+    let loads = core.store_loads();
     let (mean_load, imbalance) = balance(&stores, &loads);
     let stores = stores.iter().filter(|store| !store.is_removed).map(|store| {
         let labels: SortedMap<_, _> = store.info.labels.iter().cloned().collect();
@@ -100,7 +102,8 @@ pub(super) fn load(core: &Core, limit: usize) -> Value {
     });
     let regions = core.active_regions(if limit == 0 { usize::MAX } else { limit });
     let regions = regions.into_iter().map(|(region, leader, rates)| {
-        let (start, end) = (hex(&region.start), hex(&region.end));
+        let start = hex(&region.start);
+        let end = hex(&region.end);
         let fields =
             json!({ "id": region.id.0, "start_key": start, "end_key": end, "leader": leader });
         with_rates(fields, rates)
@@ -122,7 +125,8 @@ fn with_rates(mut value: Value, rates: LoadRates) -> Value {
 }
 
 pub(super) async fn plans(core: &std::sync::Arc<Core>) -> Result<Value, PdError> {
-    let (scheduler, plans) = (settings(core.settings().await?), core.plans().await?);
+    let scheduler = settings(core.settings().await?);
+    let plans = core.plans().await?;
     Ok(json!({ "scheduler": scheduler, "plans": plans.iter().map(plan).collect::<Value>() }))
 }
 

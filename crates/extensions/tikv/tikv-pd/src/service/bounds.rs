@@ -53,7 +53,8 @@ fn is_raw_only(start: &[u8], end: &[u8]) -> bool {
 
 /// `region` for a client that decodes bounds; `None` if it can hold none of that client's keys.
 pub fn rounded_region(mut region: metapb::Region) -> Option<metapb::Region> {
-    let (start, end) = (&region.start_key, &region.end_key);
+    let start = &region.start_key;
+    let end = &region.end_key;
     if is_raw_only(start, end) {
         return None;
     }

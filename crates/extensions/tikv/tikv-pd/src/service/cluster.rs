@@ -168,7 +168,8 @@ pub(crate) async fn update_service_gc_safe_point(
     request: pdpb::UpdateServiceGcSafePointRequest,
 ) -> Result<pdpb::UpdateServiceGcSafePointResponse, Status> {
     let header = checked(core, request.header.as_ref())?;
-    let (ttl_s, now_s) = (request.ttl.try_into().unwrap_or(0), core.unix_seconds());
+    let ttl_s = request.ttl.try_into().unwrap_or(0);
+    let now_s = core.unix_seconds();
     let gc = core.hold_safe_point(request.service_id, request.safe_point, ttl_s).await?;
     let (service_id, ttl_s, min_safe_point) = match gc.lowest_service(core.proven_seconds()) {
         Some((service, claim)) => {

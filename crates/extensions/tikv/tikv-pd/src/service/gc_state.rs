@@ -40,7 +40,8 @@ impl BarrierKind {
 
     /// The live barriers of this kind. `i64::MAX` seconds mean for ever.
     fn list(self, core: &Core, gc: &SafePoints) -> Vec<GcBarrierInfo> {
-        let (proven_s, now_s) = (core.proven_seconds(), core.unix_seconds());
+        let proven_s = core.proven_seconds();
+        let now_s = core.unix_seconds();
         let live =
             gc.services.iter().filter(|(name, it)| *name != GC_WORKER && it.expires_s > proven_s);
         let barriers = live.filter_map(|(name, claim)| {
@@ -58,7 +59,8 @@ impl BarrierKind {
     async fn set(self, core: &Arc<Core>, barrier: GcBarrierInfo) -> Result<GcBarrierInfo, Status> {
         let ttl_s = u64::try_from(barrier.ttl_seconds).ok().filter(|it| *it > 0);
         let ttl_s = ttl_s.ok_or_else(|| Status::invalid_argument("ttl_seconds must be above 0"))?;
-        let (service, point) = (self.service(&barrier.barrier_id)?, barrier.barrier_ts);
+        let service = self.service(&barrier.barrier_id)?;
+        let point = barrier.barrier_ts;
         let announced = core.hold_safe_point(service, point, ttl_s).await?.announced;
         if point < announced {
             // Programs match PD's name of this error.
@@ -70,7 +72,8 @@ impl BarrierKind {
     }
 
     async fn delete(self, core: &Arc<Core>, id: &str) -> Result<Option<GcBarrierInfo>, Status> {
-        let (service, before) = (self.service(id)?, core.safe_points().await?);
+        let service = self.service(id)?;
+        let before = core.safe_points().await?;
         core.hold_safe_point(service, 0, 0).await?;
         Ok(self.list(core, &before).into_iter().find(|it| it.barrier_id == id))
     }
@@ -130,7 +133,8 @@ pub(crate) async fn get_all(
     request: pdpb::GetAllKeyspacesGcStatesRequest,
 ) -> Result<pdpb::GetAllKeyspacesGcStatesResponse, Status> {
     let header = checked(core, request.header.as_ref())?;
-    let (keyspaces, gc) = (keyspaces::list(core, 0, 0).await?, core.safe_points().await?);
+    let keyspaces = keyspaces::list(core, 0, 0).await?;
+    let gc = core.safe_points().await?;
     let list = |kind: BarrierKind, is_excluded| {
         if is_excluded { Vec::new() } else { kind.list(core, &gc) }
     };
@@ -148,7 +152,8 @@ pub(crate) async fn advance_txn_safe_point(
     core: &Arc<Core>,
     request: pdpb::AdvanceTxnSafePointRequest,
 ) -> Result<pdpb::AdvanceTxnSafePointResponse, Status> {
-    let (header, target) = (checked(core, request.header.as_ref())?, request.target);
+    let header = checked(core, request.header.as_ref())?;
+    let target = request.target;
     require_whole_cluster(request.keyspace_scope)?;
     let old = core.safe_points().await?;
     // An older collector's claim never expires. This call is its successor's.
@@ -173,7 +178,8 @@ pub(crate) async fn advance_gc_safe_point(
     core: &Arc<Core>,
     request: pdpb::AdvanceGcSafePointRequest,
 ) -> Result<pdpb::AdvanceGcSafePointResponse, Status> {
-    let (header, target) = (checked(core, request.header.as_ref())?, request.target);
+    let header = checked(core, request.header.as_ref())?;
+    let target = request.target;
     require_whole_cluster(request.keyspace_scope)?;
     let point = core.safe_points().await?.announced;
     if target > point {

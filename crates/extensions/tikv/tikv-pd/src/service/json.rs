@@ -58,7 +58,8 @@ pub(super) fn state_name(store: &StoreView, replace_delay: Duration) -> &'static
 
 /// The capacity is what the store uses and may still use.
 pub(super) fn store(store: &StoreView, replace_delay: Duration) -> Value {
-    let (meta, free_bytes) = (store_meta(store), store.free_bytes.unwrap_or(0));
+    let meta = store_meta(store);
+    let free_bytes = store.free_bytes.unwrap_or(0);
     let labels = meta.labels.iter().map(|it| json!({ "key": it.key, "value": it.value }));
     json!({
         "store": {

@@ -36,7 +36,8 @@ pub fn peer_meta(replica: ReplicaId) -> metapb::Peer {
 }
 
 pub(super) fn role(region: &RegionDescriptor, replica: ReplicaId) -> PeerRole {
-    let (members, member) = (&region.members, replica.member());
+    let members = &region.members;
+    let member = replica.member();
     let is_joint = !members.voters_outgoing.is_empty();
     match (members.voters.contains(&member), members.voters_outgoing.contains(&member)) {
         (true, false) if is_joint => PeerRole::IncomingVoter,

@@ -10,7 +10,9 @@ impl PdAgent {
     /// Writes this store's load and disk, and its view of the cluster's balance.
     pub fn write_metrics(&self, page: &mut MetricsPage) {
         let core = &self.core;
-        let (me, stores, loads) = (core.config.store.id, core.stores(), core.store_loads());
+        let me = core.config.store.id;
+        let stores = core.stores();
+        let loads = core.store_loads();
         let load = loads.get(&me).map_or(0, LoadRates::load);
         page.gauge("quorate_store_load", "Requests, plus bytes / 4096, in a second.", load);
         if let Some(own) = stores.iter().find(|store| store.info.id == me) {

@@ -202,7 +202,8 @@ impl From<PdError> for Status {
 
 /// The header of a reply, after a check of the request's. A request may leave the cluster open.
 fn checked(core: &Core, request: Option<&RequestHeader>) -> Result<Option<ResponseHeader>, Status> {
-    let (own, asked) = (core.config.cluster_id, request.map_or(0, |header| header.cluster_id));
+    let own = core.config.cluster_id;
+    let asked = request.map_or(0, |header| header.cluster_id);
     if asked != 0 && asked != own {
         let why = format!("mismatch cluster id, need {own} but got {asked}");
         return Err(Status::failed_precondition(why));

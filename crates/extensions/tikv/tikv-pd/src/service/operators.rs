@@ -83,7 +83,8 @@ pub(super) async fn carry_out(core: &Arc<Core>, request: OperatorRequest) -> Res
 }
 
 async fn merge(core: &Core, source: RegionId, target: RegionId) -> Result<Operator, PdError> {
-    let (goes, stays) = (core.descriptor(source).await?, core.descriptor(target).await?);
+    let goes = core.descriptor(source).await?;
+    let stays = core.descriptor(target).await?;
     let why = if !goes.is_adjacent(&stays) {
         "are not adjacent"
     } else if is_fixed_boundary(Ord::max(&goes.start, &stays.start)) {

@@ -28,7 +28,8 @@ pub(crate) fn queries(
     requests: impl Stream<Item = Result<pdpb::QueryRegionRequest, Status>> + Send + 'static,
 ) -> impl Stream<Item = Result<pdpb::QueryRegionResponse, Status>> + Send + 'static {
     requests.then(move |request| {
-        let (core, view) = (Arc::clone(&core), Arc::clone(&view));
+        let core = Arc::clone(&core);
+        let view = Arc::clone(&view);
         async move { query(&core, &view, request?).await }
     })
 }
@@ -182,7 +183,8 @@ fn check_reach<'a>(
 }
 
 fn listed(route: &Route, rounds: bool) -> pdpb::Region {
-    let (mut region, mut leader) = (Some(region_meta(&route.region)), route.leader.map(peer_meta));
+    let mut region = Some(region_meta(&route.region));
+    let mut leader = route.leader.map(peer_meta);
     if rounds && route.has_plain_bound() {
         region = region.and_then(rounded_region);
         if let Some(leader) = &mut leader {

@@ -36,7 +36,8 @@ async fn answer(
     batch: Vec<Result<TsoRequest, Status>>,
     replies: &mut Vec<TsoResponse>,
 ) -> Result<(), Status> {
-    let (mut counts, mut total) = (Vec::new(), 0);
+    let mut counts = Vec::new();
+    let mut total = 0;
     for request in batch {
         let count = request.and_then(|request| count_of(core, &request));
         if !count.as_ref().is_ok_and(|count| total + count <= TIMESTAMP_COUNT_MAX) {

@@ -53,7 +53,8 @@ fn cut_off_leader_gives_no_timestamp() {
     cluster.lead(PLACEMENT_REGION, 1);
     let before = cluster.timestamp(1);
     cluster.cut_off.insert(1);
-    let (old, other) = (cluster.core(1), cluster.core(2));
+    let old = cluster.core(1);
+    let other = cluster.core(2);
     let (refused, granted) = cluster.run(join(old.timestamps(1), other.timestamps(1)));
     assert!(matches!(refused, Err(PdError::Unavailable(_))), "{refused:?}");
     let granted = granted.unwrap();
@@ -64,7 +65,8 @@ fn cut_off_leader_gives_no_timestamp() {
 #[test]
 fn timestamps_keep_real_time_order_under_loss_and_crashes() {
     for seed in 0..4 {
-        let (mut cluster, mut random) = (Cluster::new(3, seed), fastrand::Rng::with_seed(seed));
+        let mut cluster = Cluster::new(3, seed);
+        let mut random = fastrand::Rng::with_seed(seed);
         cluster.loss = 5;
         let mut granted = BTreeSet::new();
         for _ in 0..25 {
@@ -74,7 +76,8 @@ fn timestamps_keep_real_time_order_under_loss_and_crashes() {
                 cluster.start(id);
             }
             cluster.running[&id].ports.skew_ms.store(random.i64(-9_000..9_000), Relaxed);
-            let (floor, cores) = (granted.last().copied(), [1, 2, 3].map(|id| cluster.core(id)));
+            let floor = granted.last().copied();
+            let cores = [1, 2, 3].map(|id| cluster.core(id));
             let answers = cluster.run(join_all(cores.iter().map(|core| core.timestamps(3))));
             for timestamp in answers.into_iter().flatten().flat_map(|last| last - 2..=last) {
                 assert!(Some(timestamp) > floor && granted.insert(timestamp), "seed {seed}");
@@ -91,8 +94,8 @@ fn split_with_a_transfer_never_shows_a_hole() {
     cluster.until("tables", |it| (1..=3).all(|id| it.table(id).is_some()));
     cluster.loss = 5;
     for (round, to) in (1..=3).cycle().take(9).enumerate() {
-        let (core, keys) =
-            (cluster.core(2), ["a", "b"].map(|it| boundary(&format!("n{round}{it}"))));
+        let core = cluster.core(2);
+        let keys = ["a", "b"].map(|it| boundary(&format!("n{round}{it}")));
         let transfer = core.operate(Operator::Lead(RegionId(3), StoreId(to)));
         let mut both = pin!(join(core.split_region(RegionId(3), keys.to_vec()), transfer));
         cluster.until("a split", |cluster| {
@@ -111,7 +114,8 @@ fn lookup_waits_for_the_successor_of_a_dead_leader() {
     let before = cluster.timestamp(2);
     cluster.pass(5);
     cluster.kill(1);
-    let (core, killed_at) = (cluster.core(2), cluster.now());
+    let core = cluster.core(2);
+    let killed_at = cluster.now();
     let (routes, timestamp) = cluster.run(join(core.route(Lookup::Key(b"a")), core.timestamps(1)));
     assert_ne!(routes.unwrap()[0].leader.unwrap().store(), StoreId(1));
     assert!(timestamp.unwrap() > before);
@@ -233,7 +237,8 @@ fn safe_point_is_collectable_only_when_every_region_is_resolved_and_then_rests()
     assert_eq!(min_resolved(&mut cluster), [Some(announced); 2]);
     let end = cluster.now() + Duration::from_secs(15);
     cluster.until("rest", |it| resolve(it, 2).min(resolve(it, 3)) > timestamp && it.now() > end);
-    let (applied, point) = (commands_applied(&cluster), resolve(&cluster, 2));
+    let applied = commands_applied(&cluster);
+    let point = resolve(&cluster, 2);
     cluster.pass(10);
     assert_eq!(commands_applied(&cluster), applied);
     assert!(cluster.timestamp(2) > point);
@@ -299,7 +304,8 @@ fn listeners_get_only_the_messages_of_programs() {
             self.0.lock().extend(messages.cloned());
         }
     }
-    let (mut cluster, inbox) = (Cluster::new(2, 10), Arc::new(Inbox::default()));
+    let mut cluster = Cluster::new(2, 10);
+    let inbox = Arc::new(Inbox::default());
     cluster.running[&2].agent.listen(Arc::downgrade(&inbox) as _);
     cluster.running[&1].agent.send(StoreId(2), "hello".into());
     cluster.running[&1].store.handle().send(StoreId(2), "malformed".into());

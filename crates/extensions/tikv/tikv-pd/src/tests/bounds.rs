@@ -26,18 +26,21 @@ fn split_plainly() -> Cluster {
 
 #[test]
 fn view_follows_what_the_connection_has_sent() {
-    let (mut cluster, view) = (split_plainly(), ClientView::default());
+    let mut cluster = split_plainly();
+    let view = ClientView::default();
     cluster.run(cluster.core(1).split(&[boundary("\0")])).unwrap();
     let core = cluster.core(1);
     let mut end = |region_key, sender_id| {
         let header = Some(pdpb::RequestHeader { cluster_id: 0, sender_id });
         let request = pdpb::GetRegionRequest { header, region_key };
         let found = cluster.run(regions::get_region(&cluster.core(1), &view, request)).unwrap();
-        let (region, leader) = (found.region.unwrap(), found.leader.unwrap());
+        let region = found.region.unwrap();
+        let leader = found.leader.unwrap();
         assert!(region.peers.contains(&leader));
         (region.end_key, leader.id & ROUNDED_PEER != 0)
     };
-    let (exact, rounded) = ((Bytes::from(PLAIN[0]), false), (boundary("chunks/0"), true));
+    let exact = (Bytes::from(PLAIN[0]), false);
+    let rounded = (boundary("chunks/0"), true);
     assert_eq!(end(boundary("a"), 0), rounded);
     assert_eq!(end(boundary("a"), EXACT_BOUNDS_SENDER), exact);
     end(Bytes::new(), 0);
@@ -53,7 +56,8 @@ fn view_follows_what_the_connection_has_sent() {
 
 #[test]
 fn query_of_both_kinds_never_gives_one_the_view_of_the_other() {
-    let (mut cluster, view) = (split_plainly(), Arc::<ClientView>::default());
+    let mut cluster = split_plainly();
+    let view = Arc::<ClientView>::default();
     view.note_timestamp(&cluster.core(1));
     let keys = vec![boundary("a"), "a".into(), PLAIN[1].into()];
     let query = pdpb::QueryRegionRequest { keys, ..Default::default() };
@@ -66,7 +70,8 @@ fn query_of_both_kinds_never_gives_one_the_view_of_the_other() {
 
 /// A raw client and a transaction use one connection to store 2.
 fn share_connection(cluster: &mut Cluster) {
-    let (core, view) = (cluster.core(2), ClientView::default());
+    let core = cluster.core(2);
+    let view = ClientView::default();
     let request = pdpb::GetRegionRequest { header: None, region_key: "a".into() };
     cluster.run(regions::get_region(&core, &view, request)).unwrap();
     view.note_timestamp(&core);
@@ -122,8 +127,10 @@ fn upgrade_under_a_shared_connection_seeds_raw_splits_off() {
 
 #[test]
 fn rounded_view_has_no_hole_and_no_empty_region() {
-    let (mut cluster, view) = (split_plainly(), Arc::<ClientView>::default());
-    let (core, middle) = (cluster.core(1), boundary("chunks/0"));
+    let mut cluster = split_plainly();
+    let view = Arc::<ClientView>::default();
+    let core = cluster.core(1);
+    let middle = boundary("chunks/0");
     let scan = pdpb::ScanRegionsRequest { start_key: boundary(""), limit: 2, ..Default::default() };
     let found = cluster.run(regions::scan_regions(&core, &view, scan)).unwrap().region_metas;
     assert_eq!((found.len(), &found[0].end_key, &found[1].start_key), (2, &middle, &middle));

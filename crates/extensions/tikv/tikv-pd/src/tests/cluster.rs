@@ -295,7 +295,8 @@ impl Cluster {
     /// Steps until `future` is done.
     #[track_caller]
     pub(super) fn run<T>(&mut self, future: impl Future<Output = T>) -> T {
-        let (mut future, mut output) = (pin!(future), None);
+        let mut future = pin!(future);
+        let mut output = None;
         self.until("an answer", |_| {
             output = poll(future.as_mut());
             output.is_some()
@@ -316,7 +317,8 @@ impl Cluster {
     /// Whether a linearizable read finds the key.
     #[track_caller]
     pub(super) fn has_key(&mut self, key: &str) -> bool {
-        let (key, mut found) = (boundary(key), None);
+        let key = boundary(key);
+        let mut found = None;
         let end = self.now() + Duration::from_secs(10);
         while found.is_none() && self.now() < end {
             let agent = Arc::clone(&self.running[&3].agent);

@@ -57,7 +57,9 @@ fn neither_scatter_nor_an_older_plan_enters_a_forbidden_zone() {
     let core = cluster.core(1);
     let draft =
         core.draft(LEFT, PlanCause::Count, vec![Operator::Place(LEFT, [StoreId(2)].into())]);
-    let (start, end, zones) = (boundary("g"), boundary("k"), vec!["eu".to_owned()]);
+    let start = boundary("g");
+    let end = boundary("k");
+    let zones = vec!["eu".to_owned()];
     let rule = ZoneRule { start, end, permitted: zones.clone(), zones, leader: "eu".into() };
     cluster.run(core.rules(Some(vec![rule]))).unwrap();
     let id = cluster.run(core.change_plan(PlanChange::Add(Box::new(draft)))).unwrap().id;
@@ -85,7 +87,8 @@ fn damage_is_reported_and_the_last_whole_copy_stays() {
     let refusal = cluster.run(cluster.core(1).operate(away)).unwrap_err().to_string();
     assert!(refusal.contains("no other whole copy"), "{refusal}");
     cluster.until("mended replicas", |it| examine(it, 1).0.is_empty());
-    let (index, stores) = (quorate_raft::Index(9), [1, 2].map(StoreId));
+    let index = quorate_raft::Index(9);
+    let stores = [1, 2].map(StoreId);
     cluster.running[&1].agent.observe(vec![StoreEvent::Diverged { region: LEFT, index, stores }]);
     assert_eq!(examine(&cluster, 1).0, ["replicas-differ"]);
     cluster

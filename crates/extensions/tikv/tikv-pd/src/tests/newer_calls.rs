@@ -57,9 +57,11 @@ fn meta_storage_answers_only_for_microservices() {
 #[test]
 fn barriers_of_both_kinds_hold_the_safe_point() {
     let mut cluster = started(4);
-    let (core, now) = (&cluster.core(2), cluster.timestamp(2));
+    let core = &cluster.core(2);
+    let now = cluster.timestamp(2);
     let set = |barrier_ts| {
-        let (barrier_id, ttl_seconds) = ("job".into(), i64::MAX);
+        let barrier_id = "job".into();
+        let ttl_seconds = i64::MAX;
         gc_state::set_barrier(
             core,
             pdpb::SetGcBarrierRequest { barrier_id, barrier_ts, ttl_seconds, ..Default::default() },

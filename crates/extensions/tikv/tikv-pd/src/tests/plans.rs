@@ -79,8 +79,8 @@ fn strike_at_every_step(
     steps: fn(&Cluster) -> Vec<Operator>,
     new: &[[u32; 3]],
 ) -> BTreeSet<PlanState> {
-    let (new, mut states): (Layout, _) =
-        (new.iter().map(|it| (stores(*it), true)).collect(), BTreeSet::new());
+    let new: Layout = new.iter().map(|it| (stores(*it), true)).collect();
+    let mut states = BTreeSet::new();
     let blows = [
         Blow::Kill(1),
         Blow::Kill(2),
@@ -92,7 +92,8 @@ fn strike_at_every_step(
     for (blow, seed) in blows.into_iter().zip(0..).skip(cases(4, 0)) {
         for moment in 0.. {
             let mut cluster = four_stores(100 * seed + moment, new.len() == 1);
-            let (old, core) = (layout(&cluster, 1).unwrap(), cluster.core(1));
+            let old = layout(&cluster, 1).unwrap();
+            let core = cluster.core(1);
             let add = PlanChange::Add(Box::new(core.draft(LEFT, PlanCause::Load, steps(&cluster))));
             let id = cluster.run(core.change_plan(add)).unwrap().id;
             let sight =
@@ -215,7 +216,8 @@ fn scheduled(seed: u64) -> Cluster {
 
 #[test]
 fn drain_can_be_taken_back_until_the_store_is_empty_and_retired() {
-    let (cluster, none) = (&mut scheduled(2), &Value::Null);
+    let cluster = &mut scheduled(2);
+    let none = &Value::Null;
     cluster.lead(PLACEMENT_REGION, 1);
     refused(cluster, "quorate/stores/1/drain", none, "too few stores: each region needs 3, and 2");
     refused(cluster, "quorate/stores/9/drain", none, "store 9 not found");
@@ -260,7 +262,8 @@ fn store_can_be_drained_as_soon_as_it_is_listed() {
 
 #[test]
 fn request_that_would_lose_a_quorum_is_refused() {
-    let (cluster, none) = (&mut four_stores(3, false), &Value::Null);
+    let cluster = &mut four_stores(3, false);
+    let none = &Value::Null;
     (5..=7).for_each(|id| cluster.start(id));
     cluster.pass(1);
     cluster.run(cluster.core(2).operate(Operator::Place(RIGHT, stores([3, 4, 5])))).unwrap();
@@ -287,7 +290,8 @@ fn scatter_keeps_zones_apart_and_spares_a_full_store() {
     });
     (4..=6).for_each(|id| cluster.start(id));
     cluster.pass(3);
-    let (core, mut used) = (cluster.core(1), BTreeSet::new());
+    let core = cluster.core(1);
+    let mut used = BTreeSet::new();
     for _ in 0..5 {
         core.scatter(LEFT).unwrap();
         cluster.until("the end", |_| core.operator_of(LEFT).is_none());
@@ -302,7 +306,8 @@ fn scatter_keeps_zones_apart_and_spares_a_full_store() {
 
 #[test]
 fn proposals_wait_for_approval_and_outlive_their_leader() {
-    let (cluster, none) = (&mut scheduled(4), &Value::Null);
+    let cluster = &mut scheduled(4);
+    let none = &Value::Null;
     cluster.lead(PLACEMENT_REGION, 1);
     refused(cluster, "quorate/scheduler", &json!({ "mode": "off" }), "unknown variant `off`");
     refused(cluster, "quorate/scheduler", &json!({ "rate": 1 }), "unknown field `rate`");
@@ -340,7 +345,8 @@ fn store_over_its_capacity_sheds_its_replicas() {
 
 /// Reads 1,000 keys of one region for 40 s: one each millisecond, which takes `latency`.
 fn read_for_a_while(latency: Duration) -> Cluster {
-    let (mut cluster, mut random) = (scheduled(6), fastrand::Rng::with_seed(6));
+    let mut cluster = scheduled(6);
+    let mut random = fastrand::Rng::with_seed(6);
     let read = LoadRates { reads: 1, ..LoadRates::default() };
     let end = cluster.now() + Duration::from_secs(40);
     cluster.until("the end", |cluster| {
@@ -348,7 +354,8 @@ fn read_for_a_while(latency: Duration) -> Cluster {
         for began in (0..5).map(|at| cluster.now() + Duration::from_millis(at)) {
             let key = boundary(&format!("n{:03}", random.u16(..1_000)));
             let found = routes.iter().find(|route| route.region.contains(&key)).unwrap();
-            let (region, version) = (found.region.id, found.region.epoch.version);
+            let region = found.region.id;
+            let version = found.region.epoch.version;
             if let Some(leader) = found.leader {
                 let route = RegionRoute { region, version, term: None };
                 let agent = &cluster.running[&leader.store().0].agent;

@@ -126,7 +126,8 @@ fn keyspace_without_a_trace_keeps_its_id_to_itself() {
 fn safe_point_and_external_timestamp_do_not_go_back() {
     for (restarts, query) in [(false, ""), (true, ""), (true, "keep_safe_point=true")] {
         let mut cluster = with_lagging_placement();
-        let (core, point) = (cluster.core(4), cluster.timestamp(ASKED));
+        let core = cluster.core(4);
+        let point = cluster.timestamp(ASKED);
         cluster.run(core.announce(point)).unwrap();
         let header =
             Some(RequestHeader { cluster_id: core.config.cluster_id, ..Default::default() });

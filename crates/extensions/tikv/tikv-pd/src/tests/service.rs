@@ -184,8 +184,10 @@ fn scatter_spreads_leaders_and_shows_as_an_operator() {
 #[test]
 fn client_safe_point_is_bounded_by_services_and_the_present() {
     let mut cluster = started(6);
-    let (core, now) = (cluster.core(2), cluster.timestamp(2));
-    let (service_id, safe_point) = ("backup".into(), now - 5);
+    let core = cluster.core(2);
+    let now = cluster.timestamp(2);
+    let service_id = "backup".into();
+    let safe_point = now - 5;
     let request =
         pdpb::UpdateServiceGcSafePointRequest { header: None, service_id, ttl: 60, safe_point };
     let reply = cluster.run(calls::update_service_gc_safe_point(&core, request)).unwrap();

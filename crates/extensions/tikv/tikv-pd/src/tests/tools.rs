@@ -37,7 +37,8 @@ fn store_ids(cluster: &mut Cluster, path: &str) -> Value {
 #[test]
 fn every_route_is_documented_and_refuses_unknown_parameters() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../../docs/pd-http.md");
-    let (page, cluster) = (std::fs::read_to_string(page).unwrap(), &mut started(1));
+    let page = std::fs::read_to_string(page).unwrap();
+    let cluster = &mut started(1);
     for (spec, path) in ROUTES.iter().flat_map(|it| it.paths.iter().map(move |path| (it, path))) {
         let asked = format!("{}?surprise=1", path.replace('*', "1"));
         let (status, why) = http(cluster, spec.method, &asked, &Value::Null);
@@ -223,7 +224,8 @@ fn hot_regions_labels_and_leaders_are_found_by_store() {
     cluster.lead(RegionId(3), 1);
     for _ in 0..5 {
         let route = RegionRoute { region: RegionId(3), version: 1, term: None };
-        let (writes, now) = (LoadRates { writes: 50, ..LoadRates::default() }, cluster.now());
+        let writes = LoadRates { writes: 50, ..LoadRates::default() };
+        let now = cluster.now();
         cluster.running[&1].agent.record_load(route, writes, now..now, || None);
         cluster.pass(1);
     }

@@ -144,7 +144,8 @@ impl PlanDraft {
         let target = steps.iter().find_map(Operator::merge_target).and_then(|id| table.get(id));
         let lead = entry.leader().map(|leader| Operator::Lead(region.id, leader.store()));
         let undo = target.into_iter().chain([entry]).map(stay).chain(lead).collect();
-        let (start, epoch) = (region.start.clone(), region.epoch);
+        let start = region.start.clone();
+        let epoch = region.epoch;
         Self { region: region.id, start, epoch, cause, reason, effect: String::new(), steps, undo }
     }
 

@@ -44,8 +44,8 @@ impl Round<'_> {
     }
 
     fn balance_voters(&mut self, entry: &RegionEntry, receivers: &[StoreId]) -> bool {
-        let (voters, leader) =
-            (entry.descriptor.voter_stores(), entry.leader().map(ReplicaId::store));
+        let voters = entry.descriptor.voter_stores();
+        let leader = entry.leader().map(ReplicaId::store);
         let count = |store: StoreId| self.share(store).voters;
         let moves = voters.iter().filter_map(|&from| {
             let mut fewer =

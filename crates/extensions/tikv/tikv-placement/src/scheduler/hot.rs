@@ -96,7 +96,8 @@ impl<'a> Round<'a> {
             best = reliefs.iter().max_by_key(|it| (it.gain, it.replaced.is_none()));
         }
         let Some(&Relief { entry, to, replaced, .. }) = best else { return false };
-        let (region, voters) = (entry.descriptor.id, entry.descriptor.voter_stores());
+        let region = entry.descriptor.id;
+        let voters = entry.descriptor.voter_stores();
         let place = replaced.map(|store| Operator::Place(region, swapped(&voters, store, to)));
         let steps = place.into_iter().chain([Operator::Lead(region, to)]).collect();
         self.propose(entry, PlanCause::Load, self.overload(from), steps, None)
@@ -107,7 +108,8 @@ impl<'a> Round<'a> {
         let mut receivers = self.receivers(|share| share.load);
         receivers.retain(|store| self.is_measured(*store));
         receivers.truncate(RECEIVERS_TRIED_MAX);
-        let (own, margin) = (self.share(from).load, self.percent_of_mean(MARGIN_PERCENT).max(1));
+        let own = self.share(from).load;
+        let margin = self.percent_of_mean(MARGIN_PERCENT).max(1);
         let mut reliefs = Vec::new();
         for &(load, entry) in regions {
             if !self.is_free(entry, PlanCause::Load) || !self.is_settled(entry) {
@@ -115,8 +117,8 @@ impl<'a> Round<'a> {
             }
             let relief = |to: StoreId, replaced| {
                 let after = self.share(to).load.saturating_add(load);
-                let (gain, fits) =
-                    (own.checked_sub(after)?, after <= self.percent_of_mean(LOWER_PERCENT));
+                let gain = own.checked_sub(after)?;
+                let fits = after <= self.percent_of_mean(LOWER_PERCENT);
                 (gain >= margin && self.may_lead(entry, to)).then_some(Relief {
                     entry,
                     to,
@@ -166,7 +168,8 @@ impl<'a> Round<'a> {
     }
 
     fn overload(&self, store: StoreId) -> String {
-        let (load, mean) = (self.share(store).load, self.mean_load);
+        let load = self.share(store).load;
+        let mean = self.mean_load;
         format!("store {store} has a load of {load} against a mean of {mean}")
     }
 }

@@ -182,7 +182,8 @@ impl Scheduler {
 
     /// One round: the plans to add to the open ones.
     pub fn plan(&mut self, cluster: &ClusterFacts<'_>) -> Vec<PlanDraft> {
-        let (table, now) = (cluster.table, cluster.now);
+        let table = cluster.table;
+        let now = cluster.now;
         for pauses in [&mut self.paused, &mut self.withdrawn, &mut self.resting] {
             pauses.retain(|_, until| *until > now);
         }

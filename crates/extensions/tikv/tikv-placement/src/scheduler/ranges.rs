@@ -48,9 +48,12 @@ impl Round<'_> {
 
     /// The region that may absorb `left`, and their size together.
     fn cold_neighbour(&self, left: &RegionEntry) -> Option<(&RegionEntry, u64)> {
-        let (config, now, boundary) = (self.config, self.cluster.now, &left.descriptor.end);
+        let config = self.config;
+        let now = self.cluster.now;
+        let boundary = &left.descriptor.end;
         let right = self.cluster.table.find(boundary).filter(|_| !boundary.is_empty())?;
-        let ((left_bytes, left_keys), (bytes, keys)) = (left.measured.size?, right.measured.size?);
+        let (left_bytes, left_keys) = left.measured.size?;
+        let (bytes, keys) = right.measured.size?;
         let bytes = left_bytes.saturating_add(bytes);
         let is_small =
             bytes <= config.merge_size.0 && left_keys.saturating_add(keys) <= config.merge_size.1;

@@ -107,7 +107,8 @@ impl Round<'_> {
 
     /// The sound voters, then new stores, and then voters that should leave but have no successor.
     fn best_stores(&self, entry: &RegionEntry) -> BTreeSet<StoreId> {
-        let (region, leader) = (&entry.descriptor, entry.leader().map(ReplicaId::store));
+        let region = &entry.descriptor;
+        let leader = entry.leader().map(ReplicaId::store);
         let (mut goal, leaving): (BTreeSet<StoreId>, BTreeSet<StoreId>) =
             region.voter_stores().into_iter().partition(|store| self.eviction(*store).is_none());
         while goal.len() > self.replicas {
@@ -152,8 +153,8 @@ impl Round<'_> {
         {
             return;
         }
-        let (voters, leader) =
-            (entry.descriptor.voter_stores(), entry.leader().map(ReplicaId::store));
+        let voters = entry.descriptor.voter_stores();
+        let leader = entry.leader().map(ReplicaId::store);
         let cost = |store: &StoreId| self.overlap(*store, &voters, *store);
         let rank = |it: &StoreId| (cost(it), Some(*it) != leader, self.share(*it).voters);
         let Some(from) = voters.iter().copied().max_by_key(rank).filter(|it| cost(it) > 0) else {

@@ -62,10 +62,12 @@ impl<'a> Round<'a> {
         cluster: &'a ClusterFacts<'a>,
         allowance: usize,
     ) -> Self {
-        let (config, stores) = (&scheduler.config, cluster.stores);
+        let config = &scheduler.config;
+        let stores = cluster.stores;
         let share = |store: &StoreId| {
             let counts = cluster.table.counts(*store);
-            let (voters, leaders) = (counts.voters as u64, counts.leaders as u64);
+            let voters = counts.voters as u64;
+            let leaders = counts.leaders as u64;
             (*store, Share { voters, leaders, ..Share::default() })
         };
         let unretired = stores.values().filter(|it| it.stage != StoreStage::Retired).count();
@@ -102,7 +104,8 @@ impl<'a> Round<'a> {
         }
         for (entry, average) in load.active(table) {
             let Some(store) = entry.leader().map(ReplicaId::store) else { continue };
-            let (load, doubt) = (average.rates().load(), average.doubt(entry));
+            let load = average.rates().load();
+            let doubt = average.doubt(entry);
             self.change(store, |share| {
                 share.load = share.load.saturating_add(load);
                 share.doubt = share.doubt.max(doubt.unwrap_or(0));
@@ -252,7 +255,8 @@ impl<'a> Round<'a> {
 
     /// The steps to `goal`. A leader that has to leave hands over first.
     pub(super) fn relocation(&self, entry: &RegionEntry, goal: BTreeSet<StoreId>) -> Vec<Operator> {
-        let (region, leader) = (entry.descriptor.id, entry.leader().map(ReplicaId::store));
+        let region = entry.descriptor.id;
+        let leader = entry.leader().map(ReplicaId::store);
         let heir = self.heir(entry, &goal).filter(|heir| Some(*heir) != leader);
         let lead = heir.map(|heir| Operator::Lead(region, heir));
         lead.into_iter().chain([Operator::Place(region, goal)]).collect()
@@ -269,7 +273,8 @@ impl<'a> Round<'a> {
         effect: Option<String>,
     ) -> bool {
         // It would only hold one of the few slots until its time is over.
-        let (copies, table) = (self.cluster.copies(), self.cluster.table);
+        let copies = self.cluster.copies();
+        let table = self.cluster.table;
         if steps.iter().any(|step| copies.check_order(&step.step(table)).is_err()) {
             return false;
         }
@@ -317,7 +322,8 @@ impl<'a> Round<'a> {
     fn changes_since(&self, before: &[(StoreId, Share)]) -> String {
         let changes = |name: &str, figure: fn(&Share) -> u64| {
             let changes = before.iter().filter_map(|(store, old)| {
-                let (old, new) = (figure(old), figure(&self.share(*store)));
+                let old = figure(old);
+                let new = figure(&self.share(*store));
                 (old != new).then(|| format!("of store {store}: {old} -> {new}"))
             });
             let changes: Vec<String> = changes.collect();
@@ -335,13 +341,16 @@ impl<'a> Round<'a> {
     /// Books a plan as if `steps` were done.
     fn count(&mut self, draft: &PlanDraft, steps: &[Operator], is_proposed: bool) {
         self.busy.extend(draft.regions().into_iter().map(|region| (region, is_proposed)));
-        let (cause, is_split) = (draft.cause, draft.is_split());
+        let cause = draft.cause;
+        let is_split = draft.is_split();
         let is_handover = cause == PlanCause::Drain && matches!(*draft.steps, [Operator::Lead(..)]);
         self.slots.push(Slot { cause, is_split, is_handover, is_proposed });
         let Some(entry) = self.cluster.table.get(draft.region) else { return };
-        let (voters, leader) =
-            (entry.descriptor.voter_stores(), entry.leader().map(ReplicaId::store));
-        let (mut goal, mut heir, load) = (&voters, leader, self.load_of(draft.region));
+        let voters = entry.descriptor.voter_stores();
+        let leader = entry.leader().map(ReplicaId::store);
+        let mut goal = &voters;
+        let mut heir = leader;
+        let load = self.load_of(draft.region);
         for step in steps {
             match step {
                 Operator::Place(region, stores) if *region == draft.region => goal = stores,

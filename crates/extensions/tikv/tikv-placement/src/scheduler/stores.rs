@@ -96,7 +96,8 @@ pub struct StoreProfile {
 impl StoreProfile {
     /// A serving store with room and without labels.
     pub fn new(condition: StoreCondition) -> Self {
-        let (disk, location) = (DiskState::Ok, StoreLocation::default());
+        let disk = DiskState::Ok;
+        let location = StoreLocation::default();
         Self { condition, stage: StoreStage::Serving, disk, location, is_evicted: false }
     }
 

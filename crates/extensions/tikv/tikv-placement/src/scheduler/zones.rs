@@ -55,8 +55,8 @@ impl<'a> Round<'a> {
         if !self.may_move(PlanCause::Rule) || !entry.descriptor.has_only_voters() {
             return;
         }
-        let (voters, leader) =
-            (entry.descriptor.voter_stores(), entry.leader().map(ReplicaId::store));
+        let voters = entry.descriptor.voter_stores();
+        let leader = entry.leader().map(ReplicaId::store);
         if let Some((from, to)) = self.move_for(entry, rule) {
             let steps = self.relocation(entry, swapped(&voters, from, to));
             self.propose(

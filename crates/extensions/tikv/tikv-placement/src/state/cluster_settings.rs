@@ -106,7 +106,8 @@ pub fn duration_text(mut millis: u64) -> String {
 
 /// The inverse of [`duration_text`].
 pub fn duration_millis(text: &str) -> Option<u64> {
-    let (mut millis, mut rest) = (0_u64, text);
+    let mut millis = 0_u64;
+    let mut rest = text;
     loop {
         let (count, more) = rest.split_at(rest.find(|it: char| !it.is_ascii_digit())?);
         let mut units = UNITS.iter().rev();

@@ -64,7 +64,8 @@ pub(super) fn change(
 ) -> Result<PlacementReply, Error> {
     let index = get(state, PLAN_INDEX)?.unwrap_or_default();
     let mut book = Book { state, index, now_s };
-    let (mut plans, mut refusal) = (Vec::new(), None);
+    let mut plans = Vec::new();
+    let mut refusal = None;
     for change in changes {
         let outcome = match change {
             PlanChange::Add(draft) => book.add(*draft)?,

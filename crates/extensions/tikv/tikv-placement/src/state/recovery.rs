@@ -135,7 +135,8 @@ pub fn recovered_rows(
             }
             PLAN_INDEX_ROW => plans::skip_ids(&mut state, jump)?,
             LAST_KEYSPACE_ROW => {
-                let (known, last) = (keyspaces::list(&state, 0, 0)?, keyspaces::last_id(&state)?);
+                let known = keyspaces::list(&state, 0, 0)?;
+                let last = keyspaces::last_id(&state)?;
                 let names = &data.keyspace_names;
                 for lost in
                     keyspaces::lost_keyspaces(&known, data.last_keyspace, names, unix_ms / 1_000)

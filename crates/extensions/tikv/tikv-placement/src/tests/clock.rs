@@ -19,7 +19,8 @@ struct Stores {
 
 impl Stores {
     fn founded(count: usize) -> Self {
-        let (clocks, errors_ms) = (Vec::new(), vec![0; count]);
+        let clocks = Vec::new();
+        let errors_ms = vec![0; count];
         let mut stores = Self { clocks, errors_ms, elapsed: Duration::ZERO };
         stores.clocks = (0..count).map(|at| SteadyClock::new(stores.reading(at))).collect();
         stores.clocks[0].found();
@@ -129,7 +130,8 @@ fn nothing_is_proven_soon_after_all_stores_have_started() {
 #[test]
 fn slow_answer_is_no_witness() {
     let mut stores = Stores::founded(1);
-    let (report, asked_at) = (stores.clocks[0].report(stores.reading(0)), stores.elapsed);
+    let report = stores.clocks[0].report(stores.reading(0));
+    let asked_at = stores.elapsed;
     stores.clocks[0].hear(StoreId(2), report, asked_at, asked_at + MINUTE);
     assert_eq!(stores.clocks[0].other_skews_ms().count(), 0);
 }
@@ -138,7 +140,8 @@ fn slow_answer_is_no_witness() {
 fn safe_point_takes_a_jump_only_after_a_life_time() {
     let mut pace = SafePointPace::default();
     for second in 0..200 {
-        let (now, true_ms) = (Duration::from_secs(second), EPOCH_MS + 1_000 * second);
+        let now = Duration::from_secs(second);
+        let true_ms = EPOCH_MS + 1_000 * second;
         pace.note(true_ms + if second < 50 { 0 } else { 1 << 30 }, MINUTE, now);
         assert_eq!(pace.limit_ms(now) - true_ms, if second < 120 { 0 } else { 1 << 30 });
     }

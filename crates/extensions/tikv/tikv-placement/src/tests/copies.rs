@@ -12,7 +12,8 @@ use crate::{CopyFacts, RegionTable, StoreCondition, StoreLocation, StoreProfile,
 /// Regions 2 and 3 on stores 1 to 3 of five; a rule keeps region 2 from store 5. One letter a
 /// store: `W` whole, `D` region 2 is damaged, `E` region 3 is; lower case is down, `-` is gone.
 fn verdict(stores: &str, ask: impl Fn(CopyFacts<'_>) -> Result<(), UnsafeStep>) -> &'static str {
-    let (mut table, mut profiles) = (RegionTable::default(), SortedMap::new());
+    let mut table = RegionTable::default();
+    let mut profiles = SortedMap::new();
     for region in RegionDescriptor::founding(&[1, 2, 3].map(StoreId).into(), &["m".into()]) {
         table.learn(&region, Duration::ZERO);
     }
@@ -24,8 +25,10 @@ fn verdict(stores: &str, ask: impl Fn(CopyFacts<'_>) -> Result<(), UnsafeStep>) 
         let damaged = [('D', 2), ('E', 3)].into_iter().filter(|it| it.0 == letter);
         table.set_damaged(StoreId(id), damaged.map(|it| RegionId(it.1)).collect());
     }
-    let (zones, leader) = (vec!["eu".to_owned()], "eu".to_owned());
-    let (start, end) = (Bytes::from("a"), Bytes::from("b"));
+    let zones = vec!["eu".to_owned()];
+    let leader = "eu".to_owned();
+    let start = Bytes::from("a");
+    let end = Bytes::from("b");
     let rules = [ZoneRule { start, end, permitted: zones.clone(), zones, leader }];
     match ask(CopyFacts { table: &table, stores: &profiles, rules: &rules }) {
         Ok(()) => "safe",

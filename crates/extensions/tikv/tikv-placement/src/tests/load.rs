@@ -94,7 +94,8 @@ fn five_stores() -> World {
 #[test]
 fn zipf_load_is_even_within_a_minute_and_stays_so() {
     for seed in 0..cases(1, 6) {
-        let (mut world, mut clients) = (five_stores(), Clients::zipf(seed));
+        let mut world = five_stores();
+        let mut clients = Clients::zipf(seed);
         assert_eq!(clients.run(&mut world, 1), 500);
         clients.run(&mut world, 39);
         for _ in 0..8 {
@@ -110,7 +111,8 @@ fn zipf_load_is_even_within_a_minute_and_stays_so() {
 #[test]
 fn single_hot_key_is_isolated_and_then_left_alone() {
     let weights = (0..1_000).map(|at| if at == 500 { 4_000.0 } else { 1.0 });
-    let (mut world, mut clients) = (five_stores(), Clients::new(weights, 1));
+    let mut world = five_stores();
+    let mut clients = Clients::new(weights, 1);
     clients.run(&mut world, 120);
     let before = world.ended.len();
     assert!(clients.run(&mut world, 60) < 460);
@@ -126,7 +128,8 @@ fn leaders_move_before_replicas_do() {
     let led = |at: &u16| world.table.find(&key(*at)).unwrap().leader().unwrap().store().0 == 2;
     let weights: Vec<f64> = (0..1_200).map(|at| if led(&at) { 1.5 } else { 1.0 }).collect();
     // Whole regions are too coarse for this excess, so one is split and a half changes its leader.
-    let (mut clients, before) = (Clients::new(weights.into_iter(), 2), world.ended.len());
+    let mut clients = Clients::new(weights.into_iter(), 2);
+    let before = world.ended.len();
     clients.run(&mut world, 40);
     assert!(clients.run(&mut world, 10) < 120);
     let for_load = world.ended[before..].iter().filter(|it| it.draft.cause == PlanCause::Load);
@@ -137,7 +140,8 @@ fn leaders_move_before_replicas_do() {
 #[test]
 fn regions_split_for_load_merge_only_when_it_is_gone() {
     let config = SchedulerConfig { merge_delay: Duration::from_secs(5), ..Default::default() };
-    let (mut world, mut clients) = (World::new(3, 1, Some(config)), Clients::zipf(0));
+    let mut world = World::new(3, 1, Some(config));
+    let mut clients = Clients::zipf(0);
     clients.run(&mut world, 60);
     assert!(world.regions.all.len() > 4);
     assert!(world.ended.iter().all(|plan| plan.draft.cause != PlanCause::Cold));
@@ -175,7 +179,8 @@ fn many_hot_stores_are_relieved_in_turn() {
 fn round_ends_when_the_only_relief_is_unsafe() {
     let mut world = World::new(1, 4, Some(SchedulerConfig { replicas: 1, ..Default::default() }));
     world.set(2, true);
-    let (mut report, regions) = (StoreLoadReport::default(), [2, 3, 4, 5].map(RegionId));
+    let mut report = StoreLoadReport::default();
+    let regions = [2, 3, 4, 5].map(RegionId);
     for region in regions {
         let rates = LoadRates { reads: 500, ..LoadRates::default() };
         report.regions.push(RegionLoadReport { region, version: 1, rates, median: None });
@@ -193,7 +198,8 @@ fn round_ends_when_the_only_relief_is_unsafe() {
 
 #[test]
 fn load_follows_a_transfer_at_once() {
-    let (mut world, mut clients) = (World::new(3, 1, None), Clients::new([1.0].into_iter(), 0));
+    let mut world = World::new(3, 1, None);
+    let mut clients = Clients::new([1.0].into_iter(), 0);
     clients.run(&mut world, 5);
     world.operate(&Operator::Lead(RegionId(2), StoreId(3)), true);
     let loads = world.load.by_store(&world.table);

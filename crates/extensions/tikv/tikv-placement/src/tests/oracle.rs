@@ -23,7 +23,9 @@ fn grant(oracle: &mut TimestampOracle, stored: &mut u64, count: u32, now: ClockR
 fn timestamps_rise_across_leaders_and_clock_jumps() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (mut now, mut stored, mut floor) = (at(0, EPOCH_MS), 0, 0);
+        let mut now = at(0, EPOCH_MS);
+        let mut stored = 0;
+        let mut floor = 0;
         let mut oracle = TimestampOracle::new(1, stored, now);
         for _ in 0..300 {
             let passed_ms = random.u64(..3) * random.u64(..400);
@@ -55,7 +57,8 @@ fn timestamps_rise_across_leaders_and_clock_jumps() {
 
 #[test]
 fn bound_is_raised_ahead_only_while_in_demand() {
-    let (mut oracle, mut stored) = (TimestampOracle::new(1, 0, at(0, EPOCH_MS)), 0);
+    let mut oracle = TimestampOracle::new(1, 0, at(0, EPOCH_MS));
+    let mut stored = 0;
     assert_eq!(oracle.wanted_bound(at(0, EPOCH_MS)), None);
     grant(&mut oracle, &mut stored, 1, at(0, EPOCH_MS));
     let mut raised_at = Vec::new();
@@ -74,7 +77,8 @@ fn bound_is_raised_ahead_only_while_in_demand() {
 
 #[test]
 fn time_passes_after_the_clock_jumps_back_until_it_catches_up() {
-    let (mut oracle, mut stored) = (TimestampOracle::new(1, 0, at(0, EPOCH_MS)), 0);
+    let mut oracle = TimestampOracle::new(1, 0, at(0, EPOCH_MS));
+    let mut stored = 0;
     let mut physical = |now| grant(&mut oracle, &mut stored, 1, now) >> LOGICAL_BITS;
     assert_eq!(physical(at(0, EPOCH_MS + 10_000)), EPOCH_MS + 10_000);
     assert_eq!(physical(at(8_000, EPOCH_MS + 8_000)), EPOCH_MS + 17_000);

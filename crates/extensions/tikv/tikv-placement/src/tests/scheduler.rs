@@ -150,7 +150,8 @@ fn drain_hands_leaders_over_first_and_never_costs_a_replica() {
 fn replicas_spread_over_zones_and_racks_and_balancing_keeps_them_so() {
     for seed in 0..10 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (zones, count) = (random.u32(2..=4), random.u32(7..=10));
+        let zones = random.u32(2..=4);
+        let count = random.u32(7..=10);
         let mut world = World::new(3, random.u16(1..30), None);
         world.draw_limits(seed);
         // The founders share a zone, and no two stores a rack.

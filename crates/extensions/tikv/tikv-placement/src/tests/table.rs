@@ -12,7 +12,8 @@ const NOW: Duration = Duration::ZERO;
 
 /// Regions after random splits, merges, moves and elections on five stores.
 fn churned(random: &mut fastrand::Rng) -> Regions {
-    let (mut regions, mut table) = (Regions::new(3, &[]), RegionTable::default());
+    let mut regions = Regions::new(3, &[]);
+    let mut table = RegionTable::default();
     let mut reported = 0;
     for _ in 0..60 {
         regions.history[reported..].iter().for_each(|report| table.report(report, NOW));
@@ -66,7 +67,8 @@ fn reordered_and_repeated_reports_converge() {
 
 #[test]
 fn half_a_split_is_a_hole_and_not_the_old_range() {
-    let (mut regions, mut table) = (Regions::new(3, &[]), RegionTable::default());
+    let mut regions = Regions::new(3, &[]);
+    let mut table = RegionTable::default();
     let old = regions.all[&RegionId(2)].clone();
     regions.report(&mut table, NOW);
     regions.carry_out(OperatorStep::Split(RegionId(2), vec![key(5)]), false);
@@ -96,7 +98,8 @@ fn follower_does_not_revive_a_leader_that_stepped_down() {
 fn coverage_equals_a_set_of_keys() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let (mut coverage, mut covered) = (KeyCoverage::default(), [false; 12]);
+        let mut coverage = KeyCoverage::default();
+        let mut covered = [false; 12];
         let bound = |at: u16| if at.is_multiple_of(12) { Bytes::new() } else { key(at) };
         for _ in 0..30 {
             let start = random.u16(..12);

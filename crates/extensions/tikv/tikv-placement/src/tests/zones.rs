@@ -5,7 +5,9 @@ use crate::{PlacementCommand, PlacementReply, SchedulerConfig, ZoneRule};
 
 fn rule(range: (u16, u16), permitted: &[u32], zones: [u32; 3]) -> ZoneRule {
     let names = |zones: &[u32]| zones.iter().map(ToString::to_string).collect();
-    let (start, end, leader) = (key(range.0), key(range.1), zones[0].to_string());
+    let start = key(range.0);
+    let end = key(range.1);
+    let leader = zones[0].to_string();
     ZoneRule { start, end, permitted: names(permitted), zones: names(&zones), leader }
 }
 
@@ -62,7 +64,8 @@ fn repair_stays_within_the_permitted_zones_and_is_undone_when_the_store_returns(
 
 #[test]
 fn wrong_rules_and_too_many_are_refused() {
-    let (mut world, good) = (world(), |range| rule(range, &[], [1, 2, 3]));
+    let mut world = world();
+    let good = |range| rule(range, &[], [1, 2, 3]);
     let long = ZoneRule { permitted: vec!["x".repeat(256 << 10)], ..good((1, 2)) };
     for (rules, told) in [
         (vec![good((2, 2))], "an empty range"),

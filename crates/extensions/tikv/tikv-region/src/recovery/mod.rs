@@ -229,8 +229,8 @@ struct Planner<'a> {
 impl<'a> Planner<'a> {
     fn new(facts: &'a RecoveryFacts) -> Self {
         let mut regions: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        let (RegionEpoch { mut version, mut conf_version }, mut term) =
-            (facts.known_epoch, facts.known_term);
+        let RegionEpoch { mut version, mut conf_version } = facts.known_epoch;
+        let mut term = facts.known_term;
         for replica in &facts.replicas {
             regions.entry(replica.descriptor.id).or_default().push(replica);
             version = version.max(replica.descriptor.epoch.version);
@@ -313,12 +313,15 @@ impl<'a> Planner<'a> {
         let mut replicas: Vec<_> =
             self.facts.replicas.iter().filter(|it| it.descriptor.has_range()).collect();
         replicas.sort_by_key(|it| Reverse((it.descriptor.epoch.version, it.rank())));
-        let (mut seen, mut whole) = (BTreeSet::new(), BTreeMap::new());
-        let (mut ended, mut covered) = (Vec::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut whole = BTreeMap::new();
+        let mut ended = Vec::new();
+        let mut covered = Vec::new();
         for replica in replicas {
             let RegionDescriptor { id, start, end, .. } = &replica.descriptor;
             let span = (start.clone(), end.clone());
-            let (parts, is_newest) = (self.take(&span), seen.insert(*id));
+            let parts = self.take(&span);
+            let is_newest = seen.insert(*id);
             if !self.broken.contains(id) {
                 // Its leader will bring it a split, or its removal.
                 self.plan.waits_for.extend((!is_newest && !parts.is_empty()).then_some(*id));
@@ -350,7 +353,8 @@ impl<'a> Planner<'a> {
         let before = self.taken.range::<Bytes, _>(..=start).next_back();
         let later = self.taken.range::<Bytes, _>((Bound::Excluded(start), Bound::Unbounded));
         // The first key that may be free. `None`: all are taken.
-        let (mut next, mut free) = (Some(start), Vec::new());
+        let mut next = Some(start);
+        let mut free = Vec::new();
         for (from, to) in before.into_iter().chain(later.take_while(|(from, _)| is_inside(from))) {
             let Some(key) = next else { break };
             free.extend((key < from).then(|| (key.clone(), from.clone())));
@@ -380,7 +384,8 @@ impl<'a> Planner<'a> {
     }
 
     fn carve(&mut self, replica: &SurvivingReplica, spans: Vec<Span>) {
-        let (store, from) = (replica.id.store(), replica.descriptor.clone());
+        let store = replica.id.store();
+        let from = replica.descriptor.clone();
         let parts: Vec<_> = spans.into_iter().map(|it| self.new_region(None, it, store)).collect();
         for part in &parts {
             self.announce(Some(from.id), part, store, RecoverySource::Outdated);
@@ -416,7 +421,8 @@ impl<'a> Planner<'a> {
         store: StoreId,
         source: RecoverySource,
     ) {
-        let (start, end) = (range.start.clone(), range.end.clone());
+        let start = range.start.clone();
+        let end = range.end.clone();
         self.plan.ranges.push(RecoveredRange { region, start, end, store, source });
     }
 }

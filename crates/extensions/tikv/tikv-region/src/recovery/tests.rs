@@ -134,7 +134,8 @@ fn placement_comes_back_first() {
 
 #[test]
 fn newest_log_is_applied_and_then_taken() {
-    let (old, new) = (on_five(replica(1, 2, "-", 1, 7)), on_five(replica(2, 2, "-", 1, 9)));
+    let old = on_five(replica(1, 2, "-", 1, 7));
+    let new = on_five(replica(2, 2, "-", 1, 9));
     let behind = SurvivingReplica { has_unapplied: true, applied: old.applied, ..new.clone() };
     assert_eq!(steps(&with_placement(&[1, 2], vec![old.clone(), behind])), ["2: apply 2"]);
     let plan = plan_recovery(&with_placement(&[1, 2], vec![old.clone(), new.clone()]));

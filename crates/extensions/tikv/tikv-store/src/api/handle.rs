@@ -175,8 +175,8 @@ impl StoreHandle {
         if self.feature_level() < CLEAR_FEATURE_LEVEL {
             return done(Err(RegionError::Invalid("clearing a range needs feature level 5")));
         }
-        let (tables, sequence) =
-            (tables.iter().map(|it| it.0.into()).collect(), self.inbox.next_sequence());
+        let tables = tables.iter().map(|it| it.0.into()).collect();
+        let sequence = self.inbox.next_sequence();
         let clear = RangeClear { version: route.version, tables, start, end };
         let entry = entry::seal_clear(self.store(), sequence, &clear);
         if entry.len() > COMMAND_BYTES_MAX {

@@ -226,7 +226,8 @@ impl RegionStore {
         born: Vec<RegionDescriptor>,
         batch: &mut Batch,
     ) -> Result<(Vec<RegionReplica>, Vec<TableRange>), StoreError> {
-        let (mut children, mut orphaned) = (Vec::new(), Vec::new());
+        let mut children = Vec::new();
+        let mut orphaned = Vec::new();
         for child in born {
             let was_here = self.replicas.get(child.id).is_some()
                 || records::tombstone(&*self.engine.view, child.id)?.is_some();

@@ -262,7 +262,8 @@ impl RegionStore {
         }
         let mut runs = runs.into_iter().peekable();
         let next_part = |_| {
-            let (mut part, mut room) = (Vec::new(), entries.div_ceil(workers));
+            let mut part = Vec::new();
+            let mut room = entries.div_ceil(workers);
             while let Some(run) = runs.next_if(|_| room > 0) {
                 room = room.saturating_sub(run.entries.len());
                 part.push(run);
@@ -273,7 +274,8 @@ impl RegionStore {
             let batch = evaluator.evaluate(&mut part);
             (part, batch)
         });
-        let (mut runs, mut batch) = (Vec::new(), Batch::new());
+        let mut runs = Vec::new();
+        let mut batch = Batch::new();
         for (mut part, writes) in parts {
             runs.append(&mut part);
             batch.append(writes);
@@ -284,7 +286,8 @@ impl RegionStore {
     /// Answers a run's proposals, now that its writes are visible. Returns the entries that are
     /// left.
     fn end_run(&mut self, mut run: Run) -> Result<(RegionId, VecDeque<Entry>), StoreError> {
-        let (region, applied) = (run.region.id, run.last_applied());
+        let region = run.region.id;
+        let applied = run.last_applied();
         let RunOutcome { entries, commands, bytes, has_pruned, replies, failure, .. } = run.outcome;
         match failure {
             Some(damage @ quorate_engine::Error::Corrupt { .. }) => {

@@ -86,7 +86,8 @@ impl RegionStore {
     }
 
     fn applies_briefly(&self) -> bool {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let are_few_writes = self.committed.iter().flat_map(|apply| &apply.entries).all(|it| {
             (count, bytes) = (count + 1, bytes + it.payload.len());
             let is_write = it.meta.kind == EntryKind::Normal && entry::is_write(&it.payload);

@@ -65,7 +65,8 @@ impl RegionStore {
         responder: Option<OrderResponder>,
     ) {
         let Some(replica) = self.replicas.get_mut(region) else { return };
-        let (term, sequence) = (replica.term, self.inbox.next_sequence());
+        let term = replica.term;
+        let sequence = self.inbox.next_sequence();
         replica.pending_admin = (*command != AdminCommand::Checksum).then_some(sequence);
         let payload = entry::seal_admin(self.id, sequence, command);
         self.propose((region, sequence), term, payload, Proposed::Admin(responder));

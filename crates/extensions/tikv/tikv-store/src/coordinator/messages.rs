@@ -133,7 +133,8 @@ impl RegionStore {
                 }
                 let message =
                     message.map_entries(|all| all.into_iter().map(WireEntry::from).collect());
-                let (region, from) = (replica.region(), replica.id);
+                let region = replica.region();
+                let from = replica.id;
                 self.outbox.push(to.store(), StoreMessage::Raft { region, from, to, message });
             }
         } else if message == PeerMessage::Alive {

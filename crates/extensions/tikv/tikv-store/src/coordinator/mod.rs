@@ -256,9 +256,11 @@ impl RegionStore {
         parts: Vec<P>,
         work: impl Fn(P) -> R + Clone + Send + 'static,
     ) -> Vec<R> {
-        let (count, done) = (parts.len(), Arc::new(Mutex::new(BTreeMap::new())));
+        let count = parts.len();
+        let done = Arc::new(Mutex::new(BTreeMap::new()));
         let job = |(nth, part): (usize, P)| -> StoreJob {
-            let (work, done) = (work.clone(), Arc::clone(&done));
+            let work = work.clone();
+            let done = Arc::clone(&done);
             Box::new(move || {
                 let result = work(part);
                 done.lock().insert(nth, result);

@@ -97,7 +97,8 @@ impl RegionStore {
         let replicas = recover(&engine, &mut wal, logs, &mut upkeep)?;
         let node = Node::recover(node_config(&config, identity, seed), [], ORIGIN, seed);
         let mut node = node.map_err(|error| refuse(error.to_string()))?;
-        let (mut log, mut effects) = (SharedLog::new(wal), NodeEffects::default());
+        let mut log = SharedLog::new(wal);
+        let mut effects = NodeEffects::default();
         let mut tuning = quorate_node::NodeTuning::default();
         tuning.raft.waits_full_timeout = config.waits_full_timeout;
         node.tune(ORIGIN, tuning, &mut log, &mut effects);
@@ -199,7 +200,8 @@ fn recover(
     mut logs: Logs,
     upkeep: &mut Upkeep,
 ) -> Result<Replicas, StoreError> {
-    let (mut replicas, mut begun) = (Replicas::default(), Vec::new());
+    let mut replicas = Replicas::default();
+    let mut begun = Vec::new();
     for (record, applied) in records::replicas(&*engine.view)? {
         let mut replica = RegionReplica::new(record, applied, Phase::Running);
         let region = replica.region();

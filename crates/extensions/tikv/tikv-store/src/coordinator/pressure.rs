@@ -87,7 +87,8 @@ impl RegionStore {
 
     /// The store whose gate a request has to pass, if any.
     fn slowest_store(&self, request: &Request) -> Option<StoreId> {
-        let (gates, region) = (&self.throttle.gates, request.region());
+        let gates = &self.throttle.gates;
+        let region = request.region();
         if gates.is_empty()
             || !matches!(request, Request::Write { .. })
             || region == PLACEMENT_REGION

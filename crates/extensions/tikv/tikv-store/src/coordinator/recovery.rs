@@ -44,11 +44,13 @@ impl RegionStore {
     pub(crate) fn survey(&mut self, after: RegionId) -> Result<Vec<SurvivingReplica>, StoreError> {
         let later = self.replicas.cycle_after(after).map(RegionReplica::region);
         let later: Vec<_> = later.take_while(|it| *it > after).take(SURVEY_REPLICAS_MAX).collect();
-        let (mut page, mut bytes) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
         for region in later {
             self.wake(region, false)?;
             let Some(replica) = self.replicas.get(region) else { continue };
-            let (descriptor, view) = (&*replica.descriptor, self.node.view(region.group()));
+            let descriptor = &*replica.descriptor;
+            let view = self.node.view(region.group());
             let is_stalled = replica.health == Health::Stalled;
             let last = view.as_ref().map_or(replica.applied, |view| view.last);
             page.push(SurvivingReplica {
@@ -159,7 +161,8 @@ impl RegionStore {
 
     fn takes_new_members(&mut self, region: &RegionDescriptor, base: EntryId) -> bool {
         let Some(to) = region.replica_on(self.id) else { return false };
-        let (state, term) = (RegionState::new(region.clone()), Some(base.term));
+        let state = RegionState::new(region.clone());
+        let term = Some(base.term);
         self.core_installs(&SnapshotOffer { from: stand_in(), to, term, state, applied: base })
     }
 
@@ -177,7 +180,8 @@ impl RegionStore {
             return self.remove(from.id, Removal::Excluded);
         }
         records::put_tombstone(&mut batch, from.id, &tombstone_of(old, Removal::Excluded));
-        let (mut gaps, mut rest) = (Vec::new(), Some(from.clone()));
+        let mut gaps = Vec::new();
+        let mut rest = Some(from.clone());
         for part in &parts {
             let Some(gap) = rest.take() else { break };
             if gap.start < part.start {

@@ -39,7 +39,9 @@ impl RegionStore {
         if self.now < self.spares.asks_all_until {
             return;
         }
-        let (replicas, down, batch) = (&self.replicas, &self.down, self.requests.read_batch);
+        let replicas = &self.replicas;
+        let down = &self.down;
+        let batch = self.requests.read_batch;
         let is_spare = |(_, message): &mut (NodeId, PeerMessage)| {
             let PeerMessage::Raft { group, message: Message::Heartbeat { turn, .. } } = message
             else {

@@ -100,7 +100,8 @@ impl RegionStore {
     }
 
     fn step_in_shards(&mut self, count: usize) {
-        let (events, log) = (&mut self.queued_steps, &mut self.log);
+        let events = &mut self.queued_steps;
+        let log = &mut self.log;
         let shards = self.node.lend(self.now, events, count, log, &mut self.effects);
         let done = self.side_by_side(shards, |mut shard| {
             let mut output = ShardEffects::default();
@@ -108,7 +109,8 @@ impl RegionStore {
             let outcome = catch_unwind(AssertUnwindSafe(|| output.run(&mut shard)));
             (shard, output, outcome.err())
         });
-        let (mut outputs, mut panic) = (Vec::with_capacity(count), None);
+        let mut outputs = Vec::with_capacity(count);
+        let mut panic = None;
         for (shard, output, shards_panic) in done {
             self.node.take_back(shard, &output.effects);
             outputs.push(output);

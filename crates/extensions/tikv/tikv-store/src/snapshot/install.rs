@@ -150,8 +150,9 @@ impl RegionStore {
         let Some(term) = offer.term else { return false };
         let descriptor = &offer.state.descriptor;
         let snapshot = SnapshotMeta { last: offer.applied, membership: descriptor.members.clone() };
-        let (group, from, before) =
-            (descriptor.id.group(), offer.from.member(), self.effects.io.len());
+        let group = descriptor.id.group();
+        let from = offer.from.member();
+        let before = self.effects.io.len();
         self.step(NodeEvent::SnapshotReceived { group, from, term, snapshot });
         self.effects.io.iter().skip(before).any(|io| matches!(io, NodeIo::Install { .. }))
     }

@@ -165,7 +165,8 @@ impl RegionStore {
 }
 
 fn offer_problem(offer: &SnapshotOffer, from: StoreId, to: StoreId) -> Option<&'static str> {
-    let (region, applied) = (&offer.state.descriptor, offer.applied);
+    let region = &offer.state.descriptor;
+    let applied = offer.applied;
     let rules = [
         (offer.from.store() == from && offer.to.store() == to, "it names other stores"),
         (region.members.contains(offer.to.member()), "the receiver is not a member"),

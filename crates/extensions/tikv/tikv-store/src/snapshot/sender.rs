@@ -125,7 +125,8 @@ impl RegionStore {
         let Some(outgoing) = outgoing.filter(|outgoing| outgoing.to.store() == from) else {
             return;
         };
-        let (region, to) = (outgoing.region, outgoing.to);
+        let region = outgoing.region;
+        let to = outgoing.to;
         if let SnapshotReply::Next(number) = reply {
             if let Some(mut reader) = outgoing.reader.take_if(|_| number == outgoing.sent.0 + 1) {
                 outgoing.deadline = self.now.after(nanos(self.config.transfer_timeout));

@@ -56,13 +56,15 @@ impl RegionStore {
         let has_room = self.upkeep.checksums.jobs < CHECKSUM_JOBS_MAX;
         let Some(replica) = self.replicas.get(region).filter(|_| has_room) else { return };
         self.upkeep.checksums.jobs += 1;
-        let (descriptor, index) = (Arc::clone(&replica.descriptor), replica.applied.index);
+        let descriptor = Arc::clone(&replica.descriptor);
+        let index = replica.applied.index;
         let ranges = ranges_of(&*self.env.machine, &descriptor);
         let mut reader =
             RangeReader::new(Arc::clone(&self.engine.view), ranges, self.config.chunk_bytes);
         let inbox = Arc::clone(&self.inbox);
         let read = move || {
-            let (mut checksum, mut table) = (0, None);
+            let mut checksum = 0;
+            let mut table = None;
             loop {
                 let chunk = reader.next_chunk()?;
                 // Stores may cut chunks at different places, so only a change of table counts.

@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn checksum_confirms_a_copy_unless_it_is_old_tied_or_outvoted() {
         let confirmed = |checksums: &[(u64, u32)]| {
-            let (after, next_request) = (Index(5), Mono(0));
+            let after = Index(5);
+            let next_request = Mono(0);
             let mut check = CopyCheck {
                 conf_version: 1,
                 after,

@@ -54,7 +54,8 @@ impl RegionStore {
 
     /// Marks the replicas in the ranges where reads or compactions have found damage.
     pub(super) fn find_damage(&mut self) -> Result<(), StoreError> {
-        let (mut unowned, mut unreadable) = (Vec::new(), BTreeSet::new());
+        let mut unowned = Vec::new();
+        let mut unreadable = BTreeSet::new();
         for range in self.engine.lsm.damaged() {
             let why = format!("a file of table {} fails its checksum", range.table.0);
             if records::TABLES.contains(&range.table) {

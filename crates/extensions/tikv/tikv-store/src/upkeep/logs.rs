@@ -46,8 +46,10 @@ impl RegionStore {
 
     pub(super) fn cut_logs(&mut self) {
         self.upkeep.logs.has_news = false;
-        let (live, budget) = (self.log.live_bytes, self.config.log_bytes_max);
-        let (is_tight, is_over) = (live > budget / 2 || self.disk_level().is_full(), live > budget);
+        let live = self.log.live_bytes;
+        let budget = self.config.log_bytes_max;
+        let is_tight = live > budget / 2 || self.disk_level().is_full();
+        let is_over = live > budget;
         let mut uncut = std::mem::take(&mut self.upkeep.logs.durable);
         let share = budget / 4 / (uncut.len() as u64).max(1);
         uncut.retain(|region, durable| {

@@ -142,7 +142,9 @@ impl RegionStore {
         intent: &MergeIntent,
         is_aborted: bool,
     ) -> Result<(), StoreError> {
-        let (region, epoch, attempt) = (intent.source.id, intent.source.epoch, intent.attempt);
+        let region = intent.source.id;
+        let epoch = intent.source.epoch;
+        let attempt = intent.attempt;
         self.wake(region, true)?;
         let Some(source) = self.replicas.get(region) else {
             rare!("merge request finds no source");

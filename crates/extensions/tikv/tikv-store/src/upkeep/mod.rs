@@ -148,7 +148,8 @@ impl RegionStore {
             self.upkeep.swept = region;
             self.look_at(region)?;
         }
-        let (mut replicas, mut leaders) = (0, 0);
+        let mut replicas = 0;
+        let mut leaders = 0;
         for replica in self.replicas.iter() {
             replicas += 1;
             leaders += u64::from(replica.leads());

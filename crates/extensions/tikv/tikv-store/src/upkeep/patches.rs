@@ -38,7 +38,8 @@ const SALVAGE_TIMEOUTS: u64 = 10;
 impl RegionStore {
     /// The parts of a replica's data that are known to be unreadable, in the order of their keys.
     pub(crate) fn unreadable_spans(&self, replica: &RegionReplica) -> Vec<RegionSpan> {
-        let (region, damaged) = (replica.region(), self.engine.lsm.damaged());
+        let region = replica.region();
+        let damaged = self.engine.lsm.damaged();
         let mut spans = Vec::new();
         for (table, own) in ranges_of(&*self.env.machine, &replica.descriptor).iter().enumerate() {
             let own_span = span_of(region, table, own);
@@ -59,7 +60,8 @@ impl RegionStore {
             self.replicas.get_mut(region).into_iter().for_each(|it| it.salvage_until = None);
             return self.became_durable();
         }
-        let (now, timeout_ns) = (self.now, nanos(self.config.election_timeout));
+        let now = self.now;
+        let timeout_ns = nanos(self.config.election_timeout);
         if self.ask_for_patches(region)
             && let Some(replica) = self.replicas.get_mut(region).filter(|it| it.leads())
             && replica.paused_until.after(PAUSE_TIMEOUTS.1 * timeout_ns) <= now
@@ -108,7 +110,8 @@ impl RegionStore {
     pub(crate) fn serve_patch(&mut self, to: StoreId, wanted: &RegionSpan) {
         let has_room = self.upkeep.patch_jobs < PATCH_JOBS_MAX;
         let Some(replica) = self.replicas.get(wanted.region).filter(|_| has_room) else { return };
-        let (start, end) = (replica.descriptor.start.clone(), replica.descriptor.end.clone());
+        let start = replica.descriptor.start.clone();
+        let end = replica.descriptor.end.clone();
         let mut readable = common(wanted, &RegionSpan { start, end, ..*wanted });
         for bad in self.unreadable_spans(replica) {
             readable = readable.and_then(|span| first_part_without(span, &bad));
@@ -116,8 +119,10 @@ impl RegionStore {
         let Some((range, span)) = readable.and_then(|it| Some((self.range_of(&it)?, it))) else {
             return;
         };
-        let (view, applied) = (Arc::clone(&self.engine.view), replica.applied);
-        let (region, bytes_max) = (span.region, self.config.chunk_bytes);
+        let view = Arc::clone(&self.engine.view);
+        let applied = replica.applied;
+        let region = span.region;
+        let bytes_max = self.config.chunk_bytes;
         self.upkeep.patch_jobs += 1;
         let read = move || read_pairs(&*view, &range, bytes_max);
         self.spawn(JobKind::Snapshot, read, move |store, read| {
@@ -138,7 +143,8 @@ impl RegionStore {
         from: StoreId,
         patch: &RangePatch,
     ) -> Result<(), StoreError> {
-        let (span, region) = (&patch.span, patch.span.region);
+        let span = &patch.span;
+        let region = patch.span.region;
         let is_wanted = self.replicas.get(region).is_some_and(|replica| {
             let is_inside = |bad: &RegionSpan| common(span, bad).as_ref() == Some(span);
             (replica.applied == patch.applied || replica.salvage_until.is_some())
@@ -147,7 +153,8 @@ impl RegionStore {
         });
         rare!("patch is outdated or unwanted", !is_wanted);
         let Some(range) = self.range_of(span).filter(|_| is_wanted) else { return Ok(()) };
-        let (mut batch, mut pairs) = (Batch::new(), &*patch.pairs);
+        let mut batch = Batch::new();
+        let mut pairs = &*patch.pairs;
         while !pairs.is_empty() {
             let is_inside =
                 |key: &[u8]| *key >= *span.start && (span.end.is_empty() || *key < *span.end);
@@ -206,7 +213,8 @@ fn read_pairs(
     range: &TableRange,
     bytes_max: usize,
 ) -> Result<(Bytes, Option<Bytes>), Error> {
-    let (mut pairs, mut cut) = (BytesMut::new(), None);
+    let mut pairs = BytesMut::new();
+    let mut cut = None;
     let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let bounds = (Bound::Included(range.start.as_slice()), end);
     view.scan(range.table, bounds, Direction::Forward, &mut |key, value| {

@@ -73,7 +73,8 @@ impl RegionStore {
         &self,
         region: &RegionDescriptor,
     ) -> Result<(RangeSize, Option<Bytes>), quorate_engine::Error> {
-        let (mut total, mut largest) = (RangeSize { bytes: 0, keys: 0 }, None);
+        let mut total = RangeSize { bytes: 0, keys: 0 };
+        let mut largest = None;
         for range in ranges_of(&*self.env.machine, region) {
             let size = self.engine.lsm.estimate(&range)?;
             total = RangeSize { bytes: total.bytes + size.bytes, keys: total.keys + size.keys };

@@ -22,10 +22,12 @@ fn brief_round_leaves_large_writes_and_splits_to_a_full_round() {
     let mut rig = Rig::new(1, &[]);
     rig.config.engine = quorate_lsm::LsmConfig::default();
     let mut rig = rig.started(1);
-    let ((handle, status), (done, answers)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, answers) = mpsc::channel();
     for (sizes, is_left) in [(&[100][..], false), (&[256 << 10], true), (&[128 << 10; 2], true)] {
         for size in sizes {
-            let (command, done) = (put_command("a", &"1".repeat(*size)), done.clone());
+            let command = put_command("a", &"1".repeat(*size));
+            let done = done.clone();
             handle.write(route(&status), &command, move |it| done.send(it.is_ok()).unwrap());
         }
         assert_eq!(run_briefly(&mut rig), is_left);
@@ -48,7 +50,8 @@ fn brief_round_leaves_large_writes_and_splits_to_a_full_round() {
 fn busy_region_announces_commits_only_with_appends_and_periodic_heartbeats() {
     let mut rig = Rig::new(3, &[]).started(3);
     let (handle, status) = rig.leader(2);
-    let (steps, mut heartbeats) = (80, 0);
+    let steps = 80;
+    let mut heartbeats = 0;
     for step in 0..steps {
         if step % 5 == 0 {
             handle.write(route(&status), &put_command("a", "1"), drop);
@@ -71,7 +74,8 @@ fn read_does_not_join_a_confirmation_that_has_begun() {
     let mut rig = Rig::new(3, &[]).started(3);
     rig.order(2, RegionOrder::TransferLeader(StoreId(1))).unwrap();
     rig.run(200);
-    let ((handle, status), (done, answers)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, answers) = mpsc::channel();
     let read = |nth| {
         let done = done.clone();
         handle.read(route(&status), move |view| _ = done.send((nth, view.is_ok())));
@@ -96,7 +100,9 @@ fn read_asks_one_follower_and_the_other_only_if_that_is_silent() {
     let step = rig.config.heartbeat_interval / 400;
     // The heartbeats and the time that a read takes.
     let read = |rig: &mut Rig| {
-        let ((done, answer), mut heartbeats, mut took) = (mpsc::channel(), 0, Duration::ZERO);
+        let (done, answer) = mpsc::channel();
+        let mut heartbeats = 0;
+        let mut took = Duration::ZERO;
         handle.read(route(&status), move |view| done.send(view.is_ok()).unwrap());
         while answer.try_recv() != Ok(true) {
             assert!(

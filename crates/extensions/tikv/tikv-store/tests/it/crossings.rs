@@ -17,22 +17,26 @@ pub(crate) fn led_by_store_1(mut rig: Rig) -> Rig {
 #[test]
 fn leader_that_removes_itself_knows_the_outcome_of_every_write() {
     let mut rig = led_by_store_1(Rig::new(3, &[]).started(4));
-    let ((handle, status), (done, moved)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, moved) = mpsc::channel();
     let epoch = status.descriptor.epoch;
     handle.order(RegionId(2), epoch, place(&[2, 3, 4]), move |it| done.send(it).unwrap());
-    let ((done, answers), mut writes) = (mpsc::channel(), 0);
+    let (done, answers) = mpsc::channel();
+    let mut writes = 0;
     rig.until(|rig| {
         if rig.regions_on(1) == [1] {
             return Some(());
         }
         writes += 1;
-        let (key, done) = (format!("k{writes}"), done.clone());
+        let key = format!("k{writes}");
+        let done = done.clone();
         let command = put_command(&key, "1");
         handle.write(route(&status), &command, move |it| done.send((key, it.err())).unwrap());
         None
     });
     rig.run(2_000);
-    let (successor, answers) = (rig.leader(2).1.replica, answers.try_iter().collect::<Vec<_>>());
+    let successor = rig.leader(2).1.replica;
+    let answers = answers.try_iter().collect::<Vec<_>>();
     let redirected = Some(RegionError::NotLeader(Some(successor)));
     assert_eq!(answers.len(), writes);
     assert!(answers.iter().any(|(_, error)| *error == redirected), "{answers:?}");
@@ -46,7 +50,8 @@ fn leader_that_removes_itself_knows_the_outcome_of_every_write() {
 #[test]
 fn replaced_move_does_not_claim_to_have_had_no_effect() {
     let mut rig = Rig::new(3, &[]).started(3);
-    let ((handle, status), (done, answer)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, answer) = mpsc::channel();
     let epoch = status.descriptor.epoch;
     handle.order(RegionId(2), epoch, place(&[1, 2, 3, 4]), move |it| done.send(it).unwrap());
     rig.run(200);

@@ -30,7 +30,9 @@ pub(crate) fn damaged_at(keys: &[usize]) -> Rig {
     rig.run(3_000);
     (1..=3).for_each(|id| rig.stop(id));
     for (id, number) in (1..).zip(keys) {
-        let (disk, needle, mut flips) = (&rig.disks[&id], value(*number), 0);
+        let disk = &rig.disks[&id];
+        let needle = value(*number);
+        let mut flips = 0;
         for (path, _) in disk.files().iter().filter(|(path, _)| path.starts_with("/s/engine")) {
             let content = disk.content(path).unwrap();
             if let Some(at) = content.windows(24).position(|it| it == &needle.as_bytes()[..24]) {
@@ -104,7 +106,8 @@ fn order_does_not_leave_only_a_damaged_replica() {
     let mut rig = damaged_at(&[5]);
     rig.order(2, RegionOrder::TransferLeader(StoreId(2))).unwrap();
     rig.run(100);
-    let ((handle, status), (done, answer)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, answer) = mpsc::channel();
     let region = &status.descriptor;
     handle.order(region.id, region.epoch, place(&[1]), move |it| _ = done.send(it));
     rig.until(|_| answer.try_recv().ok()).unwrap();

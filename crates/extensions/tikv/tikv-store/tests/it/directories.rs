@@ -85,7 +85,8 @@ fn log_and_engine_of_different_times_are_refused() {
 #[test]
 fn founding_survives_a_power_cut_at_every_call() {
     for call in 0.. {
-        let (mut rig, disk) = (Rig::new(1, &[]), MemoryVfs::new());
+        let mut rig = Rig::new(1, &[]);
+        let disk = MemoryVfs::new();
         disk.set_faults(Faults { power_off_at_call: Some(call), ..Faults::default() });
         rig.disks.insert(1, disk.clone());
         let was_cut = rig.start(1).is_err();
@@ -104,7 +105,8 @@ fn founding_survives_a_power_cut_at_every_call() {
 /// The value of `z` is only in the log.
 #[test]
 fn directory_of_format_1_opens() {
-    let (mut rig, disk) = (Rig::new(1, &[]), MemoryVfs::new());
+    let mut rig = Rig::new(1, &[]);
+    let disk = MemoryVfs::new();
     for part in ["engine", "wal"] {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v1").join(part);
         for file in fs::read_dir(dir).unwrap().map(Result::unwrap) {

@@ -25,7 +25,8 @@ fn store_refuses_requests_beyond_its_limits() {
         rig.run(100);
         answers.iter().map(|answer| answer.try_recv().unwrap()).collect::<Vec<_>>()
     };
-    let (small, large) = (put_command("a", "1"), put_command("a", &"1".repeat(100)));
+    let small = put_command("a", "1");
+    let large = put_command("a", &"1".repeat(100));
     let overloaded = Some(RegionError::Overloaded);
     assert_eq!(outcomes(&vec![small.clone(); 3]), [None, None, overloaded.clone()]);
     assert_eq!(outcomes(&[large, small]), [None, overloaded]);
@@ -126,7 +127,8 @@ fn large_write_that_deposes_its_leader_is_still_answered() {
     let mut rig = rig.started(3);
     // The disks take three election timeouts: hung for a small write, slow for a large one.
     for (bytes, error) in [(100, Some(RegionError::Undetermined)), (5 << 20, None)] {
-        let ((handle, status), (done, answer)) = (rig.leader(2), mpsc::channel());
+        let (handle, status) = rig.leader(2);
+        let (done, answer) = mpsc::channel();
         let put = put_command("a", &"1".repeat(bytes));
         handle.write(route(&status), &put, move |it| done.send(it.err()).unwrap());
         rig.holds_jobs = true;

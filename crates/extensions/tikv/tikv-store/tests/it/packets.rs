@@ -42,7 +42,8 @@ fn heartbeats_of_busy_region(waits_full_timeout: bool, gap: usize, has_silent: b
     rig.config.waits_full_timeout = waits_full_timeout;
     let mut rig = rig.started(3);
     rig.until(|rig| rig.is_quiet().then_some(()));
-    let ((handle, status), mut heartbeats) = (rig.leader(2), 0);
+    let (handle, status) = rig.leader(2);
+    let mut heartbeats = 0;
     rig.muted = has_silent.then_some(status.replica.store().0 % 3 + 1);
     for step in 0..480 {
         if step % gap == 0 {

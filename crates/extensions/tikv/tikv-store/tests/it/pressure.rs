@@ -25,7 +25,8 @@ fn stored(rig: &Rig, store: u32, key: &str) -> Option<Bytes> {
 
 /// Proposes commands in region 2, all in one round.
 fn propose(rig: &mut Rig, commands: &[Vec<u8>]) -> mpsc::Receiver<bool> {
-    let ((handle, status), (done, answers)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, answers) = mpsc::channel();
     for command in commands {
         let done = done.clone();
         handle.write(route(&status), command, move |it| _ = done.send(it.is_ok()));
@@ -43,7 +44,8 @@ fn led_by_first(mut rig: Rig) -> Rig {
 fn full_engine_holds_back_writes_and_nothing_else() {
     let mut rig = Rig::new(1, &["m".into()]).started(1);
     hold_flushes(&rig, 1, true);
-    let (files, value) = (table_files(&rig, 1), "v".repeat(5_000));
+    let files = table_files(&rig, 1);
+    let value = "v".repeat(5_000);
     rig.put(2, "a", &value);
     rig.put(2, "b", &value);
     let held = propose(&mut rig, &[put_command("c", "1")]);
@@ -97,7 +99,8 @@ fn snapshot_counts_only_once_it_is_flushed() {
     let mut rig = Rig::new(1, &[]).started(2);
     rig.put(2, "a", "1");
     hold_flushes(&rig, 2, true);
-    let ((handle, status), (done, moved)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, moved) = mpsc::channel();
     handle.order(RegionId(2), status.descriptor.epoch, place(&[2]), move |it| drop(done.send(it)));
     rig.until(|rig| stored(rig, 2, "a"));
     rig.run(2_000);
@@ -146,7 +149,8 @@ fn cleared_range_ends_with_its_region_and_is_replayed() {
     }
     rig.run(1_000);
     hold_flushes(&rig, 1, true);
-    let ((handle, status), (done, cleared)) = (rig.leader(2), mpsc::channel());
+    let (handle, status) = rig.leader(2);
+    let (done, cleared) = mpsc::channel();
     for level in [4, 5] {
         let done = done.clone();
         handle.set_feature_level(level);

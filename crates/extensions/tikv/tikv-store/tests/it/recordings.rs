@@ -62,7 +62,8 @@ impl StoreObserver for PanicsAtMessage {
 #[test]
 fn panic_replaces_the_recordings_in_the_stores_directory() {
     let timeout = Duration::from_mins(2);
-    let (vfs, executor) = (MemoryVfs::new(), Arc::new(ThreadExecutor::start(1).unwrap()));
+    let vfs = MemoryVfs::new();
+    let executor = Arc::new(ThreadExecutor::start(1).unwrap());
     vfs.put(Path::new("/s/flight/9.flight"), b"of an earlier failure");
     let env = StoreEnv {
         vfs: Arc::new(vfs.clone()),
@@ -75,7 +76,8 @@ fn panic_replaces_the_recordings_in_the_stores_directory() {
     let founding = RegionDescriptor::founding(&[identity.store].into(), &[]);
     let config = quorate_tikv_store::StoreConfig { hold_time: timeout, ..config() };
     let store = RegionStore::open(Path::new("/s"), identity, &founding, config, env, 1).unwrap();
-    let ((report, reported), (done, answer)) = (mpsc::channel(), mpsc::channel());
+    let (report, reported) = mpsc::channel();
+    let (done, answer) = mpsc::channel();
     let threads = StoreThreads::start(store, executor, move |it| report.send(it).unwrap()).unwrap();
     let route = RegionRoute { region: RegionId(2), version: 1, term: None };
     threads.handle().write(route, &put_command("a", "1"), move |it| done.send(it.err()).unwrap());

@@ -178,10 +178,8 @@ fn frozen_source_is_not_dropped_before_its_lagging_target_has_absorbed_it() {
     let from = (*source.unwrap().status.descriptor).clone();
 
     let (done, answer) = mpsc::channel();
-    let (step, rows) =
-        (RecoveryStep::Carve { from, parts: Vec::new() }, |_: std::sync::Arc<dyn View>| {
-            Ok(Batch::new())
-        });
+    let step = RecoveryStep::Carve { from, parts: Vec::new() };
+    let rows = |_: std::sync::Arc<dyn View>| Ok(Batch::new());
     rig.handle(3).recover(step, rows, move |it| done.send(it).unwrap());
     rig.until(|_| answer.try_recv().ok()).unwrap();
     assert_eq!(rig.regions_on(3), [1, 2, 3]);

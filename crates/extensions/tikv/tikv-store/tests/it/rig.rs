@@ -103,7 +103,8 @@ pub(crate) fn config() -> StoreConfig {
 }
 
 pub(crate) fn put_command(key: &str, value: &str) -> Vec<u8> {
-    let (key, value) = (key.as_bytes(), Some(value.as_bytes()));
+    let key = key.as_bytes();
+    let value = Some(value.as_bytes());
     PairCommand { id: 0, table: 0, key, value, compares: false, expected: None }.encode()
 }
 
@@ -155,7 +156,8 @@ impl Rig {
         };
         self.starts += 1;
         let identity = StoreIdentity { cluster: self.cluster, store: StoreId(id) };
-        let (config, seed) = (self.config.clone(), quorate_random::mix(self.starts));
+        let config = self.config.clone();
+        let seed = quorate_random::mix(self.starts);
         let store =
             RegionStore::open(Path::new("/s"), identity, &self.founding, config, env, seed)?;
         for (other, running) in &self.running {
@@ -234,7 +236,8 @@ impl Rig {
     }
 
     pub(crate) fn order(&mut self, region: u64, order: RegionOrder) -> Result<(), RegionError> {
-        let ((handle, status), (done, answer)) = (self.leader(region), mpsc::channel());
+        let (handle, status) = self.leader(region);
+        let (done, answer) = mpsc::channel();
         let epoch = status.descriptor.epoch;
         handle.order(RegionId(region), epoch, order, move |result| done.send(result).unwrap());
         self.until(|_| answer.try_recv().ok()).map(drop)
@@ -251,13 +254,15 @@ impl Rig {
     }
 
     pub(crate) fn put(&mut self, region: u64, key: &str, value: &str) {
-        let ((handle, status), (done, answer)) = (self.leader(region), mpsc::channel());
+        let (handle, status) = self.leader(region);
+        let (done, answer) = mpsc::channel();
         handle.write(route(&status), &put_command(key, value), move |it| done.send(it).unwrap());
         self.until(|_| answer.try_recv().ok()).unwrap();
     }
 
     pub(crate) fn get(&mut self, region: u64, key: &str) -> Option<Bytes> {
-        let ((handle, status), (done, answer)) = (self.leader(region), mpsc::channel());
+        let (handle, status) = self.leader(region);
+        let (done, answer) = mpsc::channel();
         handle.read(route(&status), move |view| done.send(view).unwrap());
         let view = self.until(|_| answer.try_recv().ok()).unwrap();
         view.view.get(Table("left"), key.as_bytes()).unwrap()

@@ -22,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// No election starts by a timeout, so a loaded machine can't move a leader during a request.
 fn patient() -> StoreConfig {
-    let (election_timeout, hold_time) = (TIMEOUT, TIMEOUT);
+    let election_timeout = TIMEOUT;
+    let hold_time = TIMEOUT;
     StoreConfig {
         election_timeout,
         hold_time,
@@ -46,8 +47,8 @@ fn threaded_store_splits_and_restarts_without_losing_a_write() {
     let mut stores = ThreadedStores::new(vfs, Path::new("/s"), patient(), &[]);
     start_all(&mut stores, 0);
     let (done, answer) = mpsc::channel();
-    let (split, epoch) =
-        (vec![("m".into(), RegionId(3))], RegionEpoch { version: 1, conf_version: 1 });
+    let split = vec![("m".into(), RegionId(3))];
+    let epoch = RegionEpoch { version: 1, conf_version: 1 };
     let (handle, _) = stores.leader(RegionId(2), TIMEOUT).unwrap();
     handle.order(RegionId(2), epoch, RegionOrder::Split(split), move |it| done.send(it).unwrap());
     assert_eq!(answer.recv_timeout(TIMEOUT).unwrap().unwrap().len(), 2);
@@ -58,7 +59,8 @@ fn threaded_store_splits_and_restarts_without_losing_a_write() {
     };
     let (done, answers) = mpsc::channel();
     for (region, key) in keys() {
-        let ((handle, route), done) = (leader(&stores, region), done.clone());
+        let (handle, route) = leader(&stores, region);
+        let done = done.clone();
         handle.write(route, &put_command(&key, &key), move |it| done.send(it.err()).unwrap());
     }
     keys().for_each(|_| assert_eq!(answers.recv_timeout(TIMEOUT), Ok(None)));
@@ -67,7 +69,8 @@ fn threaded_store_splits_and_restarts_without_losing_a_write() {
     }
     start_all(&mut stores, 3);
     for (region, key) in keys() {
-        let ((handle, route), (done, answer)) = (leader(&stores, region), mpsc::channel());
+        let (handle, route) = leader(&stores, region);
+        let (done, answer) = mpsc::channel();
         handle.read(route, move |view| done.send(view).unwrap());
         let view = answer.recv_timeout(TIMEOUT).unwrap().unwrap().view;
         assert_eq!(view.get(Table("left"), key.as_bytes()).unwrap(), Some(key.into()));
@@ -84,7 +87,8 @@ fn write(handle: &StoreHandle) -> Option<RegionError> {
 
 #[test]
 fn failed_store_answers_its_requests_and_may_be_dropped_by_its_callback() {
-    let (vfs, ports) = (MemoryVfs::new(), Arc::new(Ports::default()));
+    let vfs = MemoryVfs::new();
+    let ports = Arc::new(Ports::default());
     let executor = Arc::new(ThreadExecutor::start(2).unwrap());
     let env = StoreEnv {
         vfs: Arc::new(vfs.clone()),
@@ -96,8 +100,9 @@ fn failed_store_answers_its_requests_and_may_be_dropped_by_its_callback() {
     let identity = StoreIdentity { cluster: 1, store: StoreId(1) };
     let founding = RegionDescriptor::founding(&[identity.store].into(), &[]);
     let store = RegionStore::open(Path::new("/s"), identity, &founding, patient(), env, 1).unwrap();
-    let (handle, (give, given), (report, reported)) =
-        (store.handle(), mpsc::channel(), mpsc::channel());
+    let handle = store.handle();
+    let (give, given) = mpsc::channel();
+    let (report, reported) = mpsc::channel();
     let failed = move |error| {
         drop::<StoreThreads>(given.recv().unwrap());
         report.send(error).unwrap();

@@ -26,10 +26,13 @@ fn rig(workers: usize) -> Rig {
 /// Writes `value` to each region, and then reads it. Returns the numbers of appends and heartbeats.
 /// Too little time passes for a periodic heartbeat.
 fn write_and_read_all(rig: &mut Rig, leaders: &[(Leader, String)], value: &str) -> [usize; 2] {
-    let ((done, answers), mut counts) = (mpsc::channel(), [0; 2]);
+    let (done, answers) = mpsc::channel();
+    let mut counts = [0; 2];
     for is_read in [false, true] {
         for ((handle, status), key) in leaders {
-            let (done, key, value) = (done.clone(), key.clone(), value.to_owned());
+            let done = done.clone();
+            let key = key.clone();
+            let value = value.to_owned();
             if is_read {
                 handle.read(route(status), move |it| {
                     let found = it.unwrap().view.get(quorate_engine::Table("left"), key.as_bytes());
@@ -60,7 +63,8 @@ fn workers_need_no_more_rounds_or_messages_than_one_thread() {
         write_and_read_all(&mut rig, &leaders, "1");
         let parallel_rounds =
             |rig: &Rig| -> u64 { (1..=3).map(|id| rig.handle(id).stats().parallel_rounds).sum() };
-        let (before, counts) = (parallel_rounds(&rig), write_and_read_all(&mut rig, &leaders, "2"));
+        let before = parallel_rounds(&rig);
+        let counts = write_and_read_all(&mut rig, &leaders, "2");
         assert_eq!(parallel_rounds(&rig) > before, workers > 1);
         rig.until(|rig| rig.is_quiet().then_some(()));
         counts

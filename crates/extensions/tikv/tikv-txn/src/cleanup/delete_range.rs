@@ -62,7 +62,9 @@ fn delete_part(step: &mut Evaluation<'_>, tables: &[Table], span: &KeySpan) -> R
     let mut span = span.intersection(step.range).starting_at(&step.header.resume_key);
     let mut rows = Vec::new();
     for &table in tables {
-        let (mut count, mut bytes, mut cut) = (0, 0, None);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut cut = None;
         scan_while(step.view, table, span.bounds(), Direction::Forward, |key, row| {
             if count == step.rows_max() || bytes > PART_BYTES_MAX {
                 cut = Some(Bytes::copy_from_slice(row_key(table, key)));

@@ -97,7 +97,8 @@ fn due(table: Table, row: &[u8]) -> Result<u64, Error> {
 /// The keys of this part that are due at `now`. Sets the resume key.
 fn due_keys(step: &mut Evaluation<'_>, table: Table, now: u64) -> Result<Vec<Bytes>, Error> {
     let span = step.range.starting_at(&step.header.resume_key);
-    let (mut keys, mut rows) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut rows = 0;
     scan_while(step.view, table, span.bounds(), Direction::Forward, |key, row| {
         if rows == step.rows_max() {
             rare!("collection has more keys than a part");
@@ -114,7 +115,8 @@ fn due_keys(step: &mut Evaluation<'_>, table: Table, now: u64) -> Result<Vec<Byt
 }
 
 pub(crate) fn expire(step: &mut Evaluation<'_>) -> Fallible<()> {
-    let (table, now_ms) = (RawTable::named(step.header.is_v2, "")?, step.header.now_ms);
+    let table = RawTable::named(step.header.is_v2, "")?;
+    let now_ms = step.header.now_ms;
     let Some(expiry) = table.expiry else { return Ok(()) };
     let mut bytes = 0;
     for key in due_keys(step, expiry, now_ms)? {

@@ -92,7 +92,8 @@ impl ConcurrencyManager {
     /// allowance for the time since. A greater one would push later commits into the future.
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other read has a timestamp")]
     pub fn admit_read(&mut self, query: &Query, ts_limit: u64) -> Admission<()> {
-        let (context, method) = (&query.context, query.request.method());
+        let context = &query.context;
+        let method = query.request.method();
         let (ts, keys, range): (_, &[Bytes], _) = match &query.request {
             KvRequest::Get(get) => (get.version, slice::from_ref(&get.key), None),
             KvRequest::BatchGet(get) => (get.version, &get.keys, None),

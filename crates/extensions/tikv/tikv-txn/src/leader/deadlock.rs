@@ -83,7 +83,8 @@ impl DeadlockDetector {
                 }
             }
         }
-        let (mut chain, mut last) = (Vec::new(), to);
+        let mut chain = Vec::new();
+        let mut last = to;
         while let Some(&Some(wait)) = reached_by.get(&last) {
             chain.push(wait.clone());
             last = wait.txn;

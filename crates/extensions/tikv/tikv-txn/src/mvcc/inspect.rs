@@ -70,7 +70,8 @@ pub(crate) fn by_start_ts(
 
 /// A shared lock is shown as that of the transaction `start_ts`, or else of its oldest holder.
 fn describe(reading: &mut Reading<'_>, key: &TxnKey, start_ts: u64) -> Fallible<MvccInfo> {
-    let (lock, versions) = (key.lock(reading.view)?, key.versions(reading.view)?);
+    let lock = key.lock(reading.view)?;
+    let versions = key.versions(reading.view)?;
     let lock =
         lock.and_then(|row| row.owners().iter().min_by_key(|it| it.start_ts != start_ts).cloned());
     let mut records = Vec::from_iter(versions.head.clone());

@@ -100,7 +100,9 @@ fn locks_of_part(
     wanted: impl Fn(&LockRecord) -> bool,
 ) -> Fallible<Vec<(TxnKey, LockRecord)>> {
     let span = step.range.starting_at(&step.header.resume_key);
-    let (mut locks, mut rows, mut bytes) = (Vec::new(), 0, 0);
+    let mut locks = Vec::new();
+    let mut rows = 0;
+    let mut bytes = 0;
     scan_while(step.view, LOCK, span.bounds(), Direction::Forward, |key, row| {
         if rows == step.rows_max() || step.header.is_part_full(bytes) {
             step.changes.resume_key = Some(Bytes::copy_from_slice(key));

@@ -62,7 +62,8 @@ pub(crate) fn buffered(
     reading: &mut Reading<'_>,
     request: &BufferBatchGetRequest,
 ) -> Fallible<BufferBatchGetResponse> {
-    let (start_ts, mut pairs) = (request.version, Vec::new());
+    let start_ts = request.version;
+    let mut pairs = Vec::new();
     for key in &request.keys {
         let key = TxnKey::new(reading.range, key)?;
         let row = key.lock(reading.view)?;

@@ -43,10 +43,14 @@ pub(super) fn lock_all(
     let expected: BTreeMap<usize, u64> =
         constraints.map(|each| (each.index as usize, each.expected_for_update_ts)).collect();
     let mut ready = Vec::with_capacity(request.mutations.len());
-    let (mut locks, mut error, mut assertion) = (Vec::new(), None, None);
+    let mut locks = Vec::new();
+    let mut error = None;
+    let mut assertion = None;
     let mut budget = ResponseBudget::new(REPLY_BYTES_MAX);
     // The state found in the locks of an earlier copy of this request.
-    let (mut is_repeated, mut has_fallen_back, mut commit_ts) = (false, false, 0);
+    let mut is_repeated = false;
+    let mut has_fallen_back = false;
+    let mut commit_ts = 0;
     for (index, mutation) in request.mutations.iter().enumerate() {
         let action = request.pessimistic_actions.get(index).filter(|_| request.for_update_ts != 0);
         let action = action.and_then(|action| PessimisticAction::try_from(*action).ok());
@@ -198,7 +202,8 @@ struct ReadyKey<'r, 'v> {
 
 impl<'r> Item<'r> {
     fn examine<'v>(&self, step: &Evaluation<'v>) -> Fallible<KeyState<'r, 'v>> {
-        let (start_ts, mutation) = (self.request.start_version, self.mutation);
+        let start_ts = self.request.start_version;
+        let mutation = self.mutation;
         let key = TxnKey::new(step.range, &mutation.key)?;
         let row = key.lock(step.view)?;
         let (held, foreign) = match row.map(|row| row.own_or_foreign(start_ts)).unwrap_or_default()
@@ -263,7 +268,8 @@ impl<'r> Item<'r> {
         if own.generation >= self.generation && !step.bugs.makes(TxnBug::StaleFlushApplied) {
             return Ok(KeyState::Prewritten(own));
         }
-        let (mutation, versions) = (self.mutation, key.versions(step.view)?);
+        let mutation = self.mutation;
+        let versions = key.versions(step.view)?;
         if !own.is_change() {
             self.check_existence(&versions, false)?;
         } else if own.kind() == Op::Put && matches!(mutation.op(), Op::Insert | Op::CheckNotExists)
@@ -314,7 +320,8 @@ impl<'r> Item<'r> {
     }
 
     fn check_existence(&self, versions: &Versions<'_>, holds_lock: bool) -> Fallible<()> {
-        let (request, mutation) = (self.request, self.mutation);
+        let request = self.request;
+        let mutation = self.mutation;
         // The client checks these keys when it locks them.
         let is_trusted = holds_lock || self.is_unchecked();
         let must_be_new = matches!(mutation.op(), Op::Insert | Op::CheckNotExists) && !is_trusted;

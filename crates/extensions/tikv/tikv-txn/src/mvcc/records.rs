@@ -186,7 +186,8 @@ impl<'a> PutRow<'a> {
             let (value, after) = value.split_at_checked(usize::from(*length))?;
             (short_value, rest) = (Some(value), after);
         }
-        let (start_ts, commit_ts) = (u64::from_le_bytes(*start_ts), u64::from_le_bytes(*commit_ts));
+        let start_ts = u64::from_le_bytes(*start_ts);
+        let commit_ts = u64::from_le_bytes(*commit_ts);
         matches!(rest, [] | [IS_LISTED, 1]).then_some(Self { start_ts, commit_ts, short_value })
     }
 }

@@ -45,8 +45,11 @@ pub(crate) fn scan(reading: &mut Reading<'_>, request: &ScanRequest) -> Fallible
     let direction = if request.reverse { Direction::Reverse } else { Direction::Forward };
     let mut rest = Some(KeySpan::encoded(low, high).intersection(reading.range));
     let lookup = Lookup { ts: request.version, key_only: request.key_only, needs_commit_ts: false };
-    let (limit, sample_step) = (request.limit as usize, request.sample_step.max(1) as usize);
-    let (mut pairs, mut visible, mut passed) = (Vec::new(), 0, 0);
+    let limit = request.limit as usize;
+    let sample_step = request.sample_step.max(1) as usize;
+    let mut pairs = Vec::new();
+    let mut visible = 0;
+    let mut passed = 0;
     while let Some(span) = rest.take().filter(|_| pairs.len() < limit) {
         // Chunks grow while keys turn out to be invisible.
         let keys = (limit - pairs.len()).max(passed - visible).min(CHUNK_KEYS);
@@ -135,13 +138,15 @@ impl Chunk {
             Direction::Forward => one.cmp(other),
             Direction::Reverse => other.cmp(one),
         };
-        let (mut covered, mut rest) = (span.clone(), None);
+        let mut covered = span.clone();
+        let mut rest = None;
         let mut heads = heads(view, span, direction, keys, lookup)?;
         if let Some((last, _)) = heads.get(keys - 1) {
             let (before, after) = split_after(span, &memcomparable::encode(last), direction);
             (covered, rest) = (before, Some(after));
         }
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         scan_while(view, LOCK, covered.bounds(), direction, |stored, row| {
             let key = decode_key(LOCK, stored)?;
             bytes += row.len();
@@ -228,8 +233,9 @@ fn load_values(
     pairs: &mut [KvPair],
 ) -> Fallible<()> {
     while let Some(((first, _), (last, _))) = wanted.first().zip(wanted.last()) {
-        let (bounds, before, mut steps) =
-            ((Included(&**first), Included(&**last)), wanted.len(), 0);
+        let bounds = (Included(&**first), Included(&**last));
+        let before = wanted.len();
+        let mut steps = 0;
         step_while(reading.view, DEFAULT, bounds, Direction::Forward, |key, value| {
             let Some(((next, at), later)) = wanted.split_first() else { return Ok(false) };
             match (key.cmp(next), value, pairs.get_mut(*at)) {

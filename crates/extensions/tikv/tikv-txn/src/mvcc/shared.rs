@@ -47,7 +47,8 @@ pub(super) fn row_with(
     } else if step.bugs.makes(TxnBug::SharedLockReleasedForAll) {
         holders.clear();
     }
-    let (kind, oldest) = (Op::SharedLock.into(), holders.first().map(|first| first.start_ts));
+    let kind = Op::SharedLock.into();
+    let oldest = holders.first().map(|first| first.start_ts);
     Ok(oldest.map(|start_ts| LockRecord {
         kind,
         start_ts,

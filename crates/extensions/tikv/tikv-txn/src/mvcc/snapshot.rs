@@ -71,7 +71,8 @@ fn point(
     needs_commit_ts: bool,
 ) -> Fallible<Option<KvPair>> {
     let key = TxnKey::new(reading.range, key)?;
-    let (lock, versions) = (key.lock(reading.view)?, key.versions(reading.view)?);
+    let lock = key.lock(reading.view)?;
+    let versions = key.versions(reading.view)?;
     reading.work.charge(lock.as_ref().map_or(0, |lock| lock_bytes(lock, &lock.secondaries)))?;
     let lookup = Lookup { ts, key_only: false, needs_commit_ts };
     let pair = lookup.pair(reading, key.client, lock, &versions)?;

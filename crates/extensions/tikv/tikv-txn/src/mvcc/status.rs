@@ -112,7 +112,8 @@ pub(crate) fn secondaries(
     let mut response = CheckSecondaryLocksResponse::default();
     let mut budget = ResponseBudget::new(REPLY_BYTES_MAX);
     // Only `budget` may end the loop: replicas of every release must stop at the same key.
-    let (mut memory, mut fits) = (ResponseBudget::new(REPLY_BYTES_MAX), Ok(()));
+    let mut memory = ResponseBudget::new(REPLY_BYTES_MAX);
+    let mut fits = Ok(());
     for key in keys.collect::<Fallible<Vec<_>>>()? {
         match key.lock_of(step.view, request.start_version)? {
             Some(lock) if !lock.is_pessimistic() => {

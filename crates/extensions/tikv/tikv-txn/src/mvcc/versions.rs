@@ -100,7 +100,8 @@ impl<'v> Versions<'v> {
         if low_ts > high_ts || !self.head.as_ref().is_some_and(|head| head.is_listed) {
             return Ok(());
         }
-        let (first, last) = (versioned(&self.key, high_ts), versioned(&self.key, low_ts));
+        let first = versioned(&self.key, high_ts);
+        let last = versioned(&self.key, low_ts);
         let mut goes_on = Ok(true);
         let range = (Included(&*first), Included(&*last));
         self.view.scan_versions_in(WRITE, range, direction, &mut |_, row| {

@@ -105,7 +105,8 @@ fn read_that_passes_over_the_same_rows_again_and_again_is_refused() {
 
 #[test]
 fn large_response_is_withheld_until_memory_is_reserved() {
-    let (mut region, large) = (Region::new(), "v".repeat(64 << 10));
+    let mut region = Region::new();
+    let large = "v".repeat(64 << 10);
     region.write(put("a", &large), 1, 2);
     region.call(RawPutRequest { key: b("r"), value: b(&large), ..Default::default() });
     let swap = |previous| RawCasRequest {
@@ -143,7 +144,8 @@ fn deletion_with_missing_or_reversed_bounds_is_refused() {
         ("", "a", [true, false, false]),
         ("", "", [true, true, false]),
     ] {
-        let (start_key, end_key) = (|| b(start), || b(end));
+        let start_key = || b(start);
+        let end_key = || b(end);
         let refusals = [
             refusal(UnsafeDestroyRangeRequest {
                 context: None,

@@ -15,7 +15,8 @@ fn page(region: &Region, scope: &ChangeScope, changed: Option<&[&str]>) -> Chang
         let keys = changed?.iter().map(|key| Bytes::from(memcomparable::encode(key.as_bytes())));
         Some(keys.filter(|key| table == tables::WRITE && span.contains(key)).collect())
     };
-    let (view, range) = (&*region.engine.view().unwrap(), &region.range);
+    let view = &*region.engine.view().unwrap();
+    let range = &region.range;
     let reader = ChangeReader {
         view,
         range,
@@ -29,7 +30,9 @@ fn page(region: &Region, scope: &ChangeScope, changed: Option<&[&str]>) -> Chang
 
 /// All pages' changes as `key@timestamp=value`, and the number of pages.
 fn changes(region: &Region, changed: Option<&[&str]>) -> (Vec<String>, usize) {
-    let (mut scopes, mut found, mut pages) = (vec![everything()], Vec::new(), 0);
+    let mut scopes = vec![everything()];
+    let mut found = Vec::new();
+    let mut pages = 0;
     while let Some(scope) = scopes.pop() {
         let response = page(region, &scope, changed);
         for change in response.sections.iter().flat_map(|section| &section.changes) {

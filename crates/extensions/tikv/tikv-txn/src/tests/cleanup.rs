@@ -118,7 +118,8 @@ fn delete_range_removes_whole_keys_in_bounded_parts() {
     region.prewritten(prewrite(3100, vec![put("k", &"w".repeat(300)), put("z", "outside")]));
     region.range.end = encode(b"y").into();
     let request = DeleteRangeRequest { start_key: b("0001"), ..Default::default() };
-    let (mut next, mut parts) = (Some(region.start(request).unwrap().0), 0);
+    let mut next = Some(region.start(request).unwrap().0);
+    let mut parts = 0;
     while let Some(command) = next {
         let before = region.rows(WRITE).len();
         (next, parts) = (region.apply(&command).next, parts + 1);

@@ -22,7 +22,8 @@ fn memcomparable_keeps_order_and_decodes_strictly() {
     assert_eq!(encode(b"123456789"), b"12345678\xFF9\0\0\0\0\0\0\0\xF8");
     let mut rng = Rng::with_seed(1);
     for _ in 0..5000 {
-        let (one, other) = (bytes(&mut rng), bytes(&mut rng));
+        let one = bytes(&mut rng);
+        let other = bytes(&mut rng);
         assert_eq!(decode(&encode(&one)).as_ref(), Some(&one));
         assert_eq!(encode(&one).cmp(&encode(&other)), one.cmp(&other));
         assert!(decode(&one).is_none_or(|key| encode(&key) == one));
@@ -89,7 +90,8 @@ fn mangled_requests_never_stop_a_replica() {
         resolve(3, 9).into(),
         scan("", "", 9, 9).into(),
     ];
-    let (mut rng, mut entries) = (Rng::with_seed(3), 0);
+    let mut rng = Rng::with_seed(3);
+    let mut entries = 0;
     for _ in 0..100 {
         let mut region = Region::new();
         for _ in 0..100 {

@@ -4,8 +4,8 @@ use super::*;
 
 /// The pairs as `key=value`, and the locks' outcomes, if the range of the key `missing` is lost.
 fn latest(region: &Region, missing: &str) -> (String, [u64; 3]) {
-    let (view, missing) =
-        (region.engine.view().unwrap(), memcomparable::encode(missing.as_bytes()));
+    let view = region.engine.view().unwrap();
+    let missing = memcomparable::encode(missing.as_bytes());
     let state = FinalState { view: &*view, covers: &|key| key != missing };
     let mut pairs = Vec::new();
     let outcomes = state.visit_transactional(&mut |key, value, _| {

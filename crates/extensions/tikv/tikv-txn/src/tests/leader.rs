@@ -83,7 +83,8 @@ fn full_wait_for_graph_keeps_no_more_edges() {
 fn memory_locks_are_bounded_and_released_one_prewrite_at_a_time() {
     let mut region = Region::new();
     let request = |start_ts| asynchronous(prewrite(start_ts, vec![put("k", "v")]));
-    let (first, _second) = (region.start(request(10)).unwrap(), region.start(request(11)).unwrap());
+    let first = region.start(request(10)).unwrap();
+    let _second = region.start(request(11)).unwrap();
     region.manager.release(first.1.unwrap());
     assert_eq!(region.get("k", 20), "locked");
     let large = prewrite(12, (0..65_536).map(|n| put(&n.to_string(), "")).collect());
@@ -103,7 +104,8 @@ fn long_tag_is_not_kept() {
 
 #[test]
 fn lock_ahead_of_the_clock_delays_no_commit() {
-    let (mut region, ahead) = (Region::new(), TS_LIMIT + (60_000 << 18));
+    let mut region = Region::new();
+    let ahead = TS_LIMIT + (60_000 << 18);
     let reading = PessimisticLockRequest { return_values: true, ..lock("k", ahead, ahead) };
     for request in [reading, lock("k", ahead + 1, ahead + 1), lock("k", 10, ahead)] {
         assert!(region.call(request).errors[0].abort.contains("in the future"));

@@ -97,7 +97,8 @@ impl Region {
     fn with(bugs: Injection) -> Self {
         let mut manager = ConcurrencyManager::with(bugs);
         manager.sync(1);
-        let (engine, range) = (MemoryEngine::new(), KeySpan::default());
+        let engine = MemoryEngine::new();
+        let range = KeySpan::default();
         let budget_bytes = 64 << 20;
         Self { engine, range, manager, bugs, now_ms: 0, safe_point: 0, budget_bytes, entries: 0 }
     }

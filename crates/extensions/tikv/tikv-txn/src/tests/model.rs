@@ -90,7 +90,8 @@ impl World {
     }
 
     fn begin(&mut self) {
-        let (start_ts, mut keys) = (self.timestamp(), KEYS);
+        let start_ts = self.timestamp();
+        let mut keys = KEYS;
         let rng = &mut self.rng;
         rng.shuffle(&mut keys);
         let mutations = keys[..rng.usize(1..=3)].iter().map(|key| match rng.u32(..6) {
@@ -235,7 +236,8 @@ impl World {
                 }
             }
             (KvRequest::Commit(request), KvResponse::Commit(response)) => {
-                let (start_ts, txn) = (request.start_version, &self.txns[&request.start_version]);
+                let start_ts = request.start_version;
+                let txn = &self.txns[&request.start_version];
                 if start_ts >= self.region.safe_point && txn.outcome == Some(request.commit_version)
                 {
                     assert_eq!(response.error, None);
@@ -324,7 +326,8 @@ impl World {
             }
             return;
         }
-        let (reverse, limit) = (self.rng.bool(), self.rng.u32(1..=5));
+        let reverse = self.rng.bool();
+        let limit = self.rng.u32(1..=5);
         let response = self.region.call(ScanRequest { reverse, ..scan("", "", ts, limit) });
         let mut keys = KEYS;
         if reverse {
@@ -426,7 +429,8 @@ const SEEDS: u64 = 240;
 
 #[test]
 fn histories_satisfy_snapshot_isolation() {
-    let (mut commits, mut reads) = (0, 0);
+    let mut commits = 0;
+    let mut reads = 0;
     let (seeds, least) = cases((20, [0, 0]), (SEEDS, [300, 5000]));
     for seed in 0..seeds {
         let result = catch_unwind(|| run(seed, Injection::default()));

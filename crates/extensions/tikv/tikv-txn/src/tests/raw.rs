@@ -17,7 +17,8 @@ fn raw_scan(start: &str, end: &str, limit: u32) -> RawScanRequest {
 }
 
 fn swap(key: &str, previous: Option<&str>, value: &str) -> RawCasRequest {
-    let (previous_not_exist, previous_value) = (previous.is_none(), b(previous.unwrap_or("")));
+    let previous_not_exist = previous.is_none();
+    let previous_value = b(previous.unwrap_or(""));
     RawCasRequest {
         key: b(key),
         value: b(value),
@@ -60,7 +61,8 @@ fn raw_scans_follow_bounds_direction_and_region() {
 
 #[test]
 fn api_versions_and_column_families_are_apart() {
-    let (mut region, key) = (Region::new(), "r\0\0\0k");
+    let mut region = Region::new();
+    let key = "r\0\0\0k";
     region.call(raw_put(key, "v1", 0));
     region.call(RawPutRequest { cf: "write".into(), ..raw_put(key, "write", 0) });
     region.call(RawPutRequest { context: Some(v2()), ..raw_put(key, "v2", 0) });
@@ -154,7 +156,8 @@ fn bad_requests_are_refused_by_name() {
 
 #[test]
 fn writes_and_their_replies_are_bounded() {
-    let (mut region, value) = (Region::new(), "v".repeat(5 << 20));
+    let mut region = Region::new();
+    let value = "v".repeat(5 << 20);
     let response = region.call(prewrite(1, vec![put("a", &value), put("b", &value)]));
     assert!(response.region_error.unwrap().raft_entry_too_large.is_some());
     region.write(put("a", &value), 1, 2);

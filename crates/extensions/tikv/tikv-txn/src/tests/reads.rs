@@ -87,7 +87,8 @@ fn scan_over_its_budget_fails_and_is_never_shortened() {
 
 #[test]
 fn long_scans_agree_with_point_reads() {
-    let (mut region, mut rng) = (Region::new(), fastrand::Rng::with_seed(1));
+    let mut region = Region::new();
+    let mut rng = fastrand::Rng::with_seed(1);
     let key = |n: u32| format!("{n:04}");
     for ts in (10..400).step_by(10) {
         let keys: BTreeMap<_, _> =
@@ -184,7 +185,8 @@ fn transaction_is_found_by_its_start_timestamp() {
     region.write(put("a", "short"), 20, 21);
     region.prewritten(prewrite(30, vec![put("b", "v")]));
     let mut find = |start_ts| region.call(MvccGetByStartTsRequest { context: None, start_ts });
-    let (written, locked) = (find(10), find(30));
+    let written = find(10);
+    let locked = find(30);
     let info = written.info.unwrap();
     assert_eq!((written.key, info.writes.len(), info.values[0].start_ts), (b("a"), 2, 10));
     assert_eq!((locked.key, locked.info.unwrap().lock.unwrap().start_ts), (b("b"), 30));

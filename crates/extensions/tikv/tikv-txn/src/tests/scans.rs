@@ -9,7 +9,9 @@ use crate::mvcc::records::{PutRow, SHORT_VALUE_BYTES, WriteRecord};
 fn peek_reads_every_plain_put_and_nothing_else() {
     for length in 0..=SHORT_VALUE_BYTES + 1 {
         let short_value = (length <= SHORT_VALUE_BYTES).then(|| Bytes::from(vec![1; length]));
-        let (start_ts, commit_ts, is_listed) = (7, 1 << 60, length % 2 == 0);
+        let start_ts = 7;
+        let commit_ts = 1 << 60;
+        let is_listed = length % 2 == 0;
         let record =
             WriteRecord { start_ts, commit_ts, short_value, is_listed, ..Default::default() };
         let expected = PutRow { start_ts, commit_ts, short_value: record.short_value.as_deref() };
@@ -23,7 +25,8 @@ fn peek_reads_every_plain_put_and_nothing_else() {
 
 #[test]
 fn scan_finds_long_values_among_their_old_versions() {
-    let (mut region, mut ts) = (Region::new(), 10);
+    let mut region = Region::new();
+    let mut ts = 10;
     let names = ["a", "b", "c", "d", "e"];
     for (name, versions) in names.into_iter().zip([1, 40, 2, 3, 20]) {
         for _ in 0..versions {

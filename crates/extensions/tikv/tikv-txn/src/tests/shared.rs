@@ -91,7 +91,8 @@ fn one_request_lists_and_one_resolves_several_holders() {
 
 #[test]
 fn full_shared_lock_blocks_and_names_its_oldest_holders() {
-    let (mut region, primary) = (Region::new(), b(&"p".repeat(1000)));
+    let mut region = Region::new();
+    let primary = b(&"p".repeat(1000));
     let blocked = (1..100).find_map(|ts| {
         let request =
             PessimisticLockRequest { primary_lock: primary.clone(), ..share("k", ts, ts) };

@@ -70,7 +70,8 @@ const ENTRIES: [&str; 12] = [
 
 /// Whether `dir` holds a member of Quorate, in either layout, that [`arrange`] does not supersede.
 pub fn holds_member(dir: &Path) -> bool {
-    let (layout, home) = (Layout::of(dir), dir.join(HOME));
+    let layout = Layout::of(dir);
+    let home = dir.join(HOME);
     if home.is_dir() && GUARDS.iter().any(|guard| dir.join(guard).is_file()) {
         return home.join(IDENTITY).exists() || (layout.is_real(IDENTITY) && !layout.is_swapped());
     }
@@ -101,7 +102,9 @@ pub fn arrange(dir: &Path) -> Result<PathBuf> {
 /// # Errors
 /// Those of [`arrange`].
 pub fn locate(dir: &Path) -> Result<PathBuf> {
-    let (layout, home, copy) = (Layout::of(dir), dir.join(HOME), dir.join("quorate"));
+    let layout = Layout::of(dir);
+    let home = dir.join(HOME);
+    let copy = dir.join("quorate");
     if !home.is_dir() {
         let is_copy = copy.join(TOKEN).exists() && !dir.join(IDENTITY).exists();
         return Ok(if is_copy { copy } else { dir.to_owned() });
@@ -151,7 +154,8 @@ pub fn restore(
     meter: Meter<'_>,
 ) -> Result<Restored> {
     refuse_joined_store(dir)?;
-    let (layout, has_home) = (Layout::of(dir), dir.join(HOME).is_dir());
+    let layout = Layout::of(dir);
+    let has_home = dir.join(HOME).is_dir();
     if has_home && holds_member(dir) {
         let _locks = layout.lock()?;
         bail!("data-dir \"{}\" not empty: it holds a member", dir.display());
@@ -188,7 +192,8 @@ impl<'a> Layout<'a> {
     }
 
     fn arrange(&self) -> Result<PathBuf> {
-        let (dir, home) = (self.dir, self.dir.join(HOME));
+        let dir = self.dir;
+        let home = self.dir.join(HOME);
         let made = RealVfs.create_dir_all(dir);
         made.with_context(|| format!("make the directory {}", dir.display()))?;
         if !home.is_dir() && self.has(RESTORING) {
@@ -370,7 +375,8 @@ impl<'a> Layout<'a> {
     /// gets a link to it.
     fn move_in(&self, name: &str) -> Result<()> {
         let inner = format!("{HOME}/{name}");
-        let (top, outward) = (self.dir.join(name), Path::new("../..").join(name));
+        let top = self.dir.join(name);
+        let outward = Path::new("../..").join(name);
         if !self.is_real(name) || self.dir.join(&inner).read_link().is_ok_and(|it| it == outward) {
             return Ok(());
         }

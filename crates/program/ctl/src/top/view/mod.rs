@@ -114,13 +114,15 @@ fn summary(cluster: &Cluster) -> Line<'static> {
     let answering = asked.clone().filter_map(|member| cluster.report(member.id)).count();
     let revision = cluster.reports().map(|report| report.header.revision).max();
     let revision = revision.map(|it| format!(", revision {it}")).unwrap_or_default();
-    let (asked, id) = (asked.count(), cluster.id.unwrap_or_default());
+    let asked = asked.count();
+    let id = cluster.id.unwrap_or_default();
     format!("{answering} of {asked} answer{revision}, cluster {id:x}").into()
 }
 
 /// Endpoints that fail, the members' findings, and the other errors of their status.
 fn problems(cluster: &Cluster, columns: u16) -> Vec<Line<'static>> {
-    let (mut found, mut said) = (SortedMap::<_, Vec<_>>::new(), Vec::new());
+    let mut found = SortedMap::<_, Vec<_>>::new();
+    let mut said = Vec::new();
     for report in cluster.reports() {
         let name = cluster.name(report.header.member_id);
         for it in report.findings.iter().filter(|it| it.severity > Severity::Note) {

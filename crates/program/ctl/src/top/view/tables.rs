@@ -84,7 +84,8 @@ fn role(cluster: &Cluster, member: &Member) -> Span<'static> {
 }
 
 fn figures(cluster: &Cluster, report: &Report) -> [Option<String>; 14] {
-    let (status, load) = (&report.status, report.load.unwrap_or_default());
+    let status = &report.status;
+    let load = report.load.unwrap_or_default();
     // A report from a later round would make this member look a whole interval behind.
     let same_round = cluster.reports().filter(|other| other.round <= report.round);
     let commit = same_round.map(|other| other.status.raft_index).max();

@@ -94,7 +94,8 @@ pub(crate) async fn add(session: &Session, args: &AddArgs) -> Result<(), CliErro
     };
     let peer_urls =
         urls(&args.peer_urls).ok_or_else(|| bad_arguments("member peer urls not provided"))?;
-    let (is_learner, is_witness) = (args.learner, args.witness);
+    let is_learner = args.learner;
+    let is_witness = args.witness;
     let request = MemberAddRequest { peer_ur_ls: peer_urls, is_learner, is_witness };
     let answer = approvals::ask(session, Call::of(&request)).await?;
     session.show(&Added { name: name.clone(), answer, hex: session.global.hex })
@@ -168,7 +169,8 @@ pub(crate) async fn replace(session: &Session, args: &ReplaceArgs) -> Result<(),
     }
     let taken = |other: &&Member| other.peer_ur_ls.iter().any(|url| peer_ur_ls.contains(url));
     if let Some(other) = others.iter().find(taken) {
-        let (other, urls) = (other.id, peer_ur_ls.join(","));
+        let other = other.id;
+        let urls = peer_ur_ls.join(",");
         return Err(coded(1, format!("member {other:x} already uses {urls}: nothing is changed")));
     }
     let is_learner = is_learner && !is_to_vote(&channel, id).await?;

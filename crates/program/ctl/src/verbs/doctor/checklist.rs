@@ -155,7 +155,8 @@ mod tests {
     fn authentication_and_one_members_backups_count_for_all() {
         let lacks =
             [AUTHENTICATION_OFF, ORIGINS_OPEN, BACKUPS_OFF].map(|it| it.finding(Warning, ""));
-        let (bare, backed) = (process(&lacks), process(&[]));
+        let bare = process(&lacks);
+        let backed = process(&[]);
         let found = |has_auth, other: &ProcessHealth| {
             codes(&facts(&[], Ok(has_auth)).examine_process(&bare, [&bare, other].into_iter()))
         };

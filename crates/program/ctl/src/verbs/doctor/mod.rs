@@ -163,7 +163,8 @@ impl Diagnosis {
     fn text(&self) -> String {
         if self.findings.is_empty() {
             let names = self.processes.keys().cloned().collect::<Vec<_>>().join(", ");
-            let (names, checked) = (plain(&names), plain(&self.checked.join(", ")));
+            let names = plain(&names);
+            let checked = plain(&self.checked.join(", "));
             return format!("Nothing is wrong, as far as {names} can see.\nChecked: {checked}.");
         }
         let lines = self.findings.iter().map(|MergedFinding { finding, reported_by }| {

@@ -40,7 +40,8 @@ type Answered = Result<TimedHealth, CallError>;
 impl Survey {
     /// Queries every process. Fails if the user is rejected, or no endpoint returns a report.
     pub(super) async fn take(session: &Session) -> Result<Self, CliError> {
-        let (mut given, mut failed) = (Vec::new(), Vec::new());
+        let mut given = Vec::new();
+        let mut failed = Vec::new();
         let asked = session.endpoints().into_iter().map(|endpoint| {
             let session = session.clone();
             async move { (ask_endpoint(&session, &endpoint).await, endpoint) }

@@ -74,7 +74,8 @@ fn keys(keys: &[KeyUsage]) -> Table {
     let row = |it: &KeyUsage| {
         let Usage { live_bytes, old_versions, old_bytes, .. } = it.usage.unwrap_or_default();
         let [_, user, address] = shown_author(it.author.as_ref());
-        let (live, old) = (size(live_bytes), size(old_bytes));
+        let live = size(live_bytes);
+        let old = size(old_bytes);
         vec![live, old, old_versions.to_string(), user, address, shown_text(&it.key)]
     };
     Table::new(

@@ -321,14 +321,15 @@ pub(crate) async fn put(session: &Session, args: PutArgs) -> Result<(), CliError
 /// Gets keys.
 pub(crate) async fn get(session: &Session, mut args: GetArgs) -> Result<(), CliError> {
     args.check(session.format)?;
-    let (stream, print_value_only) = (args.stream, args.print_value_only);
+    let stream = args.stream;
+    let print_value_only = args.print_value_only;
     let verify = std::mem::take(&mut args.verify);
     let decode = std::mem::take(&mut args.decode);
     let at = args.at.take();
     let mut request = args.request()?;
     if let Some(time_ms) = at {
-        let (channel, range) =
-            (session.connect().await?, (request.key.clone(), request.range_end.clone()));
+        let channel = session.connect().await?;
+        let range = (request.key.clone(), request.range_end.clone());
         request.revision =
             moment::revision_at(&channel, time_ms, range, request.serializable).await?;
     }

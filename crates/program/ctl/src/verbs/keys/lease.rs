@@ -248,7 +248,8 @@ impl Keeper {
 
     fn lost(&self, error: CallError) -> CliError {
         let Some((_, ttl)) = self.renewed else { return error.into() };
-        let (id, ttl) = (self.id, ttl.as_secs());
+        let id = self.id;
+        let ttl = ttl.as_secs();
         coded(
             1,
             format!(

@@ -176,7 +176,8 @@ impl Mirror {
 
     fn operation(&self, kind: EventType, pair: &KeyValue) -> RequestOp {
         let rest = pair.key.strip_prefix(&self.prefix[..]).unwrap_or(&pair.key);
-        let (key, value) = ([&self.new_prefix[..], rest].concat().into(), pair.value.clone());
+        let key = [&self.new_prefix[..], rest].concat().into();
+        let value = pair.value.clone();
         let request = match kind {
             EventType::Put => Request::RequestPut(PutRequest { key, value, ..Default::default() }),
             EventType::Delete => {

@@ -144,7 +144,8 @@ async fn interactive(session: &Arc<Session>) -> Result<(), CliError> {
                 let (sender, requests) = mpsc::channel(1);
                 watches.push(sender);
                 watch.progress_requests = Some(requests);
-                let (session, failures) = (Arc::clone(session), failures.clone());
+                let session = Arc::clone(session);
+                let failures = failures.clone();
                 tokio::spawn(async move {
                     if let Err(failure) = watch.run(&session).await {
                         // The receiver is gone once the program is exiting.
@@ -195,7 +196,8 @@ fn line_watch(line: &[u8]) -> Result<Line, CliError> {
 fn input_lines() -> io::Result<mpsc::Receiver<Vec<u8>>> {
     let (sender, lines) = mpsc::channel(1);
     let read = move || {
-        let (mut decoder, mut input) = (quorate_text::LineDecoder::new(), io::stdin().lock());
+        let mut decoder = quorate_text::LineDecoder::new();
+        let mut input = io::stdin().lock();
         while let Ok(Some(line)) = decoder.next_line(&mut input) {
             if sender.blocking_send(line).is_err() {
                 return;

@@ -154,7 +154,8 @@ struct Downgrade {
 
 impl Answer for Downgrade {
     fn simple(&self, out: &mut Lines) {
-        let (action, version) = (self.action.as_str_name().to_lowercase(), &self.answer.version);
+        let action = self.action.as_str_name().to_lowercase();
+        let version = &self.answer.version;
         out.line(format_args!("Downgrade {action} success, cluster version {version}"));
     }
 

@@ -90,11 +90,12 @@ async fn download(
     check_target(path)?;
     let failed = |error: CallError| anyhow!(error.text);
     let channel = session.connect().await.map_err(failed)?;
-    let (progress, mut saved_bytes) =
-        (ProgressReporter::begin("save snapshot", ProgressUnit::Bytes, None), 0);
+    let progress = ProgressReporter::begin("save snapshot", ProgressUnit::Bytes, None);
+    let mut saved_bytes = 0;
     let mut pieces =
         channel.request(&SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
-    let (draft, mut version) = (draft_of(path)?, String::new());
+    let draft = draft_of(path)?;
+    let mut version = String::new();
     let encrypted = encryptor.map(|it| it.begin(draft.as_file())).transpose()?;
     let mut encrypted = encrypted.map(|out| (out, TrailingHash::default()));
     while let Some(piece) = pieces.message().await.map_err(|status| failed(status.into()))? {

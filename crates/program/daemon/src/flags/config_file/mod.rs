@@ -184,7 +184,8 @@ impl<'n> Walk<'n> {
     }
 
     fn entry(&mut self, block: &str, entry: &Entry, siblings: &[Entry]) -> Result<(), String> {
-        let (key, node) = (entry.key.to_lowercase(), &*entry.node);
+        let key = entry.key.to_lowercase();
+        let node = &*entry.node;
         if matches!(node.value, Value::Null) {
             return Ok(());
         }
@@ -230,7 +231,8 @@ impl<'n> Walk<'n> {
     }
 
     fn set(&mut self, setting: Setting) {
-        let (name, settings) = (setting.flag.name, &mut self.file.settings);
+        let name = setting.flag.name;
+        let settings = &mut self.file.settings;
         let earlier = settings.get(name).map(|earlier| earlier.rank);
         if setting.is_unset() {
             if earlier == Some(setting.rank) {
@@ -249,7 +251,8 @@ impl<'n> Walk<'n> {
 
     fn finish(mut self) -> File {
         for lost in std::mem::take(&mut self.overridden) {
-            let (name, place) = (lost.flag.name, &lost.place);
+            let name = lost.flag.name;
+            let place = &lost.place;
             let winner = self.file.settings.get(name);
             let loss = Protects::of_value(name, &lost.value, winner.map(|winner| &*winner.value));
             let (loss, text) = match winner {

@@ -98,7 +98,8 @@ impl Reader<'_> {
         let (value, anchor) = loop {
             let Some(event) = self.parser.next() else { return Ok(None) };
             let (event, span) = event.map_err(|error| {
-                let (line, column) = (error.marker().line(), error.marker().col() + 1);
+                let line = error.marker().line();
+                let column = error.marker().col() + 1;
                 (line, format!("neither YAML nor JSON from here on (column {column})"))
             })?;
             self.line = span.start.line();

@@ -30,7 +30,8 @@ pub fn reference() -> String {
             let quote = if literal_default(flag).is_some() { "`" } else { "" };
             let default =
                 default(flag).map(|it| format!("{quote}{it}{quote} ")).unwrap_or_default();
-            let (mark, help) = (if flag.is_own { " †" } else { "" }, markdown(&flag.help()));
+            let mark = if flag.is_own { " †" } else { "" };
+            let help = markdown(&flag.help());
             lines.push(format!(
                 "| `{}`{mark} | {default}| {help}{} |",
                 synopsis(flag),

@@ -147,7 +147,8 @@ fn jwt<'v>(
         // Not the path: a shared secret may stand in its place.
         Some(path) => std::fs::read(path).map_err(|error| format!("the file of {name}: {error}")),
     };
-    let (public, private) = (file("pub-key")?, file("priv-key")?);
+    let public = file("pub-key")?;
+    let private = file("priv-key")?;
     let ttl = values::duration(options.remove("ttl").unwrap_or("5m"))?;
     let method = options.remove("sign-method").unwrap_or_default();
     if !options.is_empty() {

@@ -20,7 +20,8 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), String> {
     if !would_found(config) || !file.exists() {
         return Ok(());
     }
-    let (data_dir, file) = (config.data_dir.display(), file.display());
+    let data_dir = config.data_dir.display();
+    let file = file.display();
     Err(format!(
         "This host has been a member, but data-dir {data_dir} holds none. A start would found an empty cluster.\n\
          If the disk is not mounted, or data-dir is wrong: repair that.\n\

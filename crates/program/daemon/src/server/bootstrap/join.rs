@@ -34,7 +34,8 @@ pub(crate) fn identity(config: &ServerConfig) -> anyhow::Result<Identity> {
 
 fn ask_all(config: &ServerConfig) -> anyhow::Result<Identity> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
-    let (mut answers, mut silent) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut silent = Vec::new();
     for url in others.flat_map(|(_, urls)| urls) {
         match inquire(dial_address(url), None, config.peer_tls.as_deref(), REPLY_TIMEOUT) {
             Ok(told) => answers.push(told),

@@ -191,7 +191,8 @@ impl<'a> Others<'a> {
         damaged: Option<Damaged>,
     ) -> anyhow::Result<(ReplacementStatus, Vec<String>)> {
         self.addresses.retain(|other| !self.own.iter().any(|url| address(url) == address(other)));
-        let (mut told, mut silent) = (Vec::new(), Vec::new());
+        let mut told = Vec::new();
+        let mut silent = Vec::new();
         for address in &self.addresses {
             match inquire(address, damaged, self.tls, REPLY_TIMEOUT) {
                 Ok(roster) => told.push(roster),
@@ -211,10 +212,12 @@ fn ask(
     events: &Receiver<ProcessEvent>,
 ) -> anyhow::Result<Identity> {
     let RecoveredIdentity { identity, directory } = remains;
-    let (cluster_id, member) = (identity.cluster_id, identity.me);
+    let cluster_id = identity.cluster_id;
+    let member = identity.me;
     let damaged = Damaged { cluster_id, member, directory: *directory };
     let mut others = Others::new(config, remains);
-    let (began, mut stuck) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut stuck = None;
     // The first round only fetches the member list.
     let mut asks = None;
     loop {

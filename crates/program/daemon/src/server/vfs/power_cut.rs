@@ -176,7 +176,8 @@ impl VfsFile for PowerCutFile {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut unsynced = self.node.unsynced.lock();
-        let (mut rest, mut at) = (bytes, offset);
+        let mut rest = bytes;
+        let mut at = offset;
         while !rest.is_empty() {
             let (page, begin) = place(at);
             let (now, later) = rest.split_at(rest.len().min(PAGE_BYTES - begin));

@@ -63,8 +63,9 @@ struct Leader {
 impl Leader {
     fn start(heartbeat_interval: Duration) -> Self {
         let SteppedProcess { host, raft, mut log, mut groups, env } = SteppedProcess::leading();
-        let (group, sync, apply) =
-            (groups.remove(0), Arc::<Gate>::default(), Arc::<Gate>::default());
+        let group = groups.remove(0);
+        let sync = Arc::<Gate>::default();
+        let apply = Arc::<Gate>::default();
         log.observer = Arc::clone(&sync) as _;
         let gate = Arc::clone(&apply);
         let machine = CallingMachine::new(&group.replica, move |_| {
@@ -96,7 +97,8 @@ impl Leader {
     }
 
     fn settle(&self) {
-        let (raft, apply) = (&self.host.raft, &self.group.replica.apply);
+        let raft = &self.host.raft;
+        let apply = &self.group.replica.apply;
         let sleep =
             || raft.is_consumer_asleep() && raft.is_standby_asleep() && apply.is_consumer_asleep();
         wait_until("the threads sleep", sleep);
@@ -133,7 +135,8 @@ impl Leader {
 
     /// Proposes on a new thread, which then runs inline.
     fn propose_inline(&self, with: InlineWork) -> JoinHandle<()> {
-        let (replica, pending) = (Arc::clone(&self.group.replica), Arc::clone(&self.group.pending));
+        let replica = Arc::clone(&self.group.replica);
+        let pending = Arc::clone(&self.group.pending);
         thread::spawn(move || {
             let propose = || replica.propose(&pending, b"x", Scope::Anywhere, None);
             replica.host.without_wake(propose).run_inline_with(with);
@@ -161,7 +164,8 @@ fn one_task_runs_the_input_of_all_or_wakes_the_main_thread() {
     let leader = Leader::start(NEVER);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let read_thrice = || {
-        let (_entered, mut answered_on) = (runtime.enter(), Vec::new());
+        let _entered = runtime.enter();
+        let mut answered_on = Vec::new();
         for _ in 0..3 {
             leader.host.put_then_run_inline(|| answered_on.push(leader.read()));
         }
@@ -269,7 +273,8 @@ fn resting_standby_watches_an_inline_apply() {
 fn raft_runs_while_an_inline_thread_blocks() {
     let leader = Leader::start(NEVER);
     let [main, ..] = leader.ids();
-    let (sync_bar, apply_bar) = (leader.sync.bar.lock(), leader.apply.bar.lock());
+    let sync_bar = leader.sync.bar.lock();
+    let apply_bar = leader.apply.bar.lock();
     let inline = leader.propose_inline(InlineWork::WriteAndApply);
     assert_eq!(leader.sync.next_caller(), inline.thread().id());
     assert_eq!(leader.read().recv_timeout(PATIENCE), Ok(main));

@@ -225,7 +225,8 @@ mod tests {
 
     #[test]
     fn values_of_a_list_are_gathered_across_frames() {
-        let (mut output, value) = (Output::default(), Bytes::from(vec![7; 3000]));
+        let mut output = Output::default();
+        let value = Bytes::from(vec![7; 3000]);
         for mut piece in (0..80).flat_map(|_| [Bytes::from_static(&[1; 90]), value.clone()]) {
             while !piece.is_empty() {
                 output.data(1, &mut piece, usize::MAX, FRAME_BYTES_MAX);

@@ -266,7 +266,8 @@ mod tests {
             head.headers.values().map(|it| it.to_str().unwrap()).collect::<String>()
         };
         // The newest entry; then also a new one, which is the newest from then on.
-        let (newest, adding) = (b"\xbe".as_slice(), b"\xbe\x40\x01n\x01b".as_slice());
+        let newest = b"\xbe".as_slice();
+        let adding = b"\xbe\x40\x01n\x01b".as_slice();
         assert_eq!(values(b"\x40\x01n\x01a"), "a");
         let seen = [newest, newest, adding, adding, newest, newest].map(values);
         assert_eq!(seen, ["a", "a", "ab", "bb", "b", "b"]);

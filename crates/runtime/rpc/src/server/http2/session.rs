@@ -268,7 +268,9 @@ impl<'a> Session<'a> {
         let Phase::Arriving { head, timeout, data } = &mut stream.phase else { return };
         stream.charge.add(data.capacity().saturating_sub(SMALL_BYTES));
         let first = mem::take(data).freeze();
-        let (id, first_bytes, has_ended) = (stream.id, first.len(), stream.has_ended);
+        let id = stream.id;
+        let first_bytes = first.len();
+        let has_ended = stream.has_ended;
         let body = if has_ended {
             Http2Body::whole(first)
         } else {

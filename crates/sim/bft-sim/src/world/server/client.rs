@@ -110,7 +110,8 @@ impl Client {
         self.session =
             if rng.one_in(3) { (rng.draw(), 1) } else { (self.session.0, self.session.1 + 1) };
         let (task, actions) = self.plan(&job, keys, rng);
-        let ((session, sequence), deadline_ms) = (self.session, clock_ms + DEADLINE_MS);
+        let (session, sequence) = self.session;
+        let deadline_ms = clock_ms + DEADLINE_MS;
         let first = statement(&self.signer, session, deadline_ms, actions);
         let envelope = seal(&Statement { sequence, ..first }, &self.signer)?;
         let endpoints = if let Job::FailedMove(few) = job { few } else { self.endpoints.clone() };
@@ -119,12 +120,14 @@ impl Client {
     }
 
     fn begin(&mut self, id: RequestId, order: Ask, endpoints: Vec<bft::MemberId>, now_ms: u64) {
-        let (tally, ends_ms) = (Tally::default(), now_ms + TIMEOUT_MS);
+        let tally = Tally::default();
+        let ends_ms = now_ms + TIMEOUT_MS;
         self.pending = Some(Pending { id, order, endpoints, tally, turn_ends_ms: None, ends_ms });
     }
 
     fn plan(&self, job: &Job, keys: &Keys, rng: &mut SplitMix64) -> (Task, Vec<Action>) {
-        let (key, unique) = (Bytes::from(format!("key{}", rng.below(3))), rng.draw());
+        let key = Bytes::from(format!("key{}", rng.below(3)));
+        let unique = rng.draw();
         match job {
             Job::Adopt => (Task::Adopt, vec![Action::RequireSignatures(())]),
             Job::SetUp => (Task::SetUp, set_up(keys)),

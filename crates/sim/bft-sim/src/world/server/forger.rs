@@ -160,7 +160,8 @@ impl Forger {
     ) -> Result<Request, String> {
         let forged = || put("key0".into(), "forged".into());
         let as_root = |command| Command::By(Caller::certified(ROOT), Box::new(command));
-        let (session, deadline_ms) = (self.rng.draw(), at.block.clock_ms + 2_000);
+        let session = self.rng.draw();
+        let deadline_ms = at.block.clock_ms + 2_000;
         let by = |signer: &UserKeys, one| statement(signer, session, deadline_ms, vec![one]);
         let of_user = by(&keys.user, action(forged()));
         // Until the users are set up, any valid key may write.

@@ -68,7 +68,8 @@ impl World {
     ) -> Result<(), String> {
         let Some(server) = self.server(index) else { return Ok(()) };
         server.block = server.member.apply(commit).map_err(|error| format!("apply: {error:#}"))?;
-        let (block, has_calls) = (server.block.clone(), !server.calls.is_empty());
+        let block = server.block.clone();
+        let has_calls = !server.calls.is_empty();
         if has_calls {
             self.after(0, Event::Server(ServerEvent::Answer { host: index }));
         }
@@ -147,7 +148,9 @@ impl World {
         else {
             return Ok(());
         };
-        let (block, members, needed) = (&server.block, engine.members(), service.needed);
+        let block = &server.block;
+        let members = engine.members();
+        let needed = service.needed;
         let at = Situation { id, block, members, needed };
         let acts = service.forger.tick(&at, &service.keys, &mut service.judge)?;
         let honest: Vec<_> = (0..self.hosts.len()).filter(|host| !self.is_liar(*host)).collect();
@@ -196,7 +199,8 @@ impl World {
         };
         let is_liar = self.is_liar(index);
         let does = |lie| is_liar && self.service.as_ref().is_some_and(|it| it.forger.does(lie));
-        let (censors, falsifies) = (does(ServerLie::CensorClients), does(ServerLie::AnswerFalsely));
+        let censors = does(ServerLie::CensorClients);
+        let falsifies = does(ServerLie::AnswerFalsely);
         let ends_ms = self.now_ms + CALL_MS;
         let Some(server) = self.server(index).filter(|it| is_liar || it.member.is_ready()) else {
             return Ok(());
@@ -226,9 +230,11 @@ impl World {
     }
 
     pub(super) fn answer_calls(&mut self, index: usize) -> Result<(), String> {
-        let (now_ms, is_liar) = (self.now_ms, self.is_liar(index));
+        let now_ms = self.now_ms;
+        let is_liar = self.is_liar(index);
         let Some(ServerProcess { member, calls, .. }) = self.server(index) else { return Ok(()) };
-        let (mut approvals, mut replies) = (Vec::new(), Vec::new());
+        let mut approvals = Vec::new();
+        let mut replies = Vec::new();
         calls.retain_mut(|call| {
             now_ms < call.ends_ms
                 && match member.reply(&call.id) {

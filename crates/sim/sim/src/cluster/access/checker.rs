@@ -177,7 +177,8 @@ mod tests {
 
     /// Alice may read `k` from entry 10 until before entry 20. Two changes lie between 30 and 40.
     fn timeline() -> Timeline {
-        let (with, without) = (Rules::with_alice(&["one"]), Rules::with_alice(&[]));
+        let with = Rules::with_alice(&["one"]);
+        let without = Rules::with_alice(&[]);
         let states = [(0, 1), (9, 1), (10, 2), (19, 2), (20, 3), (30, 3), (40, 5)];
         let state = |(index, auth_revision): (u64, u64)| {
             let rules = if auth_revision == 2 { with.clone() } else { without.clone() };

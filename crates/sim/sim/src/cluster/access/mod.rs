@@ -143,9 +143,11 @@ impl World {
             return Ok(());
         }
         let Some(reader) = self.data_reader(member) else { return Ok(()) };
-        let (access, index) = (&mut self.access, reader.applied().index);
+        let access = &mut self.access;
+        let index = reader.applied().index;
         if access.noted.insert(member, index) != Some(index) {
-            let (auth_revision, rules) = (reader.auth().revision(), Rules::of(reader.auth()));
+            let auth_revision = reader.auth().revision();
+            let rules = Rules::of(reader.auth());
             let state = State { revision: reader.revision(), auth_revision, rules };
             access.timeline.note(index, state)?;
         }
@@ -155,7 +157,8 @@ impl World {
             return Ok(());
         };
         let position = Position { committed: self.checker.committed(), applied: index };
-        let (mut outcome, mut has_polled) = (Ok(()), false);
+        let mut outcome = Ok(());
+        let mut has_polled = false;
         access.calls.retain_mut(|call| {
             if call.record.member != member || !call.alarm.take() {
                 return true;
@@ -226,7 +229,8 @@ impl World {
         let opened =
             Position { committed: self.checker.committed(), applied: reader.applied().index };
         let start = self.access.starts.get(&member).copied().unwrap_or(0);
-        let (reply, exchange) = (Reply::Done, Arc::<Exchange>::default());
+        let reply = Reply::Done;
+        let exchange = Arc::<Exchange>::default();
         let front = Arc::clone(&running.front);
         let client = Client { front, user, exchange: Arc::clone(&exchange) };
         self.access.calls.push(Call {

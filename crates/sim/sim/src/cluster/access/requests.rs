@@ -215,7 +215,8 @@ impl Client {
     }
 
     async fn backup(&self) -> Result<Vec<u8>, Status> {
-        let (mut replies, mut file) = (self.open("Maintenance/Snapshot", ()).await?, Vec::new());
+        let mut replies = self.open("Maintenance/Snapshot", ()).await?;
+        let mut file = Vec::new();
         while let Some(piece) = replies.message::<pb::SnapshotResponse>().await? {
             file.extend_from_slice(&piece.blob);
         }
@@ -227,7 +228,8 @@ impl Client {
             Change::Enable(true) => self.unary("Auth/AuthEnable", ()).await,
             Change::Enable(false) => self.unary("Auth/AuthDisable", ()).await,
             Change::AddUser(name) => {
-                let (name, options) = (name.into(), Some(UserAddOptions { no_password: true }));
+                let name = name.into();
+                let options = Some(UserAddOptions { no_password: true });
                 let add = pb::AuthUserAddRequest { name, options, ..Default::default() };
                 self.unary("Auth/UserAdd", add).await
             }
@@ -255,7 +257,8 @@ impl Client {
                 self.unary("Auth/RoleGrantPermission", grant).await
             }
             Change::Revoke { role, prefix } => {
-                let (role, (key, range_end)) = (role.into(), key_range(prefix));
+                let role = role.into();
+                let (key, range_end) = key_range(prefix);
                 let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
                 self.unary("Auth/RoleRevokePermission", revoke).await
             }
@@ -273,7 +276,8 @@ fn refuses(text: &str) -> bool {
 
 /// The last entry that was applied to the state in a backup.
 fn applied_index(backup: &[u8]) -> anyhow::Result<u64> {
-    let (disk, path) = (MemoryVfs::with_seed(0), Path::new("backup"));
+    let disk = MemoryVfs::with_seed(0);
+    let path = Path::new("backup");
     disk.open(path, Open::Create)?.write_all_at(backup, 0)?;
     Ok(Database::open_backup(&disk, path)?.last().index)
 }

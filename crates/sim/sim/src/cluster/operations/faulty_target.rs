@@ -107,7 +107,8 @@ impl Deployment {
         self.check_offers()?;
         let target = self.datacenter.network.archive(ARCHIVE);
         let folder = self.rng.pick(&["bases", "parts", "changes", "changes"]).unwrap_or(&"");
-        let (prefix, mut names) = (format!("{history}/{folder}/"), Vec::<String>::new());
+        let prefix = format!("{history}/{folder}/");
+        let mut names = Vec::<String>::new();
         loop {
             let page = target.list(&prefix, names.last().map_or("", String::as_str))?;
             names.extend(page.names);

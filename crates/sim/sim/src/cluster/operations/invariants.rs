@@ -146,8 +146,8 @@ impl Deployment {
     pub(super) fn write(&mut self) -> Result<()> {
         for _ in 0..self.rng.within(1, WRITES_MAX) {
             let key = format!("k{}", self.expected.keys.len());
-            let (after, begun_ns) =
-                (self.expected.floor(Counter::Revision).cast_signed(), self.datacenter.now());
+            let after = self.expected.floor(Counter::Revision).cast_signed();
+            let begun_ns = self.datacenter.now();
             let revision = self.call("write", async |front| put(front, &key).await)?;
             self.expected.allocate(Counter::Revision, revision.unsigned_abs())?;
             self.expected.keys.insert(key.clone());

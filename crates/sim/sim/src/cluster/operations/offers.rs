@@ -109,7 +109,8 @@ impl Told {
         if ahead_ms - behind_ms > SKEW_MS_MAX {
             return 0..=i64::MAX;
         }
-        let (first, last) = (shown_ms - ahead_ms, shown_ms - behind_ms);
+        let first = shown_ms - ahead_ms;
+        let last = shown_ms - behind_ms;
         let told = self.writes.iter().rfind(|it| self.dated_by_ms(it) < first);
         let later = self.writes.iter().find(|it| milliseconds(it.begun_ns) > last);
         told.map_or(0, |it| it.revision)..=later.map_or(i64::MAX, |it| it.revision - 1)
@@ -168,7 +169,8 @@ impl Deployment {
     /// A wrong state is a [`Violation`]. Any other error is a moment that cannot be restored.
     fn examine_offers(&mut self, restored_share: u32) -> Result<()> {
         let target = self.datacenter.network.archive(ARCHIVE);
-        let (mut ranges, mut failure) = (Vec::new(), None);
+        let mut ranges = Vec::new();
+        let mut failure = None;
         for history in histories(&*target)? {
             let catalog = Catalog::read(&*target, &history)?;
             let stretches = catalog.stretches().into_iter().filter(|it| it.is_restorable);
@@ -222,7 +224,8 @@ impl Deployment {
 
     /// Checks that the writes which were offered once still are, unless they have aged out.
     fn check_retained(&mut self, ranges: &[RangeInclusive<i64>]) -> Result<()> {
-        let (now, retention_ns) = (self.datacenter.now(), self.flags.retention_ns());
+        let now = self.datacenter.now();
+        let retention_ns = self.flags.retention_ns();
         let Told { writes, offered, .. } = &mut self.told;
         for ToldWrite { revision, begun_ns, .. } in writes.iter() {
             let has_aged = retention_ns.is_some_and(|it| now - begun_ns + RETENTION_SLACK_NS > it);

@@ -78,7 +78,8 @@ impl Workload for Leases {
     fn hear(&mut self, who: &mut Who, heard: &Heard<'_>, history: &mut History) -> Option<u64> {
         if let Some((request, outcome)) = self.for_the_books(who, heard) {
             let invoke = if self.stage == Stage::Put { self.since } else { heard.call.invoke };
-            let (client, returned) = (who.client, Some(heard.now));
+            let client = who.client;
+            let returned = Some(heard.now);
             history.leases.push(lease::Operation { client, invoke, returned, request, outcome });
         }
         self.stage = self.next_stage(who, heard);

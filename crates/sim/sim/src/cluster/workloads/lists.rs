@@ -60,7 +60,9 @@ impl Workload for Lists {
             (Outcome::Ok(_) | Outcome::Failed, _) => Outcome::Failed,
             (Outcome::Unknown, _) => Outcome::Unknown,
         };
-        let (client, invoke, returned) = (who.client, append.invoke, Some(heard.now));
+        let client = who.client;
+        let invoke = append.invoke;
+        let returned = Some(heard.now);
         let request = append.steps(false);
         history.lists.push(cycles::Operation { client, invoke, returned, request, outcome });
         None

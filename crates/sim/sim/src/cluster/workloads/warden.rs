@@ -50,7 +50,8 @@ impl Workload for Warden {
         if let Some(change) = preparations().into_iter().nth(self.prepared) {
             return Ask::Auth(change);
         }
-        let (role, key) = (GUEST.to_owned(), format!("guarded{}", self.key).into());
+        let role = GUEST.to_owned();
+        let key = format!("guarded{}", self.key).into();
         match self.stage {
             Stage::Grant => {
                 let perm = Some(Permission { key, ..Permission::default() });

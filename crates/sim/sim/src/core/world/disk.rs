@@ -164,7 +164,8 @@ impl Disk {
     pub fn power_off(&mut self) -> bool {
         self.forget();
         let Some(platter) = self.platter.take() else { return false };
-        let (held, left) = (self.image.summary(), platter.summary());
+        let held = self.image.summary();
+        let left = platter.summary();
         if held != left {
             self.ghosts.push(std::mem::replace(&mut self.image, platter));
         }

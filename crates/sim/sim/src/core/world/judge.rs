@@ -327,7 +327,8 @@ impl Checker {
             let detail = format!("{index} holds {}, which nobody proposed", entry.payload);
             return Err(Violation::new(Property::WriteLinearizability, detail));
         };
-        let (behind, before) = (proposal.behind, std::mem::replace(&mut proposal.at, index));
+        let behind = proposal.behind;
+        let before = std::mem::replace(&mut proposal.at, index);
         hold(before == Index(0) && index > behind, Property::WriteLinearizability, || {
             format!("{} made behind {behind} is at {index}, and was at {before}", entry.payload)
         })
@@ -483,7 +484,8 @@ pub(crate) fn check_promise(
     acknowledged: Option<Term>,
 ) -> Result<(), Violation> {
     let image = &member.disk.image;
-    let (term, own) = (wire.term(), image.hard_state.term);
+    let term = wire.term();
+    let own = image.hard_state.term;
     let rehearsal = matches!(
         wire,
         Message::RequestVote { pre_vote: true, .. }

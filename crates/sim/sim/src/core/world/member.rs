@@ -418,7 +418,8 @@ impl Member {
     /// Sends the state to a peer whose next entry has been compacted.
     pub(crate) fn send_snapshot(&self, to: NodeId, announce: bool, outbox: &mut Vec<Parcel>) {
         let Some(core) = &self.core else { return };
-        let (term, mut snapshot) = (core.view().term, self.state);
+        let term = core.view().term;
+        let mut snapshot = self.state;
         if self.bug == bugs::OLD_SNAPSHOT {
             snapshot.state = self.disk.image.checkpoint.state;
         }

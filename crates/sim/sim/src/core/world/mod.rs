@@ -143,7 +143,8 @@ impl World {
         member.sync(kept, &self.checker)?;
         self.checker.wrote(seat, &member.disk.image);
         member.stop();
-        let (id, image) = (member.id(), &member.disk.image);
+        let id = member.id();
+        let image = &member.disk.image;
         self.checker.crashed(id);
         self.checker.forget_term_behind(id, image.hard_state.term);
         self.checker.forget_entries_behind(id, image.log.last().index);

@@ -114,7 +114,9 @@ impl MemberBits {
         let below = (0..gone).fold(0_u8, |set, seat| set | 1 << seat);
         let moved = |set: u8| set & below | set >> 1 & !below;
         let Self { voters, outgoing, learners, lease } = self;
-        let (voters, outgoing, learners) = (moved(voters), moved(outgoing), moved(learners));
+        let voters = moved(voters);
+        let outgoing = moved(outgoing);
+        let learners = moved(learners);
         let moved = Self { voters, outgoing, learners, lease };
         (moved.voters != 0).then_some(moved)
     }

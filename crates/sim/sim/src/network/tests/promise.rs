@@ -25,7 +25,8 @@ struct Scene {
 impl Scene {
     /// Returns once a full copy and a later change are archived.
     fn new(level: u8, base_interval: Duration, retention: Duration) -> Self {
-        let (mut world, mut config) = (World::default(), config("a"));
+        let mut world = World::default();
+        let mut config = config("a");
         config.new_cluster_level = level;
         let archive = &mut config.extensions.edit::<BackupSchedule>().archive;
         (archive.to, archive.interval) = (Some("bucket".into()), Duration::from_millis(50));
@@ -39,7 +40,8 @@ impl Scene {
     }
 
     fn archive_a_change(&mut self) {
-        let (revision, target) = (put(&mut self.world, &self.front), &*self.target);
+        let revision = put(&mut self.world, &self.front);
+        let target = &*self.target;
         self.world.until(|| {
             let history = histories(target).unwrap().pop();
             let end = history.and_then(|it| Catalog::read(target, &it).unwrap().stretches().pop());
@@ -119,7 +121,8 @@ fn damaged_segment_is_a_finding_and_a_full_copy_follows() {
 fn expiry_is_no_loss_and_a_loss_ages_out() {
     let mut scene =
         Scene::new(FEATURE_LEVEL_PROMISES, Duration::from_secs(2), Duration::from_secs(9));
-    let (first, target) = (scene.names("/bases/").remove(0), Arc::clone(&scene.target));
+    let first = scene.names("/bases/").remove(0);
+    let target = Arc::clone(&scene.target);
     let subsystems = &scene.member.process.metrics.subsystems;
     scene.world.until(|| {
         assert!(subsystems.examine().findings.iter().all(|it| !it.code.starts_with("archive")));

@@ -46,14 +46,16 @@ fn url(port: u16, member: usize, more: u16) -> String {
 impl Cluster {
     /// Returns when the mode is fixed.
     pub(super) fn start() -> Self {
-        let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+        let home = tempfile::tempdir().unwrap();
+        let port = free_ports();
         let init = ["pki", "init", "pki", "--members", "a,b,c"];
         let made = quorate().current_dir(&home).args(init).output().unwrap();
         assert!(made.status.success(), "{made:?}");
         let initial = (0..3).map(|member| (NAMES[member].to_owned(), vec![url(port, member, 1)]));
         let config = ServerConfig { initial_cluster: initial.collect(), ..Default::default() };
         let of = |name: &str| identity(&ServerConfig { name: name.into(), ..config.clone() });
-        let (ids, id) = (NAMES.map(|it| of(it).unwrap().me), of("a").unwrap().cluster_id);
+        let ids = NAMES.map(|it| of(it).unwrap().me);
+        let id = of("a").unwrap().cluster_id;
         let servers = Vec::new();
         let mut cluster = Self { home, port, id, ids, servers, liar: None, calls: 0 };
         cluster.restart();
@@ -154,7 +156,8 @@ impl Cluster {
         let term = Term(self.inspect(0)?.term.max(self.inspect(1)?.term) + 1);
         let beat = Message::Heartbeat { term, commit: Index(0), round: 0, turn: 9, quiesce: false };
         (0..2).for_each(|member| self.send_raft(member, beat.clone()));
-        let (one, other) = (self.inspect(0)?, self.inspect(1)?);
+        let one = self.inspect(0)?;
+        let other = self.inspect(1)?;
         let follows = |it: &RaftResponse| (it.term, it.leader) == (term.0, self.ids[2].0);
         if one.last != other.last {
             // An honest leader makes the logs equal for the next attempt.
@@ -190,7 +193,8 @@ impl Cluster {
 
     /// The number of anomalies of this `kind` that a member has counted for `peer`.
     pub(super) fn counted(&self, member: usize, peer: usize, kind: &str) -> u64 {
-        let (peer, kind) = (format!("peer=\"{:x}\"", self.ids[peer].0), format!("kind=\"{kind}\""));
+        let peer = format!("peer=\"{:x}\"", self.ids[peer].0);
+        let kind = format!("kind=\"{kind}\"");
         self.metric(member, &["quorate_peer_anomalies_total", &peer, &kind])
     }
 

@@ -32,7 +32,8 @@ const LIAR: usize = 2;
 const REPEATED_AFTER: Duration = Duration::from_secs(1);
 
 fn put(key: &str, value_bytes: usize) -> Command {
-    let (key, value) = (key.to_owned().into(), vec![7; value_bytes].into());
+    let key = key.to_owned().into();
+    let value = vec![7; value_bytes].into();
     Command::Put(PutRequest { key, value, ..PutRequest::default() })
 }
 
@@ -83,8 +84,12 @@ fn send_snapshot(cluster: &Cluster, term: Term, index: u64, held_bytes: u64) {
     let view = MemoryEngine::new().view().unwrap();
     let mut writer = SnapshotWriter::new(view, TABLES.to_vec(), head, 96, 0);
     while let Some(chunk) = writer.next_chunk().unwrap() {
-        let (group, snapshot, transfer) = (SYSTEM_GROUP, snapshot.clone(), 0);
-        let (number, last, data) = (chunk.sequence, chunk.last, chunk.bytes);
+        let group = SYSTEM_GROUP;
+        let snapshot = snapshot.clone();
+        let transfer = 0;
+        let number = chunk.sequence;
+        let last = chunk.last;
+        let data = chunk.bytes;
         let chunk =
             PeerMessage::SnapshotChunk { group, term, transfer, snapshot, number, last, data };
         cluster.send(0, chunk);
@@ -177,7 +182,9 @@ fn lying_follower_neither_stops_nor_fills_honest_members() {
                 incarnation += 1;
                 // Each has its own key, so that no compaction makes room.
                 let large = sealed(ids[LIAR], &put(&format!("large {incarnation}"), QUOTA_BYTES));
-                let (group, term, proposals) = (SYSTEM_GROUP, Term(report.term), vec![large]);
+                let group = SYSTEM_GROUP;
+                let term = Term(report.term);
+                let proposals = vec![large];
                 let forward =
                     PeerMessage::Forward { group, term, incarnation, number: 0, proposals };
                 cluster.send(member, forward);

@@ -29,7 +29,8 @@ impl Noise {
     }
 
     fn number(&mut self) -> u64 {
-        let (small, any) = (self.random.draw() % 20, self.random.draw());
+        let small = self.random.draw() % 20;
+        let any = self.random.draw();
         self.pick(&[0, 0, 1, small, small, any, 1 << 62, u64::MAX - 1, u64::MAX])
     }
 
@@ -55,7 +56,8 @@ impl Noise {
     }
 
     fn command(&mut self) -> Bytes {
-        let (id, ttl) = (self.number().cast_signed(), self.number().cast_signed());
+        let id = self.number().cast_signed();
+        let ttl = self.number().cast_signed();
         let checkpoints = vec![pb::LeaseCheckpoint { id, remaining_ttl: ttl }];
         let range =
             pb::RangeRequest { key: "k".into(), limit: id, revision: ttl, ..Default::default() };
@@ -83,11 +85,15 @@ impl Noise {
     }
 
     fn raft(&mut self) -> PeerMessage {
-        let (term, round, flag) = (self.term(), self.number(), self.flag());
-        let (context, far) = (ReadContext(self.number()), Index(self.number() | 1 << 40));
+        let term = self.term();
+        let round = self.number();
+        let flag = self.flag();
+        let context = ReadContext(self.number());
+        let far = Index(self.number() | 1 << 40);
         let kind = self.pick(&[EntryKind::Normal, EntryKind::Noop, EntryKind::Membership]);
         let entries = vec![entry(Term(self.number()), kind, self.command())];
-        let (id, snapshot) = (self.id(), self.snapshot());
+        let id = self.id();
+        let snapshot = self.snapshot();
         let outcome = self.pick(&[
             AppendOutcome::Matched(far),
             AppendOutcome::Matched(Index(1)),
@@ -115,9 +121,14 @@ impl Noise {
         if self.flag() {
             return self.raft();
         }
-        let (group, term, last) = (SYSTEM_GROUP, self.term(), self.flag());
-        let (number, transfer, body) = (self.number(), self.number(), self.bytes());
-        let (incarnation, snapshot) = (self.random.draw(), self.snapshot());
+        let group = SYSTEM_GROUP;
+        let term = self.term();
+        let last = self.flag();
+        let number = self.number();
+        let transfer = self.number();
+        let body = self.bytes();
+        let incarnation = self.random.draw();
+        let snapshot = self.snapshot();
         let proposals = vec![self.command(), self.command(), self.command()];
         let progress = self.pick(&[SnapshotProgress::Expect(number), SnapshotProgress::Done]);
         let data = body.clone();

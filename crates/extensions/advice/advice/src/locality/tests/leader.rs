@@ -30,7 +30,8 @@ fn first_move(
 ) -> Option<(u64, u64)> {
     let mut placer = LeaderPlacer::new(LeaderPolicy::default(), Duration::ZERO);
     (5..3_600).step_by(5).find_map(|second| {
-        let (model, demand) = (model(distances), &demand(second));
+        let model = model(distances);
+        let demand = &demand(second);
         let facts = LeaderFacts { model, seats, leader: leader as u64, demand };
         let verdict = placer.look(&facts, Duration::from_secs(second));
         verdict.better.filter(|_| verdict.is_due).map(|(member, _)| (member, second))
@@ -88,7 +89,8 @@ fn leader_leaves_a_narrow_link() {
 
 #[test]
 fn pin_comes_before_the_model_unless_its_member_is_not_ready() {
-    let (distances, mut seats) = (example().distances, seats());
+    let distances = example().distances;
+    let mut seats = seats();
     let demand = |_| vec![writes(DALLAS, 10.0)];
     seats[FRANKFURT].preference = LeaderPreference::Prefer;
     assert_eq!(first_move(&distances, &seats, DALLAS, demand), Some((2, 10)));

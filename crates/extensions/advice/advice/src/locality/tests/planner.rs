@@ -16,7 +16,8 @@ fn planner<'a>(topology: &'a Topology, data: &'a DataSpec, demand: &'a [Demand])
 
 #[test]
 fn prefix_goes_to_the_site_that_uses_it_unless_a_constraint_forbids_that() {
-    let (topology, demand) = (example(), [writes(FACTORY, 50.0)]);
+    let topology = example();
+    let demand = [writes(FACTORY, 50.0)];
     let choice = |data: DataSpec| {
         let assessment = planner(&topology, &data, &demand).owners(None, WASHINGTON);
         assessment.choice().map(|it| it.site)
@@ -30,7 +31,8 @@ fn prefix_goes_to_the_site_that_uses_it_unless_a_constraint_forbids_that() {
 
 #[test]
 fn prefix_that_two_places_use_goes_to_the_parent_and_an_idle_one_stays() {
-    let (topology, data) = (example(), data(&[], &[]));
+    let topology = example();
+    let data = data(&[], &[]);
     let owner = |demand: &[Demand]| {
         planner(&topology, &data, demand).owners(Some(0), WASHINGTON).choice().unwrap().site
     };
@@ -40,7 +42,8 @@ fn prefix_that_two_places_use_goes_to_the_parent_and_an_idle_one_stays() {
 
 #[test]
 fn silent_site_keeps_a_large_prefix() {
-    let (topology, data) = (example(), data(&[], &[]));
+    let topology = example();
+    let data = data(&[], &[]);
     let planner = Planner { bytes: 5e9, ..planner(&topology, &data, &[]) };
     let assessment = planner.owners(Some(0), WASHINGTON);
     assert_eq!((assessment.candidates[0].site, assessment.choice().unwrap().site), (None, Some(0)));
@@ -48,7 +51,8 @@ fn silent_site_keeps_a_large_prefix() {
 
 #[test]
 fn replicas_are_spread_within_the_jurisdiction_and_led_near_the_clients() {
-    let (topology, demand) = (example(), [writes(FRANKFURT, 50.0)]);
+    let topology = example();
+    let demand = [writes(FRANKFURT, 50.0)];
     let stores = [WASHINGTON, DALLAS, FRANKFURT, FRANKFURT, FACTORY];
     let present = GroupLayout { voters: vec![DALLAS, WASHINGTON, FRANKFURT], leader: DALLAS };
     let choice = |data: DataSpec, replicas| {
@@ -74,7 +78,8 @@ fn only_the_nearest_of_many_zones_are_combined() {
     let links: Vec<_> = (1..30).map(link).collect();
     let text =
         format!("places: [{}]\nlinks: [{}]\nparent: [p0]", places.join(","), links.join(","));
-    let (topology, data) = (Topology::parse(text.as_bytes()).unwrap(), data(&[], &[]));
+    let topology = Topology::parse(text.as_bytes()).unwrap();
+    let data = data(&[], &[]);
     let stores: Vec<usize> = (0..30).collect();
     let assessment = planner(&topology, &data, &[writes(29, 1.0)]).replicas(&stores, 3, None);
     assert_eq!(
@@ -85,7 +90,9 @@ fn only_the_nearest_of_many_zones_are_combined() {
 
 #[test]
 fn site_that_is_ruled_out_gets_no_prefix_and_keeps_its_own() {
-    let (topology, data, demand) = (example(), data(&[], &[]), [writes(FACTORY, 50.0)]);
+    let topology = example();
+    let data = data(&[], &[]);
+    let demand = [writes(FACTORY, 50.0)];
     let owner = |present| {
         let assessment = planner(&topology, &data, &demand).owners(present, WASHINGTON);
         assessment.without_site(1, "read-only").choice().unwrap().site

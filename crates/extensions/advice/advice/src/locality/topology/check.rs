@@ -105,7 +105,8 @@ fn add_link(topology: &mut Topology, link: &file::Link) -> Checked<()> {
         _ => return wrong(&link.between, "a link is between two different places".to_owned()),
     };
     if topology.distances.hop(one, other).is_some() {
-        let (one, other) = (topology.name(one), topology.name(other));
+        let one = topology.name(one);
+        let other = topology.name(other);
         return wrong(&link.between, format!("a second link is between {one} and {other}"));
     }
     let milliseconds = number(Some(&link.round_trip_ms), "round-trip-ms", ROUND_TRIP_MS, 0.0)?;

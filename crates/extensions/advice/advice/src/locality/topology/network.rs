@@ -17,7 +17,8 @@ impl IpNetwork {
     /// `None` also if bits of the address lie behind the prefix, which is usually a typing error.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/')?;
-        let (address, bits): (IpAddr, u8) = (address.parse().ok()?, bits.parse().ok()?);
+        let address: IpAddr = address.parse().ok()?;
+        let bits: u8 = bits.parse().ok()?;
         let bits = u32::from(bits) + if address.is_ipv4() { MAPPED_BITS } else { 0 };
         let network = Self { first: number(address), bits };
         (bits <= ADDRESS_BITS && network.contains(address)).then_some(network)

@@ -54,7 +54,8 @@ impl Backtest {
     /// are finite and not negative. `None` below [`HOURS_LEAST`].
     pub fn run(series: &[f64], model: &mut dyn Forecaster, origins: usize) -> Option<Self> {
         let most = (series.len() >= HOURS_LEAST).then(|| (series.len() - PAST_LEAST) / DAY)?;
-        let (mut days, mut errors) = (Vec::new(), Vec::new());
+        let mut days = Vec::new();
+        let mut errors = Vec::new();
         for back in (1..=origins.min(most)).rev() {
             let (past, future) = series.split_at_checked(series.len() - back * DAY)?;
             let points = with_band(&model.forecast(past), past, &errors);
@@ -116,7 +117,8 @@ impl Backtest {
         let seasonal = seasonal.map(|test| test.mase(origins.clone())).min_by(f64::total_cmp);
         let baseline = Self::best(tests, true, origins).map(|best| best.mase(origins.clone()));
         let row = |test: &Self| {
-            let (mase, coverage) = (test.mase(origins.clone()), test.coverage(origins.clone()));
+            let mase = test.mase(origins.clone());
+            let coverage = test.coverage(origins.clone());
             let against = |bar: Option<f64>| {
                 let ratio = bar.filter(|bar| *bar > 0.0).map_or(1.0, |bar| mase / bar);
                 format!("{:+.0} %", 100.0 * (ratio - 1.0))
@@ -151,11 +153,13 @@ fn scale(past: &[f64]) -> f64 {
 }
 
 fn with_band(values: &[f64], past: &[f64], errors: &[f64]) -> Vec<BandPoint> {
-    let (errors, offset) = (last(errors, BAND_DAYS * HORIZON), offset_of(past));
+    let errors = last(errors, BAND_DAYS * HORIZON);
+    let offset = offset_of(past);
     // A day's errors go together, so few days understate the tails.
     let days = (errors.len() / HORIZON) as f64;
     let tail = 0.05 * days / (days + 3.0);
-    let (down, up) = (quantile(errors, tail).min(0.0), quantile(errors, 1.0 - tail).max(0.0));
+    let down = quantile(errors, tail).min(0.0);
+    let up = quantile(errors, 1.0 - tail).max(0.0);
     let end = |value: f64, error: f64| ((value + offset) * error.exp() - offset).max(0.0);
     let point =
         |value: &f64| BandPoint { low: end(*value, down), value: *value, high: end(*value, up) };

@@ -150,7 +150,8 @@ impl ForecastFamily {
     }
 
     fn refresh(&mut self, cx: &FamilyContext<'_>) {
-        let (now_ms, hour) = (cx.now_ms, cx.now_ms / HOUR_MS);
+        let now_ms = cx.now_ms;
+        let hour = cx.now_ms / HOUR_MS;
         if self.hour.replace(hour) != Some(hour) {
             self.backtest(cx.history, now_ms);
         }
@@ -174,7 +175,8 @@ impl ForecastFamily {
         match self.trough_in_ms.filter(|ms| *ms > 0) {
             None => cx.withdraw(TROUGH_IN),
             Some(ms) => {
-                let (value, expires_ms) = ((ms / 1_000).max(1) as f64, now_ms + 3 * MINUTE_MS);
+                let value = (ms / 1_000).max(1) as f64;
+                let expires_ms = now_ms + 3 * MINUTE_MS;
                 cx.advise(Advice { knob: TROUGH_IN, value, expires_ms, evidence: self.state() });
             }
         }

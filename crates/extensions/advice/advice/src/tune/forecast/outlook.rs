@@ -25,7 +25,8 @@ const GROWTH_POINTS_LEAST: usize = 18;
 /// The first hour of `hours` that lies in a trough; `None` if the load is flat.
 pub(super) fn first_trough(hours: &[BandPoint]) -> Option<usize> {
     let values = || hours.iter().map(|hour| hour.value);
-    let (low, peak) = (values().fold(f64::INFINITY, f64::min), values().fold(0.0, f64::max));
+    let low = values().fold(f64::INFINITY, f64::min);
+    let peak = values().fold(0.0, f64::max);
     if peak < (PEAK_FACTOR_LEAST * low).max(PEAK_LEAST) {
         return None;
     }

@@ -180,7 +180,8 @@ impl TuningExperiment {
 
     fn end_block(&mut self) {
         let seconds = (self.block_age - WASHOUT_SECONDS) as f64;
-        let (block, objective) = (self.take_block(), self.plan.objective);
+        let block = self.take_block();
+        let objective = self.plan.objective;
         let log_cost = objective.log_cost(&block, seconds);
         if !self.is_trial() {
             self.idle_blocks = if log_cost.is_some() { 0 } else { self.idle_blocks + 1 };
@@ -265,7 +266,8 @@ impl TuningExperiment {
     }
 
     pub(super) fn record(&self) -> Vec<(String, String)> {
-        let (seconds, budget) = (self.seconds, self.plan.budget_seconds);
+        let seconds = self.seconds;
+        let budget = self.plan.budget_seconds;
         let latencies: Vec<f64> = self.baseline.iter().map(|block| block.latency).collect();
         let latency = format!("{:.2} ms", quantile(&latencies, 0.5) * 1e3);
         let watched = format!("baseline's p{}", self.plan.objective.share() * 100.0);

@@ -122,12 +122,15 @@ impl TuningFamily {
             return;
         }
         let (writes, _) = std::mem::take(&mut self.minute);
-        let (p99, bar) = (writes.quantile(0.99), self.kept.baseline_p99);
+        let p99 = writes.quantile(0.99);
+        let bar = self.kept.baseline_p99;
         let counts = writes.count() >= TuningObjective::P99.writes_least();
         self.slow_minutes =
             if counts && p99 > SLOW_FACTOR * bar { self.slow_minutes + 1 } else { 0 };
         if self.slow_minutes >= SLOW_MINUTES {
-            let (setting, p99_ms, bar_ms) = (self.kept.setting, p99 * 1e3, bar * 1e3);
+            let setting = self.kept.setting;
+            let p99_ms = p99 * 1e3;
+            let bar_ms = bar * 1e3;
             self.keep(now_ms, KnobSetting::default(), 0.0);
             self.dropped = Some(format!(
                 "reverted {setting}: p99 rose to {p99_ms:.1} ms, and was {bar_ms:.1} ms without it"
@@ -143,7 +146,8 @@ impl TuningFamily {
                 cx.withdraw(knob);
                 continue;
             };
-            let (expires_ms, evidence) = (cx.now_ms + ADVICE_MS, evidence.to_owned());
+            let expires_ms = cx.now_ms + ADVICE_MS;
+            let evidence = evidence.to_owned();
             cx.advise(Advice { knob, value, expires_ms, evidence });
         }
     }
@@ -181,7 +185,8 @@ impl Family for TuningFamily {
     }
 
     fn tick(&mut self, cx: &mut FamilyContext<'_>) {
-        let (now_ms, writes) = (cx.now_ms, self.listen(cx));
+        let now_ms = cx.now_ms;
+        let writes = self.listen(cx);
         self.own = (now_ms, cx.cluster.write_latency.clone());
         let is_guarded = cx.mode == AdviceMode::Act && cx.cluster.leads();
         if !is_guarded {

@@ -109,7 +109,8 @@ fn google_bucket_is_listed_and_tells_absence_from_denial() {
 #[test]
 fn azure_takes_a_workload_identity_a_managed_one_or_a_key() {
     let (authority, requests) = server(vec![ok(BEARER); 2]);
-    let (token, text) = (token_file(), "az://bucket?account=own");
+    let token = token_file();
+    let text = "az://bucket?account=own";
     let variables = [
         ("AZURE_CLIENT_ID", "client"),
         ("AZURE_TENANT_ID", "tenant"),

@@ -24,7 +24,8 @@ fn open(text: &str, variables: &[(&str, &str)]) -> Result<Bucket, String> {
 }
 
 fn answer(status: u16, headers: &str, body: &str) -> String {
-    let (length, modified) = (body.len(), "Sun, 06 Nov 1994 08:49:37 GMT");
+    let length = body.len();
+    let modified = "Sun, 06 Nov 1994 08:49:37 GMT";
     format!(
         "HTTP/1.1 {status} X\r\n{headers}etag: e\r\nlast-modified: {modified}\r\n\
          connection: close\r\ncontent-length: {length}\r\n\r\n{body}"
@@ -44,7 +45,8 @@ fn server(answers: Vec<String>) -> (String, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let serve = move |answer: String| {
-        let (mut socket, mut head) = (BufReader::new(listener.accept().unwrap().0), String::new());
+        let mut socket = BufReader::new(listener.accept().unwrap().0);
+        let mut head = String::new();
         while socket.read_line(&mut head).unwrap() > 2 {}
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |it| it.parse().unwrap())];
@@ -113,9 +115,11 @@ fn transfer_that_moves_outlasts_the_deadline_and_needs_no_other() {
     target.silence_max = Duration::from_secs(3);
     let lasts = target.silence_max + Duration::from_secs(1);
     let trickle = thread::spawn(move || {
-        let (mut socket, mut head) = (BufReader::new(listener.accept().unwrap().0), String::new());
+        let mut socket = BufReader::new(listener.accept().unwrap().0);
+        let mut head = String::new();
         while socket.read_line(&mut head).unwrap() > 2 {}
-        let (mut socket, begun) = (socket.into_inner(), Instant::now());
+        let mut socket = socket.into_inner();
+        let begun = Instant::now();
         socket.write_all(b"HTTP/1.1 200 X\r\ntransfer-encoding: chunked\r\n\r\n").unwrap();
         quorate_test_support::wait_until("the transfer has outlasted the limit of silence", || {
             socket.write_all(b"1\r\nx\r\n").unwrap();
@@ -222,7 +226,8 @@ fn server_side_encryption_is_asked_for_in_each_put() {
 
 #[test]
 fn own_endpoint_goes_through_a_proxy_only_on_request() {
-    let ((url, direct), (proxy, proxied)) = (server(vec![ok("1"); 2]), server(vec![ok("2")]));
+    let (url, direct) = server(vec![ok("1"); 2]);
+    let (proxy, proxied) = server(vec![ok("2")]);
     let get = |setting: &str, exceptions: &str| {
         let variables = [KEYS[0], KEYS[1], ("http_proxy", &*proxy), ("NO_PROXY", exceptions)];
         let target = open(&format!("s3://bucket?endpoint={url}&{setting}"), &variables).unwrap();

@@ -127,7 +127,8 @@ impl Answer for Listing {
     fn table(&self) -> Option<Table> {
         let cells = |(history, row): (&String, &Row)| {
             let revisions = format!("{} to {}", row.from_revision, row.to_revision);
-            let (from, to) = (row.from_time.clone(), row.to_time.clone());
+            let from = row.from_time.clone();
+            let to = row.to_time.clone();
             vec![history.clone(), row.kind.to_owned(), from, to, revisions]
         };
         Some(Table::new(&["HISTORY", "KIND", "FROM", "TO", "REVISIONS"], self.rows().map(cells)))

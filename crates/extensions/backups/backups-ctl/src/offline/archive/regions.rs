@@ -39,7 +39,8 @@ pub(in crate::offline) fn stretches(
 
 /// A time stands for the last timestamp of its millisecond, so a range's last one is left out.
 fn stretches_of(catalog: &RegionCatalog) -> Vec<RegionStretch> {
-    let (ranges, mut stretches) = (catalog.ranges(), Vec::new());
+    let ranges = catalog.ranges();
+    let mut stretches = Vec::new();
     let next_starts = ranges.iter().skip(1).map(|next| *next.start()).chain(catalog.end());
     for (range, next) in ranges.iter().zip(next_starts) {
         let until_ms = physical_ms(*range.end()).saturating_sub(1);
@@ -113,7 +114,8 @@ pub(in crate::offline) fn keys_time(restore: &Restore<'_>) -> String {
 /// The refusal of a time that the archive does not know, with the times around it.
 pub(in crate::offline) fn explain_time(error: &Error) -> Option<String> {
     let Error::TimeUnknown { before_ms, after_ms, .. } = error else { return None };
-    let (before, after) = (shown_time(*before_ms), shown_time(*after_ms));
+    let before = shown_time(*before_ms);
+    let after = shown_time(*after_ms);
     Some(format!("{error}\n  the unknown times lie between {before} and {after}"))
 }
 
@@ -175,7 +177,8 @@ impl RegionRestore {
         identities: Option<&BackupIdentities>,
         data_dir: &Path,
     ) -> anyhow::Result<()> {
-        let (moment, path) = (&self.plan.moment, data_dir.join(PENDING_REGIONS));
+        let moment = &self.plan.moment;
+        let path = data_dir.join(PENDING_REGIONS);
         let total = Some(moment.increments());
         let progress =
             ProgressReporter::begin("replay regions", ProgressUnit::Items("increments"), total);

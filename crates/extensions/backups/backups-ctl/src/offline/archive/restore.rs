@@ -134,9 +134,12 @@ pub(in crate::offline) fn restore(
     let restore = Restore::plan(&*target, identities.as_ref(), catalog, goal);
     let mut restore = restore.map_err(|error| explain(error, catalog))?;
     let moment = restore.moment().clone();
-    let (history, revision, time) = (&moment.history, moment.revision, shown_time(moment.time_ms));
+    let history = &moment.history;
+    let revision = moment.revision;
+    let time = shown_time(moment.time_ms);
     tracing::info!(history, revision, time, "restoring from the archive");
-    let (data_dir, keys_time) = (args.restore.member.data_dir(), keys_time(&restore));
+    let data_dir = args.restore.member.data_dir();
+    let keys_time = keys_time(&restore);
     let descent = Descent::plan(surroundings, history, revision, &mut member)?;
     let parent = timeline_of(&*target, history).context("read the history's timeline")?;
     let timeline = surroundings.timeline(parent.as_ref(), history);

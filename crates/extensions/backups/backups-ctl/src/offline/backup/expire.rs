@@ -114,7 +114,8 @@ pub(super) fn run(args: &ExpireArgs, format: Format) -> Result<(), CliError> {
 }
 
 fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
-    let (url, now_ms) = (location(&args.target)?, now_ms());
+    let url = location(&args.target)?;
+    let now_ms = now_ms();
     let deletes = Arc::new(Deletes { target: url.open()?, is_dry: args.dry_run, count: 0.into() });
     let target: &dyn Target = &*deletes;
     let is_repository = copies::is_repository(target).with_context(|| format!("list {url}"))?;

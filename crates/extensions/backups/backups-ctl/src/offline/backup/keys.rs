@@ -43,7 +43,8 @@ pub(crate) fn restore_keys(
         Reach::Changes(since) => Reach::Changes(since.map(goal_at)),
     };
     let source = Source::open(args.from.as_deref().context("give --from BACKUP")?)?;
-    let (history, copy) = (args.history.as_deref(), args.copy.as_deref());
+    let history = args.history.as_deref();
+    let copy = args.copy.as_deref();
     let is_single =
         source.copies.len() == 1 && source.histories.len() + source.unreadable.len() == 0;
     let goal = match (reach, &source.target) {
@@ -114,7 +115,8 @@ fn of_history(
     dir: &Path,
     observe: BeforeCompaction<'_>,
 ) -> Result<RestoredKeys> {
-    let (identities, mut warnings) = (args.decryption.identities()?, Vec::new());
+    let identities = args.decryption.identities()?;
+    let mut warnings = Vec::new();
     let goal = match reach {
         Reach::State(goal) => goal.unwrap_or(Goal::Latest),
         Reach::Changes(since) => end_of_range(catalog, since, &mut warnings),

@@ -344,7 +344,8 @@ impl Listing {
         let id = |cluster: &Option<Cluster>| listed(cluster.iter().map(|it| &it.id));
         let ranges = self.histories.iter().flat_map(move |history| {
             history.rows().map(move |(kind, range)| {
-                let (from, to) = (range.from_time.clone(), range.to_time.clone());
+                let from = range.from_time.clone();
+                let to = range.to_time.clone();
                 let revisions = range.revisions().unwrap_or_default();
                 vec![
                     history.name.clone(),

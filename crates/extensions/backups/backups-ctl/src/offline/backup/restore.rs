@@ -304,8 +304,8 @@ impl CopyRestore<'_> {
             output::complain(format_args!("Warning: {} is not encrypted", copy.name));
             args.restore.member.decryption = args.restore.member.decryption.only_if(false);
         }
-        let (decryption, data_dir) =
-            (&args.restore.member.decryption, args.restore.member.data_dir());
+        let decryption = &args.restore.member.decryption;
+        let data_dir = args.restore.member.data_dir();
         if copy.is_encrypted && !decryption.is_given() {
             let why = "is encrypted: give its private key with --decrypt-with FILE";
             return Err(anyhow!("{} {why}", copy.name).into());

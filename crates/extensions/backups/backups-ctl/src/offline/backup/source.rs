@@ -193,7 +193,8 @@ fn instead_of_backups(dir: &Path) -> String {
     let mut entries: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     entries.shared_sort();
     let hint = |path: &PathBuf| {
-        let (shown, kind) = (path.display(), kind_of(path));
+        let shown = path.display();
+        let kind = kind_of(path);
         if WholeBackup::is_in(path) || is_repository(path) {
             Some(format!("holds no backup itself: give a directory in it, such as {shown}"))
         } else if kind == Some(FileKind::EtcdLog) {

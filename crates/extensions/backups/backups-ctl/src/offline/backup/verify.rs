@@ -111,8 +111,10 @@ pub(super) fn run(args: VerifyArgs, format: Format) -> Result<(), CliError> {
 impl Verifier<'_> {
     fn source(&self, source: &Source) -> Result<Report> {
         let VerifyArgs { goal, copy, .. } = self.args;
-        let (history, copy) = (goal.history.as_deref(), copy.as_deref());
-        let (goal, mut report) = (goal.goal(), Report::default());
+        let history = goal.history.as_deref();
+        let copy = copy.as_deref();
+        let goal = goal.goal();
+        let mut report = Report::default();
         if goal.is_some() || copy.is_some() {
             match choose(source, Wanted { goal, history, copy, owner: None })? {
                 Choice::Copy(copy) => self.copy(copy, &mut report),
@@ -181,7 +183,8 @@ impl Verifier<'_> {
             let home = TempDir::new_in(self.scratch)?;
             let engine = scratch_engine(home.path())?;
             let store = offline::load(&database, engine)?;
-            let (revision, recorded) = (store.revision(), copy.revision);
+            let revision = store.revision();
+            let recorded = copy.revision;
             if let Some(recorded) = recorded {
                 ensure!(revision == recorded, "it restores to revision {revision}, not {recorded}");
             }
@@ -235,7 +238,9 @@ impl Verifier<'_> {
 
     /// Restores each full copy of etcd's keys, and replays its changes up to the next one.
     fn keys_of(&self, target: &Arc<dyn Target>, catalog: &Catalog, report: &mut Report) {
-        let (name, target, identities) = (catalog.history(), &**target, self.identities.as_ref());
+        let name = catalog.history();
+        let target = &**target;
+        let identities = self.identities.as_ref();
         for leg in catalog.legs() {
             let restored =
                 leg.base_bytes_max(target, catalog).map_err(Into::into).and_then(|bytes| {
@@ -262,7 +267,8 @@ impl Verifier<'_> {
         }
         let stretches = catalog.stretches();
         for (number, gap) in (1..).zip(&stretches).filter(|(_, it)| !it.is_restorable) {
-            let (from, to) = (gap.from.revision, gap.to.revision);
+            let from = gap.from.revision;
+            let to = gap.to.revision;
             let (outcome, detail) = if number == stretches.len() {
                 (Outcome::Failed, "and no full copy follows it")
             } else {
@@ -279,7 +285,8 @@ impl Verifier<'_> {
         catalog: &Catalog,
         report: &mut Report,
     ) -> Result<()> {
-        let (name, identities) = (catalog.history(), self.identities.as_ref());
+        let name = catalog.history();
+        let identities = self.identities.as_ref();
         let regions = RegionArchive::new(Arc::clone(target), name, None);
         if !regions.catalog()?.has_regions() || catalog.stretches().is_empty() {
             return Ok(());

@@ -42,7 +42,8 @@ impl StoppedCluster {
     /// Opens the directories. A damaged one is recorded and skipped, since others may have its
     /// data.
     pub(super) fn open(data_dirs: &[PathBuf]) -> Result<Self> {
-        let (mut cluster, mut seen) = (Self::default(), SortedSet::new());
+        let mut cluster = Self::default();
+        let mut seen = SortedSet::new();
         for dir in data_dirs {
             let shown = dir.display();
             ensure!(dir.is_dir(), "there is no directory {shown}");
@@ -164,7 +165,8 @@ impl StoppedCluster {
 
 /// Describes why a damaged directory is skipped. Fails if the cause is a lock or a permission.
 fn damage(dir: &Path, error: &anyhow::Error) -> Result<String> {
-    let (shown, text) = (dir.display(), format!("{error:#}"));
+    let shown = dir.display();
+    let text = format!("{error:#}");
     let has = |kind| {
         error.chain().any(|it| it.downcast_ref().is_some_and(|it: &io::Error| it.kind() == kind))
     };

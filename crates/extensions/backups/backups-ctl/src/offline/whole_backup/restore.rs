@@ -37,7 +37,8 @@ pub(in crate::offline) struct BackupFiles {
 
 impl BackupFiles {
     pub(in crate::offline) fn of(backup: &WholeBackup) -> Self {
-        let (keys, regions) = (backup.file(BackupPart::Keys), backup.file(BackupPart::Regions));
+        let keys = backup.file(BackupPart::Keys);
+        let regions = backup.file(BackupPart::Regions);
         Self { keys, regions, settings: backup.settings_file() }
     }
 

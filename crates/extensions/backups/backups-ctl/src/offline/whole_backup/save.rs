@@ -42,8 +42,9 @@ impl StoppedSave<'_> {
     /// Writes the backup to a new directory. Returns it, and its cluster, revision and times.
     pub(in crate::offline) fn write_to(&self, dir: &Path) -> Result<(WholeBackup, FullCopy)> {
         let cluster = StoppedCluster::open(self.data_dirs)?;
-        let (cluster_id, read_ms, mut facts) =
-            (cluster.cluster_id(), now_ms(), FullCopy::default());
+        let cluster_id = cluster.cluster_id();
+        let read_ms = now_ms();
+        let mut facts = FullCopy::default();
         let backup = write(self, cluster, dir, &mut facts)?;
         let time_of = |part| backup.file(part).map_or(0, |_| read_ms);
         let facts = FullCopy {
@@ -137,11 +138,13 @@ fn write_keys(
     draft: &mut WholeBackupDraft,
     facts: &mut FullCopy,
 ) -> Option<bool> {
-    let (path, manifest) = (draft.path_of(BackupPart::Keys), &mut draft.manifest);
+    let path = draft.path_of(BackupPart::Keys);
+    let manifest = &mut draft.manifest;
     let newest = members.last().map(|(.., member)| member.last());
     let given: BTreeSet<_> = members.iter().map(|(_, id, _)| *id).collect();
     while let Some((dir, _, member)) = members.pop() {
-        let (absent, is_newest) = (member.absent_majority(&given), Some(member.last()) == newest);
+        let absent = member.absent_majority(&given);
+        let is_newest = Some(member.last()) == newest;
         let written = scratch_for(&path, recipients.is_some()).and_then(|(_home, engine)| {
             let store = stages::follow(|meter| member.newest(engine, meter))?;
             let has_table = store.reader().store_table()?.is_some();

@@ -40,9 +40,11 @@ pub(super) fn of_flags(promise: &Promise, own: &Terms) -> Option<HealthFinding> 
 
 /// The losses and the damage, which only the leader reports.
 pub(super) fn of_target(promise: &Promise) -> impl Iterator<Item = HealthFinding> + use<> {
-    let (keys, regions) = (&promise.keys.lost, &promise.regions.lost);
+    let keys = &promise.keys.lost;
+    let regions = &promise.regions.lost;
     let of_keys = keys.first().zip(keys.last()).map(|(first, last)| {
-        let (from, to) = (first.from.revision, last.to.revision);
+        let from = first.from.revision;
+        let to = last.to.revision;
         format!("etcd's keys between revision {from} and {to}")
     });
     let of_regions = (!regions.is_empty()).then(|| "the regions".to_owned());

@@ -61,7 +61,8 @@ impl Exchange {
 
     pub(super) fn note_round(&self, archiver: &Archiver) {
         let progress = archiver.progress();
-        let (position, revision) = (progress.position.index, progress.position.revision);
+        let position = progress.position.index;
+        let revision = progress.position.revision;
         let end = Mark { position, time_ms: progress.until_ms, revision };
         *self.written.lock() = archiver.history().zip(archiver.base()).map(|(history, base)| {
             (history.to_owned(), Range { from: base.into(), to: end.max(base.into()) })
@@ -203,7 +204,9 @@ impl Keeper {
         let is_replicated = self.record.is_replicated()?;
         members.retain(|id| *id == me || (is_replicated && !NodeId(*id).is_witness()));
         let waited = self.leading.as_ref().map(|it| self.runtime.elapsed(it.since));
-        let (own, handle, runtime) = (&self.own, &self.handle, &self.runtime);
+        let own = &self.own;
+        let handle = &self.handle;
+        let runtime = &self.runtime;
         let change = |promise: &mut Promise| {
             if members.contains(&me) {
                 promise.publish(me, own);
@@ -252,6 +255,7 @@ fn leading_term(handle: &Handle) -> Option<u64> {
 
 fn present_mark(handle: &Handle, runtime: &Runtime) -> Mark {
     let reader = handle.reader();
-    let (position, revision) = (reader.applied().index, reader.revision());
+    let position = reader.applied().index;
+    let revision = reader.revision();
     Mark { position, time_ms: runtime.wall_ms(), revision }
 }

@@ -57,7 +57,8 @@ impl Record {
             if !promise.is_news_after(&before) {
                 return Ok(before);
             }
-            let (name, value) = (PROMISE_SETTING.to_owned(), Bytes::from(promise.encode_to_vec()));
+            let name = PROMISE_SETTING.to_owned();
+            let value = Bytes::from(promise.encode_to_vec());
             let change = SettingChange { name, version: setting.version, value: value.clone() };
             anyhow::ensure!(change.fits(), "the promise has grown to {} bytes", value.len());
             self.handle.change_setting(change).await?;

@@ -50,7 +50,8 @@ pub(super) struct Upkeep {
 
 impl Upkeep {
     pub(super) fn new(shared: Arc<Archiving>, term: u64) -> Self {
-        let (target, now) = (shared.bounded_target(), shared.runtime.now());
+        let target = shared.bounded_target();
+        let now = shared.runtime.now();
         Self {
             scrub: Scrub::new(Arc::clone(&target), shared.settings.interval),
             shared,
@@ -77,7 +78,8 @@ impl Upkeep {
         recipients: &str,
     ) -> anyhow::Result<()> {
         let Some(history) = self.shared.history() else { return Ok(()) };
-        let (runtime, mut promise) = (self.shared.runtime.clone(), record.read()?);
+        let runtime = self.shared.runtime.clone();
+        let mut promise = record.read()?;
         let period = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
         let period = period.min(INSPECT_PAUSE_MAX);
         let is_new = promise.history() != Some(history.as_str());
@@ -126,7 +128,8 @@ impl Upkeep {
     ) -> anyhow::Result<usize> {
         let (keys, regions, expiry) =
             self.list(promise, history).context("compare its target with its promise")?;
-        let (shared, term) = (&self.shared, self.term);
+        let shared = &self.shared;
+        let term = self.term;
         let own_copy = *shared.promise.own_copy.lock();
         let foreign_copy = keys.newest_copy.filter(|it| own_copy != Some((term, it.time_ms)));
         let place =
@@ -184,7 +187,8 @@ impl Upkeep {
             promise.histories.iter().filter(|it| it.name != history).cloned().collect();
         let step_max = self.shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
         let retention = (self.retention_ms.unwrap_or(u64::MAX), milliseconds(step_max));
-        let (target, histories) = (&*self.target, (history, former.as_slice()));
+        let target = &*self.target;
+        let histories = (history, former.as_slice());
         let (keys, expiry) =
             Scan::of_keys(target, histories, &damaged, retention, self.is_expiry_due)?;
         let has_stores = self.shared.handle.reader().store_table()?.is_some();
@@ -203,7 +207,8 @@ impl Upkeep {
         damaged: &[String],
     ) -> anyhow::Result<Scan> {
         let mark = |position| Mark { position, time_ms: physical_ms(position), revision: 0 };
-        let ((retention, step_max), mut scan) = (self.regions_retention(), Scan::default());
+        let (retention, step_max) = self.regions_retention();
+        let mut scan = Scan::default();
         // The present history comes last, and decides the single values.
         let former = former.iter().map(|it| (it.name.as_str(), it.regions_end));
         for (name, end) in former.chain([(history, Some(mark(u64::MAX)))]) {

@@ -69,7 +69,8 @@ fn bank_under_faults(home: &Path) -> Vec<Moment> {
         text(home)
     );
     let mut source = Cluster::start(3, &flags);
-    let (bank, endpoints) = (&Bank::default(), &source.endpoints.clone());
+    let bank = &Bank::default();
+    let endpoints = &source.endpoints.clone();
     source.client().put_all(&(0..ACCOUNTS).map(account).collect::<Vec<_>>(), &BALANCE.to_string());
     wait_until("the regions are restorable", || archived_until(home, "regions").is_some());
     thread::scope(|scope| {
@@ -188,7 +189,8 @@ fn clean_stop_archives_the_regions_and_older_ones_are_taken_only_on_purpose() {
     let last = fs::read_dir(history.join("changes")).unwrap().map(|it| it.unwrap().path()).max();
     let name = text(last.as_ref().unwrap().file_name().unwrap().as_ref()).to_owned();
     let [index, _, _, revision] = name.split('-').collect::<Vec<_>>()[..] else { panic!("{name}") };
-    let (after, later_ms) = (index.parse::<u64>().unwrap(), stopped_ms + 60_000);
+    let after = index.parse::<u64>().unwrap();
+    let later_ms = stopped_ms + 60_000;
     fs::write(history.join(format!("changes/{index}-{later_ms}-{after}-{revision}")), "").unwrap();
     let restore = format!("archive restore archive --to-time {} --data-dir older", shown(later_ms));
     let error = run(home, &restore).unwrap_err();
@@ -217,7 +219,8 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
     let ports = ["a", "b", "c"].map(|name| (name, free_ports()));
     let peers = cluster_flag(ports);
     let mut running = Vec::new();
-    let (mut loader, mut started) = (0, Vec::new());
+    let mut loader = 0;
+    let mut started = Vec::new();
     for (name, port) in ports {
         let peer = local_url(port + 1);
         let member = format!("--name {name} {peers} --initial-advertise-peer-urls {peer}");
@@ -252,7 +255,8 @@ fn refuses_the_history_of_a_cluster_that_loaded_no_regions(home: &Path) {
         let has_base = own["stretches"].as_array().is_some_and(|it| !it.is_empty());
         if is_marked && has_base { Ok(name.to_owned()) } else { Err(listing.to_string()) }
     });
-    let (port, scheduled) = (free_ports(), format!("--backup-dir=file://{}/late", text(home)));
+    let port = free_ports();
+    let scheduled = format!("--backup-dir=file://{}/late", text(home));
     let added = ["member", "add", "late", "--learner", "--peer-urls", &local_url(port + 1)];
     let added = ctl_at_last(&running[0].1, &added);
     let list = added.lines().find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER=")).unwrap();

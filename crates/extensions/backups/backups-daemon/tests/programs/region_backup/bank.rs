@@ -58,7 +58,8 @@ fn transfer(client: &Client, from: &str, to: &str) -> Option<()> {
     let txn = client.begin(from, 3000);
     let start = txn.start_version;
     let balance = |key| client.get(key, start).ok()??.parse::<i64>().ok();
-    let (debited, credited) = (balance(from)? - start.cast_signed() % 9 - 1, balance(to)?);
+    let debited = balance(from)? - start.cast_signed() % 9 - 1;
+    let credited = balance(to)?;
     let credited = credited + start.cast_signed() % 9 + 1;
     let is_prepared = client.prewrite(&txn, from, &debited.to_string())
         && client.prewrite(&txn, to, &credited.to_string());
@@ -94,10 +95,13 @@ pub(super) fn advance_safe_point(client: &Client) -> u64 {
 #[test]
 fn backup_under_transfers_splits_merges_and_a_kill_restores_the_total() {
     let mut source = Cluster::start(3, "");
-    let (client, bank, endpoints) = (source.client(), &Bank::default(), &source.endpoints.clone());
+    let client = source.client();
+    let bank = &Bank::default();
+    let endpoints = &source.endpoints.clone();
     client.put_all(&(0..ACCOUNTS).map(account).collect::<Vec<_>>(), &BALANCE.to_string());
     source.ctl_at_last("region split a060 a090");
-    let (plain, eventful) = (source.path("plain"), source.path("eventful"));
+    let plain = source.path("plain");
+    let eventful = source.path("eventful");
     let (timestamp, held) = thread::scope(|scope| {
         let _closes = Closes(bank);
         for teller in 0..3 {
@@ -107,7 +111,8 @@ fn backup_under_transfers_splits_merges_and_a_kill_restores_the_total() {
         source.ctl(&format!("region backup save {}", text(&plain))).unwrap();
 
         // This backup stops after each batch, until the cluster has changed under it.
-        let ((paused, pauses), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
+        let (paused, pauses) = mpsc::channel();
+        let (resume, resumed) = mpsc::channel::<()>();
         let mut file = File::create(&eventful).unwrap();
         let backup = scope.spawn(move || {
             let client = Client::new(endpoints);

@@ -165,7 +165,8 @@ impl Client {
 
     /// A transaction with this primary key, whose locks live for `lock_ttl` milliseconds.
     pub(super) fn begin(&self, primary: &str, lock_ttl: u64) -> pb::PrewriteRequest {
-        let (primary_lock, start_version) = (primary.to_owned().into(), self.now());
+        let primary_lock = primary.to_owned().into();
+        let start_version = self.now();
         pb::PrewriteRequest { primary_lock, start_version, lock_ttl, ..Default::default() }
     }
 

@@ -10,7 +10,8 @@ use crate::process::text;
 #[test]
 fn copies_by_hand_and_on_a_schedule_restore_both_apis() {
     let home = tempfile::tempdir().unwrap();
-    let (home, at) = (home.path(), text(home.path()));
+    let at = text(home.path());
+    let home = home.path();
     run(home, "backup keygen a").unwrap();
     let flags = format!(
         "--backup-dir=file://{at}/scheduled --backup-interval=1s --backup-encrypt-to={at}/a.pub"

@@ -17,7 +17,8 @@ pub(super) fn run(home: &Path, line: &str) -> Result<String, String> {
 #[test]
 fn encrypted_backups_restore_with_their_key_and_damaged_ones_leave_nothing() {
     let home = tempfile::tempdir().unwrap();
-    let (home, source) = (home.path(), Cluster::start(1, ""));
+    let home = home.path();
+    let source = Cluster::start(1, "");
     let run = |line: &str| run(home, line);
     let ctl =
         |cluster: &Cluster, line| run(&format!("ctl --endpoints {} {line}", cluster.endpoints[0]));

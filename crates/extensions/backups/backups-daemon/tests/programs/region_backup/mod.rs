@@ -82,7 +82,8 @@ fn assert_v2(client: &Client) {
     let GetAllKeyspacesResponse { keyspaces, .. } =
         client.pd("/keyspacepb.Keyspace/GetAllKeyspaces", &request);
     let found = keyspaces.iter().map(|it| (it.id, &*it.name, &*it.config["owner"], it.state()));
-    let (enabled, archived) = (KeyspaceState::Enabled, KeyspaceState::Archived);
+    let enabled = KeyspaceState::Enabled;
+    let archived = KeyspaceState::Archived;
     assert!(found.eq([(1, "first", "first", enabled), (2, "second", "second", archived)]));
 }
 
@@ -98,7 +99,8 @@ fn import(line: &str) -> Result<(), String> {
 
 #[test]
 fn every_space_is_restored_into_a_larger_cluster_and_a_bad_file_writes_nothing() {
-    let (source, target) = (Cluster::start(1, ""), Cluster::start(3, ""));
+    let source = Cluster::start(1, "");
+    let target = Cluster::start(3, "");
     populate(&source);
     let path = source.path("backup");
     let file = text(&path);
@@ -108,7 +110,8 @@ fn every_space_is_restored_into_a_larger_cluster_and_a_bad_file_writes_nothing()
     let keys = DataSpace::ALL.map(|space| saved["spaces"][space.to_string()]["keys"].as_u64());
     assert_eq!(keys, [2, 2, 1, 1, 1].map(Some));
 
-    let (whole, bad) = (fs::read(file).unwrap(), source.path("bad"));
+    let whole = fs::read(file).unwrap();
+    let bad = source.path("bad");
     let mut flipped = whole.clone();
     flipped[whole.len() - 40] ^= 1;
     for (bytes, why) in [(&whole[..whole.len() - 1], "is incomplete"), (&flipped, "is damaged")] {
@@ -131,7 +134,8 @@ fn every_space_is_restored_into_a_larger_cluster_and_a_bad_file_writes_nothing()
 
 #[test]
 fn locks_are_resolved_by_the_fate_of_their_transactions() {
-    let (source, target) = (Cluster::start(1, ""), Cluster::start(1, ""));
+    let source = Cluster::start(1, "");
+    let target = Cluster::start(1, "");
     let client = source.client();
     source.ctl_at_last("region split m");
     // Each transaction has its primary in the second region, and a secondary in the first.
@@ -189,7 +193,8 @@ fn abandoned_transaction_of_many_pages_does_not_end_a_backup() {
 
 /// Drops a restore as soon as a batch is written.
 fn interrupt_restore(target: &Cluster, file: &Path) {
-    let (client, written) = (target.client(), tokio::sync::Notify::new());
+    let client = target.client();
+    let written = tokio::sync::Notify::new();
     let mut backup = CheckedBackup::open(file, &|_| {}).unwrap();
     let progress = |_| written.notify_one();
     client.runtime.block_on(async {
@@ -277,9 +282,11 @@ fn import_copies_what_it_is_told_to_and_guesses_nothing() {
 
 #[test]
 fn page_of_a_region_backup_over_the_limit_is_asked_for_again() {
-    let (source, target) = (Cluster::start(1, ""), Cluster::start(1, ""));
+    let source = Cluster::start(1, "");
+    let target = Cluster::start(1, "");
     // The first page would have 35 MiB.
-    let (client, value) = (source.client(), "v".repeat(7 << 20));
+    let client = source.client();
+    let value = "v".repeat(7 << 20);
     for number in 0..5 {
         client.raw_put(DataSpace::RawV1, &format!("key{number}"), &value, 0);
     }
@@ -294,7 +301,8 @@ fn page_of_a_region_backup_over_the_limit_is_asked_for_again() {
 fn import_and_schedule_speak_tls_with_an_authority_for_each_side() {
     let [(from, source, _one), (to, target, _other)] =
         ["", "--backup-dir=@/backups"].map(|flags| {
-            let (site, url) = (Site::new(), format!("https://127.0.0.1:{}", free_ports()));
+            let site = Site::new();
+            let url = format!("https://127.0.0.1:{}", free_ports());
             let member = site.alone(&url, &format!("--tikv --backup-interval=1s {flags}"));
             (site, url, member)
         });

@@ -5,9 +5,10 @@ use crate::process::text;
 
 #[test]
 fn transactional_keys_are_read_by_ctl_and_saved_in_parallel() {
-    let (source, target) = (Cluster::start(1, ""), Cluster::start(1, ""));
-    let (client, read) =
-        (source.client(), |line: &str| source.ctl_at_last(&format!("transaction {line}")));
+    let source = Cluster::start(1, "");
+    let target = Cluster::start(1, "");
+    let client = source.client();
+    let read = |line: &str| source.ctl_at_last(&format!("transaction {line}"));
     source.ctl_at_last("region split b c d e f");
     for letter in ['a', 'b', 'd', 'e', 'f'] {
         client.put_all(&(0..100).map(|at| format!("{letter}{at}")).collect::<Vec<_>>(), "old");

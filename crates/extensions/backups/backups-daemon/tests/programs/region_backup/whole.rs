@@ -70,7 +70,8 @@ fn assert_everything(cluster: &Cluster) {
 
 #[test]
 fn running_cluster_is_saved_and_restored_whole() {
-    let (home, source) = (tempfile::tempdir().unwrap(), Cluster::start(1, ""));
+    let home = tempfile::tempdir().unwrap();
+    let source = Cluster::start(1, "");
     let home = home.path();
     populate(&source);
     source.ctl_at_last("put etcd value");
@@ -113,13 +114,15 @@ fn running_cluster_is_saved_and_restored_whole() {
 
 #[test]
 fn killed_members_are_saved_with_every_acknowledged_write() {
-    let (home, mut source) = (tempfile::tempdir().unwrap(), Cluster::start(3, ""));
+    let home = tempfile::tempdir().unwrap();
+    let mut source = Cluster::start(3, "");
     let home = home.path();
     populate(&source);
     source.ctl_at_last("put etcd value");
     configure(&source);
     let client = source.client();
-    let (committed, open) = (client.begin("a", 60_000), client.begin("b", 60_000));
+    let committed = client.begin("a", 60_000);
+    let open = client.begin("b", 60_000);
     for (txn, key) in [(&committed, "a"), (&committed, "z"), (&open, "b")] {
         assert!(client.prewrite(txn, key, "new"));
     }
@@ -157,10 +160,12 @@ fn killed_members_are_saved_with_every_acknowledged_write() {
 
 #[test]
 fn commands_that_need_a_lost_majority_name_the_remedy() {
-    let (home, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::start(2, ""));
+    let home = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(2, "");
     cluster.ctl_at_last("put etcd value");
     cluster.members.truncate(1);
-    let (first, lost) = (&cluster.endpoints[0], cluster.data_dirs().remove(1));
+    let first = &cluster.endpoints[0];
+    let lost = cluster.data_dirs().remove(1);
     let replace = format!("member replace {}", text(lost.file_name().unwrap().as_ref()));
     for (line, remedies) in [
         (replace.as_str(), &["--force-new-cluster"][..]),

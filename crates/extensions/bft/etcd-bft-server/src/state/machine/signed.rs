@@ -168,7 +168,8 @@ impl Machine {
             return self.skip(origin, "unsigned", Err(unsigned()));
         };
         let liars = if self.has(SignedBug::OneMemberCompacts) { 0 } else { faulty(members) };
-        let (is_member, batch) = (|id| self.announced.contains_key(&id), &mut self.own_writes);
+        let is_member = |id| self.announced.contains_key(&id);
+        let batch = &mut self.own_writes;
         let agreed = self.signers.ask_compaction((origin, asked.revision), is_member, liars, batch);
         if let Some(revision) = agreed {
             self.queue_own(Command::Compaction(pb::CompactionRequest {
@@ -209,7 +210,8 @@ impl Machine {
         });
         // Only transactions read for their replies.
         let txns = actions.iter().filter(|(operations, _)| *operations > 1).count();
-        let (reply_bytes_max, mut used) = (REPLY_BYTES_MAX / txns.max(1), 0);
+        let reply_bytes_max = REPLY_BYTES_MAX / txns.max(1);
+        let mut used = 0;
         for (step, (operations, action)) in actions.into_iter().enumerate() {
             let slot = Slot { request, step, reply_bytes_max };
             // A queued command's result replaces this.

@@ -55,7 +55,8 @@ async fn puts_that_a_liar_orders_during_the_disk_alarm_are_bounded() {
     all_show(|it| it.disk_alarms.len() == 2).await;
 
     // The first member orders what it should refuse.
-    let (liar, genesis) = (&cluster.members[0].0, cluster.members[0].0.0.origin.genesis_hash());
+    let liar = &cluster.members[0].0;
+    let genesis = cluster.members[0].0.0.origin.genesis_hash();
     let order_put = async |session: u8, bytes: usize| {
         let value = vec![7; bytes].into();
         let put = pb::PutRequest { key: vec![session].into(), value, ..Default::default() };

@@ -69,12 +69,16 @@ struct Cluster {
 
 impl Cluster {
     async fn start() -> Self {
-        let (home, network) = (tempfile::tempdir().unwrap(), Network::default());
-        let (mut members, mut endpoints) = (Vec::new(), Vec::new());
+        let home = tempfile::tempdir().unwrap();
+        let network = Network::default();
+        let mut members = Vec::new();
+        let mut endpoints = Vec::new();
         let disks = NAMES.map(|_| Arc::new(MemoryVfs::new()));
         for (name, disk) in NAMES.into_iter().zip(&disks) {
-            let (node, socket) = (node_with(name, config, disk, &network), home.path().join(name));
-            let (handle, url) = (node.handle(), format!("unix://{}", socket.display()));
+            let node = node_with(name, config, disk, &network);
+            let socket = home.path().join(name);
+            let handle = node.handle();
+            let url = format!("unix://{}", socket.display());
             network.lock().insert(handle.identity().member_id, handle.clone());
             let listen = vec![ListenAddress::Unix(socket)];
             let serving =
@@ -108,7 +112,8 @@ impl Cluster {
 
     /// The member `at` approves that the first member moves.
     async fn approve(&self, at: usize, deadline_ms: Option<u64>) -> Result<(), ServerError> {
-        let (member, id) = (&self.members[at].0, self.members[0].0.identity().member_id);
+        let member = &self.members[at].0;
+        let id = self.members[0].0.identity().member_id;
         let change = MembersChange::Update { id, peer_urls: vec!["http://new:1".into()] };
         let (_, next) = member.next_members(&member.listed(), change).await?;
         member.approve(Approval { before: member.listed(), next, deadline_ms }).await?;
@@ -199,7 +204,8 @@ async fn watch_follows_a_members_revocation_and_ends_at_its_users() {
 #[tokio::test]
 async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     let cluster = Cluster::with_liar().await;
-    let (client, (asker, requests)) = (cluster.client("ann"), mpsc::unbounded_channel());
+    let client = cluster.client("ann");
+    let (asker, requests) = mpsc::unbounded_channel();
     let ask = |union| asker.send(Ok(pb::WatchRequest { request_union: Some(union) })).unwrap();
     let every = pb::WatchCreateRequest { range_end: "\0".into(), ..Default::default() };
     ask(RequestUnion::CreateRequest(every.clone()));
@@ -228,7 +234,8 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
     let quiet = pb::WatchCreateRequest { key: "quiet".into(), ..Default::default() };
     ask(RequestUnion::CreateRequest(pb::WatchCreateRequest { start_revision: 2, ..quiet }));
     ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    let (created, progress) = (next().await, next().await);
+    let created = next().await;
+    let progress = next().await;
     assert_eq!(
         (created.watch_id, progress.watch_id, progress.header.unwrap().revision),
         (1, -1, 41)
@@ -255,7 +262,8 @@ async fn liar_neither_forges_nor_hides_writes_reads_or_events() {
 #[tokio::test]
 async fn progress_request_does_not_cancel_a_watch_that_was_quiet_through_a_compaction() {
     let cluster = Cluster::with_liar().await;
-    let (client, (asker, requests)) = (cluster.client("ann"), mpsc::unbounded_channel());
+    let client = cluster.client("ann");
+    let (asker, requests) = mpsc::unbounded_channel();
     let ask = |union| asker.send(Ok(pb::WatchRequest { request_union: Some(union) })).unwrap();
     let quiet = pb::WatchCreateRequest { key: "quiet".into(), ..Default::default() };
     ask(RequestUnion::CreateRequest(quiet));
@@ -279,11 +287,13 @@ async fn progress_request_does_not_cancel_a_watch_that_was_quiet_through_a_compa
 #[tokio::test]
 async fn approval_that_was_planned_from_other_members_is_dropped() {
     let cluster = Cluster::start().await;
-    let (first, listed) = (&cluster.members[0].0, cluster.members[0].0.listed());
+    let first = &cluster.members[0].0;
+    let listed = cluster.members[0].0.listed();
     let change = MembersChange::Update { id: listed[0].id, peer_urls: vec!["http://new:1".into()] };
     let (_, next) = first.next_members(&listed, change).await.unwrap();
     for (member, ..) in &cluster.members {
-        let (before, next) = (listed[1..].to_vec(), next.clone());
+        let before = listed[1..].to_vec();
+        let next = next.clone();
         member.approve(Approval { before, next, deadline_ms: None }).await.unwrap();
         member.read_barrier().await.unwrap();
     }
@@ -305,7 +315,8 @@ async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
     assert_eq!(write(twice.unwrap(), "k".into()).await.unwrap_err().code(), Code::Unavailable);
 
     // The liar orders a session's second request twice.
-    let (client, lies) = (cluster.client("ann"), &cluster.members[0].0.0.outcomes.lies);
+    let client = cluster.client("ann");
+    let lies = &cluster.members[0].0.0.outcomes.lies;
     lies.store(false, Relaxed);
     assert_eq!(write(client.clone(), "k".into()).await.unwrap(), 2);
     lies.store(true, Relaxed);
@@ -319,8 +330,10 @@ async fn liar_orders_copies_in_vain_and_counts_once_at_two_endpoints() {
 async fn large_replies_to_reads_and_writes_are_confirmed() {
     let cluster = Cluster::start().await;
     cluster.client("admin").require_signatures(false).await.unwrap();
-    let (client, value) = (cluster.client("ann"), bytes::Bytes::from(vec![7; 300 << 10]));
-    let (key, prev_kv) = (bytes::Bytes::from("k"), true);
+    let client = cluster.client("ann");
+    let value = bytes::Bytes::from(vec![7; 300 << 10]);
+    let key = bytes::Bytes::from("k");
+    let prev_kv = true;
     let put =
         pb::PutRequest { key: key.clone(), value: value.clone(), prev_kv, ..Default::default() };
     let mut responses = watch(&client).await;
@@ -337,7 +350,8 @@ async fn large_replies_to_reads_and_writes_are_confirmed() {
 #[tokio::test]
 async fn leases_locks_and_elections_work_beside_a_liar() {
     let cluster = Cluster::with_liar().await;
-    let (client, name) = (cluster.client("ann"), || "queue".into());
+    let client = cluster.client("ann");
+    let name = || "queue".into();
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 0 };
     let id = call::<pb::LeaseGrantResponse>(&client, "Lease/LeaseGrant", grant).await.unwrap().id;
     let renewals = [id, 1].map(|id| Ok(pb::LeaseKeepAliveRequest { id }.encode_to_vec().into()));
@@ -381,8 +395,9 @@ async fn leases_locks_and_elections_work_beside_a_liar() {
 #[tokio::test]
 async fn only_an_administrators_signature_changes_members_users_and_keys() {
     let cluster = Cluster::start().await;
-    let (admin, ann, member) =
-        (cluster.client("admin"), cluster.client("ann"), &cluster.members[1].0);
+    let admin = cluster.client("admin");
+    let ann = cluster.client("ann");
+    let member = &cluster.members[1].0;
     let says = |error: &dyn ToString, part| {
         assert!(error.to_string().contains(part), "{}", error.to_string());
     };
@@ -399,7 +414,8 @@ async fn only_an_administrators_signature_changes_members_users_and_keys() {
     for change in changes.into_iter().chain([AuthChange::Enable(true)]) {
         member.order(request(&change.into()), async { Ok(None) }).await.unwrap();
     }
-    let (id, peer_ur_ls) = (member.identity().member_id, vec!["http://new:1".to_owned()]);
+    let id = member.identity().member_id;
+    let peer_ur_ls = vec!["http://new:1".to_owned()];
     let approve = async |caller| {
         let change = MembersChange::Update { id, peer_urls: peer_ur_ls.clone() };
         member.change_members_for(Some(&Caller::certified(caller)), change).await.unwrap_err()
@@ -417,8 +433,8 @@ async fn only_an_administrators_signature_changes_members_users_and_keys() {
     assert!(change(&admin).await.unwrap().members.iter().any(|it| it.peer_ur_ls == peer_ur_ls));
 
     write(ann.clone(), "k".into()).await.unwrap();
-    let (eve, read) =
-        (cluster.client("eve"), pb::RangeRequest { key: "k".into(), ..Default::default() });
+    let eve = cluster.client("eve");
+    let read = pb::RangeRequest { key: "k".into(), ..Default::default() };
     assert_eq!(write(eve.clone(), "k".into()).await.unwrap_err().code(), Code::PermissionDenied);
     assert_eq!(
         call::<()>(&eve, "KV/Range", read).await.unwrap_err().code(),
@@ -499,7 +515,8 @@ fn founders_that_all_ask_for_it_require_signatures_from_the_first_block() {
         assert!(own.origin().unwrap().is_none());
         own.take(name, &founding(name, true).hello().unwrap()).unwrap();
     }
-    let (mut origin, mut machine) = (own.origin().unwrap().unwrap(), empty_machine());
+    let mut origin = own.origin().unwrap().unwrap();
+    let mut machine = empty_machine();
     let mut directory = BftDirectory::open(Arc::new(MemoryVfs::new()), "/m".as_ref()).unwrap();
     origin.note_root(&cluster::keys("a"), &mut directory).unwrap();
     BftOrigin::read(&directory).unwrap().unwrap().prepare(&mut machine);

@@ -165,7 +165,8 @@ impl Hub {
         create: &WatchCreateRequest,
     ) {
         let Some(stream) = self.streams.get_mut(&stream_id) else { return };
-        let (mut id, next_id) = (create.watch_id, stream.next_id);
+        let mut id = create.watch_id;
+        let next_id = stream.next_id;
         if id == 0 {
             id = (next_id..i64::MAX).find(|id| !stream.watchers.contains_key(id)).unwrap_or(0);
             stream.next_id = id + 1;
@@ -179,7 +180,8 @@ impl Hub {
             return stream.queue.push(refusal, None);
         }
         let bytes = WATCHER_BYTES + topic.key_bytes();
-        let (topic, next) = (Arc::new(topic), create.start_revision);
+        let topic = Arc::new(topic);
+        let next = create.start_revision;
         let watcher = Watcher {
             topic: Arc::clone(&topic),
             start_revision: next,

@@ -26,7 +26,8 @@ pub(super) struct CallerSessions {
 impl Hub {
     pub(super) fn add_feed(&mut self, topic: Arc<Topic>, next: i64) -> FeedId {
         self.last_id += 1;
-        let (id, is_live) = (self.last_id, next == 0 || !self.shares_sessions);
+        let id = self.last_id;
+        let is_live = next == 0 || !self.shares_sessions;
         self.topics.entry(Arc::clone(&topic)).or_default().insert(id);
         let session = self.choose_session(&topic.caller, is_live, id);
         if session == id {
@@ -139,7 +140,8 @@ impl Hub {
         let Some(watcher) = self.streams.get(&key.0).and_then(|it| it.watchers.get(&key.1)) else {
             return;
         };
-        let (topic, next) = (Arc::clone(&watcher.topic), watcher.next);
+        let topic = Arc::clone(&watcher.topic);
+        let next = watcher.next;
         let found = self.find_feed(&topic, next, None).map(|(id, _)| id);
         let feed = found.unwrap_or_else(|| self.add_feed(topic, next));
         self.attach(feed, key);

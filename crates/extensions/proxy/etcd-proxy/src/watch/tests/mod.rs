@@ -104,7 +104,8 @@ impl MemberStream {
                 WatchResponse { created: true, canceled: true, ..head(-1) }
             }
             Some(RequestUnion::CreateRequest(create)) => {
-                let (id, start) = (self.next_id, create.start_revision);
+                let id = self.next_id;
+                let start = create.start_revision;
                 let next = if start == 0 { state.revision + 1 } else { start };
                 self.next_id += 1;
                 self.cursors.insert(id, Some((create.key, next)));
@@ -204,7 +205,8 @@ impl World {
     fn write(&self, key: &str, count: usize, bytes: usize) {
         self.change(|state| {
             state.revision += 1;
-            let (key, value) = (format!("ns/{key}").into(), vec![7; bytes].into());
+            let key = format!("ns/{key}").into();
+            let value = vec![7; bytes].into();
             let pair = KeyValue { key, value, mod_revision: state.revision, ..Default::default() };
             state.events.extend(iter::repeat_n(pair, count));
         });
@@ -230,7 +232,8 @@ impl World {
         settle().await;
         let mut page = MetricsPage::default();
         self.watches.write_metrics(&mut page);
-        let (page, name) = (page.into_text(), format!("quorate_proxy_{name} "));
+        let page = page.into_text();
+        let name = format!("quorate_proxy_{name} ");
         page.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
     }
 }

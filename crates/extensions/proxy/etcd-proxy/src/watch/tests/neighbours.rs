@@ -81,13 +81,15 @@ async fn moving_watches_get_each_event_once_and_no_progress_ahead_of_it() {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             usize::try_from((seed >> 33) % below).unwrap()
         };
-        let (world, mut written, mut clients) = (World::new(), Vec::new(), Vec::new());
+        let world = World::new();
+        let mut written = Vec::new();
+        let mut clients = Vec::new();
         for _ in 0..60 {
             let key = ["ns/a", "ns/b", "ns/c"][pick(3)];
             match pick(12) {
                 0 | 1 => {
-                    let (mut client, start) =
-                        (world.client(""), 1 + pick(written.len() as u64 + 2));
+                    let mut client = world.client("");
+                    let start = 1 + pick(written.len() as u64 + 2);
                     let start = i64::try_from(start).unwrap();
                     client.watch(&key[3..], start).await;
                     client.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
@@ -108,7 +110,8 @@ async fn moving_watches_get_each_event_once_and_no_progress_ahead_of_it() {
         world.change(|state| (state.slow_keys, state.delays_answers) = (Vec::new(), false));
         for (client, key, start) in &mut clients {
             let wanted = written.iter().filter(|it| it.0 == *key && it.1 >= *start);
-            let (mut wanted, mut answers) = (wanted.map(|it| it.1).peekable(), 0);
+            let mut wanted = wanted.map(|it| it.1).peekable();
+            let mut answers = 0;
             while let Some(response) = client.try_next().await {
                 let WatchResponse { header, events, .. } = response.unwrap();
                 if let Some(event) = events.first() {

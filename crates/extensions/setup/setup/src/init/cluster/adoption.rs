@@ -16,7 +16,8 @@ use crate::init::{files::Editor, hosts::Host};
 
 /// The hosts are the folders with a configuration of their own name, also those made by hand.
 pub(super) fn describe(directory: &Path) -> Result<Written> {
-    let (mut hosts, mut first) = (Vec::new(), None);
+    let mut hosts = Vec::new();
+    let mut first = None;
     for name in folders(&directory.join("hosts"))? {
         let path = directory.join("hosts").join(&name).join("quorate.yaml");
         let own = path.exists().then(|| Configuration::read(&path)).transpose()?;

@@ -63,11 +63,13 @@ impl Configuration {
 
     /// Replaces or adds the line of one key, and makes sure that the server reads nothing else anew.
     pub(in crate::init) fn set(&mut self, key: &str, value: impl Into<Value>) -> Result<()> {
-        let (value, mut expected) = (value.into(), self.keys.clone());
+        let value = value.into();
+        let mut expected = self.keys.clone();
         if expected.insert(key.to_owned(), value.clone()).as_ref() == Some(&value) {
             return Ok(());
         }
-        let (line, start) = (format!("{key}: {value}"), format!("{key}:"));
+        let line = format!("{key}: {value}");
+        let start = format!("{key}:");
         let mut lines: Vec<_> = self.content.lines().collect();
         match lines.iter_mut().rfind(|it| it.starts_with(&start)) {
             Some(old) => *old = &line,

@@ -34,7 +34,8 @@ pub(super) fn write(
     members: &[&Host],
     changes: &Changes,
 ) -> Result<()> {
-    let (wanted, backups) = (&next.wanted, Backups::new(&next.wanted.backup_to, next.is_in_place));
+    let wanted = &next.wanted;
+    let backups = Backups::new(&next.wanted.backup_to, next.is_in_place);
     let backups = backups.map_err(|why| anyhow!(why))?;
     // All are made before one is written, since any may be refused.
     let configurations = wanted.hosts.iter().map(|host| match before {
@@ -98,7 +99,8 @@ fn changed(
     backups: &Backups<'_>,
     host: &Host,
 ) -> Result<Configuration> {
-    let (was, wanted) = (&before.wanted, &next.wanted);
+    let was = &before.wanted;
+    let wanted = &next.wanted;
     let read = |host: &Host| {
         Configuration::read(&editor.root.join(format!("hosts/{}/quorate.yaml", host.name)))
     };

@@ -29,9 +29,12 @@ pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
 
 fn check_past(situation: &Situation<'_>) -> Result<(), String> {
     let Situation { before, next, act, is_founded, seen, .. } = situation;
-    let (was, wanted) = (&before.wanted, &next.wanted);
-    let (old, new) = (&was.authorities, &wanted.authorities);
-    let (first, last) = (*old.start(), *old.end());
+    let was = &before.wanted;
+    let wanted = &next.wanted;
+    let old = &was.authorities;
+    let new = &wanted.authorities;
+    let first = *old.start();
+    let last = *old.end();
     let is_restore = matches!(act, Act::Restore { .. });
     let has_left =
         |host| seen.cluster.as_ref().is_some_and(|it| situation.member_of(host, it).is_none());
@@ -77,7 +80,8 @@ fn check_past(situation: &Situation<'_>) -> Result<(), String> {
 
 fn check_answers(Situation { next, seen, .. }: &Situation<'_>) -> Result<(), String> {
     for host in &next.wanted.hosts {
-        let (name, url) = (&host.name, host.client_url());
+        let name = &host.name;
+        let url = host.client_url();
         match (seen.answer(host), &seen.cluster) {
             (Some(Answer::Stranger), _) => {
                 return Err(format!(
@@ -124,7 +128,8 @@ fn check_skipped_rounds(
 fn check_unseen(
     Situation { before, next, act, is_founded, .. }: &Situation<'_>,
 ) -> Result<(), String> {
-    let (was, wanted) = (&before.wanted, &next.wanted);
+    let was = &before.wanted;
+    let wanted = &next.wanted;
     let has_same_hosts = was.hosts.len() == wanted.hosts.len()
         && was.hosts.iter().all(|it| wanted.hosts.contains(it));
     if **act == Act::Update
@@ -194,7 +199,8 @@ fn check_hosts(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), Strin
 /// A host that missed a step would be cut off by the next.
 fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), String> {
     let Situation { before, next, seen, .. } = situation;
-    let (old, new) = (&before.wanted.authorities, &next.wanted.authorities);
+    let old = &before.wanted.authorities;
+    let new = &next.wanted.authorities;
     if old == new {
         return Ok(());
     }

@@ -328,8 +328,8 @@ impl Keys {
         path: &Path,
         take: impl FnOnce(&mut Self) -> Result<T, String>,
     ) -> anyhow::Result<T> {
-        let (name, text) =
-            (path.display().to_string(), read_text(path).map_err(|why| anyhow!(why))?);
+        let name = path.display().to_string();
+        let text = read_text(path).map_err(|why| anyhow!(why))?;
         let documents = yaml_documents(&text, &name).map_err(|why| anyhow!(why))?;
         let Ok([Value::Object(map)]) = <[Value; 1]>::try_from(documents) else {
             anyhow::bail!("{name} is not one map of keys: delete it, and it is written again");

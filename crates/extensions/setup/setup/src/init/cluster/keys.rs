@@ -33,7 +33,8 @@ pub(super) fn write(
     next: &Written,
     act: &Act,
 ) -> Result<()> {
-    let (was, wanted) = (before.map(|it| &it.wanted), &next.wanted);
+    let was = before.map(|it| &it.wanted);
+    let wanted = &next.wanted;
     if was.is_none_or(|was| was.backup_key != wanted.backup_key) {
         add_backup_key(editor)?;
     }
@@ -50,9 +51,11 @@ pub(super) fn write(
         (wanted.days, was.is_none_or(|was| was.certificates != wanted.certificates))
     };
     let mut issuer = Issuer { editor, next, validity: Duration::from_hours(24 * days) };
-    let (of_members, of_users) = (*wanted.authorities.start(), *wanted.authorities.end());
+    let of_members = *wanted.authorities.start();
+    let of_users = *wanted.authorities.end();
     for host in &wanted.hosts {
-        let (name, home) = (&host.name, format!("hosts/{}", host.name));
+        let name = &host.name;
+        let home = format!("hosts/{}", host.name);
         let was = was.filter(|was| was.hosts.contains(host));
         let last = was.map(|_| certified_hosts(&issuer.editor.root.join(&home).join("tls.crt")));
         let (hosts, member_id) = last.and_then(Result::ok).unzip();
@@ -79,8 +82,8 @@ pub(super) fn write(
             .copy(&issuer.editor.root.join("backup.pub"), &format!("{home}/backup.pub"))?;
     }
     for user in wanted.user_names() {
-        let (home, was) =
-            (format!("clients/{user}"), was.filter(|was| was.user_names().any(|it| it == user)));
+        let home = format!("clients/{user}");
+        let was = was.filter(|was| was.user_names().any(|it| it == user));
         let is_missing = !issuer.editor.root.join(&home).join("tls.key").exists();
         if is_renewal || is_missing || was.is_none_or(|was| *was.authorities.end() != of_users) {
             issuer.certify(of_users, &issuer.applicant(HolderRole::Client, user), &home)?;
@@ -142,7 +145,8 @@ struct Issuer<'a, 'e> {
 
 impl Issuer<'_, '_> {
     fn applicant(&self, role: HolderRole, name: &str) -> Applicant {
-        let (name, hosts) = (name.to_owned(), Vec::new());
+        let name = name.to_owned();
+        let hosts = Vec::new();
         Applicant { role, name, member_id: None, hosts, validity: self.validity, suite: None }
     }
 
@@ -157,8 +161,8 @@ impl Issuer<'_, '_> {
 
     /// Puts a new key and its certificate into `home`. The earlier ones stay with their authority.
     fn certify(&mut self, serial: u64, applicant: &Applicant, home: &str) -> Result<()> {
-        let (pki, folder) =
-            (self.open(serial)?, if applicant.role.is_server() { "members" } else { "clients" });
+        let pki = self.open(serial)?;
+        let folder = if applicant.role.is_server() { "members" } else { "clients" };
         let is_known =
             authority_path(self.editor.root, serial).join(folder).join(&applicant.name).exists();
         let certificate =
@@ -168,7 +172,8 @@ impl Issuer<'_, '_> {
     }
 
     fn give_signing_key(&mut self, host: &Host) -> Result<()> {
-        let (pki, name) = (authority_path(self.editor.root, 1), &host.name);
+        let pki = authority_path(self.editor.root, 1);
+        let name = &host.name;
         let issued = pki.join("members").join(name);
         if !issued.exists() {
             self.open(1)?.issue(&Applicant {
@@ -186,8 +191,10 @@ impl Issuer<'_, '_> {
     /// Gives every holder the described authorities. Others that the operator has added stay, and a
     /// new host gets those of the first.
     fn write_trust(&mut self) -> Result<()> {
-        let (root, wanted) = (self.editor.root, &self.next.wanted);
-        let (mut trusted, mut own) = (String::new(), Vec::new());
+        let root = self.editor.root;
+        let wanted = &self.next.wanted;
+        let mut trusted = String::new();
+        let mut own = Vec::new();
         for serial in 1..=*wanted.authorities.end() {
             let pki = authority_path(root, serial);
             if wanted.authorities.contains(&serial) {
@@ -217,10 +224,8 @@ impl Issuer<'_, '_> {
     /// Names the certificates that `quorate pki issue` has made, which the operator must replace.
     fn warn_of_other_holders(&self, serial: u64) -> Result<()> {
         let Written { wanted, retired_hosts, retired_users, .. } = self.next;
-        let (pki, newest) = (
-            authority_path(self.editor.root, serial),
-            authority_path(self.editor.root, *wanted.authorities.end()),
-        );
+        let pki = authority_path(self.editor.root, serial);
+        let newest = authority_path(self.editor.root, *wanted.authorities.end());
         let hosts = wanted.hosts.iter().chain(retired_hosts).map(|it| it.name.as_str());
         let known: Vec<_> = hosts
             .chain(wanted.user_names())

@@ -114,7 +114,8 @@ fn ways(directory: &Path, newest: u64) -> Result<Vec<Way>> {
     let former = (newest > 1)
         .then(|| newest - 1)
         .filter(|it| authority_path(directory, *it).join("clients/root").exists());
-    let (serials, mut ways) = ([newest].into_iter().chain(former), Vec::new());
+    let serials = [newest].into_iter().chain(former);
+    let mut ways = Vec::new();
     for accepts in serials.clone() {
         let cert_file =
             last_certificate(&authority_path(directory, accepts).join("clients/root"), "tls")?;

@@ -66,7 +66,8 @@ impl<'a> Slot<'a> {
         let command = manifest.pointer(&format!("/spec/containers/{at}/command"))?.as_array()?;
         let flag = |name| command.iter().rev().find_map(|it| it.as_str()?.strip_prefix(name));
         let is_in_place = |path: &str| pod::on_host(mounts, path).is_some_and(|it| it.0 == path);
-        let (data, key) = (flag("--data-dir=")?, flag("--peer-key-file=")?);
+        let data = flag("--data-dir=")?;
+        let key = flag("--peer-key-file=")?;
         let recipients = Path::new(key).with_file_name("backup.pub").to_str()?.to_owned();
         let is_kubeadms = !prepares_data(manifest, at, data)
             && (&**container, &**namespace) == ("etcd", "kube-system")
@@ -135,7 +136,8 @@ impl<'a> Slot<'a> {
 
     /// `None` for a bucket, and if the pod has a mount at that path.
     fn backup_volume(&self, backups: &Backups<'_>) -> Option<(Value, Value)> {
-        let (name, path) = ("quorate-backups", backups.directory.as_deref()?);
+        let name = "quorate-backups";
+        let path = backups.directory.as_deref()?;
         let mounts = format!("/spec/containers/{}/volumeMounts", self.container);
         if self.manifest.pointer(&mounts)?.as_array()?.iter().any(|it| it["mountPath"] == path) {
             return None;

@@ -160,7 +160,8 @@ impl Member {
     /// Chooses the files with which the standby calls etcd's two ports.
     fn reach_etcd(&mut self, settings: &EtcdSettings, options: &Options) -> Result<(), String> {
         let is_secure = |flag| self.urls(flag).iter().any(|url| values::is_secure(url));
-        let (peers, clients) = (is_secure("listen-peer-urls"), is_secure("advertise-client-urls"));
+        let peers = is_secure("listen-peer-urls");
+        let clients = is_secure("advertise-client-urls");
         for (own, flag) in [
             ("standby-cert-file", "peer-cert-file"),
             ("standby-key-file", "peer-key-file"),

@@ -128,7 +128,8 @@ impl<'a> Move<'a> {
 }
 
 fn read(file: &Path, options: &Options) -> Result<Source, String> {
-    let (text, name) = (read_text(file)?, file.display().to_string());
+    let text = read_text(file)?;
+    let name = file.display().to_string();
     if unit::is_unit(&text) {
         return unit::read(file, &text, options.etcd_unit.as_deref());
     }
@@ -196,7 +197,8 @@ impl Urls {
         };
         let flags = CLIENT_LISTENERS.into_iter().chain(["listen-peer-urls"]);
         let taken = ports(flags.flat_map(|flag| member.urls(flag)));
-        let (own, learner) = (ports(urls.beside_etcd()), ports([&urls.learner.1]));
+        let own = ports(urls.beside_etcd());
+        let learner = ports([&urls.learner.1]);
         let twice = taken
             .intersection(&own)
             .chain(learner.iter().filter(|it| taken.contains(*it) || own.contains(*it)));

@@ -29,7 +29,8 @@ pub(super) struct Source {
 /// The copy of a file that a unit or a manifest names: its name for messages, and its text. It lies
 /// beside `file`, under its whole path or under its last part.
 pub(super) fn beside(file: &Path, named: &str) -> Result<(String, String), String> {
-    let (home, named) = (file.parent().unwrap_or(file), Path::new(named));
+    let home = file.parent().unwrap_or(file);
+    let named = Path::new(named);
     let whole = home.join(named.strip_prefix("/").unwrap_or(named));
     let short: PathBuf = home.join(named.file_name().unwrap_or_default());
     let Some(copy) = [&whole, &short].into_iter().find(|it| it.is_file() && *it != file) else {

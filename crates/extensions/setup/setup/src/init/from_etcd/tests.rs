@@ -205,7 +205,8 @@ fn kubeadms_pod_keeps_what_the_operator_has_patched() {
     let pod = format!("{}{patched}", POD.split_once("    volumeMounts").unwrap().0);
     let files = plan(&[("etcd.yaml", &pod)], Some("r/quorate:1.2.3")).unwrap();
     let pod: serde_json::Value = serde_json::from_str(&files["etcd.yaml"]).unwrap();
-    let (etcd, exporter) = (&pod["spec"]["containers"][0], &pod["spec"]["containers"][1]);
+    let etcd = &pod["spec"]["containers"][0];
+    let exporter = &pod["spec"]["containers"][1];
     assert_eq!(etcd["image"], "r/quorate/etcd:1.2.3");
     assert_eq!(etcd["livenessProbe"]["httpGet"]["port"], 2381);
     assert_eq!(etcd["resources"]["limits"]["cpu"], "2");

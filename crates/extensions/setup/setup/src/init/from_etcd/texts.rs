@@ -182,7 +182,9 @@ enable-console: false
         let here = if directory.starts_with(['/', '.']) { "" } else { "./" };
         let at = format!("{here}{}", directory.trim_end_matches('/'));
         let hook = |verb| shell(&format!("{} {verb}", shell(&format!("{at}/hook"))));
-        let (check, stop, at) = (hook("check"), hook("stop"), shell(&at));
+        let check = hook("check");
+        let stop = hook("stop");
+        let at = shell(&at);
         let notes: SortedSet<_> = self.members.iter().flat_map(|it| &it.0.notes).collect();
         let urls = self.members.iter().flat_map(|(_, it)| it.beside_etcd().chain([&it.learner.1]));
         let start = match (self.image, &self.backups.directory) {

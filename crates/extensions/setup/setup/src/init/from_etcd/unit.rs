@@ -213,7 +213,8 @@ impl Service {
 fn specify(text: &str, unit: &str, host: Option<&str>) -> String {
     let stem = unit.trim_end_matches(".service");
     let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
-    let (mut result, mut rest) = (String::new(), text.chars());
+    let mut result = String::new();
+    let mut rest = text.chars();
     while let Some(next) = rest.next() {
         let Some(letter) = (next == '%').then(|| rest.next()).flatten() else {
             result.push(next);
@@ -251,7 +252,9 @@ fn resolved<'t>(place: &str, text: &'t str) -> Result<&'t str, String> {
 
 /// Splits at white space, and removes quotes and escapes.
 fn words(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut rest = text.chars();
     while let Some(next) = rest.next() {
         match next {
@@ -278,7 +281,8 @@ fn expand(word: &str, environment: &SortedMap<String, String>) -> Result<Vec<Str
     if let Some(name) = word.strip_prefix('$').filter(|it| is_variable(it)) {
         return environment.get(name).map_or(Ok(Vec::new()), |value| words(value));
     }
-    let (mut result, mut rest) = (String::new(), word);
+    let mut result = String::new();
+    let mut rest = word;
     while let Some((before, after)) = rest.split_once('$') {
         result.push_str(before);
         if let Some((name, after)) = after.strip_prefix('{').and_then(|it| it.split_once('}')) {
@@ -301,7 +305,8 @@ fn is_variable(name: &str) -> bool {
 /// a value belongs to the value.
 fn variables(text: &str) -> Result<Vec<(String, String)>, String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let (mut variables, mut rest) = (Vec::new(), text.trim_start());
+    let mut variables = Vec::new();
+    let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (line, after) = rest.split_once('\n').unwrap_or((rest, ""));
         if line.starts_with(['#', ';']) || !line.contains('=') {
@@ -313,7 +318,8 @@ fn variables(text: &str) -> Result<Vec<(String, String)>, String> {
             }
             rest = after;
         } else if let Some((name, after)) = rest.split_once('=') {
-            let (name, mut after) = (name.trim_end(), after.chars());
+            let name = name.trim_end();
+            let mut after = after.chars();
             let value =
                 value(&mut after).ok_or_else(|| format!("{name}: a quote is not closed"))?;
             if is_variable(name) {
@@ -330,7 +336,9 @@ fn variables(text: &str) -> Result<Vec<(String, String)>, String> {
 
 /// Reads a value up to the end of its last line. Quotes count only before any bare text.
 fn value(rest: &mut std::str::Chars<'_>) -> Option<String> {
-    let (mut value, mut kept, mut is_bare) = (String::new(), 0, false);
+    let mut value = String::new();
+    let mut kept = 0;
+    let mut is_bare = false;
     loop {
         match rest.next() {
             None | Some('\n') => break,

@@ -120,7 +120,8 @@ async fn accept(
         };
         // A connection that waited in the backlog could stall a snapshot, so it is closed.
         let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
-        let (tls, routes) = (tls.clone(), Arc::clone(&routes));
+        let tls = tls.clone();
+        let routes = Arc::clone(&routes);
         tokio::spawn(async move {
             if let Err(error) = connection(socket, tls, routes).await {
                 tracing::debug!(error = format!("{error:#}"), "a connection of etcd has ended");

@@ -60,7 +60,8 @@ async fn stream_carries_heartbeats_while_the_member_follows() {
         let request = request.header(VERSION, "3.6.4-x").body(Empty::<Bytes>::new()).unwrap();
         routes.answer(request).await.response(&routes)
     };
-    let (messages, mut appends) = (open("message").await, open("msgapp").await);
+    let messages = open("message").await;
+    let mut appends = open("msgapp").await;
     assert_eq!(messages.status(), 200);
     assert_eq!(messages.headers()[VERSION], "3.6.4");
     let mut messages = BodyReader::new(messages.into_body(), STALL_MAX);
@@ -110,7 +111,8 @@ async fn stalled_snapshot_is_closed() {
 
 #[tokio::test]
 async fn connections_beyond_the_limit_are_closed() {
-    let (inbox, listener) = (Arc::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let inbox = Arc::default();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let connect = || std::net::TcpStream::connect(address).unwrap();
     let mut sockets = [connect(), connect(), connect()].map(|socket| {

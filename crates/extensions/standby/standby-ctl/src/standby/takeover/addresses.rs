@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn every_client_url_needs_a_listener_of_its_scheme() {
-        let (one, two) = ("https://10.0.0.1:2379", "https://10.0.0.2:2379");
+        let one = "https://10.0.0.1:2379";
+        let two = "https://10.0.0.2:2379";
         let wanted = [(1, one), (2, two)].map(|(member, url)| {
             let resolved = vec![url.trim_start_matches("https://").parse().unwrap()];
             Wanted { member, url, resolved }

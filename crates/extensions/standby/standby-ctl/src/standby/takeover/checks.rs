@@ -87,7 +87,8 @@ impl Command<'_> {
         &self,
         members: &[SourceMember],
     ) -> anyhow::Result<(i64, u64)> {
-        let (mut revision, mut index) = (0, 0);
+        let mut revision = 0;
+        let mut index = 0;
         for member in members {
             let name = &member.name;
             let way_out = || format!("member {name:?} cannot be checked; start it or remove it");
@@ -111,7 +112,8 @@ impl Command<'_> {
             }
             let Some(member) = with(Verdict::Unknown) else { return Ok(comparison) };
             made += 1;
-            let (name, note) = (&member.name, &member.note);
+            let name = &member.name;
+            let note = &member.note;
             ensure!(
                 made < COMPARISONS_MAX,
                 "member {name:?} gives no hash ({note}); start it or remove it"
@@ -214,7 +216,8 @@ impl Command<'_> {
         self.quorum_lost = Instant::now();
         let (_, status) = self.source.reach(self.leader()?).await?;
         ensure!(status.raft_term == self.takeover.term, "it has held an election");
-        let (index, revision) = (status.raft_index, status.header.unwrap_or_default().revision);
+        let index = status.raft_index;
+        let revision = status.header.unwrap_or_default().revision;
         let drained = async || {
             let (StandbyRecord { position, .. }, own) = self.look().await?;
             ensure!(position >= index, "the standby has applied {position} of {index} entries");

@@ -55,7 +55,8 @@ pub(super) type Found = Vec<(Difference, String)>;
 pub(super) fn judge(mut found: Found, accepted: &[Difference]) -> anyhow::Result<()> {
     found.shared_sort_by_key(|(kind, _)| *kind);
     found.dedup_by_key(|(kind, _)| *kind);
-    let (mut names, mut texts) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut texts = Vec::new();
     for (kind, text) in found {
         if accepted.contains(&kind) {
             say(&format!("accepted: {text}"));

@@ -106,7 +106,8 @@ mod tests {
     #[tokio::test]
     async fn a_members_name_stays_text() {
         let dir = tempfile::tempdir().unwrap();
-        let (out, name) = (dir.path().join("out"), "a b'; exit 3; $(exit 4) \"");
+        let out = dir.path().join("out");
+        let name = "a b'; exit 3; $(exit 4) \"";
         let script = format!(
             "printf '%s|' \"$SOURCE_NAME\" \"$SOURCE_ID\" \"$SOURCE_HOST\" > '{}'",
             out.display()

@@ -163,7 +163,8 @@ mod tests {
     #[test]
     fn learner_needs_a_free_place_and_urls_of_its_own() {
         let check = |name: &str, url: &str, is_learner| {
-            let (name, peer_ur_ls) = (name.to_owned(), vec![url.to_owned()]);
+            let name = name.to_owned();
+            let peer_ur_ls = vec![url.to_owned()];
             let member = pb::Member { name, peer_ur_ls, is_learner, ..<_>::default() };
             check_place(&[member], &["ours".to_owned()]).map_err(|error| error.to_string())
         };

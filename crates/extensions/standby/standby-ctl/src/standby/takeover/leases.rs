@@ -53,7 +53,8 @@ impl LeaseReader {
         let mut reader = Self::default();
         let listed = channel.unary_within(LEASE_READING, &pb::LeaseLeasesRequest {}).await;
         let ids = listed.into_iter().flat_map(|listed| listed.leases).map(|lease| lease.id);
-        let (ids, readings) = (ids.collect::<Vec<_>>(), Arc::clone(&reader.readings));
+        let ids = ids.collect::<Vec<_>>();
+        let readings = Arc::clone(&reader.readings);
         let (first_round, ended) = oneshot::channel::<()>();
         reader.task.spawn(async move {
             read_round(&channel, &ids, &readings).await;

@@ -170,7 +170,8 @@ impl<'a> Command<'a> {
     ) -> anyhow::Result<(Self, Plan)> {
         let (record, status) = look(session, false, session.global.command_timeout).await?;
         let mut takeover = record.takeover.clone().unwrap_or_default();
-        let (phase, is_written) = (takeover.stage(), record.is_written);
+        let phase = takeover.stage();
+        let is_written = record.is_written;
         let source = Source::new(session, record.source_id);
         let mut holds_fence = record.holds_fence();
         // A standby that has ceased to follow does not learn that its fence was cleared.

@@ -65,9 +65,13 @@ impl Command<'_> {
         let list = endpoint.unary(&MemberListRequest { linearizable: false }).await;
         let list = list.map_err(failed)?;
         let asked_id = list.header.unwrap_or_default().member_id;
-        let (mut members, mut silent, mut has_asked) = (Vec::new(), 0, false);
+        let mut members = Vec::new();
+        let mut silent = 0;
+        let mut has_asked = false;
         for member in list.members {
-            let (name, urls, is_asked) = (member.name, member.client_ur_ls, member.id == asked_id);
+            let name = member.name;
+            let urls = member.client_ur_ls;
+            let is_asked = member.id == asked_id;
             let Some(url) = urls.first() else { continue };
             let ask = async {
                 // The endpoint may be a tunnel, and the only way to that member.

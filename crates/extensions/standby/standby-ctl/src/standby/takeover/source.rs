@@ -222,7 +222,8 @@ impl Source {
         action: AlarmAction,
         fence: u64,
     ) -> anyhow::Result<()> {
-        let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
+        let action = action.into();
+        let alarm = AlarmType::Corrupt.into();
         let request = pb::AlarmRequest { action, member_id: fence, alarm };
         let call = async { self.connect(members).await?.0.unary(&request).await.map_err(failed) };
         // The token may be from before a restart of the source.

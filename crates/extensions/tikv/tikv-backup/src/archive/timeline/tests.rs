@@ -25,7 +25,8 @@ struct Source {
 
 impl Source {
     fn new() -> Self {
-        let (increments, checkpoints) = (Vec::new(), Vec::new());
+        let increments = Vec::new();
+        let checkpoints = Vec::new();
         let readings = vec![(0, 0, 0)];
         let mut source = Self { now_ms: START_MS, offset_ms: 0, increments, checkpoints, readings };
         source.rounds(3);
@@ -49,10 +50,13 @@ impl Source {
     fn round(&mut self, after_ms: u64, has_states: bool, is_stopping: bool) {
         self.readings.push((self.now_ms + 1, self.offset_ms, self.index() + 1));
         self.now_ms += after_ms;
-        let (to, begun_ms) = (self.now_ms << LOGICAL_BITS, self.wall_ms());
+        let to = self.now_ms << LOGICAL_BITS;
+        let begun_ms = self.wall_ms();
         let other = self.increments.last().map_or(START_MS << LOGICAL_BITS, |it| it.timestamp);
         self.now_ms += 20;
-        let (index, wall_ms, interval_ms) = (self.index(), self.wall_ms(), INTERVAL_MS);
+        let index = self.index();
+        let wall_ms = self.wall_ms();
+        let interval_ms = INTERVAL_MS;
         let member = MemberReading { index, revision: 1, wall_ms, interval_ms, is_stopping };
         let sealed = self.now_ms << LOGICAL_BITS;
         self.increments.push(Entry { timestamp: to, other });
@@ -91,7 +95,8 @@ impl Source {
 fn raw_keys_from_before_an_outage_are_older_unless_none_was_written() {
     for has_states in [true, false] {
         let mut source = Source::new();
-        let (read_ms, goal_ms) = (source.now_ms - 20, source.now_ms + 20_000);
+        let read_ms = source.now_ms - 20;
+        let goal_ms = source.now_ms + 20_000;
         source.round(21_000, has_states, false);
         let plan = source.plan(Time, goal_ms);
         assert_eq!((plan.is_older(), plan.transactions_ms()), (has_states, goal_ms));
@@ -170,11 +175,13 @@ fn random_source(random: &mut fastrand::Rng) -> Source {
 
 #[test]
 fn no_offered_part_is_later_than_its_goal_or_much_older() {
-    let (mut offered, mut refused) = (0, 0);
+    let mut offered = 0;
+    let mut refused = 0;
     for seed in 0..40 {
         let random = &mut fastrand::Rng::with_seed(seed);
         let source = random_source(random);
-        let (timeline, times) = (source.timeline(), source.timeline().times());
+        let timeline = source.timeline();
+        let times = source.timeline().times();
         let reading = |true_ms| *source.readings.iter().rfind(|it| it.0 <= true_ms).unwrap();
         for true_ms in (0..200).map(|_| random.u64(START_MS + 10..=source.now_ms)) {
             let (_, offset_ms, index) = reading(true_ms);

@@ -118,7 +118,8 @@ impl Follower {
 
     /// Runs until a member refuses the store.
     pub(super) async fn run(&self, mut hints: PeerHints, gate: &Gate) -> anyhow::Result<()> {
-        let (mut last, mut warned_at) = (None, None::<Moment>);
+        let mut last = None;
+        let mut warned_at = None::<Moment>;
         loop {
             let known = peer_hints::addresses(hints.urls(), self.seeds.iter());
             let mut addresses = Vec::from_iter(known);
@@ -159,7 +160,8 @@ impl Follower {
         &self,
         addresses: Vec<String>,
     ) -> anyhow::Result<Result<(String, Arc<ClusterView>), String>> {
-        let (question, mut reasons) = (self.question.lock().clone(), Vec::new());
+        let question = self.question.lock().clone();
+        let mut reasons = Vec::new();
         for address in addresses {
             let asked_at = self.ports.runtime.now();
             let reason = match self.ask_one(&address, &question).await {

@@ -63,7 +63,8 @@ impl StoreFront {
             }
             Some(Method::MemberList) => {
                 let view = self.view_for(&call)?;
-                let (header, members) = (Some(header(&view)), view.members.clone());
+                let header = Some(header(&view));
+                let members = view.members.clone();
                 Ok(CallReply::message(&MemberListResponse { header, members }))
             }
             Some(Method::Range) => {
@@ -71,14 +72,17 @@ impl StoreFront {
                 if request.key != SAFE_POINT_KEY || !request.range_end.is_empty() {
                     return Err(refusal());
                 }
-                let (view, point) = (self.view_for(&call)?, self.gate.safe_point());
-                let (key, value) = (request.key, point.to_string().into());
+                let view = self.view_for(&call)?;
+                let point = self.gate.safe_point();
+                let key = request.key;
+                let value = point.to_string().into();
                 let kvs = Vec::from_iter((point > 0).then(|| KeyValue {
                     key,
                     value,
                     ..KeyValue::default()
                 }));
-                let (header, count) = (Some(header(&view)), i64::from(point > 0));
+                let header = Some(header(&view));
+                let count = i64::from(point > 0);
                 Ok(CallReply::message(&RangeResponse { header, kvs, count, more: false }))
             }
             Some(Method::AdviceRead) => {
@@ -143,8 +147,10 @@ impl StoreFront {
                 reply(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page.into_text())
             }
             Some(Page::Health) => {
-                let (problem, kind) = (self.problem(), "application/json");
-                let (is_good, reason) = (problem.is_none(), problem.unwrap_or_default());
+                let problem = self.problem();
+                let kind = "application/json";
+                let is_good = problem.is_none();
+                let reason = problem.unwrap_or_default();
                 reply(
                     status(is_good),
                     kind,

@@ -32,7 +32,8 @@ pub(super) struct Home {
 impl Home {
     /// Opens the directory, creating it if needed.
     pub(super) fn open(volumes: &Arc<dyn Volumes>, data_dir: &Path) -> anyhow::Result<Self> {
-        let (path, shown) = (data_dir.join(JOINED_STORE_DIR), data_dir.display());
+        let path = data_dir.join(JOINED_STORE_DIR);
+        let shown = data_dir.display();
         volumes.create_dir_all(&path).with_context(|| format!("make {}", path.display()))?;
         let lock = match volumes.lock(&path.join("LOCK")) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -93,7 +94,8 @@ mod tests {
         let refusal = || format!("{:#}", Home::open(&volumes, dir.path()).map(drop).unwrap_err());
         let home = Home::open(&volumes, dir.path()).unwrap();
         assert!(refusal().contains("in use"));
-        let (id, file) = (home.id, home.path.join(ID_FILE));
+        let id = home.id;
+        let file = home.path.join(ID_FILE);
         drop(home);
         assert_eq!(Home::open(&volumes, dir.path()).unwrap().id, id);
         std::fs::write(file, "quorate joined store 2\n").unwrap();

@@ -173,7 +173,8 @@ impl Joined {
         let own =
             view.table.of_directory(self.directory.0).context("the table lacks this store")?;
         let claim = Claim { nonce: view.table.nonce, store: own.id };
-        let (store, place) = (claim.store, driver.directory.path().display().to_string());
+        let store = claim.store;
+        let place = driver.directory.path().display().to_string();
         let number = match joined_start(&view.table, claim, driver.directory.contents()?) {
             JoinedStart::Create => driver.directory.claim(claim).map(|()| 1)?,
             JoinedStart::Open(number) => number,

@@ -69,7 +69,8 @@ fn missing_stores_that_regions_need_are_not_retired() {
 #[test]
 fn old_copy_of_a_store_is_set_aside_and_rebuilt() {
     let (members, mut programs, ids) = cluster();
-    let (dir, old) = (members.store_dir(0), members.home.path().join("old"));
+    let dir = members.store_dir(0);
+    let old = members.home.path().join("old");
     stop(programs.remove(0));
     copy(&dir, &old);
     let program = members.start(0, "--tikv");

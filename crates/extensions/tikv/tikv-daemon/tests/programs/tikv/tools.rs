@@ -103,7 +103,8 @@ fn command_for_a_file_that_relies_on_defaults_starts() {
          server.labels = { engine = 'tikv', Zone = 'a', zone = 'b', rack = 'a b' }",
     ];
     for file in files {
-        let (home, port) = (tempfile::tempdir().unwrap(), free_ports());
+        let home = tempfile::tempdir().unwrap();
+        let port = free_ports();
         let [client, peer] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
         let path = home.path().join("pd.toml");
         fs::write(&path, file.replace("CLIENT", &client).replace("PEER", &peer)).unwrap();

@@ -59,8 +59,9 @@ pub(crate) async fn show(core: &Arc<Core>, section: &str) -> Result<Value, Failu
 /// Checks all items before it changes any. An item that is fixed may be set to its value.
 pub(crate) async fn change(core: &Arc<Core>, items: Map<String, Value>) -> Result<Value, Failure> {
     core.refresh().await?;
-    let (config, mut values, mut change) =
-        (whole(core), SortedMap::new(), SchedulerChange::default());
+    let config = whole(core);
+    let mut values = SortedMap::new();
+    let mut change = SchedulerChange::default();
     for (key, value) in &items {
         let (section, name) = key.split_once('.').unwrap_or(("", key));
         let mut sections = SECTIONS.iter().filter(|it| section.is_empty() || **it == section);

@@ -40,7 +40,8 @@ pub(crate) async fn scan(core: &Core, head: &Parts) -> Result<String, Failure> {
     let key = |name| key(head, parameter(head, name).unwrap_or_default());
     let limit = number_parameter::<i64>(head, "limit")?.unwrap_or(16);
     let limit = limit.try_into().ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
-    let (start, end) = (key("key")?, key("end_key")?);
+    let start = key("key")?;
+    let end = key("end_key")?;
     Ok(text(core, &core.regions(Lookup::Ranges(&[(&start, &end)], limit)).await?))
 }
 
@@ -52,12 +53,14 @@ pub(crate) async fn on_store(core: &Core, head: &Parts, store: StoreId) -> Resul
 }
 
 pub(crate) async fn check(core: &Core, name: &str) -> Result<String, Failure> {
-    let (mut routes, stores, replicas) = (all(core).await?, core.stores(), core.replicas());
+    let mut routes = all(core).await?;
+    let stores = core.stores();
+    let replicas = core.replicas();
     let those = |holds: fn(&StoreView) -> bool| -> BTreeSet<StoreId> {
         stores.iter().filter(|it| !it.is_removed && holds(it)).map(|it| it.info.id).collect()
     };
-    let (up, serving) =
-        (those(|it| it.down_for.is_none()), those(|it| it.stage == StoreStage::Serving));
+    let up = those(|it| it.down_for.is_none());
+    let serving = those(|it| it.stage == StoreStage::Serving);
     let is_within = |route: &Route, stores: &BTreeSet<StoreId>| {
         route.region.replicas().map(ReplicaId::store).all(|store| stores.contains(&store))
     };
@@ -89,7 +92,8 @@ pub(crate) fn hot_regions(core: &Core, head: &Parts, kind: &str) -> Result<Value
         let mut stores = SortedMap::<StoreId, (LoadRates, Vec<Value>)>::new();
         for (region, leader, rates) in active.iter().filter(|(.., rates)| flow(rates).0 > 0) {
             for store in region.voter_stores() {
-                let (is_leader, (queries, bytes)) = (Some(store) == *leader, flow(rates));
+                let is_leader = Some(store) == *leader;
+                let (queries, bytes) = flow(rates);
                 if (is_leader || has_followers) && (wanted.is_empty() || wanted.contains(&store)) {
                     let (sum, rows) = stores.entry(store).or_default();
                     *sum += *rates;

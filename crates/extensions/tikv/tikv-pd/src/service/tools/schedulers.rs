@@ -93,7 +93,9 @@ pub(crate) async fn evicted_stores(core: &Arc<Core>) -> Result<Value, Failure> {
 /// Hands placement to the store of this name, or without one to any other voter.
 pub(crate) async fn move_leader(core: &Arc<Core>, name: &str) -> Result<Value, Failure> {
     let voters = core.descriptor(PLACEMENT_REGION).await?.voter_stores();
-    let (name, leader, mut able) = (from_escaped(name)?, core.leader(), core.stores());
+    let name = from_escaped(name)?;
+    let leader = core.leader();
+    let mut able = core.stores();
     able.retain(|it| {
         voters.contains(&it.info.id)
             && it.down_for.is_none()
@@ -113,9 +115,13 @@ pub(crate) async fn move_leader(core: &Arc<Core>, name: &str) -> Result<Value, F
 
 /// PD's JSON has an operator as one line of text.
 fn line(plan: &RegionPlan) -> String {
-    let (id, state, draft) = (plan.id, plan.state.name(), &plan.draft);
+    let id = plan.id;
+    let state = plan.state.name();
+    let draft = &plan.draft;
     let steps = draft.steps.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-    let (kind, region, reason) = (draft.kind(), draft.region, &draft.reason);
+    let kind = draft.kind();
+    let region = draft.region;
+    let reason = &draft.reason;
     format!("{kind} {{{reason}}} (plan:{id}, region:{region}, state:{state}, steps:[{steps}])")
 }
 

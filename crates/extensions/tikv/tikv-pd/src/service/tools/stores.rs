@@ -52,7 +52,8 @@ pub(crate) fn by_label(core: &Core, head: &Parts) -> Result<Value, Failure> {
         }
         Ok(String::from_utf8_lossy(&text).to_lowercase())
     };
-    let (name, value) = (word("name")?, word("value")?);
+    let name = word("name")?;
+    let value = word("value")?;
     let matches =
         |it: &(String, String)| it.0.contains(&name) && it.1.to_lowercase().contains(&value);
     Ok(list(core, |store| !store.is_removed && store.info.labels.iter().any(matches)))

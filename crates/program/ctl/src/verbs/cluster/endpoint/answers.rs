@@ -121,7 +121,8 @@ impl EndpointResponse<StatusResponse> {
 
     /// The share of the database size that is not in use.
     fn percent_free(&self) -> String {
-        let (size, used) = (self.answer.db_size, self.answer.db_size_in_use);
+        let size = self.answer.db_size;
+        let used = self.answer.db_size_in_use;
         let percent = used.saturating_mul(100).checked_div(size).map_or(0, |used| 100 - used);
         format!("{percent}%")
     }

@@ -18,7 +18,8 @@ const FAMILY: &str = "quorate_peer_post_quantum";
 
 /// Prints the links of each endpoint. The exit code is 1 if any does not respond.
 pub(super) async fn run(session: &Session, endpoints: Vec<String>) -> Result<(), CliError> {
-    let (mut links, mut is_whole) = (SecuredLinks(Vec::new()), true);
+    let mut links = SecuredLinks(Vec::new());
+    let mut is_whole = true;
     for endpoint in endpoints {
         match ask(session, &endpoint).await {
             Ok(own) => links.0.extend(own),
@@ -42,7 +43,8 @@ async fn ask(session: &Session, endpoint: &str) -> anyhow::Result<Vec<SecuredLin
     let stream = tokio::time::timeout(session.global.dial_timeout, target.connect()).await??;
     let [key_exchange, certificate] =
         [stream.key_exchange(), stream.certificate_algorithm()].map(Protection::new);
-    let (from, evidence) = ("ctl".to_owned(), Protection::new("none"));
+    let from = "ctl".to_owned();
+    let evidence = Protection::new("none");
     let own = SecuredLink { from, to: member.clone(), key_exchange, certificate, evidence };
     Ok([own].into_iter().chain(peer_links(&page, &member)).collect())
 }
@@ -58,7 +60,8 @@ fn peer_links(page: &Metrics, member: &str) -> Vec<SecuredLink> {
     let link = |(to, parts): (&str, SortedMap<&str, &str>)| {
         let [key_exchange, certificate, evidence] = ["key_exchange", "certificate", "evidence"]
             .map(|part| Protection::new(parts.get(part).unwrap_or(&"none")));
-        let (from, to) = (member.to_owned(), to.to_owned());
+        let from = member.to_owned();
+        let to = to.to_owned();
         SecuredLink { from, to, key_exchange, certificate, evidence }
     };
     peers.into_iter().map(link).collect()

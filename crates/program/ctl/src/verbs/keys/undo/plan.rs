@@ -215,7 +215,8 @@ impl Plan {
     }
 
     fn check(file: File) -> Result<Self> {
-        let (mut input, mut magic) = (BufReader::new(file), [0; MAGIC.len()]);
+        let mut input = BufReader::new(file);
+        let mut magic = [0; MAGIC.len()];
         input.read_exact(&mut magic)?;
         ensure!(magic == MAGIC || magic == API_SERVER_MAGIC, "it has another format");
         let mut plan = Self {
@@ -267,7 +268,8 @@ impl Plan {
         let mut head = [0; 5];
         self.input.read_exact(&mut head)?;
         let [state, length @ ..] = head;
-        let (length, mut body) = (u64::from(u32::from_be_bytes(length)), Vec::new());
+        let length = u64::from(u32::from_be_bytes(length));
+        let mut body = Vec::new();
         let read = self.input.by_ref().take(length).read_to_end(&mut body)?;
         ensure!(read as u64 == length && [PENDING, DONE, END].contains(&state), "it is damaged");
         self.offset += RECORD_HEAD_BYTES + length;

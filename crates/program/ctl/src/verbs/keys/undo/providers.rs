@@ -124,7 +124,8 @@ async fn look_for(channel: &Channel, (resource, provider): &Storage) -> Result<E
         }
         response => drop(response?),
     }
-    let (mut objects, mut has_others) = (Scan::of_present(channel.clone(), range), false);
+    let mut objects = Scan::of_present(channel.clone(), range);
+    let mut has_others = false;
     while objects.peek().await?.is_some() {
         match provider_of(&objects.take().unwrap_or_default().value) {
             Some(own) if own == provider => return Ok(Evidence::InUse),

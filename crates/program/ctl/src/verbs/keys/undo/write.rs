@@ -144,7 +144,8 @@ impl<'s> Writer<'s> {
             has_ended_deletion: ends_deletion,
             ..Outcome::default()
         };
-        let (batch_keys_max, batch) = (UNDO_BATCH_KEYS_MAX, (Vec::new(), 0));
+        let batch_keys_max = UNDO_BATCH_KEYS_MAX;
+        let batch = (Vec::new(), 0);
         let owners = Owners::of(&channel, &mut plan).await?;
         let retired = RetiredProviders::of(&channel, &mut plan).await?;
         let versions = DroppedVersions::of(&channel, &mut plan).await?;
@@ -367,7 +368,8 @@ impl<'s> Writer<'s> {
         part: Vec<Entry>,
         responses: &[ResponseOp],
     ) -> Result<Vec<Entry>, CliError> {
-        let (sent, mut rest) = (part.len(), Vec::new());
+        let sent = part.len();
+        let mut rest = Vec::new();
         for (entry, response) in part.into_iter().zip(responses) {
             let Some(Response::ResponseRange(found)) = &response.response else { break };
             if found.kvs.first().map_or(0, |it| it.mod_revision) == entry.step.mod_revision {
@@ -413,7 +415,8 @@ fn is_too_large(error: &CallError) -> bool {
 fn transaction(entries: &[Entry]) -> TxnRequest {
     let mut txn = TxnRequest::default();
     for Entry { step, .. } in entries {
-        let (key, op) = (|| step.key.clone(), |request| RequestOp { request: Some(request) });
+        let key = || step.key.clone();
+        let op = |request| RequestOp { request: Some(request) };
         txn.compare.push(Compare {
             key: key(),
             result: CompareResult::Equal.into(),
@@ -424,7 +427,8 @@ fn transaction(entries: &[Entry]) -> TxnRequest {
         txn.success.push(op(if step.is_deletion {
             Request::RequestDeleteRange(DeleteRangeRequest { key: key(), ..<_>::default() })
         } else {
-            let (value, lease) = (step.value.clone(), step.lease);
+            let value = step.value.clone();
+            let lease = step.lease;
             Request::RequestPut(PutRequest { key: key(), value, lease, ..<_>::default() })
         }));
         let read = RangeRequest { key: key(), keys_only: true, ..<_>::default() };

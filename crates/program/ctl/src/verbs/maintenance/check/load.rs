@@ -50,7 +50,9 @@ impl Load {
         stop: &mut StopSignals,
     ) -> Result<Tally, CliError> {
         let clients = stop.cancels(self.connect(session)).await?;
-        let (mut writes, mut tally, began) = (Writes::new(), Tally::default(), Instant::now());
+        let mut writes = Writes::new();
+        let mut tally = Tally::default();
+        let began = Instant::now();
         let outcome = stop.cancels(self.write(clients, &mut writes, &mut tally)).await;
         writes.join_all().await.into_iter().for_each(|(_, took)| tally.add(took));
         tally.elapsed = began.elapsed();
@@ -71,7 +73,8 @@ impl Load {
         writes: &mut Writes,
         tally: &mut Tally,
     ) -> Result<(), CliError> {
-        let (began, value) = (Instant::now(), Bytes::from(vec![0; self.value_bytes]));
+        let began = Instant::now();
+        let value = Bytes::from(vec![0; self.value_bytes]);
         let progress = ProgressReporter::begin(
             "check",
             ProgressUnit::Items("writes"),

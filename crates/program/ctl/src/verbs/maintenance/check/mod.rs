@@ -112,7 +112,9 @@ async fn perf(session: &Session, args: &CheckArgs, duration: Duration) -> Result
 }
 
 fn verdicts(tally: &Tally, writes_per_second: u32) -> [(bool, String); 3] {
-    let (rate, slowest, deviation) = (tally.rate(), tally.slowest_seconds, tally.deviation());
+    let rate = tally.rate();
+    let slowest = tally.slowest_seconds;
+    let deviation = tally.deviation();
     let verdict = |passes, good, bad, figure| {
         (passes, if passes { format!("PASS: {good} {figure}") } else { format!("{bad}: {figure}") })
     };

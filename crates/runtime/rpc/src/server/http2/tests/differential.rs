@@ -161,7 +161,8 @@ async fn both(steps: &[Vec<u8>]) -> [Heard; 2] {
 
 #[tokio::test(start_paused = true)]
 async fn requests_are_read_and_refused_as_h2_does() {
-    let (mut answered, mut refused) = (0, 0);
+    let mut answered = 0;
+    let mut refused = 0;
     for seed in 0..60 {
         let random = &mut Rng::with_seed(seed);
         let mut table = Table::default();

@@ -93,7 +93,8 @@ async fn refused_http1_request_is_read_on_for_a_limited_time() {
     for (pieces, seconds) in [(5, 4 + 2), (100, 30)] {
         let (served, mut pipe) = Served::start(TransportLimits::default(), 1000);
         pipe.write_all(b"POST /early HTTP/1.1\r\ncontent-length: 9000000\r\n\r\n").await.unwrap();
-        let (began, mut answer) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut answer = Vec::new();
         pipe.read_to_end(&mut answer).await.unwrap();
         assert!(answer.ends_with(b"no"), "{}", answer.escape_ascii());
         let client = async {

@@ -149,7 +149,8 @@ async fn calls_with_other_headers_do_not_share_a_head() {
 
 #[tokio::test(start_paused = true)]
 async fn timeout_before_a_pseudo_header_is_malformed() {
-    let (timeout, pseudo) = (field(0, "grpc-timeout", "1S"), vec![0x82, 0x86, 0x84]);
+    let timeout = field(0, "grpc-timeout", "1S");
+    let pseudo = vec![0x82, 0x86, 0x84];
     let blocks = [(1, [&pseudo, &timeout]), (3, [&timeout, &pseudo]), (5, [&pseudo, &timeout])];
     let said = blocks.map(|(stream, parts)| {
         frame(HEADERS, END_HEADERS | END_STREAM, stream, &parts.map(Vec::as_slice).concat())

@@ -192,8 +192,8 @@ impl<'a> Writer<'a> {
     }
 
     fn end(&mut self, changed: &[String]) {
-        let (at, has) =
-            (self.at.clone(), |start: &str| changed.iter().any(|it| it.starts_with(start)));
+        let at = self.at.clone();
+        let has = |start: &str| changed.iter().any(|it| it.starts_with(start));
         let Situation { before, next, is_founded, .. } = self.situation;
         if next.is_in_place && *is_founded && has("hosts") {
             self.heading(
@@ -285,7 +285,8 @@ impl<'a> Writer<'a> {
     /// Updates the hosts, and then makes one change of members at a time.
     fn converge(&mut self, cluster: &'a Cluster) {
         let situation = self.situation;
-        let (seen, is_bft) = (situation.seen, self.mode() == Mode::Bft);
+        let seen = situation.seen;
+        let is_bft = self.mode() == Mode::Bft;
         let leavers: Vec<_> = situation.leavers(cluster).collect();
         let mut members: Vec<_> =
             cluster.members.iter().filter_map(|it| situation.host_of(it)).collect();
@@ -298,7 +299,8 @@ impl<'a> Writer<'a> {
             .collect();
         for (host, answer) in &seen.answers {
             if matches!(answer, Answer::Member { cluster_id, .. } if *cluster_id != cluster.id) {
-                let (at, Host { name, address, .. }) = (&self.at, host);
+                let at = &self.at;
+                let Host { name, address, .. } = host;
                 self.warn(&format!("The retired host {name} serves another cluster. Stop it: {at}/on {name}@{address} --stop"));
             }
         }
@@ -352,7 +354,8 @@ impl<'a> Writer<'a> {
     }
 
     fn advise_on_silence(&mut self, host: &Host) {
-        let (at, name) = (&self.at, &host.name);
+        let at = &self.at;
+        let name = &host.name;
         let if_lost = if self.mode() == Mode::Bft {
             "add another host, and retire it".to_owned()
         } else {
@@ -412,7 +415,8 @@ impl<'a> Writer<'a> {
 
     /// `member` is the lost one, or one that was added and has never started.
     fn join(&mut self, host: &'a Host, member: Option<&Member>, members: &[&Host]) {
-        let (name, is_bft) = (&host.name, self.mode() == Mode::Bft);
+        let name = &host.name;
+        let is_bft = self.mode() == Mode::Bft;
         let lost = member.filter(|it| !it.name.is_empty());
         self.heading(&format!(
             "{} {name}. Its machine must hold no data.",

@@ -34,7 +34,8 @@ fn hosts(text: &str) -> Vec<Host> {
 /// A cluster of these members, with the ids 1 and up. `-` marks one that is silent, and `?` one that
 /// has never started.
 fn running(text: &str) -> Observation {
-    let (mut seen, mut members) = (Observation::default(), Vec::new());
+    let mut seen = Observation::default();
+    let mut members = Vec::new();
     for (id, word) in (1..).zip(text.split(' ')) {
         let host = host(word.trim_end_matches(['-', '?']));
         let name = if word.ends_with('?') { String::new() } else { host.name.clone() };
@@ -71,8 +72,8 @@ struct Directory {
 impl Directory {
     fn new(names: &str, mode: Mode) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let (path, wanted) =
-            (home.path().join("prod"), Description::new(hosts(names), "/mnt/b".into()));
+        let path = home.path().join("prod");
+        let wanted = Description::new(hosts(names), "/mnt/b".into());
         create(&path, Description { mode, ..wanted }, false).unwrap();
         fs::write(path.join(FOUNDED), "").unwrap();
         Self { path, _home: home }
@@ -201,7 +202,8 @@ fn dead_host_leaves_before_another_joins_and_a_live_one_after() {
 
 #[test]
 fn silent_host_is_replaced_only_by_name_and_no_other_restarts_meanwhile() {
-    let (prod, replace) = (Directory::new("a b c", Mode::Raft), Act::Replace("c".into()));
+    let prod = Directory::new("a b c", Mode::Raft);
+    let replace = Act::Replace("c".into());
     assert_eq!(
         prod.steps("a b c-"),
         "ENDPOINTS=1,2; on a --update --no-restart; on b --update --no-restart"
@@ -354,7 +356,8 @@ fn authority_is_trusted_by_all_before_it_is_shown_and_shown_by_all_before_the_ol
     let first = files();
     assert_has(&prod.edit(|it| it.authorities = 1..=2).steps("a b c-"), "c does not answer");
     assert!(!prod.steps("a b c").contains("--keep-trust"));
-    let (both, second) = (files(), prod.read("pki-2/ca.crt"));
+    let both = files();
+    let second = prod.read("pki-2/ca.crt");
     assert!(both[0] == first[0] && both[1] != first[1]);
     assert_eq!([&both[2], &both[3]], [&format!("{}{second}", first[2]); 2]);
     assert_has(&prod.edit(|it| it.authorities = 1..=1).steps("a b c"), "newest authority is 2");
@@ -404,11 +407,9 @@ fn raised_numbers_replace_keys_once_and_keep_what_earlier_backups_need() {
         changes(|it| it.shared_hosts.push("kv.example".into())),
         [true, false, false, false]
     );
-    let (private, public, escrow) = (
-        prod.read("backup.key"),
-        prod.read("backup.pub"),
-        Directory::new("a", Mode::Raft).read("backup.pub"),
-    );
+    let private = prod.read("backup.key");
+    let public = prod.read("backup.pub");
+    let escrow = Directory::new("a", Mode::Raft).read("backup.pub");
     fs::write(prod.path.join("backup.pub"), format!("# ours\n{public}{escrow}")).unwrap();
     assert_eq!(changes(|it| it.backup_key = 2), [false, false, true, true]);
     let [.., privates, publics] = files();
@@ -455,7 +456,8 @@ fn no_member_can_act_as_a_user() {
 #[test]
 fn certificate_binds_its_id_until_the_member_gets_another() {
     let prod = Directory::new("a b c", Mode::Raft);
-    let (name, validity) = ("c".to_owned(), std::time::Duration::from_hours(1));
+    let name = "c".to_owned();
+    let validity = std::time::Duration::from_hours(1);
     let bound = Applicant {
         role: HolderRole::Member,
         name,

@@ -167,7 +167,8 @@ impl World {
 
     /// Runs one command to its end, without faults.
     fn finish(&self, goal: Goal) -> Result<Self, Refusal> {
-        let (mut world, mut command) = (self.clone(), self.command(goal)?);
+        let mut world = self.clone();
+        let mut command = self.command(goal)?;
         while let Some(step) = command.plan.next_step() {
             world.replicate();
             assert!(world.act(&mut command, step), "{goal:?} fails at {step:?} from {self:?}");
@@ -177,7 +178,8 @@ impl World {
 }
 
 fn reachable(slots: usize, mutate: Mutation) -> SortedSet<World> {
-    let (mut seen, mut open) = (SortedSet::new(), vec![World::new()]);
+    let mut seen = SortedSet::new();
+    let mut open = vec![World::new()];
     while let Some(world) = open.pop() {
         if seen.insert(world.clone()) {
             open.extend(world.successors(slots, mutate));
@@ -259,7 +261,8 @@ fn failure_lifts_the_fence_unless_a_member_has_stopped() {
             world.replicate();
             assert!(world.act(&mut command, step));
         }
-        let (before, mut undo) = (world.clone(), Plan::after_failure(failing, command.phase));
+        let before = world.clone();
+        let mut undo = Plan::after_failure(failing, command.phase);
         while undo.next_step().is_some_and(|step| world.act(&mut command, step)) {}
         if before.is_up == [true; 2] {
             assert!(
