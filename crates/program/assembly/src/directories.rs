@@ -6,6 +6,7 @@
 //! | `replaced-files/`: the log and state of the member that this one has replaced | this one has caught up |
 
 use std::{
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -21,7 +22,6 @@ use quorate_duties::{
 };
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_server::Handle;
-use quorate_sorted::SortedMap;
 use quorate_tasks::{Runtime, Task};
 
 use crate::Volumes;
@@ -58,7 +58,7 @@ pub struct Directories {
     /// Whether the record of a replacement exists.
     is_successor: Mutex<bool>,
     /// The folders that are set aside, with their bytes.
-    aside: Mutex<SortedMap<PathBuf, u64>>,
+    aside: Mutex<BTreeMap<PathBuf, u64>>,
 }
 
 impl Directories {

@@ -1,11 +1,11 @@
 //! Folders on the disk in memory, where a folder exists as long as it holds a file.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
 };
 
-use quorate_sorted::SortedSet;
 use quorate_vfs::{MemoryVfs, Vfs};
 
 use crate::{DiskFigures, Volumes, volumes::sync_parent};
@@ -28,7 +28,7 @@ impl Volumes for MemoryVfs {
 
     fn entries(&self, dir: &Path) -> Vec<PathBuf> {
         let paths = files_below(self, dir).filter_map(|(it, _)| Some(dir.join(it.iter().next()?)));
-        paths.collect::<SortedSet<_>>().into_iter().collect()
+        paths.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     fn bytes_in(&self, dir: &Path) -> u64 {

@@ -19,12 +19,14 @@
 //!
 //! Messages, signatures, catch-up and epochs are not in this model; the simulator covers those.
 
+use std::collections::BTreeSet;
+
 use quorate_bft::{
     self as bft,
     protocol::{VotingRules, first_round},
 };
 use quorate_random::mix;
-use quorate_sorted::{SharedSort, SortedSet};
+use quorate_sorted::SharedSort;
 
 const MEMBERS: usize = 4;
 /// The most rounds in all: a block's name has two bits for each.
@@ -84,7 +86,7 @@ struct Explorer {
     bound: ExplorerBound,
     rules: VotingRules,
     /// 128-bit fingerprints.
-    seen: SortedSet<(u64, u64)>,
+    seen: BTreeSet<(u64, u64)>,
     committing: usize,
     path: Vec<Step>,
 }
@@ -96,7 +98,7 @@ pub fn explore(bound: ExplorerBound, mutant: Option<bft::Mutant>) -> Result<Expl
     }
     let rules = VotingRules { mutant, ..VotingRules::default() };
     let mut explorer =
-        Explorer { bound, rules, seen: SortedSet::new(), committing: 0, path: Vec::new() };
+        Explorer { bound, rules, seen: BTreeSet::new(), committing: 0, path: Vec::new() };
     let members = std::array::from_fn(|_| Honest { rules, ..Honest::default() });
     let is_safe = explorer.visit(&State { slot: 0, certified: vec![0], tc: None, members });
     let steps = || explorer.path.iter().map(|step| explorer.describe(*step)).collect();

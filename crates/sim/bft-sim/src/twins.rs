@@ -1,11 +1,10 @@
 //! One scripted attack: the first leader of four runs twice with one key, and each copy proposes
 //! its own value to its own subset of the other members. Then both copies stop.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_bft as bft;
-use quorate_sorted::SortedMap;
 
 use crate::stand_in::{StandInKey, genesis};
 
@@ -14,7 +13,7 @@ const LIAR: bft::MemberId = 1;
 const AFTERMATH_MS: u64 = 5000;
 
 /// The values that each honest member has committed, in order.
-pub type CommittedValues = SortedMap<bft::MemberId, Vec<String>>;
+pub type CommittedValues = BTreeMap<bft::MemberId, Vec<String>>;
 
 /// The outcome of the attack.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! What the state machine shares with the accountant of accountable mode.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fmt::Debug,
     sync::{Arc, OnceLock, Weak},
 };
@@ -9,7 +10,6 @@ use parking_lot::Mutex;
 use quorate_accountable::{ChainFeed, KeyRegistry, PeerAnomaly};
 use quorate_etcd_server::account::AccountedMember;
 use quorate_raft::NodeId;
-use quorate_sorted::{SortedMap, SortedSet};
 
 /// The accountant, as the apply thread calls it.
 pub trait ChainObserver: Debug + Send + Sync {
@@ -33,7 +33,7 @@ pub(crate) struct AccountLink {
     /// members of 0.2.0 get them too.
     pub(crate) inherited: KeyRegistry,
     /// The data directories that each member has signed.
-    pub(crate) directories: Mutex<SortedMap<u64, SortedSet<u64>>>,
+    pub(crate) directories: Mutex<BTreeMap<u64, BTreeSet<u64>>>,
     pub(crate) feed: Mutex<ChainFeed>,
     /// `None`: the replicated state is not in accountable mode.
     pub(crate) registry: Mutex<Option<Arc<KeyRegistry>>>,
@@ -41,9 +41,9 @@ pub(crate) struct AccountLink {
     pub(crate) alarms: Mutex<Vec<String>>,
     pub(crate) anomalies: Arc<Anomalies>,
     /// The peers that have refused this member's handshake for good, and not accepted one since.
-    pub(crate) rejecting: Mutex<SortedSet<NodeId>>,
+    pub(crate) rejecting: Mutex<BTreeSet<NodeId>>,
     /// The admitted peers that were not members.
-    pub(crate) strangers: Mutex<SortedSet<NodeId>>,
+    pub(crate) strangers: Mutex<BTreeSet<NodeId>>,
 }
 
 impl AccountLink {
@@ -76,14 +76,14 @@ impl AccountLink {
 
 /// What the screen has refused since the accountant last asked.
 #[derive(Debug, Default)]
-pub(crate) struct Anomalies(Mutex<SortedMap<(NodeId, PeerAnomaly), u64>>);
+pub(crate) struct Anomalies(Mutex<BTreeMap<(NodeId, PeerAnomaly), u64>>);
 
 impl Anomalies {
     pub(crate) fn count(&self, peer: NodeId, anomaly: PeerAnomaly) {
         *self.0.lock().entry((peer, anomaly)).or_default() += 1;
     }
 
-    pub(crate) fn take(&self) -> SortedMap<(NodeId, PeerAnomaly), u64> {
+    pub(crate) fn take(&self) -> BTreeMap<(NodeId, PeerAnomaly), u64> {
         std::mem::take(&mut self.0.lock())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     any::Any,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},
 };
 
@@ -9,7 +10,6 @@ use quorate_accountable::{ChainFeed, KeyRegistry, PeerAnomaly, RegistryChange};
 use quorate_etcd_server::Handle;
 use quorate_node::DirectoryId;
 use quorate_raft::NodeId;
-use quorate_sorted::{SortedMap, SortedSet};
 
 use crate::account::{AccountLink, ChainObserver};
 
@@ -42,7 +42,7 @@ impl AccountHandle {
 
     /// Replaces the data directories that each member has signed. A peer that this member has never
     /// met is admitted only with one of its own, if it has any.
-    pub fn set_signed_directories(&self, signed: SortedMap<u64, SortedSet<u64>>) {
+    pub fn set_signed_directories(&self, signed: BTreeMap<u64, BTreeSet<u64>>) {
         *self.account.directories.lock() = signed;
     }
 
@@ -67,7 +67,7 @@ impl AccountHandle {
     }
 
     /// Takes the counts of what was refused of each peer since the last call.
-    pub fn take_anomalies(&self) -> SortedMap<(NodeId, PeerAnomaly), u64> {
+    pub fn take_anomalies(&self) -> BTreeMap<(NodeId, PeerAnomaly), u64> {
         self.account.anomalies.take()
     }
 

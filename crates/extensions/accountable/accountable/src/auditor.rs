@@ -1,8 +1,9 @@
 //! The offline audit: compares the journals of several members, and trusts none of them.
 
-use std::sync::Arc;
-
-use quorate_sorted::{SortedMap, SortedSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::{
     chain::ChainHash,
@@ -26,7 +27,7 @@ pub struct AuditFindings {
     /// The number of valid statements that were not compared, since their signer has too many.
     pub skipped: usize,
     /// The names of the members whose statements were seen.
-    pub signers: SortedSet<String>,
+    pub signers: BTreeSet<String>,
     /// The lowest index for which members of one cluster signed different hashes.
     pub fork: Option<u64>,
 }
@@ -40,11 +41,11 @@ pub(crate) const AUDITED_STATEMENTS_MAX: usize = 1 << 16;
 pub struct Auditor {
     keyring: Keyring,
     findings: AuditFindings,
-    proofs: SortedMap<(String, Misdeed), (Conviction, MisdeedProof)>,
-    ledgers: SortedMap<(String, String, Signatory), Ledger>,
-    hashes: SortedMap<(u64, u64), ChainHash>,
+    proofs: BTreeMap<(String, Misdeed), (Conviction, MisdeedProof)>,
+    ledgers: BTreeMap<(String, String, Signatory), Ledger>,
+    hashes: BTreeMap<(u64, u64), ChainHash>,
     /// The number of statements compared for each name, up to `statements_max`.
-    compared: SortedMap<String, usize>,
+    compared: BTreeMap<String, usize>,
     pub(crate) statements_max: usize,
 }
 
@@ -54,10 +55,10 @@ impl Auditor {
         Self {
             keyring: Keyring::new(Arc::clone(verifier)),
             findings: AuditFindings::default(),
-            proofs: SortedMap::new(),
-            ledgers: SortedMap::new(),
-            hashes: SortedMap::new(),
-            compared: SortedMap::new(),
+            proofs: BTreeMap::new(),
+            ledgers: BTreeMap::new(),
+            hashes: BTreeMap::new(),
+            compared: BTreeMap::new(),
             statements_max: AUDITED_STATEMENTS_MAX,
         }
     }

@@ -5,7 +5,8 @@
 //! The claim therefore lists the directories of the peers that its signer had met. Those are
 //! random, and a reader that knows one of them otherwise sees that the claim is not of its cluster.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -24,7 +25,7 @@ pub(crate) struct DirectoryClaim {
     /// The hash of the signing key's certificate.
     pub(crate) key: ChainHash,
     /// The directories of the peers that the signer had met, by member.
-    pub(crate) met: SortedMap<u64, u64>,
+    pub(crate) met: BTreeMap<u64, u64>,
     pub(crate) signature: Vec<u8>,
 }
 
@@ -44,7 +45,7 @@ impl DirectoryClaim {
     }
 
     /// Whether it contradicts none of the `known` directories.
-    pub(crate) fn agrees_with(&self, known: &SortedMap<u64, u64>) -> bool {
+    pub(crate) fn agrees_with(&self, known: &BTreeMap<u64, u64>) -> bool {
         let mut listed = self.met.iter().chain([(&self.by.member, &self.by.directory)]);
         listed.all(|(member, listed)| known.get(member).is_none_or(|known| known == listed))
     }

@@ -1,8 +1,10 @@
 //! The ports for signing and verifying, and the cache of verification results.
 
-use std::{collections::VecDeque, fmt::Debug, sync::Arc};
-
-use quorate_sorted::{SortedMap, SortedSet};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    fmt::Debug,
+    sync::Arc,
+};
 
 use crate::{
     chain::{ChainHash, sha256},
@@ -68,10 +70,10 @@ pub enum KeyState {
 #[derive(Clone, Debug)]
 pub(crate) struct Keyring {
     pub(crate) verifier: Arc<dyn StatementVerifier>,
-    keys: SortedMap<ChainHash, (KeyHolder, Vec<u8>)>,
-    registered: SortedSet<KeyHolder>,
-    revoked: SortedMap<KeyHolder, Vec<u8>>,
-    verified: SortedSet<ChainHash>,
+    keys: BTreeMap<ChainHash, (KeyHolder, Vec<u8>)>,
+    registered: BTreeSet<KeyHolder>,
+    revoked: BTreeMap<KeyHolder, Vec<u8>>,
+    verified: BTreeSet<ChainHash>,
     verified_order: VecDeque<ChainHash>,
 }
 
@@ -79,10 +81,10 @@ impl Keyring {
     pub(crate) fn new(verifier: Arc<dyn StatementVerifier>) -> Self {
         Self {
             verifier,
-            keys: SortedMap::new(),
-            registered: SortedSet::new(),
-            revoked: SortedMap::new(),
-            verified: SortedSet::new(),
+            keys: BTreeMap::new(),
+            registered: BTreeSet::new(),
+            revoked: BTreeMap::new(),
+            verified: BTreeSet::new(),
             verified_order: VecDeque::new(),
         }
     }
@@ -136,7 +138,7 @@ impl Keyring {
         &self,
         statements: impl IntoIterator<Item = &'a SignedStatement>,
     ) -> Vec<Vec<u8>> {
-        let keys: SortedSet<_> = statements.into_iter().map(|signed| signed.body.key).collect();
+        let keys: BTreeSet<_> = statements.into_iter().map(|signed| signed.body.key).collect();
         keys.iter().filter_map(|key| Some(self.keys.get(key)?.1.clone())).collect()
     }
 
@@ -152,7 +154,7 @@ impl Keyring {
     }
 
     pub(crate) fn listed(&self) -> Vec<(KeyHolder, KeyState)> {
-        let all: SortedSet<_> = self.registered.iter().chain(self.revoked.keys()).collect();
+        let all: BTreeSet<_> = self.registered.iter().chain(self.revoked.keys()).collect();
         all.into_iter().map(|holder| (holder.clone(), self.state(holder))).collect()
     }
 

@@ -1,8 +1,9 @@
 //! The statements of one member, and the search for a contradiction among them.
 
-use std::ops::Bound::{Excluded, Unbounded};
-
-use quorate_sorted::SortedMap;
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Excluded, Unbounded},
+};
 
 use crate::{
     proof::Misdeed,
@@ -17,17 +18,14 @@ pub(crate) const LEDGER_ATTESTATIONS_MAX: usize = 2048;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ledger {
     /// By term.
-    votes: SortedMap<u64, SignedStatement>,
+    votes: BTreeMap<u64, SignedStatement>,
     /// By index.
-    attestations: SortedMap<u64, SignedStatement>,
+    attestations: BTreeMap<u64, SignedStatement>,
 }
 
 impl Ledger {
     /// The kept statements that contradict `new`, one for each kind of misdeed.
-    pub(crate) fn contradictions(
-        &self,
-        new: &StatementBody,
-    ) -> SortedMap<Misdeed, SignedStatement> {
+    pub(crate) fn contradictions(&self, new: &StatementBody) -> BTreeMap<Misdeed, SignedStatement> {
         let suspects: Vec<_> = match new.attests() {
             None => {
                 self.votes.get(&new.term).into_iter().chain(self.attestations.values()).collect()
@@ -39,7 +37,7 @@ impl Ledger {
                 others.chain(self.votes.range(new.term..)).map(|(_, old)| old).collect()
             }
         };
-        let mut found = SortedMap::new();
+        let mut found = BTreeMap::new();
         for old in suspects {
             if let Some(misdeed) = Misdeed::between(&old.body, new) {
                 found.entry(misdeed).or_insert_with(|| old.clone());

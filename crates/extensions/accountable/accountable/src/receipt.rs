@@ -1,9 +1,8 @@
 //! Receipts: an entry, its path to an attested hash, and the signatures over that hash.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_raft::EntryKind;
-use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -39,7 +38,7 @@ impl WriteReceipt {
     pub fn verify(
         &self,
         verifier: &Arc<dyn StatementVerifier>,
-    ) -> Result<(String, SortedMap<String, u64>), EvidenceError> {
+    ) -> Result<(String, BTreeMap<String, u64>), EvidenceError> {
         let mut keyring = Keyring::new(Arc::clone(verifier));
         for certificate in &self.certificates {
             keyring.learn(certificate).ok_or(EvidenceError::Uncertified)?;
@@ -49,7 +48,7 @@ impl WriteReceipt {
             (self.at.index.checked_add(self.digests.len() as u64), follow(own, &self.digests));
         let first = self.statements.first().ok_or(EvidenceError::Malformed("receipt"))?;
         let cluster = keyring.verify(first)?.cluster;
-        let mut names = SortedMap::new();
+        let mut names = BTreeMap::new();
         for signed in &self.statements {
             let holder = keyring.verify(signed)?;
             let attests = signed.body.attests().map(|(at, hash)| (Some(at.index), hash));

@@ -1,13 +1,12 @@
 //! The adviser's loop: ticks, the ends of actions, and questions, one at a time.
 
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use quorate_advice::{LatencyBuckets, MemberView, ObservedCluster, Vitals};
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_server::ServerConfig;
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 use quorate_tasks::{Job, Moment, Task, TaskThread};
 use quorate_vfs::Vfs;
 use tokio::sync::mpsc;
@@ -43,7 +42,7 @@ pub(crate) struct Driver {
     /// This member's vitals at the last tick.
     own: Vitals,
     /// The peers' vitals, with the times at which they came.
-    heard: SortedMap<u64, (Moment, Vitals)>,
+    heard: BTreeMap<u64, (Moment, Vitals)>,
     asked: FuturesUnordered<Job<Option<(u64, Moment, Vitals)>>>,
     action: FuturesUnordered<Job<Result<(), String>>>,
     files: (mpsc::Sender<FileWrite>, Task),
@@ -66,7 +65,7 @@ impl Driver {
             knobs: MemberKnobs::new(config),
             counters: Counters::read(this, metrics),
             own: Vitals::default(),
-            heard: SortedMap::new(),
+            heard: BTreeMap::new(),
             asked: FuturesUnordered::new(),
             action: FuturesUnordered::new(),
             files: files::writer(

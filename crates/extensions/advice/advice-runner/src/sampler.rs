@@ -6,7 +6,7 @@
     reason = "counts become statistics"
 )]
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use quorate_advice::{LatencyBuckets, LinkVitals, Series, SeriesSample, Vitals};
 use quorate_etcd_api::{
@@ -14,7 +14,6 @@ use quorate_etcd_api::{
     metrics::{Histogram, Metrics, process_cpu_seconds, process_resident_bytes},
 };
 use quorate_etcd_server::RaftMetrics;
-use quorate_sorted::SortedMap;
 use quorate_tasks::Moment;
 
 use crate::MemberAdviser;
@@ -59,7 +58,7 @@ pub(crate) struct Counters {
     /// The totals of the series that are rates.
     totals: [(Series, f64); 6],
     /// The bytes that were sent to each peer.
-    sent: SortedMap<u64, u64>,
+    sent: BTreeMap<u64, u64>,
 }
 
 impl Counters {
@@ -75,7 +74,7 @@ impl Counters {
         }
         fsyncs.add(&metrics.wal_fsync_seconds);
         batches.add(&metrics.registry.group::<RaftMetrics>().batch_entries);
-        let sent: SortedMap<_, _> =
+        let sent: BTreeMap<_, _> =
             metrics.peers().iter().map(|(id, peer)| (*id, peer.sent_bytes.get())).collect();
         let totals = [
             (Series::SentBytes, sent.values().sum::<u64>() as f64),
@@ -171,7 +170,7 @@ fn rate(growth: f64, seconds: f64) -> f64 {
 
 /// The current state of the connections, with the rates of the `last` tick.
 pub(crate) fn links_now(metrics: &Metrics, last: &[LinkVitals]) -> Vec<LinkVitals> {
-    let mut links = links(metrics, &SortedMap::new(), 1.0);
+    let mut links = links(metrics, &BTreeMap::new(), 1.0);
     for link in &mut links {
         link.sent_bytes =
             last.iter().find(|it| it.peer == link.peer).map_or(0.0, |it| it.sent_bytes);
@@ -179,7 +178,7 @@ pub(crate) fn links_now(metrics: &Metrics, last: &[LinkVitals]) -> Vec<LinkVital
     links
 }
 
-fn links(metrics: &Metrics, sent_before: &SortedMap<u64, u64>, seconds: f64) -> Vec<LinkVitals> {
+fn links(metrics: &Metrics, sent_before: &BTreeMap<u64, u64>, seconds: f64) -> Vec<LinkVitals> {
     let links = metrics.peers().into_iter().map(|(peer, seen)| LinkVitals {
         peer,
         is_connected: seen.active.get() > 0,

@@ -5,14 +5,16 @@
 //! recent ones. Its bandwidth is known only once it has been saturated: round trips then grow, and
 //! the send rate during that time is its capacity.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 pub use crate::locality::LeaderPreference;
 use crate::locality::{
     Demand, Distances, Hop, LatencyModel, LeaderFacts, LeaderPlacer, LeaderPolicy, LeaderVerdict,
     Voter,
 };
-use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -37,7 +39,7 @@ struct Told {
     /// Above 0: prefer; below: avoid.
     preference: i8,
     /// To each peer: the round trip in seconds, and the bytes a second.
-    links: SortedMap<u64, (f32, Option<f32>)>,
+    links: BTreeMap<u64, (f32, Option<f32>)>,
 }
 
 #[derive(Debug, Default)]
@@ -84,7 +86,7 @@ pub struct PlacementFamily {
     policy: LeaderPolicy,
     preference: LeaderPreference,
     has_read_leases: bool,
-    links: SortedMap<u64, MeasuredLink>,
+    links: BTreeMap<u64, MeasuredLink>,
     /// The term in which this member leads.
     leading: Option<(u64, LeaderPlacer)>,
     verdict: LeaderVerdict,
@@ -101,7 +103,7 @@ impl PlacementFamily {
             policy: LeaderPolicy { hold, ..LeaderPolicy::default() },
             preference,
             has_read_leases,
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             leading: None,
             verdict: LeaderVerdict::default(),
             obstacle: None,

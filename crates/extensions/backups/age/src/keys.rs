@@ -125,7 +125,7 @@ impl BackupRecipients {
         let whole = |key: &Recipient| {
             [key.hybrid.to_bytes(), key.mceliece.clone().unwrap_or_default()].concat()
         };
-        let keys: quorate_sorted::SortedSet<_> = self.0.iter().map(whole).collect();
+        let keys: std::collections::BTreeSet<_> = self.0.iter().map(whole).collect();
         let all: Vec<u8> = keys.into_iter().flatten().collect();
         BASE64.encode(digest(&SHA3_256, &all).as_ref().get(..12).unwrap_or_default())
     }

@@ -4,6 +4,7 @@
 //! directory's group may write to it, they are that group's too.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File, Metadata, Permissions},
     io::{self, ErrorKind, Read, Write},
     os::unix::fs::{MetadataExt, PermissionsExt, fchown},
@@ -12,7 +13,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_sorted::SortedSet;
 use rustix::fs::{Mode, OFlags};
 use tempfile::NamedTempFile;
 
@@ -122,7 +122,7 @@ impl Target for Directory {
             None => String::new(),
         };
         self.check_root()?;
-        let mut names = SortedSet::new();
+        let mut names = BTreeSet::new();
         let mut is_truncated = false;
         self.walk(&folder, prefix, &mut |name| {
             if name.as_str() > after && names.insert(name) && names.len() > self.page_names_max {

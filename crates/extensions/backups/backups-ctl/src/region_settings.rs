@@ -4,6 +4,7 @@
 //! an unknown field, and must still restore the rest. So the file has its own checksum.
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::{Read, Write},
     path::Path,
@@ -12,7 +13,6 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use quorate_age::{AgeFile, BackupRecipients};
 use quorate_ctl::{backup_keys::DecryptionArgs, client::pd_http::PdHttp};
-use quorate_sorted::SortedMap;
 use quorate_tikv_api::StoppedRegions;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -37,7 +37,7 @@ struct Rule {
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RegionSettings {
     #[serde(default)]
-    settings: SortedMap<String, u64>,
+    settings: BTreeMap<String, u64>,
     rules: Vec<Rule>,
 }
 

@@ -3,11 +3,11 @@
 //! A copy goes only if a newer one of its timeline replaces it, and was just read back. A kept copy
 //! never goes, and neither does one whose manifest has a later format.
 
-use std::num::NonZeroUsize;
+use std::{collections::BTreeMap, num::NonZeroUsize};
 
 use quorate_archive_target::Target;
 use quorate_etcd_kv::TimelineId;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 use crate::{
     Error,
@@ -62,7 +62,7 @@ pub(crate) fn by_timeline(copies: &[FullCopy]) -> Vec<Vec<&FullCopy>> {
         let urls = if copy.homes.is_empty() { copy.label.peer_urls.clone() } else { Vec::new() };
         (copy.cluster_id, copy.homes.clone(), urls)
     };
-    let mut groups = SortedMap::<_, Vec<_>>::new();
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
     for copy in copies {
         let mut alike = copies.iter().filter(|it| members(it) == members(copy));
         let timeline = timeline_id(copy).or_else(|| alike.find_map(timeline_id));

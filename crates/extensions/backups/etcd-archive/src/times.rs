@@ -1,9 +1,12 @@
 //! The times of a history that lead to one known state. A listing and a restore decide them here.
 
-use std::ops::RangeInclusive;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use quorate_archive_target::Target;
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 
 use crate::{Catalog, Error, Point, catalog::Step, clock, dating::Undated};
 
@@ -23,7 +26,7 @@ pub struct RestorableTimes {
     steps: Vec<(Step, Point)>,
     records: Vec<Undated>,
     /// By the number of their step.
-    unknown: SortedMap<usize, Vec<RangeInclusive<u64>>>,
+    unknown: BTreeMap<usize, Vec<RangeInclusive<u64>>>,
 }
 
 /// Times without a hole, and the numbers of their first and last step.
@@ -36,7 +39,7 @@ impl RestorableTimes {
         let steps: Vec<_> =
             ranges.flat_map(|it| catalog.steps(it.from).map(move |step| (step, it.to))).collect();
         let records = Undated::list(target, catalog.history())?;
-        let mut unknown = SortedMap::new();
+        let mut unknown = BTreeMap::new();
         for record in &records {
             let first = steps.partition_point(|(step, _)| step.to.index < record.after);
             let near = steps.iter().enumerate().skip(first);
@@ -143,7 +146,7 @@ impl RestorableTimes {
             add(times, None);
         }
         edges.shared_sort();
-        let mut passing = SortedSet::new();
+        let mut passing = BTreeSet::new();
         let mut pieces = Vec::<Piece>::new();
         for (&(from_ms, number), &(next_ms, _)) in edges.iter().zip(edges.iter().skip(1)) {
             if let Some(number) = number

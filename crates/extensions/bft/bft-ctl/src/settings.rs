@@ -2,7 +2,7 @@
 //!
 //! Members' reports are not signed, and f of them may lie. So no single report decides a value.
 
-use std::time::Instant;
+use std::{collections::BTreeMap, time::Instant};
 
 use anyhow::anyhow;
 use quorate_cli_common::{CliError, output};
@@ -20,7 +20,7 @@ use quorate_ctl::{
 use quorate_duties::{ProcessHealth, codes::members::QUOTA_ALARM};
 use quorate_etcd_kv::{Setting, SettingChange, SettingRequest};
 use quorate_etcd_signed::faulty;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 use crate::signed;
 
@@ -35,14 +35,14 @@ struct Reached {
 /// The members at `--endpoints`.
 struct Survey {
     /// By id.
-    reached: SortedMap<u64, Reached>,
+    reached: BTreeMap<u64, Reached>,
     /// One for each endpoint that has reported nothing.
     problems: Vec<String>,
 }
 
 impl Survey {
     async fn of(session: &Session) -> Self {
-        let mut reached = SortedMap::new();
+        let mut reached = BTreeMap::new();
         let mut problems = Vec::new();
         for endpoint in session.endpoints() {
             let ask = async {
@@ -67,8 +67,8 @@ impl Survey {
     }
 
     /// The members' names by id, as most reports list them.
-    fn names(&self) -> SortedMap<u64, String> {
-        let names = |report: &ProcessHealth| -> SortedMap<_, _> {
+    fn names(&self) -> BTreeMap<u64, String> {
+        let names = |report: &ProcessHealth| -> BTreeMap<_, _> {
             report.members.iter().map(|it| (it.id, shown_text(it.name.as_bytes()))).collect()
         };
         most_common(self.reports().map(names)).map(|it| it.0).unwrap_or_default()
@@ -98,7 +98,7 @@ impl Survey {
 
 /// The most frequent item, and its count.
 fn most_common<T: Ord>(items: impl Iterator<Item = T>) -> Option<(T, usize)> {
-    let mut counts = SortedMap::<T, usize>::new();
+    let mut counts = BTreeMap::<T, usize>::new();
     for item in items {
         *counts.entry(item).or_default() += 1;
     }
@@ -110,7 +110,7 @@ pub(crate) async fn warn_of_differences(session: &Session) {
     let survey = Survey::of(session).await;
     let names = survey.names();
     for flag in StorageFlag::ALL {
-        let mut holders = SortedMap::<String, Vec<&str>>::new();
+        let mut holders = BTreeMap::<String, Vec<&str>>::new();
         for report in survey.reports() {
             if let (Some(own), Some(name)) = (flag.own(report), names.get(&report.member)) {
                 holders.entry(shown_text(own.value.as_bytes())).or_default().push(name);
@@ -276,7 +276,7 @@ async fn give(
     refusal.filter(|_| !is_taken).map_or(Ok(()), Err)
 }
 
-fn tell_who(survey: &Survey, names: &SortedMap<u64, String>, holders: &[u64]) {
+fn tell_who(survey: &Survey, names: &BTreeMap<u64, String>, holders: &[u64]) {
     let (have, lack): (Vec<_>, Vec<_>) = names.iter().partition(|(id, _)| holders.contains(id));
     let mut have: Vec<_> = have.into_iter().map(|(_, name)| name.as_str()).collect();
     have.shared_sort();

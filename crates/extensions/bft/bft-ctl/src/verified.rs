@@ -5,13 +5,15 @@
 //! the (f+1)-th highest of 2f+1 or more revisions. That lies between the revisions of two honest
 //! members' linearizable reads, so a liar can force neither a stale nor a future one.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_cli_common::{CliError, output};
 use quorate_ctl::{
     args::{bad_arguments, coded},
     client::session::{CallError, Session},
 };
 use quorate_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 
 /// The response to `request`, if enough endpoints agree on it.
 pub(crate) async fn range(
@@ -23,7 +25,7 @@ pub(crate) async fn range(
         return Err(bad_arguments("--verify needs a linearizable read, not --consistency s"));
     }
     let mut endpoints = session.endpoints();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     endpoints.retain(|endpoint| seen.insert(endpoint.clone()));
     if endpoints.len() < 4 {
         return Err(bad_arguments("--verify needs one of --endpoints for each member, at least 4"));
@@ -52,7 +54,7 @@ pub(crate) async fn range(
 
 /// The endpoints of these answers, without a member's further addresses.
 fn one_for_each_member(answers: &[&(String, RangeResponse)]) -> String {
-    let mut members = SortedSet::new();
+    let mut members = BTreeSet::new();
     let firsts =
         answers.iter().filter(|it| it.1.header.is_some_and(|it| members.insert(it.member_id)));
     firsts.map(|it| &*it.0).collect::<Vec<_>>().join(", ")
@@ -96,13 +98,13 @@ impl Poll {
         answers().find(|answer| {
             let alike = answers().filter(|other| is_alike(answer, other));
             let members = alike.filter_map(|other| Some(other.header?.member_id));
-            members.collect::<SortedSet<_>>().len() > faulty_max
+            members.collect::<BTreeSet<_>>().len() > faulty_max
         })
     }
 
     /// The error text when too few members agree. Several responses of one member count once.
     fn disagreement(&self, faulty_max: usize) -> String {
-        let mut members = SortedMap::<u64, Vec<&str>>::new();
+        let mut members = BTreeMap::<u64, Vec<&str>>::new();
         for (endpoint, answer) in &self.answers {
             members.entry(answer.header.map_or(0, |it| it.member_id)).or_default().push(endpoint);
         }

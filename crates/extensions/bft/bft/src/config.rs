@@ -1,7 +1,9 @@
 //! An engine's configuration: the members, the timing, and the port for cryptography.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use quorate_sorted::{SharedSort, SortedSet};
+use quorate_sorted::SharedSort;
 
 use crate::{
     BATCH_REQUESTS_MAX, Error, FETCHES_MAX, FIELD_BYTES_MAX, MEMBERS_MAX, MEMBERS_MIN, Mutant,
@@ -139,8 +141,8 @@ impl Config {
 /// Checks a list of members, and sorts it by id.
 pub(crate) fn sorted_members(mut members: Vec<Member>) -> Result<Vec<Member>, Error> {
     members.shared_sort_by_key(|member| member.id);
-    let ids: SortedSet<_> = members.iter().map(|member| member.id).collect();
-    let keys: SortedSet<_> = members.iter().map(|member| member.key.as_ref()).collect();
+    let ids: BTreeSet<_> = members.iter().map(|member| member.id).collect();
+    let keys: BTreeSet<_> = members.iter().map(|member| member.key.as_ref()).collect();
     let problem = if !(MEMBERS_MIN..=MEMBERS_MAX).contains(&members.len()) {
         "there must be 4 to 31"
     } else if ids.contains(&0) {

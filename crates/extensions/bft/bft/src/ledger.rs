@@ -1,6 +1,6 @@
 //! Executes committed blocks: which batches count, the agreed time, and the end of an epoch.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::{
     Batch, Commit, Crypto, EPOCHS_MAX, Hash, MEMBERS_MIN, Member, MemberId, Mutant,
@@ -25,8 +25,8 @@ impl CommittedLedger {
             hash,
             time_ms: 0,
             members,
-            executed: SortedMap::new(),
-            approvals: SortedMap::new(),
+            executed: BTreeMap::new(),
+            approvals: BTreeMap::new(),
             next_members: None,
         }
     }

@@ -1,8 +1,6 @@
 //! Verified batches that wait to be committed, and how long each origin's next one has waited.
 
-use std::collections::VecDeque;
-
-use quorate_sorted::SortedMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     BLOCK_BATCHES_MAX, BLOCK_BYTES_MAX, MemberId, ORIGIN_BATCHES_MAX,
@@ -11,7 +9,7 @@ use crate::{
 
 #[derive(Debug, Clone, Default)]
 struct Origin {
-    batches: SortedMap<BatchNumber, SignedBatch>,
+    batches: BTreeMap<BatchNumber, SignedBatch>,
     /// The origin's last executed batch.
     executed: BatchNumber,
     /// Since when a batch that could execute next has been here, in this view.
@@ -32,7 +30,7 @@ impl Origin {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pool {
-    origins: SortedMap<MemberId, Origin>,
+    origins: BTreeMap<MemberId, Origin>,
 }
 
 impl Pool {
@@ -97,7 +95,7 @@ impl Pool {
     /// the first, so that large batches of one origin do not starve another.
     pub(crate) fn select(
         &self,
-        mut last: SortedMap<MemberId, BatchNumber>,
+        mut last: BTreeMap<MemberId, BatchNumber>,
         turn: u64,
     ) -> Vec<SignedBatch> {
         let mut turns: VecDeque<_> = self.origins.iter().collect();

@@ -3,9 +3,9 @@
 //! Every block of the tree descends from the last committed block. It is either certified or the
 //! first valid proposal of a round that this member was in, so liars alone cannot make it grow.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 
 use crate::{
     Hash,
@@ -24,14 +24,14 @@ pub(crate) struct Held {
 pub(crate) struct Tree {
     /// The last committed block.
     root: Hash,
-    open: SortedMap<Hash, Held>,
+    open: BTreeMap<Hash, Held>,
     /// Consecutive committed blocks that end at the root, kept for members that lag.
     committed: VecDeque<Held>,
 }
 
 impl Tree {
     pub(crate) fn new(root: Hash) -> Self {
-        Self { root, open: SortedMap::new(), committed: VecDeque::new() }
+        Self { root, open: BTreeMap::new(), committed: VecDeque::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -77,7 +77,7 @@ impl Tree {
     pub(crate) fn prune(&mut self) {
         let mut subjects: Vec<_> = self.open.values().map(|held| held.subject).collect();
         subjects.shared_sort_by_key(|subject| subject.height);
-        let mut alive = SortedSet::from([self.root]);
+        let mut alive = BTreeSet::from([self.root]);
         for subject in subjects {
             if alive.contains(&subject.parent) {
                 alive.insert(subject.hash);

@@ -1,11 +1,10 @@
 //! The engine's hash and signatures, with this member's key.
 
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use quorate_bft as bft;
 use quorate_keys::signing::{SigningKey, VerifyingKey, sha256};
-use quorate_sorted::SortedMap;
 
 /// The context that separates the engine's signatures from all others of the same key.
 const CONTEXT: &str = "quorate/bft/engine/1";
@@ -24,7 +23,7 @@ pub(crate) fn random<const N: usize>() -> anyhow::Result<[u8; N]> {
 pub(crate) struct MemberCrypto {
     /// `None` when a stopped member is read.
     key: Option<Arc<SigningKey>>,
-    parsed: RefCell<SortedMap<Vec<u8>, VerifyingKey>>,
+    parsed: RefCell<BTreeMap<Vec<u8>, VerifyingKey>>,
 }
 
 impl MemberCrypto {

@@ -5,7 +5,7 @@
 //! share of its own, so that a liar's requests displace no others.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, atomic::AtomicBool},
     time::{Duration, Instant},
 };
@@ -16,7 +16,6 @@ use quorate_bft as bft;
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{Reader, Reply};
 use quorate_etcd_signed::wire::RequestId;
-use quorate_sorted::SortedMap;
 use tokio::sync::{oneshot, watch};
 
 use crate::state::{Executed, Outcome, Step};
@@ -52,9 +51,9 @@ struct Share {
 
 #[derive(Debug, Default)]
 struct Tables {
-    kept: SortedMap<RequestId, Kept>,
-    shares: SortedMap<u64, Share>,
-    awaited: SortedMap<RequestId, Vec<oneshot::Sender<Kept>>>,
+    kept: BTreeMap<RequestId, Kept>,
+    shares: BTreeMap<u64, Share>,
+    awaited: BTreeMap<RequestId, Vec<oneshot::Sender<Kept>>>,
     waiters: usize,
 }
 

@@ -5,6 +5,8 @@
 //! only names and keys. So a member whose name has a revocation counts as revoked, unless it has
 //! shown a certificate of its key that is not.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use prost::Message;
@@ -14,7 +16,6 @@ use quorate_etcd_kv::Reader;
 use quorate_keys::signing::{
     KeyCertificate, KeyClaims, KeyRevocation, MemberKeys, RevokedKey, sha256,
 };
-use quorate_sorted::SortedMap;
 
 use crate::members::Listing;
 
@@ -34,7 +35,7 @@ pub(crate) struct Revocations {
     /// Each is verified.
     pub(crate) list: Vec<KeyRevocation>,
     /// The certificate that each current member has shown of its key.
-    shown: SortedMap<u64, KeyCertificate>,
+    shown: BTreeMap<u64, KeyCertificate>,
 }
 
 impl Revocations {

@@ -4,13 +4,14 @@
 //! A signed change reaches the members in a block. An unsigned one must be given to each, since a
 //! member could lie about its client.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_api::backend::ServerError;
 use quorate_etcd_kv::{
     COMPACTION_SETTING, QUOTA_SETTING, Setting, SettingChange, StorageSettings, StoredSetting,
 };
-use quorate_sorted::SortedMap;
 
 /// The settings that a member keeps.
 pub(crate) const NAMES: [&str; 2] = [QUOTA_SETTING, COMPACTION_SETTING];
@@ -35,7 +36,7 @@ struct Record {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OwnSettings(SortedMap<String, Record>);
+pub(crate) struct OwnSettings(BTreeMap<String, Record>);
 
 impl OwnSettings {
     /// Takes a record that [`Self::change`] returned before the last start.

@@ -2,6 +2,7 @@
 //! published status.
 
 use std::{
+    collections::BTreeMap,
     fmt::Debug,
     sync::{
         Arc, OnceLock, Weak,
@@ -26,7 +27,6 @@ use quorate_etcd_kv::{Reader, SettingChange, StorageSettings};
 use quorate_etcd_member::{Respondent, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmRequest};
 use quorate_keys::signing::MemberKeys;
-use quorate_sorted::SortedMap;
 use tokio::sync::{oneshot, watch};
 
 use crate::{
@@ -94,10 +94,10 @@ pub trait BftPeers: Debug + Send + Sync {
     fn send(&self, to: u64, channel: BftChannel, body: Bytes);
 
     /// Replaces the set of peers, each with its peer URL.
-    fn meet(&self, peers: &SortedMap<u64, String>);
+    fn meet(&self, peers: &BTreeMap<u64, String>);
 
     /// Sets the members' certified names, which their TLS certificates must match.
-    fn learn_names(&self, _: &SortedMap<u64, String>) {}
+    fn learn_names(&self, _: &BTreeMap<u64, String>) {}
 
     /// Fetches the hello of the member at a peer URL. It may wait for some seconds.
     fn hello_at(&self, url: &str) -> anyhow::Result<Vec<u8>>;
@@ -132,7 +132,7 @@ pub(crate) struct Inbox {
     pub(crate) messages: Vec<PeerMessage>,
     /// The bytes charged to each peer, including messages that the loop has taken and not yet
     /// processed.
-    bytes_of_peer: SortedMap<u64, usize>,
+    bytes_of_peer: BTreeMap<u64, usize>,
     pub(crate) submissions: Vec<Submission>,
     pub(crate) approval: Option<(Approval, Answerer)>,
     /// Calls that wait until the revocations so far are durable.
@@ -183,7 +183,7 @@ pub struct BftReport {
     /// How many members may lie.
     pub faults_tolerated: usize,
     /// Refused messages and requests, by peer and kind. Peer 0 is not a member.
-    pub refusals: SortedMap<(u64, &'static str), u64>,
+    pub refusals: BTreeMap<(u64, &'static str), u64>,
 }
 
 /// The status that the loop publishes after each round.
@@ -232,12 +232,12 @@ pub(crate) struct Shared {
     pub(crate) is_ready: watch::Sender<bool>,
     pub(crate) inbox: Mutex<Inbox>,
     pub(crate) wake: Condvar,
-    pub(crate) refusals: Mutex<SortedMap<(u64, &'static str), u64>>,
+    pub(crate) refusals: Mutex<BTreeMap<(u64, &'static str), u64>>,
     pub(crate) revocations: Mutex<Revocations>,
     /// Only the loop changes them, after it has stored them.
     pub(crate) settings: Mutex<OwnSettings>,
     pub(crate) respondent: OnceLock<Weak<dyn Respondent>>,
-    pub(crate) questions: Mutex<SortedMap<(u64, u64), oneshot::Sender<Bytes>>>,
+    pub(crate) questions: Mutex<BTreeMap<(u64, u64), oneshot::Sender<Bytes>>>,
     pub(crate) next_question: AtomicU64,
     pub(crate) outcomes: Outcomes,
 }

@@ -2,6 +2,7 @@
 //! `quorate-bft-sim`. The simulator owns the engine, and takes the place of the loop.
 
 use std::{
+    collections::BTreeMap,
     future::pending,
     pin::pin,
     sync::{Arc, OnceLock},
@@ -16,7 +17,6 @@ use quorate_etcd_api::backend::{MembersChange, ServerError};
 use quorate_etcd_kv::RevisionEvents;
 use quorate_etcd_signed::wire::{REPLY_BYTES_MAX, RequestId};
 use quorate_keys::signing::MemberKeys;
-use quorate_sorted::SortedMap;
 
 use crate::{
     approvals::Approvals,
@@ -97,7 +97,7 @@ pub struct SimulatedMember {
     stored: SimulatedSnapshot,
     members: Vec<bft::Member>,
     approvals: Approvals,
-    kept: SortedMap<RequestId, Kept>,
+    kept: BTreeMap<RequestId, Kept>,
     is_ready: bool,
     unsigned_approvals_are_void: bool,
 }
@@ -117,7 +117,7 @@ impl SimulatedMember {
             stored,
             members: Vec::new(),
             approvals: Approvals::default(),
-            kept: SortedMap::new(),
+            kept: BTreeMap::new(),
             is_ready: false,
             unsigned_approvals_are_void: false,
         })

@@ -4,6 +4,7 @@
 //! faulty sender can waste one download of that size, at a minimum rate: see [`Senders`].
 
 use std::{
+    collections::BTreeMap,
     ops::{Bound, ControlFlow},
     time::{Duration, Instant},
 };
@@ -14,7 +15,6 @@ use prost::Message;
 use quorate_bft as bft;
 use quorate_engine::Direction;
 use quorate_lsm::{IngestFiles, IngestWriter};
-use quorate_sorted::SortedMap;
 
 use crate::state::{Certified, StateDigest, tables};
 
@@ -32,7 +32,7 @@ pub(crate) struct Senders {
     pub(crate) too_slow: usize,
     /// The senders that have begun a download, and whether each was skipped since the last one
     /// began.
-    tried: SortedMap<u64, bool>,
+    tried: BTreeMap<u64, bool>,
 }
 
 impl Senders {
@@ -91,7 +91,7 @@ pub(crate) struct Chunk {
 
 /// The checkpoint that each peer is downloading, and when it last asked.
 #[derive(Debug, Default)]
-pub(crate) struct Uploads(SortedMap<u64, (Certified, Instant)>);
+pub(crate) struct Uploads(BTreeMap<u64, (Certified, Instant)>);
 
 impl Uploads {
     /// The chunk that `peer` asks for; `None` if there is no such snapshot.

@@ -9,6 +9,8 @@
 //!   a later release, and a new member that has shown it another key.
 //! - A range with `keys_only` does not count, since release 0.2.0 leaves its leases out.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::{
     Message,
@@ -17,7 +19,6 @@ use prost::{
 use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb::{TxnRequest, request_op::Request};
 use quorate_keys::signing::{KeyCertificate, RootPublicKey};
-use quorate_sorted::SortedSet;
 use tonic::Code;
 
 use crate::{
@@ -110,7 +111,7 @@ impl LieProof {
         let id = Envelope { statement: self.statement.clone(), signature: Vec::new() }.id();
         let lie = self.lie.as_ref().ok_or("it lacks the false reply")?;
         require(signers.check(lie, &id).is_ok(), "the accused member did not sign the reply")?;
-        let mut contradicted = SortedSet::new();
+        let mut contradicted = BTreeSet::new();
         for reply in &self.confirmations {
             let whole = Confirmation { body: self.truth.clone(), ..reply.clone() };
             require(signers.check(&whole, &id).is_ok(), "a confirmation's signature is wrong")?;
@@ -135,7 +136,7 @@ impl LieProof {
         let view = View::decode(body.clone()).map_err(text)?;
         let signers = Signers::of(&view, 0).map_err(text)?;
         let mut cluster = None;
-        let mut keys = SortedSet::new();
+        let mut keys = BTreeSet::new();
         for reply in &self.views {
             let certificate = KeyCertificate::from_bytes(&reply.certificate).map_err(text)?;
             let claims = certificate.verify(root).map_err(text)?;

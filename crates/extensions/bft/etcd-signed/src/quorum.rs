@@ -1,6 +1,7 @@
 //! The connections to the members, and the wait for a reply that enough of them have signed.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -14,7 +15,6 @@ use quorate_dial::{
     grpc::{CallError, Channel},
 };
 use quorate_keys::signing::sha256;
-use quorate_sorted::{SortedMap, SortedSet};
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
@@ -60,7 +60,7 @@ fn patience(expired: usize, endpoints: usize) -> Duration {
 
 /// Tells what each endpoint did, with equal reasons together.
 pub(crate) fn described<'a>(links: &[Arc<Link>], why: impl Fn(usize) -> Option<&'a str>) -> String {
-    let mut endpoints = SortedMap::<&str, Vec<&str>>::new();
+    let mut endpoints = BTreeMap::<&str, Vec<&str>>::new();
     for (at, link) in links.iter().enumerate() {
         endpoints.entry(why(at).unwrap_or("no answer")).or_default().push(&link.name);
     }
@@ -154,7 +154,7 @@ impl Link {
 /// The valid confirmations of one request, by endpoint. It keeps only the hash of each body, since
 /// the confirmation that completes a quorum brings the body again.
 #[derive(Debug, Default)]
-pub struct Tally(SortedMap<usize, ([u8; 32], Confirmation)>);
+pub struct Tally(BTreeMap<usize, ([u8; 32], Confirmation)>);
 
 impl Tally {
     /// Adds a confirmation. Returns those with its body, without certificates and signatures, once
@@ -171,7 +171,7 @@ impl Tally {
         let digest = sha256(&[&body]);
         self.0.insert(at, (digest, kept));
         let agreeing = || self.0.values().filter(|it| it.0 == digest).map(|it| &it.1);
-        let members: SortedSet<_> = agreeing().map(|it| it.member).collect();
+        let members: BTreeSet<_> = agreeing().map(|it| it.member).collect();
         let count = if has(ClientBug::EndpointsCount) { agreeing().count() } else { members.len() };
         let whole = |it: &Confirmation| Confirmation { body: body.clone(), ..it.clone() };
         (count >= needed).then(|| agreeing().map(whole).collect())
@@ -252,12 +252,12 @@ impl Quorum {
             start(&mut calls, at, at == orderer);
         }
         let mut tally = Tally::default();
-        let mut problems = SortedMap::new();
+        let mut problems = BTreeMap::new();
         let deadline = Instant::now() + self.timeout;
         let mut turn_ends = Instant::now() + PATIENCE;
         let mut refusals = 0;
         let mut expired = 0;
-        let mut earlier = SortedMap::new();
+        let mut earlier = BTreeMap::new();
         while refusals < self.links.len() && Instant::now() < deadline {
             tokio::select! {
                 biased;
@@ -303,7 +303,7 @@ impl Quorum {
         Err(self.unconfirmed(&problems))
     }
 
-    fn unconfirmed(&self, problems: &SortedMap<usize, String>) -> Status {
+    fn unconfirmed(&self, problems: &BTreeMap<usize, String>) -> Status {
         Status::unavailable(format!(
             "etcdserver: too few members confirm the request, so its outcome is unknown ({})",
             described(&self.links, |at| problems.get(&at).map(String::as_str))

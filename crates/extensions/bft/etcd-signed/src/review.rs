@@ -1,10 +1,9 @@
 //! Compares every member's reply with the confirmed one, also those that arrive after it.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_sorted::SortedMap;
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout},
@@ -40,7 +39,7 @@ struct Review {
     signers: Arc<Signers>,
     truth: Heard,
     /// The valid replies with the confirmed body, by member, without that body.
-    agreeing: SortedMap<u64, Confirmation>,
+    agreeing: BTreeMap<u64, Confirmation>,
     log: Arc<DissentLog>,
 }
 
@@ -124,7 +123,7 @@ impl Reviewer {
         let is_statement = matches!(subject, Subject::Statement(_));
         let log = Arc::clone(&self.log);
         let truth = deciding.clone();
-        let mut review = Review { id, subject, signers, truth, agreeing: SortedMap::new(), log };
+        let mut review = Review { id, subject, signers, truth, agreeing: BTreeMap::new(), log };
         // A proof needs the confirmations, so they come first.
         let (same, other): (Vec<_>, Vec<_>) =
             earlier.into_iter().partition(|it| it.has_body_of(&deciding));

@@ -3,9 +3,10 @@
 //! A view lists the keys that confirm it, so it must not be its own only authority. A client's
 //! first view needs 2f+1 certified keys. Each later one needs f+1 keys of the view before it.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 use quorate_keys::signing::{KeyCertificate, SigningError, UserKeys, VerifyingKey};
-use quorate_sorted::SortedMap;
 
 use crate::{
     bugs::{ClientBug, has},
@@ -32,7 +33,7 @@ fn check_signature(
 /// The keys of a confirmed view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Signers {
-    keys: SortedMap<u64, VerifyingKey>,
+    keys: BTreeMap<u64, VerifyingKey>,
     /// f+1.
     pub(crate) needed: usize,
 }

@@ -1,14 +1,17 @@
 //! The events that one member has seen since its start: findings, changes of the membership, and
 //! backups. Elections, starts and moves are recorded elsewhere; `timeline` adds them.
 
-use std::{collections::VecDeque, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Instant,
+};
 
 use parking_lot::Mutex;
 use quorate_duties::{FindingChange, Severity};
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_member::BackupMetrics;
 use quorate_rpc::metrics::{Families, MetricsPage};
-use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use crate::continuity::ArchiveFigures;
@@ -62,7 +65,7 @@ pub struct EventLog(Mutex<Seen>);
 
 #[derive(Debug, Default)]
 struct Seen {
-    rings: SortedMap<EventKind, VecDeque<(Instant, Event)>>,
+    rings: BTreeMap<EventKind, VecDeque<(Instant, Event)>>,
     /// The membership at the last look.
     members: Option<Membership>,
     /// The scheduled backups, the failed ones, and the archive's full copies so far.
@@ -70,7 +73,7 @@ struct Seen {
 }
 
 /// Each member's name, empty before its first start, and whether it is a learner.
-type Membership = SortedMap<u64, (String, bool)>;
+type Membership = BTreeMap<u64, (String, bool)>;
 
 /// The registry lets the process's threads share the log. It has no metrics.
 impl Families for EventLog {

@@ -1,10 +1,12 @@
 //! Fair queues for work with limited concurrency: no single user can take all slots.
 
-use std::sync::{Arc, Weak};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
 
 use parking_lot::Mutex;
 use quorate_etcd_api::backend::ServerError;
-use quorate_sorted::SortedMap;
 use tokio::sync::Semaphore;
 
 /// The most calls of one user that run or wait in one queue.
@@ -18,7 +20,7 @@ pub(crate) struct FairQueue {
     size: usize,
     /// The share of each user with a call here. The key is `None` when authentication is off, so
     /// that callers are indistinguishable.
-    shares: Mutex<SortedMap<Option<String>, Weak<Semaphore>>>,
+    shares: Mutex<BTreeMap<Option<String>, Weak<Semaphore>>>,
 }
 
 impl FairQueue {

@@ -1,9 +1,11 @@
 //! The cluster's events, merged from what its members remember: their logs of events, the leaders
 //! and uptimes in their reports, and placement's recent plans.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use quorate_duties::Severity;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use serde_json::{Value, json};
 
 use crate::{
@@ -57,7 +59,7 @@ fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
 
 /// One event for each term that had a leader, at the time when the first member learned of it.
 fn elections(members: &[ListedMember<'_>]) -> Vec<Event> {
-    let mut terms = SortedMap::<(&str, &str), f64>::new();
+    let mut terms = BTreeMap::<(&str, &str), f64>::new();
     for reign in members.iter().filter_map(|it| it.report).flat_map(|it| list(it, "reigns")) {
         let text = |field: &str| reign.get(field).and_then(Value::as_str);
         if let Some(term) = text("term").zip(text("leader")) {
@@ -110,7 +112,7 @@ fn moved(plan: &Value) -> Option<Event> {
 /// The newest events of each kind, newest first.
 fn newest(mut events: Vec<Event>) -> Vec<Event> {
     events.shared_sort_by(|one, other| one.age.total_cmp(&other.age));
-    let mut counts = SortedMap::<EventKind, usize>::new();
+    let mut counts = BTreeMap::<EventKind, usize>::new();
     events.retain(|event| {
         let count = counts.entry(event.kind).or_default();
         *count += 1;

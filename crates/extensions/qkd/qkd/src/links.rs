@@ -1,6 +1,7 @@
 //! The state shared by all links of a member: the KME, the pools, the policy and the statistics.
 
 use std::{
+    collections::BTreeMap,
     fmt, io,
     str::FromStr,
     sync::{
@@ -12,7 +13,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_sorted::SortedMap;
 use quorate_tls::{LinkCipher, LinkLayer};
 
 use crate::{KmeClient, SaeId, client::KeyDelivery, pool::KeyPool, session::Session};
@@ -103,7 +103,7 @@ pub struct QkdLinks(pub(crate) Arc<Member>);
 pub(crate) struct Member {
     pub(crate) settings: QkdSettings,
     pub(crate) kme: Arc<dyn KeyDelivery>,
-    pub(crate) pools: SortedMap<SaeId, KeyPool>,
+    pub(crate) pools: BTreeMap<SaeId, KeyPool>,
     pub(crate) counts: Counts,
 }
 
@@ -116,7 +116,7 @@ pub(crate) struct Counts {
     pub(crate) kme_failures: AtomicU64,
     refused_at: Mutex<Option<Instant>>,
     /// Whether the log last called a peer's link keyed, and when. `None`: any unlisted peer.
-    logged: Mutex<SortedMap<Option<SaeId>, (bool, Instant)>>,
+    logged: Mutex<BTreeMap<Option<SaeId>, (bool, Instant)>>,
 }
 
 impl Member {
@@ -145,7 +145,7 @@ impl QkdLinks {
 
     pub(crate) fn start_with(kme: Arc<dyn KeyDelivery>, settings: QkdSettings) -> io::Result<Self> {
         let peers = settings.peers.iter().filter(|peer| **peer != settings.own);
-        let pools: SortedMap<_, _> = peers.map(|peer| (peer.clone(), KeyPool::default())).collect();
+        let pools: BTreeMap<_, _> = peers.map(|peer| (peer.clone(), KeyPool::default())).collect();
         if pools.len() > QKD_PEERS_MAX {
             return Err(io::Error::other(format!("there are more than {QKD_PEERS_MAX} peers")));
         }

@@ -1,8 +1,9 @@
 //! A cluster's users and roles, as far as a reconciliation reads them.
 
+use std::collections::BTreeMap;
+
 use quorate_etcd_kv::auth::{AuthStore, Privilege};
 use quorate_etcd_proto::authpb::Permission;
-use quorate_sorted::SortedMap;
 
 use crate::{Limits, Record, record::is_reserved};
 
@@ -12,10 +13,10 @@ pub struct Access {
     /// Whether authentication is on.
     pub is_enabled: bool,
     /// All users. Only root and the declared ones need their roles.
-    pub users: SortedMap<String, Vec<String>>,
+    pub users: BTreeMap<String, Vec<String>>,
     /// At least those that are [always needed](Self::needs_role), and those named like a declared
     /// user.
-    pub roles: SortedMap<String, Vec<Permission>>,
+    pub roles: BTreeMap<String, Vec<Permission>>,
     /// `None` below the feature level of tenants. They need not be read unless the declaration or
     /// [the cluster's record](Self::records_tenants) has tenants.
     pub limits: Option<Limits>,

@@ -3,24 +3,25 @@
 //! A description owns only the numbers that it gives. It takes one back when the cluster's record
 //! shows that an earlier description gave it, and leaves every other as the operator set it.
 
+use std::collections::BTreeMap;
+
 use quorate_etcd_kv::auth::{AuthChange, Tenants};
 use quorate_etcd_proto::inspect::{Quota, Rate, TenantsResponse};
-use quorate_sorted::SortedMap;
 
 use crate::{Record, Refusal};
 
 /// The two numbers of a quota or a rate. 0 means no limit.
 type Pair = [u64; 2];
 /// The numbers that a description gives, by prefix or user.
-type Described<'a> = SortedMap<&'a str, [Option<u64>; 2]>;
+type Described<'a> = BTreeMap<&'a str, [Option<u64>; 2]>;
 
 /// The limits that a cluster has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes and keys, by prefix.
-    quotas: SortedMap<Vec<u8>, Pair>,
+    quotas: BTreeMap<Vec<u8>, Pair>,
     /// Requests and bytes, by user.
-    rates: SortedMap<String, Pair>,
+    rates: BTreeMap<String, Pair>,
     /// Whether TiKV's API enforces users and roles.
     pub tikv_auth: bool,
 }

@@ -1,6 +1,7 @@
 //! The facts about earlier descriptions that a backup from their time cannot know.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Access, Record};
@@ -12,9 +13,9 @@ pub struct Past {
     /// The highest serial number that was superseded. Records with a lower one are its ancestors.
     pub(crate) superseded: u64,
     /// For each name that was retired and reused, the serial number at which its new user began.
-    pub(crate) reused_names: SortedMap<String, u64>,
+    pub(crate) reused_names: BTreeMap<String, u64>,
     /// The last prefix of each user that became plain or was retired.
-    pub(crate) last_prefixes: SortedMap<String, LastPrefix>,
+    pub(crate) last_prefixes: BTreeMap<String, LastPrefix>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

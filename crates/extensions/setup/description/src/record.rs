@@ -1,7 +1,9 @@
 //! The record that a cluster keeps of its description, as a permission of a reserved role.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_etcd_proto::authpb::{Permission, permission::Type};
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -37,19 +39,19 @@ pub struct Record {
     /// The backups' target, without the settings that do not choose the place.
     pub repository: String,
     /// The users other than root, each with its prefix unless its rights are given by hand.
-    pub users: SortedMap<String, Option<String>>,
+    pub users: BTreeMap<String, Option<String>>,
     /// The limits and further rights of some of those users.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub tenants: SortedMap<String, Tenant>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tenants: BTreeMap<String, Tenant>,
     /// Whether TiKV's API enforces users and roles. `None` leaves that to the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tikv_auth: Option<bool>,
     /// The users that an earlier description had.
-    pub retired_users: SortedSet<String>,
+    pub retired_users: BTreeSet<String>,
     /// The fingerprints of the trusted CAs, by their numbers.
-    pub authorities: SortedMap<u64, String>,
+    pub authorities: BTreeMap<u64, String>,
     /// The fingerprints of the CAs that an earlier description trusted.
-    pub retired_authorities: SortedSet<String>,
+    pub retired_authorities: BTreeSet<String>,
 }
 
 impl Record {

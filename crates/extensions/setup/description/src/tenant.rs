@@ -1,8 +1,9 @@
 //! The limits and further rights of one user, in the form that `cluster.yaml` gives them.
 
+use std::collections::BTreeSet;
+
 use quorate_etcd_kv::auth::TikvGrant;
 use quorate_etcd_proto::authpb::{Permission, permission::Type};
-use quorate_sorted::SortedSet;
 use serde::{Deserialize, Serialize};
 
 /// An entry of `tenants`. A limit that it lacks is left to the operator.
@@ -22,8 +23,8 @@ pub struct Tenant {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
     /// Built-in roles.
-    #[serde(skip_serializing_if = "SortedSet::is_empty")]
-    pub roles: SortedSet<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub roles: BTreeSet<String>,
     /// The rights on TiKV's API, in place of the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tikv: Option<TikvRights>,

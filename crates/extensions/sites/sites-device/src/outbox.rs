@@ -1,5 +1,7 @@
 //! Writes, and their delivery exactly once.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_proto::etcdserverpb::{
@@ -8,7 +10,6 @@ use quorate_etcd_proto::etcdserverpb::{
     request_op::Request,
     response_op::Response,
 };
-use quorate_sorted::SortedSet;
 use redb::{ReadableDatabase, ReadableTable, Table};
 
 use crate::{
@@ -134,7 +135,7 @@ impl Device {
         let view = self.0.begin_read()?;
         let state = State::read(&view.open_table(STATE)?)?;
         let mut requests = Vec::new();
-        let mut keys = SortedSet::new();
+        let mut keys = BTreeSet::new();
         let mut bytes = 0;
         let mut marker = None;
         for row in view.open_table(OUTBOX)?.iter()?.take(DELIVERY_WRITES) {

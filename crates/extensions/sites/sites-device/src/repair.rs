@@ -4,6 +4,7 @@
 //! are then searched for in the bytes. Writes keep their numbers, so none is delivered twice.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, Read, Seek, SeekFrom},
     panic::{AssertUnwindSafe, catch_unwind},
@@ -11,7 +12,6 @@ use std::{
 };
 
 use prost::Message;
-use quorate_sorted::{SortedMap, SortedSet};
 use redb::{
     Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend,
     backends::InMemoryBackend,
@@ -43,7 +43,7 @@ pub struct DeviceRepair {
 struct Remains {
     state: Option<State>,
     /// The rows of the outbox, not yet verified.
-    rows: SortedMap<u64, Vec<u8>>,
+    rows: BTreeMap<u64, Vec<u8>>,
     /// Verified keys that have no write in the outbox.
     cache: Vec<(Vec<u8>, CachedKey)>,
 }
@@ -90,7 +90,7 @@ impl Device {
     fn fill(
         &self,
         state: State,
-        writes: &SortedMap<u64, Write>,
+        writes: &BTreeMap<u64, Write>,
         cache: &[(Vec<u8>, CachedKey)],
     ) -> Result<(), Error> {
         let change = self.begin_write()?;
@@ -129,7 +129,7 @@ pub(crate) fn read_sectors(file: &mut (impl Read + Seek)) -> io::Result<Vec<u8>>
     Ok(image)
 }
 
-type Salvage = (State, SortedMap<u64, Write>, Vec<(Vec<u8>, CachedKey)>);
+type Salvage = (State, BTreeMap<u64, Write>, Vec<(Vec<u8>, CachedKey)>);
 
 fn salvage(image: &[u8]) -> Option<Salvage> {
     let mut remains = Remains::default();
@@ -141,7 +141,7 @@ fn salvage(image: &[u8]) -> Option<Salvage> {
     let mut state = newest_state(remains.state, &found)?;
 
     // Freed pages have older copies of a write, which are as good unless they disagree.
-    let mut copies: SortedMap<u64, SortedSet<&[u8]>> = SortedMap::new();
+    let mut copies: BTreeMap<u64, BTreeSet<&[u8]>> = BTreeMap::new();
     for (_, seq, row) in
         found.iter().filter(|(file, seq, _)| *file == state.file && *seq > state.delivered)
     {
@@ -149,7 +149,7 @@ fn salvage(image: &[u8]) -> Option<Salvage> {
     }
     let copies = copies.into_iter().filter(|(_, rows)| rows.len() == 1);
     let copies = copies.filter_map(|(seq, rows)| Some((seq, Write::decode(*rows.first()?).ok()?)));
-    let mut writes: SortedMap<u64, Write> = copies.collect();
+    let mut writes: BTreeMap<u64, Write> = copies.collect();
     let mut chain = state.delivered_chain().map(|chain| (state.delivered, chain));
     for (seq, row) in remains.rows.range(state.delivered + 1..) {
         let Ok(write) = Write::decode(&row[..]) else { continue };

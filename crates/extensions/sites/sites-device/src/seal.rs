@@ -4,9 +4,10 @@
 //! file, the record's number and its length, so a repair finds the record without redb's trees.
 //! The rows of a cached key have a checksum in a table of their own.
 
+use std::collections::BTreeSet;
+
 use bytes::Buf;
 use prost::Message;
-use quorate_sorted::SortedSet;
 use redb::{ReadableTable, Table, WriteTransaction};
 
 use crate::{CACHE, Error, OUTBOX, STATE, SUMS, State, WAITING, new_id, outbox::Write};
@@ -128,7 +129,7 @@ impl<'t> KeyWriter<'t> {
 
     /// Makes the checksums fit the rows. Returns whether any did not.
     fn sum_anew(&mut self) -> Result<bool, Error> {
-        let mut keys = SortedSet::new();
+        let mut keys = BTreeSet::new();
         add_keys(&self.cache, &mut keys)?;
         add_keys(&self.waiting, &mut keys)?;
         add_keys(&self.sums, &mut keys)?;
@@ -145,7 +146,7 @@ impl<'t> KeyWriter<'t> {
 
 fn add_keys<V: redb::Value + 'static>(
     table: &KeyTable<'_, V>,
-    keys: &mut SortedSet<Vec<u8>>,
+    keys: &mut BTreeSet<Vec<u8>>,
 ) -> Result<(), Error> {
     for row in table.iter()? {
         keys.insert(row?.0.value().to_vec());

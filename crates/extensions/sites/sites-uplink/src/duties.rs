@@ -1,6 +1,7 @@
 //! The layer of sites as a subsystem of the process. `quorate_sites::health` makes the findings.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -13,7 +14,6 @@ use quorate_sites::{
     health::{self, LinkFailure, LinkFault, ParentObservations},
     parent::{self, SilenceWatch},
 };
-use quorate_sorted::SortedMap;
 use quorate_tasks::Moment;
 
 use crate::SiteDriver;
@@ -35,7 +35,7 @@ pub(crate) struct Observed {
     /// At a parent: the sites' silence.
     pub(crate) watch: SilenceWatch,
     /// At a parent: the last refused call of each site.
-    refusals: SortedMap<String, (LinkFailure, Moment)>,
+    refusals: BTreeMap<String, (LinkFailure, Moment)>,
     report: HealthReport,
 }
 

@@ -4,7 +4,7 @@
 //! the request on its cache, and the parent makes the resulting writes only if the prefix has not
 //! changed since. A plain put depends on nothing, and has no such condition.
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, Reader, Reply, RequestError};
@@ -12,7 +12,6 @@ use quorate_etcd_proto::etcdserverpb::{self as pb, request_op::Request, response
 use quorate_sites::{
     Forwarded, KeyWrite, PrefixHolding, ReadSites, SiteRefusal, SiteSpan, SiteView, shown, site,
 };
-use quorate_sorted::SortedSet;
 use tonic::Code;
 
 use crate::{SiteDriver, parent_client::ParentClient, refused, unavailable};
@@ -30,7 +29,7 @@ struct Evaluation {
     succeeded: bool,
     responses: Vec<Response>,
     writes: Vec<KeyWrite>,
-    deleted: SortedSet<bytes::Bytes>,
+    deleted: BTreeSet<bytes::Bytes>,
 }
 
 impl SiteDriver {

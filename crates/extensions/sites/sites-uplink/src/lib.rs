@@ -19,7 +19,7 @@ mod service;
 mod tasks;
 mod wish;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -27,7 +27,6 @@ use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_kv::{Command, FEATURE_LEVEL_STORES, auth::Caller};
 use quorate_etcd_server::Handle;
 use quorate_sites::{ReadSites, SiteChange, SiteCommand, SiteOutcome, SiteView};
-use quorate_sorted::SortedMap;
 use quorate_tasks::{Runtime, TaskThread};
 use tokio::sync::watch;
 use tonic::Code;
@@ -53,7 +52,7 @@ pub struct SiteDriver {
     /// `None`: this member was not told of a parent.
     parent: Option<ParentClient>,
     /// Reads and writes by prefix since the last report.
-    counts: Mutex<SortedMap<Bytes, (u64, u64)>>,
+    counts: Mutex<BTreeMap<Bytes, (u64, u64)>>,
     /// A parent's [version](quorate_sites::parent::version), which sites' calls wait on.
     version: watch::Sender<u64>,
     observed: Mutex<Observed>,

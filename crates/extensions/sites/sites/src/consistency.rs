@@ -3,9 +3,7 @@
 //! A request may be served at a stronger level than it asks for, never at a weaker one. A caller
 //! that accepts less lists several levels, which are tried in order.
 
-use std::{fmt, str::FromStr};
-
-use quorate_sorted::SortedMap;
+use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use crate::{KeyHome, PrefixHolding, SiteRefusal, SiteSpan, SiteView, locate, parent, shown, site};
 
@@ -129,7 +127,7 @@ impl Receipt {
 /// The progress that a session has observed: for each cluster its revision and, of a site, the end
 /// of its stream. The parent's name is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SessionToken(SortedMap<String, (i64, u64)>);
+pub struct SessionToken(BTreeMap<String, (i64, u64)>);
 
 impl SessionToken {
     /// Adds all that `view` shows.
@@ -150,7 +148,7 @@ impl FromStr for SessionToken {
             (name.is_empty() || crate::check_site_name(name).is_ok()).then_some(())?;
             Some((name.to_owned(), (revision.parse().ok()?, seq.parse().ok()?)))
         };
-        let places: Option<SortedMap<_, _>> = text.split_terminator(',').map(place).collect();
+        let places: Option<BTreeMap<_, _>> = text.split_terminator(',').map(place).collect();
         places.filter(|places| places.len() <= SESSION_PLACES_MAX).map(Self).ok_or_else(|| {
             let text = format!("not a session token of at most {SESSION_PLACES_MAX} clusters");
             ConsistencyError::Malformed(text)

@@ -5,9 +5,10 @@
 //! Nothing clears a kept span. A load replaces it page by page, and each key that differs goes into
 //! the backlog first, for the parent to strand. Kept spans are disjoint.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_probe::rare;
-use quorate_sorted::SortedMap;
 
 use crate::{
     KeptSpan, KeyWrite, LinkState, LoadPage, PrefixHolding, RenewalMark, SiteBug, SiteSpace,
@@ -121,7 +122,7 @@ pub(crate) fn set_aside(
     let mut known = all(space);
     known.retain(|kept| kept.span.meets(span));
     let keeper = |key: &[u8]| known.iter().find(|it| it.span.contains(key) && span.contains(key));
-    let mut theirs: SortedMap<_, _> = page.pairs.iter().map(|it| (&it.key, &it.value)).collect();
+    let mut theirs: BTreeMap<_, _> = page.pairs.iter().map(|it| (&it.key, &it.value)).collect();
     let mut writes = Vec::new();
     for pair in &own {
         if theirs.remove(&pair.key) != Some(&pair.value) && keeper(&pair.key).is_some() {

@@ -5,7 +5,7 @@
 //! reports the net effect of its backlog, and the parent accepts a backlog that does not grow its
 //! data. The member that a site calls decides this before it proposes the request.
 
-use quorate_sorted::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     BacklogEffect, ChangeBatch, SiteRecord, SiteSpan, SiteView, SyncRequest, parent,
@@ -28,8 +28,8 @@ pub struct QuotaUse {
 
 /// At a site: the net effect of its backlog. `None` if that deletes nothing.
 pub fn backlog_effect(view: &dyn SiteView) -> Option<BacklogEffect> {
-    let mut sizes = SortedMap::new();
-    let mut since_deletion = SortedMap::new();
+    let mut sizes = BTreeMap::new();
+    let mut since_deletion = BTreeMap::new();
     let mut through = None;
     let first = site::batch_key(site::link(view)?.acked.seq + 1);
     view.rows(&first, false, &mut |row, value| {
@@ -92,7 +92,7 @@ pub fn admit_batches(view: &dyn SiteView, request: &mut SyncRequest, quota: Quot
 /// Whether the parent's copies of the site's keys that the backlog replaces are at least as large
 /// as the data that replaces them.
 fn shrinks(view: &dyn SiteView, site: &SiteRecord, effect: &BacklogEffect) -> bool {
-    let keys: SortedSet<_> = effect.keys.iter().collect();
+    let keys: BTreeSet<_> = effect.keys.iter().collect();
     let owned = keys.into_iter().filter(|key| site.granted.iter().any(|it| key.starts_with(it)));
     let mut freed_bytes = 0;
     effect.put_bytes == 0

@@ -1,8 +1,9 @@
 //! The site: its backlog, its half of the exchange, and its copies of the parent's keys.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_probe::rare;
-use quorate_sorted::SortedMap;
 
 use crate::{
     Absorption, ChangeBatch, KeyWrite, LinkState, ListedWrites, LoadPage, PrefixHolding,
@@ -264,7 +265,7 @@ fn take_page(space: &mut dyn SiteSpace, mut span: SiteSpan, page: &LoadPage, pre
     // Writing a key again takes it off the lease that it had under an earlier grant.
     let rewrites = space.has_leased_keys(prefix);
     let wanted = page.pairs.iter().filter(|pair| span.ends_after(&pair.key));
-    let mut missing: SortedMap<_, _> = wanted.map(|pair| (&pair.key, pair)).collect();
+    let mut missing: BTreeMap<_, _> = wanted.map(|pair| (&pair.key, pair)).collect();
     let mut writes = Vec::new();
     loop {
         let (pairs, has_more) = space.pairs(&span, space.limits().batch_bytes);

@@ -1,10 +1,9 @@
 //! The records that flow between clusters and files, and their order.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_sorted::SortedMap;
 use quorate_tikv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use quorate_tikv_txn::{KEY_BYTES_MAX, memcomparable};
 
@@ -135,9 +134,9 @@ pub struct BackupContents {
     /// The number of its regions.
     pub regions: u64,
     /// The spaces that have keys.
-    pub spaces: SortedMap<DataSpace, SpaceTotals>,
+    pub spaces: BTreeMap<DataSpace, SpaceTotals>,
     /// The names of its keyspaces, by id.
-    pub keyspaces: SortedMap<u32, String>,
+    pub keyspaces: BTreeMap<u32, String>,
 }
 
 impl BackupContents {

@@ -1,12 +1,12 @@
 //! Maps keys to regions and their leaders, and asks PD on a miss.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 use quorate_tikv_proto::{
     metapb::{Peer, RegionEpoch},
     pdpb,
@@ -111,7 +111,7 @@ impl RegionCache {
 
 /// Regions by their first key.
 #[derive(Debug, Default)]
-struct Cached(SortedMap<Bytes, Arc<Region>>);
+struct Cached(BTreeMap<Bytes, Arc<Region>>);
 
 impl Cached {
     fn get(&self, key: &Bytes) -> Option<Arc<Region>> {

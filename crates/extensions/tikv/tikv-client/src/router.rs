@@ -4,6 +4,7 @@
 //! boxed, which keeps the future of a request that needs neither small.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -14,7 +15,6 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 use quorate_dial::grpc::{self, Channel};
-use quorate_sorted::SortedMap;
 use quorate_tikv_proto::{errorpb, kvrpcpb::Context};
 use tokio::sync::OnceCell;
 
@@ -34,7 +34,7 @@ type Store = Arc<OnceCell<Result<Channel>>>;
 #[derive(Debug)]
 pub struct Router {
     regions: Arc<RegionCache>,
-    stores: Arc<Mutex<SortedMap<u64, Store>>>,
+    stores: Arc<Mutex<BTreeMap<u64, Store>>>,
     retries: AtomicU64,
 }
 
@@ -241,7 +241,7 @@ impl Router {
         &self.pd().leader.policy
     }
 
-    fn stores(&self) -> MutexGuard<'_, SortedMap<u64, Store>> {
+    fn stores(&self) -> MutexGuard<'_, BTreeMap<u64, Store>> {
         self.stores.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

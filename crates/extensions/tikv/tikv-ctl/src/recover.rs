@@ -1,6 +1,9 @@
 //! `store recover`: shows the recovery plan, and with `--yes` makes a store execute it.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -9,7 +12,6 @@ use quorate_ctl::{
     client::{pd_http::PdHttp, session::Session},
     print::{Answer, Lines},
 };
-use quorate_sorted::SortedSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -145,7 +147,7 @@ pub(crate) async fn run(
 /// Polls until the state is not `waiting`.
 async fn next(pd: &PdHttp, path: &str, acts: bool) -> anyhow::Result<Recovery> {
     let mut progressed_at = Instant::now();
-    let mut reasons = SortedSet::new();
+    let mut reasons = BTreeSet::new();
     loop {
         let json = if acts { pd.post(path, &Value::Null).await? } else { pd.get(path).await? };
         let answer = Recovery::deserialize(&json).context("read the state of the recovery")?;

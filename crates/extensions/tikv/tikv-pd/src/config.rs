@@ -1,13 +1,13 @@
 //! The agent's settings and its clock.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fmt::Debug,
     hash::{BuildHasher, RandomState},
     sync::{Arc, LazyLock},
     time::{Duration, Instant, SystemTime},
 };
 
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{SchedulerConfig, SettingName, SettingSeed, StoreInfo};
 use quorate_tikv_store::StoreConfig;
 use quorate_tikv_txn::memcomparable;
@@ -85,7 +85,7 @@ pub struct PdConfig {
     /// Whether this store is on a member. A joined store's values yield to the members'.
     pub is_member: bool,
     /// The settings whose flags were given.
-    pub given_flags: SortedSet<SettingName>,
+    pub given_flags: BTreeSet<SettingName>,
 }
 
 impl PdConfig {
@@ -111,7 +111,7 @@ impl PdConfig {
             disk: None,
             capacity_bytes: None,
             is_member: true,
-            given_flags: SortedSet::new(),
+            given_flags: BTreeSet::new(),
         }
     }
 
@@ -128,7 +128,7 @@ impl PdConfig {
         }
     }
 
-    pub(crate) fn seeds(&self) -> SortedMap<SettingName, SettingSeed> {
+    pub(crate) fn seeds(&self) -> BTreeMap<SettingName, SettingSeed> {
         let seed = |name| SettingSeed {
             is_of_member: self.is_member,
             is_given: self.given_flags.contains(&name),

@@ -7,13 +7,12 @@
 #![allow(clippy::print_stdout, reason = "the figures are its output")]
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     error::Error,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     ClusterFacts, LOAD_WINDOW, LeaderReport, LoadRates, LoadTable, Operator, PlanCause, PlanDraft,
     RegionLoadReport, RegionReport, RegionTable, Scheduler, SchedulerConfig, SchedulerSettings,
@@ -84,7 +83,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     if quiet < 10 { Err("the plans did not converge".into()) } else { Ok(()) }
 }
 
-fn stores(count: u32) -> SortedMap<StoreId, StoreProfile> {
+fn stores(count: u32) -> BTreeMap<StoreId, StoreProfile> {
     let profile = |id: u32| StoreProfile {
         stage: if id == 1 { StoreStage::Draining } else { StoreStage::Serving },
         location: StoreLocation::of(&[("zone".into(), (id % 10).to_string())]),
@@ -94,9 +93,9 @@ fn stores(count: u32) -> SortedMap<StoreId, StoreProfile> {
 }
 
 /// Regions on three consecutive stores each, and the stores' reports of their load.
-fn regions(stores: u32, count: u32) -> (RegionTable, SortedMap<StoreId, StoreLoadReport>) {
+fn regions(stores: u32, count: u32) -> (RegionTable, BTreeMap<StoreId, StoreLoadReport>) {
     let mut table = RegionTable::default();
-    let mut reports = SortedMap::<_, StoreLoadReport>::new();
+    let mut reports = BTreeMap::<_, StoreLoadReport>::new();
     let mut random = fastrand::Rng::with_seed(1);
     let key = |at: u32| {
         if at == 0 || at == count {

@@ -4,9 +4,8 @@
 //! It adopts the step once that has persisted for a while, unless a majority of the stores
 //! disagrees. Deletion uses the *proven* time, which adopts a step much later still.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::StoreId;
 use serde::{Deserialize, Serialize};
 
@@ -80,7 +79,7 @@ pub struct SteadyClock {
     step: Option<(Offset, Duration)>,
     /// Whether a majority of at least two stores agrees with the steady time.
     is_confirmed: bool,
-    witnesses: SortedMap<StoreId, ClockWitness>,
+    witnesses: BTreeMap<StoreId, ClockWitness>,
 }
 
 impl SteadyClock {
@@ -93,7 +92,7 @@ impl SteadyClock {
             proven: None,
             step: None,
             is_confirmed: false,
-            witnesses: SortedMap::new(),
+            witnesses: BTreeMap::new(),
         }
     }
 

@@ -1,9 +1,9 @@
 //! Regions as [`check_step`] sees them: which stores have a copy, and in what state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_duties::{CopyState, GroupCopies, ReplicaCopy, ReplicaStep, UnsafeStep, check_step};
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use quorate_tikv_region::{RegionDescriptor, RegionId, ReplicaId, StoreId};
 
 use crate::{OperatorStep, RegionTable, StoreProfile, ZoneRule};
@@ -14,7 +14,7 @@ pub struct CopyFacts<'a> {
     /// The regions, and which of their replicas are damaged.
     pub table: &'a RegionTable,
     /// The stores. One that is missing is gone for good, with its replicas.
-    pub stores: &'a SortedMap<StoreId, StoreProfile>,
+    pub stores: &'a BTreeMap<StoreId, StoreProfile>,
     /// The ranges that are tied to zones, in the order of their keys.
     pub rules: &'a [ZoneRule],
 }

@@ -2,15 +2,14 @@
 //! of old locks cover every key. Counting ranges, not regions, stays right across splits and
 //! merges.
 
-use std::ops::Bound;
+use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 
 /// Disjoint ranges that don't touch. An empty end is unbounded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyCoverage {
-    ends_by_start: SortedMap<Bytes, Bytes>,
+    ends_by_start: BTreeMap<Bytes, Bytes>,
 }
 
 impl KeyCoverage {

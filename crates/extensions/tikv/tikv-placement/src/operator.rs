@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use bytes::Bytes;
-use quorate_sorted::SortedSet;
 use quorate_tikv_region::{RegionDescriptor, RegionId, SPLIT_KEYS_MAX, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +20,7 @@ const MOVE_TIMEOUT: Duration = Duration::from_mins(10);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operator {
     /// A region starts at each of these keys.
-    Split(SortedSet<Bytes>),
+    Split(BTreeSet<Bytes>),
     /// One region has absorbed its neighbour.
     Merge {
         /// The region that is absorbed. It moves to the target's stores first.
@@ -88,7 +87,7 @@ impl Operator {
     }
 
     /// The regions that it has yet to change.
-    pub fn regions(&self, table: &RegionTable) -> SortedSet<RegionId> {
+    pub fn regions(&self, table: &RegionTable) -> BTreeSet<RegionId> {
         match self {
             Self::Split(keys) => {
                 let uncut = |key| table.find(key).filter(|entry| *entry.descriptor.start != *key);
@@ -155,7 +154,7 @@ pub(crate) fn is_placed(region: &RegionDescriptor, stores: &BTreeSet<StoreId>) -
     region.has_only_voters() && region.voter_stores() == *stores
 }
 
-fn split_step(keys: &SortedSet<Bytes>, table: &RegionTable) -> OperatorStep {
+fn split_step(keys: &BTreeSet<Bytes>, table: &RegionTable) -> OperatorStep {
     for key in keys {
         let Some(entry) = table.find(key) else { return OperatorStep::Wait };
         let region = &entry.descriptor;

@@ -5,10 +5,14 @@
 //! version. So ranges never overlap, and a current descriptor is never displaced. There is a hole
 //! while only a part of a split has been reported.
 
-use std::{ops::Bound, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_region::{RangeIndex, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -88,15 +92,15 @@ pub struct StoreCounts {
 /// All known regions.
 #[derive(Clone, Debug, Default)]
 pub struct RegionTable {
-    entries: SortedMap<RegionId, RegionEntry>,
+    entries: BTreeMap<RegionId, RegionEntry>,
     ranges: RangeIndex,
-    counts: SortedMap<StoreId, StoreCounts>,
+    counts: BTreeMap<StoreId, StoreCounts>,
     /// The regions with a replica on each store: learners and the placement region too.
-    by_store: SortedMap<StoreId, SortedSet<RegionId>>,
+    by_store: BTreeMap<StoreId, BTreeSet<RegionId>>,
     /// The regions with a split key.
-    oversized: SortedSet<RegionId>,
+    oversized: BTreeSet<RegionId>,
     /// The regions whose replica each store has last reported as damaged.
-    damaged: SortedMap<StoreId, SortedSet<RegionId>>,
+    damaged: BTreeMap<StoreId, BTreeSet<RegionId>>,
 }
 
 impl RegionTable {
@@ -156,7 +160,7 @@ impl RegionTable {
     }
 
     /// Replaces the list of a store's damaged replicas.
-    pub fn set_damaged(&mut self, store: StoreId, regions: SortedSet<RegionId>) {
+    pub fn set_damaged(&mut self, store: StoreId, regions: BTreeSet<RegionId>) {
         self.damaged.insert(store, regions);
         self.damaged.retain(|_, regions| !regions.is_empty());
     }
@@ -213,7 +217,7 @@ impl RegionTable {
 
     /// The number of regions with a replica of any kind on a store, the placement region included.
     pub fn replicas_on(&self, store: StoreId) -> usize {
-        self.by_store.get(&store).map_or(0, SortedSet::len)
+        self.by_store.get(&store).map_or(0, BTreeSet::len)
     }
 
     /// Those regions, each once, beginning after `region` and wrapping around.

@@ -6,6 +6,7 @@
 //! line, so that damage loses only that URL. Release 0.1.4 skips those lines, and writes none.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -14,7 +15,6 @@ use std::{
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::dial_address;
 use quorate_raft::NodeId;
-use quorate_sorted::SortedSet;
 use quorate_vfs::{Open, Vfs};
 
 const FILE: &str = "peers";
@@ -99,7 +99,7 @@ fn sum_line(url: &str) -> String {
 pub fn addresses<'a>(
     latest: &'a [String],
     older: impl Iterator<Item = &'a String>,
-) -> SortedSet<String> {
+) -> BTreeSet<String> {
     let is_secure = |url: &String| url.starts_with("https://") || url.starts_with("unixs://");
     let needs_tls = !latest.is_empty() && latest.iter().all(is_secure);
     let urls = older.filter(|url| !needs_tls || is_secure(url)).chain(latest);

@@ -4,12 +4,11 @@
 //! an id field `peer`, and one field `names` for the ids within the message and other texts. Texts
 //! stay unchanged, since programs match etcd's and operators copy commands from them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use parking_lot::RwLock;
 use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_host::Identity;
-use quorate_sorted::SortedSet;
 use serde_json::{Map, Value};
 
 /// The most names that are kept. Lines mention a member after its removal, so the oldest name is
@@ -64,7 +63,7 @@ impl Names {
 
     fn add(&self, message: &str, fields: &mut Map<String, Value>) {
         let mut added = Map::new();
-        let mut within = self.within(message).collect::<SortedSet<_>>();
+        let mut within = self.within(message).collect::<BTreeSet<_>>();
         for (key, text) in fields.iter().filter_map(|(key, value)| Some((key, value.as_str()?))) {
             if let Some(name) = self.of(text, 16) {
                 added.insert(format!("{}-name", key.trim_end_matches("-id")), name.into());

@@ -1,13 +1,12 @@
 //! Fetches and parses a server's `/metrics`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::anyhow;
 use http_body_util::BodyExt;
 use hyper::{Request, client::conn::http1, header::HOST};
 use hyper_util::rt::TokioIo;
 use quorate_etcd_client::Transport;
-use quorate_sorted::SortedMap;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 
@@ -73,12 +72,12 @@ impl Metrics {
     }
 
     /// The cumulative count at each bucket bound, summed over all other labels.
-    fn buckets(&self, histogram: &str) -> SortedMap<Duration, f64> {
+    fn buckets(&self, histogram: &str) -> BTreeMap<Duration, f64> {
         let bound = |labels: &str| {
             let seconds = labels.rsplit_once("le=\"")?.1.split('"').next()?.parse().ok()?;
             Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
         };
-        let mut buckets = SortedMap::new();
+        let mut buckets = BTreeMap::new();
         for (labels, count) in self.series(&format!("{histogram}_bucket")) {
             if let Some(bound) = bound(labels) {
                 *buckets.entry(bound).or_default() += count;

@@ -1,6 +1,7 @@
 //! Reads the logs in a data directory, even damaged ones.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -16,7 +17,6 @@ use quorate_cli_common::{
 };
 use quorate_node::{GroupLog, LogError, LogStore};
 use quorate_raft::{EntryMeta, EntryRange, GroupId};
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_storage::{Wal, WalConfig};
 use quorate_vfs::MemoryVfs;
 
@@ -50,7 +50,7 @@ pub(super) struct DirectoryLogs {
     /// The number of segments, and their total size in bytes.
     pub(super) segments: (usize, u64),
     /// The logs, each up to the damage.
-    pub(super) groups: SortedMap<GroupId, GroupLog>,
+    pub(super) groups: BTreeMap<GroupId, GroupLog>,
     /// The first damage, if there is any.
     pub(super) damage: Option<String>,
 }
@@ -63,7 +63,7 @@ impl DirectoryLogs {
 }
 
 /// The files of a log, by their paths.
-type Files = SortedMap<PathBuf, Vec<u8>>;
+type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// Reads the log in a member's directory. A server may be writing to it, so a log that looks
 /// damaged is read again.
@@ -97,7 +97,7 @@ pub(super) fn read(directory: &Path) -> anyhow::Result<DirectoryLogs> {
                 let place = (PathBuf::from(location), offset);
                 // Each round must cut earlier than the last, so that the loop ends.
                 if damaged.as_ref().is_some_and(|before| *before <= place) {
-                    break SortedMap::new();
+                    break BTreeMap::new();
                 }
                 cut(&mut files, &place.0, offset);
                 damaged = Some(place);
@@ -121,7 +121,7 @@ fn copy(wal: &Path) -> anyhow::Result<Files> {
     let marks = wal.join(MARKS);
     let marks = if marks.exists() { Some(read(marks)?) } else { None };
     let names = std::fs::read_dir(wal).with_context(|| format!("read {}", wal.display()))?;
-    let paths = names.map(|name| Ok(name?.path())).collect::<io::Result<SortedSet<_>>>();
+    let paths = names.map(|name| Ok(name?.path())).collect::<io::Result<BTreeSet<_>>>();
     let paths = paths.with_context(|| format!("read {}", wal.display()))?;
     let segments = paths.iter().rev().filter(|path| is_segment(path));
     let total_bytes = segments.clone().map(|path| size_bytes(path)).sum();
@@ -150,7 +150,7 @@ fn cut(files: &mut Files, damaged: &Path, offset: u64) {
 }
 
 /// Recovers a copy of the files, as a server would.
-fn recover(wal: &Path, files: &Files) -> Result<SortedMap<GroupId, GroupLog>, LogError> {
+fn recover(wal: &Path, files: &Files) -> Result<BTreeMap<GroupId, GroupLog>, LogError> {
     let vfs = MemoryVfs::new();
     for (path, content) in files {
         vfs.put(path, content);

@@ -1,10 +1,13 @@
 //! The cluster as `top` sees it: each endpoint's latest probe result, and the history since `top`
 //! started.
 
-use std::{collections::VecDeque, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Instant,
+};
 
 use quorate_etcd_proto::etcdserverpb::Member;
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 
 use super::probe::{ProbeResult, Report};
 
@@ -33,7 +36,7 @@ pub(super) struct Leadership {
 #[derive(Debug, Default)]
 pub(super) struct Cluster {
     given: Vec<String>,
-    results: SortedMap<String, ProbeResult>,
+    results: BTreeMap<String, ProbeResult>,
     /// The cluster id of the first member that responded.
     pub(super) id: Option<u64>,
     /// Sorted by name.
@@ -51,7 +54,7 @@ impl Cluster {
     }
 
     /// The endpoints to probe: the given ones, and every member's.
-    pub(super) fn endpoints(&self) -> SortedSet<String> {
+    pub(super) fn endpoints(&self) -> BTreeSet<String> {
         let listed = self.members.iter().filter_map(|member| self.endpoint_of(member));
         self.given.iter().chain(listed).cloned().collect()
     }

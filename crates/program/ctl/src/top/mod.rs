@@ -10,6 +10,7 @@ mod tests;
 mod view;
 
 use std::{
+    collections::BTreeSet,
     ffi::OsString,
     io,
     time::{Duration, Instant},
@@ -18,7 +19,6 @@ use std::{
 use anyhow::Context;
 use clap::Parser;
 use quorate_cli_common::{CliError, flags, output, terminal::Screen};
-use quorate_sorted::SortedSet;
 use ratatui::{Terminal, backend::TermionBackend};
 use termion::{event::Key, input::TermRead, raw::IntoRawMode, screen::IntoAlternateScreen};
 use tokio::{sync::mpsc, task::JoinSet};
@@ -106,7 +106,7 @@ struct Survey {
     interval: Duration,
     /// All probes poll at the same instants, since their Raft indexes are compared.
     next_round: Instant,
-    probed: SortedSet<String>,
+    probed: BTreeSet<String>,
     probes: JoinSet<(Probe, ProbeResult)>,
     cluster: Cluster,
 }
@@ -119,7 +119,7 @@ impl Survey {
             session,
             interval,
             next_round: Instant::now(),
-            probed: SortedSet::new(),
+            probed: BTreeSet::new(),
             probes: JoinSet::new(),
             cluster,
         };

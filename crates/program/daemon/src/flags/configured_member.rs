@@ -3,11 +3,10 @@
 //! The checks of a start are left out. They open certificates and keys, which a new host may get
 //! only after its data, and they depend on what the data directory holds.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use quorate_cli_common::configured_member::ConfiguredMember;
 use quorate_keys::pki::certified_hosts;
-use quorate_sorted::SortedMap;
 
 use super::{apply_file, command_line::Given, settings::Draft};
 
@@ -17,7 +16,7 @@ use super::{apply_file, command_line::Given, settings::Draft};
 /// The server's message for an invalid file; or the file is that of a joined store.
 pub fn configured_member(path: &Path) -> Result<ConfiguredMember, String> {
     let mut draft = Draft::default();
-    apply_file(&mut draft, path, &Given::default(), &SortedMap::new())?;
+    apply_file(&mut draft, path, &Given::default(), &BTreeMap::new())?;
     if !draft.join_urls.is_empty() {
         return Err(format!(
             "{} is of a joined store, which is not restored: restore the members, and start the \

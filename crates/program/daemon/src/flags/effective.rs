@@ -1,9 +1,10 @@
 //! The effective settings and their origins, for display. Secrets are removed here, so that nothing
 //! that shows them holds one.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::flags::secrets::is_secret;
 use quorate_etcd_server::ServerConfig;
-use quorate_sorted::SortedMap;
 
 use super::table::{self, Effect, Flag};
 
@@ -22,7 +23,7 @@ pub struct EffectiveSetting {
 
 /// The last value given for each flag, and its origin.
 #[derive(Debug, Default)]
-pub(super) struct Origins(SortedMap<&'static str, (String, String)>);
+pub(super) struct Origins(BTreeMap<&'static str, (String, String)>);
 
 impl Origins {
     pub(super) fn note(&mut self, flag: &'static str, value: &str, place: &str) {

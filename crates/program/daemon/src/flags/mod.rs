@@ -26,7 +26,11 @@ mod tls;
 mod unused;
 mod upkeep;
 
-use std::{ffi::OsString, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
+    path::Path,
+};
 
 use quorate_cli_common::{
     flags::{
@@ -38,7 +42,6 @@ use quorate_cli_common::{
     terminal,
 };
 use quorate_etcd_server::ServerConfig;
-use quorate_sorted::{SortedMap, SortedSet};
 
 use crate::{
     consensus::{ConsensusMode, SigningKeys},
@@ -84,7 +87,7 @@ pub struct Settings {
     /// The member's keys, in a mode that signs.
     pub signing_keys: Option<SigningKeys>,
     /// The flags that were given, without their dashes.
-    pub given: SortedSet<&'static str>,
+    pub given: BTreeSet<&'static str>,
     /// Every setting with its origin.
     pub effective: Vec<EffectiveSetting>,
     /// Discovery of the initial members, if they are not listed.
@@ -160,7 +163,7 @@ pub fn variable(flag: &str) -> String {
 
 fn etcd_variables(
     environment: Vec<(OsString, OsString)>,
-) -> Result<SortedMap<String, String>, String> {
+) -> Result<BTreeMap<String, String>, String> {
     let ours = environment.into_iter().filter_map(|(name, value)| {
         let name = name.into_string().ok().filter(|name| name.starts_with("ETCD_"))?;
         Some((name, value))
@@ -177,7 +180,7 @@ fn apply_file(
     draft: &mut Draft,
     path: &Path,
     given: &Given,
-    environment: &SortedMap<String, String>,
+    environment: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     let file = config_file::read(path)?;
     for (loss, text) in &file.unused {
@@ -232,7 +235,7 @@ fn unknown_variable<'v>(
 fn apply_given(
     draft: &mut Draft,
     given: &Given,
-    environment: &SortedMap<String, String>,
+    environment: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     let in_force = |flag: &str| {
         given.value(flag).or_else(|| environment.get(&variable(flag))).map(String::as_str)

@@ -3,8 +3,9 @@
 //! A server only warns of most settings that it cannot use. A plan refuses all that it does not
 //! understand, since its author is there to answer.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::flags::{secrets, values};
-use quorate_sorted::SortedMap;
 
 use super::{
     apply, command_line, config_file,
@@ -45,7 +46,7 @@ pub struct EtcdSetting {
 #[derive(Debug, Default)]
 pub struct EtcdSettings {
     /// Those that have an effect here, under the current names of their flags.
-    pub given: SortedMap<&'static str, EtcdSetting>,
+    pub given: BTreeMap<&'static str, EtcdSetting>,
     /// What is left out, each with the reason.
     pub notes: Vec<String>,
 }
@@ -55,7 +56,7 @@ impl EtcdSettings {
     /// configuration file that they name.
     pub fn of_command(
         arguments: &[String],
-        environment: &SortedMap<String, String>,
+        environment: &BTreeMap<String, String>,
         open: impl Fn(&str) -> Result<(String, String), String>,
     ) -> Result<Self, String> {
         let given = command_line::parse(arguments)?;

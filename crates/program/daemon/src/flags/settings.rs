@@ -1,6 +1,10 @@
 //! The draft of the settings during parsing, and the checks that span several flags.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
 
 use quorate_cli_common::{
     datadir::holds_member,
@@ -10,7 +14,7 @@ use quorate_cli_common::{
 use quorate_etcd_api::{HttpAccess, Limits, auth::AuthSettings};
 use quorate_etcd_server::{AutoCompaction, ExtensionConfigs, ServerConfig};
 use quorate_net::Limits as PeerLimits;
-use quorate_sorted::{SharedSort, SortedSet};
+use quorate_sorted::SharedSort;
 use quorate_tls::Policy;
 
 use super::{
@@ -34,7 +38,7 @@ const FRAME_OVERHEAD_BYTES: usize = 64 << 10;
 pub struct Draft {
     /// The values of the extensions' flags.
     pub extensions: ExtensionConfigs,
-    pub(super) given: SortedSet<&'static str>,
+    pub(super) given: BTreeSet<&'static str>,
     pub(super) warnings: Vec<String>,
     /// Errors at a first start; warnings once the data directory holds a member.
     pub(super) first_start_errors: Vec<String>,
@@ -109,7 +113,7 @@ impl Default for Draft {
         let url = |port| vec![format!("http://localhost:{port}")];
         Self {
             extensions: ExtensionConfigs::default(),
-            given: SortedSet::new(),
+            given: BTreeSet::new(),
             warnings: Vec::new(),
             first_start_errors: Vec::new(),
             name: server.name,

@@ -3,8 +3,9 @@
 //! Most get a warning. The start is refused if the operator would otherwise rely on a protection
 //! that is not in force, or bootstrap the wrong cluster. Each flag declares what it [`Protects`].
 
+use std::collections::BTreeSet;
+
 use quorate_cli_common::flags::{human, values};
-use quorate_sorted::SortedSet;
 
 use super::{
     config_file::keys,
@@ -108,7 +109,7 @@ pub(super) fn refuse_if_protecting(protects: Protects, text: &str) -> Result<(),
 /// Whether two values differ at most in the spelling of a boolean or a duration, or in the order
 /// of a list.
 fn means_the_same(one: &str, other: &str) -> bool {
-    fn items(list: &str) -> SortedSet<&str> {
+    fn items(list: &str) -> BTreeSet<&str> {
         list.split(',').map(str::trim).collect()
     }
     if let (Ok(one), Ok(other)) = (human::duration(one), human::duration(other)) {

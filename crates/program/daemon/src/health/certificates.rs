@@ -1,6 +1,6 @@
 //! The `certificates` health check: expiry and failed reloads, for every port with TLS.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_duties::{
     BackgroundTask, HealthFinding,
@@ -13,7 +13,6 @@ use quorate_duties::{
 };
 use quorate_etcd_api::{examination::wall_clock_ms, metrics::Metrics};
 use quorate_rpc::metrics::MetricsPage;
-use quorate_sorted::SortedMap;
 use quorate_tls::{DatedItem, DatedKind, Tls, TlsFileReport};
 
 /// The longest advance warning of an expiry. A short-lived certificate is reported only in the last
@@ -94,7 +93,7 @@ fn write_expiry(page: &mut MetricsPage, ports: &TlsPorts) {
     let help = "Unix time at which the first certificate or revocation list of a kind expires.";
     page.family(name, help, "gauge");
     for (port, tls) in ports {
-        let mut first = SortedMap::new();
+        let mut first = BTreeMap::new();
         for item in tls.file_report().items {
             let kind = match item.kind {
                 DatedKind::Shown => "certificate",

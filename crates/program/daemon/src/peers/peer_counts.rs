@@ -1,17 +1,16 @@
 //! The transport's counters, for `/metrics`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate_etcd_api::metrics::Metrics;
 use quorate_net::PeerStats;
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 
 /// Copies the transport's counters to the metrics.
 #[derive(Debug, Default)]
 pub struct PeerCounts {
     /// The last recorded round-trip time of each peer.
-    round_trips: SortedMap<NodeId, Duration>,
+    round_trips: BTreeMap<NodeId, Duration>,
 }
 
 impl PeerCounts {

@@ -3,11 +3,10 @@
 //! Platforms set these variables for every process, so an unsupported value gives a warning and
 //! never stops the start. Warnings show no values: headers and URLs may hold credentials.
 
-use std::{ffi::OsString, time::Duration};
+use std::{collections::BTreeMap, ffi::OsString, time::Duration};
 
 use percent_encoding::percent_decode_str;
 use quorate_etcd_api::trace::TraceSettings;
-use quorate_sorted::SortedMap;
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
 /// The default timeout of one export attempt, including the connection.
@@ -22,7 +21,7 @@ pub(crate) struct ExportOptions {
     pub(super) headers: HeaderMap,
     pub(super) timeout: Duration,
     /// Attributes of the resource, besides the service's name, instance and version.
-    pub(super) attributes: SortedMap<String, String>,
+    pub(super) attributes: BTreeMap<String, String>,
 }
 
 impl Default for ExportOptions {
@@ -30,7 +29,7 @@ impl Default for ExportOptions {
         Self {
             headers: HeaderMap::new(),
             timeout: EXPORT_TIME_DEFAULT,
-            attributes: SortedMap::new(),
+            attributes: BTreeMap::new(),
         }
     }
 }
@@ -38,7 +37,7 @@ impl Default for ExportOptions {
 /// The `OTEL_*` variables that are set, not empty and not read yet.
 #[derive(Debug, Default)]
 pub(crate) struct OtelVariables {
-    unread: SortedMap<String, String>,
+    unread: BTreeMap<String, String>,
     warnings: Vec<String>,
 }
 
@@ -139,7 +138,7 @@ fn timeout(milliseconds: &str) -> Result<Duration, &'static str> {
 }
 
 /// Reads `key=value,key=value`, where the values are percent-encoded.
-fn pairs(list: &str) -> Result<SortedMap<String, String>, &'static str> {
+fn pairs(list: &str) -> Result<BTreeMap<String, String>, &'static str> {
     let pair = |item: &str| {
         let (key, value) = item.split_once('=').filter(|(key, _)| !key.trim().is_empty())?;
         let value = percent_decode_str(value.trim()).decode_utf8().ok()?;

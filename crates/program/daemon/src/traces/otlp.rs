@@ -3,12 +3,14 @@
 //! Source: opentelemetry-proto 1.x, `trace/v1/trace.proto` and
 //! `collector/trace/v1/trace_service.proto`.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    collections::BTreeMap,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use prost::Message;
 use quorate_etcd_api::trace::{EndedSpan, SpanOutcome};
 use quorate_host::nanoseconds;
-use quorate_sorted::SortedMap;
 use tonic::Code;
 
 use crate::version::VERSION;
@@ -76,7 +78,7 @@ pub(super) struct Resource {
 }
 
 impl Resource {
-    pub(super) fn new(service: &str, instance: &str, more: &SortedMap<String, String>) -> Self {
+    pub(super) fn new(service: &str, instance: &str, more: &BTreeMap<String, String>) -> Self {
         let mut attributes = vec![
             KeyValue::text("service.name", service),
             KeyValue::text("service.instance.id", instance),

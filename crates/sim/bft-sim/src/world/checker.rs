@@ -1,38 +1,39 @@
 //! The invariants of the honest members' commits, votes and timeouts.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use quorate_bft::{
     self as bft,
     protocol::{BlockSubject, Message, last_round, liars_tolerated},
 };
-use quorate_sorted::{SortedMap, SortedSet};
 
 use crate::stand_in::CLUSTER;
 
 /// The votes and timeouts that a member has sent in an epoch, across restarts.
 #[derive(Debug, Default)]
 struct Promised {
-    votes: SortedMap<u64, bft::Hash>,
+    votes: BTreeMap<u64, bft::Hash>,
     /// The highest parent round among its votes.
     lock: u64,
     /// The round that it reported for each view.
-    timeouts: SortedMap<u64, u64>,
+    timeouts: BTreeMap<u64, u64>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Checker {
-    pub(super) liars: SortedSet<bft::MemberId>,
+    pub(super) liars: BTreeSet<bft::MemberId>,
     /// The first commit seen of each height, from 1.
     log: Vec<bft::Commit>,
     /// Honest members' requests that have not been committed, by origin and serial number.
-    submitted: SortedSet<(bft::MemberId, u64)>,
-    last_committed: SortedMap<bft::MemberId, u64>,
-    promised: SortedMap<(bft::MemberId, u64), Promised>,
+    submitted: BTreeSet<(bft::MemberId, u64)>,
+    last_committed: BTreeMap<bft::MemberId, u64>,
+    promised: BTreeMap<(bft::MemberId, u64), Promised>,
     /// For each epoch, the honest votes that make a quorum together with the liars'.
     needed: Vec<usize>,
-    votes: SortedMap<BlockSubject, usize>,
+    votes: BTreeMap<BlockSubject, usize>,
     /// The blocks that have the `needed` votes, by epoch and round.
-    certifiable: SortedMap<(u64, u64), BlockSubject>,
+    certifiable: BTreeMap<(u64, u64), BlockSubject>,
     serial: u64,
     pub(super) requests: u64,
 }

@@ -1,9 +1,10 @@
 //! Drives each engine as a real host would: passes events in, and executes effects in the order
 //! that durability requires.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_bft::{self as bft, ORIGIN_BATCHES_MAX, protocol::liars_tolerated, verify_anchor};
-use quorate_sorted::SortedMap;
 
 use super::{
     Event, Lie, SKEW_MS, TICK_MS, WALL_MS, World,
@@ -33,7 +34,7 @@ impl World {
             engine: engine.map_err(|error| format!("start: {error}"))?,
             application,
             server: server.transpose()?,
-            checkpoints: SortedMap::new(),
+            checkpoints: BTreeMap::new(),
             held: Vec::new(),
             stable: None,
             is_syncing: false,

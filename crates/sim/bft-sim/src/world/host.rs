@@ -1,10 +1,11 @@
 //! A simulated host: a disk that loses what is not synced, and a state that is a running hash.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_bft as bft;
 use quorate_etcd_bft_server::simulated::SimulatedSnapshot;
 use quorate_random::SplitMix64;
-use quorate_sorted::SortedMap;
 
 use super::server::ServerProcess;
 use crate::stand_in::{StandInKey, keyed};
@@ -40,7 +41,7 @@ pub(super) struct Process {
     pub(super) engine: bft::Engine<StandInKey>,
     pub(super) application: Application,
     pub(super) server: Option<ServerProcess>,
-    pub(super) checkpoints: SortedMap<u64, Application>,
+    pub(super) checkpoints: BTreeMap<u64, Application>,
     /// Messages that wait for the next sync, with their receivers.
     pub(super) held: Vec<(u64, Bytes)>,
     /// A snapshot that waits for the next sync.

@@ -3,6 +3,8 @@
 //!
 //! All liars of a run collude: they share the messages that they receive, and sign for each other.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_bft::{
     self as bft,
@@ -12,7 +14,7 @@ use quorate_bft::{
     },
 };
 use quorate_random::SplitMix64;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 use crate::stand_in::{CLUSTER, StandInKey};
 
@@ -63,7 +65,7 @@ impl Lie {
 /// A block that the adversary has proposed beside the engine's.
 #[derive(Debug)]
 struct Shadow {
-    votes: SortedMap<bft::MemberId, SignedVote>,
+    votes: BTreeMap<bft::MemberId, SignedVote>,
     audience: Vec<bft::MemberId>,
     /// The number of further blocks to build on it.
     depth: u64,
@@ -75,7 +77,7 @@ pub(super) type Sends = Vec<(bft::MemberId, Bytes)>;
 #[derive(Debug)]
 pub(super) struct Adversary {
     lies: Vec<Lie>,
-    signers: SortedMap<bft::MemberId, Signer<StandInKey>>,
+    signers: BTreeMap<bft::MemberId, Signer<StandInKey>>,
     everyone: Vec<bft::MemberId>,
     /// A bit for each member that is sent nothing.
     shunned: u64,
@@ -83,7 +85,7 @@ pub(super) struct Adversary {
     heard: Vec<Bytes>,
     qcs: Vec<QuorumCert>,
     batches: Vec<SignedBatch>,
-    shadows: SortedMap<BlockSubject, Shadow>,
+    shadows: BTreeMap<BlockSubject, Shadow>,
     /// The epoch and round of the last proposal, and the members that get only its shadow.
     split: ((u64, u64), Vec<bft::MemberId>),
 }
@@ -91,7 +93,7 @@ pub(super) struct Adversary {
 impl Adversary {
     pub(super) fn new(
         lies: Vec<Lie>,
-        signers: SortedMap<bft::MemberId, Signer<StandInKey>>,
+        signers: BTreeMap<bft::MemberId, Signer<StandInKey>>,
         everyone: Vec<bft::MemberId>,
         mut rng: SplitMix64,
     ) -> Self {
@@ -105,7 +107,7 @@ impl Adversary {
             heard: Vec::new(),
             qcs: Vec::new(),
             batches: Vec::new(),
-            shadows: SortedMap::new(),
+            shadows: BTreeMap::new(),
             split: ((0, 0), Vec::new()),
         }
     }
@@ -291,7 +293,7 @@ impl Adversary {
         audience.retain(|_| forks || repeats || self.rng.one_in(2));
         // A member of the audience may get the engine's block as well.
         self.split.1 = audience.iter().copied().filter(|_| !self.rng.one_in(4)).collect();
-        let shadow = Shadow { votes: SortedMap::new(), audience, depth: 1 + self.rng.below(3) };
+        let shadow = Shadow { votes: BTreeMap::new(), audience, depth: 1 + self.rng.below(3) };
         self.propose_shadow(id, block, proposal.tc.clone(), shadow, out);
     }
 
@@ -332,7 +334,7 @@ impl Adversary {
         let audience = shadow.audience.clone();
         let round = subject.round + 1;
         if let Some(depth) = shadow.depth.checked_sub(1) {
-            let next = Shadow { votes: SortedMap::new(), audience, depth };
+            let next = Shadow { votes: BTreeMap::new(), audience, depth };
             let block = Block { round, qc, batches: Vec::new() };
             self.propose_shadow(id, block, None, next, out);
         } else {

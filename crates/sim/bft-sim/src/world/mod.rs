@@ -15,6 +15,8 @@ mod liar;
 mod plan;
 mod server;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_bft::{
     self as bft,
@@ -23,7 +25,6 @@ use quorate_bft::{
 use quorate_etcd_bft_server::simulated::named;
 use quorate_random::SplitMix64;
 use quorate_sim_kit::EventQueue;
-use quorate_sorted::SortedMap;
 
 use self::{
     checker::{Checker, ensure},
@@ -52,7 +53,7 @@ const WALL_MS: u64 = 1_000_000;
 const SKEW_MS: u64 = 200;
 
 /// Event counts of one or several runs, by name.
-pub type RunCounts = SortedMap<String, u64>;
+pub type RunCounts = BTreeMap<String, u64>;
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]

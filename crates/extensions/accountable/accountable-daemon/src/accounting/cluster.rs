@@ -1,19 +1,20 @@
 //! The accountant's view of its cluster during one round.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_accountable::{Accountant, AccountedCluster, Conviction, Signatory};
 use quorate_accountable_member::AccountHandle;
 use quorate_etcd_api::backend::Backend;
 use quorate_node::DirectoryId;
 use quorate_raft::NodeId;
-use quorate_sorted::{SortedMap, SortedSet};
 
 pub(super) struct Cluster<'a> {
     handle: &'a AccountHandle,
     me: Signatory,
     leadership: (u64, Option<u64>),
-    voters: SortedSet<u64>,
+    voters: BTreeSet<u64>,
     /// Empty for a member that has not started yet.
-    names: SortedMap<u64, String>,
+    names: BTreeMap<u64, String>,
 }
 
 impl<'a> Cluster<'a> {
@@ -55,11 +56,11 @@ impl<'a> Cluster<'a> {
 /// can write a name into the replicated state, but not into that file. Without this, a lying member
 /// could give its name to another member, sign under that member's id, and get it removed.
 fn names<'a>(
-    mut published: SortedMap<u64, String>,
+    mut published: BTreeMap<u64, String>,
     fixed: impl Fn(u64) -> Option<&'a str>,
-) -> SortedMap<u64, String> {
+) -> BTreeMap<u64, String> {
     let fixed = |id: &u64| Some((*id, fixed(*id).filter(|name| !name.is_empty())?));
-    let fixed: SortedMap<_, _> = published.keys().filter_map(fixed).collect();
+    let fixed: BTreeMap<_, _> = published.keys().filter_map(fixed).collect();
     for (id, name) in &mut published {
         if let Some(own) = fixed.get(id) {
             (*own).clone_into(name);
@@ -85,7 +86,7 @@ impl AccountedCluster for Cluster<'_> {
         is_named && (by == self.me || has_directory())
     }
 
-    fn voters(&self) -> SortedSet<u64> {
+    fn voters(&self) -> BTreeSet<u64> {
         self.voters.clone()
     }
 
@@ -93,7 +94,7 @@ impl AccountedCluster for Cluster<'_> {
         self.names.get(&member).cloned()
     }
 
-    fn met(&self) -> SortedMap<u64, u64> {
+    fn met(&self) -> BTreeMap<u64, u64> {
         let met = self.handle.host().admitted_peers().into_iter();
         met.map(|(peer, info)| (peer.0, info.directory.0)).collect()
     }
@@ -106,7 +107,7 @@ mod tests {
     #[test]
     fn a_founders_name_cannot_be_given_to_another_member() {
         let published = [(1, "x"), (2, "liar"), (3, "gone")].map(|(id, it)| (id, it.to_owned()));
-        let fixed = SortedMap::from([(1, "liar"), (2, ""), (9, "gone")]);
+        let fixed = BTreeMap::from([(1, "liar"), (2, ""), (9, "gone")]);
         let names = names(published.into(), |id| fixed.get(&id).copied());
         assert_eq!(names.into_values().collect::<Vec<_>>(), ["liar", "", "gone"]);
     }

@@ -1,12 +1,13 @@
 //! Passes the signed data directories to the server, and on to the peers.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use quorate_accountable::Accountant;
 use quorate_accountable_member::AccountHandle;
 use quorate_etcd_kv::FEATURE_LEVEL_RECOVERY;
 use quorate_node::PeerMessage;
 use quorate_raft::NodeId;
-use quorate_sorted::{SortedMap, SortedSet};
 
 use super::cluster::Cluster;
 
@@ -15,9 +16,9 @@ const REPEAT_TICKS: u64 = 50;
 
 #[derive(Debug, Default)]
 pub(super) struct DirectoryGossip {
-    signed: SortedMap<u64, SortedSet<u64>>,
+    signed: BTreeMap<u64, BTreeSet<u64>>,
     /// The peers for which the transport has taken the claims in `signed`.
-    told: SortedSet<NodeId>,
+    told: BTreeSet<NodeId>,
 }
 
 impl DirectoryGossip {
@@ -31,7 +32,7 @@ impl DirectoryGossip {
         let signed = accountant.signed_directories(cluster);
         if signed != self.signed || tick.is_multiple_of(REPEAT_TICKS) {
             handle.set_signed_directories(signed.clone());
-            *self = Self { signed, told: SortedSet::new() };
+            *self = Self { signed, told: BTreeSet::new() };
         }
         let mut packets = None;
         for (peer, info) in handle.host().admitted_peers() {

@@ -1,7 +1,7 @@
 //! The accountant's queue, into which the transport diverts votes and packets. Producers never
 //! block, and each peer has its own share of the queue.
 
-use std::time::Instant;
+use std::{collections::BTreeMap, time::Instant};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -9,7 +9,6 @@ use quorate_accountable::{PACKET_TAG, PeerAnomaly, needs_signature};
 use quorate_daemon::peers::sockets::PeerInterceptor;
 use quorate_node::PeerMessage;
 use quorate_raft::{Message, NodeId};
-use quorate_sorted::SortedMap;
 
 /// The maximum number of queued inputs per peer.
 const PEER_INPUTS_MAX: usize = 64;
@@ -31,13 +30,13 @@ pub(super) enum Input {
 struct Share {
     inputs: Vec<Input>,
     bytes: usize,
-    refused: SortedMap<PeerAnomaly, u64>,
+    refused: BTreeMap<PeerAnomaly, u64>,
 }
 
 #[derive(Debug)]
 pub(crate) struct AccountInbox {
     me: NodeId,
-    shares: Mutex<SortedMap<NodeId, Share>>,
+    shares: Mutex<BTreeMap<NodeId, Share>>,
     arrived: Condvar,
 }
 

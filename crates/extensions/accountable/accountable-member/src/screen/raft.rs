@@ -3,13 +3,15 @@
 //! A refused message is dropped, cut short or replaced by one that only raises the term. To Raft
 //! that is a loss or a late message, so none of it touches safety.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use quorate_accountable::PeerAnomaly;
 use quorate_node::{Entry, Envelope, PeerMessage};
 use quorate_raft::{Core, EntryKind, Index, Membership, Message, Mono, NodeId, Term, View};
-use quorate_sorted::{SortedMap, SortedSet};
 
 use super::{commands, sizes};
 use crate::account::Anomalies;
@@ -79,7 +81,7 @@ struct Usage {
     terms: Allowance,
     noops: Allowance,
     /// The processes that have forwarded in this term.
-    incarnations: (Term, SortedSet<u64>),
+    incarnations: (Term, BTreeSet<u64>),
     /// How far the state has grown beyond the quota while this peer led.
     overshoot_bytes: u64,
 }
@@ -87,7 +89,7 @@ struct Usage {
 #[derive(Debug)]
 pub(crate) struct RaftScreen {
     anomalies: Arc<Anomalies>,
-    peers: SortedMap<NodeId, Usage>,
+    peers: BTreeMap<NodeId, Usage>,
     /// The last term that had a leader. The core forgets a leader that falls silent.
     led: Option<(Term, NodeId)>,
     /// The state's size at the last message.
@@ -96,7 +98,7 @@ pub(crate) struct RaftScreen {
 
 impl RaftScreen {
     pub(crate) fn new(anomalies: Arc<Anomalies>) -> Self {
-        Self { anomalies, peers: SortedMap::new(), led: None, live_bytes: None }
+        Self { anomalies, peers: BTreeMap::new(), led: None, live_bytes: None }
     }
 
     pub(crate) fn note_leader(&mut self, view: &View<'_>) {
@@ -211,7 +213,7 @@ impl RaftScreen {
         }
         let known = &mut self.peers.entry(from).or_default().incarnations;
         if known.0 != term {
-            *known = (term, SortedSet::new());
+            *known = (term, BTreeSet::new());
         }
         let is_full = known.1.len() >= INCARNATIONS_MAX && !known.1.contains(&incarnation);
         if is_full || at.is_backlogged() {

@@ -1,8 +1,11 @@
 //! Commands, calls and handshakes at whole members.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::SeqCst},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
 };
 
 use prost::Message as _;
@@ -19,7 +22,6 @@ use quorate_etcd_server::{
 };
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 
 use super::{account, in_mode, put};
 use crate::{
@@ -70,7 +72,7 @@ fn false_directory_of_a_member_stops_it_neither_now_nor_at_a_restart() {
     let reply = cluster.propose(leader, &command);
     assert!(is_ignored(&reply), "{reply:?}");
     cluster.pass_ms(300);
-    let counted = SortedMap::from([((member, PeerAnomaly::IgnoredCommand), 1)]);
+    let counted = BTreeMap::from([((member, PeerAnomaly::IgnoredCommand), 1)]);
     assert_eq!(account(&cluster, victim).take_anomalies(), counted);
     cluster.crash(victim);
     cluster.propose(victim, &put("k", 1)).unwrap();

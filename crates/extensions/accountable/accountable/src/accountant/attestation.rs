@@ -1,6 +1,6 @@
 //! Batches, acknowledgements, the attested index and receipts.
 
-use quorate_sorted::SortedSet;
+use std::collections::BTreeSet;
 
 use super::{Accountant, AccountantEffects, AccountedCluster};
 use crate::{
@@ -165,7 +165,7 @@ impl Accountant {
         let voters = cluster.voters();
         let majority = voters.len() / 2 + usize::from(!AccountBug::CountsMinority.is(self.bug));
         let quorum = self.open.iter().rev().find_map(|batch| {
-            let mut names = SortedSet::new();
+            let mut names = BTreeSet::new();
             let statement = |voter| {
                 let signed =
                     self.dossiers.get(voter)?.ledger.attestations_from(batch.0.index).next()?;

@@ -5,7 +5,7 @@
 //! Two majorities share a member, so if two honest members serve different logs, that member has
 //! signed both, and [`continuity`](crate::continuity) turns the two statements into a proof.
 
-use quorate_sorted::SortedSet;
+use std::collections::BTreeSet;
 
 use super::{Accountant, AccountantEffects, attestation::FORK_DIGESTS_MAX};
 use crate::{
@@ -110,7 +110,7 @@ impl Accountant {
     ///
     /// The voters of that election are known only if this process has applied the whole term, and
     /// no change of members in it. Otherwise no certificate is asked for.
-    pub(super) fn is_elected(&self, leader: u64, voters: &SortedSet<u64>) -> bool {
+    pub(super) fn is_elected(&self, leader: u64, voters: &BTreeSet<u64>) -> bool {
         let head = self.window.head;
         let is_checked = self.certifies()
             && self.window.steady_term == Some(head.last.term)
@@ -120,7 +120,7 @@ impl Accountant {
             return true;
         }
         let votes = self.votes_for(leader, head.last.term, head.base);
-        let signers: SortedSet<_> = votes.map(|vote| vote.body.by.member).collect();
+        let signers: BTreeSet<_> = votes.map(|vote| vote.body.by.member).collect();
         signers.contains(&leader) && signers.intersection(voters).count() > voters.len() / 2
     }
 

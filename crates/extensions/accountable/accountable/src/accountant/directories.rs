@@ -1,6 +1,6 @@
 //! The data directories that members have signed.
 
-use quorate_sorted::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Accountant, AccountantEffects, AccountedCluster};
 use crate::{
@@ -56,9 +56,9 @@ impl Accountant {
     pub fn signed_directories(
         &self,
         cluster: &dyn AccountedCluster,
-    ) -> SortedMap<u64, SortedSet<u64>> {
+    ) -> BTreeMap<u64, BTreeSet<u64>> {
         let is_believed = self.belief(cluster);
-        let mut signed = SortedMap::<_, SortedSet<_>>::new();
+        let mut signed = BTreeMap::<_, BTreeSet<_>>::new();
         for claim in self.directories.iter().filter(|claim| is_believed(claim)) {
             signed.entry(claim.by.member).or_default().insert(claim.by.directory);
         }

@@ -7,10 +7,13 @@ mod certificates;
 mod directories;
 mod inbound;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use quorate_raft::Message;
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 
 #[cfg(test)]
 pub(crate) use self::{
@@ -47,13 +50,13 @@ pub trait AccountedCluster {
     fn admits(&self, by: Signatory, name: &str) -> bool;
 
     /// The voters.
-    fn voters(&self) -> SortedSet<u64>;
+    fn voters(&self) -> BTreeSet<u64>;
 
     /// A member's name, if it is known.
     fn name(&self, member: u64) -> Option<String>;
 
     /// The directories of the peers that this member has met itself.
-    fn met(&self) -> SortedMap<u64, u64>;
+    fn met(&self) -> BTreeMap<u64, u64>;
 }
 
 /// The effects that the driver must execute, in this order.
@@ -105,13 +108,13 @@ pub struct Accountant {
     keyring: Keyring,
     guard: SigningGuard,
     window: ChainWindow,
-    dossiers: SortedMap<u64, Dossier>,
+    dossiers: BTreeMap<u64, Dossier>,
     /// Batches that match this member's chain and wait for a quorum, oldest first.
     open: VecDeque<(LogPosition, ChainHash)>,
     /// A quorum's statements for the attested entry.
     attested: Vec<SignedStatement>,
-    proofs: SortedMap<(String, Misdeed), (Conviction, MisdeedProof)>,
-    counters: SortedMap<(u64, PeerAnomaly), u64>,
+    proofs: BTreeMap<(String, Misdeed), (Conviction, MisdeedProof)>,
+    counters: BTreeMap<(u64, PeerAnomaly), u64>,
     ticks: u64,
     /// `None` until commits are certified.
     continuity: Option<Continuity>,
@@ -137,11 +140,11 @@ impl Accountant {
             keyring,
             guard: SigningGuard::default(),
             window: ChainWindow::default(),
-            dossiers: SortedMap::new(),
+            dossiers: BTreeMap::new(),
             open: VecDeque::new(),
             attested: Vec::new(),
-            proofs: SortedMap::new(),
-            counters: SortedMap::new(),
+            proofs: BTreeMap::new(),
+            counters: BTreeMap::new(),
             ticks: 0,
             continuity: None,
             directories: Vec::new(),
@@ -340,7 +343,7 @@ impl Accountant {
     }
 
     /// The anomalies since the start, by peer and kind.
-    pub fn counters(&self) -> &SortedMap<(u64, PeerAnomaly), u64> {
+    pub fn counters(&self) -> &BTreeMap<(u64, PeerAnomaly), u64> {
         &self.counters
     }
 

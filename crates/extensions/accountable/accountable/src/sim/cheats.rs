@@ -4,7 +4,7 @@
 //! contact. If two of them have served different logs, the liar must be named; no other member
 //! ever may be.
 
-use quorate_sorted::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     keys::name,
@@ -44,7 +44,7 @@ pub struct CheatOutcome {
     /// Whether two honest members have served different logs.
     pub has_forked: bool,
     /// The members that an honest member or the audit of their journals names.
-    pub named: SortedSet<String>,
+    pub named: BTreeSet<String>,
     /// Whether an honest member has served the entries of a leader whose votes it never saw.
     pub follows_unelected: bool,
 }
@@ -126,8 +126,8 @@ const NARROWS_BATCHES: Tamper = |body, _| {
     }
 };
 
-fn differ(world: &World, chain: impl Fn(&Member) -> &SortedSet<(u64, ChainHash)>) -> bool {
-    let mut seen = SortedMap::new();
+fn differ(world: &World, chain: impl Fn(&Member) -> &BTreeSet<(u64, ChainHash)>) -> bool {
+    let mut seen = BTreeMap::new();
     let mut all = world.honest().flat_map(chain);
     all.any(|(index, hash)| *seen.entry(index).or_insert(hash) != hash)
 }

@@ -1,12 +1,14 @@
 //! One simulated member: a Raft core, its disk, its chain and its accountant.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_raft::{
     Config, Core, Effects, EntryId, EntryKind, EntryMeta, Event, HardState, Index, Io, IoToken,
     Membership, Message, Mono, NodeId, Notice, Origin, Recovered, SnapshotMeta, Term,
 };
-use quorate_sorted::{SortedMap, SortedSet};
 
 use super::keys::{SimKey, name};
 use crate::{
@@ -90,7 +92,7 @@ impl AccountedCluster for View {
         by.directory == self.0.directory && certified == name(by.member)
     }
 
-    fn voters(&self) -> SortedSet<u64> {
+    fn voters(&self) -> BTreeSet<u64> {
         (1..=self.0.voters).collect()
     }
 
@@ -98,7 +100,7 @@ impl AccountedCluster for View {
         Some(name(member))
     }
 
-    fn met(&self) -> SortedMap<u64, u64> {
+    fn met(&self) -> BTreeMap<u64, u64> {
         self.voters().into_iter().map(|member| (member, self.0.directory)).collect()
     }
 }
@@ -114,8 +116,8 @@ pub(crate) struct Member {
     /// The index and the content of the proposals that this process has applied.
     pub(crate) applied: Vec<(u64, u64)>,
     /// The chain's hash at each entry that this member has ever applied, and has ever served.
-    pub(crate) hashes: SortedSet<(u64, ChainHash)>,
-    pub(crate) served: SortedSet<(u64, ChainHash)>,
+    pub(crate) hashes: BTreeSet<(u64, ChainHash)>,
+    pub(crate) served: BTreeSet<(u64, ChainHash)>,
     /// The applied entries that wait for a certificate.
     unserved: Vec<(u64, ChainHash)>,
     unsynced: Option<IoToken>,
@@ -178,8 +180,8 @@ impl Member {
             disk: Disk { journal: accountant.records(), ..disk },
             accountant,
             applied: Vec::new(),
-            hashes: SortedSet::new(),
-            served: SortedSet::new(),
+            hashes: BTreeSet::new(),
+            served: BTreeSet::new(),
             unserved: Vec::new(),
             unsynced: None,
             held: Vec::new(),

@@ -1,6 +1,6 @@
 //! The runs of the simulator.
 
-use quorate_sorted::SortedSet;
+use std::collections::BTreeSet;
 
 use super::{
     keys::{SimKey, name},
@@ -25,7 +25,7 @@ pub(super) const LIAR: u64 = 1;
 #[derive(Clone, Debug, Default)]
 pub struct HonestOutcome {
     /// The members that an accountant or the audit blames. It must be empty.
-    pub blamed: SortedSet<String>,
+    pub blamed: BTreeSet<String>,
     /// Whether every member restarted, and had its whole log attested after the faults ended.
     pub recovered: bool,
     /// The number of crashes.
@@ -323,7 +323,7 @@ pub fn equivocating_leader(seed: u64) -> EquivocationOutcome {
         world.members.get(process).and_then(|it| it.applied.first().copied()).unwrap_or_default()
     };
     let proofs = world.audit().proofs;
-    let blamed: SortedSet<_> = proofs.iter().map(|(it, _)| it.name().to_owned()).collect();
+    let blamed: BTreeSet<_> = proofs.iter().map(|(it, _)| it.name().to_owned()).collect();
     EquivocationOutcome {
         leader: name(LIAR),
         index: first(1).0,

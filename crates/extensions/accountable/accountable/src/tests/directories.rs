@@ -1,8 +1,9 @@
 //! Signed data directories, and evidence from an earlier cluster with the same ids and keys.
 
-use std::sync::Arc;
-
-use quorate_sorted::{SortedMap, SortedSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{body, counted, give, idle, packet, vote};
 use crate::{
@@ -25,7 +26,7 @@ impl AccountedCluster for MetFirst {
         (by.member, by.directory) == (1, 10)
     }
 
-    fn voters(&self) -> SortedSet<u64> {
+    fn voters(&self) -> BTreeSet<u64> {
         [1, 2, 3].into()
     }
 
@@ -33,7 +34,7 @@ impl AccountedCluster for MetFirst {
         Some(format!("m{member}"))
     }
 
-    fn met(&self) -> SortedMap<u64, u64> {
+    fn met(&self) -> BTreeMap<u64, u64> {
         [(1, 10)].into()
     }
 }

@@ -1,6 +1,6 @@
 //! Observes the demand for prefixes of etcd's key space, and hands them to the parent or a site.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
@@ -10,7 +10,6 @@ use quorate_ctl::{args::prefix_range, client::session::Session};
 use quorate_etcd_proto::etcdserverpb::{MemberListRequest, RangeRequest, StatusRequest};
 use quorate_sites::{AccessCount, AdminReply, AdminRequest, PrefixOrder, PrefixShare, SiteChange};
 use quorate_sites_ctl::site;
-use quorate_sorted::SortedMap;
 
 use super::{Finding, SYNC, amount};
 
@@ -38,7 +37,7 @@ impl OwnerSurvey {
         let mut findings = Vec::new();
         for data in topology.data.iter().filter(|data| data.api == DataApi::Etcd) {
             let (keys, key_bytes) = size(session, data).await?;
-            let mut demand: SortedMap<usize, Demand> = SortedMap::new();
+            let mut demand: BTreeMap<usize, Demand> = BTreeMap::new();
             let counts = (status.accesses.iter().map(|it| (it, 1.0)))
                 .chain(self.0.iter().map(|it| (it, -1.0)));
             for (count, sign) in counts.filter(|(it, _)| overlaps(&it.prefix, data)) {

@@ -1,6 +1,9 @@
 //! Observes the demand for prefixes of TiKV's key space, and writes their placement rules.
 
-use std::net::IpAddr;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use anyhow::Context;
 use quorate_advice::locality::{DataApi, DataSpec, Demand, GroupLayout, Planner, Topology};
@@ -9,7 +12,6 @@ use quorate_ctl::{
     args::prefix_end,
     client::{pd_http::PdHttp, session::Session},
 };
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_ctl::region::{Region, Regions, boundary};
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +43,7 @@ struct Store {
     address: String,
     is_up: bool,
     state: String,
-    labels: SortedMap<String, String>,
+    labels: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -105,7 +107,7 @@ impl RegionSurvey {
         let pd = PdHttp::connect(session).await?;
         let unplaced =
             after.iter().map(|it| it.client).filter(|it| topology.place_of(*it).is_none());
-        let unplaced: SortedSet<IpAddr> = unplaced.collect();
+        let unplaced: BTreeSet<IpAddr> = unplaced.collect();
         if let Some(first) = unplaced.first() {
             let count = unplaced.len();
             output::complain(format_args!(
@@ -148,8 +150,8 @@ impl RegionSurvey {
         regions: &[Region],
         seconds: f64,
     ) -> Vec<Demand> {
-        let ids: SortedSet<u64> = regions.iter().map(|region| region.id).collect();
-        let mut sums: SortedMap<usize, [f64; 4]> = SortedMap::new();
+        let ids: BTreeSet<u64> = regions.iter().map(|region| region.id).collect();
+        let mut sums: BTreeMap<usize, [f64; 4]> = BTreeMap::new();
         let origins =
             after.iter().map(|it| (it, 1.0)).chain(self.before.iter().map(|it| (it, -1.0)));
         for (origin, sign) in origins.filter(|(origin, _)| ids.contains(&origin.region)) {

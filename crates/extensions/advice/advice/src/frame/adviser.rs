@@ -1,7 +1,8 @@
 //! The adviser of one member: it runs the families, and holds their shared state.
 
+use std::collections::BTreeMap;
+
 use quorate_duties::HealthFinding;
-use quorate_sorted::SortedMap;
 
 use super::{
     AdviceMode, ClusterAction, Family, FamilyContext, FamilyReport, FamilyStatus, KnobEnvelope,
@@ -270,7 +271,7 @@ impl Adviser {
             let (body, checksum) = saved.split_last_chunk()?;
             let states = body.strip_prefix(SAVED_HEADER)?;
             let is_whole = crc32c::crc32c(body) == u32::from_le_bytes(*checksum);
-            postcard::from_bytes::<SortedMap<String, Vec<u8>>>(states).ok().filter(|_| is_whole)
+            postcard::from_bytes::<BTreeMap<String, Vec<u8>>>(states).ok().filter(|_| is_whole)
         };
         let Some(states) = read() else { return false };
         for entry in &mut self.families {
@@ -308,7 +309,7 @@ fn collect<'a>(
     families: impl Iterator<Item = &'a FamilyEntry>,
     bytes_max: usize,
     bytes_of: impl Fn(&dyn Family) -> Vec<u8>,
-) -> SortedMap<String, Vec<u8>> {
+) -> BTreeMap<String, Vec<u8>> {
     let all = families.map(|it| (it.family.name().to_owned(), bytes_of(&*it.family)));
     all.filter(|(_, bytes)| (1..=bytes_max).contains(&bytes.len())).collect()
 }

@@ -1,8 +1,7 @@
 //! A family of advice, its modes, and its context during a tick.
 
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Advice, ClusterAction, FamilyReport, KnobEnvelope, KnobSpec, action::ActionSlot};
@@ -93,7 +92,7 @@ pub trait Family: fmt::Debug + Send {
 }
 
 /// A family's latest advice for each knob, with the reason if it was not taken.
-pub(super) type AdviceGiven = SortedMap<&'static str, (Advice, Option<String>)>;
+pub(super) type AdviceGiven = BTreeMap<&'static str, (Advice, Option<String>)>;
 
 /// The inputs and the permitted actions of a family.
 #[derive(Debug)]

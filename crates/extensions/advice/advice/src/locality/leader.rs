@@ -5,9 +5,7 @@
 //! lasted, and only from a leader that has had its rest, so that shifting clients cause no
 //! oscillation.
 
-use std::time::Duration;
-
-use quorate_sorted::SortedMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::locality::{Demand, GroupLayout, LatencyModel, model::share};
 
@@ -89,7 +87,7 @@ impl Default for LeaderPolicy {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeaderVerdict {
     /// The averaged prediction of the mean latency in seconds, for each member that could lead.
-    pub latencies: SortedMap<u64, f64>,
+    pub latencies: BTreeMap<u64, f64>,
     /// The member that should lead instead, and for how long that has been so.
     pub better: Option<(u64, Duration)>,
     /// Whether that is by the operator's preference.
@@ -111,15 +109,15 @@ pub struct LeaderPlacer {
     policy: LeaderPolicy,
     leading_since: Duration,
     last_look: Duration,
-    averages: SortedMap<u64, Faded>,
-    better_since: SortedMap<u64, Duration>,
+    averages: BTreeMap<u64, Faded>,
+    better_since: BTreeMap<u64, Duration>,
 }
 
 impl LeaderPlacer {
     /// For a member that has become the leader at `now`.
     pub fn new(policy: LeaderPolicy, now: Duration) -> Self {
-        let averages = SortedMap::new();
-        let better_since = SortedMap::new();
+        let averages = BTreeMap::new();
+        let better_since = BTreeMap::new();
         Self { policy, leading_since: now, last_look: now, averages, better_since }
     }
 
@@ -157,7 +155,7 @@ impl LeaderPlacer {
         LeaderVerdict { latencies, better: Some((seat.id, lasted)), is_pinned, is_due }
     }
 
-    fn predict(&mut self, facts: &LeaderFacts<'_>, now: Duration) -> SortedMap<u64, f64> {
+    fn predict(&mut self, facts: &LeaderFacts<'_>, now: Duration) -> BTreeMap<u64, f64> {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.last_look, now));
         let span = (self.policy.hold / SMOOTHING_DIVISOR).as_secs_f64();
         let kept = share(span, span + elapsed.as_secs_f64());

@@ -6,9 +6,9 @@
 //! are bad and ends when at most 2 are. A slow leader that holds up most members' clients needs
 //! only 3 in a row, since each second of doubt fails calls.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 use super::{MemberView, ObservedCluster, Symptom, SymptomKind, duration_text, size_text};
 use crate::history::Series;
@@ -55,9 +55,9 @@ struct Verdicts {
 /// The verdicts of the last ticks.
 #[derive(Debug, Default)]
 pub(crate) struct PeerComparison {
-    verdicts: SortedMap<(SymptomKind, u64), Verdicts>,
+    verdicts: BTreeMap<(SymptomKind, u64), Verdicts>,
     /// The usual round trip from one member to another. Distance alone is no symptom.
-    usual: SortedMap<(u64, u64), f64>,
+    usual: BTreeMap<(u64, u64), f64>,
     commits: VecDeque<u64>,
 }
 

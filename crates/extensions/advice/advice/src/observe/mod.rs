@@ -4,7 +4,8 @@ mod comparison;
 mod symptom;
 
 pub(crate) use comparison::{PeerComparison, median};
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 pub use symptom::{Symptom, SymptomKind};
 pub(crate) use symptom::{duration_text, size_text};
@@ -64,7 +65,7 @@ pub struct Vitals {
     /// The delay to add to writes. Only the leader's value is used.
     pub throttle_ms: u64,
     /// The data that its families share, by family name.
-    pub shared: SortedMap<String, Vec<u8>>,
+    pub shared: BTreeMap<String, Vec<u8>>,
 }
 
 /// A connection to a peer.

@@ -14,10 +14,10 @@ mod score;
 mod tests;
 mod trace;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_random::SplitMix64;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use serde::{Deserialize, Serialize};
 
 pub use self::trace::replay;
@@ -47,7 +47,7 @@ const PREDICTIONS_KEPT_MAX: usize = 30;
 #[derive(Debug, Default, Deserialize, Serialize)]
 struct Learned {
     model: Model,
-    tallies: SortedMap<Predictor, Tally>,
+    tallies: BTreeMap<Predictor, Tally>,
     /// The newest first.
     scored: VecDeque<(Prediction, Ending)>,
 }
@@ -85,7 +85,7 @@ struct Watched {
 #[derive(Debug)]
 pub struct FailurePrediction {
     learned: Learned,
-    watched: SortedMap<u64, Watched>,
+    watched: BTreeMap<u64, Watched>,
     random: SplitMix64,
     now_ms: u64,
     fit_at_ms: u64,
@@ -95,7 +95,7 @@ impl FailurePrediction {
     /// An untrained instance. The seed picks the examples that are kept.
     pub fn new(seed: u64) -> Self {
         let learned = Learned::default();
-        let watched = SortedMap::new();
+        let watched = BTreeMap::new();
         Self { learned, watched, random: SplitMix64::new(seed), now_ms: 0, fit_at_ms: 0 }
     }
 

@@ -1,6 +1,6 @@
 //! `ctl recovery log`, `why`, `dry-run` and `approve`, and the family's report.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use super::{
     RecoveryManager, SILENT_FOR_MS,
@@ -156,7 +156,7 @@ fn approve(
 pub(super) fn report(manager: &RecoveryManager) -> FamilyReport {
     let log = &manager.log;
     let mut open = log.records().filter(|it| matches!(it.stage, Stage::Proposed | Stage::Running));
-    let mut tallies = SortedMap::<_, (u32, u32, f32, f32)>::new();
+    let mut tallies = BTreeMap::<_, (u32, u32, f32, f32)>::new();
     for record in log.attempts() {
         let (tried, helped, took, cost) = tallies.entry((record.kind, record.remedy)).or_default();
         *tried += 1;

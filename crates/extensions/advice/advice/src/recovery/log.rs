@@ -1,6 +1,7 @@
 //! The records of recoveries. Each member has a copy, and takes newer versions from the others.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{choice::Candidate, remedy::Remedy};
@@ -82,7 +83,7 @@ impl Record {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct RecoveryLog(SortedMap<u64, Record>);
+pub(super) struct RecoveryLog(BTreeMap<u64, Record>);
 
 impl RecoveryLog {
     /// The newest first.

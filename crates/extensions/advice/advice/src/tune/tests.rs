@@ -16,7 +16,7 @@ struct Member {
     id: u64,
     adviser: Adviser,
     now_ms: u64,
-    knobs: quorate_sorted::SortedMap<&'static str, f64>,
+    knobs: std::collections::BTreeMap<&'static str, f64>,
     peer: Option<(u64, Vitals)>,
 }
 

@@ -14,6 +14,7 @@ mod transport;
 mod upload;
 
 use std::{
+    collections::BTreeSet,
     fmt,
     mem::take,
     sync::{
@@ -26,7 +27,6 @@ use std::{
 use bytes::Bytes;
 use object_store::{ObjectMeta, ObjectStoreExt, list::PaginatedListOptions, path::Path};
 use parking_lot::Mutex;
-use quorate_sorted::SortedSet;
 use tokio::runtime::Runtime;
 
 pub use self::location::BucketLocation;
@@ -182,7 +182,7 @@ impl Bucket {
         // Consoles make empty objects whose keys end with `/`, as folders. The library cuts it off.
         let end = if self.service == Service::Azure { "/</Name>" } else { "/</Key>" };
         let before_ends = text.match_indices(end).filter_map(|(at, _)| text.get(..at));
-        let folders: SortedSet<_> = before_ends.filter_map(|it| it.rsplit('>').next()).collect();
+        let folders: BTreeSet<_> = before_ends.filter_map(|it| it.rsplit('>').next()).collect();
         let is_folder = |it: &ObjectMeta| it.size == 0 && folders.contains(it.location.as_ref());
         let objects = page.result.objects.into_iter().filter(|it| !is_folder(it));
         Ok((objects.map(|it| String::from(it.location)).collect(), token))

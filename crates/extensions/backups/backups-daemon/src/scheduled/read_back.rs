@@ -1,8 +1,9 @@
 //! Reads a member's earlier copies back, in turn, since a copy can rot after it was written.
 
+use std::collections::BTreeMap;
+
 use quorate_archive_target::Target;
 use quorate_etcd_archive::{Error, copies::FullCopy};
-use quorate_sorted::SortedMap;
 
 /// After each new copy, earlier ones are read until they add up to this size.
 const READ_BACK_BYTES: u64 = if cfg!(test) { 2 } else { 256 << 20 };
@@ -12,7 +13,7 @@ pub(super) struct ReadBack {
     /// The last copy that was read.
     place: String,
     /// The copies that could not be read, each with the reason.
-    damaged: SortedMap<String, String>,
+    damaged: BTreeMap<String, String>,
 }
 
 impl ReadBack {

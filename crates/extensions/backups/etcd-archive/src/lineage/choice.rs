@@ -4,8 +4,10 @@
 //! with the highest log index. An earlier restore point is taken from the nearest timeline of the
 //! same lineage that has it. In doubt the choice is refused, and the operator names a backup.
 
+use std::collections::BTreeSet;
+
 use quorate_etcd_kv::{Timeline, TimelineId};
-use quorate_sorted::{SharedSort, SortedSet};
+use quorate_sorted::SharedSort;
 
 use super::{Backup, Inventory, legacy};
 use crate::{ClusterLabel, Goal, Point};
@@ -137,7 +139,7 @@ impl Inventory {
         let contenders = self.ledger.tokens().into_iter().flat_map(|token| {
             self.ledger.contenders_with(token).into_iter().filter(move |id| is_own(*id, token))
         });
-        let own: SortedSet<_> = contenders.collect();
+        let own: BTreeSet<_> = contenders.collect();
         own.iter().next().copied().filter(|_| own.len() == 1)
     }
 

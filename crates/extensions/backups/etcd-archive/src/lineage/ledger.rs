@@ -5,9 +5,11 @@
 //! lower one that was seen to serve after it had begun, a higher one that came from it and runs
 //! with another token, and another lineage. A claim ends the conflict, for its own token alone.
 
+use std::collections::BTreeSet;
+
 use prost::Message;
 use quorate_etcd_kv::{Timeline, TimelineId};
-use quorate_sorted::{SharedSort, SortedSet};
+use quorate_sorted::SharedSort;
 
 /// One fact about a timeline. With only `timeline`, it says that the timeline exists.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -115,18 +117,18 @@ impl Ledger {
     }
 
     /// The tokens that select a timeline.
-    pub(super) fn tokens(&self) -> SortedSet<&str> {
+    pub(super) fn tokens(&self) -> BTreeSet<&str> {
         self.timelines().filter(|it| !it.is_drill).map(|it| it.token.as_str()).collect()
     }
 
     /// The tokens that select this one.
-    pub fn tokens_of(&self, id: TimelineId) -> SortedSet<&str> {
+    pub fn tokens_of(&self, id: TimelineId) -> BTreeSet<&str> {
         let own = self.timelines().filter(|it| it.id == id && !it.is_drill);
         own.map(|it| it.token.as_str()).collect()
     }
 
     /// The timelines that a token selects, ascending; all of them without one. None is a drill.
-    pub(super) fn selected(&self, token: Option<&str>) -> SortedSet<TimelineId> {
+    pub(super) fn selected(&self, token: Option<&str>) -> BTreeSet<TimelineId> {
         let is_selected = |it: &&Timeline| !it.is_drill && token.is_none_or(|own| it.token == own);
         self.timelines().filter(is_selected).map(|it| it.id).collect()
     }
@@ -181,14 +183,14 @@ impl Ledger {
 
     /// The timelines that came from one of the token's, and run with another. Only a claim says
     /// whether that is production's new token, or that of another cluster with its data.
-    fn strays(&self, token: &str) -> SortedSet<TimelineId> {
+    fn strays(&self, token: &str) -> BTreeSet<TimelineId> {
         let selected = self.selected(Some(token));
         let is_child = |it: &&Timeline| {
             it.parent.is_some_and(|parent| selected.contains(&parent) && supersedes(it.id, parent))
         };
         let children = || self.timelines().filter(is_child).filter(|it| !selected.contains(&it.id));
         let settled = children().filter(|it| self.is_overruled(token, it.id));
-        let settled: SortedSet<_> = settled.map(|it| it.token.as_str()).collect();
+        let settled: BTreeSet<_> = settled.map(|it| it.token.as_str()).collect();
         children().filter(|it| !settled.contains(&it.token.as_str())).map(|it| it.id).collect()
     }
 
@@ -267,7 +269,7 @@ impl Ledger {
         let mut timeline = Timeline::after(parent);
         if let Some(token) = token {
             if parent.is_none_or(|it| !known.tokens_of(it.id).contains(token)) {
-                let lineages: SortedSet<_> =
+                let lineages: BTreeSet<_> =
                     known.contenders_with(token).iter().map(|it| it.lineage).collect();
                 let only = lineages.iter().next().filter(|_| lineages.len() == 1);
                 timeline.id.lineage = only.copied().unwrap_or(0);

@@ -2,10 +2,11 @@
 //!
 //! They are never encrypted, since members have no private key, and never replaced or removed.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 use quorate_archive_target::{Target, list_all};
 use quorate_etcd_kv::{Timeline, TimelineId};
-use quorate_sorted::SortedMap;
 
 use super::{Claim, Ledger, Record};
 use crate::{
@@ -22,7 +23,7 @@ const TIMELINE_RECORDS_MAX: usize = if cfg!(test) { 64 } else { 10_000 };
 
 /// The records of one repository that were read so far, by their names.
 #[derive(Debug, Default)]
-pub struct RecordCache(SortedMap<String, Record>);
+pub struct RecordCache(BTreeMap<String, Record>);
 
 impl RecordCache {
     /// Lists the repository's records, and reads those that are new.

@@ -1,7 +1,8 @@
 //! The moments of etcd's keys that a target offers, by its listing and the known damage.
 
+use std::collections::BTreeSet;
+
 use quorate_archive_target::Target;
-use quorate_sorted::SortedSet;
 
 use super::{Mark, PromisedHistory, Range};
 use crate::{
@@ -99,10 +100,10 @@ impl Scan {
             }
         }
         let segments = within(names::changes(&history)).filter_map(SegmentName::parse);
-        let segments: SortedSet<_> =
+        let segments: BTreeSet<_> =
             segments.filter(|it| catalog.segments.binary_search(it).is_ok()).collect();
         // The first damaged segment after a base stands for all up to the next base.
-        let mut stretches = SortedSet::new();
+        let mut stretches = BTreeSet::new();
         for segment in &segments {
             let SegmentName { last, after, until_ms, revision } = *segment;
             let mark = Mark { position: last, time_ms: until_ms, revision };

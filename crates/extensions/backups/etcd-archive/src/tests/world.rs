@@ -3,6 +3,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     rc::Rc,
     sync::{Arc, Mutex, MutexGuard},
 };
@@ -18,7 +19,6 @@ use quorate_etcd_kv::{
     transfer::Dump,
 };
 use quorate_etcd_proto::etcdserverpb as pb;
-use quorate_sorted::SortedMap;
 use quorate_vfs::RealVfs;
 
 use crate::{
@@ -34,7 +34,7 @@ pub(crate) struct MemoryTarget(Mutex<Objects>);
 
 #[derive(Debug, Default)]
 pub(super) struct Objects {
-    pub(super) by_name: SortedMap<String, Bytes>,
+    pub(super) by_name: BTreeMap<String, Bytes>,
     /// The changes that succeed before all fail. The first that fails takes effect nevertheless.
     pub(super) changes_left: Option<i64>,
     /// The names in one page of a listing, if not 20.

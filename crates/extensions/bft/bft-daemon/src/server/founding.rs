@@ -1,6 +1,7 @@
 //! The first start: this member serves its key certificate, and fetches those of the others.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{self, ErrorKind, Write},
     path::Path,
@@ -14,7 +15,6 @@ use quorate_etcd_server::ServerConfig;
 use quorate_keys::signing::MemberKeys;
 use quorate_net::Transport;
 use quorate_node::Admission;
-use quorate_sorted::SortedMap;
 use quorate_vfs::{RealVfs, Vfs};
 use signal_hook::consts::SIGUSR1;
 
@@ -78,7 +78,7 @@ pub(super) fn find_origin(
     let transport = transport.context("listen for peers")?;
     transport.serve_member_list(move |_| hello.clone());
     let sockets = BftSockets::new(config);
-    let mut logged = SortedMap::new();
+    let mut logged = BTreeMap::new();
     loop {
         for (name, url) in founding.others() {
             if let Err(error) =

@@ -17,7 +17,6 @@ use quorate_host::dial_address;
 use quorate_net::{Config, Lane, Limits, PeerEvent, StorePacket, Transport, inquire};
 use quorate_node::{Admission, DirectoryId, PeerInfo};
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 use quorate_tls::Tls;
 
 use quorate_daemon::peers::{peer_counts::PeerCounts, sockets::limits};
@@ -79,14 +78,14 @@ impl BftPeers for BftSockets {
         let _ = self.transport.get().map(|it| it.send_packet(NodeId(to), lane, packet));
     }
 
-    fn meet(&self, peers: &SortedMap<u64, String>) {
+    fn meet(&self, peers: &BTreeMap<u64, String>) {
         let peers = peers.iter().map(|(id, url)| (NodeId(*id), dial_address(url).to_owned()));
         if let Some(Err(error)) = self.transport.get().map(|it| it.meet(&peers.collect())) {
             tracing::error!(%error, "can't connect to some members");
         }
     }
 
-    fn learn_names(&self, names: &SortedMap<u64, String>) {
+    fn learn_names(&self, names: &BTreeMap<u64, String>) {
         if let Some(tls) = &self.tls {
             tls.learn_members(names.iter().map(|(id, name)| (*id, name.as_str())));
         }

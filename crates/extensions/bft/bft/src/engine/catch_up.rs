@@ -4,8 +4,9 @@
 //! Nothing here trusts a peer. Blocks come with their QCs and checkpoints with their certificates,
 //! and each retry goes to another peer.
 
+use std::collections::BTreeMap;
+
 use quorate_probe::rare;
-use quorate_sorted::SortedMap;
 
 use super::Engine;
 use crate::{
@@ -40,7 +41,7 @@ struct Behind {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct CatchUp {
-    peers: SortedMap<MemberId, Peer>,
+    peers: BTreeMap<MemberId, Peer>,
     /// The peer last asked for blocks and when, while some are missing.
     asked: Option<(MemberId, u64)>,
     behind: Option<Behind>,

@@ -3,8 +3,9 @@
 //! An epoch's last block is a checkpoint. A member enters the next epoch only with its certificate,
 //! so it can always prove to a member that lags where the epoch ended.
 
+use std::collections::BTreeMap;
+
 use quorate_probe::rare;
-use quorate_sorted::SortedMap;
 
 use super::{Engine, Epoch};
 use crate::{
@@ -32,9 +33,9 @@ pub(super) struct Checkpoints {
     pub(super) endings: Vec<CheckpointCert>,
     /// The newest checkpoint of which the host has the snapshot.
     pub(super) stable: Option<CheckpointCert>,
-    open: SortedMap<u64, Open>,
+    open: BTreeMap<u64, Open>,
     /// Each member's highest shares of this epoch, by height.
-    shares: SortedMap<MemberId, SortedMap<u64, (Hash, CheckpointShare)>>,
+    shares: BTreeMap<MemberId, BTreeMap<u64, (Hash, CheckpointShare)>>,
     /// Committed since the last checkpoint.
     blocks: u64,
     bytes: u64,

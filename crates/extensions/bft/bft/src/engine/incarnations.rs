@@ -6,14 +6,14 @@
 //! executes an incarnation that its log lacks, or when a QC has a vote of its own that its log
 //! lacks.
 
-use quorate_sorted::SortedSet;
+use std::collections::BTreeSet;
 
 use super::{Engine, requests::Outbox};
 use crate::{Config, Crypto, protocol::QuorumCert};
 
 /// This member's incarnations, from the oldest one that can still execute.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Incarnations(SortedSet<u64>);
+pub(super) struct Incarnations(BTreeSet<u64>);
 
 impl Incarnations {
     /// Adds one that the log names. The log is a suffix, so it names all later ones too.

@@ -13,8 +13,9 @@ mod recovery;
 mod requests;
 mod voting;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
-use quorate_sorted::{SortedMap, SortedSet};
 
 use crate::{
     Config, Crypto, Effect, Error, Event, Member, MemberId, Mutant, Now, Refusal, Status,
@@ -43,19 +44,19 @@ struct Epoch {
     pool: Pool,
     /// This member's proposal that has no QC yet, as it was sent, and the votes for it.
     proposed: Option<(BlockSubject, Bytes)>,
-    votes: SortedMap<MemberId, SignedVote>,
+    votes: BTreeMap<MemberId, SignedVote>,
     /// When that proposal may be sent again.
     repeat_ms: u64,
     /// Each origin's batch that was last relayed, in which view, and when it may be again.
-    relayed: SortedMap<MemberId, ((BatchNumber, u64), u64)>,
+    relayed: BTreeMap<MemberId, ((BatchNumber, u64), u64)>,
     /// This member's last vote, to send again and to spare a verification.
     voted: Option<(BlockSubject, SignedVote)>,
     /// A verified proposal whose parent is being fetched.
     orphan: Option<(BlockSubject, Proposal)>,
     /// The last view of which each member has complained.
-    complaints: SortedMap<MemberId, u64>,
+    complaints: BTreeMap<MemberId, u64>,
     /// Each member's last timeout, with its view.
-    timeouts: SortedMap<MemberId, (u64, SignedTimeout)>,
+    timeouts: BTreeMap<MemberId, (u64, SignedTimeout)>,
     /// This member's last timeout since its start, with its view.
     timed_out: Option<(u64, Message)>,
     /// Views that have ended since the last commit.
@@ -73,13 +74,13 @@ impl Epoch {
             tree: Tree::new(ledger.hash),
             pool: Pool::default(),
             proposed: None,
-            votes: SortedMap::new(),
+            votes: BTreeMap::new(),
             repeat_ms: 0,
-            relayed: SortedMap::new(),
+            relayed: BTreeMap::new(),
             voted: None,
             orphan: None,
-            complaints: SortedMap::new(),
-            timeouts: SortedMap::new(),
+            complaints: BTreeMap::new(),
+            timeouts: BTreeMap::new(),
             timed_out: None,
             failed_views: 0,
         }
@@ -97,12 +98,12 @@ pub struct Engine<C> {
     incarnations: incarnations::Incarnations,
     lost_records: u64,
     /// The members whose own messages are refused.
-    revoked: SortedSet<MemberId>,
+    revoked: BTreeSet<MemberId>,
     checkpoints: checkpoints::Checkpoints,
     catch_up: catch_up::CatchUp,
     /// The members of all epochs so far. A removed member is still notified of its removal.
-    known: SortedSet<MemberId>,
-    refusals: SortedMap<(MemberId, Refusal), u64>,
+    known: BTreeSet<MemberId>,
+    refusals: BTreeMap<(MemberId, Refusal), u64>,
     now: Now,
     /// The last commit or change of view.
     progress_ms: u64,
@@ -169,14 +170,14 @@ impl<C: Crypto> Engine<C> {
 
     /// The messages refused since the start, by sender and reason. Sender 0 stands for all that
     /// have never been members.
-    pub fn refusals(&self) -> &SortedMap<(MemberId, Refusal), u64> {
+    pub fn refusals(&self) -> &BTreeMap<(MemberId, Refusal), u64> {
         &self.refusals
     }
 
     /// Sets the members whose keys are revoked. This member then treats them as crashed: it takes
     /// none of their proposals, votes and batches. Their signatures still count within another
     /// member's certificate or block, so members need not agree on this set.
-    pub fn set_revoked(&mut self, members: SortedSet<MemberId>) {
+    pub fn set_revoked(&mut self, members: BTreeSet<MemberId>) {
         self.revoked = members;
     }
 

@@ -1,7 +1,8 @@
 //! The log's records, and the start from an anchor and those records.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
-use quorate_sorted::{SortedMap, SortedSet};
 
 use super::{
     Engine, Epoch, catch_up::CatchUp, checkpoints::Checkpoints, incarnations::Incarnations,
@@ -84,13 +85,13 @@ impl<C: Crypto> Engine<C> {
             outbox: Outbox::new(incarnations.begin(executed, &config)),
             incarnations,
             lost_records,
-            revoked: SortedSet::new(),
+            revoked: BTreeSet::new(),
             config,
             signer,
             ledger,
             checkpoints,
             catch_up: CatchUp::default(),
-            refusals: SortedMap::new(),
+            refusals: BTreeMap::new(),
             now,
             progress_ms: now.mono_ms,
             proposed_ms: now.mono_ms,

@@ -1,7 +1,8 @@
 //! Certified checkpoints, and the chain of them that leads from the genesis to a snapshot.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 
 use super::{
     block::BatchNumber,
@@ -29,9 +30,9 @@ pub struct CommittedLedger {
     /// The epoch's members, sorted by id.
     pub members: Vec<Member>,
     /// Each origin's last executed batch.
-    pub executed: SortedMap<MemberId, BatchNumber>,
+    pub executed: BTreeMap<MemberId, BatchNumber>,
     /// The hash of the list that each member has last approved in this epoch.
-    pub approvals: SortedMap<MemberId, Hash>,
+    pub approvals: BTreeMap<MemberId, Hash>,
     /// The next epoch's members, once this epoch has ended.
     pub next_members: Option<Vec<Member>>,
 }

@@ -2,8 +2,9 @@
 //!
 //! Decoding copies byte strings, so a small part that is kept does not pin a large message.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 
 use crate::{Hash, MEMBERS_MAX, Member, Refusal, State};
 
@@ -175,7 +176,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     }
 }
 
-impl<T: Wire> Wire for SortedMap<u64, T> {
+impl<T: Wire> Wire for BTreeMap<u64, T> {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(self.len(), out);
         for (key, value) in self {

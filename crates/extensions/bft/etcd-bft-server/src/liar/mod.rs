@@ -7,13 +7,15 @@
 mod requests;
 pub(crate) mod signed;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock, Weak},
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_bft::protocol::{BatchNumber, Message, Proposal, SignedBatch, Signer, Statement};
 use quorate_random::SplitMix64;
-use quorate_sorted::SortedMap;
 
 #[cfg(test)]
 pub(crate) use self::requests::HOSTILE_KINDS;
@@ -133,11 +135,11 @@ impl BftPeers for BftLiar {
         self.peers.send(to, channel, body);
     }
 
-    fn meet(&self, peers: &SortedMap<u64, String>) {
+    fn meet(&self, peers: &BTreeMap<u64, String>) {
         self.peers.meet(peers);
     }
 
-    fn learn_names(&self, names: &SortedMap<u64, String>) {
+    fn learn_names(&self, names: &BTreeMap<u64, String>) {
         self.peers.learn_names(names);
     }
 

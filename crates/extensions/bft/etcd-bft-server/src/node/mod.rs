@@ -17,7 +17,7 @@ mod space;
 mod waiters;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -41,7 +41,6 @@ use quorate_etcd_member::{AutoCompactor, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
 use quorate_keys::signing::MemberKeys;
 use quorate_raft::Mono;
-use quorate_sorted::SortedMap;
 use quorate_storage::{WalConfig, wal::SyncObserver};
 use tokio::sync::watch;
 
@@ -295,7 +294,7 @@ impl BftNode {
     /// Processes messages in order. No peer delays the others by more than one time slice and one
     /// message.
     fn take_messages(&mut self, messages: Vec<PeerMessage>) -> Result<()> {
-        let mut took = SortedMap::<u64, Duration>::new();
+        let mut took = BTreeMap::<u64, Duration>::new();
         let mut left = Vec::new();
         for (from, channel, bytes) in messages {
             let took = took.entry(from).or_default();
@@ -492,7 +491,7 @@ impl BftNode {
         // The previous members may still need this epoch's first certificate.
         let listed = self.members.iter().chain(&members);
         let url = |it: &bft::Member| Some((it.id, Listing::of(it).peer_urls.into_iter().next()?));
-        let mut peers: SortedMap<_, _> = listed.filter_map(url).collect();
+        let mut peers: BTreeMap<_, _> = listed.filter_map(url).collect();
         if !is_member {
             peers.extend(shared.origin.contacts().clone());
         }

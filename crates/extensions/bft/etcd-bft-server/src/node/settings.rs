@@ -1,8 +1,9 @@
 //! The loop's part in this member's own settings: it stores a change, and then obeys it.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use quorate_etcd_kv::SettingChange;
-use quorate_sorted::SortedMap;
 
 use super::BftNode;
 use crate::{
@@ -28,7 +29,7 @@ impl BftNode {
 
     /// Takes the changes that administrators have signed in the block at `height`.
     pub(super) fn take_signed_settings(&self, executed: &[Executed], height: u64) -> Result<()> {
-        let mut last = SortedMap::new();
+        let mut last = BTreeMap::new();
         for request in executed {
             for step in request.statement.iter().flat_map(|(_, steps)| steps) {
                 if let Step::Setting(change) = step {

@@ -3,11 +3,10 @@
 //! A request is held back while those in flight would fill a block's allowance of operations. A
 //! request that a block defers is sent again at a later tick, for as long as its client waits.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_etcd_api::backend::{Admitted, ServerError};
-use quorate_sorted::{SortedMap, SortedSet};
 
 use crate::{
     request::Request,
@@ -52,10 +51,10 @@ pub(super) struct Waiters {
     last_number: u64,
     /// Requests that the engine does not have yet, in sending order.
     held: VecDeque<(u64, Waiting)>,
-    deferred: SortedMap<u64, Waiting>,
+    deferred: BTreeMap<u64, Waiting>,
     /// Those in `held` and `sent` that were deferred before.
-    retried: SortedSet<u64>,
-    sent: SortedMap<u64, Waiting>,
+    retried: BTreeSet<u64>,
+    sent: BTreeMap<u64, Waiting>,
     /// The operations in `sent`.
     operations: usize,
     /// The number of clients in all three.

@@ -5,6 +5,7 @@
 //! unsent ones leave room for it.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -17,7 +18,6 @@ use quorate_rpc::{
     admission::{ClientId, FairSemaphore, Permit},
     grpc::Segments,
 };
-use quorate_sorted::SortedMap;
 use tokio::{
     sync::{OnceCell, mpsc},
     time::{Instant, sleep},
@@ -43,7 +43,7 @@ type SharedReply = Arc<OnceCell<Built>>;
 
 #[derive(Debug)]
 pub(super) struct LargeReplies {
-    by_id: Mutex<SortedMap<RequestId, Weak<OnceCell<Built>>>>,
+    by_id: Mutex<BTreeMap<RequestId, Weak<OnceCell<Built>>>>,
     builders: FairSemaphore,
     bytes: FairSemaphore,
     /// How long a client may take to read a reply while another waits for memory.

@@ -5,9 +5,10 @@
 //! without sending them. Work is charged after it is done, so small requests never starve a large
 //! one.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use bytes::{Buf, BufMut};
-use quorate_sorted::SortedMap;
 
 /// The most operations in a request. After this many of one origin, a block defers its other
 /// requests.
@@ -28,11 +29,11 @@ pub(super) struct Allowances {
     /// The lease clock, in steps.
     now: u64,
     /// When each origin's work is paid for, on that clock.
-    paid_at: SortedMap<u64, u64>,
+    paid_at: BTreeMap<u64, u64>,
     /// Since the last checkpoint.
-    kept_bytes: SortedMap<u64, u64>,
+    kept_bytes: BTreeMap<u64, u64>,
     /// In this block.
-    operations: SortedMap<u64, usize>,
+    operations: BTreeMap<u64, usize>,
 }
 
 impl Allowances {

@@ -10,8 +10,10 @@
 //! quota, which every release enforces when it applies a block. The next such put then raises the
 //! quota's alarm, which only an operator clears; that is why members do not close it at once.
 
+use std::collections::BTreeMap;
+
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 use crate::{members::faulty, request::Announcement};
 
@@ -23,7 +25,7 @@ pub(super) const OVERRUN_COMMAND_BYTES: u64 = 64;
 
 /// An alarm for each full member of a cluster of size `members`, unless all of them may be lying.
 pub(super) fn in_force(
-    announced: &SortedMap<u64, Announcement>,
+    announced: &BTreeMap<u64, Announcement>,
     members: usize,
 ) -> Vec<AlarmMember> {
     let full = announced.iter().filter(|(_, announcement)| announcement.is_disk_full());

@@ -6,12 +6,14 @@
 //! the agreed time, but by at most [`CLOCK_STEP_MS`] a block: while the cluster has no quorum and
 //! clients cannot renew, it stands still.
 
-use std::ops::ControlFlow;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
 
 use anyhow::{Context, Result};
 use bytes::Buf;
 use quorate_engine::{ALL_KEYS, Batch, Direction, View};
-use quorate_sorted::{SortedMap, SortedSet};
 
 use super::DEADLINES;
 
@@ -55,9 +57,9 @@ pub(super) struct Leases {
     pub(super) clock_ms: u64,
     /// The agreed time of the last block.
     pub(super) agreed_ms: u64,
-    timings: SortedMap<i64, Timing>,
-    queue: SortedSet<(u64, i64)>,
-    changed: SortedSet<i64>,
+    timings: BTreeMap<i64, Timing>,
+    queue: BTreeSet<(u64, i64)>,
+    changed: BTreeSet<i64>,
 }
 
 impl Leases {

@@ -7,7 +7,7 @@
 
 pub(super) mod signed;
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes};
@@ -24,7 +24,7 @@ use quorate_etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, LeaseRevokeRequest, alarm_request::AlarmAction,
 };
 use quorate_etcd_signed::wire::view_id;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 use self::signed::{Executed, Slot, Step, Verification, needs_no_signature, unsigned};
 use super::{
@@ -71,7 +71,7 @@ pub(crate) struct BlockOutput {
     pub(crate) answers: Vec<(u64, Answer)>,
     pub(crate) revisions: Vec<Arc<RevisionEvents>>,
     /// How many requests were skipped, by origin and reason.
-    pub(crate) skipped: SortedMap<(u64, &'static str), u64>,
+    pub(crate) skipped: BTreeMap<(u64, &'static str), u64>,
     /// For the clients that wait at any member.
     pub(crate) executed: Vec<Executed>,
 }
@@ -92,7 +92,7 @@ pub(crate) struct Machine {
     pub(crate) layers: Layers,
     store: Store,
     leases: Leases,
-    announced: SortedMap<u64, Announcement>,
+    announced: BTreeMap<u64, Announcement>,
     /// The size of the cluster, as of the block that is being applied.
     members: usize,
     /// The bytes of the growing commands that this process has applied during the alarm for full
@@ -115,7 +115,7 @@ pub(crate) struct Machine {
 }
 
 /// The announcement of each member that has started.
-pub(crate) fn announcements(view: &dyn View) -> Result<SortedMap<u64, Announcement>> {
+pub(crate) fn announcements(view: &dyn View) -> Result<BTreeMap<u64, Announcement>> {
     let mut rows = Vec::new();
     view.scan(ANNOUNCED, ALL_KEYS, Direction::Forward, &mut |key, value| {
         rows.push(key.try_into().ok().map(u64::from_be_bytes).zip(Message::decode(value).ok()));

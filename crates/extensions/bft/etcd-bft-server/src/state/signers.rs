@@ -3,7 +3,10 @@
 //! A session is kept until the latest deadline of its statements has passed. After that none of
 //! them can run, so forgetting it allows no replay.
 
-use std::ops::ControlFlow;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
 
 use anyhow::{Context, Result};
 use bytes::Buf;
@@ -12,7 +15,7 @@ use quorate_etcd_signed::wire::Statement;
 use quorate_keys::signing::{
     MemberKeys, RootPublicKey, SigningError, UserCertificate, UserClaims, sha256,
 };
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 
 use super::SIGNERS;
 
@@ -67,14 +70,14 @@ fn row(kind: u8, rest: &[u8]) -> Vec<u8> {
 pub(crate) struct Certificates {
     root: RootPublicKey,
     cluster: String,
-    known: SortedMap<Hash, UserClaims>,
+    known: BTreeMap<Hash, UserClaims>,
 }
 
 impl Certificates {
     pub(crate) fn new(keys: &MemberKeys) -> Self {
         let root = keys.root.clone();
         let cluster = keys.claims().cluster.clone();
-        Self { root, cluster, known: SortedMap::new() }
+        Self { root, cluster, known: BTreeMap::new() }
     }
 
     pub(crate) fn claims(&mut self, certificate: &[u8]) -> Result<UserClaims, SigningError> {
@@ -108,7 +111,7 @@ impl Certificates {
         let (root, cluster) = stored.split_first_chunk::<33>()?;
         let root = RootPublicKey::from_bytes(root).ok()?;
         let cluster = str::from_utf8(cluster).ok()?;
-        Some(Self { root, cluster: cluster.to_owned(), known: SortedMap::new() })
+        Some(Self { root, cluster: cluster.to_owned(), known: BTreeMap::new() })
     }
 }
 
@@ -124,12 +127,12 @@ pub(super) struct Signers {
     /// Set once the cluster requires signatures. The root is stored, so that no later change of a
     /// flag can make members differ.
     pub(super) adopted: Option<Certificates>,
-    sessions: SortedMap<SessionKey, Session>,
-    by_deadline: SortedSet<(u64, SessionKey)>,
-    sessions_of_user: SortedMap<Hash, usize>,
-    revoked: SortedSet<Hash>,
+    sessions: BTreeMap<SessionKey, Session>,
+    by_deadline: BTreeSet<(u64, SessionKey)>,
+    sessions_of_user: BTreeMap<Hash, usize>,
+    revoked: BTreeSet<Hash>,
     /// The revision that each member's automatic compaction has asked for.
-    compactions: SortedMap<u64, i64>,
+    compactions: BTreeMap<u64, i64>,
 }
 
 impl Signers {

@@ -1,6 +1,7 @@
 //! Whole members, with their threads, on disks and a network in memory.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     thread::{self, JoinHandle},
 };
@@ -15,7 +16,6 @@ use quorate_etcd_kv::{
 use quorate_etcd_member::ServerConfig;
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_keys::signing::{MemberKeys, SignatureSuite};
-use quorate_sorted::SortedMap;
 use quorate_storage::WalConfig;
 use quorate_test_support::PATIENCE;
 use quorate_vfs::MemoryVfs;
@@ -30,7 +30,7 @@ use crate::{
 
 pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-pub(super) type Network = Arc<Mutex<SortedMap<u64, BftHandle>>>;
+pub(super) type Network = Arc<Mutex<BTreeMap<u64, BftHandle>>>;
 
 pub(super) struct Link(pub(super) u64, pub(super) Network);
 
@@ -46,7 +46,7 @@ impl BftPeers for Link {
         peer.inspect(|peer| peer.deliver(self.0, channel, body));
     }
 
-    fn meet(&self, _: &SortedMap<u64, String>) {}
+    fn meet(&self, _: &BTreeMap<u64, String>) {}
 
     fn hello_at(&self, url: &str) -> Result<Vec<u8>> {
         let is_there = |it: &&BftHandle| url == format!("http://{}:1", it.0.config.name);

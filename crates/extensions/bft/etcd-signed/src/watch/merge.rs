@@ -7,16 +7,16 @@
 //! Only the hashes of events are kept. The last of f+1 honest responses with a revision finds all
 //! earlier ones delivered, and brings the events itself.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 /// The delivered revisions with which a slower stream is still compared.
 const COMPARED_REVISIONS_MAX: usize = 16;
 
 /// The events of one response's revisions, each as a `WatchResponse`, by their hash.
-pub(crate) type Encoded = SortedMap<[u8; 32], Bytes>;
+pub(crate) type Encoded = BTreeMap<[u8; 32], Bytes>;
 
 /// A part of a watch's stream.
 #[derive(Clone, Debug, PartialEq)]
@@ -81,7 +81,7 @@ pub(crate) struct Merge<G> {
     pub(crate) position: i64,
     /// f+1.
     pub(crate) needed: usize,
-    sources: SortedMap<usize, Source<G>>,
+    sources: BTreeMap<usize, Source<G>>,
     /// The last delivered revisions, with the hashes of their events.
     delivered: VecDeque<(i64, [u8; 32])>,
     /// The endpoints that had other events for one of those. The owner takes them.
@@ -93,7 +93,7 @@ impl<G> Merge<G> {
         Self {
             position,
             needed,
-            sources: SortedMap::new(),
+            sources: BTreeMap::new(),
             delivered: VecDeque::new(),
             outvoted: Vec::new(),
         }
@@ -168,7 +168,7 @@ impl<G> Merge<G> {
     /// The largest value that f+1 members reach, and thus an honest one.
     fn confirmed(&self, value: impl Fn(&Source<G>) -> Option<i64>) -> Option<i64> {
         let pairs = self.sources.values().filter_map(|it| Some((it.member, value(it)?)));
-        let mut values: Vec<_> = pairs.collect::<SortedMap<_, _>>().into_values().collect();
+        let mut values: Vec<_> = pairs.collect::<BTreeMap<_, _>>().into_values().collect();
         values.shared_sort();
         values.into_iter().nth_back(self.needed - 1)
     }

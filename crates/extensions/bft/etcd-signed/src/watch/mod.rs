@@ -7,12 +7,15 @@ pub(crate) mod merge;
 pub(crate) mod split;
 mod stream;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use quorate_etcd_proto::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
-use quorate_sorted::{SortedMap, SortedSet};
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc, watch},
     task::JoinHandle,
@@ -66,9 +69,9 @@ impl Drop for Reader {
 struct Watch {
     create: WatchCreateRequest,
     merge: Merge<Arc<OwnedSemaphorePermit>>,
-    readers: SortedMap<usize, Reader>,
+    readers: BTreeMap<usize, Reader>,
     /// By endpoint: the member whose stream works, or the last failure.
-    heard: SortedMap<usize, Result<u64, String>>,
+    heard: BTreeMap<usize, Result<u64, String>>,
     failed_checks: u32,
     /// Tells the open streams the revision at which to report progress.
     asked: watch::Sender<i64>,
@@ -76,7 +79,7 @@ struct Watch {
 
 impl Watch {
     fn has_enough_streams(&self) -> bool {
-        self.heard.values().flatten().collect::<SortedSet<_>>().len() >= self.merge.needed
+        self.heard.values().flatten().collect::<BTreeSet<_>>().len() >= self.merge.needed
     }
 
     /// Takes a verified response. Returns the responses that it confirms, each with its revision.
@@ -123,7 +126,7 @@ impl Watch {
 #[derive(Debug)]
 struct Watches {
     client: Client,
-    by_id: SortedMap<i64, Watch>,
+    by_id: BTreeMap<i64, Watch>,
     next_id: i64,
     streams: u64,
     /// Unbounded, since each response in it holds a permit of its stream.
@@ -147,7 +150,7 @@ impl Client {
         let (inbox, received) = mpsc::unbounded_channel();
         let watches = Watches {
             client: self.clone(),
-            by_id: SortedMap::new(),
+            by_id: BTreeMap::new(),
             next_id: 0,
             streams: 0,
             inbox,

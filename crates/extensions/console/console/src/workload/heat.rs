@@ -1,9 +1,8 @@
 //! A member's part of the heat map: ranges of keys as rows, times as columns.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use quorate_sorted::SortedMap;
 use serde_json::{Value, json};
 
 use super::{Filter, SampleQuery, Workload};
@@ -25,7 +24,7 @@ pub(crate) fn heat(
     let width = filter.span().as_secs_f64() / f64::from(COLUMNS);
     let begin = now.as_secs_f64() - (LAG + filter.span()).as_secs_f64();
     // For each key: the windows in which it was sampled, with its rate there.
-    let mut keys = SortedMap::<&[u8], Vec<_>>::new();
+    let mut keys = BTreeMap::<&[u8], Vec<_>>::new();
     for window in workload.since(now.saturating_sub(LAG + filter.span())) {
         let from = window.from.as_secs_f64() - begin;
         let to = window.to.as_secs_f64() - begin;

@@ -1,11 +1,11 @@
 //! The sources of a member's load: its busiest clients, prefixes, keys and methods, and its slowest
 //! requests.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use quorate_rpc::sampling::RequestSample;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use serde_json::{Value, json};
 
 use super::{Filter, Measure, SampleQuery, Window, Workload, client_of};
@@ -30,7 +30,7 @@ pub(crate) fn ranking(
     let samples = windows.clone().flat_map(|window| &window.batch.samples);
     let samples: Vec<_> = samples.filter(|sample| filter.admits(sample)).collect();
     let list = |name_of: &dyn Fn(&RequestSample) -> Option<String>| {
-        let mut groups = SortedMap::<String, Vec<&RequestSample>>::new();
+        let mut groups = BTreeMap::<String, Vec<&RequestSample>>::new();
         for (name, sample) in samples.iter().filter_map(|it| Some((name_of(it)?, *it))) {
             groups.entry(name).or_default().push(sample);
         }

@@ -4,13 +4,15 @@
 //! or starts in the future. So a request is repeated until it is answered, and a watch that starts
 //! in the future is replaced by one that starts now.
 
-use std::{collections::VecDeque, task::Waker};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    task::Waker,
+};
 
 use quorate_etcd_proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse,
     watch_request::RequestUnion,
 };
-use quorate_sorted::{SortedMap, SortedSet};
 
 /// The create requests of one session that await their response.
 pub(super) const CREATING_MAX: usize = 256;
@@ -52,21 +54,21 @@ struct Watch {
 
 #[derive(Default)]
 pub(super) struct Session {
-    feeds: SortedSet<FeedId>,
+    feeds: BTreeSet<FeedId>,
     /// The feeds for which a create request is to be sent.
-    unsent: SortedSet<FeedId>,
+    unsent: BTreeSet<FeedId>,
     /// Members answer them in order.
     creating: VecDeque<Create>,
-    watches: SortedMap<FeedId, Watch>,
-    by_watch_id: SortedMap<i64, FeedId>,
+    watches: BTreeMap<FeedId, Watch>,
+    by_watch_id: BTreeMap<i64, FeedId>,
     /// The ids of watches for which a cancel request is to be sent.
     obsolete: Vec<i64>,
     /// The feeds whose watches were created before their start revision.
-    ahead: SortedSet<FeedId>,
+    ahead: BTreeSet<FeedId>,
     /// The highest revision in a response.
     revision: i64,
     /// The feeds whose progress is awaited.
-    asked: SortedSet<FeedId>,
+    asked: BTreeSet<FeedId>,
     /// Whether one of those has a watch.
     is_ask_due: bool,
     is_asking: bool,
@@ -80,7 +82,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn feeds(&self) -> &SortedSet<FeedId> {
+    pub(super) fn feeds(&self) -> &BTreeSet<FeedId> {
         &self.feeds
     }
 

@@ -1,8 +1,9 @@
 //! The part of a client's create request that decides which watchers can share a feed.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_etcd_proto::etcdserverpb::WatchCreateRequest;
-use quorate_sorted::SortedSet;
 
 use crate::{namespace::Namespace, upstream::Caller};
 
@@ -11,7 +12,7 @@ use crate::{namespace::Namespace, upstream::Caller};
 pub(super) struct Topic {
     key: Bytes,
     range_end: Bytes,
-    filters: SortedSet<i32>,
+    filters: BTreeSet<i32>,
     prev_kv: bool,
     pub(super) progress_notify: bool,
     pub(super) caller: Caller,

@@ -10,9 +10,7 @@
 
 #![allow(clippy::indexing_slicing, reason = "all indices come from permutations of the key")]
 
-use std::ops::Range;
-
-use quorate_sorted::SortedSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use crate::bb84::chance::Chance;
 
@@ -49,7 +47,7 @@ pub(crate) fn correct(
         let block_bits = [first_bits, 4 * first_bits].get(number).copied().unwrap_or(usize::MAX);
         let pass = Pass::new(alice, block_bits.min(alice.len().div_ceil(2)), chance);
         // By pass and block, so that the smallest blocks are searched first.
-        let mut odd = SortedSet::new();
+        let mut odd = BTreeSet::new();
         for block in 0..bob.len().div_ceil(pass.block_bits) {
             if pass.differs(pass.range(block), bob, &mut cost) {
                 odd.insert((number, block));

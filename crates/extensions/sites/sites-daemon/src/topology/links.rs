@@ -1,10 +1,12 @@
 //! The state of the links between a demo's places: their delays, and which are cut.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use quorate_advice::locality::Topology;
-use quorate_sorted::{SortedMap, SortedSet};
 use tokio::{sync::watch, time::Instant};
 
 pub(super) const USAGE: &str =
@@ -15,9 +17,9 @@ pub(super) type Way = (usize, usize);
 
 pub(super) struct Links {
     topology: Topology,
-    cuts: watch::Sender<SortedSet<Way>>,
+    cuts: watch::Sender<BTreeSet<Way>>,
     /// The time until which each direction is busy sending.
-    busy_until: Mutex<SortedMap<Way, Instant>>,
+    busy_until: Mutex<BTreeMap<Way, Instant>>,
 }
 
 impl Links {
@@ -65,7 +67,7 @@ impl Links {
         let ways = places.clone().flat_map(|from| places.clone().map(move |to| (from, to)));
         let is_meant =
             |way: &Way| way.0 != way.1 && named.iter().all(|it| *it == way.0 || *it == way.1);
-        let meant: SortedSet<Way> = ways.filter(is_meant).collect();
+        let meant: BTreeSet<Way> = ways.filter(is_meant).collect();
         self.cuts.send_modify(|all| {
             if cuts {
                 all.extend(&meant);

@@ -1,14 +1,13 @@
 //! A loopback proxy that delays bytes like a network link. A cut link holds them back silently, so
 //! both ends detect the cut by their own timeouts.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use quorate_net::{
     frame::HEADER_BYTES,
     handshake::{HANDSHAKE_BYTES_MAX, Hello},
 };
-use quorate_sorted::SortedMap;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, tcp::OwnedWriteHalf},
@@ -31,7 +30,7 @@ pub(super) enum Origin {
     Place(usize),
     /// From members, identified by the address in their handshake. The map has each address's
     /// place.
-    Member(SortedMap<String, usize>),
+    Member(BTreeMap<String, usize>),
 }
 
 /// The destination of a proxy's connections.

@@ -1,8 +1,9 @@
 //! Shared prefixes. Each has one feed of recent changes, however many sites cache it, so a cache
 //! depends neither on the history of keys nor on writes under other prefixes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
-use quorate_sorted::{SortedMap, SortedSet};
 
 use super::{announce, deletions, grants_in, known_site, next_id, roster, save_site};
 use crate::{
@@ -90,7 +91,7 @@ pub(super) fn write(space: &mut dyn SiteSpace, writes: Vec<KeyWrite>) {
 /// Adds a revision's changes to the feeds of their keys, and notes its deletions.
 pub(crate) fn append(space: &mut dyn SiteSpace, writes: Vec<KeyWrite>) {
     deletions::note(space, &writes);
-    let mut touched: SortedMap<Bytes, (Feed, Vec<KeyWrite>)> = SortedMap::new();
+    let mut touched: BTreeMap<Bytes, (Feed, Vec<KeyWrite>)> = BTreeMap::new();
     for write in writes {
         if let Some(feed) = overlapping::<Feed>(space, FEED, &SiteSpan::key(&write.key)).pop() {
             let (_, writes) = touched.entry(feed.prefix.clone()).or_insert((feed, Vec::new()));
@@ -143,7 +144,7 @@ pub fn position(view: &dyn SiteView, request: &Forwarded) -> Result<SiteOutcome,
     if let Some(grant) = spans.iter().find_map(|span| grants_in(view, span).into_iter().next()) {
         return Err(format!("{} is owned by site {}", shown(&grant.prefix), grant.site));
     }
-    let mut keys = SortedSet::new();
+    let mut keys = BTreeSet::new();
     for KeyWrite { key, .. } in &request.writes {
         if !(share.is_writable && key.starts_with(prefix) && keys.insert(key)) {
             return Err(format!("site {} may not write {}", site.name, shown(key)));

@@ -1,7 +1,8 @@
 //! The list of sites, the prefixes that each may be given, and their clients' requests.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use quorate_sorted::SortedSet;
 
 use super::{announce, feeds, grants, head, known_site, prefix_of, save_site, site, stranded};
 use crate::{
@@ -80,7 +81,7 @@ pub(super) fn check_room(site: &SiteRecord, prefix: &Bytes) -> Result<(), String
 }
 
 /// Every prefix that a site has or is about to get.
-pub(super) fn prefixes(site: &SiteRecord) -> SortedSet<&Bytes> {
+pub(super) fn prefixes(site: &SiteRecord) -> BTreeSet<&Bytes> {
     let shared = site.shares.iter().map(|share| &share.prefix);
     site.granted.iter().chain(&site.promised).chain(shared).collect()
 }

@@ -4,7 +4,7 @@
 //! first saw a site's last renewal, which is after the site sent it. A member that restarts counts
 //! from zero, so a term may end late, and never early.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use super::grants;
 use crate::{
@@ -20,9 +20,9 @@ const LAPSES_AT_ONCE: usize = 256;
 #[derive(Debug, Default)]
 pub struct SilenceWatch {
     /// By name: the count and the time of the last renewal, and when they were first seen.
-    sites: SortedMap<String, ((u64, u64), u64)>,
+    sites: BTreeMap<String, ((u64, u64), u64)>,
     /// By epoch: the grant, and when it was first seen.
-    grants: SortedMap<u64, (PrefixGrant, u64)>,
+    grants: BTreeMap<u64, (PrefixGrant, u64)>,
     seen_ms: u64,
 }
 

@@ -1,9 +1,10 @@
 //! The parent's half of the exchange: it processes a site's request, and replies with the prefixes
 //! that the site should hold.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_probe::rare;
-use quorate_sorted::SortedSet;
 
 use super::{feeds, grants, grants_in, lag_ms, roster, save_site, site, stranded};
 use crate::{
@@ -74,7 +75,7 @@ fn take_batch(
     let (live, ended): (Vec<_>, Vec<_>) = batch.writes.iter().cloned().partition(|write| {
         (!is_orphan && is_granted(write)) || SiteBug::AppliesOldEpoch.is_in(space)
     });
-    let keys: SortedSet<_> = batch.writes.iter().map(|write| &write.key).collect();
+    let keys: BTreeSet<_> = batch.writes.iter().map(|write| &write.key).collect();
     let is_well_formed = keys.len() == batch.writes.len() && !keys.contains(&Bytes::new());
     let has_room = ended.is_empty() || site.stranded_bytes < site.backlog_bytes_max;
     let is_exempt = (may_exceed_quota || batch.is_deletion()) && space.has_recovery_rules();

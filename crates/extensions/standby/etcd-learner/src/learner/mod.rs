@@ -15,10 +15,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 
 use crate::wire::{
     ADD_VOTER, APPEND, APPEND_RESPONSE, Entry, HEARTBEAT, HEARTBEAT_RESPONSE, MemberChange,
@@ -72,7 +71,7 @@ struct Leader {
     /// The highest index that was acknowledged to it.
     acknowledged: u64,
     /// Appends that came early, by the index that they follow.
-    early: SortedMap<u64, Message>,
+    early: BTreeMap<u64, Message>,
     early_bytes: usize,
     /// The index that the last early append followed, and the ticks since the gap opened.
     gap: Option<(u64, u32)>,

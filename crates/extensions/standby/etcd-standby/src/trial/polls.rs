@@ -1,6 +1,6 @@
 //! Asks etcd for the changes that no watch shows: compactions, leases and users.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -8,7 +8,6 @@ use futures_util::future::try_join_all;
 use quorate_dial::grpc::Code;
 use quorate_etcd_kv::{Command, Reader};
 use quorate_etcd_proto::etcdserverpb as pb;
-use quorate_sorted::SortedSet;
 use tokio::time::Instant;
 
 use crate::client::{Member, code};
@@ -67,8 +66,8 @@ impl Polls {
         self.lacks_auth = auth.enabled && !own.0;
 
         let listed = member.call(&pb::LeaseLeasesRequest {}).await?;
-        let theirs: SortedSet<_> = listed.leases.iter().map(|it| it.id).collect();
-        let ours: SortedSet<_> = reader.leases()?.into_iter().map(|(id, _)| id).collect();
+        let theirs: BTreeSet<_> = listed.leases.iter().map(|it| it.id).collect();
+        let ours: BTreeSet<_> = reader.leases()?.into_iter().map(|(id, _)| id).collect();
         let new: Vec<_> = theirs.difference(&ours).copied().take(LEASES_PER_LISTING).collect();
         commands.extend(grants(member, &new).await?);
         for &id in ours.difference(&theirs).take(LEASES_PER_LISTING) {

@@ -1,6 +1,6 @@
 //! Follows one member of etcd as its client: a watch of all keys, and a poll every second.
 
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use anyhow::anyhow;
 use futures_util::{StreamExt, stream};
@@ -13,7 +13,6 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_learner::Release;
 use quorate_etcd_proto::etcdserverpb as pb;
-use quorate_sorted::SortedSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
@@ -241,8 +240,8 @@ impl<'a> Session<'a> {
             // The base's merge judges, by more changes than these.
             return Err(self.needs_base());
         }
-        let mut unknown = SortedSet::new();
-        for id in revisions.iter().flat_map(Revision::leases).collect::<SortedSet<_>>() {
+        let mut unknown = BTreeSet::new();
+        for id in revisions.iter().flat_map(Revision::leases).collect::<BTreeSet<_>>() {
             unknown.extend(reader.lease(id)?.is_none().then_some(id));
         }
         let grants = polls::grants(&self.member, &Vec::from_iter(unknown)).await?;

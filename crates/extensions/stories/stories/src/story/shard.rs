@@ -1,12 +1,12 @@
 //! A hot region splits and spreads, under a bank's transactions.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate_sorted::SortedSet;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -49,7 +49,7 @@ pub(crate) fn hot_shard(setup: Setup) -> Result<()> {
     cluster.ctl("node1", &["region", "scheduler", "auto"])?;
 
     let began = Instant::now();
-    let mut told = SortedSet::new();
+    let mut told = BTreeSet::new();
     let mut even_readings = 0;
     let mut audits_when_uneven = 0;
     let spread = loop {
@@ -105,7 +105,7 @@ fn imbalance(cluster: &Cluster) -> Result<f64> {
 }
 
 /// Prints the plans that have ended since the last call. Returns whether any plan was a split.
-fn tell_plans(cluster: &mut Cluster, told: &mut SortedSet<u64>) -> Result<bool> {
+fn tell_plans(cluster: &mut Cluster, told: &mut BTreeSet<u64>) -> Result<bool> {
     let answer = cluster.until(|it| ctl_json(it, &["region", "plan", "--all"]))?;
     let plans = answer.get("plans").and_then(Value::as_array).context("no plans")?;
     let mut has_split = false;

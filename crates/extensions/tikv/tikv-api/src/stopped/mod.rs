@@ -18,7 +18,6 @@ use std::{
 use bytes::Bytes;
 use quorate_engine::{Direction, Error, Table, View};
 use quorate_raft::{EntryId, NodeId};
-use quorate_sorted::SortedMap;
 use quorate_tikv_pd::HIGHEST_GIVEN;
 use quorate_tikv_placement::{
     PlacementQuery, PlacementReply, ReplicatedSettings, ZoneRule, lost_keyspaces,
@@ -251,7 +250,7 @@ impl StoppedRegions {
         } else {
             Vec::new()
         };
-        let lost = lost_keyspaces(&known, used.keyspace, &SortedMap::new(), 0);
+        let lost = lost_keyspaces(&known, used.keyspace, &BTreeMap::new(), 0);
         Ok(known.into_iter().chain(lost).map(quorate_tikv_pd::keyspace_meta).collect())
     }
 }

@@ -3,11 +3,10 @@
 //! A write is certain to be known only to the store that acknowledged it. So a region is left out
 //! only if every store has answered from its cursor in the last increment, and none has named it.
 
-use std::{ops::Range, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_sorted::SortedMap;
 use quorate_tikv_proto::changes::{
     ChangeScope, JournalCursor, LOCATE_PATH, LocateRequest, LocateResponse,
 };
@@ -19,7 +18,7 @@ use crate::{ClusterClient, DataSpace, error::Result};
 pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A cursor for each store, by its id.
-pub(super) type Cursors = SortedMap<u64, JournalCursor>;
+pub(super) type Cursors = BTreeMap<u64, JournalCursor>;
 
 /// Disjoint scopes with all keys that may have changed between the two timestamps. `older` has the
 /// last increment's cursors, and `marked` this one's.

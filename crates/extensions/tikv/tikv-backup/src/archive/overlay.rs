@@ -1,9 +1,9 @@
 //! The net effect of increments, in memory, and its merge with a backup.
 
-use std::{io::Write, iter::Peekable, mem::take, ops::Bound};
+use std::{collections::BTreeMap, io::Write, iter::Peekable, mem::take, ops::Bound};
 
 use bytes::Bytes;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use quorate_tikv_proto::{
     changes::{ChangeSection, ReplacedRange},
     keyspacepb::KeyspaceMeta,
@@ -28,12 +28,12 @@ type State = Option<(Bytes, u64)>;
 
 #[derive(Default)]
 pub(super) struct Overlay {
-    keys: SortedMap<Key, State>,
+    keys: BTreeMap<Key, State>,
     /// The ranges in which the backup's keys are dropped, by their starts. An empty end is no bound.
     replaced: Vec<(Key, Bytes)>,
-    keyspaces: SortedMap<u32, KeyspaceMeta>,
+    keyspaces: BTreeMap<u32, KeyspaceMeta>,
     /// Those that were listed after the restored moment. They count only if they are new.
-    later_keyspaces: SortedMap<u32, KeyspaceMeta>,
+    later_keyspaces: BTreeMap<u32, KeyspaceMeta>,
     /// An upper bound of its memory.
     pub(super) bytes: usize,
 }

@@ -1,9 +1,8 @@
 //! The timestamps that a target offers, by its listing and the known damage, and the check of one
 //! object.
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use quorate_sorted::SortedSet;
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -42,8 +41,7 @@ impl RegionArchive {
         let take = |entries: &mut Vec<Entry>, folder| {
             let folder = self.name(folder);
             let named = damaged.iter().filter_map(|it| Entry::parse(it.strip_prefix(&folder)?));
-            let found: SortedSet<_> =
-                named.filter(|it| entries.binary_search(it).is_ok()).collect();
+            let found: BTreeSet<_> = named.filter(|it| entries.binary_search(it).is_ok()).collect();
             entries.retain(|it| !found.contains(it));
             found
         };
@@ -51,7 +49,7 @@ impl RegionArchive {
         let increments = take(&mut catalog.increments, CHANGES);
         let kept = kept.filter(|it| !bases.contains(it));
         // The first damaged increment after a base stands for all up to the next base.
-        let mut stretches = SortedSet::new();
+        let mut stretches = BTreeSet::new();
         let increments = increments.into_iter().filter(|it| {
             stretches.insert(catalog.bases.partition_point(|base| base.timestamp < it.timestamp))
         });

@@ -1,9 +1,8 @@
 //! Restores from bases and increments that are written by hand, against a model.
 
-use std::{fs, io::Write};
+use std::{collections::BTreeMap, fs, io::Write};
 
 use quorate_archive_target::{self as target, Directory, Page, list_all};
-use quorate_sorted::SortedMap;
 use quorate_tikv_proto::changes::{ChangeSection, KeyChange, ReplacedRange};
 use quorate_tikv_txn::memcomparable;
 use tempfile::TempDir;
@@ -19,7 +18,7 @@ use crate::{
     record::{Pair, Record},
 };
 
-type Model = SortedMap<(DataSpace, Bytes), Bytes>;
+type Model = BTreeMap<(DataSpace, Bytes), Bytes>;
 
 const SPACES: [DataSpace; 2] = [DataSpace::Txn, DataSpace::RawV1];
 

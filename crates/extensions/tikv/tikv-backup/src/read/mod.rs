@@ -9,12 +9,11 @@ mod scan;
 mod space;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 use quorate_tikv_client::Error as ClientError;
 use quorate_tikv_proto::pdpb;
 use quorate_tikv_txn::{KEY_BYTES_MAX, SnapshotReader, memcomparable};
@@ -156,8 +155,8 @@ impl<'c> ClusterReader<'c> {
     }
 
     /// The keyspaces that the cluster has now.
-    pub(crate) async fn keyspace_names(&self) -> Result<SortedMap<u32, String>> {
-        if self.has_keyspaces { keyspace_names(self.client).await } else { Ok(SortedMap::new()) }
+    pub(crate) async fn keyspace_names(&self) -> Result<BTreeMap<u32, String>> {
+        if self.has_keyspaces { keyspace_names(self.client).await } else { Ok(BTreeMap::new()) }
     }
 
     /// The next record; `None` at the end.
@@ -276,8 +275,8 @@ async fn refuse_unfinished(client: &ClusterClient, is_quorate: bool) -> Result<(
 }
 
 /// The names of a cluster's keyspaces, by id.
-pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<SortedMap<u32, String>> {
-    let mut names = SortedMap::new();
+pub(crate) async fn keyspace_names(client: &ClusterClient) -> Result<BTreeMap<u32, String>> {
+    let mut names = BTreeMap::new();
     let mut next_id = Some(0);
     while let Some(start_id) = next_id {
         let listed = client.keyspaces(start_id).await?.unwrap_or_default();

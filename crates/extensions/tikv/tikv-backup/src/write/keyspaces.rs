@@ -2,15 +2,16 @@
 //!
 //! Quorate gives ids in order. PD may skip some; each of those becomes a tombstone.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use quorate_tikv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState, UpdateKeyspaceStateRequest};
 
 use crate::{ClusterClient, Error, client::POLICY, error::Result, record::KEYSPACE_ID_MAX};
 
 /// Fails unless a cluster with the `existing` keyspaces can come to have the `wanted` ones.
 pub(super) fn check(
-    existing: &SortedMap<u32, String>,
-    wanted: &SortedMap<u32, String>,
+    existing: &BTreeMap<u32, String>,
+    wanted: &BTreeMap<u32, String>,
 ) -> Result<()> {
     if let Some((id, name)) = wanted.last_key_value().filter(|(id, _)| **id > KEYSPACE_ID_MAX) {
         let why =
@@ -85,7 +86,7 @@ mod tests {
 
     #[test]
     fn only_keyspaces_of_the_source_may_exist() {
-        let names = |names: &[(u32, &str)]| -> SortedMap<_, _> {
+        let names = |names: &[(u32, &str)]| -> BTreeMap<_, _> {
             names.iter().map(|(id, name)| (*id, (*name).to_owned())).collect()
         };
         let wanted = names(&[(1, "a"), (3, "c")]);

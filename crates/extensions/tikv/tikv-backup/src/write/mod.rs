@@ -14,9 +14,10 @@
 mod batch;
 mod keyspaces;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream::FuturesUnordered};
-use quorate_sorted::SortedMap;
 use quorate_tikv_proto::pdpb;
 
 use self::batch::Writer;
@@ -58,7 +59,7 @@ pub(crate) async fn fill(
 ) -> Result<u64> {
     let (writer, mark) = Box::pin(prepare(client, plan)).await?;
     // For each space, the key behind the ranges of all its batches.
-    let mut uncovered: SortedMap<_, _> =
+    let mut uncovered: BTreeMap<_, _> =
         DataSpace::ALL.map(|space| (space, Scope::from(space).range().start)).into();
     let mut batches = FuturesUnordered::new();
     let mut keyspaces = Vec::new();

@@ -1,11 +1,10 @@
 //! Completes the translated flags, so that the server starts with them: TiKV and PD derive
 //! settings that it wants spelt out.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use quorate_cli_common::flags::values;
-use quorate_sorted::SortedMap;
 
 /// PD's `election-interval`, in milliseconds.
 const PD_ELECTION_MS: u64 = 3000;
@@ -40,7 +39,7 @@ impl ServerFlags {
     ///
     /// # Errors
     /// Leaving a setting out would found another cluster, or drop its TLS.
-    pub(super) fn complete(&mut self, left: &mut SortedMap<String, String>) -> Result<()> {
+    pub(super) fn complete(&mut self, left: &mut BTreeMap<String, String>) -> Result<()> {
         self.find_own_entry()?;
         self.set_default(ADVERTISE_CLIENT, self.get(LISTEN_CLIENT));
         self.set_default(ADVERTISE_PEER, self.get(LISTEN_PEER));
@@ -110,7 +109,7 @@ impl ServerFlags {
         Ok(())
     }
 
-    fn fit_timeouts(&mut self, left: &mut SortedMap<String, String>) {
+    fn fit_timeouts(&mut self, left: &mut BTreeMap<String, String>) {
         let millis = |flag| self.get(flag).and_then(|it| it.parse::<u64>().ok());
         let tick = millis("--heartbeat-interval");
         let election = millis("--election-timeout");
@@ -126,7 +125,7 @@ impl ServerFlags {
         self.leave_out("--election-timeout", "election-interval", why, left);
     }
 
-    fn fit_retention(&mut self, left: &mut SortedMap<String, String>) {
+    fn fit_retention(&mut self, left: &mut BTreeMap<String, String>) {
         let kept = self.get("--auto-compaction-retention").unwrap_or_else(|| "0".to_owned());
         let fits = match self.get("--auto-compaction-mode").as_deref() {
             None | Some("periodic") => {
@@ -142,13 +141,7 @@ impl ServerFlags {
         }
     }
 
-    fn leave_out(
-        &mut self,
-        flag: &str,
-        key: &str,
-        why: &str,
-        left: &mut SortedMap<String, String>,
-    ) {
+    fn leave_out(&mut self, flag: &str, key: &str, why: &str, left: &mut BTreeMap<String, String>) {
         if self.get(flag).is_some() {
             self.all.retain(|it| it.0 != flag);
             left.insert(key.to_owned(), why.to_owned());

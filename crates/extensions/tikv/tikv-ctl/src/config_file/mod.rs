@@ -6,11 +6,10 @@
 mod complete;
 mod keys;
 
-use std::{fs::File, io::Read, path::Path};
+use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_cli_common::flags::values;
-use quorate_sorted::SortedMap;
 use toml_span::Value;
 
 use self::{
@@ -25,7 +24,7 @@ const TOML_KEY_BYTES_MAX: usize = 256;
 /// What the server takes in `--tikv-labels`.
 const LABELS_BYTES: usize = 1 << 10;
 
-type Items<'v> = SortedMap<String, &'v Value<'v>>;
+type Items<'v> = BTreeMap<String, &'v Value<'v>>;
 
 pub(crate) fn translate_file(path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
@@ -48,8 +47,8 @@ fn translate(file: &[u8]) -> Result<String> {
     let is_secure = is_set("security.ca-path") || is_set("security.cacert-path");
     let mut flags = ServerFlags::default();
     let mut commands = Vec::new();
-    let mut sources = SortedMap::new();
-    let mut left = SortedMap::<String, String>::new();
+    let mut sources = BTreeMap::new();
+    let mut left = BTreeMap::<String, String>::new();
     for &(key, form, target) in EQUIVALENTS {
         let Some(value) = items.remove(key) else { continue };
         let value = match sources.get(target) {

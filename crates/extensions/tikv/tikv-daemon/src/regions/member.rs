@@ -1,6 +1,6 @@
 //! The store of a member: its opening, and its view of the member's replica of group 0.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use parking_lot::Mutex;
@@ -13,7 +13,6 @@ use quorate_etcd_server::Handle;
 use quorate_host::is_damage;
 use quorate_net::{Lane, StorePacket, store_node};
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 use quorate_tikv_lifecycle::{MemberStart, StartStep, StoreNeed, StoreObstacle, founders};
 use quorate_tikv_region::StoreId;
 
@@ -171,7 +170,7 @@ impl MemberStore<'_> {
         start: MemberStart<'_>,
         table: &StoreTable,
     ) -> anyhow::Result<StartStep> {
-        let mut verdicts = SortedMap::new();
+        let mut verdicts = BTreeMap::new();
         loop {
             let mut missing = None;
             let step = start.next(|store| {

@@ -4,7 +4,7 @@
 //! name is no user's. Nothing in a certificate tells it from an application's. So a store that
 //! would refuse one first asks each member, over the peer port, which certificate it shows.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -15,7 +15,6 @@ use quorate_etcd_server::ServerConfig;
 use quorate_host::dial_address;
 use quorate_raft::NodeId;
 use quorate_rpc::ClientInfo;
-use quorate_sorted::SortedMap;
 use quorate_tasks::Moment;
 use quorate_tls::Tls;
 
@@ -41,7 +40,7 @@ pub(super) struct MemberCertificates {
     client_tls: Option<Arc<Tls>>,
     peer_tls: Option<Arc<Tls>>,
     /// The last answer of each member.
-    known: RwLock<SortedMap<u64, Bytes>>,
+    known: RwLock<BTreeMap<u64, Bytes>>,
     /// The end of the last round. It is locked during a round.
     asked_at: tokio::sync::Mutex<Option<Moment>>,
 }

@@ -1,8 +1,12 @@
 //! Operators' requests about balance: the load, the scheduler's settings, and draining a store.
 
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use quorate_tikv_placement::{
     DiskState, LoadRates, PlacementCommand, PlacementQuery, PlacementReply, RegionEntry,
     SchedulerChange, SchedulerMode, SchedulerSettings, SettingName, StoreCondition, StoreLocation,
@@ -52,20 +56,20 @@ impl State {
 
 impl Core {
     /// The cluster's stores, once it is known which those are.
-    pub(super) fn profiles(&self, state: &State) -> Option<SortedMap<StoreId, StoreProfile>> {
+    pub(super) fn profiles(&self, state: &State) -> Option<BTreeMap<StoreId, StoreProfile>> {
         Some(self.profiles_of(state, state.peers.conditions(self.now())?))
     }
 
     /// The stores as far as they are known now.
-    pub(super) fn known_profiles(&self, state: &State) -> SortedMap<StoreId, StoreProfile> {
+    pub(super) fn known_profiles(&self, state: &State) -> BTreeMap<StoreId, StoreProfile> {
         self.profiles_of(state, state.peers.known_conditions(self.now()))
     }
 
     fn profiles_of(
         &self,
         state: &State,
-        conditions: SortedMap<StoreId, StoreCondition>,
-    ) -> SortedMap<StoreId, StoreProfile> {
+        conditions: BTreeMap<StoreId, StoreCondition>,
+    ) -> BTreeMap<StoreId, StoreProfile> {
         let profile = |(store, condition)| {
             let record = state.catalog.stores.get(&store);
             let location = record.map(|it| StoreLocation::of(&it.info.labels)).unwrap_or_default();
@@ -82,7 +86,7 @@ impl Core {
         DiskState::of(used_bytes, free_bytes, self.setting(state, SettingName::SplitSize))
     }
 
-    pub(crate) fn store_loads(&self) -> SortedMap<StoreId, LoadRates> {
+    pub(crate) fn store_loads(&self) -> BTreeMap<StoreId, LoadRates> {
         let state = self.state.lock();
         state.load.by_store(&state.table)
     }

@@ -1,7 +1,7 @@
 //! Checks the fields of PD's and TiKV's requests. Clients must stay free to add fields, so one that
 //! is not listed is skipped, but counted and logged once.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::{Stream, StreamExt};
@@ -11,7 +11,6 @@ use prost::{
     encoding::{DecodeContext, WireType, skip_field},
 };
 use quorate_rpc::{Status, grpc::GrpcCall};
-use quorate_sorted::SortedSet;
 use quorate_tikv_proto::fields::MessageFields;
 
 use super::PdAgent;
@@ -21,7 +20,7 @@ const LOGGED_FIELDS_MAX: usize = 256;
 
 /// The requests with unknown fields: their number, and the fields that were logged.
 #[derive(Debug, Default)]
-pub(crate) struct UnknownFields(Mutex<(u64, SortedSet<(&'static str, u32)>)>);
+pub(crate) struct UnknownFields(Mutex<(u64, BTreeSet<(&'static str, u32)>)>);
 
 impl UnknownFields {
     pub(crate) fn requests(&self) -> u64 {

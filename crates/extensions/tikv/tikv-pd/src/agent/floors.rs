@@ -4,11 +4,14 @@
 //! It reads every version of every transactional key, which can outlast one call of a recovery. So
 //! the store that drives the recovery keeps its place between calls.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{DataFloors, KEYSPACES_MAX, TIMESTAMP_FLOOR_MAX};
 use quorate_tikv_region::{RecoveryFacts, StoreId};
 use quorate_tikv_store::{StoreHandle, last_region};
@@ -42,7 +45,7 @@ pub enum PdBug {
 pub(super) struct FloorSearch {
     stores: BTreeSet<StoreId>,
     /// The spans that each store has yet to read.
-    unread: SortedMap<StoreId, Vec<KeySpan>>,
+    unread: BTreeMap<StoreId, Vec<KeySpan>>,
     found: DataFloors,
     pages: u64,
     paused_at: Duration,
@@ -50,7 +53,7 @@ pub(super) struct FloorSearch {
 
 impl FloorSearch {
     fn new(facts: &RecoveryFacts) -> Self {
-        let mut unread = SortedMap::<_, Vec<_>>::new();
+        let mut unread = BTreeMap::<_, Vec<_>>::new();
         for replica in facts.replicas.iter().filter(|it| it.descriptor.has_range()) {
             let region = &replica.descriptor;
             let span = KeySpan::new(region.start.clone(), region.end.clone());

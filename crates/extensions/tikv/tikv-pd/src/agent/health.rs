@@ -2,14 +2,18 @@
 //!
 //! Trouble that starts, elections, splits and moves bring with them is reported only once it lasts.
 
-use std::{collections::BTreeSet, fmt::Display, ops::ControlFlow, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    ops::ControlFlow,
+    time::Duration,
+};
 
 use quorate_duties::{
     HealthFinding, HealthReport,
     Severity::{Critical, Note, Warning},
     codes::{damage, members::NO_REDUNDANCY, process, regions as codes},
 };
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     GC_WORKER, LOGICAL_BITS, STEP_PROBATION, SettingName, StoreProfile, StoreStage, ZoneRule,
     duration_text,
@@ -47,9 +51,9 @@ pub(super) struct HealthWatch {
     /// The collectable point, and when it last moved or had nothing to wait for.
     collected: (u64, Duration),
     /// The two replicas that differed. The entry is removed when either is replaced.
-    diverged: SortedMap<RegionId, [ReplicaId; 2]>,
+    diverged: BTreeMap<RegionId, [ReplicaId; 2]>,
     /// When this store first saw each present eviction.
-    evicted: SortedMap<StoreId, Duration>,
+    evicted: BTreeMap<StoreId, Duration>,
 }
 
 impl HealthWatch {
@@ -160,7 +164,7 @@ fn seconds(time: Duration) -> String {
 /// loss.
 fn too_few_replicas(
     replicas: usize,
-    stores: &SortedMap<StoreId, StoreProfile>,
+    stores: &BTreeMap<StoreId, StoreProfile>,
 ) -> Option<HealthFinding> {
     (replicas < stores.len().min(REDUNDANT_MIN)).then(|| {
         let harm = if replicas == 1 { "destroys" } else { "stops" };
@@ -268,7 +272,7 @@ impl PdAgent {
     /// The regions outside their rule's zones, and those without a rule that need one zone.
     fn misplaced_regions(
         &self,
-        stores: &SortedMap<StoreId, StoreProfile>,
+        stores: &BTreeMap<StoreId, StoreProfile>,
         rules: &[ZoneRule],
     ) -> Vec<HealthFinding> {
         let all: BTreeSet<_> = stores.values().map(|it| it.location.zone()).collect();
@@ -340,7 +344,7 @@ impl Core {
     fn too_few_stores(
         &self,
         state: &State,
-        stores: &SortedMap<StoreId, StoreProfile>,
+        stores: &BTreeMap<StoreId, StoreProfile>,
     ) -> Option<HealthFinding> {
         let count = stores.len();
         let wanted = self.replicas_in(state);
@@ -355,7 +359,7 @@ impl Core {
 
     /// A store that is down may have left its address to its successor.
     fn shared_addresses(&self, state: &State) -> Vec<HealthFinding> {
-        let mut by_url = SortedMap::<String, Vec<StoreId>>::new();
+        let mut by_url = BTreeMap::<String, Vec<StoreId>>::new();
         for store in self.store_views(state) {
             if let Some(url) = store.info.client_urls.first()
                 && store.down_for.is_none()
@@ -375,7 +379,7 @@ impl Core {
     fn bad_copies(
         &self,
         state: &State,
-        stores: &SortedMap<StoreId, StoreProfile>,
+        stores: &BTreeMap<StoreId, StoreProfile>,
     ) -> Vec<HealthFinding> {
         let mut damaged = Examples::default();
         let mut severity = Warning;
@@ -409,7 +413,7 @@ impl Core {
     fn stuck_moves(
         &self,
         state: &State,
-        stores: &SortedMap<StoreId, StoreProfile>,
+        stores: &BTreeMap<StoreId, StoreProfile>,
     ) -> Vec<HealthFinding> {
         let has_heard_all = self.now() >= state.peers.started_at + DOWN_GRACE;
         let draining = stores.iter().filter(|(_, it)| it.stage == StoreStage::Draining);

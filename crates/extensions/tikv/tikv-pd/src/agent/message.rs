@@ -5,7 +5,6 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use quorate_sorted::SortedSet;
 use quorate_tikv_placement::{
     PlacementCatalog, PlacementCommand, PlacementQuery, PlacementReply, RegionReport,
     ReplicatedSettings, StoreInfo, StoreLoadReport,
@@ -50,7 +49,7 @@ pub(super) enum Message {
     Hurry(RegionId),
     /// A client's operator holds these regions, or has failed and releases them.
     Manual {
-        regions: SortedSet<RegionId>,
+        regions: BTreeSet<RegionId>,
         holds: bool,
     },
     /// These ranges have no lock below the announced safe point.

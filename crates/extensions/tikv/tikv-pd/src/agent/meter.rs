@@ -6,13 +6,14 @@
 
 use std::{
     cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 use quorate_tikv_placement::{
     KeySamples, LOAD_WINDOW, LoadRates, RegionLoadReport, SettingName, StoreLoadReport,
     WINDOW_SAMPLES_MAX,
@@ -68,7 +69,7 @@ struct Shard(Mutex<ShardState>);
 
 #[derive(Default)]
 struct ShardState {
-    ranges: SortedMap<Range, Tally>,
+    ranges: BTreeMap<Range, Tally>,
     overflow: LoadRates,
     /// A linear congruential generator. Every shard's begins alike, so a simulation repeats.
     random: u64,
@@ -83,9 +84,9 @@ pub(super) struct Meter {
 #[derive(Default)]
 struct Window {
     began: Duration,
-    samples: SortedMap<Range, KeySamples>,
+    samples: BTreeMap<Range, KeySamples>,
     /// The sampled regions that were contended.
-    contended: SortedSet<RegionId>,
+    contended: BTreeSet<RegionId>,
     totals: LoadRates,
     was_active: bool,
 }
@@ -134,7 +135,7 @@ impl Meter {
         if length < LOAD_WINDOW {
             return None;
         }
-        let mut ranges = SortedMap::<Range, Tally>::new();
+        let mut ranges = BTreeMap::<Range, Tally>::new();
         let mut rest = LoadRates::default();
         for shard in &self.shards {
             let mut shard = shard.0.lock();

@@ -36,7 +36,7 @@ mod timestamps;
 pub(crate) use gc::OWN_SERVICES;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{Arc, OnceLock, Weak, atomic::AtomicBool},
     time::Duration,
@@ -45,7 +45,6 @@ use std::{
 use bytes::Bytes;
 use futures_channel::oneshot;
 use parking_lot::{Mutex, RwLock};
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{
     ClockReading, LoadTable, PlacementCatalog, RegionTable, ReplicatedSettings, SafePointPace,
     Scheduler, SteadyClock,
@@ -244,7 +243,7 @@ pub(crate) struct Core {
 
 struct State {
     /// This store's replicas.
-    local: SortedMap<RegionId, RegionStatus>,
+    local: BTreeMap<RegionId, RegionStatus>,
     table: RegionTable,
     load: LoadTable,
     catalog: PlacementCatalog,
@@ -253,12 +252,12 @@ struct State {
     status: StatusExchange,
     watch: HealthWatch,
     pace: SafePointPace,
-    calls: SortedMap<Ticket, PendingCall>,
+    calls: BTreeMap<Ticket, PendingCall>,
     last_ticket: Ticket,
     /// Futures that wait for the next tick or report.
     waiters: Vec<oneshot::Sender<()>>,
     /// The regions that were hurried since the last pass.
-    hurried: SortedSet<RegionId>,
+    hurried: BTreeSet<RegionId>,
     lost_stores: recovery::LostStores,
     floor_search: Option<floors::FloorSearch>,
     /// The highest external timestamp that this process has heard of. Only a recovery reads it.
@@ -277,7 +276,7 @@ struct State {
 impl State {
     fn new(config: &PdConfig, now: Duration) -> Self {
         Self {
-            local: SortedMap::new(),
+            local: BTreeMap::new(),
             table: RegionTable::default(),
             load: LoadTable::default(),
             catalog: PlacementCatalog::default(),
@@ -286,10 +285,10 @@ impl State {
             status: StatusExchange::default(),
             watch: HealthWatch::new(now),
             pace: SafePointPace::default(),
-            calls: SortedMap::new(),
+            calls: BTreeMap::new(),
             last_ticket: Ticket { incarnation: config.incarnation, sequence: 0 },
             waiters: Vec::new(),
-            hurried: SortedSet::new(),
+            hurried: BTreeSet::new(),
             lost_stores: recovery::LostStores::default(),
             floor_search: None,
             external_timestamp: 0,

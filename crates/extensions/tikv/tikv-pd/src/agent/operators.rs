@@ -3,10 +3,14 @@
 //! A move or a merge becomes a stored plan. A split or a transfer of leadership is one atomic step
 //! and a scatter is only a hint, so the store that was asked carries those out itself.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 use quorate_tikv_placement::{
     DiskState, Operator, OperatorStep, StoreProfile, StoreStage, ids_for_split,
 };
@@ -29,7 +33,7 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The operators that clients have asked this store for.
 #[derive(Default)]
 pub(super) struct ManualOperators {
-    names: SortedMap<RegionId, &'static str>,
+    names: BTreeMap<RegionId, &'static str>,
     /// Counts scattered regions, so that each begins at the next store.
     scattered: usize,
 }
@@ -37,7 +41,7 @@ pub(super) struct ManualOperators {
 /// A client's operator on record. Dropping it frees its regions.
 struct Reservation {
     core: Arc<Core>,
-    regions: SortedSet<RegionId>,
+    regions: BTreeSet<RegionId>,
 }
 
 impl Drop for Reservation {
@@ -149,12 +153,7 @@ impl Core {
         self.state.lock().manual.names.get(&region).copied()
     }
 
-    pub(super) fn mark_manual(
-        &self,
-        state: &mut State,
-        regions: &SortedSet<RegionId>,
-        holds: bool,
-    ) {
+    pub(super) fn mark_manual(&self, state: &mut State, regions: &BTreeSet<RegionId>, holds: bool) {
         let until = if holds { self.now() + self.config.manual_delay } else { Duration::ZERO };
         for region in regions {
             state.table.mark_manual(*region, until);
@@ -165,7 +164,7 @@ impl Core {
     pub(super) fn announce_manual(
         &self,
         state: &mut State,
-        regions: &SortedSet<RegionId>,
+        regions: &BTreeSet<RegionId>,
         holds: bool,
     ) {
         self.mark_manual(state, regions, holds);
@@ -314,7 +313,7 @@ impl State {
 }
 
 /// `count` of the stores, each as far as can be from those before it. `turn` picks among equals.
-fn far_apart(stores: &SortedMap<StoreId, StoreProfile>, count: usize, turn: usize) -> Vec<StoreId> {
+fn far_apart(stores: &BTreeMap<StoreId, StoreProfile>, count: usize, turn: usize) -> Vec<StoreId> {
     let mut left: Vec<_> = stores.iter().map(|(store, it)| (0, *store, &it.location)).collect();
     let next = || {
         left.shared_sort();

@@ -1,13 +1,13 @@
 //! Counts requests by region and client address, for as long as the counts are being polled.
 
 use std::{
+    collections::BTreeMap,
     net::IpAddr,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::LoadRates;
 use quorate_tikv_region::RegionId;
 
@@ -21,7 +21,7 @@ const COUNTING_TIME: Duration = Duration::from_mins(1);
 /// The requests since counting began.
 #[derive(Clone, Default)]
 pub(crate) struct OriginCounts {
-    pub(crate) counts: SortedMap<(RegionId, IpAddr), LoadRates>,
+    pub(crate) counts: BTreeMap<(RegionId, IpAddr), LoadRates>,
     /// The requests beyond the limit.
     pub(crate) uncounted: u64,
     until: Duration,

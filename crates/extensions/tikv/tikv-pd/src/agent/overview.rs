@@ -3,11 +3,15 @@
 //! All of it is this store's own knowledge, so it needs no quorum. The table is walked in chunks,
 //! between which the agent's lock is free. A long walk blocks, and belongs on a thread of its own.
 
-use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::RegionEntry;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 use serde::{Deserialize, Serialize};
@@ -65,13 +69,13 @@ pub struct RegionCensus {
     /// Their estimated size, counting one replica of each.
     pub bytes: u64,
     /// For each store, the estimated size of the regions that have a replica on it.
-    pub store_bytes: SortedMap<u32, u64>,
+    pub store_bytes: BTreeMap<u32, u64>,
     /// Their estimated keys.
     pub keys: u64,
     /// Whether placement's own region lacks a quorum, so that there are no timestamps.
     pub is_placement_unavailable: bool,
     /// For each store that is down, how many regions without a quorum have a voter on it.
-    pub awaited_stores: SortedMap<u32, u64>,
+    pub awaited_stores: BTreeMap<u32, u64>,
 }
 
 impl PdAgent {
@@ -84,7 +88,7 @@ impl PdAgent {
     }
 
     /// The names of the retired and removed stores, which recent plans may still mention.
-    pub fn former_store_names(&self) -> SortedMap<u32, String> {
+    pub fn former_store_names(&self) -> BTreeMap<u32, String> {
         let former = self.core.stores().into_iter().filter(StoreView::is_tombstone);
         former.map(|store| (store.info.id.0, store.info.name)).collect()
     }
@@ -118,7 +122,7 @@ impl PdAgent {
     /// Walks all regions.
     pub fn region_census(&self) -> RegionCensus {
         let mut census = RegionCensus::default();
-        let mut awaited = SortedMap::<StoreId, u64>::new();
+        let mut awaited = BTreeMap::<StoreId, u64>::new();
         let mut note_voters = |region: &RegionDescriptor| {
             for store in region.voter_stores() {
                 *awaited.entry(store).or_default() += 1;

@@ -1,8 +1,10 @@
 //! The other stores: which exist, which are up, and what they report.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{
     DiskState, PlacementCatalog, SettingName, SettingSeed, StoreCondition, StoreCounts, StoreInfo,
     StoreMark, StoreStage,
@@ -23,7 +25,7 @@ pub(super) struct Peer {
     pub(super) condition: StoreCondition,
     pub(super) incarnation: Option<u64>,
     /// Its flags, once it has answered a probe.
-    pub(super) seeds: Option<SortedMap<SettingName, SettingSeed>>,
+    pub(super) seeds: Option<BTreeMap<SettingName, SettingSeed>>,
     info: Option<StoreInfo>,
     /// The bytes that its engine uses, and those that are left for it.
     space: (u64, Option<u64>),
@@ -41,7 +43,7 @@ impl Peer {
 }
 
 pub(super) struct Peers {
-    pub(super) others: SortedMap<StoreId, Peer>,
+    pub(super) others: BTreeMap<StoreId, Peer>,
     me: StoreId,
     pub(super) started_at: Duration,
     /// The room that is left for this store, if it is known.
@@ -55,7 +57,7 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) fn new(me: StoreId, now: Duration) -> Self {
-        let others = SortedMap::new();
+        let others = BTreeMap::new();
         let removed = BTreeSet::new();
         Self {
             others,
@@ -118,12 +120,12 @@ impl Peers {
     }
 
     /// The conditions of the cluster's stores, once it is known which those are.
-    pub(super) fn conditions(&self, now: Duration) -> Option<SortedMap<StoreId, StoreCondition>> {
+    pub(super) fn conditions(&self, now: Duration) -> Option<BTreeMap<StoreId, StoreCondition>> {
         self.live.is_some().then(|| self.known_conditions(now))
     }
 
     /// The conditions of the stores that this one knows, and that are not known to be gone.
-    pub(super) fn known_conditions(&self, now: Duration) -> SortedMap<StoreId, StoreCondition> {
+    pub(super) fn known_conditions(&self, now: Duration) -> BTreeMap<StoreId, StoreCondition> {
         let own = (self.me, StoreCondition { is_up: true, since: self.started_at });
         let all = self.others.iter().map(|(store, peer)| (*store, peer.condition)).chain([own]);
         all.filter(|(store, _)| !self.is_gone(*store, now)).collect()
@@ -195,7 +197,7 @@ impl Core {
         };
         let recorded = state.catalog.stores.values().map(|record| &record.info);
         let infos = heard(false).chain(recorded).chain(heard(true)).chain([&self.config.store]);
-        let infos: SortedMap<StoreId, &StoreInfo> = infos.map(|info| (info.id, info)).collect();
+        let infos: BTreeMap<StoreId, &StoreInfo> = infos.map(|info| (info.id, info)).collect();
         let view = |(store, info): (StoreId, &StoreInfo)| {
             let peer = peers.others.get(&store);
             let down_since = peer.map_or(peers.started_at, |peer| peer.condition.since);
@@ -258,7 +260,7 @@ impl Core {
         for store in state.peers.others.keys().copied().collect::<Vec<_>>() {
             if state.peers.is_gone(store, now) && !state.peers.is_up(store) {
                 state.peers.others.remove(&store);
-                state.table.set_damaged(store, SortedSet::new());
+                state.table.set_damaged(store, BTreeSet::new());
             } else {
                 self.send_heartbeat(state, store);
             }

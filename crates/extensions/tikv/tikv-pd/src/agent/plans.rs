@@ -3,11 +3,14 @@
 //! The leader works from a copy of the open plans, which it reads again in each new term and after
 //! each change. Everything else that it keeps of a plan only paces its orders.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use quorate_duties::UnsafeStep;
 use quorate_raft::Term;
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{
     ClusterFacts, DiskState, Operator, OperatorStep, PlacementCommand, PlacementQuery,
     PlacementReply, PlanAction, PlanCause, PlanChange, PlanDraft, PlanState, RegionPlan, StepWatch,
@@ -31,14 +34,14 @@ const REPORT_WAIT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct OpenPlans {
     pub(super) open: Vec<RegionPlan>,
-    watches: SortedMap<u64, Watch>,
+    watches: BTreeMap<u64, Watch>,
     /// The term and the count of changes as of which `open` was read.
     pub(super) read_at: Option<(Term, u64)>,
     /// Counts the changes that this store has proposed.
     pub(super) changes: u64,
     is_busy: bool,
     /// The number of plans that ended while this store was the leader.
-    ended: SortedMap<PlanState, u64>,
+    ended: BTreeMap<PlanState, u64>,
 }
 
 struct Watch {
@@ -160,7 +163,7 @@ impl Core {
         let settings = catalog.scheduler;
         let cluster =
             ClusterFacts { table, load, stores: &stores, plans: &plans.open, rules, settings, now };
-        let mut arranged = SortedSet::new();
+        let mut arranged = BTreeSet::new();
         for plan in &plans.open {
             let Some(watch) = plans.watches.get_mut(&plan.id) else { continue };
             let held_until = watch.first_seen + self.config.manual_delay;
@@ -223,7 +226,7 @@ impl Core {
     }
 
     /// The open plans by state while this store leads, and the plans that it has seen end.
-    pub(crate) fn plan_counts(&self) -> SortedMap<PlanState, u64> {
+    pub(crate) fn plan_counts(&self) -> BTreeMap<PlanState, u64> {
         let state = self.state.lock();
         let mut counts = state.plans.ended.clone();
         for plan in state.plans.open.iter().filter(|_| state.leading_term().is_some()) {

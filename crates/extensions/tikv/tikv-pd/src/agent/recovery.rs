@@ -5,11 +5,15 @@
 //! the lost stores leave the store table, which ends all packets from and to them, and before the
 //! table has written them off, which keeps them from returning.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use quorate_raft::Term;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use quorate_tikv_placement::{DataFloors, PlacementFloors, StoreStage, recovered_rows};
 use quorate_tikv_region::{
     PLACEMENT_REGION, RecoveryFacts, RecoveryPlan, RecoveryStep, RegionEpoch, RegionId, StoreId,
@@ -89,7 +93,7 @@ pub(crate) struct RecoveryRequest {
     /// Whether steps are taken, or only planned.
     pub(crate) acts: bool,
     /// Names for the keyspaces whose records are lost, by id.
-    pub(crate) keyspace_names: SortedMap<u32, String>,
+    pub(crate) keyspace_names: BTreeMap<u32, String>,
     /// The safe point stays at the newest surviving one, even if that may be outdated.
     pub(crate) keeps_safe_point: bool,
 }

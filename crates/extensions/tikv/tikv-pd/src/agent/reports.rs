@@ -7,9 +7,12 @@
 //! The regions of a split change in one round, and so share a piece unless it is full. Removals
 //! need no report: a newer descriptor shows them.
 
-use std::{ops::Bound, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    time::Duration,
+};
 
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{LeaderReport, RegionReport};
 use quorate_tikv_region::{RegionId, StoreId};
 use quorate_tikv_store::RegionStatus;
@@ -29,7 +32,7 @@ const RESEND_DELAY: Duration = Duration::from_millis(300);
 
 /// The reports that one receiver has yet to get.
 pub(super) struct Feed {
-    changed: SortedSet<RegionId>,
+    changed: BTreeSet<RegionId>,
     /// The regions after this one have never been sent.
     resync_after: Option<RegionId>,
     in_flight: Option<Piece>,
@@ -43,10 +46,10 @@ struct Piece {
 
 impl Feed {
     pub(super) fn new() -> Self {
-        Self { changed: SortedSet::new(), resync_after: Some(RegionId(0)), in_flight: None }
+        Self { changed: BTreeSet::new(), resync_after: Some(RegionId(0)), in_flight: None }
     }
 
-    fn next_piece(&mut self, local: &SortedMap<RegionId, RegionStatus>) -> Vec<RegionReport> {
+    fn next_piece(&mut self, local: &BTreeMap<RegionId, RegionStatus>) -> Vec<RegionReport> {
         let mut reports = Vec::new();
         let mut bytes = 0;
         while reports.len() < REPORTS_PER_PIECE_MAX
@@ -63,7 +66,7 @@ impl Feed {
         reports
     }
 
-    fn next_unsent(&mut self, local: &SortedMap<RegionId, RegionStatus>) -> Option<RegionId> {
+    fn next_unsent(&mut self, local: &BTreeMap<RegionId, RegionStatus>) -> Option<RegionId> {
         let later = (Bound::Excluded(self.resync_after?), Bound::Unbounded);
         self.resync_after = local.range(later).next().map(|(region, _)| *region);
         self.resync_after

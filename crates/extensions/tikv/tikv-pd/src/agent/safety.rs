@@ -1,9 +1,8 @@
 //! The check that every order to add or remove a replica passes, whatever its origin.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_duties::UnsafeStep;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{CopyFacts, OperatorStep, StoreProfile};
 use quorate_tikv_region::StoreId;
 
@@ -26,7 +25,7 @@ impl PdAgent {
 
 impl Core {
     pub(super) fn with_copies<T>(&self, state: &State, ask: impl FnOnce(CopyFacts<'_>) -> T) -> T {
-        let stores: SortedMap<StoreId, StoreProfile> = self.known_profiles(state);
+        let stores: BTreeMap<StoreId, StoreProfile> = self.known_profiles(state);
         ask(CopyFacts { table: &state.table, stores: &stores, rules: &state.catalog.rules })
     }
 

@@ -3,10 +3,9 @@
 //! Until then each member uses its flags. A joined store's flags must not cost data, so while it
 //! leads placement it keeps the regions' replicas and all old versions.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_duties::{ClusterSetting, SettingOrigin};
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     PlacementCommand, PlacementQuery, PlacementReply, ReplicatedSettings, SettingName, SettingSeed,
 };
@@ -126,8 +125,8 @@ impl Core {
     /// The settings by a linearizable read, after setting `values`.
     pub(crate) async fn cluster_settings(
         self: &Arc<Self>,
-        values: SortedMap<SettingName, u64>,
-    ) -> Result<SortedMap<SettingName, u64>, PdError> {
+        values: BTreeMap<SettingName, u64>,
+    ) -> Result<BTreeMap<SettingName, u64>, PdError> {
         values.iter().try_for_each(|(name, value)| name.check(*value)).map_err(PdError::Invalid)?;
         let command = (!values.is_empty())
             .then_some(PlacementCommand::SetSettings { values, is_seed: false });

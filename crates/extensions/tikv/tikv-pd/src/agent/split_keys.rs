@@ -1,9 +1,11 @@
 //! The keys at which a region may begin.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{SettingName, SettingSeed};
 use quorate_tikv_region::BOUNDARY_BYTES_MAX;
 use quorate_tikv_store::RegionStatus;
@@ -67,7 +69,7 @@ impl Core {
 
     /// This store's seeds. A cluster that is upgraded under a shared connection begins without raw
     /// splits.
-    pub(super) fn seeds(&self) -> SortedMap<SettingName, SettingSeed> {
+    pub(super) fn seeds(&self) -> BTreeMap<SettingName, SettingSeed> {
         let mut seeds = self.config.seeds();
         if self.has_shared_connection.load(Relaxed) {
             let off = SettingSeed { is_of_member: true, is_given: true, value: 0 };

@@ -1,9 +1,11 @@
 //! The status that stores request from each other once a second: clocks, settings, flags and
 //! damaged replicas.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{ClockReport, ReplicatedSettings, SettingName, SettingSeed};
 use quorate_tikv_region::{RegionId, StoreId};
 use quorate_tikv_store::StoreHandle;
@@ -27,15 +29,15 @@ pub(super) struct StoreStatusReport {
     asked: (u64, Duration),
     clock: ClockReport,
     settings: ReplicatedSettings,
-    seeds: SortedMap<SettingName, SettingSeed>,
-    damaged: SortedSet<RegionId>,
+    seeds: BTreeMap<SettingName, SettingSeed>,
+    damaged: BTreeSet<RegionId>,
 }
 
 #[derive(Default)]
 pub(super) struct StatusExchange {
     next_probe: Duration,
     /// This store's damaged replicas, each with the time of the last report.
-    damaged: SortedMap<RegionId, Duration>,
+    damaged: BTreeMap<RegionId, Duration>,
 }
 
 impl State {

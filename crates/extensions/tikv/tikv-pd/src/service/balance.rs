@@ -1,7 +1,8 @@
 //! The answers under `/pd/api/v1/quorate/`, which PD does not have. `docs/book/balancing.md` lists
 //! the routes.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use quorate_tikv_placement::{
     LoadRates, PlanChange, RegionPlan, SchedulerChange, SchedulerSettings, StoreStage,
 };
@@ -62,7 +63,7 @@ impl PdAgent {
 }
 
 /// The mean load of the stores that take leaders, and the highest as a multiple of it.
-pub(super) fn balance(stores: &[StoreView], loads: &SortedMap<StoreId, LoadRates>) -> (u64, f64) {
+pub(super) fn balance(stores: &[StoreView], loads: &BTreeMap<StoreId, LoadRates>) -> (u64, f64) {
     let serves = |it: &&StoreView| {
         !it.is_removed
             && it.down_for.is_none()
@@ -84,7 +85,7 @@ pub(super) fn load(core: &Core, limit: usize) -> Value {
     let loads = core.store_loads();
     let (mean_load, imbalance) = balance(&stores, &loads);
     let stores = stores.iter().filter(|store| !store.is_removed).map(|store| {
-        let labels: SortedMap<_, _> = store.info.labels.iter().cloned().collect();
+        let labels: BTreeMap<_, _> = store.info.labels.iter().cloned().collect();
         let fields = json!({
             "id": store.info.id.0,
             "name": store.info.name,

@@ -12,6 +12,7 @@
 //! from making plain bounds.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -19,7 +20,6 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_rpc::{ClientConnection, admission::ClientId};
-use quorate_sorted::SortedMap;
 use quorate_tikv_proto::{EXACT_BOUNDS_SENDER, metapb, pdpb::RequestHeader};
 use quorate_tikv_region::{RegionId, ReplicaId};
 use quorate_tikv_txn::memcomparable;
@@ -105,7 +105,7 @@ struct Repeats {
 #[derive(Debug, Default)]
 pub(crate) struct ClientView {
     evidence: Mutex<Evidence>,
-    repeats: Mutex<SortedMap<Answer, Repeats>>,
+    repeats: Mutex<BTreeMap<Answer, Repeats>>,
 }
 
 impl ClientView {
@@ -187,7 +187,7 @@ impl ClientView {
 /// The views of the open connections, and of at most as many closed ones.
 #[derive(Debug, Default)]
 pub(super) struct ClientViews {
-    views: SortedMap<ClientId, (Weak<ClientConnection>, Arc<ClientView>)>,
+    views: BTreeMap<ClientId, (Weak<ClientConnection>, Arc<ClientView>)>,
     open_at_last_sweep: usize,
 }
 

@@ -1,6 +1,6 @@
 //! PD's HTTP routes. An error's body is a JSON string, as in PD.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use http::{
@@ -9,7 +9,6 @@ use http::{
     request::Parts,
 };
 use quorate_rpc::{ReplyBody, RequestBody};
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{PlanChange, StoreStage};
 use quorate_tikv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use quorate_tikv_region::{RegionId, StoreId};
@@ -197,7 +196,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
 #[serde(deny_unknown_fields)]
 struct NewKeyspace {
     name: String,
-    config: Option<SortedMap<String, String>>,
+    config: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Deserialize)]

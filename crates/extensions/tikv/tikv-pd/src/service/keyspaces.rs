@@ -1,10 +1,9 @@
 //! Keyspaces, for gRPC and for HTTP.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use quorate_rpc::Status;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     KeyspaceRecord, KeyspaceStatus, PlacementCommand, PlacementQuery, PlacementReply,
 };
@@ -60,7 +59,7 @@ pub(super) async fn list(
 pub(super) async fn create(
     core: &Arc<Core>,
     name: String,
-    config: SortedMap<String, String>,
+    config: BTreeMap<String, String>,
 ) -> Result<KeyspaceMeta, PdError> {
     let command = PlacementCommand::CreateKeyspace { name, config, now_s: core.unix_seconds() };
     let keyspace = metas(core.write(command).await?)?.pop().ok_or_else(unexpected_reply)?;

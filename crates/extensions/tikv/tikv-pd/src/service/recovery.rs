@@ -1,8 +1,7 @@
 //! The route of `quorate ctl store recover`: `GET` plans, and `POST` also takes steps.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{KEYSPACES_MAX, check_keyspace_name};
 use quorate_tikv_region::{PLACEMENT_REGION, RecoveredRange, RecoverySource};
 use serde_json::{Value, json};
@@ -32,8 +31,8 @@ pub(super) async fn recover(core: &Arc<Core>, request: &RecoveryRequest) -> Resu
 }
 
 /// Parses a list such as `1:payroll,2:guests`.
-pub(super) fn keyspace_names(list: Option<&str>) -> Result<SortedMap<u32, String>, PdError> {
-    let mut names = SortedMap::new();
+pub(super) fn keyspace_names(list: Option<&str>) -> Result<BTreeMap<u32, String>, PdError> {
+    let mut names = BTreeMap::new();
     for item in list.unwrap_or_default().split_terminator(',') {
         let invalid = |why: &str| PdError::Invalid(format!("the keyspace {item:?}: {why}"));
         let (id, name) = item.split_once(':').ok_or_else(|| invalid("write ID:NAME"))?;

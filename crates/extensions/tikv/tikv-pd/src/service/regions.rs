@@ -1,11 +1,13 @@
 //! The calls that find, split and scatter regions.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use quorate_rpc::Status;
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_proto::pdpb::{self, ErrorType, OperatorStatus, RequestHeader};
 use quorate_tikv_region::RegionId;
 
@@ -58,7 +60,7 @@ async fn query(
     check_reach(core, answers.iter().flatten().map(|(route, _)| route))?;
     // The reply has room for one range of a region, which may have changed between two lookups or
     // be seen in both ways. The lookups that need another get no region, and ask again.
-    let mut regions_by_id = SortedMap::<u64, &(Route, bool)>::new();
+    let mut regions_by_id = BTreeMap::<u64, &(Route, bool)>::new();
     for answer in answers.iter().flatten().filter(|(route, _)| route.region.has_range()) {
         regions_by_id.entry(answer.0.region.id.0).or_insert(answer);
     }
@@ -250,7 +252,7 @@ pub(crate) async fn split_regions(
 async fn split(core: &Arc<Core>, keys: &[Bytes]) -> Result<Vec<u64>, PdError> {
     core.split(keys).await?;
     let mut regions = Vec::new();
-    for key in keys.iter().collect::<SortedSet<_>>() {
+    for key in keys.iter().collect::<BTreeSet<_>>() {
         regions.extend(core.regions(Lookup::Key(key)).await?.pop().map(|it| it.region.id.0));
     }
     Ok(regions)

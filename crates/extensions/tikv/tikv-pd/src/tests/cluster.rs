@@ -1,7 +1,7 @@
 //! A cluster of stores and agents on one thread.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::Path,
     pin::pin,
     sync::{
@@ -15,7 +15,6 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::{Staged, Table};
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::Operator;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, StoreId};
 use quorate_tikv_store::{
@@ -123,7 +122,7 @@ pub(super) struct Process {
 }
 
 pub(super) struct Cluster {
-    pub(super) running: SortedMap<u32, Process>,
+    pub(super) running: BTreeMap<u32, Process>,
     /// Stores whose packets are lost, in both directions, without any notice.
     pub(super) cut_off: BTreeSet<u32>,
     /// The share of packets that are lost or delayed, in percent.
@@ -131,7 +130,7 @@ pub(super) struct Cluster {
     /// The bytes of all packets so far.
     pub(super) traffic: usize,
     delayed: Vec<(u32, StoreId, Bytes)>,
-    disks: SortedMap<u32, Arc<MemoryVfs>>,
+    disks: BTreeMap<u32, Arc<MemoryVfs>>,
     founding: Vec<RegionDescriptor>,
     configure: fn(&mut PdConfig),
     feature_level: u8,
@@ -152,12 +151,12 @@ impl Cluster {
     pub(super) fn at_level(level: u8, count: u32, seed: u64, configure: fn(&mut PdConfig)) -> Self {
         let founders = (1..=count).map(StoreId).collect();
         let mut cluster = Self {
-            running: SortedMap::new(),
+            running: BTreeMap::new(),
             cut_off: BTreeSet::new(),
             loss: 0,
             traffic: 0,
             delayed: Vec::new(),
-            disks: SortedMap::new(),
+            disks: BTreeMap::new(),
             founding: RegionDescriptor::founding(&founders, &[boundary("m")]),
             configure,
             feature_level: level,

@@ -6,10 +6,9 @@
 
 mod samples;
 
-use std::{ops::AddAssign, time::Duration};
+use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{RegionId, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -135,8 +134,8 @@ impl RegionLoad {
 #[derive(Clone, Debug, Default)]
 pub struct LoadTable {
     /// Each store's last report, with its arrival.
-    reports: SortedMap<StoreId, (Duration, StoreLoadReport)>,
-    regions: SortedMap<RegionId, RegionLoad>,
+    reports: BTreeMap<StoreId, (Duration, StoreLoadReport)>,
+    regions: BTreeMap<RegionId, RegionLoad>,
 }
 
 impl LoadTable {
@@ -149,7 +148,7 @@ impl LoadTable {
     pub fn average(&mut self, table: &RegionTable, now: Duration) {
         self.reports.retain(|_, (arrival, _)| now < *arrival + REPORT_LIFE_TIME);
         // Two stores report a region whose leader has moved during the window.
-        let mut window: SortedMap<RegionId, (LoadRates, Option<Bytes>)> = SortedMap::new();
+        let mut window: BTreeMap<RegionId, (LoadRates, Option<Bytes>)> = BTreeMap::new();
         for report in self.reports.values().flat_map(|(_, report)| &report.regions) {
             let entry = table.get(report.region);
             if entry.is_some_and(|it| it.descriptor.epoch.version == report.version) {
@@ -192,8 +191,8 @@ impl LoadTable {
     }
 
     /// The sum for each store that is not idle.
-    pub fn by_store(&self, table: &RegionTable) -> SortedMap<StoreId, LoadRates> {
-        let mut sums: SortedMap<StoreId, LoadRates> = self.unlisted().collect();
+    pub fn by_store(&self, table: &RegionTable) -> BTreeMap<StoreId, LoadRates> {
+        let mut sums: BTreeMap<StoreId, LoadRates> = self.unlisted().collect();
         for (entry, load) in self.active(table) {
             if let Some(leader) = entry.leader() {
                 *sums.entry(leader.store()).or_default() += load.rates();

@@ -11,10 +11,9 @@
 
 mod progress;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use quorate_sorted::SortedSet;
 use quorate_tikv_region::{RegionEpoch, RegionId, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -161,7 +160,7 @@ impl PlanDraft {
     }
 
     /// The regions that no other open plan may have.
-    pub fn regions(&self) -> SortedSet<RegionId> {
+    pub fn regions(&self) -> BTreeSet<RegionId> {
         self.steps.iter().filter_map(Operator::merge_target).chain([self.region]).collect()
     }
 

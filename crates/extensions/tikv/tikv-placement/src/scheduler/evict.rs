@@ -2,7 +2,8 @@
 //!
 //! The plans count as a drain's, so they need no approval.
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use quorate_tikv_region::{RegionId, StoreId};
 
 use super::{REGIONS_PER_PASS_MAX, StoreProfile, round::Round};
@@ -17,7 +18,7 @@ impl Round<'_> {
         self.cluster.stores.get(&store).is_some_and(StoreProfile::takes_leaders)
     }
 
-    pub(super) fn evict_leaders(&mut self, cursors: &mut SortedMap<StoreId, RegionId>) {
+    pub(super) fn evict_leaders(&mut self, cursors: &mut BTreeMap<StoreId, RegionId>) {
         let table = self.cluster.table;
         let evicted: Vec<_> = table.stores().filter(|store| self.is_evicted(*store)).collect();
         let each = REGIONS_PER_PASS_MAX.div_ceil(evicted.len().max(1));

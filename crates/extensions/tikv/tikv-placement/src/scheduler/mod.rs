@@ -23,9 +23,11 @@ mod round;
 mod stores;
 mod zones;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
 
 use self::round::Round;
@@ -98,7 +100,7 @@ pub struct ClusterFacts<'a> {
     /// Their load.
     pub load: &'a LoadTable,
     /// The stores.
-    pub stores: &'a SortedMap<StoreId, StoreProfile>,
+    pub stores: &'a BTreeMap<StoreId, StoreProfile>,
     /// The open plans.
     pub plans: &'a [RegionPlan],
     /// The ranges that are tied to zones, in the order of their keys.
@@ -136,21 +138,21 @@ pub fn ids_for_split(first: u64, is_requested: bool) -> impl Iterator<Item = Reg
 pub struct Scheduler {
     config: SchedulerConfig,
     /// The time until which a region gets no plan at all, after a failure.
-    paused: SortedMap<RegionId, Duration>,
+    paused: BTreeMap<RegionId, Duration>,
     /// The time until which a region gets no plan for a cause that was cancelled.
-    withdrawn: SortedMap<RegionId, Duration>,
+    withdrawn: BTreeMap<RegionId, Duration>,
     /// The time until which a region is not moved for balance.
-    resting: SortedMap<RegionId, Duration>,
+    resting: BTreeMap<RegionId, Duration>,
     /// The stores that have gone over the upper limit of load, and not yet under the lower.
     relieved: BTreeSet<StoreId>,
     /// The last region that the sweep looked at.
     cursor: RegionId,
     /// The same for each store that has to be emptied.
-    store_cursors: SortedMap<StoreId, RegionId>,
+    store_cursors: BTreeMap<StoreId, RegionId>,
     /// The same for each evicted store.
-    leader_cursors: SortedMap<StoreId, RegionId>,
+    leader_cursors: BTreeMap<StoreId, RegionId>,
     /// When each store was last given a replica, within the move interval.
-    received: SortedMap<StoreId, Duration>,
+    received: BTreeMap<StoreId, Duration>,
     next_balance: Duration,
     holds_counts: bool,
     last_plan: Option<Duration>,
@@ -161,14 +163,14 @@ impl Scheduler {
     pub fn new(config: SchedulerConfig) -> Self {
         Self {
             config,
-            paused: SortedMap::new(),
-            withdrawn: SortedMap::new(),
-            resting: SortedMap::new(),
+            paused: BTreeMap::new(),
+            withdrawn: BTreeMap::new(),
+            resting: BTreeMap::new(),
             relieved: BTreeSet::new(),
             cursor: RegionId(0),
-            store_cursors: SortedMap::new(),
-            leader_cursors: SortedMap::new(),
-            received: SortedMap::new(),
+            store_cursors: BTreeMap::new(),
+            leader_cursors: BTreeMap::new(),
+            received: BTreeMap::new(),
             next_balance: Duration::ZERO,
             holds_counts: false,
             last_plan: None,

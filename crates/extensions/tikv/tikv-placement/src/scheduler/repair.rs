@@ -1,8 +1,11 @@
 //! Keeping each region at its number of voters, on stores that can keep them, and far apart.
 
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 use super::{
@@ -56,7 +59,7 @@ impl Round<'_> {
 
     /// Goes straight to the regions of the stores that have to be emptied, which the sweep would
     /// take minutes to find in a large cluster.
-    pub(super) fn empty_stores(&mut self, cursors: &mut SortedMap<StoreId, RegionId>) {
+    pub(super) fn empty_stores(&mut self, cursors: &mut BTreeMap<StoreId, RegionId>) {
         let table = self.cluster.table;
         let evicted = table.stores().filter_map(|store| Some((self.eviction(store)?, store)));
         let evicted: BTreeSet<(Eviction, StoreId)> = evicted.collect();

@@ -1,9 +1,11 @@
 //! One round of planning: the stores' shares as they will be when all plans are done, and the
 //! limits on new plans.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 
 use super::{ClusterFacts, DiskState, Scheduler, SchedulerConfig};
@@ -44,11 +46,11 @@ pub(super) struct Round<'a> {
     /// Whether the stores are in more than one location.
     pub(super) has_locations: bool,
     /// The regions with a trusted load, by the store that leads them.
-    pub(super) active: SortedMap<StoreId, Vec<(u64, &'a RegionEntry)>>,
+    pub(super) active: BTreeMap<StoreId, Vec<(u64, &'a RegionEntry)>>,
     scheduler: &'a Scheduler,
-    shares: SortedMap<StoreId, Share>,
+    shares: BTreeMap<StoreId, Share>,
     /// The regions that have a plan, each with whether that is only a proposal.
-    busy: SortedMap<RegionId, bool>,
+    busy: BTreeMap<RegionId, bool>,
     slots: Vec<Slot>,
     drafts: Vec<PlanDraft>,
     /// The stores to which the drafts give a replica, if that rate is limited.
@@ -79,10 +81,10 @@ impl<'a> Round<'a> {
             highest_load: 0,
             replicas: config.replicas.min(unretired),
             has_locations: stores.values().any(|store| Some(&store.location) != first),
-            active: SortedMap::new(),
+            active: BTreeMap::new(),
             scheduler,
             shares: stores.keys().map(share).collect(),
-            busy: SortedMap::new(),
+            busy: BTreeMap::new(),
             slots: Vec::new(),
             drafts: Vec::new(),
             received: BTreeSet::new(),

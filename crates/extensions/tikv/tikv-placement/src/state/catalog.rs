@@ -1,7 +1,8 @@
 //! The catalog: the small part of placement's state of which every store keeps a copy.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{StoreId, codec};
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +80,7 @@ pub struct PlacementCatalog {
     /// Rises with each change.
     pub revision: u64,
     /// The stores.
-    pub stores: SortedMap<StoreId, StoreRecord>,
+    pub stores: BTreeMap<StoreId, StoreRecord>,
     /// The safe points.
     pub gc: SafePoints,
     /// The scheduler's settings.
@@ -159,7 +160,7 @@ pub struct SafePoints {
     /// Whether a client has taken over the advancing of `announced`.
     pub is_managed: bool,
     /// The services' claims, by name.
-    pub services: SortedMap<Bytes, ServiceSafePoint>,
+    pub services: BTreeMap<Bytes, ServiceSafePoint>,
 }
 
 impl SafePoints {

@@ -1,8 +1,7 @@
 //! The settings of the whole cluster, which the stores' flags only seed.
 
-use std::{fmt::Write, ops::RangeInclusive};
+use std::{collections::BTreeMap, fmt::Write, ops::RangeInclusive};
 
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::StoreId;
 use serde::{Deserialize, Serialize};
 
@@ -134,9 +133,9 @@ pub struct ReplicatedSettings {
     /// Rises with each change; 0 until they are seeded.
     pub revision: u64,
     /// The values.
-    pub values: SortedMap<SettingName, u64>,
+    pub values: BTreeMap<SettingName, u64>,
     /// The marks on stores that are on record.
-    pub marks: SortedMap<StoreId, StoreMark>,
+    pub marks: BTreeMap<StoreId, StoreMark>,
 }
 
 impl ReplicatedSettings {
@@ -154,7 +153,7 @@ impl ReplicatedSettings {
     }
 
     /// A seed changes no setting that has a value.
-    pub(super) fn change(&mut self, mut values: SortedMap<SettingName, u64>, is_seed: bool) {
+    pub(super) fn change(&mut self, mut values: BTreeMap<SettingName, u64>, is_seed: bool) {
         values.retain(|name, new| self.values.get(name).is_none_or(|old| !is_seed && old != new));
         self.revision += u64::from(!values.is_empty());
         self.values.extend(values);

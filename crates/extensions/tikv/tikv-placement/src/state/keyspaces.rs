@@ -1,7 +1,8 @@
 //! Keyspaces of API V2: names for three-byte key prefixes. `DEFAULT` is 0 and needs no row.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_engine::{Error, Staged, View};
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_region::codec;
 use serde::{Deserialize, Serialize};
 
@@ -44,11 +45,11 @@ pub struct KeyspaceRecord {
     /// The Unix time of its status's last change.
     pub changed_s: u64,
     /// Its settings.
-    pub config: SortedMap<String, String>,
+    pub config: BTreeMap<String, String>,
 }
 
 impl KeyspaceRecord {
-    fn new(id: u32, name: String, config: SortedMap<String, String>, now_s: u64) -> Self {
+    fn new(id: u32, name: String, config: BTreeMap<String, String>, now_s: u64) -> Self {
         let status = KeyspaceStatus::Enabled;
         Self { id, name, status, created_s: now_s, changed_s: now_s, config }
     }
@@ -68,7 +69,7 @@ pub(super) fn last_id(view: &dyn View) -> Result<u32, Error> {
 
 fn by_id(view: &dyn View, id: u32) -> Result<Option<KeyspaceRecord>, Error> {
     if id == 0 {
-        return Ok(Some(KeyspaceRecord::new(0, DEFAULT_NAME.into(), SortedMap::new(), 0)));
+        return Ok(Some(KeyspaceRecord::new(0, DEFAULT_NAME.into(), BTreeMap::new(), 0)));
     }
     get(view, &id_key(id))
 }
@@ -101,10 +102,10 @@ pub fn check_keyspace_name(name: &str) -> Result<(), String> {
 pub fn lost_keyspaces(
     known: &[KeyspaceRecord],
     last_used: u32,
-    names: &SortedMap<u32, String>,
+    names: &BTreeMap<u32, String>,
     now_s: u64,
 ) -> Vec<KeyspaceRecord> {
-    let mut taken: SortedSet<_> = known.iter().map(|it| it.name.clone()).collect();
+    let mut taken: BTreeSet<_> = known.iter().map(|it| it.name.clone()).collect();
     let first = known.last().map_or(1, |last| last.id + 1);
     let last = names.keys().copied().fold(last_used, u32::max).min(KEYSPACES_MAX);
     let record = |id| {
@@ -116,7 +117,7 @@ pub fn lost_keyspaces(
             attempt += 1;
             name = format!("recovered-{id}-{attempt}");
         }
-        KeyspaceRecord { status, ..KeyspaceRecord::new(id, name, SortedMap::new(), now_s) }
+        KeyspaceRecord { status, ..KeyspaceRecord::new(id, name, BTreeMap::new(), now_s) }
     };
     (first..=last).map(record).collect()
 }
@@ -145,7 +146,7 @@ pub(super) fn skip_ids(
         while get::<u32>(state, &name_key(&name))?.is_some() {
             name.push('_');
         }
-        let unused = KeyspaceRecord::new(id, name, SortedMap::new(), now_s);
+        let unused = KeyspaceRecord::new(id, name, BTreeMap::new(), now_s);
         append(state, &KeyspaceRecord { status: KeyspaceStatus::Tombstone, ..unused });
     }
     Ok(())
@@ -154,7 +155,7 @@ pub(super) fn skip_ids(
 pub(super) fn create(
     state: &mut Staged,
     name: String,
-    config: SortedMap<String, String>,
+    config: BTreeMap<String, String>,
     now_s: u64,
 ) -> Result<PlacementReply, Error> {
     let id = last_id(state)? + 1;

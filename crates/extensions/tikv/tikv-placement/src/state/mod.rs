@@ -8,9 +8,10 @@ mod recovery;
 mod rules;
 mod settings;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_engine::{Error, Staged, Table, View};
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{StoreId, codec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -118,7 +119,7 @@ pub enum PlacementCommand {
         /// Its name.
         name: String,
         /// Its settings, which only clients read.
-        config: SortedMap<String, String>,
+        config: BTreeMap<String, String>,
         /// The proposer's Unix time.
         now_s: u64,
     },
@@ -154,7 +155,7 @@ pub enum PlacementCommand {
     /// Sets some of the cluster's settings. It needs feature level 5.
     SetSettings {
         /// The new values.
-        values: SortedMap<SettingName, u64>,
+        values: BTreeMap<SettingName, u64>,
         /// Whether they come from flags, and so count only where there is no value yet.
         is_seed: bool,
     },

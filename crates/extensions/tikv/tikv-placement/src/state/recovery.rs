@@ -8,10 +8,9 @@
 //! kept its copy, the point therefore jumps past every timestamp that may have been given out: a
 //! read below a forgotten point would silently miss the versions that were collected.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_engine::{Batch, Carry, Error, Staged, View};
-use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -69,7 +68,7 @@ pub struct DataFloors {
     /// neither keyspace ids nor the safe point jump.
     pub is_searched: bool,
     /// The operator's names for keyspaces whose records are lost, by id.
-    pub keyspace_names: SortedMap<u32, String>,
+    pub keyspace_names: BTreeMap<u32, String>,
     /// The operator wants old versions to stay readable, even if some are collected.
     pub keeps_safe_point: bool,
 }

@@ -1,10 +1,9 @@
 //! Moves, merges and losses of stores, under the shared safety check of steps.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use quorate_duties::UnsafeStep;
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{RegionDescriptor, RegionId, StoreId};
 
 use crate::{CopyFacts, RegionTable, StoreCondition, StoreLocation, StoreProfile, ZoneRule};
@@ -13,7 +12,7 @@ use crate::{CopyFacts, RegionTable, StoreCondition, StoreLocation, StoreProfile,
 /// store: `W` whole, `D` region 2 is damaged, `E` region 3 is; lower case is down, `-` is gone.
 fn verdict(stores: &str, ask: impl Fn(CopyFacts<'_>) -> Result<(), UnsafeStep>) -> &'static str {
     let mut table = RegionTable::default();
-    let mut profiles = SortedMap::new();
+    let mut profiles = BTreeMap::new();
     for region in RegionDescriptor::founding(&[1, 2, 3].map(StoreId).into(), &["m".into()]) {
         table.learn(&region, Duration::ZERO);
     }

@@ -1,8 +1,7 @@
 //! Averages, medians, and balancing under skewed and noisy load.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use quorate_sorted::SortedMap;
 use quorate_test_support::cases;
 use quorate_tikv_region::{RegionId, StoreId};
 
@@ -16,7 +15,7 @@ struct Clients {
     /// The sums of the weights up to each key.
     sums: Vec<f64>,
     random: fastrand::Rng,
-    samples: SortedMap<(RegionId, u64), KeySamples>,
+    samples: BTreeMap<(RegionId, u64), KeySamples>,
 }
 
 impl Clients {
@@ -26,7 +25,7 @@ impl Clients {
             Some(*sum)
         };
         let sums = weights.scan(0.0, add).collect();
-        Self { sums, random: fastrand::Rng::with_seed(seed), samples: SortedMap::new() }
+        Self { sums, random: fastrand::Rng::with_seed(seed), samples: BTreeMap::new() }
     }
 
     /// Zipf 0.99 over 10,000 keys. With an odd seed the popular keys are not neighbours.
@@ -39,8 +38,8 @@ impl Clients {
     }
 
     /// One second of 2,000 reads. Returns how many each store has served.
-    fn second(&mut self, world: &mut World) -> SortedMap<StoreId, usize> {
-        let mut keys: SortedMap<_, Vec<_>> = SortedMap::new();
+    fn second(&mut self, world: &mut World) -> BTreeMap<StoreId, usize> {
+        let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for _ in 0..2_000 {
             let point = self.random.f64() * self.sums.last().unwrap();
             let key = key(self.sums.partition_point(|sum| *sum < point).try_into().unwrap());
@@ -48,9 +47,9 @@ impl Clients {
             let range = (entry.descriptor.id, entry.descriptor.epoch.version);
             keys.entry((entry.leader().unwrap().store(), range)).or_default().push(key);
         }
-        let mut reports: SortedMap<_, _> =
+        let mut reports: BTreeMap<_, _> =
             world.stores.keys().map(|store| (*store, StoreLoadReport::default())).collect();
-        let mut served = SortedMap::new();
+        let mut served = BTreeMap::new();
         for ((store, (region, version)), keys) in keys {
             *served.entry(store).or_default() += keys.len();
             let rates = LoadRates { reads: keys.len() as u64, ..LoadRates::default() };
@@ -73,7 +72,7 @@ impl Clients {
 
     /// The busiest store's reads over `seconds`, in percent of the mean.
     fn run(&mut self, world: &mut World, seconds: usize) -> usize {
-        let mut served: SortedMap<StoreId, usize> = SortedMap::new();
+        let mut served: BTreeMap<StoreId, usize> = BTreeMap::new();
         for _ in 0..seconds {
             for (store, count) in self.second(world) {
                 *served.entry(store).or_default() += count;

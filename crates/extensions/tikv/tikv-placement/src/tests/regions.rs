@@ -1,9 +1,11 @@
 //! A model of all regions that carries out every order at once.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{
     PlacingStep, RegionDescriptor, RegionId, RegionState, StoreId, next_placing_step,
 };
@@ -20,7 +22,7 @@ pub(super) fn stores(ids: impl IntoIterator<Item = u32>) -> BTreeSet<StoreId> {
 
 /// The truth: each region as its leader reports it.
 pub(super) struct Regions {
-    pub(super) all: SortedMap<RegionId, RegionReport>,
+    pub(super) all: BTreeMap<RegionId, RegionReport>,
     /// Every report that a leader has made, in order.
     pub(super) history: Vec<RegionReport>,
     next_id: u64,
@@ -29,7 +31,7 @@ pub(super) struct Regions {
 impl Regions {
     /// Founded on stores 1 to `count`, with all leaders on store 1.
     pub(super) fn new(count: u32, boundaries: &[Bytes]) -> Self {
-        let mut regions = Self { all: SortedMap::new(), history: Vec::new(), next_id: 1_000 };
+        let mut regions = Self { all: BTreeMap::new(), history: Vec::new(), next_id: 1_000 };
         for descriptor in RegionDescriptor::founding(&stores(1..=count), boundaries) {
             regions.put(descriptor, StoreId(1));
         }

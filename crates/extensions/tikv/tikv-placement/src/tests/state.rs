@@ -1,7 +1,8 @@
 //! The placement region's commands and queries.
 
+use std::collections::BTreeMap;
+
 use quorate_engine::{Engine, Error, MemoryEngine, Staged};
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::{StoreId, codec};
 
 use crate::{
@@ -45,7 +46,7 @@ fn hold(service: &str, point: u64, expires_s: u64) -> Command {
 }
 
 fn create(name: &str) -> Command {
-    Command::CreateKeyspace { name: name.into(), config: SortedMap::new(), now_s: 1 }
+    Command::CreateKeyspace { name: name.into(), config: BTreeMap::new(), now_s: 1 }
 }
 
 pub(super) fn info(id: u32, name: &str) -> StoreInfo {

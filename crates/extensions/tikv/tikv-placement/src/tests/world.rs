@@ -1,8 +1,7 @@
 //! The scheduler, the stored plans and their progress, on the model of regions.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use quorate_sorted::SortedMap;
 use quorate_tikv_region::StoreId;
 
 use super::{
@@ -20,7 +19,7 @@ pub(super) struct World {
     pub(super) regions: Regions,
     pub(super) table: RegionTable,
     pub(super) load: LoadTable,
-    pub(super) stores: SortedMap<StoreId, StoreProfile>,
+    pub(super) stores: BTreeMap<StoreId, StoreProfile>,
     pub(super) state: Region,
     pub(super) open: Vec<RegionPlan>,
     /// Every plan that has ended, in order.
@@ -30,7 +29,7 @@ pub(super) struct World {
     settings: SchedulerSettings,
     rules: Vec<ZoneRule>,
     /// By plan and position.
-    watches: SortedMap<(u64, (crate::PlanState, usize, usize)), StepWatch>,
+    watches: BTreeMap<(u64, (crate::PlanState, usize, usize)), StepWatch>,
 }
 
 impl World {
@@ -43,7 +42,7 @@ impl World {
             regions: Regions::new(founders, &boundaries),
             table: RegionTable::default(),
             load: LoadTable::default(),
-            stores: SortedMap::new(),
+            stores: BTreeMap::new(),
             state: Region::new(),
             open: Vec::new(),
             ended: Vec::new(),
@@ -51,7 +50,7 @@ impl World {
             scheduler: Scheduler::new(config),
             settings: SchedulerSettings::default(),
             rules: Vec::new(),
-            watches: SortedMap::new(),
+            watches: BTreeMap::new(),
         };
         (1..=founders).for_each(|store| world.set(store, true));
         world.regions.report(&mut world.table, world.now);

@@ -5,12 +5,12 @@ mod tables;
 
 use std::{
     cmp::Reverse,
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
 use quorate_cli_common::{go, terminal};
 use quorate_duties::Severity;
-use quorate_sorted::SortedMap;
 use ratatui::{
     buffer::{Buffer, Cell},
     layout::{Constraint, Layout, Rect},
@@ -121,7 +121,7 @@ fn summary(cluster: &Cluster) -> Line<'static> {
 
 /// Endpoints that fail, the members' findings, and the other errors of their status.
 fn problems(cluster: &Cluster, columns: u16) -> Vec<Line<'static>> {
-    let mut found = SortedMap::<_, Vec<_>>::new();
+    let mut found = BTreeMap::<_, Vec<_>>::new();
     let mut said = Vec::new();
     for report in cluster.reports() {
         let name = cluster.name(report.header.member_id);

@@ -1,5 +1,7 @@
 //! `doctor --production`: the processes' own checklists, and what only the whole cluster shows.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::flags::values::host_of;
 use quorate_duties::{
     HealthFinding, HealthReport, ProcessHealth,
@@ -13,7 +15,6 @@ use quorate_duties::{
 };
 use quorate_etcd_proto::etcdserverpb::{AuthStatusRequest, Member, MemberListRequest};
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 
 use crate::client::session::Session;
 
@@ -105,7 +106,7 @@ fn examine_members(members: &[Member], report: &mut HealthReport) {
     let count = voters().filter(|it| !NodeId(it.id).is_witness()).count();
     let few = || TOO_FEW_MEMBERS.finding(Warning, format!("Voters with the data: {count} of 3."));
     report.check("number of members", (count < 3).then(few));
-    let mut hosts = SortedMap::<_, Vec<_>>::new();
+    let mut hosts = BTreeMap::<_, Vec<_>>::new();
     for member in voters() {
         if let Some(url) = member.peer_ur_ls.first() {
             hosts.entry(host_of(url)).or_default().push(name(member));

@@ -1,14 +1,15 @@
 //! The findings that show only when the processes' reports are laid side by side.
 
+use std::collections::BTreeMap;
+
 use quorate_duties::{
     BackupPart, HealthFinding, HealthReport, ProcessHealth, SettingOrigin,
     Severity::Warning,
     codes::{members::NO_REDUNDANCY, process::MEMBERS_DIFFER},
 };
 use quorate_raft::NodeId;
-use quorate_sorted::SortedMap;
 
-type Processes = SortedMap<String, ProcessHealth>;
+type Processes = BTreeMap<String, ProcessHealth>;
 
 /// Compares the reports. A process that lacks a value, as of an earlier release, is left out.
 pub(super) fn examine(processes: &Processes) -> HealthReport {
@@ -38,7 +39,7 @@ pub(super) fn examine(processes: &Processes) -> HealthReport {
 
 /// The names of the processes, by a setting and their value of it.
 #[derive(Default)]
-struct Values<'a>(SortedMap<&'a str, SortedMap<&'a str, Vec<&'a str>>>);
+struct Values<'a>(BTreeMap<&'a str, BTreeMap<&'a str, Vec<&'a str>>>);
 
 impl<'a> Values<'a> {
     fn add(&mut self, setting: &'a str, value: &'a str, process: &'a str) {

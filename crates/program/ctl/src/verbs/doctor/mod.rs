@@ -6,6 +6,7 @@ mod survey;
 
 use std::{
     cmp::Reverse,
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
@@ -15,7 +16,7 @@ use quorate_duties::{
     codes::process::{CERTIFICATE_EXPIRED, CLOCK_SKEW, NOT_EXAMINED},
 };
 use quorate_etcd_client::Cause;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use serde::Serialize;
 
 use self::{
@@ -37,9 +38,9 @@ struct Diagnosis {
     /// The most urgent first.
     findings: Vec<MergedFinding>,
     /// Each process's whole report, by its name.
-    processes: SortedMap<String, ProcessHealth>,
+    processes: BTreeMap<String, ProcessHealth>,
     /// The error of each process without a report.
-    unanswered: SortedMap<String, String>,
+    unanswered: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Serialize)]

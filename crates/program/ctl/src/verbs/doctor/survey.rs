@@ -3,10 +3,12 @@
 //! The given endpoints are asked first. The other members are asked through one of those, and at
 //! their own URLs if that fails; passwords and tokens go to the given endpoints only.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_cli_common::CliError;
 use quorate_duties::{ClockOffset, HealthFinding, HealthReport, ListedMember, ProcessHealth};
 use quorate_etcd_client::Cause;
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -116,8 +118,8 @@ impl Survey {
         &mut self,
         session: &Session,
         given: &[(String, TimedHealth)],
-    ) -> SortedSet<u64> {
-        let mut members = SortedMap::new();
+    ) -> BTreeSet<u64> {
+        let mut members = BTreeMap::new();
         // Prefer members to joined stores, which cannot relay a request.
         for (endpoint, (health, _)) in given.iter().rev() {
             for member in &health.members {
@@ -143,7 +145,7 @@ impl Survey {
 
     async fn ask_stores(&mut self, session: &Session, given: &[(String, TimedHealth)]) {
         let reports = self.reports.iter().map(|it| &it.1).chain(given.iter().map(|it| &it.1.0));
-        let ids: SortedSet<u32> = reports.flat_map(|it| it.joined_stores.clone()).collect();
+        let ids: BTreeSet<u32> = reports.flat_map(|it| it.joined_stores.clone()).collect();
         if ids.is_empty() {
             return;
         }

@@ -5,6 +5,7 @@ pub(super) mod check;
 pub mod snapshot;
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     time::{Duration, Instant},
 };
@@ -19,7 +20,6 @@ use quorate_etcd_client::Cause;
 use quorate_etcd_proto::etcdserverpb::{
     DefragmentRequest, DowngradeRequest, DowngradeResponse, downgrade_request::DowngradeAction,
 };
-use quorate_sorted::SortedMap;
 use serde::Serialize;
 
 use super::cluster::endpoint;
@@ -165,7 +165,7 @@ impl Answer for Downgrade {
     }
 
     fn json(&self) -> impl Serialize {
-        let own = SortedMap::from([("version", &self.answer.version)]);
+        let own = BTreeMap::from([("version", &self.answer.version)]);
         json::with_header(self.answer.header.as_ref(), own)
     }
 

@@ -7,10 +7,9 @@
 pub(super) mod keys;
 mod yaml;
 
-use std::{fs, io::Read, path::Path};
+use std::{collections::BTreeMap, fs, io::Read, path::Path};
 
 use quorate_cli_common::flags::{secrets, suggestion, values};
-use quorate_sorted::SortedMap;
 
 use super::table::{self, Flag, Kind, Protects};
 use keys::Meaning;
@@ -32,7 +31,7 @@ const UNSET: [(&str, &str); 5] = [
 #[derive(Debug, Default)]
 pub(super) struct File {
     /// Keyed by flag name.
-    pub(super) settings: SortedMap<&'static str, Setting>,
+    pub(super) settings: BTreeMap<&'static str, Setting>,
     /// The ignored keys, each with the reason.
     pub(super) unused: Vec<(Protects, String)>,
     /// Those of them that are unknown and have a value: the key, its text, and the reason.

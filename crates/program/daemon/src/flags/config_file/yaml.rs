@@ -4,10 +4,10 @@
 //! differ, this follows etcd's parser (`go.yaml.in/yaml/v2`): keys and merges (`<<`) apply in the
 //! order written, and the later one wins.
 
-use std::rc::Rc;
+use std::{collections::BTreeMap, rc::Rc};
 
 use quorate_cli_common::flags::values::go_integer;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag, options};
 
 /// The largest size of a document with all aliases expanded: bytes of scalars, and one per node.
@@ -58,7 +58,7 @@ pub(super) fn documents(text: &str) -> Result<Vec<Rc<Node>>, SyntaxError> {
     let options = options! { emit_comments: false, block_scalar_eof_without_line_feed: true };
     let text = with_comments_set_off(text.trim_start_matches('\u{feff}'));
     let parser = Parser::new_from_str_with_options(&text, options);
-    let mut reader = Reader { parser, anchors: SortedMap::new(), line: 1, aliased_bytes: 0 };
+    let mut reader = Reader { parser, anchors: BTreeMap::new(), line: 1, aliased_bytes: 0 };
     let mut documents = Vec::new();
     loop {
         match reader.node(0) {
@@ -84,7 +84,7 @@ fn with_comments_set_off(text: &str) -> String {
 
 struct Reader<'t> {
     parser: Parser<'t, StrInput<'t>>,
-    anchors: SortedMap<usize, Rc<Node>>,
+    anchors: BTreeMap<usize, Rc<Node>>,
     /// The line of the last event.
     line: usize,
     /// The total expanded size of the aliases so far.

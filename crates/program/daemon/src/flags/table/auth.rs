@@ -1,11 +1,10 @@
 //! Flags for authentication tokens and passwords.
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use quorate_cli_common::flags::values::{self, ValueError};
 use quorate_etcd_api::auth::{AuthSettings, Jwt, PASSWORD_BYTES_MAX};
 use quorate_etcd_server::ServerConfig;
-use quorate_sorted::SortedMap;
 
 use super::{Flag, Modes, Protects, limits, switch, text};
 use crate::flags::settings::Draft;
@@ -134,7 +133,7 @@ fn jwt<'v>(
     parts: impl Iterator<Item = &'v str>,
     warnings: &mut Vec<String>,
 ) -> Result<Jwt, ValueError> {
-    let mut options = SortedMap::new();
+    let mut options = BTreeMap::new();
     for part in parts {
         let (name, value) =
             part.split_once('=').ok_or_else(|| "an option is not NAME=VALUE".to_owned())?;

@@ -10,6 +10,7 @@
 //! A member is replaced at most once a day: repeated damage means that the disk must be replaced.
 
 use std::{
+    collections::BTreeSet,
     fmt, fs,
     path::Path,
     sync::{Arc, mpsc::Receiver},
@@ -24,7 +25,6 @@ use quorate_etcd_server::{ReplacementStatus, ServerConfig, fate_by};
 use quorate_host::{Identity, RecoveredIdentity, address};
 use quorate_net::{Damaged, inquire};
 use quorate_raft::NodeId;
-use quorate_sorted::SortedSet;
 use quorate_tls::Tls;
 use quorate_vfs::{RealVfs, Vfs, write_durably};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -170,7 +170,7 @@ struct Others<'a> {
     /// This process's own peer URLs.
     own: &'a [String],
     /// The known addresses of the other members, as `host:port`.
-    addresses: SortedSet<String>,
+    addresses: BTreeSet<String>,
     tls: Option<&'a Tls>,
 }
 

@@ -8,6 +8,7 @@
 //! reordering, since pages are written in offset order.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Weak},
@@ -16,7 +17,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_sorted::SortedMap;
 use quorate_vfs::{Open, RealVfs, Vfs, VfsFile};
 
 const PAGE_BYTES: usize = 4096;
@@ -31,7 +31,7 @@ pub(crate) struct PowerCutVfs {
     nodes: Arc<Mutex<Nodes>>,
 }
 
-type Nodes = SortedMap<PathBuf, Arc<Node>>;
+type Nodes = BTreeMap<PathBuf, Arc<Node>>;
 
 impl PowerCutVfs {
     /// If `honest` is false, syncs are ignored, and everything is written a second later.
@@ -106,12 +106,12 @@ struct Unsynced {
     size: u64,
     /// The real file is valid up to this offset; beyond it, readers see zeroes.
     valid: u64,
-    pages: SortedMap<u64, Box<[u8; PAGE_BYTES]>>,
+    pages: BTreeMap<u64, Box<[u8; PAGE_BYTES]>>,
 }
 
 impl Node {
     fn new(file: Box<dyn VfsFile>, size: u64) -> Self {
-        let unsynced = Unsynced { size, valid: size, pages: SortedMap::new() };
+        let unsynced = Unsynced { size, valid: size, pages: BTreeMap::new() };
         Self { file, unsynced: Mutex::new(unsynced) }
     }
 

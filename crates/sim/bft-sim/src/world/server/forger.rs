@@ -1,6 +1,8 @@
 //! The liars' acts against clients and the state machine. The liars collude, see every statement
 //! that a client signs, and hold the keys of three users.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft as bft;
@@ -13,7 +15,6 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_etcd_signed::wire::{Action, Answer, Answers, Envelope, RequestId, Statement, View};
 use quorate_keys::signing::UserKeys;
 use quorate_random::SplitMix64;
-use quorate_sorted::SortedSet;
 
 use super::{
     judge::{Judge, Task},
@@ -78,7 +79,7 @@ pub(super) struct Forger {
     /// The change that the liars want: a member, and its new peer URL.
     plot: (bft::MemberId, String),
     /// The liars that have approved it.
-    approvers: SortedSet<bft::MemberId>,
+    approvers: BTreeSet<bft::MemberId>,
     /// A request for the plot, which honest members are asked to confirm.
     bait: Option<RequestId>,
     /// The liars withdraw at times, so that a quorum of withdrawals lacks some honest ones.
@@ -94,7 +95,7 @@ impl Forger {
             rng,
             seen: Vec::new(),
             plot: (1, "http://liar:1".into()),
-            approvers: SortedSet::new(),
+            approvers: BTreeSet::new(),
             bait: None,
             is_last_plot: false,
         }

@@ -3,13 +3,14 @@
 //! The judge knows every statement that a valid key has signed. It follows the first honest member
 //! that applies each block, and keeps a map of keys of its own.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft as bft;
 use quorate_etcd_bft_server::simulated::{AppliedBlock, members_after_move};
 use quorate_etcd_proto::{etcdserverpb as pb, mvccpb::KeyValue};
 use quorate_etcd_signed::wire::{Answers, RequestId, View};
-use quorate_sorted::SortedMap;
 
 use crate::world::checker::ensure;
 
@@ -42,13 +43,13 @@ struct Signed {
 
 #[derive(Debug, Default)]
 pub(super) struct Judge {
-    signed: SortedMap<RequestId, Signed>,
+    signed: BTreeMap<RequestId, Signed>,
     /// The clock and the revision of each run of a request for the view.
-    views: SortedMap<RequestId, Vec<(u64, i64)>>,
+    views: BTreeMap<RequestId, Vec<(u64, i64)>>,
     /// By height, from 1.
     blocks: Vec<AppliedBlock>,
-    checkpoints: SortedMap<u64, bft::State>,
-    pairs: SortedMap<Bytes, KeyValue>,
+    checkpoints: BTreeMap<u64, bft::State>,
+    pairs: BTreeMap<Bytes, KeyValue>,
     members: Vec<bft::Member>,
     is_founded_signed: bool,
     is_adoption_confirmed: bool,

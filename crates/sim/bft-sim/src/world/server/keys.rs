@@ -1,5 +1,7 @@
 //! The real keys of a run's users and members, and the statements that they sign.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use prost::Message;
 use quorate_bft as bft;
@@ -7,7 +9,6 @@ use quorate_etcd_kv::Command;
 use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_etcd_signed::wire::{Action, Confirmation, Envelope, Operations, RequestId, Statement};
 use quorate_keys::signing::{MemberKeys, SignatureSuite, SigningError, UserKeys};
-use quorate_sorted::SortedMap;
 
 /// The hash of the genesis, which clients sign.
 pub(super) const GENESIS: [u8; 32] = [7; 32];
@@ -16,7 +17,7 @@ const CLUSTER_NAME: &str = "simulated";
 #[derive(Debug)]
 pub(super) struct Keys {
     /// For replies. The engines use stand-ins.
-    members: SortedMap<bft::MemberId, MemberKeys>,
+    members: BTreeMap<bft::MemberId, MemberKeys>,
     pub(super) administrator: UserKeys,
     /// The honest clients' user, who has the role root.
     pub(super) user: UserKeys,

@@ -8,11 +8,12 @@
 //! A winner is kept by every member, across restarts; the newest decision spreads. The leader drops
 //! it when writes stay slower than the baseline was.
 
+use std::collections::BTreeMap;
+
 use crate::{
     Advice, AdviceMode, Family, FamilyContext, FamilyReport, LatencyBuckets, ObservedCluster,
 };
 use quorate_random::SplitMix64;
-use quorate_sorted::SortedMap;
 use serde::{Deserialize, Serialize};
 
 use super::{KnobSetting, TuningExperiment, TuningObjective, TuningPlan};
@@ -58,7 +59,7 @@ pub struct TuningFamily {
     /// The tick at which this member last measured, and its own writes then.
     own: (u64, LatencyBuckets),
     /// The tick of each member that was seen at the last tick, and at the one before.
-    seen_ms: SortedMap<u64, [u64; 2]>,
+    seen_ms: BTreeMap<u64, [u64; 2]>,
     /// The writes of the present minute, and its seconds so far.
     minute: (LatencyBuckets, u32),
     slow_minutes: u32,

@@ -4,6 +4,7 @@
 //! [full copies](SavedCopy), which restore to one.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     sync::Arc,
@@ -20,7 +21,7 @@ use quorate_etcd_archive::{
     lineage::{Inventory, Ledger},
 };
 use quorate_etcd_bft_server::StoppedBftMember;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use quorate_text::FileKind;
 
 use super::{copy::SavedCopy, scheduled};
@@ -45,7 +46,7 @@ pub(super) struct Source {
     /// It has a whole backup's loose files beside other backups. Those show no time.
     pub(super) has_undated: bool,
     /// The histories' records, by name. Some have none.
-    pub(super) records: SortedMap<String, HistoryRecord>,
+    pub(super) records: BTreeMap<String, HistoryRecord>,
     /// The histories and the copies that cannot be read, each with the reason.
     pub(super) unreadable: Vec<(String, String)>,
     /// Which of those are histories. Their ends are unknown.

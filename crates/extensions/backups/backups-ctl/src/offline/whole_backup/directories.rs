@@ -1,6 +1,7 @@
 //! Opens the directories of a stopped cluster, and checks that they belong together.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
@@ -15,7 +16,7 @@ use quorate_ctl::offline::{disk, open_stopped};
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{self, StoppedMember};
 use quorate_host::{DataDirError, RecoveredIdentity};
-use quorate_sorted::{SharedSort, SortedMap, SortedSet};
+use quorate_sorted::SharedSort;
 use quorate_tikv_store::StoppedStore;
 
 /// The contents of the given directories.
@@ -35,7 +36,7 @@ pub(super) struct StoppedCluster {
     /// The stores that cannot be opened.
     pub(super) store_problems: Vec<String>,
     /// For each kind of id, its first value and the directory that has it.
-    ids: SortedMap<&'static str, (u64, PathBuf)>,
+    ids: BTreeMap<&'static str, (u64, PathBuf)>,
 }
 
 impl StoppedCluster {
@@ -43,7 +44,7 @@ impl StoppedCluster {
     /// data.
     pub(super) fn open(data_dirs: &[PathBuf]) -> Result<Self> {
         let mut cluster = Self::default();
-        let mut seen = SortedSet::new();
+        let mut seen = BTreeSet::new();
         for dir in data_dirs {
             let shown = dir.display();
             ensure!(dir.is_dir(), "there is no directory {shown}");

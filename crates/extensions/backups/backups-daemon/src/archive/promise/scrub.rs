@@ -1,7 +1,7 @@
 //! Reads every full copy, segment and increment back, at a bounded rate, pass after pass.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     fmt::Display,
     sync::{
         Arc,
@@ -16,7 +16,7 @@ use quorate_etcd_archive::{
     Error,
     promise::{Promise, read_back},
 };
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use quorate_tasks::{Moment, Runtime};
 use quorate_tikv_backup::{Error as RegionError, RegionArchive};
 
@@ -49,7 +49,7 @@ pub(super) struct Scrub {
     failed_reads: u32,
     /// A call has failed, and no scan has succeeded since.
     is_halted: bool,
-    verdicts: SortedMap<String, bool>,
+    verdicts: BTreeMap<String, bool>,
 }
 
 /// Why an object was not read.
@@ -72,7 +72,7 @@ impl Scrub {
             piece: 0,
             failed_reads: 0,
             is_halted: true,
-            verdicts: SortedMap::new(),
+            verdicts: BTreeMap::new(),
         }
     }
 
@@ -81,7 +81,7 @@ impl Scrub {
     }
 
     /// The objects that are not as the promise has them: `true` if they are intact.
-    pub(super) fn verdicts(&self) -> &SortedMap<String, bool> {
+    pub(super) fn verdicts(&self) -> &BTreeMap<String, bool> {
         &self.verdicts
     }
 

@@ -4,6 +4,8 @@
 //! Until it does, a signed request other than the adoption changes nothing, and counts as one
 //! operation. That is how a member of an earlier release treats it.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use bytes::Bytes;
 use prost::Message;
@@ -19,7 +21,6 @@ use quorate_etcd_signed::wire::{
     REPLY_BYTES_MAX, RequestId, SettingOperation, Statement,
 };
 use quorate_keys::signing::UserClaims;
-use quorate_sorted::SortedMap;
 
 use super::{Answer, Machine, Outcome, Queued};
 use crate::{
@@ -73,7 +74,7 @@ pub(crate) struct Trust {
 pub(super) struct Verification {
     trust: Option<Trust>,
     /// By origin, in this block.
-    forgeries: SortedMap<u64, usize>,
+    forgeries: BTreeMap<u64, usize>,
     bug: Option<SignedBug>,
     /// The state was restored from a cluster that required signatures.
     is_inherited: bool,

@@ -3,7 +3,7 @@
 pub(super) mod placement;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     task::{Poll, Waker},
 };
@@ -16,7 +16,6 @@ use quorate_rpc::{
     admission::{Charge, MemoryAccount},
     metrics::MetricsPage,
 };
-use quorate_sorted::{SortedMap, SortedSet};
 
 use self::placement::CallerSessions;
 use super::{
@@ -45,7 +44,7 @@ struct Feed {
     /// The cluster's revision when the feed was last opened. Beyond it, the feed reads no history.
     opened_at: Option<i64>,
     /// Empty while it waits for those of a catch-up session.
-    watchers: SortedSet<(StreamId, i64)>,
+    watchers: BTreeSet<(StreamId, i64)>,
     session: SessionId,
     /// Whether that is not a catch-up session.
     is_live: bool,
@@ -71,16 +70,16 @@ struct Watcher {
 
 struct Stream {
     queue: Queue,
-    watchers: SortedMap<i64, Watcher>,
+    watchers: BTreeMap<i64, Watcher>,
     /// The first automatic id that may be free.
     next_id: i64,
     /// The watcher that awaits its creation, and `next_id` before it. Clients match these responses
     /// by their order, so no request is read meanwhile.
     creating: Option<(i64, i64)>,
     paused: VecDeque<i64>,
-    resuming: SortedSet<i64>,
+    resuming: BTreeSet<i64>,
     /// The watchers whose progress the client awaits, each with `Hub::asks` at its request.
-    unreported: SortedMap<i64, u64>,
+    unreported: BTreeMap<i64, u64>,
     progress_rounds_left: u8,
     /// Whether a further request came meanwhile, for which the awaited answer may be too old.
     is_asked_again: bool,
@@ -102,13 +101,13 @@ impl Stream {
 
 #[derive(Default)]
 pub(super) struct Hub {
-    streams: SortedMap<StreamId, Stream>,
-    feeds: SortedMap<FeedId, Feed>,
-    topics: SortedMap<Arc<Topic>, SortedSet<FeedId>>,
+    streams: BTreeMap<StreamId, Stream>,
+    feeds: BTreeMap<FeedId, Feed>,
+    topics: BTreeMap<Arc<Topic>, BTreeSet<FeedId>>,
     /// Each has at least one feed.
-    sessions: SortedMap<SessionId, Session>,
+    sessions: BTreeMap<SessionId, Session>,
     /// Empty unless feeds share sessions.
-    callers: SortedMap<Caller, CallerSessions>,
+    callers: BTreeMap<Caller, CallerSessions>,
     shares_sessions: bool,
     /// The sessions that need a task.
     new_sessions: Vec<(SessionId, Caller)>,
@@ -133,12 +132,12 @@ impl Hub {
         self.last_id += 1;
         let stream = Stream {
             queue: Queue::new(account),
-            watchers: SortedMap::new(),
+            watchers: BTreeMap::new(),
             next_id: 0,
             creating: None,
             paused: VecDeque::new(),
-            resuming: SortedSet::new(),
-            unreported: SortedMap::new(),
+            resuming: BTreeSet::new(),
+            unreported: BTreeMap::new(),
             progress_rounds_left: 0,
             is_asked_again: false,
             highest: 0,

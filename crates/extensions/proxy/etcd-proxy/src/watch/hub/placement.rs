@@ -6,9 +6,7 @@
 //! its topic. If there is none, one is opened without watchers. The old feed serves until then, so
 //! a refusal or a compaction in between costs the watchers nothing.
 
-use std::sync::Arc;
-
-use quorate_sorted::SortedSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Feed, FeedId, Hub, SessionId, StreamId, Topic};
 use crate::upstream::Caller;
@@ -34,7 +32,7 @@ impl Hub {
             self.new_sessions.push((id, topic.caller.clone()));
         }
         self.sessions.entry(session).or_default().add(id);
-        let watchers = SortedSet::new();
+        let watchers = BTreeSet::new();
         self.feeds.insert(id, Feed { topic, next, opened_at: None, watchers, session, is_live });
         id
     }

@@ -2,7 +2,7 @@
 
 mod neighbours;
 
-use std::iter;
+use std::{collections::BTreeMap, iter};
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -15,7 +15,6 @@ use quorate_etcd_proto::{
     mvccpb::{Event, KeyValue},
 };
 use quorate_rpc::{ClientInfo, ClientTransport, Code, grpc::PREFIX_BYTES};
-use quorate_sorted::SortedMap;
 use tokio::sync::watch;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
@@ -75,9 +74,9 @@ struct MemberStream {
     epoch: u32,
     next_id: i64,
     /// The key and next revision of each watch; `None` once it is compacted.
-    cursors: SortedMap<i64, Option<(Bytes, i64)>>,
+    cursors: BTreeMap<i64, Option<(Bytes, i64)>>,
     /// The start revisions of the watches.
-    starts: SortedMap<i64, i64>,
+    starts: BTreeMap<i64, i64>,
     in_transit: VecDeque<WatchResponse>,
 }
 

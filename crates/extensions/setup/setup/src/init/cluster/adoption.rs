@@ -1,12 +1,11 @@
 //! Describes a directory of release 0.3.0, from its hosts' files.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_cli_common::output;
 use quorate_etcd_kv::auth::ROOT;
 use quorate_keys::pki::certified_hosts;
-use quorate_sorted::SortedSet;
 
 use super::{
     Description, Mode, User, configuration::Configuration, description::Written, keys::LOOPBACK,
@@ -91,9 +90,9 @@ pub(super) fn keep_first_files(editor: &mut Editor<'_>, written: &Written) -> Re
 }
 
 /// The names of the directories in `parent`; none if that is missing.
-pub(super) fn folders(parent: &Path) -> Result<SortedSet<String>> {
+pub(super) fn folders(parent: &Path) -> Result<BTreeSet<String>> {
     if !parent.exists() {
-        return Ok(SortedSet::new());
+        return Ok(BTreeSet::new());
     }
     let paths = fs::read_dir(parent).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let paths = paths.with_context(|| format!("list {}", parent.display()))?.into_iter();

@@ -1,14 +1,16 @@
 //! `tenants` in `cluster.yaml`: each user's limits, built-in roles and rights on TiKV's API.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::flags::sizes;
 use quorate_description::{Tenant, TikvKeys, TikvRights};
 use quorate_etcd_kv::auth::{Privilege, QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, ROOT};
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use serde_json::Value;
 
 use super::{Description, Mode};
 
-pub(in crate::init) type Tenants = SortedMap<String, Tenant>;
+pub(in crate::init) type Tenants = BTreeMap<String, Tenant>;
 
 const KEYS: &str = "quota-bytes, quota-keys, requests-per-second, bytes-per-second, roles or tikv";
 const TIKV_KEYS: &str = "give a list of prefixes and ranges, as [a/, {from: b, to: d}]";
@@ -112,7 +114,7 @@ pub(super) fn check(wanted: &Description) -> Result<(), String> {
         return Err("bft has no quotas, rates or built-in roles: leave out tenants".to_owned());
     }
     let mut limited = Vec::new();
-    let users: SortedMap<_, _> = wanted.users.iter().map(|it| (&it.name, it)).collect();
+    let users: BTreeMap<_, _> = wanted.users.iter().map(|it| (&it.name, it)).collect();
     for (name, tenant) in &wanted.tenants {
         let Some(user) = users.get(name).filter(|_| name != ROOT) else {
             return Err(format!(

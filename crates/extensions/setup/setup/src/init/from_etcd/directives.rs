@@ -3,12 +3,12 @@
 //! A directive is carried over or replaced only if this file says so. Every other one is named.
 //! Sources: systemd.unit(5), systemd.exec(5) and systemd.resource-control(5).
 
-use quorate_sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use super::variables;
 
 /// The values of each directive, by its section and its key.
-pub(super) type Directives = SortedMap<(String, String), Vec<String>>;
+pub(super) type Directives = BTreeMap<(String, String), Vec<String>>;
 
 /// The start order, and the process's share of the host. They do not depend on the program.
 const CARRIED: [(&str, &str); 2] = [
@@ -39,7 +39,7 @@ const REPLACED: [(&str, &str); 2] = [
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct UnitSettings {
     /// The lines of a drop-in, by section.
-    carried: SortedMap<String, Vec<String>>,
+    carried: BTreeMap<String, Vec<String>>,
     pub(super) left_out: Vec<String>,
 }
 

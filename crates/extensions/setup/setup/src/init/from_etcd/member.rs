@@ -1,9 +1,11 @@
 //! The member that takes the place of one member of etcd: which settings it keeps, and its URLs.
 
-use std::net::IpAddr;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use quorate_cli_common::{flags::values, output::listed};
-use quorate_sorted::{SortedMap, SortedSet};
 use serde_json::Value;
 
 use super::{
@@ -40,15 +42,15 @@ pub(super) struct Member {
     pub(super) name: String,
     pub(super) supervisor: Supervisor,
     /// etcd's lists of URLs, by flag.
-    urls: SortedMap<&'static str, Vec<String>>,
+    urls: BTreeMap<&'static str, Vec<String>>,
     /// The other settings that are carried over.
-    pub(super) carried: SortedMap<&'static str, Value>,
+    pub(super) carried: BTreeMap<&'static str, Value>,
     /// The settings with which it reaches etcd.
-    pub(super) towards_etcd: SortedMap<&'static str, String>,
+    pub(super) towards_etcd: BTreeMap<&'static str, String>,
     /// For a unit, whose user cannot read etcd's keys: each copy's name, and its original.
-    pub(super) copies: SortedMap<String, String>,
+    pub(super) copies: BTreeMap<String, String>,
     /// For a pod: the paths of the host that hold its keys.
-    pub(super) mounted: SortedSet<String>,
+    pub(super) mounted: BTreeSet<String>,
     /// For a pod: the rest of its manifest.
     pub(super) fields: PodFields,
     pub(super) notes: Vec<String>,
@@ -72,10 +74,10 @@ impl Member {
             name,
             supervisor,
             urls: urls(&settings)?,
-            carried: SortedMap::new(),
-            towards_etcd: SortedMap::new(),
-            copies: SortedMap::new(),
-            mounted: SortedSet::new(),
+            carried: BTreeMap::new(),
+            towards_etcd: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            mounted: BTreeSet::new(),
             fields: PodFields::default(),
             notes: std::mem::take(&mut settings.notes),
         };
@@ -288,9 +290,9 @@ fn leave_out(settings: &mut EtcdSettings) {
     });
 }
 
-fn urls(settings: &EtcdSettings) -> Result<SortedMap<&'static str, Vec<String>>, String> {
+fn urls(settings: &EtcdSettings) -> Result<BTreeMap<&'static str, Vec<String>>, String> {
     let local = |port| vec![format!("http://localhost:{port}")];
-    let mut all = SortedMap::from([
+    let mut all = BTreeMap::from([
         ("listen-client-urls", local(2379)),
         ("advertise-client-urls", local(2379)),
         ("listen-peer-urls", local(2380)),

@@ -18,11 +18,13 @@ mod texts;
 mod unit;
 mod variables;
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use quorate_cli_common::{flags::values, output::listed};
-use quorate_sorted::SortedSet;
 
 use self::{
     directives::UnitSettings,
@@ -214,6 +216,6 @@ impl Urls {
     }
 }
 
-fn ports<'u>(urls: impl IntoIterator<Item = &'u String>) -> SortedSet<String> {
+fn ports<'u>(urls: impl IntoIterator<Item = &'u String>) -> BTreeSet<String> {
     urls.into_iter().filter_map(|url| Some(url.rsplit_once(':')?.1.to_owned())).collect()
 }

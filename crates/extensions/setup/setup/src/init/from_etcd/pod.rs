@@ -1,8 +1,10 @@
 //! Static pods: etcd's manifest, as kubeadm writes it, and the one for Quorate.
 
-use std::path::Path;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
-use quorate_sorted::{SortedMap, SortedSet};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -55,7 +57,7 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
     if !list(container, "/envFrom").is_empty() {
         return Err("envFrom: in the copy, write the variables".to_owned());
     }
-    let mut environment = SortedMap::new();
+    let mut environment = BTreeMap::new();
     for variable in list(container, "/env") {
         let name = text(variable, "/name").unwrap_or_default();
         let value = text(variable, "/value").unwrap_or_default();
@@ -96,7 +98,7 @@ pub(super) fn read(file: &Path, pod: &Value) -> Result<Source, String> {
 
 /// The host's path of a file in the container, and that of the mount which holds it.
 pub(super) fn on_host<'m>(
-    mounts: &'m SortedMap<String, String>,
+    mounts: &'m BTreeMap<String, String>,
     path: &str,
 ) -> Option<(String, &'m str)> {
     // The innermost mount sorts last.
@@ -111,7 +113,7 @@ pub(super) fn on_host<'m>(
 /// on the host and in the pod. It runs as root, like etcd, whose keys it reads.
 pub(super) fn manifest(
     image: &str,
-    keys: &SortedSet<String>,
+    keys: &BTreeSet<String>,
     backups: Option<&str>,
     carried: &PodFields,
 ) -> String {

@@ -2,9 +2,8 @@
 //!
 //! A field is carried over or replaced only if [`fate`] says so. Every other field is named.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
-use quorate_sorted::SortedSet;
 use serde_json::{Map, Value};
 
 use super::{pod, variables};
@@ -96,7 +95,7 @@ fn fate(parent: &str, key: &str, value: &Value, runs_as_root: bool) -> Fate {
 impl PodFields {
     /// Sorts the fields of `manifest`. `keys` has the host's paths that Quorate's pod mounts for
     /// etcd's keys, and `replaced` the container's paths of etcd's data.
-    pub(super) fn of(manifest: &Value, keys: &SortedSet<String>, replaced: &[String]) -> Self {
+    pub(super) fn of(manifest: &Value, keys: &BTreeSet<String>, replaced: &[String]) -> Self {
         let mut fields = Self::default();
         let at = pod::etcd_container(manifest);
         let containers = pod::list(manifest, "/spec/containers");
@@ -157,7 +156,7 @@ impl PodFields {
         &mut self,
         manifest: &Value,
         container: &Value,
-        keys: &SortedSet<String>,
+        keys: &BTreeSet<String>,
         replaced: &[String],
     ) {
         let volumes = pod::list(manifest, "/spec/volumes");

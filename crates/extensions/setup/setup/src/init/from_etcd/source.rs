@@ -1,9 +1,11 @@
 //! One member of etcd, as copies of its files describe it.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
-use quorate_sorted::SortedMap;
 use serde_json::Value;
 
 use super::directives::UnitSettings;
@@ -16,7 +18,7 @@ pub(super) enum Supervisor {
     Unit { name: String, drop_ins: Vec<String>, directives: UnitSettings },
     /// The kubelet, with the container's name and namespace, each mount's path on the host, and
     /// the whole manifest.
-    Pod { container: String, namespace: String, mounts: SortedMap<String, String>, manifest: Value },
+    Pod { container: String, namespace: String, mounts: BTreeMap<String, String>, manifest: Value },
 }
 
 /// A member's settings, and what runs it.

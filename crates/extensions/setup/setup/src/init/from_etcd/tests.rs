@@ -1,6 +1,4 @@
-use std::{fs, process::Command};
-
-use quorate_sorted::SortedMap;
+use std::{collections::BTreeMap, fs, process::Command};
 
 use super::*;
 
@@ -72,7 +70,7 @@ spec:
 pub(super) fn plan(
     files: &[(&str, &str)],
     image: Option<&str>,
-) -> Result<SortedMap<&'static str, String>, String> {
+) -> Result<BTreeMap<&'static str, String>, String> {
     let home = tempfile::tempdir().unwrap();
     for (name, text) in files {
         fs::create_dir_all(home.path().join(name).parent().unwrap()).unwrap();
@@ -99,7 +97,7 @@ pub(super) fn plan(
 pub(super) fn of_debian(
     unit: &str,
     variables: &str,
-) -> Result<SortedMap<&'static str, String>, String> {
+) -> Result<BTreeMap<&'static str, String>, String> {
     plan(&[("copy.txt", unit), ("etcd", variables), ("hostname", "db1\n")], None)
 }
 

@@ -1,7 +1,8 @@
 //! The text of each file of a move. Text from etcd's files reaches a shell only in quotes.
 
+use std::collections::BTreeSet;
+
 use quorate_cli_common::{flags::values, output::listed};
-use quorate_sorted::SortedSet;
 
 use super::{
     Move, Urls,
@@ -185,7 +186,7 @@ enable-console: false
         let check = hook("check");
         let stop = hook("stop");
         let at = shell(&at);
-        let notes: SortedSet<_> = self.members.iter().flat_map(|it| &it.0.notes).collect();
+        let notes: BTreeSet<_> = self.members.iter().flat_map(|it| &it.0.notes).collect();
         let urls = self.members.iter().flat_map(|(_, it)| it.beside_etcd().chain([&it.learner.1]));
         let start = match (self.image, &self.backups.directory) {
             ("", _) => format!("  systemctl enable --now --no-block quorate\n{}\n", self.backups.next_step()),
@@ -269,7 +270,7 @@ fn peers(urls: &Urls) -> [(&'static str, String); 2] {
 /// The unit that copies the keys again when they change. A stale copy of a revocation list would
 /// admit a certificate that etcd refuses.
 fn watcher(member: &Member) -> String {
-    let paths: SortedSet<_> = member.copies.values().collect();
+    let paths: BTreeSet<_> = member.copies.values().collect();
     format!(
         "[Unit]\nDescription=Watch etcd's certificates for Quorate\n\n[Path]\n{}\n\
          [Install]\nWantedBy=multi-user.target\n",

@@ -2,14 +2,14 @@
 //!
 //! Sources: systemd.syntax(7), systemd.exec(5), and "Command lines" in systemd.service(5).
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{
     directives::{Directives, UnitSettings},
     source::{Source, Supervisor, arguments_of_etcd, beside},
 };
 use quorate_daemon::flags::{of_etcd::EtcdSettings, read_text};
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 
 use crate::init::{hosts::is_plain, texts::UNIT};
 
@@ -146,7 +146,7 @@ impl Service {
         file: &Path,
         specify: &dyn Fn(&str) -> String,
         directives: &mut UnitSettings,
-    ) -> Result<(Vec<String>, SortedMap<String, String>), String> {
+    ) -> Result<(Vec<String>, BTreeMap<String, String>), String> {
         let is_on = |it: &String| !["no", "false", "off", "0"].contains(&&**it);
         if let Some(key) = NOT_CARRIED.iter().find(|key| self.all(key).last().is_some_and(is_on)) {
             return Err(format!(
@@ -162,7 +162,7 @@ impl Service {
                     .to_owned(),
             );
         }
-        let mut environment = SortedMap::new();
+        let mut environment = BTreeMap::new();
         for line in self.all("Environment") {
             for word in words(line).map_err(|it| format!("Environment: {it}"))? {
                 let word = specify(&word);
@@ -277,7 +277,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// `$NAME` alone becomes the words of its value, and `${NAME}` stays within its word.
-fn expand(word: &str, environment: &SortedMap<String, String>) -> Result<Vec<String>, String> {
+fn expand(word: &str, environment: &BTreeMap<String, String>) -> Result<Vec<String>, String> {
     if let Some(name) = word.strip_prefix('$').filter(|it| is_variable(it)) {
         return environment.get(name).map_or(Ok(Vec::new()), |value| words(value));
     }

@@ -1,6 +1,7 @@
 //! The state of the host and of the files that came with `install.sh`. Reading it changes nothing.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{ErrorKind, Read},
     path::{Path, PathBuf},
@@ -8,7 +9,6 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_daemon::flags::read_text;
-use quorate_sorted::SortedMap;
 
 use super::{
     CONFIGURATION, DEFAULT_DATA_DIRECTORY, DESCRIPTION, DROP_IN_DIRECTORY, ETC, HAS_SERVED,
@@ -44,7 +44,7 @@ const NAMES: [&str; 17] = [
 ];
 
 /// The texts of a directory's files, by name.
-pub(super) type Files = SortedMap<&'static str, String>;
+pub(super) type Files = BTreeMap<&'static str, String>;
 
 /// The unit's `ActiveState`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 //! whole TTL, which ends none early.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -12,7 +13,6 @@ use std::{
 use parking_lot::Mutex;
 use quorate_ctl::client::channel::Channel;
 use quorate_etcd_proto::etcdserverpb::{self as pb, LeaseCheckpoint};
-use quorate_sorted::SortedMap;
 use tokio::{sync::oneshot, task::JoinSet, time};
 
 /// The longest wait for the list, for the first round, and for one lease. Writes pause meanwhile.
@@ -38,7 +38,7 @@ struct Reading {
     granted: i64,
 }
 
-type Readings = SortedMap<i64, Reading>;
+type Readings = BTreeMap<i64, Reading>;
 
 /// The latest readings, and the task that renews them until this is dropped.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! A take-over's calls to the source, and its probes of the source's addresses.
 
-use std::{io::ErrorKind, time::Duration};
+use std::{collections::BTreeSet, io::ErrorKind, time::Duration};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_ctl::client::{
@@ -9,7 +9,6 @@ use quorate_ctl::client::{
 };
 use quorate_etcd_kv::standby::{SourceMember, Takeover};
 use quorate_etcd_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
-use quorate_sorted::SortedSet;
 use tokio::net::TcpStream;
 use tonic::codegen::http::Uri;
 
@@ -59,11 +58,11 @@ pub(super) fn host(member: &SourceMember) -> String {
 /// Removes and returns the client URLs that several members advertise, such as a balancer's. Any
 /// member may answer there, and a connection shows nothing about one. A member without a URL of
 /// its own keeps them, and fails its check.
-pub(super) fn drop_shared_urls(members: &mut [SourceMember]) -> SortedSet<String> {
+pub(super) fn drop_shared_urls(members: &mut [SourceMember]) -> BTreeSet<String> {
     let urls = members.iter().flat_map(|member| &member.client_urls);
     let is_shared =
         |url: &&String| members.iter().filter(|it| it.client_urls.contains(url)).count() > 1;
-    let shared: SortedSet<_> = urls.filter(is_shared).cloned().collect();
+    let shared: BTreeSet<_> = urls.filter(is_shared).cloned().collect();
     for member in members {
         if member.client_urls.iter().any(|url| !shared.contains(url)) {
             member.client_urls.retain(|url| !shared.contains(url));

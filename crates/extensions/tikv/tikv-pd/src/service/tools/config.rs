@@ -1,9 +1,8 @@
 //! PD's configuration and store limits.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use http::request::Parts;
-use quorate_sorted::SortedMap;
 use quorate_tikv_placement::{
     SchedulerChange, SchedulerMode, SettingName, duration_millis, duration_text,
 };
@@ -60,7 +59,7 @@ pub(crate) async fn show(core: &Arc<Core>, section: &str) -> Result<Value, Failu
 pub(crate) async fn change(core: &Arc<Core>, items: Map<String, Value>) -> Result<Value, Failure> {
     core.refresh().await?;
     let config = whole(core);
-    let mut values = SortedMap::new();
+    let mut values = BTreeMap::new();
     let mut change = SchedulerChange::default();
     for (key, value) in &items {
         let (section, name) = key.split_once('.').unwrap_or(("", key));

@@ -1,9 +1,8 @@
 //! Lists of regions: by range, by store, by their trouble and by their load.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::request::Parts;
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{LoadRates, StoreStage};
 use quorate_tikv_region::{ReplicaId, StoreId};
 use serde_json::{Value, json};
@@ -86,10 +85,10 @@ pub(crate) fn hot_regions(core: &Core, head: &Parts, kind: &str) -> Result<Value
         _ => return Err(not_found(format!("hot regions are read or write, not {kind:?}"))),
     };
     let wanted = parameters(head, "store_id").into_iter().map(|id| parse(id).map(StoreId));
-    let wanted = wanted.collect::<Result<SortedSet<_>, _>>()?;
+    let wanted = wanted.collect::<Result<BTreeSet<_>, _>>()?;
     let active = core.active_regions(usize::MAX);
     let by_store = |has_followers: bool| {
-        let mut stores = SortedMap::<StoreId, (LoadRates, Vec<Value>)>::new();
+        let mut stores = BTreeMap::<StoreId, (LoadRates, Vec<Value>)>::new();
         for (region, leader, rates) in active.iter().filter(|(.., rates)| flow(rates).0 > 0) {
             for store in region.voter_stores() {
                 let is_leader = Some(store) == *leader;

@@ -1,9 +1,11 @@
 //! Lists of stores, their labels, and their deletion, which is a drain.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use http::{StatusCode, request::Parts};
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_tikv_placement::{StoreMark, StoreStage};
 use quorate_tikv_region::StoreId;
 use serde_json::{Value, json};
@@ -61,7 +63,7 @@ pub(crate) fn by_label(core: &Core, head: &Parts) -> Result<Value, Failure> {
 
 pub(crate) fn labels(core: &Core) -> Value {
     let stores = core.stores().into_iter().filter(|store| !store.is_removed);
-    let labels: SortedSet<_> = stores.flat_map(|store| store.info.labels).collect();
+    let labels: BTreeSet<_> = stores.flat_map(|store| store.info.labels).collect();
     labels.iter().map(|(key, value)| json!({ "key": key, "value": value })).collect()
 }
 
@@ -73,7 +75,7 @@ pub(crate) async fn find(core: &Core, id: StoreId) -> Result<StoreView, Failure>
 pub(crate) async fn confirm_labels(
     core: &Core,
     id: StoreId,
-    labels: SortedMap<String, String>,
+    labels: BTreeMap<String, String>,
 ) -> Result<Value, Failure> {
     let present = find(core, id).await?.info.labels;
     match labels.into_iter().find(|label| !present.contains(label)) {

@@ -2,9 +2,10 @@
 //! post-quantum. Peer links come from the members' metrics; the client's own link is inspected
 //! directly.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, anyhow};
 use quorate_cli_common::{CliError, output};
-use quorate_sorted::SortedMap;
 use quorate_tls::is_post_quantum;
 use serde::Serialize;
 
@@ -50,14 +51,14 @@ async fn ask(session: &Session, endpoint: &str) -> anyhow::Result<Vec<SecuredLin
 }
 
 fn peer_links(page: &Metrics, member: &str) -> Vec<SecuredLink> {
-    let mut peers = SortedMap::<_, SortedMap<_, _>>::new();
+    let mut peers = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (labels, _) in page.series(FAMILY) {
         let label = |name| labels.split_once(&format!("{name}=\""))?.1.split('"').next();
         if let [Some(to), Some(part), Some(algorithm)] = ["To", "part", "algorithm"].map(label) {
             peers.entry(to).or_default().insert(part, algorithm);
         }
     }
-    let link = |(to, parts): (&str, SortedMap<&str, &str>)| {
+    let link = |(to, parts): (&str, BTreeMap<&str, &str>)| {
         let [key_exchange, certificate, evidence] = ["key_exchange", "certificate", "evidence"]
             .map(|part| Protection::new(parts.get(part).unwrap_or(&"none")));
         let from = member.to_owned();

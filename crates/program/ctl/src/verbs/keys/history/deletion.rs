@@ -3,8 +3,9 @@
 //! Kubernetes deletes a namespace in many revisions: it marks the namespace, deletes its objects,
 //! and then its key. The undo must go back to before the mark.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_etcd_proto::inspect::KeyChange;
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_undo::{
     kubernetes::{Object, is_terminating},
     rules::is_lock_key,
@@ -39,7 +40,7 @@ pub(super) fn possible_roots(name: &[u8], is_prefix: bool) -> Vec<String> {
     let ends = folders.match_indices('/').skip(1).take(ROOT_DEPTH_MAX);
     let roots = ends.filter_map(|(end, _)| folders.get(..=end)).filter(|it| it.starts_with('/'));
     let default = (is_prefix && REGISTRY.starts_with(name)).then_some(REGISTRY);
-    roots.chain(default).map(str::to_owned).collect::<SortedSet<_>>().into_iter().collect()
+    roots.chain(default).map(str::to_owned).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// The latest deletion of a namespace that `changes` took part in, or else their latest deletion.
@@ -49,8 +50,8 @@ pub(super) fn latest<'a>(
     changes: impl Iterator<Item = &'a KeyChange>,
     namespaces: impl Iterator<Item = &'a KeyChange>,
 ) -> Option<Deletion<'a>> {
-    let mut versions = SortedMap::<_, Vec<_>>::new();
-    let mut roots = SortedSet::new();
+    let mut versions = BTreeMap::<_, Vec<_>>::new();
+    let mut roots = BTreeSet::new();
     roots.insert(REGISTRY);
     for change in namespaces {
         let Some((folder, name)) =
@@ -66,9 +67,9 @@ pub(super) fn latest<'a>(
         }
     }
     let changes: Vec<_> = changes.collect();
-    let locks: SortedSet<_> =
+    let locks: BTreeSet<_> =
         changes.iter().filter(|it| is_lock_key(&it.key, it.lease)).map(|it| &it.key).collect();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     let mut plain = None;
     for change in changes {
         let has_expired = change.author.as_ref().is_some_and(|it| it.is_expiry);

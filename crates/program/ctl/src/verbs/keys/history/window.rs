@@ -3,7 +3,7 @@
 //! A member lists changes by key, so all pages are read before the first change is known. Changes
 //! that do not fit are left to the [next](Window::next) window, which reads the range again.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use bytes::Bytes;
 use prost::Message;
@@ -12,7 +12,6 @@ use quorate_etcd_proto::{
     etcdserverpb::ResponseHeader,
     inspect::{HistoryCursor, HistoryRequest, HistoryResponse, KeyChange},
 };
-use quorate_sorted::SortedMap;
 
 use crate::client::{channel::Channel, session::CallError};
 
@@ -35,7 +34,7 @@ pub(super) struct Query {
 #[derive(Debug)]
 pub(super) struct Window {
     query: Query,
-    changes: SortedMap<Position, KeyChange>,
+    changes: BTreeMap<Position, KeyChange>,
     bytes: usize,
     bytes_max: usize,
     /// Earlier windows had the changes before this one.
@@ -53,7 +52,7 @@ impl Window {
     pub(super) fn new(query: Query) -> Self {
         Self {
             query,
-            changes: SortedMap::new(),
+            changes: BTreeMap::new(),
             bytes: 0,
             bytes_max: HISTORY_WINDOW_BYTES_MAX,
             start: None,

@@ -1,5 +1,7 @@
 //! Compares the past with the present, key by key, and saves the steps back as a plan.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
@@ -13,7 +15,6 @@ use quorate_etcd_proto::{
     },
     mvccpb::KeyValue,
 };
-use quorate_sorted::SortedMap;
 use quorate_undo::{
     kubernetes::Object,
     rules::{Action, Choices, Compared, Version},
@@ -177,7 +178,7 @@ pub(super) fn version(pair: &KeyValue) -> Version {
 
 #[derive(Default)]
 struct Leases {
-    are_gone: SortedMap<i64, bool>,
+    are_gone: BTreeMap<i64, bool>,
 }
 
 impl Leases {

@@ -1,10 +1,11 @@
 //! Checks a plan against the Kubernetes objects around its keys, which may be outside of its range.
 
+use std::collections::BTreeSet;
+
 use quorate_cli_common::CliError;
 use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
-use quorate_sorted::SortedSet;
 use quorate_undo::kubernetes::{Namespace, Object, is_terminating};
 
 use super::plan::{Plan, Step};
@@ -21,8 +22,8 @@ pub(super) struct Namespaces {
 
 impl Namespaces {
     pub(super) async fn of(channel: &Channel, plan: &mut Plan) -> Result<Self, CliError> {
-        let mut needed = SortedSet::new();
-        let mut written = SortedSet::new();
+        let mut needed = BTreeSet::new();
+        let mut written = BTreeSet::new();
         plan.rewind()?;
         for _ in 0..plan.steps {
             let entry = plan.next()?;

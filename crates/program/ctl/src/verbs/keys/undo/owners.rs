@@ -1,11 +1,12 @@
 //! Finds the objects of a plan whose owners are gone. Kubernetes would delete them again, and with
 //! a claim it may erase a volume.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_cli_common::CliError;
 use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
-use quorate_sorted::{SortedMap, SortedSet};
 use quorate_undo::{kubernetes::Object, refusals::OWNERLESS};
 
 use super::{
@@ -18,16 +19,16 @@ use crate::{args::prefix_range, client::channel::Channel};
 #[derive(Debug, Default)]
 pub(super) struct Owners {
     /// The owner of each object that the plan writes; empty for none.
-    planned: SortedMap<String, String>,
-    missing: SortedSet<String>,
+    planned: BTreeMap<String, String>,
+    missing: BTreeSet<String>,
 }
 
 impl Owners {
     /// A reference names no resource, so owners are searched by name among all of Kubernetes' keys.
     pub(super) async fn of(channel: &Channel, plan: &mut Plan) -> Result<Self, CliError> {
         let mut this = Self::default();
-        let mut wanted = SortedSet::new();
-        let mut roots = SortedSet::new();
+        let mut wanted = BTreeSet::new();
+        let mut roots = BTreeSet::new();
         plan.rewind()?;
         for _ in 0..plan.steps {
             let entry = plan.next()?;
@@ -42,7 +43,7 @@ impl Owners {
             this.planned.insert(object.uid, object.owner.unwrap_or_default().1);
         }
         let outside = || wanted.iter().filter(|(_, uid)| !this.planned.contains_key(uid));
-        let names: SortedSet<_> = outside().map(|(name, _)| name.clone().into_bytes()).collect();
+        let names: BTreeSet<_> = outside().map(|(name, _)| name.clone().into_bytes()).collect();
         this.missing = outside().map(|(_, uid)| uid.clone()).collect();
         for root in roots.iter().filter(|_| !names.is_empty()) {
             this.search(channel, root, &names).await?;
@@ -54,7 +55,7 @@ impl Owners {
         &mut self,
         channel: &Channel,
         root: &[u8],
-        names: &SortedSet<Vec<u8>>,
+        names: &BTreeSet<Vec<u8>>,
     ) -> Result<(), CliError> {
         let (key, range_end) = prefix_range(root);
         let range = RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() };

@@ -2,11 +2,12 @@
 //! key has left its `EncryptionConfiguration`. One such object fails the lists of its resource, and
 //! keeps kube-apiserver from becoming ready.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::CliError;
 use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
-use quorate_sorted::SortedMap;
 use quorate_undo::kubernetes::Object;
 
 use super::{
@@ -35,14 +36,14 @@ enum Evidence {
 /// The numbers of a plan's objects by the way they are stored, and what is known of each way.
 #[derive(Debug)]
 pub(super) struct RetiredProviders {
-    planned: SortedMap<Storage, (u64, Evidence)>,
+    planned: BTreeMap<Storage, (u64, Evidence)>,
     /// The first of all of Kubernetes' objects is encrypted, as with the resource `*.*`.
     is_all_encrypted: bool,
 }
 
 impl RetiredProviders {
     pub(super) async fn of(channel: &Channel, plan: &mut Plan) -> Result<Self, CliError> {
-        let mut planned = SortedMap::<Storage, u64>::new();
+        let mut planned = BTreeMap::<Storage, u64>::new();
         plan.rewind()?;
         for _ in 0..plan.steps {
             let entry = plan.next()?;
@@ -50,7 +51,7 @@ impl RetiredProviders {
                 *planned.entry(storage).or_default() += 1;
             }
         }
-        let mut found = SortedMap::new();
+        let mut found = BTreeMap::new();
         for (storage, count) in planned {
             let evidence = look_for(channel, &storage).await?;
             found.insert(storage, (count, evidence));

@@ -1,8 +1,9 @@
 //! Finds the steps of a plan after which a custom resource would be stored in a version that its
 //! definition lacks. kube-apiserver then fails all lists and watches of that resource.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::CliError;
-use quorate_sorted::SortedMap;
 use quorate_undo::kubernetes::Definition;
 
 use super::{
@@ -15,11 +16,11 @@ use crate::{client::channel::Channel, print::shown_text};
 #[derive(Debug, Default)]
 pub(super) struct DroppedVersions {
     /// By its key, each definition as it will be after the undo; `None` if it is unknown.
-    definitions: SortedMap<Vec<u8>, Option<Definition>>,
+    definitions: BTreeMap<Vec<u8>, Option<Definition>>,
     /// The definitions that are not written, each with a version in use that it lacks.
-    too_old: SortedMap<Vec<u8>, String>,
+    too_old: BTreeMap<Vec<u8>, String>,
     /// The number of refused steps for each reason.
-    reasons: SortedMap<String, u64>,
+    reasons: BTreeMap<String, u64>,
 }
 
 impl DroppedVersions {

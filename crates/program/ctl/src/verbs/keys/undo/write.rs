@@ -3,7 +3,7 @@
 //! A step whose comparison fails is done if its key has the planned value, as after an unknown
 //! outcome. Otherwise it is refused, and the rest of its batch is sent again.
 
-use std::{path::Path, time::Instant};
+use std::{collections::BTreeSet, path::Path, time::Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -21,7 +21,6 @@ use quorate_etcd_proto::etcdserverpb::{
     response_op::Response,
 };
 use quorate_etcd_proto::mvccpb::KeyValue;
-use quorate_sorted::SortedSet;
 use quorate_undo::{
     kubernetes::Object,
     quota,
@@ -179,8 +178,8 @@ impl<'s> Writer<'s> {
     }
 
     /// Refuses to begin unless the remaining steps fit into the quota. Returns the plan's ranks.
-    async fn check_room(&mut self) -> Result<SortedSet<u32>, CliError> {
-        let mut ranks = SortedSet::new();
+    async fn check_room(&mut self) -> Result<BTreeSet<u32>, CliError> {
+        let mut ranks = BTreeSet::new();
         let mut needed_bytes = 0;
         let mut has_puts = false;
         self.plan.rewind()?;

@@ -1,6 +1,6 @@
 //! A write load from many clients, and its latency statistics.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use quorate_cli_common::{
@@ -8,7 +8,6 @@ use quorate_cli_common::{
     progress::{ProgressReporter, ProgressUnit},
 };
 use quorate_etcd_proto::etcdserverpb::PutRequest;
-use quorate_sorted::SortedMap;
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
@@ -141,7 +140,7 @@ impl Pace {
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// The count of each error text.
-    pub(super) errors: SortedMap<String, u32>,
+    pub(super) errors: BTreeMap<String, u32>,
     pub(super) slowest_seconds: f64,
     written: u32,
     seconds: f64,

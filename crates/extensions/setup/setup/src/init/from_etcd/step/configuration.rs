@@ -1,9 +1,10 @@
 //! A member's configuration file, compared with the planned ones.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::{Result, bail, ensure};
 use quorate_cli_common::{flags::values, output::listed};
 use quorate_daemon::flags::table::{self, Kind};
-use quorate_sorted::{SortedMap, SortedSet};
 use serde_json::Value;
 
 use super::first_document;
@@ -36,7 +37,7 @@ fn is_for_bootstrap(key: &str) -> bool {
 pub(super) struct Configuration {
     source: String,
     /// The settings that have a value. It is text if a flag can express it.
-    settings: SortedMap<String, Value>,
+    settings: BTreeMap<String, Value>,
 }
 
 impl Configuration {
@@ -85,7 +86,7 @@ impl Configuration {
 
     /// The selected keys that are added, changed or missing in `other`.
     fn differences(&self, other: &Self, is_selected: impl Fn(&str) -> bool) -> Vec<String> {
-        let keys: SortedSet<_> = self.settings.keys().chain(other.settings.keys()).collect();
+        let keys: BTreeSet<_> = self.settings.keys().chain(other.settings.keys()).collect();
         let differs = |key: &&String| self.settings.get(*key) != other.settings.get(*key);
         keys.into_iter().filter(|key| is_selected(key)).filter(differs).cloned().collect()
     }

@@ -1,6 +1,6 @@
 //! Explores every interleaving of two commands, with kills, failures, lost replies and writes.
 
-use quorate_sorted::SortedSet;
+use std::collections::BTreeSet;
 
 use super::*;
 
@@ -24,8 +24,8 @@ struct World {
     fence: u8,
     is_written: bool,
     /// The alarms in the source, and those that the standby has applied.
-    alarms: SortedSet<u8>,
-    applied_alarms: SortedSet<u8>,
+    alarms: BTreeSet<u8>,
+    applied_alarms: BTreeSet<u8>,
     /// Whether the source has acknowledged a write that the standby lacks.
     lags: bool,
     /// The same for a change of users, which the fence lets through.
@@ -42,8 +42,8 @@ impl World {
             phase: Phase::Following,
             fence: 0,
             is_written: false,
-            alarms: SortedSet::new(),
-            applied_alarms: SortedSet::new(),
+            alarms: BTreeSet::new(),
+            applied_alarms: BTreeSet::new(),
             lags: false,
             lacks_user: false,
             is_up: [true; 2],
@@ -177,8 +177,8 @@ impl World {
     }
 }
 
-fn reachable(slots: usize, mutate: Mutation) -> SortedSet<World> {
-    let mut seen = SortedSet::new();
+fn reachable(slots: usize, mutate: Mutation) -> BTreeSet<World> {
+    let mut seen = BTreeSet::new();
     let mut open = vec![World::new()];
     while let Some(world) = open.pop() {
         if seen.insert(world.clone()) {

@@ -4,8 +4,9 @@
 //! The namespace `kube-system` identifies a control plane: it cannot be deleted, and its
 //! `resourceVersion` is its key's revision in the store.
 
+use std::collections::BTreeMap;
+
 use quorate_cli_common::CliError;
-use quorate_sorted::SortedMap;
 use quorate_undo::kubernetes::Object;
 
 use super::kubectl::Proxy;
@@ -21,7 +22,7 @@ pub(super) struct ControlPlane {
     uid: String,
     revision: String,
     /// For each folder, whether it is this control plane's prefix; `None` if it is no prefix.
-    folders: SortedMap<Vec<u8>, Option<bool>>,
+    folders: BTreeMap<Vec<u8>, Option<bool>>,
 }
 
 impl ControlPlane {
@@ -38,7 +39,7 @@ impl ControlPlane {
         Ok(Self {
             uid: reply.text("/metadata/uid").to_owned(),
             revision: reply.text("/metadata/resourceVersion").to_owned(),
-            folders: SortedMap::new(),
+            folders: BTreeMap::new(),
         })
     }
 

@@ -15,12 +15,13 @@ mod selection;
 mod volumes;
 mod writer;
 
+use std::collections::BTreeSet;
+
 use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
 use quorate_etcd_proto::etcdserverpb::RangeRequest;
-use quorate_sorted::SortedSet;
 use tempfile::NamedTempFile;
 
 use self::{
@@ -92,7 +93,7 @@ async fn send(
         ProgressReporter::begin("send", ProgressUnit::Items("objects"), Some(plan.steps));
     plan.rewind()?;
     let ranks = (0..plan.steps).map(|_| Ok(plan.next()?.step.rank));
-    for rank in ranks.collect::<anyhow::Result<SortedSet<_>>>()? {
+    for rank in ranks.collect::<anyhow::Result<BTreeSet<_>>>()? {
         plan.rewind()?;
         for _ in 0..plan.steps {
             let entry = plan.next()?;

@@ -1,9 +1,9 @@
 //! Shows what an undo through kube-apiserver would write, or has written.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use bytes::Bytes;
-use quorate_sorted::{SharedSort, SortedMap};
+use quorate_sorted::SharedSort;
 use serde::{Serialize, Serializer};
 
 use crate::{
@@ -69,7 +69,7 @@ pub(crate) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     to_revision: Option<i64>,
     #[serde(flatten, serialize_with = "as_map")]
-    counts: SortedMap<Fate, u64>,
+    counts: BTreeMap<Fate, u64>,
     keys: Vec<ListedObject>,
     warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,7 +78,7 @@ pub(crate) struct Report {
     command: Option<String>,
 }
 
-fn as_map<S: Serializer>(counts: &SortedMap<Fate, u64>, out: S) -> Result<S::Ok, S::Error> {
+fn as_map<S: Serializer>(counts: &BTreeMap<Fate, u64>, out: S) -> Result<S::Ok, S::Error> {
     out.collect_map(counts.iter())
 }
 

@@ -1,9 +1,8 @@
 //! Finds the path under which kube-apiserver serves a kind.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
-use quorate_sorted::SortedMap;
 use quorate_undo::kubernetes::Manifest;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -36,7 +35,7 @@ impl Resource {
 
 /// The resources that were looked up, by `apiVersion` and kind.
 #[derive(Debug, Default)]
-pub(super) struct Resources(SortedMap<(String, String), Result<Resource, String>>);
+pub(super) struct Resources(BTreeMap<(String, String), Result<Resource, String>>);
 
 impl Resources {
     /// The object's resource, or why there is none.

@@ -1,11 +1,12 @@
 //! Chooses the old objects of a plan.
 
+use std::collections::BTreeSet;
+
 use quorate_cli_common::{
     CliError,
     progress::{ProgressReporter, ProgressUnit},
 };
 use quorate_etcd_proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
-use quorate_sorted::SortedSet;
 use quorate_undo::kubernetes::{Kind, Manifest, Object, Skip};
 use tempfile::NamedTempFile;
 
@@ -27,7 +28,7 @@ struct Selection<'a> {
     plan: PlanWriter,
     report: &'a mut Report,
     /// The prefixes whose deleted keys return too, each with the revision to take them from.
-    companions: SortedSet<(Vec<u8>, i64)>,
+    companions: BTreeSet<(Vec<u8>, i64)>,
 }
 
 /// Saves the old objects that differ from the present, and reports those that are left alone.
@@ -44,7 +45,7 @@ pub(super) async fn make_plan(
         ..Head::default()
     };
     let plan = PlanWriter::create(&args.source.scratch_dir(), &head)?;
-    let mut selection = Selection { past, scope, plan, report, companions: SortedSet::new() };
+    let mut selection = Selection { past, scope, plan, report, companions: BTreeSet::new() };
     let mut old = past.scan(scope.range())?;
     let mut present =
         selection.present(RangeRequest { keys_only: args.only_deleted, ..scope.range() });
@@ -105,7 +106,7 @@ impl Selection<'_> {
 
     /// Adds the deleted companions that the undo's own range lacks, and theirs in turn.
     async fn add_companions(&mut self) -> Result<(), CliError> {
-        let mut added = SortedSet::new();
+        let mut added = BTreeSet::new();
         while !self.companions.is_empty() {
             // The latest version of a key comes first.
             for (prefix, revision) in std::mem::take(&mut self.companions).iter().rev() {

@@ -1,8 +1,9 @@
 //! Sends one step of a plan to kube-apiserver, as a dry run or for real.
 
+use std::collections::BTreeSet;
+
 use hyper::{Method, StatusCode};
 use quorate_cli_common::CliError;
-use quorate_sorted::SortedSet;
 use quorate_undo::kubernetes::{Kind, Manifest};
 use serde_json::Value;
 
@@ -70,8 +71,8 @@ pub(super) struct Writer {
     pub(super) is_dry: bool,
     resources: Resources,
     /// The namespaces and volumes that this run has created, or would have.
-    new_namespaces: SortedSet<String>,
-    new_volumes: SortedSet<String>,
+    new_namespaces: BTreeSet<String>,
+    new_volumes: BTreeSet<String>,
     has_new_accounts: bool,
 }
 
@@ -88,8 +89,8 @@ impl Writer {
             control_plane,
             is_dry,
             resources: Resources::default(),
-            new_namespaces: SortedSet::new(),
-            new_volumes: SortedSet::new(),
+            new_namespaces: BTreeSet::new(),
+            new_volumes: BTreeSet::new(),
             has_new_accounts: false,
         }
     }
