@@ -72,7 +72,7 @@ pub(super) fn write_into(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
 }
 
 /// Applies all of `pending` to `content`.
-pub(super) fn settle(content: &mut Vec<u8>, pending: &Pending) {
+pub(super) fn apply_pending(content: &mut Vec<u8>, pending: &Pending) {
     match pending {
         Pending::Write { offset, bytes } => write_into(content, *offset, bytes),
         Pending::Resize { size_bytes } => {
@@ -90,7 +90,7 @@ pub(super) fn crash_file(
 ) {
     match style {
         CrashStyle::LoseAll => {}
-        CrashStyle::KeepAll => pending.iter().for_each(|change| settle(content, change)),
+        CrashStyle::KeepAll => pending.iter().for_each(|change| apply_pending(content, change)),
         CrashStyle::Tear => tear(content, pending, choices),
         CrashStyle::Scatter => pending.iter().for_each(|change| scatter(content, change, choices)),
     }
@@ -108,14 +108,14 @@ fn tear(content: &mut Vec<u8>, pending: &[Pending], choices: &mut Choices) {
         if left < change.weight() {
             return;
         }
-        settle(content, change);
+        apply_pending(content, change);
         left -= change.weight();
     }
 }
 
 fn scatter(content: &mut Vec<u8>, change: &Pending, choices: &mut Choices) {
     match change {
-        Pending::Resize { .. } if choices.coin() => settle(content, change),
+        Pending::Resize { .. } if choices.coin() => apply_pending(content, change),
         Pending::Resize { .. } => {}
         Pending::Write { offset, bytes } => {
             let mut at = 0;

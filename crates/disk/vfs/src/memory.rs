@@ -74,7 +74,7 @@ impl NameChange {
         }
     }
 
-    fn settle(&self, names: &mut BTreeMap<PathBuf, u64>) {
+    fn apply_to(&self, names: &mut BTreeMap<PathBuf, u64>) {
         if let Some(gone) = &self.gone {
             names.remove(gone);
         }
@@ -235,7 +235,7 @@ impl Disk {
     }
 
     fn change_name(&mut self, change: NameChange) {
-        change.settle(&mut self.names);
+        change.apply_to(&mut self.names);
         self.pending_names.push(change);
     }
 
@@ -249,7 +249,7 @@ impl Disk {
                 CrashStyle::Scatter => choices.coin(),
             };
             if survives && change.is_possible(&self.durable_names) {
-                change.settle(&mut self.durable_names);
+                change.apply_to(&mut self.durable_names);
             }
         }
         self.pending_names.clear();
@@ -294,7 +294,7 @@ impl PowerGoes {
 
 impl Node {
     fn change(&mut self, change: Pending) {
-        crash::settle(&mut self.seen, &change);
+        crash::apply_pending(&mut self.seen, &change);
         self.pending.push(change);
     }
 }
@@ -366,7 +366,7 @@ impl Vfs for MemoryVfs {
         disk.pending_names.retain(|change| {
             let synced = change.is_in(dir);
             if synced {
-                change.settle(durable);
+                change.apply_to(durable);
             }
             !synced
         });
@@ -486,7 +486,7 @@ impl VfsFile for MemoryFile {
             return Err(io::Error::other("the sync was told to fail"));
         }
         for change in &pending {
-            crash::settle(&mut node.durable, change);
+            crash::apply_pending(&mut node.durable, change);
         }
         Ok(())
     }

@@ -274,7 +274,7 @@ impl Replay {
 
     fn name(&mut self, path: &Path, target: Option<Target>) {
         let Some(names) = path.parent().and_then(|dir| self.dirs.get_mut(dir)) else { return };
-        settle(&mut names.seen, path, target);
+        set_name(&mut names.seen, path, target);
         names.pending.push((path.to_owned(), target));
     }
 
@@ -284,7 +284,7 @@ impl Replay {
 
     fn change(&mut self, handle: u64, change: Pending) {
         if let Some(content) = self.content(handle) {
-            crash::settle(&mut content.seen, &change);
+            crash::apply_pending(&mut content.seen, &change);
             content.pending.push(change);
         }
     }
@@ -302,13 +302,13 @@ impl Names {
                 CrashStyle::Tear | CrashStyle::Scatter => (nth as u64) < kept,
             };
             if survives {
-                settle(&mut self.durable, path, *target);
+                set_name(&mut self.durable, path, *target);
             }
         }
     }
 }
 
-fn settle(names: &mut BTreeMap<PathBuf, Target>, path: &Path, target: Option<Target>) {
+fn set_name(names: &mut BTreeMap<PathBuf, Target>, path: &Path, target: Option<Target>) {
     match target {
         Some(target) => names.insert(path.to_owned(), target),
         None => names.remove(path),

@@ -105,7 +105,11 @@ impl<'a> RunCursor<'a> {
             (Some(_), Direction::Forward) => self.entries.step(),
             (Some(_), Direction::Reverse) => self.entries.step_back(),
         };
-        if moved == Some(true) && !self.is_last_block { Ok(true) } else { self.settle(moved) }
+        if moved == Some(true) && !self.is_last_block {
+            Ok(true)
+        } else {
+            self.skip_to_wanted(moved)
+        }
     }
 
     /// Moves forward from an entry below `target` to the first one that is not; false at the end.
@@ -133,7 +137,7 @@ impl<'a> RunCursor<'a> {
         self.continue_seek(moved, &target)
     }
 
-    /// As [`Self::settle`], but passes all that is below `target`.
+    /// As [`Self::skip_to_wanted`], but passes all that is below `target`.
     fn continue_seek(&mut self, mut moved: Option<bool>, target: &[u8]) -> Result<bool, Error> {
         // A scan that seeks would skip much of what it read ahead.
         self.reader.cached_blocks = CACHED_BLOCKS;
@@ -168,7 +172,7 @@ impl<'a> RunCursor<'a> {
     }
 
     /// Continues after a move within a block until an entry is wanted, or none is left.
-    fn settle(&mut self, mut moved: Option<bool>) -> Result<bool, Error> {
+    fn skip_to_wanted(&mut self, mut moved: Option<bool>) -> Result<bool, Error> {
         loop {
             if let Some((index, wanted)) = &mut self.position {
                 let has_entry = moved.ok_or_else(|| index.report(Fault::malformed(index.data)))?;

@@ -10,7 +10,7 @@ use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, RateLimiter};
 use quorate_vfs::MemoryVfs;
 
 use crate::workload::{
-    DATA, Workload, content, dir, number, numbers, open, settle, shuffled, table_bytes,
+    DATA, Workload, compact_until_idle, content, dir, number, numbers, open, shuffled, table_bytes,
     table_files, write,
 };
 
@@ -40,7 +40,7 @@ fn a_queue_does_not_rewrite_its_middle() {
             batch.put(DATA, number(8_000 + key), [7; 200]);
         }
         engine.commit(batch, Durability::Durable).unwrap();
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
     }
     let written = engine.written_bytes() - before;
     assert!(written < 3 * 1_500 * 204, "{written}");
@@ -80,10 +80,10 @@ fn space_comes_back_after_cuts_once_views_are_gone() {
     let view = engine.view().unwrap();
     let most: Vec<_> = (0..40).map(|nth| numbers(50 * nth, 50 * nth + 45)).collect();
     engine.replace(&most, IngestFiles::default(), Batch::new()).unwrap();
-    settle(&mut engine);
+    compact_until_idle(&mut engine);
     assert_eq!(content(&*view).unwrap().len(), 2_000);
     drop(view);
-    settle(&mut engine);
+    compact_until_idle(&mut engine);
     assert!(table_bytes(&vfs) < full / 6, "{} of {full}", table_bytes(&vfs));
     assert_eq!(content(&*engine.view().unwrap()).unwrap().len(), 200);
 }
@@ -105,7 +105,7 @@ fn memory_and_files_are_bounded_if_no_job_runs() {
     assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
     load.jobs.clear();
     load.commit(Durability::Durable).unwrap();
-    settle(&mut load.engine);
+    compact_until_idle(&mut load.engine);
     assert_eq!(load.engine.pressure(), 0);
 }
 
@@ -161,13 +161,13 @@ fn a_full_compaction_drops_scattered_deletions_and_ends_under_writes() {
             break;
         }
     }
-    settle(&mut engine);
+    compact_until_idle(&mut engine);
     assert_eq!(deletions(&engine), 0);
     assert_eq!(engine.estimate(&numbers(0, 4_000)).unwrap().keys, 4_000 - 80);
     let retained_bytes = engine.compaction().unwrap().retained_bytes;
     assert_eq!(table_bytes(&vfs), engine.size_bytes().unwrap().total + retained_bytes);
     drop(old);
-    settle(&mut engine);
+    compact_until_idle(&mut engine);
     assert!(retained_bytes > 0 && engine.compaction().unwrap().retained_bytes == 0);
 }
 
@@ -192,7 +192,7 @@ fn compaction_is_paced_unless_it_is_behind() {
             batch.put(DATA, "key", "value");
             engine.commit(batch, Durability::Durable).unwrap();
         }
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
         let written = monitor.stats().unwrap().compacted_bytes;
         assert!(written > 0);
         assert_eq!(limiter.0.load(Relaxed), if is_paced { written } else { 0 });

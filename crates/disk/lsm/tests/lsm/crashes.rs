@@ -4,7 +4,9 @@ use quorate_engine::{Batch, Durability, Engine, Error};
 use quorate_test_support::sweep;
 use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 
-use crate::workload::{Model, TABLES, Workload, content, dir, has_base, open, settle, table_bytes};
+use crate::workload::{
+    Model, TABLES, Workload, compact_until_idle, content, dir, has_base, open, table_bytes,
+};
 
 type Script = fn(&mut Workload) -> Result<(), Error>;
 
@@ -61,7 +63,7 @@ fn assert_a_prefix_survives(vfs: &MemoryVfs, history: &[Model], durable: u64, ca
     let bases = vfs.files().into_iter().filter(|it| it.0.extension() == Some("manifest".as_ref()));
     assert!(bases.count() <= 1, "{case}: orphans");
     if commits.is_multiple_of(8) {
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
     }
 }
 
@@ -94,13 +96,13 @@ fn parts_leave_memory_and_their_replaced_files_go_with_the_next_flush() {
         assert!(load.engine.begin_part());
         load.commit(Durability::Relaxed).unwrap();
         load.engine.begin_flush().unwrap()();
-        settle(&mut load.engine);
+        compact_until_idle(&mut load.engine);
     });
     assert!(load.engine.written_bytes() > before && vfs.content(&manifest) == durable);
     assert!(table_bytes(&vfs) > load.engine.size_bytes().unwrap().total);
 
     load.engine.commit(Batch::new(), Durability::Durable).unwrap();
-    settle(&mut load.engine);
+    compact_until_idle(&mut load.engine);
     assert_eq!(table_bytes(&vfs), load.engine.size_bytes().unwrap().total);
     let crashed = vfs.crashed_copy(CrashStyle::Scatter, 1);
     assert!(content(&*open(&crashed).unwrap().view().unwrap()).unwrap() == load.model);

@@ -12,15 +12,15 @@ use quorate_test_support::cases;
 use quorate_vfs::{BadSectorVfs, CrashStyle, Faults, MemoryVfs, Vfs};
 
 use crate::workload::{
-    DATA, Model, Workload, contains, content, dir, number, numbers, open, probe, settle, shuffled,
-    table_files, write,
+    DATA, Model, Workload, compact_until_idle, contains, content, dir, number, numbers, open,
+    probe, shuffled, table_files, write,
 };
 
 fn filled() -> (MemoryVfs, Model) {
     let vfs = MemoryVfs::new();
     let mut load = Workload::new(open(&vfs).unwrap(), 5);
     (0..150).for_each(|_| load.step().unwrap());
-    settle(&mut load.engine);
+    compact_until_idle(&mut load.engine);
     (0..3).for_each(|_| load.commit(Durability::Durable).unwrap());
     (vfs, load.model)
 }
@@ -57,7 +57,7 @@ fn flipped_bits_give_no_wrong_answer_and_replacing_the_range_heals() {
         let mut engine = open(&vfs).unwrap();
         // Half of the time it is compaction that meets the damage first.
         if rng.bool() {
-            settle(&mut engine);
+            compact_until_idle(&mut engine);
         }
         check_all_keys(&engine, &model);
         let view = engine.view().unwrap();
@@ -92,7 +92,7 @@ fn unreadable_sector_is_damage_of_its_range() {
     let mut errors = 0;
     for (path, bytes) in table_files(&original) {
         let mut engine = open_without(&path, bytes / 2).unwrap();
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
         errors += check_all_keys(&engine, &model);
     }
     assert!(errors > 0);
@@ -185,7 +185,7 @@ fn missing_truncated_and_swapped_files_are_damage() {
         content.map_or_else(|| vfs.remove(path).unwrap(), |content| vfs.put(path, content));
         let mut engine = open(&vfs).unwrap();
         assert!(check_all_keys(&engine, &model) > 0);
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
         assert!(check_all_keys(&engine, &model) > 0);
     }
 }
@@ -196,12 +196,12 @@ fn a_misdirected_read_in_compaction_loses_nothing() {
     let mut quarantines = 0;
     let intact = original.crashed_copy(CrashStyle::KeepAll, 0);
     intact.set_faults(Faults { short_reads: true, ..Faults::default() });
-    settle(&mut open(&intact).unwrap());
+    compact_until_idle(&mut open(&intact).unwrap());
     for read in (0..80).map(|nth| nth * intact.counts().reads / 80) {
         let vfs = original.crashed_copy(CrashStyle::KeepAll, 0);
         let mut engine = open(&vfs).unwrap();
         vfs.set_faults(Faults { misdirect_read: Some(read), short_reads: true, ..<_>::default() });
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
         vfs.set_faults(Faults::default());
         assert!(content(&*engine.view().unwrap()).unwrap() == model, "{read}");
         quarantines += usize::from(engine.levels().iter().any(|level| level.level == 7));

@@ -7,7 +7,8 @@ use quorate_lsm::{Lsm, LsmConfig};
 use quorate_vfs::{Faults, MemoryVfs, RealVfs};
 
 use crate::workload::{
-    DATA, Model, TABLES, Workload, content, dir, number, open, settle, table_files, write,
+    DATA, Model, TABLES, Workload, compact_until_idle, content, dir, number, open, table_files,
+    write,
 };
 
 /// `testdata/v1` was written with `LsmConfig::tiny()`: keys 0 to 399 put and compacted; 100 to 149
@@ -64,7 +65,7 @@ fn assert_opens_and_goes_on(version: &str) {
     }
     load.model = model;
     (0..5).for_each(|_| load.commit(Durability::Durable).unwrap());
-    settle(&mut load.engine);
+    compact_until_idle(&mut load.engine);
     assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
 }
 

@@ -7,7 +7,8 @@ use quorate_test_support::cases;
 use quorate_vfs::MemoryVfs;
 
 use crate::workload::{
-    DATA, Workload, contains, content, has_base, number, open, probe, settle, table_bytes, write,
+    DATA, Workload, compact_until_idle, contains, content, has_base, number, open, probe,
+    table_bytes, write,
 };
 
 #[test]
@@ -46,7 +47,7 @@ fn engine_and_held_views_match_the_model() {
         load.jobs.drain(..).for_each(|job| job());
         // The files of a replacement count only from its flush on.
         load.engine.commit(Batch::new(), Durability::Durable).unwrap();
-        settle(&mut load.engine);
+        compact_until_idle(&mut load.engine);
         assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model, "seed {seed}");
         assert_eq!(load.engine.damaged(), []);
         let on_disk = table_bytes(&vfs);

@@ -11,8 +11,8 @@ use quorate_vfs::{CrashStyle, Faults, MemoryVfs};
 use crate::{
     compaction::medium,
     workload::{
-        DATA, Model, content, dir, monitored, noise, number, settle, table_bytes, table_files,
-        write,
+        DATA, Model, compact_until_idle, content, dir, monitored, noise, number, table_bytes,
+        table_files, write,
     },
 };
 
@@ -42,7 +42,7 @@ fn large_values_among_small_ones_give_their_space_back() {
             drop(engine);
             engine = medium(&vfs);
         }
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
         assert!(table_bytes(&vfs) < 170_000, "{}", table_bytes(&vfs));
         assert!(content(&*engine.view().unwrap()).unwrap() == expected);
     }
@@ -64,7 +64,7 @@ fn a_history_is_not_rewritten_around_small_holes() {
             batch.put(DATA, number(key), [7; 1_000]);
         }
         engine.commit(batch, Durability::Durable).unwrap();
-        settle(&mut engine);
+        compact_until_idle(&mut engine);
         let percent = (engine.written_bytes() - before) / (400 * u64::from(round));
         assert!(percent < if round <= 10 { 125 } else { 270 }, "{round}: {percent}");
         assert!(table_bytes(&vfs) < 3_200_000, "{round}: {}", table_bytes(&vfs));
@@ -91,7 +91,7 @@ fn the_largest_keys_stay_out_of_the_manifest() {
                 model.insert((DATA, key), vec![nth]);
             }
             engine.commit(batch, Durability::Durable).unwrap();
-            settle(&mut engine);
+            compact_until_idle(&mut engine);
         }
         let read_bytes = config.monitor.stats().unwrap().read_bytes;
         assert!(
@@ -119,7 +119,7 @@ fn format_2_compresses_and_a_full_compaction_converts() {
     let expected = content(&*engine.view().unwrap()).unwrap();
     engine.upgrade_format();
     engine.begin_full_compaction();
-    settle(&mut engine);
+    compact_until_idle(&mut engine);
     assert!(table_bytes(&vfs) < before / 3, "{} of {before}", table_bytes(&vfs));
     assert!(content(&*engine.view().unwrap()).unwrap() == expected);
 }

@@ -18,7 +18,7 @@ use quorate_lsm::{Lsm, LsmConfig};
 use quorate_test_support::cases;
 use quorate_vfs::{MemoryVfs, Open, Vfs, VfsFile, VfsLock};
 
-use crate::workload::{Workload, content, dir, probe, settle, table_bytes};
+use crate::workload::{Workload, compact_until_idle, content, dir, probe, table_bytes};
 
 #[derive(Debug)]
 struct PausingVfs {
@@ -111,7 +111,7 @@ fn flushes_replacements_and_other_steps_overtake_a_running_compaction() {
                 }
                 let before = steps();
                 if load.rng.bool() {
-                    settle(&mut load.engine);
+                    compact_until_idle(&mut load.engine);
                 }
                 beside += steps() - before;
                 go_on.send(()).unwrap();
@@ -122,7 +122,7 @@ fn flushes_replacements_and_other_steps_overtake_a_running_compaction() {
             assert!(content(&*view).unwrap() == load.model, "seed {seed}");
             probe(&*view, &load.model, &mut load.rng).unwrap();
         }
-        settle(&mut load.engine);
+        compact_until_idle(&mut load.engine);
         assert_eq!(table_bytes(&inner), load.engine.size_bytes().unwrap().total);
     }
     assert!(overtaken > least && beside > least, "{overtaken} {beside}");
@@ -144,6 +144,6 @@ fn jobs_and_readers_run_freely_beside_the_writer() {
             }
         }
     });
-    settle(&mut load.engine);
+    compact_until_idle(&mut load.engine);
     assert!(content(&*load.engine.view().unwrap()).unwrap() == load.model);
 }

@@ -8,8 +8,8 @@ use quorate_lsm::{Lsm, LsmConfig, TableImport};
 use quorate_vfs::{BadSectorVfs, Faults, MemoryVfs, Vfs};
 
 use crate::workload::{
-    DATA, TABLES, Workload, content, dir, number, numbers, open, settle, shuffled, table_bytes,
-    table_files, write,
+    DATA, TABLES, Workload, compact_until_idle, content, dir, number, numbers, open, shuffled,
+    table_bytes, table_files, write,
 };
 
 const NOTES: Table = Table("notes");
@@ -79,7 +79,7 @@ fn adopted_files_hold_exactly_the_exported_view() {
         drop(view);
         sender.jobs.drain(..).for_each(|job| job());
         sender.commit(Durability::Durable).unwrap();
-        settle(&mut sender.engine);
+        compact_until_idle(&mut sender.engine);
         assert_eq!(table_bytes(&disks[0]), sender.engine.size_bytes().unwrap().total);
     }
 }
@@ -99,7 +99,7 @@ fn damaged_file_is_not_exported_and_is_reported() {
 fn changed_or_incomplete_stream_is_refused() {
     let (vfs, mut engine) = filled();
     engine.begin_full_compaction();
-    settle(&mut engine);
+    compact_until_idle(&mut engine);
     let stream = export(&*engine.view().unwrap()).unwrap();
     let refusal = |stream: &[u8]| import(&MemoryVfs::new(), stream, 500).unwrap_err().to_string();
     let files_start = stream.len() - usize::try_from(table_bytes(&vfs)).unwrap();
@@ -155,7 +155,7 @@ fn unreadable_bytes_that_are_cut_away_are_no_damage_and_end_exports() {
     let (vfs, mut engine) = filled();
     write(&mut engine, [150], Some(b"cut away"));
     engine.begin_full_compaction();
-    settle(&mut engine);
+    compact_until_idle(&mut engine);
     let nothing = engine.ingest_writer().finish().unwrap();
     engine.replace(&[numbers(125, 175)], nothing, Batch::new()).unwrap();
     let model = content(&*engine.view().unwrap()).unwrap();

@@ -11,7 +11,7 @@ use quorate_engine::{ALL_KEYS, Advance, Batch, Direction, Durability, Engine, St
 use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, Scrub, TableRange};
 use quorate_vfs::{CrashStyle, MemoryVfs, Vfs};
 
-use crate::workload::{DATA, dir, number, settle, table_files};
+use crate::workload::{DATA, compact_until_idle, dir, number, table_files};
 
 fn key(stem: u32, version: u64) -> Vec<u8> {
     [number(stem), version.to_be_bytes().to_vec()].concat()
@@ -58,7 +58,7 @@ fn scans_of_versions_and_gets_match_the_model() {
         let durability = if round % 2 == 0 { Durability::Durable } else { Durability::Relaxed };
         engine.commit(batch, durability).unwrap();
         if round % 5 == 0 {
-            settle(&mut engine);
+            compact_until_idle(&mut engine);
         }
         let view = engine.view().unwrap();
         for (stem, first) in (0..200).map(|stem| (stem, rng.u64(..3))).chain([(100, 1_000)]) {
@@ -127,7 +127,7 @@ fn scan_of_the_newest_entries_finds_what_a_full_scan_finds() {
                 };
                 engine.replace_nowait(&[range], IngestFiles::default(), Batch::new()).unwrap();
             } else if round % 5 == 0 {
-                settle(&mut engine);
+                compact_until_idle(&mut engine);
             }
             let mut view = Staged::new(engine.view().unwrap());
             if round % 2 == 0 {
@@ -285,7 +285,7 @@ fn partly_versioned_table_matches_the_model_whatever_its_filters() {
         }
         engine.commit(batch, Durability::Durable).unwrap();
         if round % 5 == 0 {
-            settle(&mut engine);
+            compact_until_idle(&mut engine);
         }
         let view = engine.view().unwrap();
         for stem in 0..100 {

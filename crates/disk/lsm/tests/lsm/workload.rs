@@ -34,7 +34,7 @@ pub(crate) fn monitored(vfs: &MemoryVfs) -> (Lsm, LsmMonitor) {
 }
 
 /// Runs compaction until none is due.
-pub(crate) fn settle(engine: &mut Lsm) {
+pub(crate) fn compact_until_idle(engine: &mut Lsm) {
     for _ in 0..10_000 {
         let Some(job) = engine.next_compaction().unwrap() else { return };
         job();
@@ -388,11 +388,11 @@ pub(crate) fn write(engine: &mut Lsm, keys: impl IntoIterator<Item = u32>, value
         engine.commit(batch, Durability::Relaxed).unwrap();
         if engine.wants_flush() {
             engine.begin_flush().unwrap()();
-            settle(engine);
+            compact_until_idle(engine);
         }
     }
     engine.commit(Batch::new(), Durability::Durable).unwrap();
-    settle(engine);
+    compact_until_idle(engine);
 }
 
 /// The numbers below `count` in a seeded order.
