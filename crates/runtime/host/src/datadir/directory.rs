@@ -290,7 +290,7 @@ impl DataDir {
     ///
     /// # Errors
     /// The disk failed.
-    pub(crate) fn settle(&mut self) -> Result<(), DataDirError> {
+    pub(crate) fn mark_started(&mut self) -> Result<(), DataDirError> {
         self.write_marker(self.forces.then_some(Marker::Forced))
     }
 

@@ -394,7 +394,7 @@ impl HostBuilder {
         if !logs.is_empty() {
             return Err(StartError::UnopenedGroups(logs.into_keys().collect()));
         }
-        directory.settle()?;
+        directory.mark_started()?;
         log_start(&host, &starts);
         let now = host.clock.now();
         let mut node = Node::recover(config, [], now, seed)?;

@@ -361,7 +361,7 @@ impl World {
     pub(crate) fn run(&mut self, for_ns: u64) {
         let end = self.now.after(for_ns);
         loop {
-            self.settle();
+            self.run_until_idle();
             let flying = self.flying.next_at();
             let nodes = self
                 .running
@@ -404,7 +404,7 @@ impl World {
     }
 
     /// Rounds of all nodes that have something to do now.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         for _ in 0..10_000 {
             let due = self.running.iter().find(|(_, running)| self.is_due(running));
             let Some(id) = due.map(|(id, _)| *id) else { return };

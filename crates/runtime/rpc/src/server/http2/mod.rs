@@ -197,7 +197,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Driver<'_, T> {
         }
         self.shrink_when_idle(cx);
         buffer::give_back(&mut self.input);
-        self.charge.set(self.session.settle() + self.input.capacity());
+        self.charge.set(self.session.end_turn() + self.input.capacity());
         let has_input = read_end != ReadEnd::Drained && !self.has_backlog();
         if has_input || self.session.has_ready_calls() || (is_written && self.session.can_send()) {
             yield_to_io(cx);

@@ -156,7 +156,7 @@ impl Output {
     }
 
     /// Ends a turn. Returns the memory that the output keeps, apart from the uncopied payloads.
-    pub(super) fn settle(&mut self) -> usize {
+    pub(super) fn end_turn(&mut self) -> usize {
         self.open = None;
         if self.written > self.copied.len() / 2 {
             self.copied.drain(..self.written);

@@ -145,7 +145,7 @@ impl HeadReader {
     }
 
     /// Frees the room that a large block took. Returns the memory of the remembered heads.
-    pub(super) fn settle(&mut self) -> usize {
+    pub(super) fn release_spare(&mut self) -> usize {
         if self.list.capacity() > 2 * KNOWN_LIST_BYTES_MAX {
             self.list = Vec::new();
             self.repeatable.clear();

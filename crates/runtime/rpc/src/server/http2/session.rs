@@ -249,9 +249,12 @@ impl<'a> Session<'a> {
 
     /// Ends a turn. Returns the memory that the connection keeps, beyond its fixed part and its
     /// calls' charges.
-    pub(super) fn settle(&mut self) -> usize {
+    pub(super) fn end_turn(&mut self) -> usize {
         let block_bytes = self.block.as_ref().map_or(0, |(_, block)| block.capacity());
-        self.heads.settle() + self.sender.output.settle() + self.streams.spare_bytes() + block_bytes
+        self.heads.release_spare()
+            + self.sender.output.end_turn()
+            + self.streams.spare_bytes()
+            + block_bytes
     }
 
     /// Frees the room that many calls took, if none is open.
