@@ -88,7 +88,7 @@ impl Leader {
         let status = &leader.group.replica.status;
         leader.sync.next_caller();
         wait_until("the proposal is applied", || status.applied() == base);
-        leader.settle();
+        leader.wait_until_asleep();
         leader.apply.callers.lock().clear();
         // That proposal is never answered. Its timeout now precedes those of later ones, which so
         // give the main thread no earlier deadline.
@@ -96,7 +96,7 @@ impl Leader {
         leader
     }
 
-    fn settle(&self) {
+    fn wait_until_asleep(&self) {
         let raft = &self.host.raft;
         let apply = &self.group.replica.apply;
         let sleep =
@@ -110,7 +110,7 @@ impl Leader {
             self.env.pass(Duration::from_millis(1));
             self.main.blocking_work.is_idle()
         });
-        self.settle();
+        self.wait_until_asleep();
     }
 
     /// Waits for `count` more ticks of the standby thread, with a millisecond for each.
@@ -178,7 +178,7 @@ fn one_task_runs_the_input_of_all_or_wakes_the_main_thread() {
             runtime.block_on(tokio::task::yield_now());
         }
         assert!(answered_on.iter().all(|it| it.try_recv() == Ok(thread::current().id())));
-        leader.settle();
+        leader.wait_until_asleep();
     }
     let answered_on = read_thrice();
     drop(runtime);
@@ -192,7 +192,7 @@ fn waker_runs_the_round_inline_or_wakes_the_main_thread() {
     let mut answered_on = Vec::new();
     leader.host.without_wake(|| answered_on.push(leader.read())).run_inline();
     assert_eq!(answered_on.remove(0).try_recv(), Ok(thread::current().id()));
-    leader.settle();
+    leader.wait_until_asleep();
     drop(leader.host.without_wake(|| answered_on.push(leader.read())));
     assert_eq!(answered_on[0].recv_timeout(PATIENCE), Ok(leader.ids()[0]));
     assert_eq!(leader.stop(), [""; 0]);
@@ -278,7 +278,7 @@ fn raft_runs_while_an_inline_thread_blocks() {
     let inline = leader.propose_inline(InlineWork::WriteAndApply);
     assert_eq!(leader.sync.next_caller(), inline.thread().id());
     assert_eq!(leader.read().recv_timeout(PATIENCE), Ok(main));
-    leader.settle();
+    leader.wait_until_asleep();
     drop(sync_bar);
     assert_eq!(leader.apply.next_caller(), inline.thread().id());
     leader.group.propose();
@@ -300,7 +300,7 @@ fn main_thread_writes_after_a_slow_sync_and_for_an_urgent_reader() {
     leader.env.pass(QUICK_WRITE_MAX * 2);
     drop(bar);
     wait_until("it is applied", || leader.group.replica.status.applied() == leader.base + 1);
-    leader.settle();
+    leader.wait_until_asleep();
     leader.propose_inline(InlineWork::WriteAndApply).join().unwrap();
     assert_eq!(leader.sync.next_caller(), main);
     assert_eq!(leader.stop(), [""; 0]);
