@@ -86,7 +86,7 @@ impl Client {
     /// all was written.
     async fn say(&mut self, said: &[u8]) -> bool {
         let written = timeout(MOMENT, self.pipe.write_all(said)).await;
-        settle().await;
+        wait_until_idle().await;
         matches!(written, Ok(Ok(())))
     }
 
@@ -103,7 +103,7 @@ impl Client {
     }
 }
 
-async fn settle() {
+async fn wait_until_idle() {
     timeout(MOMENT, std::future::pending::<()>()).await.unwrap_err();
 }
 
@@ -164,7 +164,7 @@ async fn whatever_a_connection_holds_counts_against_one_budget() {
         assert!(greedy.gets_closed().await && !modest.served.is_finished(), "{what}");
         assert_eq!(member.hits("client_bytes"), 1, "{what}");
         drop(modest);
-        settle().await;
+        wait_until_idle().await;
         assert_eq!(member.load("client_bytes"), Load::default(), "{what}");
     }
 }
@@ -318,7 +318,7 @@ async fn previous_values_count_while_they_wait_behind_another_response() {
     let mut client = member.hear(&calls(1_000, 1, WATCH, &watches.concat())).await;
     let all = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false };
     member.server.apply(&Command::DeleteRange(all)).unwrap();
-    settle().await;
+    wait_until_idle().await;
     assert_eq!(member.load("client_bytes").used / 100_000, 4);
     client.say(&frame(WINDOW_UPDATE, 0, 1, &[1, 0, 0, 0])).await;
     client.read_all().await;

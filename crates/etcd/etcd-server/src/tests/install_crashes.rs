@@ -107,7 +107,7 @@ fn append(term: u64, prev: EntryId, entries: Vec<Entry>, commit: u64) -> PeerMes
 }
 
 /// All sides take turns until nothing waits.
-fn settle(server: &mut Started) -> anyhow::Result<()> {
+fn run_until_idle(server: &mut Started) -> anyhow::Result<()> {
     while server.raft.is_ready() || server.log.is_ready() || server.apply.is_ready() {
         server.turn()?;
         server.apply.round()?;
@@ -117,7 +117,7 @@ fn settle(server: &mut Started) -> anyhow::Result<()> {
 
 fn tell(server: &mut Started, from: NodeId, message: PeerMessage) -> anyhow::Result<()> {
     server.handle.take_peer_message(from, message);
-    settle(server)
+    run_until_idle(server)
 }
 
 fn boot(vfs: &MemoryVfs) -> anyhow::Result<Started> {

@@ -46,13 +46,13 @@ fn boot(vfs: Arc<dyn Vfs>, root: &Path) -> anyhow::Result<(Started, Arc<AtomicU6
     let mut server = testing::try_start(vfs, &now, config)?;
     while server.raft.view(SYSTEM_GROUP).is_some_and(|view| view.role != Role::Leader) {
         now.fetch_add(10_000_000, SeqCst);
-        settle(&mut server)?;
+        run_until_idle(&mut server)?;
     }
-    settle(&mut server)?;
+    run_until_idle(&mut server)?;
     Ok((server, now))
 }
 
-fn settle(server: &mut Started) -> anyhow::Result<()> {
+fn run_until_idle(server: &mut Started) -> anyhow::Result<()> {
     while server.raft.is_ready() || server.log.is_ready() || server.apply.is_ready() {
         server.turn()?;
         server.apply.round()?;
@@ -69,7 +69,7 @@ fn run() -> Ran {
         for key in keys {
             let request = PutRequest { key: vec![key].into(), ..PutRequest::default() };
             server.handle.0.propose(&Command::Put(request), Scope::Anywhere, None);
-            settle(&mut server).unwrap();
+            run_until_idle(&mut server).unwrap();
             acknowledged.push((vfs.count(), key));
         }
     }
