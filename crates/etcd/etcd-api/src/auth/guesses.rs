@@ -38,26 +38,26 @@ impl Guesser {
 }
 
 impl Guesses {
-    /// Returns the result of `fits`, or `None` without calling it when the bucket is empty.
+    /// Returns the result of `verify`, or `None` without calling it when the bucket is empty.
     /// Concurrent attempts may overdraw the bucket, which then takes longer to refill.
     pub(crate) fn judge(
         &self,
         Guesser { bucket, interval }: Guesser,
         now: Instant,
-        fits: impl FnOnce() -> bool,
+        verify: impl FnOnce() -> bool,
     ) -> Option<bool> {
         let after_failure =
             |full: Option<&mut Instant>| full.map_or(now, |at| now.max(*at)) + interval;
         if after_failure(self.0.lock().get(&bucket)) > now + PERIOD {
             return None;
         }
-        let fits = fits();
-        if !fits {
+        let is_correct = verify();
+        if !is_correct {
             let mut buckets = self.0.lock();
             let full = after_failure(buckets.get(&bucket));
             buckets.insert(bucket, full);
         }
-        Some(fits)
+        Some(is_correct)
     }
 }
 

@@ -25,12 +25,12 @@ pub(crate) struct Passwords {
 impl Passwords {
     pub(crate) fn verify(&self, digest: Digest, hash: &[u8], password: &[u8]) -> bool {
         let is_known = self.right.lock().get(&digest).is_some();
-        let fits =
+        let is_correct =
             is_known || bcrypt::verify(password, &String::from_utf8_lossy(hash)).unwrap_or(false);
-        if fits {
+        if is_correct {
             self.right.lock().insert(digest, ());
         }
-        fits
+        is_correct
     }
 
     pub(crate) fn digest(&self, hash: &[u8], password: &[u8]) -> Result<Digest, ServerError> {

@@ -43,9 +43,9 @@ pub(crate) async fn hash(
     Ok(parts.map_err(internal)?.format_for_version(bcrypt::Version::TwoA).into())
 }
 
-/// Whether a password matches a hash. Without a hash it fails in the same time, so that timing does
+/// Checks a password against a hash. Without a hash it fails in the same time, so that timing does
 /// not reveal which users exist.
-pub(crate) async fn fits(
+pub(crate) async fn verify_password(
     front: &Front,
     user: &str,
     password: Zeroizing<Vec<u8>>,
@@ -61,7 +61,7 @@ pub(crate) async fn fits(
     // The whole check runs in turn: an earlier answer would let a client that fills the queue try
     // passwords at no cost.
     let verdict = aside(front, move || {
-        let fits = || {
+        let check_hash = || {
             let Some(hash) = hash else {
                 drop(std::hint::black_box(bcrypt::hash_with_salt(&*password, cost, [0; 16])));
                 return false;
@@ -69,8 +69,8 @@ pub(crate) async fn fits(
             shared.passwords.verify(digest, &hash, &password)
         };
         match guesser {
-            Some(guesser) => shared.guesses.judge(guesser, Instant::now(), fits),
-            None => Some(fits()),
+            Some(guesser) => shared.guesses.judge(guesser, Instant::now(), check_hash),
+            None => Some(check_hash()),
         }
     });
     verdict

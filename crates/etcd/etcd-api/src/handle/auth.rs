@@ -94,11 +94,11 @@ pub async fn authenticate(
         // Truncate an unknown name, so that an unauthenticated client cannot queue long strings.
         user = user.chars().take(UNKNOWN_NAME_CHARS_MAX).collect();
     }
-    let fits = passwords::fits(front, &user, password, hash).await;
-    if matches!(fits, Ok(false) | Err(ServerError::TooManyRequests)) {
+    let is_correct = passwords::verify_password(front, &user, password, hash).await;
+    if matches!(is_correct, Ok(false) | Err(ServerError::TooManyRequests)) {
         front.audit(format_args!("log in as {}", user.escape_debug()));
     }
-    if !fits? {
+    if !is_correct? {
         return Err(AuthError::Failed.into());
     }
     front.connection.activity.note_user(&user);
