@@ -47,12 +47,12 @@ impl Trio {
             messages: 0,
         };
         trio.nodes[0].try_become_leader();
-        trio.settle();
+        trio.deliver_all();
         assert_eq!(trio.nodes[0].get_current_leader().map(|(leader, _)| leader), Some(1));
         trio
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         let mut outgoing = Vec::new();
         loop {
             for at in 0..self.nodes.len() {
@@ -90,7 +90,7 @@ impl Trio {
         if self.applied[0] >= self.trimmed + TRIM_EVERY {
             self.trimmed = self.applied[0];
             self.nodes[0].trim(Some(self.trimmed)).expect("all members have it");
-            self.settle();
+            self.deliver_all();
         }
     }
 }
@@ -101,7 +101,7 @@ impl super::Cluster for Trio {
         for _ in 0..count {
             self.nodes[0].append(Proposal(Bytes::from(vec![7; 16]))).expect("append");
         }
-        self.settle();
+        self.deliver_all();
         self.trim();
         (self.applied[0] - before) as u64
     }

@@ -95,7 +95,7 @@ impl Trio {
             let next = (0..3).min_by_key(|at| deadline(&self.members[*at])).expect("three members");
             self.now = Mono(deadline(&self.members[next]));
             self.step(next, Event::Wake, Content::None);
-            self.settle();
+            self.deliver_all();
             if let Some(leader) =
                 (0..3).find(|at| self.members[*at].core.view().role == Role::Leader)
             {
@@ -105,7 +105,7 @@ impl Trio {
         }
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         while let Some((from, to, message)) = self.queue.pop_front() {
             self.messages += 1;
             let at = to.0 as usize - 1;
@@ -231,7 +231,7 @@ impl super::Cluster for Trio {
             self.step(self.leader, Event::Propose { sizes: &sizes }, Content::Proposed(payloads));
         assert!(matches!(verdict, Verdict::Proposed { .. }), "{verdict:?}");
         self.sizes = sizes;
-        self.settle();
+        self.deliver_all();
         self.compact();
         self.members[self.leader].applied - before
     }

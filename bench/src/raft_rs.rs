@@ -50,12 +50,12 @@ impl Trio {
             messages: 0,
         };
         trio.nodes[0].campaign().expect("campaign");
-        trio.settle();
+        trio.deliver_all();
         assert_eq!(trio.nodes[0].raft.state, StateRole::Leader);
         trio
     }
 
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         loop {
             for at in 0..self.nodes.len() {
                 while self.nodes[at].has_ready() {
@@ -123,7 +123,7 @@ impl super::Cluster for Trio {
         for _ in 0..count {
             self.nodes[0].propose(vec![], vec![7; 16]).expect("propose");
         }
-        self.settle();
+        self.deliver_all();
         self.compact();
         self.applied - before
     }

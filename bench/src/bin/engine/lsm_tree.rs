@@ -28,10 +28,10 @@ impl Subject for Tree {
         for (key, value) in pairs {
             (_, held_bytes) = self.tree.insert(&key[..], &value[..], self.sequence.next());
         }
-        if held_bytes >= SIZE_BYTES as u64 { self.settle() } else { Ok(()) }
+        if held_bytes >= SIZE_BYTES as u64 { self.flush_and_compact() } else { Ok(()) }
     }
 
-    fn settle(&mut self) -> Outcome<()> {
+    fn flush_and_compact(&mut self) -> Outcome<()> {
         // No reader needs an older version.
         self.tree.flush_active_memtable(self.sequence.get())?;
         let strategy = Arc::new(Leveled::default().with_table_target_size(SIZE_BYTES as u64));

@@ -33,7 +33,7 @@ const TICK_SECONDS: f64 = 0.01;
 trait Subject {
     fn write(&mut self, pairs: &[Pair]) -> Outcome<()>;
     /// Flushes, and compacts until nothing is due.
-    fn settle(&mut self) -> Outcome<()>;
+    fn flush_and_compact(&mut self) -> Outcome<()>;
     /// Whether the key is there, by a lookup.
     fn get(&self, key: &[u8]) -> Outcome<bool>;
     /// The same by the first pair of a scan.
@@ -170,7 +170,7 @@ fn run_load(engine: &str, load: &str, dir: &Path, keys: u64) -> Outcome<()> {
         for _ in 0..count / BATCH {
             subject.write(&[(); BATCH as usize].map(|()| pair()))?;
         }
-        return subject.settle();
+        return subject.flush_and_compact();
     }
     let mut found = 0;
     for _ in 0..count {

@@ -34,10 +34,10 @@ pub fn large(dir: &Path, gib: u64) -> Outcome<()> {
         (first..first + 64).for_each(|key| batch.put(TABLE, key.to_be_bytes(), [7; 1024]));
         engine.commit(batch, Durability::Relaxed)?;
         if engine.wants_flush() {
-            engine.settle()?;
+            engine.flush_and_compact()?;
         }
     }
-    engine.settle()?;
+    engine.flush_and_compact()?;
     println!("written for each byte: {:.2}", engine.written_bytes() as f64 / (keys * 1032) as f64);
     drop(engine);
 
@@ -67,10 +67,10 @@ impl Subject for Lsm {
         self.commit(batch, Durability::Relaxed)?;
         // A server takes a view after every commit.
         drop(self.view()?);
-        if self.wants_flush() { self.settle() } else { Ok(()) }
+        if self.wants_flush() { self.flush_and_compact() } else { Ok(()) }
     }
 
-    fn settle(&mut self) -> Outcome<()> {
+    fn flush_and_compact(&mut self) -> Outcome<()> {
         self.begin_flush()?();
         while let Some(job) = self.next_compaction()? {
             job();

@@ -192,7 +192,9 @@ impl Run {
     async fn request(&mut self) -> Result<()> {
         let call = self.release.supported(self.generator.call());
         if matches!(call, Call::Compact(_)) {
-            if let Err(difference) = self.watchers.settle(self.generator.compacted).await {
+            if let Err(difference) =
+                self.watchers.catch_up_and_compare(self.generator.compacted).await
+            {
                 self.differs("before a compaction", &difference);
             }
         }

@@ -159,7 +159,7 @@ impl Watchers {
 
     /// Waits until every watcher is in step, compares, and asks each stream for progress.
     pub async fn report(&mut self, compacted: i64) -> Result<Result<(), String>> {
-        if let Err(difference) = self.settle(compacted).await {
+        if let Err(difference) = self.drain_lane(compacted).await {
             return Ok(Err(difference));
         }
         for at in 0..self.pairs.len() {
@@ -215,7 +215,7 @@ impl Watchers {
     }
 
     /// Waits until no watcher that started in the past can still be behind, and compares.
-    pub async fn settle(&mut self, compacted: i64) -> Result<(), String> {
+    pub async fn catch_up_and_compare(&mut self, compacted: i64) -> Result<(), String> {
         if let Some(since) = self.last_past_start.take() {
             tokio::time::sleep(SETTLE.saturating_sub(since.elapsed())).await;
         }
@@ -264,7 +264,11 @@ impl Pair {
                     return Err(format!("{how}\n  last request on this stream: {last_request}"));
                 }
                 right.by_id.values_mut().for_each(|lane| lane.items.clear());
-                Ok(left.by_id.iter_mut().map(|(id, lane)| settle(*id, lane, living, ended)).sum())
+                Ok(left
+                    .by_id
+                    .iter_mut()
+                    .map(|(id, lane)| drain_lane(*id, lane, living, ended))
+                    .sum())
             })
         })
     }
@@ -279,7 +283,12 @@ impl Pair {
 }
 
 /// Empties a lane, notes a watcher that was created or ended, and gives the number of events.
-fn settle(id: i64, lane: &mut Lane, living: &mut BTreeSet<i64>, ended: &mut BTreeSet<i64>) -> u64 {
+fn drain_lane(
+    id: i64,
+    lane: &mut Lane,
+    living: &mut BTreeSet<i64>,
+    ended: &mut BTreeSet<i64>,
+) -> u64 {
     let mut events = 0;
     for item in lane.items.drain(..) {
         match item {

@@ -101,7 +101,7 @@ async fn change(session: &mut Session, steps: Vec<Step>) {
     let success = appended.iter().map(|key| put_step(key, &text(&lists[*key].elements))).collect();
     let txn = Txn { compare, success, failure: Vec::new() };
     let timed = session.transact(&txn, None).await;
-    session.history.lists.push(settle(timed, told).operation(session.id, steps));
+    session.history.lists.push(with_steps(timed, told).operation(session.id, steps));
 }
 
 /// The reply, with reads filled in; the lists afterwards.
@@ -120,7 +120,7 @@ fn carry_out(steps: &[Step], lists: &mut BTreeMap<String, List>) -> Vec<Step> {
 }
 
 /// A transaction whose lists had changed has failed.
-fn settle(timed: Timed<revision::Reply>, told: Vec<Step>) -> Timed<Vec<Step>> {
+fn with_steps(timed: Timed<revision::Reply>, told: Vec<Step>) -> Timed<Vec<Step>> {
     let held = timed.outcome.reply().is_none_or(|reply| reply.succeeded);
     let mut timed = timed.seen_as(|_| told);
     if !held {
