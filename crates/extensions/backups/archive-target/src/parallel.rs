@@ -293,7 +293,7 @@ mod tests {
     }
 
     /// Waits until all reads have ended and no other may begin.
-    fn settle(hint: &ReadAhead) {
+    fn wait_until_idle(hint: &ReadAhead) {
         let window = hint.0.as_ref().unwrap();
         let mut state = window.state.lock();
         while state.has_room() || state.slots.iter().any(Option::is_none) {
@@ -306,10 +306,10 @@ mod tests {
         for (object_bytes, reads) in [(1, READ_AHEAD_OBJECTS_MAX), (FIRST_EXPECTED_BYTES, 8)] {
             let (numbers, target) = numbers(object_bytes);
             let hint = target.read_ahead(names());
-            settle(&hint);
+            wait_until_idle(&hint);
             assert_eq!(numbers.reads.lock().len(), reads);
             target.get("000").unwrap();
-            settle(&hint);
+            wait_until_idle(&hint);
             assert_eq!(numbers.reads.lock().len(), reads + 1);
         }
     }

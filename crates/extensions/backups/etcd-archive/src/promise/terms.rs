@@ -63,7 +63,7 @@ impl Promise {
 
     /// Derives the terms from the flags of `members`. Unless it `is_impatient`, it seeds them only
     /// once all have published theirs. If none has a target, the whole promise ends.
-    pub fn settle(&mut self, members: &[u64], is_impatient: bool) {
+    pub fn derive_terms(&mut self, members: &[u64], is_impatient: bool) {
         self.flags.retain(|it| members.contains(&it.member));
         let asked: Vec<_> =
             self.flags.iter().map(|it| &it.terms).filter(|it| it.has_target()).collect();
@@ -111,7 +111,7 @@ mod tests {
 
     fn restart(promise: &mut Promise, member: u64, terms: &Terms) -> Option<Terms> {
         promise.publish(member, terms);
-        promise.settle(&MEMBERS, false);
+        promise.derive_terms(&MEMBERS, false);
         promise.terms.clone()
     }
 
@@ -135,7 +135,7 @@ mod tests {
         let mut promise = Promise::default();
         promise.publish(1, &terms("a", 2, ""));
         promise.publish(2, &terms("a", 720, "key"));
-        promise.settle(&MEMBERS, true);
+        promise.derive_terms(&MEMBERS, true);
         assert_eq!(promise.terms, Some(terms("a", 720, "key")));
         restart(&mut promise, 3, &Terms::default());
         assert_eq!(restart(&mut promise, 2, &Terms::default()), Some(terms("a", 720, "key")));

@@ -214,7 +214,7 @@ impl Keeper {
             let Some(waited) = waited else { return };
             let recipients = |it: &Promise| it.terms.as_ref().map(|it| it.recipients.clone());
             let before = recipients(promise);
-            promise.settle(&members, waited >= SEED_WAIT);
+            promise.derive_terms(&members, waited >= SEED_WAIT);
             // Until now, a member with the old keys may have added a segment.
             if before.zip(recipients(promise)).is_some_and(|(old, new)| old != new) {
                 let now = present_mark(handle, runtime);
