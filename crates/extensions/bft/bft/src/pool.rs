@@ -64,7 +64,7 @@ impl Pool {
     }
 
     /// Drops the batches that the ledger has executed or skipped.
-    pub(crate) fn settle(&mut self, ledger: &CommittedLedger, now_ms: u64) {
+    pub(crate) fn drop_executed(&mut self, ledger: &CommittedLedger, now_ms: u64) {
         for (id, origin) in &mut self.origins {
             let executed = ledger.last_executed(*id);
             if executed != origin.executed {

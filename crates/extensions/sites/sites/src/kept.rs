@@ -59,7 +59,7 @@ pub(crate) fn adopt(space: &mut dyn SiteSpace, holdings: &[PrefixHolding]) {
 }
 
 /// Keeps or deletes the keys of the holdings that are `gone` with `reply`.
-pub(crate) fn settle(
+pub(crate) fn keep_or_delete(
     space: &mut dyn SiteSpace,
     link: &mut LinkState,
     gone: &[PrefixHolding],

@@ -183,7 +183,7 @@ pub(crate) fn absorb(space: &mut dyn SiteSpace, absorption: &Absorption) -> Resu
     }
     // Before any load, since a new prefix may overlap one that is gone.
     if keeps_keys {
-        kept::settle(space, &mut link, &before, reply, is_diverged);
+        kept::keep_or_delete(space, &mut link, &before, reply, is_diverged);
     } else {
         for gone in before.iter().filter(|gone| is_followed || !gone.is_owned) {
             space.clear(&SiteSpan::prefix(&gone.prefix));

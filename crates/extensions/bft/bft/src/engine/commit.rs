@@ -70,8 +70,8 @@ impl<C: Crypto> Engine<C> {
         }
         if self.ledger.height > height {
             self.epoch.tree.prune();
-            self.epoch.pool.settle(&self.ledger, self.now.mono_ms);
-            self.outbox.settle(self.ledger.last_executed(self.config.id));
+            self.epoch.pool.drop_executed(&self.ledger, self.now.mono_ms);
+            self.outbox.drop_executed(self.ledger.last_executed(self.config.id));
             self.epoch.failed_views = 0;
             self.progress_ms = self.now.mono_ms;
         }

@@ -57,7 +57,7 @@ impl Outbox {
         self.proposed = own.map(|batch| batch.number).fold(self.proposed, Ord::max);
     }
 
-    pub(super) fn settle(&mut self, executed: BatchNumber) {
+    pub(super) fn drop_executed(&mut self, executed: BatchNumber) {
         self.sealed.retain(|batch| batch.number > executed);
     }
 

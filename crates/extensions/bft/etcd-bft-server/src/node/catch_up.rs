@@ -126,7 +126,7 @@ impl BftNode {
             }
         };
         // The old engine's votes must be in the log that the new one starts from.
-        self.settle()?;
+        self.carry_out_effects()?;
         self.log.sync()?;
         self.certified = self.files.install(height, &anchor, &digest, files)?;
         self.machine = machine_at(&self.certified, &shared.metrics)?;
@@ -142,7 +142,7 @@ impl BftNode {
         self.seen = (self.engine.status().incarnation, 0);
         shared.metrics.snapshots_received.feed([&peer], Counter::increment);
         tracing::info!(peer, height, bytes = digest.bytes(), "installed a certified snapshot");
-        self.settle()?;
+        self.carry_out_effects()?;
         self.log.cut(height)
     }
 

@@ -28,7 +28,7 @@ impl BftNode {
     ///
     /// # Errors
     /// A new cluster takes only signed changes, so no member can turn authentication on.
-    pub(super) fn settle_initial_auth(&mut self) -> Result<bool> {
+    pub(super) fn advance_initial_auth(&mut self) -> Result<bool> {
         if !self.handle.0.config.has_initial_auth {
             return Ok(true);
         }

@@ -247,7 +247,7 @@ impl BftNode {
     /// # Errors
     /// A disk has failed, or this member's state differs from the certified one.
     pub fn run(mut self) -> Result<BftStop> {
-        self.settle()?;
+        self.carry_out_effects()?;
         loop {
             let inbox = self.wait();
             if inbox.stops {
@@ -288,7 +288,7 @@ impl BftNode {
             self.next_tick = Instant::now() + TICK;
             self.tick()?;
         }
-        self.settle()
+        self.carry_out_effects()
     }
 
     /// Processes messages in order. No peer delays the others by more than one time slice and one
@@ -361,7 +361,7 @@ impl BftNode {
         // A snapshot shows only the last start that executed, so this one would hide a lost one.
         let follows = status.is_member && status.height > self.start_height;
         let is_unannounced = !*shared.is_ready.borrow() && self.waiters.announcement.is_none();
-        if follows && is_unannounced && self.settle_initial_auth()? {
+        if follows && is_unannounced && self.advance_initial_auth()? {
             let request = Request::Announce(self.announcement());
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
@@ -381,7 +381,7 @@ impl BftNode {
     }
 
     /// Carries out the engine's effects.
-    fn settle(&mut self) -> Result<()> {
+    fn carry_out_effects(&mut self) -> Result<()> {
         let mut votes = Vec::new();
         let mut must_sync = self.note_lost_records();
         for effect in std::mem::take(&mut self.effects) {

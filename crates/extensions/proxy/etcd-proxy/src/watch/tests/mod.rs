@@ -228,7 +228,7 @@ impl World {
 
     /// The value of a metric, once all tasks wait.
     async fn metric(&self, name: &str) -> usize {
-        settle().await;
+        wait_until_idle().await;
         let mut page = MetricsPage::default();
         self.watches.write_metrics(&mut page);
         let page = page.into_text();
@@ -238,7 +238,7 @@ impl World {
 }
 
 /// Paused time advances only when every task waits.
-async fn settle() {
+async fn wait_until_idle() {
     time::timeout(Duration::from_millis(1), std::future::pending::<()>()).await.unwrap_err();
 }
 
@@ -390,7 +390,7 @@ async fn paused_watchers_resume_a_few_at_a_time() {
         client.create(WatchCreateRequest { key: key.clone().into(), ..of("") }).await;
     }
     world.write("0", 1, QUEUE_BYTES_MAX);
-    settle().await;
+    wait_until_idle().await;
     for key in &keys {
         world.put(key);
     }

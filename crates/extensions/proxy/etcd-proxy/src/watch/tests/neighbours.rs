@@ -100,7 +100,7 @@ async fn moving_watches_get_each_event_once_and_no_progress_ahead_of_it() {
                 3 => world.change(|state| state.delays_answers ^= true),
                 4 => world.change(|state| state.epoch += 1),
                 5 => drop(time::timeout(PROGRESS_RETRY, std::future::pending::<()>()).await),
-                6 | 7 => settle().await,
+                6 | 7 => wait_until_idle().await,
                 _ => {
                     world.put(&key[3..]);
                     written.push((key, world.cluster.0.borrow().revision));
