@@ -296,7 +296,7 @@ impl Simulation {
     }
 
     /// Reads everything, and waits until garbage collection has passed the start of that read.
-    async fn settle(&self) {
+    async fn final_read(&self) {
         let client = Client::new(&self.cluster);
         let collects = self.cluster.settings.gc_life_time_ms < FAULTS_END_MS;
         let end_ts = client.timestamp().await;
@@ -333,7 +333,7 @@ fn simulate(seed: u64, groups: usize, bugs: Injection) -> (Vec<Vec<Record>>, [us
         let all: Vec<_> = (0..groups).map(group).collect();
         let clients = all.iter().flat_map(|it| (0..CLIENTS).map(|_| it.run_client()));
         join(join_all(clients), join(all[0].change_regions(), all[0].inject_faults())).await;
-        join_all(all.iter().map(Simulation::settle)).await;
+        join_all(all.iter().map(Simulation::final_read)).await;
         (all.iter().map(|it| it.history.take()).collect(), all[0].changes.each_ref().map(Cell::get))
     })
 }

@@ -53,10 +53,11 @@ impl<'c> Resolver<'c> {
         let router = self.router;
         let reader = self.reader;
         let now = router.pd().timestamp().await?;
-        let settle =
-            async |locks: Vec<LockInfo>| (settle(router, reader, &locks, now).await, locks);
+        let resolve_one = async |locks: Vec<LockInfo>| {
+            (resolve_transaction(router, reader, &locks, now).await, locks)
+        };
         let mut fates = stream::iter(self.blockers.meet(locks))
-            .map(settle)
+            .map(resolve_one)
             .buffer_unordered(CONCURRENT_TRANSACTIONS);
         let mut pending = None;
         while let Some((fate, locks)) = fates.next().await {
@@ -85,7 +86,7 @@ impl<'c> Resolver<'c> {
 }
 
 /// Finds the fate of one transaction, and commits or rolls back its `locks` accordingly.
-async fn settle(
+async fn resolve_transaction(
     router: &Router,
     reader: SnapshotReader,
     locks: &[LockInfo],

@@ -84,11 +84,11 @@ impl StoreAdmission {
             let nonce = self.handle.reader().store_table()?.unwrap_or_default().nonce;
             return Ok(need::answer(self.gate.as_deref(), nonce, &question));
         }
-        let settled = self.runtime.timeout(ANSWER_TIMEOUT, self.settle(&question)).await;
+        let settled = self.runtime.timeout(ANSWER_TIMEOUT, self.answer_from_table(&question)).await;
         settled.ok().context("a majority of the members does not answer")?
     }
 
-    async fn settle(&self, question: &StoreQuestion) -> anyhow::Result<StoreAnswer> {
+    async fn answer_from_table(&self, question: &StoreQuestion) -> anyhow::Result<StoreAnswer> {
         let handle = &self.handle;
         let cluster_id = self.handle.membership().cluster_id;
         loop {

@@ -62,12 +62,12 @@ impl World {
         for directory in stores.into_values() {
             self.add_machine(Some(directory));
         }
-        self.settle()?;
+        self.run_until_idle()?;
         if !self.machines.iter().any(|machine| machine.is_open) {
             let directories = self.machines.iter_mut().filter_map(|it| it.directory.as_mut());
             directories.for_each(|directory| directory.found.is_forced = true);
         }
-        self.settle()
+        self.run_until_idle()
     }
 
     /// `store recover`. A refounded region keeps its other survivors as learners, and reads from

@@ -102,7 +102,7 @@ impl World {
         let random = SplitMix64::new(seed);
         let mut world = Self { bug, table, machines, regions, seen, random, last_member: 0 };
         (0..2 + seed % 4).for_each(|_| world.add_machine(None));
-        world.settle()?;
+        world.run_until_idle()?;
         Ok(world)
     }
 
@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Lets every running member take all the steps that it can.
-    pub(crate) fn settle(&mut self) -> Result<(), Violation> {
+    pub(crate) fn run_until_idle(&mut self) -> Result<(), Violation> {
         let count = self.machines.len();
         (0..12 * count).try_for_each(|turn| self.advance(turn % count))
     }

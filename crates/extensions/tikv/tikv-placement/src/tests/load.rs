@@ -86,7 +86,7 @@ fn five_stores() -> World {
     let mut world = World::new(3, 1, None);
     world.set(4, true);
     world.set(5, true);
-    world.settle(1);
+    world.run_plans_after(1);
     world
 }
 
@@ -123,7 +123,7 @@ fn single_hot_key_is_isolated_and_then_left_alone() {
 fn leaders_move_before_replicas_do() {
     let mut world = World::new(3, 12, None);
     world.set(4, true);
-    world.settle(1);
+    world.run_plans_after(1);
     let led = |at: &u16| world.table.find(&key(*at)).unwrap().leader().unwrap().store().0 == 2;
     let weights: Vec<f64> = (0..1_200).map(|at| if led(&at) { 1.5 } else { 1.0 }).collect();
     // Whole regions are too coarse for this excess, so one is split and a half changes its leader.
@@ -149,7 +149,7 @@ fn regions_split_for_load_merge_only_when_it_is_gone() {
         world.load.average(&world.table, world.now);
     }
     assert_eq!(world.load.active(&world.table).count(), 0);
-    while world.settle(1) > 0 {}
+    while world.run_plans_after(1) > 0 {}
     assert_eq!(world.regions.all.len(), 2);
 }
 
@@ -170,7 +170,7 @@ fn many_hot_stores_are_relieved_in_turn() {
     }
     world.now += Duration::from_mins(1);
     assert!(world.plan().iter().all(|draft| draft.cause == PlanCause::Load));
-    assert_eq!(world.settle(0), 120);
+    assert_eq!(world.run_plans_after(0), 120);
     assert!(world.load.by_store(&world.table).values().all(|rates| rates.load() == 500));
 }
 

@@ -25,8 +25,8 @@ fn scheduler_converges_as_stores_come_and_go() {
             } else {
                 world.set(new, true);
             }
-            world.settle(1);
-            assert_eq!(world.settle(60), 0, "seed {seed}");
+            world.run_plans_after(1);
+            assert_eq!(world.run_plans_after(60), 0, "seed {seed}");
             let counts = |store: &StoreId| world.table.counts(*store);
             for report in world.regions.all.values() {
                 let voters = report.descriptor.voter_stores();
@@ -47,23 +47,23 @@ fn down_store_is_replaced_after_half_an_hour_and_only_if_there_is_room() {
     let mut world = World::new(3, 4, None);
     world.set(3, false);
     world.set(4, false);
-    assert_eq!(world.settle(40), 0);
+    assert_eq!(world.run_plans_after(40), 0);
     world.set(3, false);
     world.set(4, true);
-    assert_eq!(world.settle(29), 0);
-    world.settle(1);
+    assert_eq!(world.run_plans_after(29), 0);
+    world.run_plans_after(1);
     assert!(world.all_are_on(&[1, 2, 4]));
 }
 
 #[test]
 fn held_balancing_leaves_a_new_store_empty() {
     let mut world = World::new(3, 12, None);
-    world.settle(1);
+    world.run_plans_after(1);
     world.scheduler.hold_counts(true);
     world.set(4, true);
-    assert_eq!(world.settle(5), 0);
+    assert_eq!(world.run_plans_after(5), 0);
     world.scheduler.hold_counts(false);
-    assert!(world.settle(1) > 0);
+    assert!(world.run_plans_after(1) > 0);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn leftover_learner_is_dropped_once_a_client_has_let_go() {
     world.table.report(&with_learner, world.now);
     world.regions.all.insert(RegionId(2), with_learner);
     world.table.mark_manual(RegionId(2), Duration::from_mins(10));
-    assert_eq!((world.settle(9), world.settle(1)), (0, 1));
+    assert_eq!((world.run_plans_after(9), world.run_plans_after(1)), (0, 1));
     assert!(world.all_are_on(&[1, 2, 3]));
 }
 
@@ -89,7 +89,7 @@ fn merges_spare_fresh_requested_and_fixed_boundaries() {
     world.operate(&Operator::Split([key(20)].into()), true);
     world.operate(&Operator::Split([key(10), key(30), key(110)].into()), false);
     let mut ends_after = |minutes| {
-        world.settle(minutes);
+        world.run_plans_after(minutes);
         let all = world.table.scan(b"", b"", usize::MAX).unwrap();
         all.iter().filter_map(|entry| entry.descriptor.end.last().copied()).collect::<Vec<_>>()
     };
@@ -105,10 +105,10 @@ fn merge_brings_no_replica_to_a_store_that_is_low_on_space() {
     world.set(4, true);
     world.operate(&Operator::Place(RegionId(3), stores(2..=4)), true);
     world.store(4).disk = DiskState::Low;
-    world.settle(11);
+    world.run_plans_after(11);
     assert_eq!(world.regions.all.len(), 3);
     world.store(4).disk = DiskState::Ok;
-    world.settle(1);
+    world.run_plans_after(1);
     assert_eq!(world.regions.all.len(), 2);
 }
 
@@ -136,13 +136,13 @@ fn drain_hands_leaders_over_first_and_never_costs_a_replica() {
     let mut world = World::new(3, 600, None);
     world.store(1).stage = StoreStage::Draining;
     world.table.mark_manual(RegionId(2), Duration::MAX);
-    assert_eq!(world.settle(1), 0);
+    assert_eq!(world.run_plans_after(1), 0);
     world.set(4, true);
     let first = world.plan().remove(1);
     assert_eq!((first.cause, &*first.reason), (PlanCause::Drain, "store 1 is being drained"));
     assert!(matches!(first.steps[..], [Operator::Lead(..), Operator::Place(..)]));
     assert!(first.effect.starts_with("replicas of store 1: 600 -> 599, of store 4: 0 -> 1"));
-    world.settle(0);
+    world.run_plans_after(0);
     assert!(world.all_are_on(&[2, 3, 4]) && world.table.replicas_on(StoreId(1)) == 0);
 }
 
@@ -160,8 +160,8 @@ fn replicas_spread_over_zones_and_racks_and_balancing_keeps_them_so() {
             world.set(store, true);
             world.label(store, zone(store), store);
         }
-        world.settle(1);
-        assert_eq!(world.settle(60), 0, "seed {seed}");
+        world.run_plans_after(1);
+        assert_eq!(world.run_plans_after(60), 0, "seed {seed}");
         for report in world.regions.all.values() {
             let used: BTreeSet<_> =
                 report.descriptor.replicas().map(|it| zone(it.store().0)).collect();
@@ -171,7 +171,7 @@ fn replicas_spread_over_zones_and_racks_and_balancing_keeps_them_so() {
     let mut world = World::new(3, 5, None);
     world.set(4, true);
     (1..=4).for_each(|store| world.label(store, 0, store.max(2)));
-    world.settle(1);
+    world.run_plans_after(1);
     let is_apart =
         |it: &crate::RegionReport| it.descriptor.voter_stores().is_superset(&stores(3..=4));
     assert!(world.regions.all.values().all(is_apart));
@@ -185,13 +185,13 @@ fn full_store_sheds_only_to_stores_with_room_and_gets_nothing_back_while_low() {
     let mut world = World::new(3, 20, None);
     world.set(4, true);
     (world.store(1).disk, world.store(4).disk) = (DiskState::Full, DiskState::Low);
-    world.settle(1);
+    world.run_plans_after(1);
     assert!(world.all_are_on(&[1, 2, 3]));
     world.store(4).disk = DiskState::Ok;
     assert!(world.plan().iter().all(|draft| draft.cause == PlanCause::Disk));
-    world.settle(0);
+    world.run_plans_after(0);
     world.store(1).disk = DiskState::Low;
-    world.settle(1);
+    world.run_plans_after(1);
     assert!(world.all_are_on(&[2, 3, 4]));
 }
 

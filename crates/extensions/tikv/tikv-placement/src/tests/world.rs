@@ -149,7 +149,7 @@ impl World {
 
     /// Lets this many minutes pass, and carries out plans until there are none. Returns their
     /// count.
-    pub(super) fn settle(&mut self, minutes: u64) -> usize {
+    pub(super) fn run_plans_after(&mut self, minutes: u64) -> usize {
         self.now += Duration::from_mins(minutes);
         let before = self.ended.len();
         for _ in 0..3_000 {

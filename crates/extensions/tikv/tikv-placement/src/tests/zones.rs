@@ -35,30 +35,30 @@ fn range_is_split_off_moved_and_led_as_its_rule_says_and_stays_so() {
     let mut world = world();
     world.set_rules(vec![rule((150, 250), &[4, 5], [5, 4, 4])]);
     for minutes in [1, 90, 90] {
-        world.settle(minutes);
+        world.run_plans_after(minutes);
         for at in [150, 249] {
             assert_eq!(zones_at(&world, at), (vec![4, 4, 5], 5));
         }
     }
     let region = &world.table.find(&key(150)).unwrap().descriptor;
     assert_eq!((&region.start, &region.end), (&key(150), &key(250)));
-    assert_eq!(world.settle(90), 0);
+    assert_eq!(world.run_plans_after(90), 0);
 }
 
 #[test]
 fn repair_stays_within_the_permitted_zones_and_is_undone_when_the_store_returns() {
     let mut world = world();
     world.set_rules(vec![rule((100, 200), &[4, 5], [5, 4, 4])]);
-    world.settle(1);
+    world.run_plans_after(1);
     world.set(4, false);
-    world.settle(40);
+    world.run_plans_after(40);
     assert_eq!(zones_at(&world, 100).0, [4, 5, 5]);
     world.set(5, false);
-    world.settle(40);
+    world.run_plans_after(40);
     assert_eq!(zones_at(&world, 100).0, [4, 5, 5], "no permitted store is left");
     world.set(4, true);
     world.set(5, true);
-    world.settle(40);
+    world.run_plans_after(40);
     assert_eq!(zones_at(&world, 100), (vec![4, 4, 5], 5));
 }
 

@@ -150,7 +150,7 @@ impl RegionStore {
     }
 
     /// Completes the births, snapshots and removals whose engine commits are durable.
-    pub(super) fn settle_lifecycle(&mut self) -> Result<(), StoreError> {
+    pub(super) fn complete_durable_changes(&mut self) -> Result<(), StoreError> {
         let durable = self.engine.durable;
         while let Some((_, region)) = self.lifecycle.unborn.pop_front_if(|(at, _)| *at <= durable) {
             if let Some(Phase::Unborn { campaigns }) = self.replicas.get(region).map(|it| &it.phase)

@@ -359,7 +359,7 @@ impl RegionStore {
 
     /// Resumes the work that waited for a flush.
     pub(crate) fn became_durable(&mut self) -> Result<(), StoreError> {
-        self.settle_lifecycle()?;
+        self.complete_durable_changes()?;
         self.upkeep.logs.note_durable(self.engine.take_checkpoints());
         self.compact_engine()
     }

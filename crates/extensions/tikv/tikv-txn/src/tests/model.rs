@@ -72,7 +72,7 @@ impl World {
             }
             (78..81, _) => {
                 let start_ts = *self.rng.choice(self.txns.keys()).unwrap();
-                self.settle(start_ts);
+                self.resolve_expired(start_ts);
             }
             (81, _) if self.rng.bool() => {
                 let safe_point = self.rng.u64(self.region.safe_point..=self.clock);
@@ -259,7 +259,7 @@ impl World {
     }
 
     /// Ends a transaction as another client does that met its expired lock.
-    fn settle(&mut self, start_ts: u64) {
+    fn resolve_expired(&mut self, start_ts: u64) {
         if start_ts < self.region.safe_point {
             return;
         }
@@ -296,7 +296,7 @@ impl World {
         }
         let old = self.txns.range(self.region.safe_point..safe_point).map(|(ts, _)| *ts);
         for start_ts in old.collect::<Vec<_>>() {
-            self.settle(start_ts);
+            self.resolve_expired(start_ts);
             self.apply(0);
         }
         let oldest = oldest_lock(&self.region.range, &*self.region.engine.view().unwrap()).unwrap();
