@@ -176,7 +176,7 @@ impl<T: Test> World<'_, T> {
                 member.propose(seal(asked, &command)).await.map(Reply::Command)
             });
         }
-        self.settle(at)
+        self.after_event(at)
     }
 
     /// Starts a call of the library's API, with a running member's handle of `group`. The reply is

@@ -177,7 +177,7 @@ impl<T: Test> World<'_, T> {
                 Step::Group(group, step) => change_group(&member, group, step).await,
             }))
         });
-        self.settle(at)
+        self.after_event(at)
     }
 
     /// Handles the outcome of the current step.

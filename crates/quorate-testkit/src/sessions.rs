@@ -50,7 +50,7 @@ impl<T: Test> World<'_, T> {
             Some(request) => member.propose_once(request, sealed).await.map(Reply::Once),
             None => member.open_session().await.map(Reply::Opened),
         });
-        self.settle(at)
+        self.after_event(at)
     }
 
     /// Handles the reply to a command in a session, and returns the outcome that the client sees.

@@ -307,12 +307,12 @@ impl<'a, T: Test> World<'a, T> {
             }
         };
         outcome.map_err(|error| ended(number, &error))?;
-        self.settle(number)
+        self.after_event(number)
     }
 
     /// Follows up an event at a member: runs the checker, sends the member's messages, delivers
     /// replies, and schedules its next rounds.
-    pub(crate) fn settle(&mut self, number: usize) -> Result<(), Breach> {
+    pub(crate) fn after_event(&mut self, number: usize) -> Result<(), Breach> {
         if let Some(running) = self.members.get_mut(number).and_then(|it| it.running.as_mut()) {
             running.poll_calls();
         }
@@ -402,7 +402,7 @@ impl<'a, T: Test> World<'a, T> {
             self.introduce(number, peer);
             self.introduce(peer, number);
         }
-        self.settle(number)
+        self.after_event(number)
     }
 }
 

@@ -146,7 +146,7 @@ impl<T: Test> Disaster<'_, '_, T> {
         running
             .calls
             .push(Box::pin(async move { _ = slot.replace(Some(call(first, group).await)) }));
-        self.world.settle(at)?;
+        self.world.after_event(at)?;
         while outcome.borrow().is_none() && self.world.advance(end)? {}
         if let Some(running) = self.world.members.get_mut(at).and_then(|it| it.running.as_mut()) {
             running.calls.clear();

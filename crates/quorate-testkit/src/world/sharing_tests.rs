@@ -41,7 +41,7 @@ fn call(
         act(it).await.unwrap();
         Ok(Reply::Operator(Ok(())))
     });
-    world.settle(0).unwrap();
+    world.after_event(0).unwrap();
     pass(world, 1);
 }
 

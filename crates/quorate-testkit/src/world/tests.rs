@@ -163,7 +163,7 @@ fn group_that_answers_after_losing_its_log_is_found() {
     let (done, is_done) = std::sync::mpsc::channel();
     let waiter = Waiter::Call(Box::new(move |outcome| done.send(outcome).unwrap()));
     world.members.first().unwrap().host().unwrap().remove_group(GroupId(1), waiter);
-    world.settle(0).unwrap();
+    world.after_event(0).unwrap();
     while is_done.try_recv().is_err() {
         world.step().unwrap();
     }

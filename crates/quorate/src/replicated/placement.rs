@@ -178,7 +178,7 @@ impl Records {
     ) -> Result<(), Error> {
         let is_new = !self.groups.contains_key(&group);
         self.create_group(group, members)?;
-        self.settle_placement(group)?;
+        self.prune_placement(group)?;
         if let Some(placement) = self.placements.get_mut(&group).filter(|_| is_new) {
             placement.epoch = 1;
             placement.is_settled = true;
@@ -321,7 +321,7 @@ impl Records {
         change: impl FnOnce(&mut Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let before = (self.groups.get(&group).cloned(), self.placements.get(&group).cloned());
-        let outcome = change(self).and_then(|()| self.settle_placement(group));
+        let outcome = change(self).and_then(|()| self.prune_placement(group));
         if outcome.is_err() {
             self.groups.remove(&group);
             self.groups.extend(before.0.map(|voters| (group, voters)));
@@ -342,13 +342,13 @@ impl Records {
     }
 
     /// Takes removed members out of the groups, and checks the share of witnesses in each.
-    pub(super) fn settle_placements(&mut self) -> Result<(), Error> {
+    pub(super) fn prune_placements(&mut self) -> Result<(), Error> {
         let groups: BTreeSet<_> =
             self.placements.keys().chain(self.lineages.keys()).copied().chain([0]).collect();
-        groups.into_iter().try_for_each(|group| self.settle_placement(group))
+        groups.into_iter().try_for_each(|group| self.prune_placement(group))
     }
 
-    fn settle_placement(&mut self, group: u64) -> Result<(), Error> {
+    fn prune_placement(&mut self, group: u64) -> Result<(), Error> {
         let live = || self.members.iter().filter(|record| record.is_live());
         if let Some(placement) = self.placements.get_mut(&group) {
             placement.members.retain(|id| live().any(|record| record.id == *id));

@@ -148,7 +148,7 @@ impl Records {
         }
         let mut changed = self.clone();
         changed.change(change)?;
-        changed.settle_placements()?;
+        changed.prune_placements()?;
         *self = changed;
         Ok(())
     }
