@@ -164,7 +164,7 @@ impl Run<'_> {
             Event::Returns(seat) => {
                 let seed = self.rng.draw();
                 self.world.start(*seat, now, seed)?;
-                self.settle(*seat);
+                self.after_step(*seat);
                 return Ok(());
             }
             Event::Pause(seat) => {
@@ -210,7 +210,7 @@ impl Run<'_> {
             }
             Event::Death | Event::Advice | Event::Returns(_) | Event::Pause(_) => {}
         }
-        self.settle(seat);
+        self.after_step(seat);
         Ok(())
     }
 
@@ -227,7 +227,7 @@ impl Run<'_> {
         for seat in 0..self.scene.members {
             let core = self.world.members.get_mut(seat).and_then(|member| member.core.as_mut());
             if core.is_some_and(|core| core.tune(Mono(self.now), tuning)) {
-                self.settle(seat);
+                self.after_step(seat);
             }
         }
     }
@@ -266,7 +266,7 @@ impl Run<'_> {
     }
 
     /// After a step: what was sent leaves, writes begin, and what has changed is noted.
-    fn settle(&mut self, seat: usize) {
+    fn after_step(&mut self, seat: usize) {
         let Way { delay_ns, jitter_ns, lost_ppm } = self.way();
         for parcel in std::mem::take(&mut self.world.outbox) {
             let mut takes_ns = delay_ns + self.about(jitter_ns);

@@ -9,7 +9,7 @@ use quorate_sites::{
 
 use crate::{
     cluster::{Cluster, about, grant, revoke},
-    mishaps::settle,
+    mishaps::sync_repeatedly,
     tests::{enrolment, pair, put, stranded},
 };
 
@@ -46,9 +46,9 @@ fn late_release_does_not_end_the_next_grant() {
     parent.apply(1, revoke("p/", false));
     site.sync(&mut parent, 1);
     let release = request(&site);
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     parent.apply(1, grant("p/", "a", 0));
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     parent.apply(1, revoke("p/", false));
     parent.serve(&release, 1, 0);
     assert_eq!(owner(&parent).unwrap(), "a");
@@ -112,7 +112,7 @@ fn owner_is_removed_only_by_force_and_a_removed_successor_gets_nothing() {
     Cluster::site_of(&mut parent, "b", 1);
     parent.apply(1, grant("p/", "b", 0));
     assert_eq!(parent.apply(1, SiteChange::Remove(about("", "b"))).refusal, "");
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     assert_eq!(owner(&parent), None);
 }
 
@@ -141,10 +141,10 @@ fn site_that_was_away_keeps_its_keys_from_a_parent_that_went_back() {
             copy.apply(1, remove_by_force("a"));
             copy.apply(1, enrolment("a".into(), 0));
         }
-        settle(&mut site, &mut copy);
+        sync_repeatedly(&mut site, &mut copy);
         assert_eq!(site.get(b"c/k").unwrap(), "only copy");
         assert_eq!(site::link(&site).unwrap().refusal, "");
-        settle(&mut site, &mut first_enrolment);
+        sync_repeatedly(&mut site, &mut first_enrolment);
         assert_eq!(site.get(b"c/k").unwrap(), "only copy");
     }
 }
@@ -161,7 +161,7 @@ fn half_loaded_prefix_strands_no_deletion() {
     let mut restored = parent.restored();
     restored.apply(1, enrolment("a".into(), 0));
     restored.apply(1, grant("q/", "a", 0));
-    settle(&mut site, &mut restored);
+    sync_repeatedly(&mut site, &mut restored);
     assert_eq!(site.get(b"q/2").unwrap(), "2");
     assert_eq!(restored.stranded("a"), []);
 }
@@ -258,7 +258,7 @@ fn page_that_is_compared_in_parts_strands_no_equal_key() {
     let mut restored = parent.restored();
     restored.apply(1, enrolment("a".into(), 0));
     restored.apply(1, grant("p/", "a", 0));
-    settle(&mut site, &mut restored);
+    sync_repeatedly(&mut site, &mut restored);
     assert!(site.admit(&"p/3".into(), 1).is_ok());
     assert_eq!(restored.stranded("a"), []);
 }
@@ -282,7 +282,7 @@ fn site_deletes_its_copy_of_a_prefix_that_it_has_handed_back() {
     let (mut parent, mut site) = pair();
     put(&mut site, "p/k", "1");
     parent.apply(1, revoke("p/", false));
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     assert_eq!((parent.get(b"p/k"), site.get(b"p/k")), (Some("1".into()), None));
 }
 
@@ -291,7 +291,7 @@ fn request_at_a_site_reads_one_cache_or_only_owned_prefixes() {
     let (mut parent, mut site) = pair();
     parent.apply(1, SiteChange::Share(about("c/", "a")));
     parent.apply(1, grant("q/", "a", 0));
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     let home = |keys: [&'static str; 2]| {
         locate(&site, &keys.map(|key| SiteSpan::key(&key.into())), Some(1))
     };
@@ -346,9 +346,9 @@ fn site_that_reaches_level_5_does_not_mark_its_holdings_as_kept() {
     site.apply(1, SiteChange::Join(SiteEnrolment { name: "a".into(), ..Default::default() }));
     parent.apply(1, enrolment("a".into(), 0));
     parent.apply(1, grant("p/", "a", 0));
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     put(&mut site, "p/k", "1");
     site.has_old_rules = false;
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     assert_eq!(parent::status(&site, 1).kept, []);
 }

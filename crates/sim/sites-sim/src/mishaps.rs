@@ -19,7 +19,7 @@ use crate::{
 
 const DAY_MS: u64 = 86_400_000;
 
-pub(crate) fn settle(site: &mut Cluster, parent: &mut Cluster) {
+pub(crate) fn sync_repeatedly(site: &mut Cluster, parent: &mut Cluster) {
     (0..8).for_each(|_| site.sync(parent, 1));
 }
 
@@ -54,7 +54,7 @@ fn restored_pair(has_old_rules: bool) -> (Cluster, Cluster) {
     }
     let mut restored = parent.restored();
     parent.apply(1, grant("p/", "a", 0));
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     put(&mut site, "p/changed", "new");
     site.change(KeyWrite::delete("p/deleted"), 1).unwrap();
     site.sync(&mut parent, 1);
@@ -75,7 +75,7 @@ fn grant_of_a_restored_parent_strands_what_it_replaces() {
         let (mut parent, mut site) = restored_pair(false);
         parent.has_old_rules = has_old_rules;
         let before = keys(&site);
-        settle(&mut site, &mut parent);
+        sync_repeatedly(&mut site, &mut parent);
         assert_eq!(keys(&site), keys(&parent));
         assert_eq!(stranded(&parent)[..3], ["new", "", "sale"]);
         assert_eq!(stranded(&parent).len(), 3 + usize::from(has_old_rules));
@@ -89,10 +89,10 @@ fn grant_of_a_restored_parent_strands_what_it_replaces() {
 fn site_below_level_5_withholds_the_load_until_it_can_strand() {
     let (mut parent, mut site) = restored_pair(true);
     let before = keys(&site);
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     assert_eq!(keys(&site), before);
     site.has_old_rules = false;
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     assert_eq!(stranded(&parent), ["new", "sale"]);
     assert!(site.admit(&"p/k".into(), 1).is_ok());
 }
@@ -108,11 +108,11 @@ fn keys_are_set_aside_a_message_at_a_time_and_within_the_backlog() {
     let mut wiped = Cluster::default();
     wiped.apply(1, enrolment("a".into(), 1));
     wiped.apply(1, grant("p/", "a", 0));
-    settle(&mut site, &mut wiped);
+    sync_repeatedly(&mut site, &mut wiped);
     assert_eq!((stranded(&wiped).len(), site::link(&site).unwrap().backlog_writes), (1, 1));
     assert_eq!(keys(&site).len(), 4);
     wiped.apply(1, enrolment("a".into(), 1 << 30));
-    settle(&mut site, &mut wiped);
+    sync_repeatedly(&mut site, &mut wiped);
     wiped.apply(1, revoke("p/", true));
     while wiped.apply(1, SiteChange::Recover(about("", "a"))).done > 0 {}
     assert!(keys(&wiped) == before);
@@ -126,11 +126,11 @@ fn old_copy_of_a_site_strands_no_stale_value() {
     let mut copy = site.clone();
     put(&mut site, "p/k", "2");
     site.sync(&mut parent, 1);
-    settle(&mut copy, &mut parent);
+    sync_repeatedly(&mut copy, &mut parent);
     parent.apply(1, SiteChange::Remove(PrefixOrder { is_forced: true, ..about("", "a") }));
     parent.apply(1, enrolment("a".into(), 0));
     parent.apply(1, grant("p/", "a", 0));
-    settle(&mut copy, &mut parent);
+    sync_repeatedly(&mut copy, &mut parent);
     assert_eq!((copy.get(b"p/k").unwrap(), stranded(&parent).len()), ("2".into(), 0));
 }
 
@@ -230,7 +230,7 @@ fn site_names_its_troubles() {
     parent.apply(1, revoke("p/", true));
     parent.apply(1, grant("p/", "a", 60_000));
     parent.apply(1, enrolment("a".into(), 40));
-    settle(&mut site, &mut parent);
+    sync_repeatedly(&mut site, &mut parent);
     let codes = |site: &Cluster, now_ms, fault: Option<LinkFault>| {
         let failure = fault.map(|fault| LinkFailure { fault, text: "why".into() });
         let mut report = quorate_duties::HealthReport::default();

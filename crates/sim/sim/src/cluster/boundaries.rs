@@ -338,7 +338,7 @@ impl World {
                 if self.now < writes_until {
                     self.leave_proposals(member, 1, b"late");
                 }
-                self.settle(member)
+                self.after_event(member)
             }
         }
     }

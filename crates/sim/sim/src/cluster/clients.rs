@@ -89,7 +89,7 @@ impl World {
             (_, Some(_)) => {}
         }
         self.plan_turn(number);
-        self.settle(member)
+        self.after_event(member)
     }
 
     /// A watcher's turn: opens its stream, or requests a progress notification.
@@ -105,7 +105,7 @@ impl World {
         }
         let next_at = self.watchers.get(number).map_or(0, |watcher| watcher.next_at);
         self.put(next_at.max(now + 100 * MS), Event::Watcher(number));
-        self.settle(member)
+        self.after_event(member)
     }
 
     fn poll_watcher(&mut self, number: usize, member: usize) -> Result<(), Violation> {
@@ -141,7 +141,7 @@ impl World {
             slow_reader.poll(now, self.excused.contains(&member))?;
         }
         self.put(now + SLOW_READER_POLL_NS, Event::SlowReader(number));
-        self.settle(member)
+        self.after_event(member)
     }
 
     /// Checks that a revision which a member has reported to a client is readable there at once.

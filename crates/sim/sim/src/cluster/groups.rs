@@ -276,7 +276,7 @@ impl World {
         if proposes {
             self.propose_to_group(member);
         }
-        self.settle(member)
+        self.after_event(member)
     }
 
     fn propose_to_group(&mut self, member: usize) {

@@ -108,16 +108,16 @@ impl World {
         let sender = self.members.get(from).map(|one| one.id).unwrap_or_default();
         let standing = one.running.as_ref().map(|running| running.outbox.standing(sender));
         if standing.is_some_and(|standing| standing != CallerStanding::Member) {
-            return self.settle(to);
+            return self.after_event(to);
         }
         if self.peer_info(to).is_some() {
             match self.admits(to, from, peer_info) {
                 Admission::Admitted => {}
                 Admission::OtherDirectory => {
                     self.put(self.now + MS, Event::Refused { member: from, peer_info, by: to });
-                    return self.settle(to);
+                    return self.after_event(to);
                 }
-                Admission::Unavailable => return self.settle(to),
+                Admission::Unavailable => return self.after_event(to),
             }
         }
         let Some(sender) = self.members.get(from).map(|one| one.id) else { return Ok(()) };
@@ -132,7 +132,7 @@ impl World {
             one.unheard_since.get_or_insert(now);
         }
         self.look_at_calls(to, calls, "whoever reads what the members say")?;
-        self.settle(to)
+        self.after_event(to)
     }
 
     /// The mislabelled copy that a faulty leader sends before this snapshot chunk.
@@ -165,7 +165,7 @@ impl World {
         if let Some(running) = self.members.get(member).and_then(|one| one.running.as_ref()) {
             running.handle.is_known_from_elsewhere(id);
         }
-        self.settle(member)
+        self.after_event(member)
     }
 
     /// Handles a process that ended because of its directory. Only a member whose disk was lost may

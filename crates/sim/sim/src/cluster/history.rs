@@ -85,11 +85,11 @@ impl History {
         if let Some(text) = self.went_back.as_ref().or(self.misjudged.as_ref()) {
             return Err(Violation::new(Judge::History, text.clone()));
         }
-        settle("requests", revision::check(&self.requests, persisted))?;
-        settle("registers", linear::check(&self.registers()))?;
-        settle("lists", cycles::check(&self.lists))?;
-        settle("leases", lease::check(&self.leases, bounds))?;
-        settle("watches", Ok(watch::check(&self.watches, persisted)))
+        require_unbroken("requests", revision::check(&self.requests, persisted))?;
+        require_unbroken("registers", linear::check(&self.registers()))?;
+        require_unbroken("lists", cycles::check(&self.lists))?;
+        require_unbroken("leases", lease::check(&self.leases, bounds))?;
+        require_unbroken("watches", Ok(watch::check(&self.watches, persisted)))
     }
 
     /// The operations on registers, without their revisions. A register is a key that only
@@ -146,7 +146,10 @@ fn register_request(request: &Request) -> Option<register::Request> {
     }
 }
 
-fn settle(what: &str, verdict: Result<Verdict, quorate_check::Error>) -> Result<(), Violation> {
+fn require_unbroken(
+    what: &str,
+    verdict: Result<Verdict, quorate_check::Error>,
+) -> Result<(), Violation> {
     match verdict {
         Ok(Verdict::Holds) => Ok(()),
         // The search hit its limits without a verdict, which is no evidence of a bug.

@@ -117,7 +117,7 @@ impl World {
                 self.chronicle.fault(now, Some(member), "starts".into(), None);
                 self.note_start(member);
                 self.check_member_list(member)?;
-                self.settle(member)
+                self.after_event(member)
             }
             Err(_) if self.excused.contains(&member) => {
                 self.crash(member);

@@ -331,7 +331,7 @@ impl World {
                 }
                 self.maybe_cut_install(member, installs);
                 self.maybe_cut_migration(member);
-                self.settle(member)?;
+                self.after_event(member)?;
                 if installs && has_synced_state && self.aims_at_installs() {
                     self.crash_if_up(member);
                 }
@@ -393,7 +393,7 @@ impl World {
         }
         self.redialled(member);
         self.check_member_list(member)?;
-        self.settle(member)
+        self.after_event(member)
     }
 
     fn connection(&mut self, at: usize, peer: usize, up: bool) -> Result<(), Violation> {
@@ -401,7 +401,7 @@ impl World {
             return Ok(());
         }
         if up && !self.would_dial(at, peer) {
-            return self.settle(at);
+            return self.after_event(at);
         }
         let Some(other) = self.members.get(peer) else { return Ok(()) };
         // Now and then somebody is believed to be gone who only can't be reached.
@@ -419,11 +419,11 @@ impl World {
                 }
             }
         }
-        self.settle(at)
+        self.after_event(at)
     }
 
     /// After something happened to a member: what it sent leaves, what it has to do is planned, its clients hear, judges look.
-    pub(super) fn settle(&mut self, member: usize) -> Result<(), Violation> {
+    pub(super) fn after_event(&mut self, member: usize) -> Result<(), Violation> {
         if self.excused.contains(&member) {
             self.history.disk_fault_at = Some(self.now);
         }

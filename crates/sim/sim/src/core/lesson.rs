@@ -87,7 +87,7 @@ impl Scene {
             ["wait", ms] => {
                 self.now = self.now.after(script::number::<u64>(ms)?.saturating_mul(1_000_000));
             }
-            ["settle"] => self.settle().map_err(|broken| broken.to_string())?,
+            ["settle"] => self.run_until_idle().map_err(|broken| broken.to_string())?,
             [id, verb, rest @ ..] => {
                 let seat = script::seat(id)?;
                 let act = script::decode(verb, rest)?;
@@ -124,7 +124,7 @@ impl Scene {
         self.follow(seat)
     }
 
-    fn settle(&mut self) -> Result<(), Violation> {
+    fn run_until_idle(&mut self) -> Result<(), Violation> {
         for _ in 0..EVENTS_MAX {
             match self.pending.pop_front() {
                 Some(Pending::Message(parcel, sent)) => self.deliver(parcel, sent)?,

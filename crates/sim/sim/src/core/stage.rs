@@ -126,7 +126,7 @@ impl<'a> Stage<'a> {
             self.begin(made);
             perform(&mut self.world, seat, made.now, &made.act)?;
         }
-        self.settle(seat, made.now)?;
+        self.after_step(seat, made.now)?;
         Ok(true)
     }
 
@@ -141,7 +141,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Syncs the writes of a prompt disk, and collects the sent messages.
-    fn settle(&mut self, seat: usize, now: Mono) -> Result<(), Violation> {
+    fn after_step(&mut self, seat: usize, now: Mono) -> Result<(), Violation> {
         while self.script.prompt >> seat & 1 == 1 {
             let waiting = self.world.running(seat).map_or(0, |member| member.disk.queue.len());
             if waiting == 0 {

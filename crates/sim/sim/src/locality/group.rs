@@ -129,7 +129,7 @@ impl GroupScene<'_> {
         for seat in 0..self.voters.len() {
             let seed = run.rng.draw();
             run.world.start(seat, run.mono(), seed)?;
-            run.settle(seat);
+            run.after_step(seat);
         }
         run.put(LOOK_INTERVAL, Event::Look);
         while let Some((at, event)) = run.queue.pop()
@@ -178,7 +178,7 @@ impl Run<'_> {
             Event::Synced(seat) => {
                 let count = self.world.members.get(seat).map_or(0, |member| member.disk.syncing);
                 self.world.sync(seat, count, self.mono())?;
-                self.settle(seat);
+                self.after_step(seat);
             }
             Event::Arrives(Parcel { from, to, body }) => {
                 self.step(seat_of(to), Input::Arrival { from, body })?;
@@ -196,7 +196,7 @@ impl Run<'_> {
 
     fn step(&mut self, seat: usize, input: Input) -> Result<(), Violation> {
         self.world.step(seat, self.mono(), input)?;
-        self.settle(seat);
+        self.after_step(seat);
         Ok(())
     }
 
@@ -215,7 +215,7 @@ impl Run<'_> {
         }
         self.events += 1;
         if let Some(seat) = leader {
-            self.settle(seat);
+            self.after_step(seat);
         }
         Ok(())
     }
@@ -234,7 +234,7 @@ impl Run<'_> {
         }
         for seat in 0..self.scene.voters.len() {
             if self.world.compact(seat, KEPT_ENTRIES, self.mono())?.is_some() {
-                self.settle(seat);
+                self.after_step(seat);
             }
         }
         Ok(())
@@ -286,7 +286,7 @@ impl Run<'_> {
     }
 
     /// After a step: requests are answered, messages leave, and a write begins.
-    fn settle(&mut self, seat: usize) {
+    fn after_step(&mut self, seat: usize) {
         self.note_leader(seat);
         let granted = self.world.take_granted_reads().min(self.reads.len());
         let committed = self.world.checker.commit_index();

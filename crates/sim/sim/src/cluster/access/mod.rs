@@ -202,7 +202,7 @@ impl World {
         for member in 0..self.members.len() {
             let calls = self.access.calls.iter().filter(|call| call.record.member == member);
             if calls.inspect(|call| Waker::from(Arc::clone(&call.alarm)).wake()).count() > 0 {
-                self.settle(member)?;
+                self.after_event(member)?;
             }
         }
         Ok(())

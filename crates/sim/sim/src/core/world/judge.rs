@@ -306,12 +306,12 @@ impl Checker {
             let id = EntryId { term: entry.meta.term, index };
             check_quorum(members, member, self.last_counted.get(&term).copied(), id)?;
             check_later_leaders(members, id, term)?;
-            self.settle(index, entry, term)?;
+            self.record_commit(index, entry, term)?;
         }
         Ok(())
     }
 
-    fn settle(&mut self, index: Index, entry: Entry, by: Term) -> Result<(), Violation> {
+    fn record_commit(&mut self, index: Index, entry: Entry, by: Term) -> Result<(), Violation> {
         let before = self.committed.last();
         let (state, seats) =
             before.map_or((0, self.beginners), |before| (before.state, before.seats));

@@ -23,11 +23,11 @@ fn lone(entries: u64) -> World {
     for _ in 0..entries {
         world.propose(0, 1, Mono(DAY_NS)).unwrap();
     }
-    settle(&mut world, 0);
+    sync_all(&mut world, 0);
     world
 }
 
-fn settle(world: &mut World, seat: usize) {
+fn sync_all(world: &mut World, seat: usize) {
     while world.running(seat).is_some_and(|member| !member.disk.queue.is_empty()) {
         world.sync(seat, usize::MAX, Mono(DAY_NS)).unwrap();
     }
@@ -53,7 +53,7 @@ fn a_lying_drive_keeps_what_it_says_until_the_power_goes() {
     let mut world = lone(1);
     world.lie(0);
     world.propose(0, 1, Mono(DAY_NS)).unwrap();
-    settle(&mut world, 0);
+    sync_all(&mut world, 0);
     world.kill(0).unwrap();
     assert_eq!(last(&world), Index(3));
     world.start(0, Mono(DAY_NS), 1).unwrap();
@@ -68,7 +68,7 @@ fn a_drive_that_owned_up_loses_nothing() {
     let mut world = lone(1);
     world.lie(0);
     world.propose(0, 1, Mono(DAY_NS)).unwrap();
-    settle(&mut world, 0);
+    sync_all(&mut world, 0);
     world.members[0].disk.own_up();
     world.crash(0, 0).unwrap();
     world.start(0, Mono(DAY_NS), 1).unwrap();
