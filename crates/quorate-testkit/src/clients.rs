@@ -10,9 +10,9 @@ use crate::{
     draft::MS,
     failure::Breach,
     judge::Read,
+    recorder::{Held, Recorder, Told, seal},
     sessions::ClientSession,
     story::in_group,
-    witness::{Held, Told, Witness, seal},
     world::{Event, World},
 };
 
@@ -33,7 +33,7 @@ const WELL_ROUTED: u64 = 90;
 pub(crate) type Heard<T> = Arc<Mutex<Vec<(u64, Reply<<T as Test>::Machine>)>>>;
 
 /// A member's handle of one group.
-pub(crate) type Handle<T> = quorate::Member<Witness<<T as Test>::Machine>>;
+pub(crate) type Handle<T> = quorate::Member<Recorder<<T as Test>::Machine>>;
 
 /// A reply from the library.
 pub(crate) enum Reply<M: StateMachine> {
@@ -167,7 +167,7 @@ impl<T: Test> World<'_, T> {
         if is_read {
             self.story.tell(self.now, format!("{who} to read"));
             self.call(at, group, asked, async |member| {
-                member.read(|witness| Reply::Read(Arc::clone(&witness.state))).await
+                member.read(|recorder| Reply::Read(Arc::clone(&recorder.state))).await
             });
         } else {
             let command = self.test.command(&mut random);

@@ -7,7 +7,7 @@ use crate::{
     clients::Client,
     failure::{Breach, Promise},
     machines::BUSY,
-    witness::BROKEN,
+    recorder::BROKEN,
     world::World,
 };
 

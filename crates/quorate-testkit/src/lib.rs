@@ -108,11 +108,11 @@ mod operator;
 mod placement;
 mod ports;
 mod random;
+mod recorder;
 mod sessions;
 mod simulation;
 mod story;
 mod test;
-mod witness;
 mod workload;
 mod world;
 

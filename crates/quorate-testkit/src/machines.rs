@@ -11,7 +11,7 @@ use std::{
 use parking_lot::Mutex;
 use quorate::{BoxError, StateMachine};
 
-use crate::witness::{Bugs, Held, Records, State, Witness};
+use crate::recorder::{Bugs, Held, Recorder, Records, State};
 
 /// The error of a factory that is told to fail.
 pub(crate) const BUSY: &str = "the simulated database is busy";
@@ -60,7 +60,7 @@ impl<M: StateMachine> Machines<M> {
     }
 
     /// The state on this member's disk, or else an empty one.
-    pub(crate) fn open(&self, group: u64) -> Result<Witness<M>, BoxError> {
+    pub(crate) fn open(&self, group: u64) -> Result<Recorder<M>, BoxError> {
         if self.is_busy.load(SeqCst) {
             return Err(BUSY.into());
         }
@@ -74,7 +74,7 @@ impl<M: StateMachine> Machines<M> {
         };
         held.insert(group, Arc::clone(&state));
         let bugs = if group == 0 { Arc::default() } else { Arc::clone(&self.bugs) };
-        Ok(Witness::new(state, self.member, Arc::clone(records), bugs))
+        Ok(Recorder::new(state, self.member, Arc::clone(records), bugs))
     }
 
     /// Deletes the state of a replica that is gone for good.

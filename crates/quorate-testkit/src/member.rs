@@ -26,7 +26,7 @@ use crate::{
     draft::Draft,
     machines::Machines,
     ports::{Outbox, OwnBacklog},
-    witness::Witness,
+    recorder::Recorder,
 };
 
 /// The size of a WAL segment.
@@ -91,11 +91,11 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
 
 /// A member's running process.
 pub(crate) struct Running<M: StateMachine<Answer: Clone>> {
-    pub(crate) sides: Sides<Witness<M>>,
-    pub(crate) member: quorate::Member<Witness<M>>,
+    pub(crate) sides: Sides<Recorder<M>>,
+    pub(crate) member: quorate::Member<Recorder<M>>,
     pub(crate) machines: Arc<Machines<M>>,
     /// The handles of further groups. Each is kept until a call fails, even if its group has left.
-    pub(crate) handles: Rc<RefCell<BTreeMap<u64, quorate::Member<Witness<M>>>>>,
+    pub(crate) handles: Rc<RefCell<BTreeMap<u64, quorate::Member<Recorder<M>>>>>,
     /// The state of each further replica at the last check, and whether it led.
     pub(crate) replicas: BTreeMap<u64, (ReplicaState, bool)>,
     /// The calls of clients and of the operator that are in flight here.

@@ -9,8 +9,8 @@ use crate::{
     AnswerOf, Test,
     clients::{Question, Reply},
     failure::{Breach, Promise},
+    recorder::{Told, seal},
     story::in_group,
-    witness::{Told, seal},
     world::World,
 };
 

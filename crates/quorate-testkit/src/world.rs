@@ -21,8 +21,8 @@ use crate::{
     machines::Machines,
     member::{Member, Side},
     operator::Operator,
+    recorder::State,
     story::{Story, in_group},
-    witness::State,
 };
 
 /// The interval of a member's tick, which drives snapshots in flight.

@@ -26,7 +26,7 @@ use crate::{
     draft::{MS, SECOND},
     failure::{Breach, Promise},
     operator::ids,
-    witness::seal,
+    recorder::seal,
     world::{Event, World},
 };
 
@@ -256,7 +256,7 @@ impl<T: Test> Disaster<'_, '_, T> {
     fn read(&mut self, at: usize, time: u64) -> Result<Option<(u64, Vec<u8>)>, Breach> {
         let replica = self.replica(at);
         self.call((at, "read", time), async move |_, _| {
-            Ok(replica.ok_or(Error::NotHere)?.read(crate::witness::Witness::content).await?)
+            Ok(replica.ok_or(Error::NotHere)?.read(crate::recorder::Recorder::content).await?)
         })
     }
 

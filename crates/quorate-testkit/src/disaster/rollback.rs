@@ -10,7 +10,7 @@ use crate::{
     Test,
     draft::{MS, SECOND},
     failure::{Breach, Promise},
-    witness::Bugs,
+    recorder::Bugs,
 };
 
 impl<T: Test> Disaster<'_, '_, T> {

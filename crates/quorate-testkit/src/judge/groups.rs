@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, iter, sync::Arc};
 
 use super::Judge;
-use crate::{AnswerOf, Random, Test, draft::Draft, failure::Breach, witness::Records};
+use crate::{AnswerOf, Random, Test, draft::Draft, failure::Breach, recorder::Records};
 
 /// The first label of the random streams of the further groups' checkers.
 const STREAMS: u64 = 1 << 10;

@@ -19,7 +19,7 @@ use crate::{
     AnswerOf, Model, Random, Test,
     evidence::{difference, state_difference},
     failure::{Breach, Promise},
-    witness::{Record, Records, Told, What},
+    recorder::{Record, Records, Told, What},
 };
 
 /// A command in the log, with the reference state machine's answer and snapshot.

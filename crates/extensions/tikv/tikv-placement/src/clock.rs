@@ -22,7 +22,7 @@ pub const PROOF_TIME: Duration = Duration::from_hours(1);
 /// A slower reply is too imprecise a measure of its sender's clock.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// The time for which another store's reply is valid.
-const WITNESS_LIFE: Duration = Duration::from_secs(10);
+const PEER_CLOCK_TTL: Duration = Duration::from_secs(10);
 
 /// A store's report of its clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ fn signed_millis(duration: Duration) -> i64 {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct ClockWitness {
+struct PeerClock {
     wall: Offset,
     steady: Offset,
     is_proven: bool,
@@ -79,7 +79,7 @@ pub struct SteadyClock {
     step: Option<(Offset, Duration)>,
     /// Whether a majority of at least two stores agrees with the steady time.
     is_confirmed: bool,
-    witnesses: BTreeMap<StoreId, ClockWitness>,
+    peer_clocks: BTreeMap<StoreId, PeerClock>,
 }
 
 impl SteadyClock {
@@ -92,7 +92,7 @@ impl SteadyClock {
             proven: None,
             step: None,
             is_confirmed: false,
-            witnesses: BTreeMap::new(),
+            peer_clocks: BTreeMap::new(),
         }
     }
 
@@ -136,8 +136,8 @@ impl SteadyClock {
             let offset = |unix_ms| Offset::of(unix_ms, asked_at + round_trip / 2);
             let wall = offset(report.wall_ms);
             let steady = offset(report.steady_ms);
-            let witness = ClockWitness { wall, steady, is_proven: report.is_proven, heard_at: now };
-            self.witnesses.insert(from, witness);
+            let peer_clock = PeerClock { wall, steady, is_proven: report.is_proven, heard_at: now };
+            self.peer_clocks.insert(from, peer_clock);
         }
     }
 
@@ -145,7 +145,7 @@ impl SteadyClock {
     pub fn review(&mut self, now: ClockReading, stores: usize) {
         let wall = Offset::of(now.unix_ms, now.elapsed);
         let now = now.elapsed;
-        self.witnesses.retain(|_, it| now < it.heard_at + WITNESS_LIFE);
+        self.peer_clocks.retain(|_, it| now < it.heard_at + PEER_CLOCK_TTL);
         if wall.is_within(STEP_MS_MIN, self.steady) {
             (self.steady, self.step) = (wall, None);
         } else if self.step.is_none_or(|(step, _)| !step.is_within(STEP_MS_MIN, wall)) {
@@ -153,9 +153,9 @@ impl SteadyClock {
         }
         let is_majority = |count: usize| count >= 2 && 2 * count > stores;
         // A store whose own wall clock has stepped abstains, so that all can follow a correction.
-        let voters = || self.witnesses.values().filter(|it| it.wall.agrees(it.steady));
+        let voters = || self.peer_clocks.values().filter(|it| it.wall.agrees(it.steady));
         let votes = |time: Offset| voters().filter(|it| it.steady.agrees(time)).count();
-        let same_walls = self.witnesses.values().filter(|it| it.wall.agrees(wall)).count();
+        let same_walls = self.peer_clocks.values().filter(|it| it.wall.agrees(wall)).count();
         let is_wall_shared = is_majority(1 + same_walls);
         self.is_confirmed = is_majority(1 + votes(self.steady));
         let has_stood = self.step.is_some_and(|(_, since)| now >= since + STEP_PROBATION);
@@ -172,10 +172,10 @@ impl SteadyClock {
         if let Some(better) = better {
             (self.steady, self.since, self.has_stepped, self.step) = (better, now, true, None);
         }
-        let vouches = |it: &ClockWitness| it.is_proven && it.steady.agrees(self.steady);
+        let vouches = |it: &PeerClock| it.is_proven && it.steady.agrees(self.steady);
         if self.is_proven()
             || now >= self.since + PROOF_TIME
-            || (self.proven.is_none() && self.witnesses.values().any(vouches))
+            || (self.proven.is_none() && self.peer_clocks.values().any(vouches))
         {
             self.proven = Some(self.steady);
         }
@@ -188,7 +188,7 @@ impl SteadyClock {
 
     /// The same for the other stores' wall clocks.
     pub fn other_skews_ms(&self) -> impl Iterator<Item = (StoreId, i64)> {
-        self.witnesses.iter().filter_map(|(store, it)| Some((*store, self.skew_ms(it.wall)?)))
+        self.peer_clocks.iter().filter_map(|(store, it)| Some((*store, self.skew_ms(it.wall)?)))
     }
 
     fn skew_ms(&self, wall: Offset) -> Option<i64> {

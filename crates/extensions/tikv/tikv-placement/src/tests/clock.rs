@@ -128,7 +128,7 @@ fn nothing_is_proven_soon_after_all_stores_have_started() {
 }
 
 #[test]
-fn slow_answer_is_no_witness() {
+fn slow_answer_is_ignored() {
     let mut stores = Stores::founded(1);
     let report = stores.clocks[0].report(stores.reading(0));
     let asked_at = stores.elapsed;

@@ -75,7 +75,7 @@ pub(crate) struct Bugs {
 }
 
 /// The recording wrapper of one replica's state machine.
-pub(crate) struct Witness<M: StateMachine> {
+pub(crate) struct Recorder<M: StateMachine> {
     pub(crate) state: Held<M>,
     member: usize,
     restored: Option<u64>,
@@ -83,7 +83,7 @@ pub(crate) struct Witness<M: StateMachine> {
     bugs: Arc<Bugs>,
 }
 
-impl<M: StateMachine> Witness<M> {
+impl<M: StateMachine> Recorder<M> {
     pub(crate) fn new(
         state: Held<M>,
         member: usize,
@@ -121,7 +121,7 @@ fn open(sealed: &[u8]) -> (u64, &[u8]) {
     (u64::from_le_bytes(*number), rest)
 }
 
-impl<M: StateMachine<Answer: Clone>> StateMachine for Witness<M> {
+impl<M: StateMachine<Answer: Clone>> StateMachine for Recorder<M> {
     type Answer = Told<M::Answer>;
 
     /// A member calls `try_apply_batch` instead.
