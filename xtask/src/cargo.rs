@@ -64,13 +64,7 @@ pub(crate) fn codegen(arguments: &[&str]) -> Result<()> {
 
 /// Cargo's metadata of the workspace's own packages, as JSON.
 pub(crate) fn metadata() -> Result<String> {
-    let output = command(&["metadata", "--no-deps", "--format-version", "1"])
-        .output()
-        .context("run cargo metadata")?;
-    if !output.status.success() {
-        bail!("cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    Ok(String::from_utf8(output.stdout)?)
+    output(&mut command(&["metadata", "--no-deps", "--format-version", "1"]))
 }
 
 /// The workspace's packages and their targets.
@@ -124,4 +118,13 @@ pub(crate) fn command(arguments: &[&str]) -> Command {
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("run {command:?}"))?;
     if status.success() { Ok(()) } else { bail!("{command:?}: {status}") }
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("run {command:?}"))?;
+    if !output.status.success() {
+        bail!("{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(String::from_utf8(output.stdout)?)
 }

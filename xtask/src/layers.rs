@@ -142,7 +142,11 @@ pub(crate) fn check() -> Result<()> {
 
 fn packages() -> Result<Vec<Package>> {
     let workspace: Workspace = serde_json::from_str(&cargo::metadata()?)?;
-    Ok(workspace.packages.into_iter().filter(|package| package.name != "xtask").collect())
+    Ok(workspace
+        .packages
+        .into_iter()
+        .filter(|package| !package.name.starts_with("xtask"))
+        .collect())
 }
 
 fn problems(packages: &[Package], pairs: &Pairs) -> Vec<String> {

@@ -4,13 +4,15 @@
 //! `check` only reads; `fix` writes. Each check has a file: [`layers`] for the dependencies between
 //! crates, [`purity`] for the APIs that pure code may use, [`tidy`] for recurring review comments,
 //! [`pages`] for references between pages and code, [`folders`] for import cycles inside a crate,
-//! [`targets`] for tests that no program runs, [`profiles`] for the list of hot crates, [`lean`] for
-//! the library's smallest build, [`api`] for the public API. The checks need only Rust.
+//! [`tuples`] for several variables in one `let`, [`targets`] for tests that no program runs,
+//! [`profiles`] for the list of hot crates, [`features`] for the features of selected tests,
+//! [`lean`] for the library's smallest build, [`api`] for the public API. The checks need only Rust.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
 
 mod api;
 mod cargo;
+mod features;
 mod folders;
 mod layers;
 mod lean;
@@ -24,6 +26,7 @@ mod source;
 mod targets;
 mod test;
 mod tidy;
+mod tuples;
 mod uses;
 
 use std::process::ExitCode;
@@ -32,16 +35,21 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "Usage: cargo xtask <task>
 
-  check [NAME...]  Read only: layers, folders, purity, tidy, targets, profiles, pages, locks, fmt, package, lean, api, clippy, doc; with --codegen also whether generated code is current
+  check [NAME...]  Read only: layers, folders, purity, tidy, tuples, targets, profiles, pages, locks, features, fmt, package, lean, api, clippy, doc; with --codegen also whether generated code is current
   folders CRATE    Print the imports between the top-level modules of a crate, and refuse a cycle
   fix              Format, apply clippy's fixes, and list the libraries' public API in docs/api
   api              Only list the libraries' public API in docs/api
   promise          For a release: add the libraries' public API to docs/api/released.txt, which later commits must keep
   outside [FROM..] Run an example outside the checkout, from the packages and from git; also install the program from `packages`, `git` or both
   publish [ARG..]  Run `cargo publish` for the libraries and the crates that they need; try it with --dry-run
-  test             All tests that need only Rust and a C compiler; --campaigns[=PART/PARTS] runs all cases of the seeded ones, or of a share of them; --jobs=N runs N programs at once
+  test [NAME...]   Run the tests that need only Rust and a C compiler, or those with one of these words in their name
+    -p CRATE                  only this crate's; may be repeated
+    --changed[=COMMIT]        only those of the crates that differ from HEAD, or from where the branch left COMMIT
+    --campaigns[=PART/PARTS]  run all cases of the seeded tests, or of a share of them
+    --jobs=N                  run N test programs at once
+    -- OPTION...              options of the test programs, such as --nocapture
   sizes PROFILE    Print the machine code of each crate in the last build of a profile; needs binutils
-  ci               All checks that must pass before a change lands: `.ci/run`; --turn NAME for another day's stages, --all for all
+  ci               All checks that must pass before a change lands: `.ci/run`; --turn NAME for one set of costly stages in full, --all for all
   codegen          Write quorate-etcd-proto's code from its protocol definitions";
 
 /// A check that reads only.
@@ -51,15 +59,17 @@ struct Check {
 }
 
 /// From the quickest to the slowest.
-const CHECKS: [Check; 14] = [
+const CHECKS: [Check; 16] = [
     Check { name: "layers", run: layers::check },
     Check { name: "folders", run: folders::check },
     Check { name: "purity", run: purity::check },
     Check { name: "tidy", run: tidy::check },
+    Check { name: "tuples", run: tuples::check },
     Check { name: "targets", run: targets::check },
     Check { name: "profiles", run: profiles::check },
     Check { name: "pages", run: pages::check },
     Check { name: "locks", run: cargo::locks },
+    Check { name: "features", run: features::check },
     Check { name: "fmt", run: cargo::fmt_check },
     Check { name: "package", run: packages::check },
     Check { name: "lean", run: lean::check },

@@ -63,7 +63,7 @@ pub(crate) fn publish(options: &[String]) -> Result<()> {
 }
 
 fn package() -> Result<()> {
-    let all = ["package", "--workspace", "--exclude=xtask"];
+    let all = ["package", "--workspace", "--exclude=xtask*"];
     cargo::run(cargo::command(&all).args(["--no-verify", "--allow-dirty", "--locked", "--quiet"]))
 }
 
@@ -140,7 +140,7 @@ impl Outside<'_> {
         package()?;
         let mut patches = vec!["[patch.crates-io]".to_owned()];
         for Package { name, version, .. } in &self.workspace.packages {
-            if name == "xtask" {
+            if name.starts_with("xtask") {
                 continue;
             }
             let file = format!("package/{name}-{version}.crate");

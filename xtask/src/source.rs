@@ -31,6 +31,11 @@ pub(crate) fn all() -> Result<Vec<Source>> {
     gather(&FOLDERS, "rs")
 }
 
+/// All files, with those of the clients in `interop/`, to which the other checks do not apply.
+pub(crate) fn with_clients() -> Result<Vec<Source>> {
+    gather(&[""], "rs")
+}
+
 /// All pages, in the order of their paths.
 pub(crate) fn pages() -> Result<Vec<Source>> {
     gather(&[""], "md")

@@ -25,17 +25,21 @@ const RUST_FENCES: [&str; 6] =
     ["rust", "no_run", "should_panic", "compile_fail", "standalone_crate", "edition"];
 
 /// The text of each file, by its absolute path.
-type Files = BTreeMap<PathBuf, String>;
+pub(crate) type Files = BTreeMap<PathBuf, String>;
 
 /// Checks every package of the workspace.
 pub(crate) fn check() -> Result<()> {
     let root = normalized(&source::root());
-    let sources = source::all()?.into_iter();
-    let files: Files = sources.map(|source| (root.join(source.path), source.text)).collect();
-    let problems = problems(&Metadata::read()?.packages, &files, &root.join("crates"));
+    let problems = problems(&Metadata::read()?.packages, &files()?, &root.join("crates"));
     let root = format!("{}/", root.display());
     ensure!(problems.is_empty(), "{}", problems.join("\n").replace(&root, ""));
     Ok(())
+}
+
+/// Reads the workspace's Rust files.
+pub(crate) fn files() -> Result<Files> {
+    let root = normalized(&source::root());
+    Ok(source::all()?.into_iter().map(|source| (root.join(source.path), source.text)).collect())
 }
 
 /// Every test below `folder` must belong to a target of `packages`.
@@ -88,7 +92,7 @@ fn problems(packages: &[Package], files: &Files, folder: &Path) -> Vec<String> {
 }
 
 /// The files of the target that begins at `root`.
-fn modules(root: &Path, files: &Files) -> BTreeSet<PathBuf> {
+pub(crate) fn modules(root: &Path, files: &Files) -> BTreeSet<PathBuf> {
     let mut found = BTreeSet::new();
     // Each file, and whether its modules stand beside it instead of in a folder of its name.
     let mut next = vec![(normalized(root), true)];
@@ -115,7 +119,8 @@ fn declared_module(line: &str) -> Option<&str> {
     (visibility.is_empty() || visibility.starts_with("pub")).then(|| name.trim_start_matches("r#"))
 }
 
-fn normalized(path: &Path) -> PathBuf {
+/// Resolves each `..` without asking the file system.
+pub(crate) fn normalized(path: &Path) -> PathBuf {
     let mut normal = PathBuf::new();
     for component in path.components() {
         if component == Component::ParentDir {

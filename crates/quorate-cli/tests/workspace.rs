@@ -4,11 +4,11 @@
 #![allow(clippy::print_stdout, reason = "it is here to say something")]
 
 /// Set by `cargo xtask test`.
-const ALL: &str = "QUORATE_TEST_ALL";
+const PACKAGES: &str = "QUORATE_TEST_PACKAGES";
 
 fn main() {
     let is_listing = std::env::args().any(|argument| argument == "--list");
-    if !is_listing && std::env::var_os(ALL).is_none() {
+    if !is_listing && std::env::var_os(PACKAGES).is_none() {
         println!(
             "\nnote: these were the tests of the program; `cargo xtask test` runs all of the workspace\n"
         );

@@ -1,4 +1,5 @@
-//! `cargo xtask test`: runs every test of the workspace, whatever fails, and sums up.
+//! `cargo xtask test`: runs the tests of the workspace or a selection of them, whatever fails, and
+//! sums up.
 //!
 //! Cargo runs one program after the other, and most processors idle while the last test of each
 //! ends or waits for a server. So cargo only builds here, and several programs run at once.
@@ -8,7 +9,9 @@
 //! ports below the ephemeral range. Deadlines are `quorate_test_support::PATIENCE`, which allows
 //! for a busy machine.
 
+mod options;
 mod programs;
+mod selection;
 mod summary;
 
 use std::{
@@ -24,7 +27,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use self::{programs::Program, summary::Summary};
+use self::{options::Options, programs::Program, selection::Selection, summary::Summary};
 use crate::cargo::Metadata;
 
 /// Each program has a thread for each processor already, so more programs would only add load.
@@ -33,60 +36,42 @@ const JOBS_MAX: usize = 4;
 /// The milliseconds that each program took when it last ran, by its name.
 type Times = BTreeMap<String, u128>;
 
-/// Runs the tests. All arguments but `--campaigns[=PART/PARTS]` and `--jobs=N` go to the test
-/// programs.
+/// Runs the tests that the arguments select.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
-    let mut jobs = thread::available_parallelism().map_or(1, NonZero::get).min(JOBS_MAX);
-    let mut share = None;
-    let mut passed_on = Vec::new();
-    for argument in arguments {
-        if let Some(count) = argument.strip_prefix("--jobs=") {
-            let count = count
-                .parse()
-                .with_context(|| format!("--jobs takes a positive number, and not {count:?}"));
-            jobs = NonZero::get(count?);
-        } else if let Some(asked) = campaign_share(argument)? {
-            share = Some(asked);
-        } else {
-            passed_on.push(argument);
-        }
-    }
-
+    let options = Options::parse(arguments)?;
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let jobs = options.jobs.map_or(cores.min(JOBS_MAX), NonZero::get);
     let metadata = Metadata::read()?;
-    let mut programs = programs::build(&metadata)?;
-    for Program { command, .. } in &mut programs {
-        // Otherwise a test binary reports that there are more tests.
-        command.env("QUORATE_TEST_ALL", "1").args(&passed_on);
-        command.envs(share.map(|share| ("QUORATE_CAMPAIGNS", share)));
+    let selection = Selection::new(&options, &metadata.packages)?;
+    if selection.targets.is_empty() {
+        ensure!(options.changed_since.is_some(), "no test matches this selection");
+        println!("no crate with such tests has changed; --changed=COMMIT looks further back");
+        return Ok(());
     }
+    let mut programs = programs::build(&selection, &options)?;
     let logs = metadata.target_directory.join("test-logs");
     fs::create_dir_all(&logs).with_context(|| format!("create {}", logs.display()))?;
     println!("{} programs, {jobs} at once; output in {}", programs.len(), logs.display());
 
     let times_path = logs.join("times.json");
     let times = fs::read(&times_path).ok().and_then(|json| serde_json::from_slice(&json).ok());
-    sort_slowest_first(&mut programs, &times.unwrap_or_default());
+    let mut known_times: Times = times.unwrap_or_default();
+    sort_slowest_first(&mut programs, &known_times);
     let (summary, times) = run_all(programs, jobs, &logs)?;
     // A filter makes a slow program quick.
-    if passed_on.is_empty() {
-        fs::write(times_path, serde_json::to_vec_pretty(&times)?)?;
+    if options.names.is_empty() && options.passed_on.is_empty() {
+        known_times.extend(times);
+        fs::write(times_path, serde_json::to_vec_pretty(&known_times)?)?;
     }
+    print!("{}", summary.slowest());
     ensure!(!summary.has_failures(), "{summary}");
+    // An option such as `--list` runs no test on purpose.
+    ensure!(
+        summary.has_passes() || !options.passed_on.is_empty(),
+        "no test matches this selection"
+    );
     println!("{summary}");
     Ok(())
-}
-
-/// The share of the campaigns that `argument` asks for, if it is that option.
-fn campaign_share(argument: &str) -> Result<Option<&str>> {
-    if argument == "--campaigns" {
-        return Ok(Some("0/1"));
-    }
-    let Some(share) = argument.strip_prefix("--campaigns=") else { return Ok(None) };
-    let is_valid = share.split_once('/').is_some_and(|(part, parts)| {
-        part.parse::<u64>().is_ok() && parts.parse::<u64>().is_ok_and(|parts| parts > 0)
-    });
-    ensure!(is_valid, "--campaigns takes PART/PARTS, such as --campaigns=3/8, and not {share:?}");
-    Ok(Some(share))
 }
 
 /// A slow program that began last would run alone. Programs of unknown time go first, the largest
@@ -193,13 +178,5 @@ mod tests {
         let mut programs = scripts.map(|(name, script)| program(name, script, Path::new(".")));
         sort_slowest_first(&mut programs, &[("quick".into(), 1), ("slow".into(), 9)].into());
         assert_eq!(programs.map(|program| program.name), ["large", "small", "slow", "quick"]);
-    }
-
-    #[test]
-    fn share_of_campaigns_is_checked() {
-        assert_eq!(campaign_share("--campaigns").unwrap(), Some("0/1"));
-        assert_eq!(campaign_share("--campaigns=11/8").unwrap(), Some("11/8"));
-        assert_eq!(campaign_share("lease").unwrap(), None);
-        assert!(campaign_share("--campaigns=1/0").is_err());
     }
 }

@@ -9,11 +9,11 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use crate::cargo::{self, Metadata, Package, Target};
+use super::{options::Options, selection::Selection};
+use crate::cargo::{self, Package, Target};
 
 /// The injected bugs are compiled in, switched off, since some tests switch them on.
-const CARGO_TEST: [&str; 5] =
-    ["test", "--workspace", "--features=mutants", "--locked", "--color=never"];
+const CARGO_TEST: [&str; 4] = ["test", "--features=mutants", "--locked", "--color=never"];
 
 /// A test program, or cargo with all doc tests.
 pub(super) struct Program {
@@ -38,48 +38,61 @@ struct Profile {
     test: bool,
 }
 
-/// Builds all tests, and the binaries and examples that they start.
-pub(super) fn build(metadata: &Metadata) -> Result<Vec<Program>> {
-    let mut build = cargo_test(&["--no-run", "--message-format=json-render-diagnostics"]);
+/// Builds the selected tests, and the binaries that they start. Each program runs the tests that
+/// `options.names` match.
+pub(super) fn build(selection: &Selection<'_>, options: &Options) -> Result<Vec<Program>> {
+    let mut build = cargo_test(selection);
+    build.args(selection.target_options());
+    build.args(["--no-run", "--message-format=json-render-diagnostics"]);
     let output = build.stderr(Stdio::inherit()).output().context("run cargo test")?;
     ensure!(
         output.status.success(),
         "\nFAILED cargo test, with the error above\n0 passed, 1 failed"
     );
-    let mut programs = programs(&String::from_utf8(output.stdout)?, &metadata.packages)?;
-    // Only rustdoc can run these, and it compiles them first.
-    let command = cargo_test(&["--doc", "--no-fail-fast", "--"]);
-    programs.push(Program { name: "--workspace --doc".to_owned(), command, weight: u64::MAX });
+    let mut programs = programs(&String::from_utf8(output.stdout)?, selection)?;
+    for Program { command, .. } in &mut programs {
+        // The test harness offers its timings only as an unstable option.
+        command.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--report-time"]);
+    }
+    if selection.has_doc_tests {
+        // Only rustdoc can run these, and it compiles them first.
+        let mut command = cargo_test(selection);
+        command.args(["--doc", "--no-fail-fast", "--"]);
+        programs.push(Program { name: "--doc".to_owned(), command, weight: u64::MAX });
+    }
+    for Program { command, .. } in &mut programs {
+        // A test that runs cargo must select the same packages, or it would build them again.
+        command.env("QUORATE_TEST_PACKAGES", selection.package_options().join(" "));
+        command.envs(options.campaigns.as_ref().map(|share| ("QUORATE_CAMPAIGNS", share)));
+        command.args(&options.names).args(&options.passed_on);
+    }
     Ok(programs)
 }
 
-fn cargo_test(arguments: &[&str]) -> Command {
+fn cargo_test(selection: &Selection<'_>) -> Command {
     let mut command = cargo::command(&CARGO_TEST);
-    command.args(arguments).envs(incremental());
+    command.args(selection.package_options());
     command
 }
 
-/// The incremental caches of all test programs take time to write, and gigabytes. The programs get
-/// the setting too, since one of them runs cargo, which would build everything again without it.
-fn incremental() -> Option<(&'static str, &'static str)> {
-    env::var_os("CARGO_INCREMENTAL").is_none().then_some(("CARGO_INCREMENTAL", "0"))
-}
-
-fn programs(messages: &str, packages: &[Package]) -> Result<Vec<Program>> {
+fn programs(messages: &str, selection: &Selection<'_>) -> Result<Vec<Program>> {
     let artifacts = messages.lines().filter_map(|line| serde_json::from_str::<Artifact>(line).ok());
     let mut programs = Vec::new();
     for Artifact { manifest_path, target, executable, .. } in artifacts.filter(|it| it.profile.test)
     {
-        let package = packages.iter().find(|package| package.manifest_path == manifest_path);
-        let (package, executable) = package
-            .zip(executable)
-            .with_context(|| format!("cargo names no package or program for {}", target.name))?;
+        let is_built = |(package, it): &&(&Package, &Target)| {
+            package.manifest_path == manifest_path && it.src_path == target.src_path
+        };
+        // `--lib` also builds the libraries of selected packages whose tests are not wanted.
+        let Some((package, _)) = selection.targets.iter().find(is_built) else { continue };
+        let executable =
+            executable.with_context(|| format!("cargo names no program for {}", target.name))?;
         let weight = fs::metadata(&executable).map_or(0, |file| file.len());
         // The variables of `.cargo/config.toml`, `CARGO` and the path of libraries are inherited
         // from the cargo that runs this program.
         let mut command = Command::new(executable);
         let directory = manifest_path.parent().context("a manifest has no folder")?;
-        command.current_dir(directory).envs(incremental());
+        command.current_dir(directory);
         command.env("CARGO_MANIFEST_DIR", directory).env("CARGO_MANIFEST_PATH", &manifest_path);
         for (key, _) in env::vars_os() {
             if key.to_string_lossy().starts_with("CARGO_PKG_") {
@@ -90,10 +103,8 @@ fn programs(messages: &str, packages: &[Package]) -> Result<Vec<Program>> {
         programs.push(Program { name: name(package, &target), command, weight });
     }
     // A message that is not understood must not drop a program.
-    for package in packages {
-        for name in package.targets.iter().filter(|it| it.test).map(|it| name(package, it)) {
-            ensure!(programs.iter().any(|it| it.name == name), "cargo has not built {name}");
-        }
+    for name in selection.targets.iter().map(|(package, target)| name(package, target)) {
+        ensure!(programs.iter().any(|it| it.name == name), "cargo has not built {name}");
     }
     Ok(programs)
 }
@@ -119,13 +130,14 @@ mod tests {
         let manifest = "/a/Cargo.toml";
         let package = json!({ "name": "a", "version": "1.0.0", "manifest_path": manifest, "targets": [target] });
         let packages = [serde_json::from_value(package).unwrap()];
+        let selection = Selection::all(&packages);
         let built = |test: bool, executable: &str| json!({ "manifest_path": manifest, "target": target, "profile": { "test": test }, "executable": executable });
         let messages = format!("{}\n{}\n{{}}", built(false, "/it"), built(true, "/it-1"));
-        let found = programs(&messages, &packages).unwrap();
+        let found = programs(&messages, &selection).unwrap();
         let [Program { name, command, .. }] = found.as_slice() else { panic!("not one program") };
         assert_eq!(name, "-p a --bin it");
         assert_eq!(command.get_program(), "/it-1");
         assert_eq!(command.get_current_dir(), Some(Path::new("/a")));
-        assert!(programs(&built(false, "/it").to_string(), &packages).is_err());
+        assert!(programs(&built(false, "/it").to_string(), &selection).is_err());
     }
 }

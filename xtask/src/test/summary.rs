@@ -1,11 +1,13 @@
-//! Counts the passed tests, and names the failed ones with their panics.
+//! Counts the passed tests, names the failed ones with their panics, and finds the slowest.
 
-use std::fmt;
+use std::{cmp::Reverse, fmt, time::Duration};
 
 const NO_RESULT: &str = "(the program ended without a result)";
 /// How much of a panic is repeated: its place, and the message of a failed comparison.
 const PANIC_LINES_MAX: usize = 4;
 const PANIC_COLUMNS_MAX: usize = 300;
+/// How many of the slowest tests are printed.
+const SLOWEST_MAX: usize = 15;
 
 /// The results of the programs that have ended.
 #[derive(Default)]
@@ -17,6 +19,8 @@ pub(super) struct Summary {
     listed: Vec<String>,
     /// The failed tests of the program that has just ended.
     failed_in_program: Vec<String>,
+    /// The elapsed time of each test, with its program and name.
+    times: Vec<(Duration, String)>,
 }
 
 impl Summary {
@@ -47,6 +51,8 @@ impl Summary {
         let failed_before = self.failed.len();
         self.listed.clear();
         output.lines().for_each(|line| self.read(line));
+        let times = output.lines().filter_map(timed_test);
+        self.times.extend(times.map(|(name, took)| (took, format!("{program} {name}"))));
         let names = self.failed_in_program.drain(..);
         self.failed
             .extend(names.map(|name| format!("{program} {name}{}", panic_of(&name, output))));
@@ -58,6 +64,32 @@ impl Summary {
     pub(super) fn has_failures(&self) -> bool {
         !self.failed.is_empty()
     }
+
+    pub(super) fn has_passes(&self) -> bool {
+        self.passed > 0
+    }
+
+    /// A table of the slowest tests, if any took a second. The times are elapsed ones, so they
+    /// include waits and the load of other tests.
+    pub(super) fn slowest(&self) -> String {
+        let mut slow: Vec<_> = self.times.iter().filter(|(took, _)| took.as_secs() > 0).collect();
+        slow.sort_by_key(|(took, _)| Reverse(*took));
+        let rows = slow.iter().take(SLOWEST_MAX);
+        let rows: Vec<_> =
+            rows.map(|(took, name)| format!("{:7.1} s  {name}\n", took.as_secs_f64())).collect();
+        if rows.is_empty() {
+            String::new()
+        } else {
+            format!("The slowest tests:\n{}", rows.concat())
+        }
+    }
+}
+
+/// Reads a line such as `test log::cut ... ok <1.250s>`.
+fn timed_test(line: &str) -> Option<(&str, Duration)> {
+    let (name, result) = line.strip_prefix("test ")?.split_once(" ... ")?;
+    let (_, seconds) = result.strip_suffix("s>")?.rsplit_once('<')?;
+    Some((name, Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?))
 }
 
 /// The start of the last panic of the test `name`, indented. The end of a cut log then has it.
@@ -115,6 +147,17 @@ mod tests {
         let output = format!("{ONE_FAILED}error: doctest failed, to rerun pass `-p a --doc`");
         summary.add("--workspace --doc", &output, false);
         assert_eq!(summary.to_string(), "\nFAILED -p a --doc log::cut\n2 passed, 1 failed");
+    }
+
+    #[test]
+    fn slowest_tests_of_all_programs_come_first() {
+        let mut summary = Summary::default();
+        summary.add("-p a --lib", "test quick ... ok <0.900s>", true);
+        assert_eq!(summary.slowest(), "");
+        summary.add("-p a --lib", "test slow ... ok <1.500s>\ntest untimed ... ok", true);
+        summary.add("-p b --lib", "test slower ... FAILED <12.000s>", false);
+        let rows = "   12.0 s  -p b --lib slower\n    1.5 s  -p a --lib slow\n";
+        assert_eq!(summary.slowest(), format!("The slowest tests:\n{rows}"));
     }
 
     #[test]

@@ -17,9 +17,12 @@ pub(super) fn example(name: &str) -> Command {
         let profile = tests.ancestors().nth(2).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
         // Another choice of packages gives dependencies other features, and would build them again.
-        let is_all = env::var_os("QUORATE_TEST_ALL").is_some();
-        let packages = if is_all { "--workspace" } else { "--package=quorate" };
-        cargo.args(["build", "--quiet", packages, "--examples", "--target-dir"]);
+        let packages = env::var("QUORATE_TEST_PACKAGES");
+        cargo.args(["build", "--quiet", "--examples"]);
+        cargo.args(packages.as_deref().unwrap_or("--package=quorate").split(' '));
+        // `cargo xtask test` sets this for the tests' timings, and build scripts run again if it
+        // changes.
+        cargo.env_remove("RUSTC_BOOTSTRAP").arg("--target-dir");
         cargo.arg(profile.parent().unwrap());
         let name = profile.file_name().unwrap();
         if name != "debug" {
