@@ -3,7 +3,6 @@
 //!
 //! Each command parses its own arguments; this module only collects their grammars.
 
-use quorate_duties::codes;
 use std::{
     collections::BTreeSet,
     ffi::OsString,
@@ -17,7 +16,8 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use quorate_cli_common::{CliError, error_code::ErrorCode, flags::suggestion, help, output};
 use quorate_ctl::{log, offline, print_completion, top, verb_meant_by, verbs};
-use quorate_daemon::{check_config, demo, server_grammar, version};
+use quorate_daemon::{check_config, demo, extension_codes, server_grammar, version};
+use quorate_duties::{FindingCode, codes};
 
 use crate::extensions::tools;
 
@@ -114,13 +114,19 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     }
 }
 
+/// The finding codes of the core and of this build's extensions.
+fn finding_codes() -> impl Iterator<Item = &'static FindingCode> {
+    codes::core().chain(extension_codes())
+}
+
 /// Prints the explanation of `code`. If an error and a finding share the code, prints both.
 fn explain(code: Option<&str>) -> Result<(), CliError> {
     let errors = ErrorCode::all().map(|known| known.name);
-    let names: BTreeSet<_> = errors.chain(codes::all().map(|known| known.name)).collect();
+    let names: BTreeSet<_> = errors.chain(finding_codes().map(|known| known.name)).collect();
     let Some(code) = code else { return Ok(output::line(Vec::from_iter(names).join("\n"))?) };
     let error = ErrorCode::all().find(|known| known.name == code).map(|it| it.page.trim_end());
-    let finding = codes::find(code)
+    let finding = finding_codes()
+        .find(|known| known.name == code)
         .map(|known| format!("{}\n\n**What to do.** {}", known.meaning, known.remedy));
     Ok(output::line(match (error, finding) {
         (Some(page), None) => page.to_owned(),
@@ -173,6 +179,15 @@ mod tests {
     #[test]
     fn every_command_is_under_one_heading() {
         assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
+    }
+
+    #[test]
+    fn finding_codes_are_unique_and_in_kebab_case() {
+        crate::extensions::install();
+        let names: BTreeSet<_> = finding_codes().map(|code| code.name).collect();
+        assert_eq!(names.len(), finding_codes().count());
+        let is_kebab = |name: &&str| name.chars().all(|it| it.is_ascii_lowercase() || it == '-');
+        assert!(names.iter().all(is_kebab));
     }
 
     /// The server's flags are also its variables and the keys of its configuration file.

@@ -14,7 +14,7 @@
 //! | `buckets` | histograms of latencies as plain values, for plots and advice |
 //! | `changes` | which findings are new, for the log |
 //! | `task` | [`BackgroundTask`], the subsystem of work that keeps no data |
-//! | [`codes`] | every code, by topic |
+//! | [`codes`] | the core's finding codes, and the macro with which an extension declares its own |
 //! | `features` | the optional features, and which of them do not combine |
 //! | `disk` | the reserve of a disk, and when growth stops |
 //! | `replacement` | when a damaged member may be replaced, and what becomes of its files |

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    BackupPart, ClusterSetting, HealthFinding, HealthReport, SpaceUse, SubsystemRegistry, codes,
-};
+use crate::{BackupPart, ClusterSetting, HealthFinding, HealthReport, SpaceUse, SubsystemRegistry};
 
 /// The call of `quorate.Advice/Read` that asks for a [`ProcessHealth`].
 pub const HEALTH_CALL: &str = "\"health\"";
@@ -77,11 +75,11 @@ impl ProcessHealth {
     }
 
     /// Keeps only information that `/metrics` exposes without authentication: each finding becomes
-    /// its code's general text.
+    /// its code's general text. A finding whose code `registry` does not know is dropped.
     #[must_use]
-    pub fn codes_only(self) -> Self {
+    pub fn codes_only(self, registry: &SubsystemRegistry) -> Self {
         let general = |it: &HealthFinding| {
-            codes::find(&it.code).map(|code| code.finding(it.severity, code.meaning))
+            registry.find_code(&it.code).map(|code| code.finding(it.severity, code.meaning))
         };
         let findings = self.health.findings.iter().filter_map(general).collect();
         let health = HealthReport { checked: self.health.checked, findings };
@@ -94,7 +92,7 @@ impl ProcessHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BackgroundTask, Severity, codes::members::MEMBER_DOWN};
+    use crate::{BackgroundTask, FindingCode, Severity, codes::members::MEMBER_DOWN};
 
     #[test]
     fn codes_only_drops_every_particular() {
@@ -103,11 +101,25 @@ mod tests {
             report.check("peers", [MEMBER_DOWN.finding(Severity::Note, "m7").with_remedy("m7")]);
         }));
         let members = vec![ListedMember { name: "m7".into(), ..ListedMember::default() }];
-        let told = ProcessHealth { members, ..ProcessHealth::of(&registry) }.codes_only();
+        let told = ProcessHealth { members, ..ProcessHealth::of(&registry) }.codes_only(&registry);
         assert!(!format!("{told:?}").contains("m7"));
         assert_eq!(
             told.health.findings,
             [MEMBER_DOWN.finding(Severity::Note, MEMBER_DOWN.meaning)]
+        );
+    }
+
+    #[test]
+    fn codes_only_keeps_the_findings_of_registered_extensions() {
+        const ADDED: FindingCode = FindingCode { name: "added", meaning: "Meaning.", remedy: "" };
+        let mut process = ProcessHealth::default();
+        process.health.check("extension", [ADDED.finding(Severity::Note, "m7")]);
+        let registry = SubsystemRegistry::default();
+        assert_eq!(process.clone().codes_only(&registry).health.findings, []);
+        registry.set_extension_codes(vec![&ADDED]);
+        assert_eq!(
+            process.codes_only(&registry).health.findings,
+            [ADDED.finding(Severity::Note, ADDED.meaning)]
         );
     }
 }

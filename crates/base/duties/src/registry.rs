@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::{
-    BackupPart, ClusterSetting, HealthFinding, HealthReport, SettingOrigin, Severity, Subsystem,
-    UnsafeStep, codes,
+    BackupPart, ClusterSetting, FindingCode, HealthFinding, HealthReport, SettingOrigin, Severity,
+    Subsystem, UnsafeStep, codes,
 };
 
 /// The one place that answers for all subsystems of a process.
@@ -18,6 +18,7 @@ use crate::{
 pub struct SubsystemRegistry {
     subsystems: Mutex<Vec<Arc<dyn Subsystem>>>,
     checklist: Mutex<Vec<ChecklistPart>>,
+    extension_codes: OnceLock<Vec<&'static FindingCode>>,
     pub(crate) uniform_flags: OnceLock<BTreeMap<String, String>>,
 }
 
@@ -67,6 +68,17 @@ impl SubsystemRegistry {
     /// Records the flags that the doctor compares between processes. Later calls have no effect.
     pub fn set_uniform_flags(&self, flags: BTreeMap<String, String>) {
         self.uniform_flags.get_or_init(|| flags);
+    }
+
+    /// Records the finding codes of the build's extensions. Later calls have no effect.
+    pub fn set_extension_codes(&self, codes: Vec<&'static FindingCode>) {
+        self.extension_codes.get_or_init(|| codes);
+    }
+
+    /// The code of this name, from the core or an extension.
+    pub(crate) fn find_code(&self, name: &str) -> Option<&'static FindingCode> {
+        let added = self.extension_codes.get().into_iter().flatten().copied();
+        codes::core().chain(added).find(|code| code.name == name)
     }
 
     /// Refuses the loss of `member` if any subsystem needs it.

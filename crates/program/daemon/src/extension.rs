@@ -10,7 +10,7 @@ use std::{
 
 use quorate_assembly::{Attachments, BoxFuture, Extension, Member, MemberPart, Process};
 use quorate_cli_common::{CliError, lacks};
-use quorate_duties::HealthReport;
+use quorate_duties::{FindingCode, HealthReport, codes::CodeList};
 use quorate_etcd_api::{metrics::Metrics, serve::ClientPort};
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tls::Tls;
@@ -40,6 +40,12 @@ pub trait DaemonExtension: Extension {
 
     /// Its flags of the server. They keep their values in `Draft::extensions`.
     fn flags(&self) -> &'static [Topic] {
+        &[]
+    }
+
+    /// The codes of its findings. `quorate explain` knows only those that are listed here, and a
+    /// report for a caller without permission omits findings with any other.
+    fn finding_codes(&self) -> &'static [CodeList] {
         &[]
     }
 
@@ -217,6 +223,11 @@ pub fn absent_extensions() -> &'static [AbsentExtension] {
 /// The commands of the installed extensions.
 pub fn commands() -> impl Iterator<Item = &'static Command> {
     extensions().iter().flat_map(|it| it.commands())
+}
+
+/// The finding codes of the installed extensions.
+pub fn extension_codes() -> impl Iterator<Item = &'static FindingCode> {
+    extensions().iter().flat_map(|it| it.finding_codes()).copied().flatten()
 }
 
 /// An extension's command with this name.

@@ -29,7 +29,7 @@ use quorate_vfs::Vfs;
 
 pub use extension::{
     AbsentExtension, Command, DaemonExtension, Extensions, OpenedMember, OtherMember,
-    absent_extensions, command, commands, extensions, install,
+    absent_extensions, command, commands, extension_codes, extensions, install,
 };
 pub use flags::{configured_member, grammar as server_grammar};
 

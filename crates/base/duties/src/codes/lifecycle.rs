@@ -1,10 +1,6 @@
 //! Starting, joining, retiring and replacing members and their stores.
 
-codes! {
-    STORE_MISSING = "store-missing",
-        "A member's store is missing, an old copy or unreadable, and cannot be retired. The member serves only etcd's keys.",
-        "Mount or put back the directory, and restart the member. If it is lost for good, start the other stores, or run `quorate ctl store recover`.";
-
+crate::finding_codes! {
     MEMBER_REPLACED = "member-replaced",
         "A member has replaced itself, because its files were damaged or a recovery rebuilt it.",
         "Check its disk; the file member/quorate/replaced has the cause. Delete that file to end this finding.";

@@ -1,6 +1,6 @@
 //! The quorum of etcd's key space, and its members.
 
-codes! {
+crate::finding_codes! {
     NO_MAJORITY = "no-majority",
         "Fewer than a majority of the voters answer, so nothing is written.",
         "Start or reconnect the missing members. If they are lost for good, restore a backup, or start one survivor with --force-new-cluster. With --consensus accountable or bft, restore what `quorate export` saves of a survivor.";
@@ -68,44 +68,4 @@ codes! {
     RETENTION_CUT = "retention-cut",
         "The history is shorter than auto-compaction-retention, so `history`, `undo` and watches do not reach as far back. Any client may compact it, as kube-apiserver does every five minutes.",
         "Stop the client's compactions (kube-apiserver: --etcd-compaction-interval=0), or keep an archive with --archive-to, from which `history` and `undo` read with --from. If the short history is intended, set the retention to 0.";
-
-    DISK_SLOW = "disk-slow",
-        "A member's log takes long to sync.",
-        "Look for other users of that disk, or give the data directory a faster one.";
-
-    LINK_SLOW = "link-slow",
-        "The network to a member has become slow.",
-        "Look at its interface, and at `quorate ctl endpoint network`.";
-
-    DISK_FILLING = "disk-filling",
-        "A member's disk is nearly full, or will be soon at its present rate.",
-        "Find what fills it, and free space there.";
-
-    MEMORY_HIGH = "memory-high",
-        "A member takes much more memory than its peers.",
-        "Spread its clients, or restart it.";
-
-    MEMBER_BEHIND = "member-behind",
-        "A member is seconds behind the others in applying.",
-        "Give it more CPU, or fewer clients.";
-
-    OVERLOAD = "overload",
-        "The cluster receives more requests than it can serve, or is forecast to.",
-        "Find the writers on the console's Workload page.";
-
-    FREQUENT_ELECTIONS = "frequent-elections",
-        "The leader changes often.",
-        "Unless you moved the leader, look for slow disks, a lossy network or starved CPUs.";
-
-    FAILURE_PREDICTED = "failure-predicted",
-        "The adviser's model expects a member to fail soon.",
-        "Move the leader and the clients away from it, and look at its machine.";
-
-    RECOVERY_PENDING = "recovery-pending",
-        "A recovery waits for approval, or has temporarily demoted a member.",
-        "Read `quorate ctl recovery log`.";
-
-    LEADER_MISPLACED = "leader-misplaced",
-        "Another leader would give the clients lower latency.",
-        "Hand leadership over with `quorate ctl move-leader`.";
 }

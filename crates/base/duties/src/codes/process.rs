@@ -1,6 +1,6 @@
 //! The codes for one process: its flags, clock, certificates and background work.
 
-codes! {
+crate::finding_codes! {
     SETTING_DIFFERS = "setting-differs",
         "A flag differs from the cluster's replicated setting, so the flag has no effect; or that setting can't be read.",
         "Correct the flag, or change the setting with `quorate ctl settings set`.";
@@ -37,21 +37,9 @@ codes! {
         "A revocation list is past its next update. It is still enforced, but may lack newer revocations.",
         "Fetch the authority's current list; it is reloaded without a restart.";
 
-    QUANTUM_KEYS_LACKING = "quantum-keys-lacking",
-        "Peer links have no fresh quantum key. They continue under TLS and their last key, or are refused, as --qkd-policy says.",
-        "Read the member's log, and check its key manager and the peer's with `quorate qkd status`.";
-
-    ENTROPY_FAILING = "entropy-failing",
-        "The entropy source was dropped or is silent, so secrets come from the system's generator alone.",
-        "Read the log, and repair the source. One that was dropped is tried again at the next start.";
-
     TRACES_DROPPED = "traces-dropped",
         "Spans cannot be exported, and are dropped.",
         "Start an OTLP/gRPC collector at --distributed-tracing-address, or correct the address.";
-
-    ADVISER_FAILING = "adviser-failing",
-        "The adviser has stopped, or cannot write its files. The member keeps serving.",
-        "Read the member's log, and check its disk. A restart starts the adviser again.";
 
     NOT_EXAMINED = "not-examined",
         "A process gave no report, or only its codes, so there may be trouble that is not listed.",

@@ -1,7 +1,7 @@
 //! The codes of the checklist for production. Only `doctor --production` reports them, except
 //! [`SYNCS_OFF`].
 
-codes! {
+crate::finding_codes! {
     SYNCS_OFF = "syncs-off",
         "The process does not sync its files, so a power cut or a crash of its host loses acknowledged writes.",
         "Restart it without --unsafe-no-fsync.";
@@ -49,8 +49,4 @@ codes! {
     BACKUPS_OFF = "backups-off",
         "No member takes backups, so a mistaken deletion or the loss of all disks is final.",
         "Schedule backups or a continuous backup, and try a restore.";
-
-    BACKUPS_EXPOSED = "backups-exposed",
-        "Backups are not encrypted, are on the disk of the data, or are kept for less than an hour.",
-        "Encrypt them to a key of `quorate backup keygen`, and write them to another disk.";
 }

@@ -40,7 +40,7 @@ pub(crate) async fn read(
     let is_health = request.call == HEALTH_CALL;
     let cannot_check = is_health && front.backend.catching_up().is_some();
     if is_own && (cannot_check || request.call == HEALTH_CODES_CALL) {
-        return health_response(&own_health(front).await?.codes_only());
+        return health_response(&own_health(front).await?.codes_only(&front.metrics.subsystems));
     }
     front.ready().await?;
     let front = &front.for_call(Method::AdviceRead, credentials).await;
@@ -94,7 +94,11 @@ async fn relay(front: &Front, member: u64) -> Result<AdviceResponse, Status> {
     let silent = || Status::failed_precondition(crate::errors::NO_PEER_REPORT);
     let health = health.ok_or_else(silent)?;
     // A witness has no users, so it cannot authorize access to other members' details.
-    health_response(&if front.backend.is_witness() { health.codes_only() } else { health })
+    health_response(&if front.backend.is_witness() {
+        health.codes_only(&front.metrics.subsystems)
+    } else {
+        health
+    })
 }
 
 /// Sets a mode, or gives a command to a family.

@@ -95,7 +95,7 @@ async fn respond(
 /// The codes and severities of this member's findings, which `/metrics` tells anybody. The page
 /// shows them while the member cannot check users, as without a quorum.
 async fn findings(front: &Front) -> Result<String, ServerError> {
-    let findings = own_health(front).await?.codes_only().health.findings;
+    let findings = own_health(front).await?.codes_only(&front.metrics.subsystems).health.findings;
     Ok(serde_json::json!(findings).to_string())
 }
 

@@ -2,6 +2,7 @@
 //! screening of peers' messages, and the answers to `quorate ctl audit`.
 
 mod accounting;
+mod codes;
 
 use std::{sync::Arc, thread::JoinHandle};
 
@@ -9,6 +10,7 @@ use quorate_assembly::{Extension, Member, MemberPart, StopStage, Stopping};
 use quorate_daemon::{
     DaemonExtension, OpenedMember, consensus::ConsensusMode, flags::Settings, server,
 };
+use quorate_duties::codes::CodeList;
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::ServerConfig;
 
@@ -31,6 +33,10 @@ impl Extension for Accountable {
 }
 
 impl DaemonExtension for Accountable {
+    fn finding_codes(&self) -> &'static [CodeList] {
+        &[codes::ALL]
+    }
+
     fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {
         settings.server.is_accountable = settings.consensus == ConsensusMode::Accountable;
         Ok(())

@@ -11,6 +11,7 @@ use quorate_advice_runner::{AbsentAdviser, MemberAdviser};
 use quorate_assembly::{Extension, Member, MemberPart, Process, StopStage, Stopping};
 use quorate_console::AdviceView;
 use quorate_daemon::{DaemonExtension, OtherMember, flags::table::Topic};
+use quorate_duties::codes::CodeList;
 use quorate_etcd_api::handle::advice::AdviceService;
 
 const NO_ADVISER: &str = "--consensus bft has no adviser, since advisers trust their peers: look at \
@@ -45,6 +46,10 @@ impl Extension for Advice {
 impl DaemonExtension for Advice {
     fn flags(&self) -> &'static [Topic] {
         &[Topic { rank: 180, heading: "Advice and leader placement", flags: flags::FLAGS }]
+    }
+
+    fn finding_codes(&self) -> &'static [CodeList] {
+        &[quorate_advice::codes::ALL]
     }
 
     fn join_other_mode(&self, member: &mut OtherMember<'_>) -> anyhow::Result<()> {

@@ -6,10 +6,10 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_advice::SeriesHistory;
+use quorate_advice::{SeriesHistory, codes::ADVISER_FAILING};
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
-    Subsystem, UnsafeStep, codes::process::ADVISER_FAILING,
+    Subsystem, UnsafeStep,
 };
 use quorate_etcd_api::backend::Backend;
 

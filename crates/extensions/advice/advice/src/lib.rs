@@ -15,6 +15,7 @@
 //! | `tune` | the families of election timing, tuning and load forecast |
 //! | `lstm` | a small network that corrects the forecast |
 //! | `locality` | the topology file, and the model of latency and cost |
+//! | [`codes`] | the codes of the adviser's findings |
 //!
 //! Times are Unix milliseconds that never go back. There is no clock, disk or socket here:
 //! `quorate-advice-runner` has those.
@@ -26,6 +27,7 @@
     reason = "counts become statistics and back; float casts saturate"
 )]
 
+pub mod codes;
 mod frame;
 mod history;
 pub mod locality;
@@ -42,4 +44,4 @@ pub use frame::{
 };
 pub use history::{LatencyBuckets, Resolution, Series, SeriesHistory, SeriesSample};
 pub use observe::{LinkVitals, MemberView, ObservedCluster, Symptom, SymptomKind, Vitals};
-pub use quorate_duties::{HealthFinding, Severity, codes};
+pub use quorate_duties::{HealthFinding, Severity};

@@ -220,7 +220,7 @@ impl Family for PlacementFamily {
             (format!("link to {}", cluster.name(*peer)), figures)
         };
         let finding = |why: &String| HealthFinding {
-            code: codes::members::LEADER_MISPLACED.name.to_owned(),
+            code: codes::LEADER_MISPLACED.name.to_owned(),
             severity: Severity::Note,
             what: format!("{state}, but leadership stays: {why}"),
             remedy: "hand it over with `quorate ctl move-leader`".to_owned(),

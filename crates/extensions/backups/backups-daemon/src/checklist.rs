@@ -10,8 +10,9 @@ use quorate_duties::{
     HealthFinding,
     Severity::{Note, Warning},
     SubsystemRegistry,
-    codes::setup::{BACKUPS_EXPOSED, BACKUPS_OFF},
+    codes::setup::BACKUPS_OFF,
 };
+use quorate_etcd_archive::codes::BACKUPS_EXPOSED;
 use quorate_etcd_server::ServerConfig;
 
 use crate::{BackupSchedule, mounts::Mounts, schedule};

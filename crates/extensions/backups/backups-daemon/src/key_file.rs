@@ -10,9 +10,8 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_age::BackupRecipients;
-use quorate_duties::{
-    BackgroundTask, HealthFinding, Severity, SubsystemRegistry, codes::backups::BACKUP_KEY_CHANGED,
-};
+use quorate_duties::{BackgroundTask, HealthFinding, Severity, SubsystemRegistry};
+use quorate_etcd_archive::codes::BACKUP_KEY_CHANGED;
 
 /// The inode and the time of its last change.
 type Version = Option<(u64, i64, i64)>;

@@ -22,7 +22,7 @@ use quorate_daemon::{
     DaemonExtension, OtherMember,
     flags::{Settings, table::Topic},
 };
-use quorate_duties::HealthReport;
+use quorate_duties::{HealthReport, codes::CodeList};
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_member::BackupMetrics;
@@ -78,6 +78,10 @@ impl DaemonExtension for Backups {
             Topic { rank: 60, heading: "Scheduled backups", flags: flags::scheduled::FLAGS },
             Topic { rank: 70, heading: "Continuous backup", flags: flags::archive::FLAGS },
         ]
+    }
+
+    fn finding_codes(&self) -> &'static [CodeList] {
+        &[quorate_etcd_archive::codes::ALL]
     }
 
     fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {

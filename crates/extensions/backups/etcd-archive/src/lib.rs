@@ -23,6 +23,7 @@
 //! | `dating` | records the times at which a member does not know the state |
 //! | `times` | the times on offer |
 //! | `names`, `object` | the format: `docs/formats/archive.md` |
+//! | [`codes`] | the finding codes of backups, which the server and the tools share |
 //!
 //! Segments may overlap, since the log's committed entries are the same on every member. So the
 //! members of one cluster need no lock, and a late write of a deposed leader does no harm. The crate
@@ -32,6 +33,7 @@ mod archiver;
 mod base;
 mod catalog;
 mod clock;
+pub mod codes;
 pub mod copies;
 pub mod copy_expiry;
 mod dating;

@@ -1,6 +1,7 @@
 //! Adds quantum keys and an entropy source to a server: the flags `--qkd-*` and `--entropy-*`, the
 //! layer inside peer links, their findings and metrics, and the command `quorate qkd`.
 
+mod codes;
 mod command;
 mod draft;
 mod flags;
@@ -13,6 +14,7 @@ use quorate_daemon::{
     Command, DaemonExtension,
     flags::{Settings, table::Topic},
 };
+use quorate_duties::codes::CodeList;
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::ServerConfig;
 use quorate_tls::Tls;
@@ -39,6 +41,10 @@ impl DaemonExtension for Qkd {
 
     fn flags(&self) -> &'static [Topic] {
         &[Topic { rank: 230, heading: "Quantum keys and entropy", flags: flags::FLAGS }]
+    }
+
+    fn finding_codes(&self) -> &'static [CodeList] {
+        &[codes::ALL]
     }
 
     fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {

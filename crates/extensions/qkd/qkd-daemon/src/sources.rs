@@ -7,16 +7,15 @@ use std::{
 
 use anyhow::Context;
 use quorate_daemon::tls::LinkLayerPlan;
-use quorate_duties::{
-    BackgroundTask, Severity,
-    codes::process::{ENTROPY_FAILING, QUANTUM_KEYS_LACKING},
-};
+use quorate_duties::{BackgroundTask, Severity};
 use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_server::{ExtensionConfig, ServerConfig};
 use quorate_keys::entropy::{EntropyPool, EntropySource, EntropyStatus, MinEntropy};
 use quorate_qkd::{KmeClient, KmeUrl, QkdFigures, QkdLinks, QkdSettings, SIMULATED};
 use quorate_rpc::metrics::{MetricsPage, escape_label};
 use quorate_tls::{LinkLayer, Tls, TlsConfig, TlsError};
+
+use crate::codes::{ENTROPY_FAILING, QUANTUM_KEYS_LACKING};
 
 /// The TLS client for the key manager; a process has at most one.
 static KME_TLS: OnceLock<Arc<Tls>> = OnceLock::new();

@@ -15,6 +15,7 @@ use quorate_daemon::{
     demo::TopologyDemo,
     flags::{Settings, table::Topic},
 };
+use quorate_duties::codes::CodeList;
 use quorate_etcd_api::{metrics::Metrics, sites::SiteLayer};
 use quorate_etcd_server::ServerConfig;
 use quorate_sites_uplink::{GrpcLink, ParentLink, SiteDriver, UplinkConfig};
@@ -66,6 +67,10 @@ impl Extension for Sites {
 impl DaemonExtension for Sites {
     fn flags(&self) -> &'static [Topic] {
         &[Topic { rank: 190, heading: "Sites", flags: flags::FLAGS }]
+    }
+
+    fn finding_codes(&self) -> &'static [CodeList] {
+        &[quorate_sites::codes::ALL]
     }
 
     fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {

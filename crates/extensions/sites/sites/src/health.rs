@@ -1,9 +1,10 @@
 //! The findings of a site and of a parent, from their state and a member's observations.
 
-use quorate_duties::{FindingCode, HealthReport, Severity, codes::sites as codes};
+use quorate_duties::{FindingCode, HealthReport, Severity};
 
 use crate::{
-    AdminReply, KeptSpan, LinkState, SiteRecord, parent::SilenceWatch, prefix_end, shown, term,
+    AdminReply, KeptSpan, LinkState, SiteRecord, codes, parent::SilenceWatch, prefix_end, shown,
+    term,
 };
 
 /// A link that is silent for so long is cut.

@@ -25,6 +25,7 @@
 //! This crate knows no Raft, clock, socket or revision history. Its state lies behind
 //! [`SiteSpace`], which [`RULES`] connects to etcd's key space. Format: `docs/formats/sites.md`.
 
+pub mod codes;
 mod command;
 mod consistency;
 pub mod health;

@@ -7,13 +7,13 @@ use std::{
 
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
-    Subsystem, UnsafeStep, codes::standby as codes, span_text,
+    Subsystem, UnsafeStep, span_text,
 };
 use quorate_etcd_api::metrics::{Gauge, families};
 use quorate_etcd_kv::standby::{Fault, Phase, StandbyRecord, TakeoverStage, Verdict};
 use quorate_vfs::Open;
 
-use crate::{BASE_FILE, StandbyDriver, follower::OBSERVATION_REPEAT_MS};
+use crate::{BASE_FILE, StandbyDriver, codes, follower::OBSERVATION_REPEAT_MS};
 
 /// How often the findings are made anew.
 const EXAMINATION_INTERVAL: Duration = Duration::from_secs(1);

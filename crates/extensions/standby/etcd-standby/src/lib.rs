@@ -12,6 +12,7 @@
 mod backoff;
 mod base;
 mod client;
+pub mod codes;
 mod compare;
 mod config;
 mod duties;

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use quorate_daemon::flags::Settings;
-use quorate_duties::{BackgroundTask, Severity, codes::standby::OUTSIDE_KUBEADM};
+use quorate_duties::{BackgroundTask, Severity};
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_server::{ExtensionConfig, Handle};
+use quorate_etcd_standby::codes::OUTSIDE_KUBEADM;
 
 /// Marks a member with the data directory and the certificate that the move gives such a pod.
 #[derive(Clone, Debug)]

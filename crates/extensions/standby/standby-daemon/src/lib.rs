@@ -14,6 +14,7 @@ use quorate_daemon::{
     DaemonExtension,
     flags::{Settings, table::Topic},
 };
+use quorate_duties::codes::CodeList;
 use quorate_etcd_api::{metrics::Metrics, serve::ClientPort, standby::StandbyLayer};
 use quorate_etcd_standby::{
     GrpcDialer, SourceDialer, StandbyConfig, StandbyDriver, StandbyMetrics,
@@ -58,6 +59,10 @@ impl DaemonExtension for Standby {
             Topic { rank: 10, heading: "Member", flags: flags::LISTEN_FLAGS },
             Topic { rank: 200, heading: "Standby", flags: flags::FLAGS },
         ]
+    }
+
+    fn finding_codes(&self) -> &'static [CodeList] {
+        &[quorate_etcd_standby::codes::ALL]
     }
 
     fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {

@@ -12,7 +12,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_cli_common::output::listed;
-use quorate_duties::{BackgroundTask, Severity, codes::standby::STANDBY_ADDRESS_UNSERVED};
+use quorate_duties::{BackgroundTask, Severity};
 use quorate_etcd_api::{
     backend::Backend,
     metrics::Metrics,
@@ -20,6 +20,7 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::standby::{Phase, StandbyRefusal};
 use quorate_etcd_server::Handle;
+use quorate_etcd_standby::codes::STANDBY_ADDRESS_UNSERVED;
 
 /// The interval between looks at the phase. It adds to the pause of a take-over.
 const POLL: Duration = Duration::from_millis(20);

@@ -22,7 +22,11 @@ use quorate_daemon::{
     flags::{Settings, table::Topic},
     health::checklist::requires_certificates,
 };
-use quorate_duties::{HealthReport, Severity::Warning, codes::setup::AUTHENTICATION_OFF};
+use quorate_duties::{
+    HealthReport,
+    Severity::Warning,
+    codes::{CodeList, setup::AUTHENTICATION_OFF},
+};
 use quorate_etcd_server::ServerConfig;
 pub use quorate_tikv_store::LinkEvent;
 use tonic::transport::Channel;
@@ -63,6 +67,10 @@ impl Extension for Tikv {
 impl DaemonExtension for Tikv {
     fn flags(&self) -> &'static [Topic] {
         &[Topic { rank: 30, heading: "TiKV's API and stores", flags: flags::FLAGS }]
+    }
+
+    fn finding_codes(&self) -> &'static [CodeList] {
+        &[quorate_tikv_pd::codes::ALL, quorate_tikv_lifecycle::codes::ALL]
     }
 
     fn finish_settings(&self, settings: &mut Settings) -> Result<(), String> {

@@ -13,7 +13,9 @@
 //! | `obstacle` | what the operator is told while that store stays closed |
 //! | `join` | a member's answer to a store that is not a member, and that store's start |
 //! | `used_ids` | how a forced cluster skips the store ids that its table has forgotten |
+//! | [`codes`] | the code and the remedy of an obstacle's finding |
 
+pub mod codes;
 mod directory;
 mod join;
 mod need;

@@ -1,9 +1,9 @@
 //! The reasons why a member's store stays closed, and their remedies.
 
-use quorate_duties::{HealthFinding, Severity, codes::lifecycle::STORE_MISSING};
+use quorate_duties::{HealthFinding, Severity};
 use quorate_etcd_kv::FEATURE_LEVEL_RECOVERY;
 
-use crate::USE_ANYWAY_FILE;
+use crate::{USE_ANYWAY_FILE, codes::STORE_MISSING};
 
 const RECOVER: &str = "If the files are lost for good, the member creates a new store on its own \
                        once the regions can do without this one: start the other stores, or run \

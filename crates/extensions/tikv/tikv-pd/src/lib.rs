@@ -14,6 +14,7 @@
 //! [`PdAgent::tick`], so a simulator can run it. The service asks a [`StoreAccess`] for rights.
 
 mod agent;
+pub mod codes;
 mod config;
 mod error;
 mod rights;

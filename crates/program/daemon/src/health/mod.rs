@@ -20,7 +20,10 @@ use quorate_etcd_server::ServerConfig;
 use quorate_tasks::{Runtime, Task};
 
 use self::retention::RetentionMonitor;
-use crate::{extension::extensions, flags::Settings};
+use crate::{
+    extension::{extension_codes, extensions},
+    flags::Settings,
+};
 
 /// The time between two checks of a member's state.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -29,6 +32,7 @@ const CHECKS_PER_COMPARISON: usize = 5;
 
 /// Registers the checks that need no running member.
 pub(crate) fn watch(metrics: &Arc<Metrics>, config: &ServerConfig, settings: &Settings) {
+    metrics.subsystems.set_extension_codes(extension_codes().collect());
     metrics.subsystems.set_uniform_flags(protections::uniform_flags(settings));
     metrics.watch_tls(config.client_tls.clone(), config.peer_tls.clone());
     let own = [("client", config.client_tls.clone()), ("peer", config.peer_tls.clone())];

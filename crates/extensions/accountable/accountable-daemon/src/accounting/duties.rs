@@ -9,6 +9,8 @@ use quorate_duties::{
     codes::{damage, members, process},
 };
 
+use crate::codes;
+
 /// The accountant's status at its last tick: a copy, because the thread holds its own lock across
 /// syncs.
 #[derive(Clone, Debug, Default)]
@@ -43,11 +45,11 @@ impl Subsystem for AccountDuties {
         report.check("proofs of misdeeds", last_status.misdeeds.into_iter().map(proved));
         let revoked = last_status.is_key_revoked.then(|| {
             let what = "This member's signing key was revoked or replaced.";
-            damage::SIGNING_KEY_REVOKED.finding(Severity::Critical, what)
+            codes::SIGNING_KEY_REVOKED.finding(Severity::Critical, what)
         });
         let unfixed = last_status.is_mode_unfixed.then(|| {
             let what = "The cluster has a leader, but no registry of signing keys.";
-            damage::MODE_NOT_FIXED.finding(Severity::Warning, what)
+            codes::MODE_NOT_FIXED.finding(Severity::Warning, what)
         });
         report.check("the signing key and its registry", revoked.into_iter().chain(unfixed));
         let uncertified = last_status.lacks_certificate.then(|| {

@@ -1,15 +1,12 @@
 //! The findings that need no family: the symptoms, and the trends of the last hour.
 
-use quorate_duties::{
-    HealthFinding,
-    Severity::Warning,
-    codes::members::{
+use quorate_duties::{HealthFinding, Severity::Warning};
+
+use crate::{
+    codes::{
         DISK_FILLING, DISK_SLOW, FREQUENT_ELECTIONS, LINK_SLOW, MEMBER_BEHIND, MEMORY_HIGH,
         OVERLOAD,
     },
-};
-
-use crate::{
     history::{Resolution, Series, SeriesHistory},
     observe::{ObservedCluster, Symptom, SymptomKind, duration_text, median},
 };

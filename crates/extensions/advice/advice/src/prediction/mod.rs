@@ -230,7 +230,7 @@ impl Family for FailurePrediction {
         let warnings = self.watched.values().filter(speaks).flat_map(|watched| &watched.open);
         let warnings = warnings.filter(|it| it.predictor == Predictor::Model);
         let findings = warnings.map(|it| HealthFinding {
-            code: codes::members::FAILURE_PREDICTED.name.to_owned(),
+            code: codes::FAILURE_PREDICTED.name.to_owned(),
             severity: Severity::Warning,
             what: format!(
                 "The model expects {} to fail within ten minutes: {}.",

@@ -172,7 +172,7 @@ pub(super) fn report(manager: &RecoveryManager) -> FamilyReport {
         (format!("{} for {}", remedy.name(), kind.name()), text)
     });
     let proposals = open.clone().filter(|it| it.stage == Stage::Proposed).map(|it| HealthFinding {
-        code: codes::members::RECOVERY_PENDING.name.to_owned(),
+        code: codes::RECOVERY_PENDING.name.to_owned(),
         severity: Severity::Warning,
         what: format!(
             "Recovery {} waits for approval: {} for {}.",
@@ -186,7 +186,7 @@ pub(super) fn report(manager: &RecoveryManager) -> FamilyReport {
         ),
     });
     let demoted = log.demoted().map(|it| HealthFinding {
-        code: codes::members::RECOVERY_PENDING.name.to_owned(),
+        code: codes::RECOVERY_PENDING.name.to_owned(),
         severity: Severity::Note,
         what: format!("Recovery {} has made {} a learner.", it.id, it.name),
         remedy: "It gets its vote back after a minute without a symptom.".into(),

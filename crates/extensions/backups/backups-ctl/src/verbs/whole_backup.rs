@@ -24,8 +24,8 @@ use quorate_ctl::{
     signals::StopSignals,
     verbs::remedies::{self, Needs},
 };
-use quorate_duties::{BackupPart, codes::backups::RESTORE_UNFINISHED};
-use quorate_etcd_archive::{ClusterLabel, copies::FullCopy};
+use quorate_duties::BackupPart;
+use quorate_etcd_archive::{ClusterLabel, codes::RESTORE_UNFINISHED, copies::FullCopy};
 use quorate_etcd_disk::backup::{Database, Provenance};
 use quorate_etcd_kv::TimelineRequest;
 use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use quorate_duties::{HealthFinding, Severity, codes::backups::ARCHIVE_FAILING};
+use quorate_duties::{HealthFinding, Severity};
+use quorate_etcd_archive::codes::ARCHIVE_FAILING;
 use quorate_tasks::Moment;
 
 /// The looks in the first period, so that a shared archive is confirmed soon.

@@ -8,14 +8,13 @@ use std::{
 use parking_lot::Mutex;
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
-    Subsystem, UnsafeStep,
-    codes::{
-        backups::{ARCHIVE_FAILING, ARCHIVE_GAP},
-        process::NOT_EXAMINED,
-    },
+    Subsystem, UnsafeStep, codes::process::NOT_EXAMINED,
 };
 use quorate_etcd_api::metrics::{Counter, Gauge, families};
-use quorate_etcd_archive::Progress;
+use quorate_etcd_archive::{
+    Progress,
+    codes::{ARCHIVE_FAILING, ARCHIVE_GAP},
+};
 use quorate_tasks::{Moment, Runtime};
 
 /// The archive lags if the newest complete round began longer ago than twice the interval and this.

@@ -7,8 +7,8 @@ use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS};
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthFinding, HealthReport, OwnedFile, Severity, SpaceUse,
     Subsystem, UnsafeStep,
-    codes::backups::{BACKUP_FAILED, BACKUP_OVERDUE},
 };
+use quorate_etcd_archive::codes::{BACKUP_FAILED, BACKUP_OVERDUE};
 use quorate_tikv_backup::RegionArchive;
 
 /// A backup is overdue after twice the sum of its interval and the last backup's duration, plus

@@ -21,8 +21,9 @@ use std::{
 use crate::OwnCluster;
 use anyhow::{Context, anyhow, ensure};
 use quorate_cli_common::datadir::{PENDING_REGIONS, PENDING_SETTINGS, awaited_regions};
-use quorate_duties::{Severity, codes::backups::RESTORE_UNFINISHED};
+use quorate_duties::Severity;
 use quorate_etcd_api::backend::Backend;
+use quorate_etcd_archive::codes::RESTORE_UNFINISHED;
 use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES};
 use quorate_etcd_server::{Handle, ServerConfig};
 use quorate_tikv_backup::{CheckedBackup, ClusterClient, Error};

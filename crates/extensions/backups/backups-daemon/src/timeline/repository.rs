@@ -12,9 +12,10 @@ use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use quorate_archive_target::{Directory, Target, TargetUrl};
 use quorate_assembly::Ports;
-use quorate_duties::{HealthFinding, Severity, codes::backups::BACKUP_RIVAL};
-use quorate_etcd_archive::lineage::{
-    Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing,
+use quorate_duties::{HealthFinding, Severity};
+use quorate_etcd_archive::{
+    codes::BACKUP_RIVAL,
+    lineage::{Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing},
 };
 use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, Timeline};
 

@@ -17,13 +17,12 @@ use quorate_calls::Permission;
 use quorate_duties::{
     HealthFinding,
     Severity::{Note, Warning},
-    codes,
 };
 use quorate_etcd_api::CallUser;
 use quorate_etcd_kv::auth::{Privilege, ROOT};
 use quorate_etcd_server::ServerConfig;
 use quorate_rpc::{ClientInfo, Status};
-use quorate_tikv_pd::{ClientRights, Duty, StoreAccess};
+use quorate_tikv_pd::{ClientRights, Duty, StoreAccess, codes::TIKV_AUTH_OFF};
 
 use super::{
     cluster::{AuthState, StoreCluster},
@@ -137,7 +136,7 @@ impl Access {
             ),
             Some(_) | None => return None,
         };
-        Some(codes::regions::TIKV_AUTH_OFF.finding(severity, what))
+        Some(TIKV_AUTH_OFF.finding(severity, what))
     }
 
     /// Whether this client needs no role. A member's restore and the chart's drain show the

@@ -8,10 +8,10 @@ use std::{
 use quorate_cli_common::datadir::STORE_DIR;
 use quorate_duties::{
     BackupPart, ClusterSetting, HealthReport, OwnedFile, Severity, SpaceUse, Subsystem,
-    SubsystemRegistry, UnsafeStep, codes,
+    SubsystemRegistry, UnsafeStep,
 };
 use quorate_tasks::{Moment, Runtime};
-use quorate_tikv_pd::PdAgent;
+use quorate_tikv_pd::{PdAgent, codes::STORE_NOT_OPEN};
 use quorate_tikv_region::StoreId;
 
 use super::driver::Driver;
@@ -65,7 +65,7 @@ impl Subsystem for RegionDuties {
                 let is_late = self.runtime.elapsed(self.started_at) >= OPENING_GRACE;
                 let severity = if is_late { Severity::Critical } else { Severity::Note };
                 let what = format!("The store of regions is not open: {why}.");
-                report.check("stores", [codes::regions::STORE_NOT_OPEN.finding(severity, what)]);
+                report.check("stores", [STORE_NOT_OPEN.finding(severity, what)]);
             }
         }
     }

@@ -12,7 +12,7 @@ use std::{
 use quorate_duties::{
     HealthFinding, HealthReport,
     Severity::{Critical, Note, Warning},
-    codes::{damage, members::NO_REDUNDANCY, process, regions as codes},
+    codes::{members::NO_REDUNDANCY, process, regions::REGION_NO_MAJORITY},
 };
 use quorate_tikv_placement::{
     GC_WORKER, LOGICAL_BITS, STEP_PROBATION, SettingName, StoreProfile, StoreStage, ZoneRule,
@@ -21,6 +21,7 @@ use quorate_tikv_placement::{
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 
 use super::{Core, PdAgent, State};
+use crate::codes;
 
 /// The time for which a store must be silent before it is reported, with its regions.
 const DOWN_GRACE: Duration = Duration::from_secs(5);
@@ -237,7 +238,7 @@ impl PdAgent {
         let mut findings = self.weak_regions(&answering.collect(), wanted);
         if has_hole {
             let what = "No store that answers has a replica of some regions.";
-            findings.push(codes::REGION_NO_MAJORITY.finding(Critical, what));
+            findings.push(REGION_NO_MAJORITY.finding(Critical, what));
         }
         report.check("majorities of regions", findings);
     }
@@ -328,7 +329,7 @@ impl PdAgent {
         self.walk_regions(&[], |found| judge(&found.region));
         let fewer = format!("have fewer than {wanted} replicas");
         let kinds = [
-            (lost, codes::REGION_NO_MAJORITY, Critical, "have no majority"),
+            (lost, REGION_NO_MAJORITY, Critical, "have no majority"),
             (at_risk, codes::REGION_AT_RISK, Critical, "lose their majority with one more store"),
             (short, codes::REGION_SHORT_OF_REPLICAS, Warning, &fewer),
         ];
@@ -398,7 +399,7 @@ impl Core {
             let more =
                 if severity == Critical { " Some have no whole copy that answers." } else { "" };
             let what = format!("These replicas are damaged: {replicas}.{more}");
-            damage::REPLICA_DAMAGED.finding(severity, what)
+            codes::REPLICA_DAMAGED.finding(severity, what)
         });
         let diverged = state.watch.diverged.iter().map(|(region, [one, other])| {
             format!("region {region} on stores {} and {}", one.store(), other.store())

@@ -9,6 +9,7 @@ use crate::{
     Advice, AdviceMode, Family, FamilyContext, FamilyReport, HealthFinding, ObservedCluster,
     ReportTable, Resolution, Series, SeriesHistory, Severity, codes,
 };
+use quorate_duties::codes::members::QUOTA_LOW;
 use serde::{Deserialize, Serialize};
 
 use super::backtest::{BAND_DAYS, Backtest, BandPoint, HOURS_LEAST};
@@ -200,7 +201,7 @@ impl ForecastFamily {
     fn findings(&self) -> Vec<HealthFinding> {
         let quota = self.hours_to_full.filter(|hours| *hours < QUOTA_WARNING_HOURS);
         let quota = quota.map(|hours| HealthFinding {
-            code: codes::members::QUOTA_LOW.name.to_owned(),
+            code: QUOTA_LOW.name.to_owned(),
             severity: if hours < 24.0 { Severity::Critical } else { Severity::Warning },
             what: format!("at its present growth the state fills its quota in {}", span(hours)),
             remedy: "delete keys, or change auto-compaction-retention or quota-backend-bytes with \
@@ -211,7 +212,7 @@ impl ForecastFamily {
             let (nth, hour) = self.hours.iter().enumerate().find(|(_, it)| it.high >= capacity)?;
             let when = if nth == 0 { "this hour".to_owned() } else { format!("in {nth} h") };
             Some(HealthFinding {
-code: codes::members::OVERLOAD.name.to_owned(),
+                code: codes::OVERLOAD.name.to_owned(),
                 severity: Severity::Warning,
                 what: format!(
                     "the load may reach {:.0} requests a second {when}; from {capacity:.0} on, {why}",

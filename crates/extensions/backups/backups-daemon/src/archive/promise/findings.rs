@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_cli_common::go;
-use quorate_duties::{
-    HealthFinding, Severity,
-    codes::backups::{ARCHIVE_DAMAGED, ARCHIVE_FLAGS_DIFFER, ARCHIVE_LOST},
+use quorate_duties::{HealthFinding, Severity};
+use quorate_etcd_archive::{
+    codes::{ARCHIVE_DAMAGED, ARCHIVE_FLAGS_DIFFER, ARCHIVE_LOST},
+    promise::{Promise, Terms},
 };
-use quorate_etcd_archive::promise::{Promise, Terms};
 
 /// The difference between a member's flags and the terms in force.
 pub(super) fn of_flags(promise: &Promise, own: &Terms) -> Option<HealthFinding> {

@@ -97,7 +97,8 @@ impl StoreFront {
                 let is_admitted = self.gate.access.check(client, Permission::StoreMonitor).is_ok();
                 let health = self.health();
                 let is_whole = is_admitted && request.call == HEALTH_CALL;
-                let health = if is_whole { health } else { health.codes_only() };
+                let health =
+                    if is_whole { health } else { health.codes_only(&self.metrics.subsystems) };
                 Ok(CallReply::message(&health_response(&health)?))
             }
             Some(_) | None => Err(refusal()),

@@ -1,6 +1,6 @@
-//! Sites and their parent.
+//! The finding codes of sites and their parent.
 
-codes! {
+quorate_duties::finding_codes! {
     SITE_CUT_OFF = "site-cut-off",
         "A site cannot reach its parent. It serves its own prefixes until their terms end.",
         "Restore the uplink; `quorate ctl site status` at the site names the error. For a site that is lost, run `quorate ctl site remove NAME --force` at the parent.";
