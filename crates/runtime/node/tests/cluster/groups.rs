@@ -5,8 +5,9 @@ use quorate_raft::{GroupId, NodeId, ProgressState, Role};
 use quorate_test_support::cases;
 
 use crate::promises;
+use crate::requests::Outcome;
 use crate::scenarios::{bad_day, come_to_rest, small_limits, usual};
-use crate::world::{ELECTION_NS, GROUP, MS, Outcome, World};
+use crate::world::{ELECTION_NS, GROUP, MS, World};
 
 /// How many groups there are at a time, beside the first.
 const GROUPS_MAX: usize = 6;
@@ -41,7 +42,7 @@ fn groups_come_and_go(seed: u64, tweak: fn(&mut NodeConfig, &mut GroupConfig)) {
     come_to_rest(&mut world);
     promises::check(&world);
     let applied =
-        |one: &&crate::world::Asked| one.group != GROUP && one.outcome == Outcome::Applied;
+        |one: &&crate::requests::Asked| one.group != GROUP && one.outcome == Outcome::Applied;
     let done = world.proposals.values().filter(applied).count();
     assert!(done > 100, "seed {seed}: only {done} were applied");
 }

@@ -16,6 +16,7 @@ mod groups;
 mod promises;
 mod quiet;
 mod recordings;
+mod requests;
 mod scenarios;
 mod spacing;
 mod world;

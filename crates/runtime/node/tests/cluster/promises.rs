@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_raft::GroupId;
 
 use crate::recordings;
-use crate::world::{ELECTION_NS, Outcome, World};
+use crate::requests::Outcome;
+use crate::world::{ELECTION_NS, World};
 
 /// The proposals' and reads' deadline, and the time an election may take on top.
 const ANSWER_NS_MAX: u64 = 5_000_000_000 + 2 * ELECTION_NS;

@@ -5,8 +5,9 @@ use quorate_raft::{GroupId, NodeId, Role};
 use quorate_test_support::cases;
 
 use crate::promises;
+use crate::requests::Outcome;
 use crate::scenarios::{bad_day, come_to_rest, small_limits};
-use crate::world::{ELECTION_NS, GROUP, MS, Outcome, World};
+use crate::world::{ELECTION_NS, GROUP, MS, World};
 
 /// Groups fall silent, and are put away.
 fn sleepy(config: &mut NodeConfig, group: &mut GroupConfig) {

@@ -5,7 +5,8 @@ use quorate_raft::{Config, Message, NodeId, Role, Term};
 use quorate_test_support::cases;
 
 use crate::promises;
-use crate::world::{Asked, ELECTION_NS, GROUP, MS, Outcome, World};
+use crate::requests::{Asked, Outcome};
+use crate::world::{ELECTION_NS, GROUP, MS, World};
 
 const ANYWHERE: Scope = Scope::Anywhere;
 

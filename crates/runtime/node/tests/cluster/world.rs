@@ -17,6 +17,7 @@ use quorate_sim_kit::EventQueue;
 
 use crate::away::Away;
 use crate::recordings;
+use crate::requests::{Asked, Outcome};
 
 pub(crate) const GROUP: GroupId = GroupId(0);
 pub(crate) const MS: u64 = 1_000_000;
@@ -29,27 +30,6 @@ pub(crate) struct Machine {
     /// The snapshot that it began with.
     installed: Option<EntryId>,
     pub(crate) numbers: Vec<u64>,
-}
-
-/// One proposal or read as its client sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Open,
-    Applied,
-    Failed(ProposeError),
-    /// Its node crashed, so it gets no answer.
-    Lost,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Asked {
-    pub(crate) group: GroupId,
-    pub(crate) node: NodeId,
-    pub(crate) at: Mono,
-    pub(crate) answered_at: Mono,
-    pub(crate) outcome: Outcome,
-    /// For a read: how many numbers were acknowledged when it began.
-    pub(crate) must_see: usize,
 }
 
 pub(crate) struct Running {

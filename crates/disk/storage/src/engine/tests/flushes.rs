@@ -1,5 +1,6 @@
 //! Flushes concurrent with commits, in every interleaving.
 
+use proptest::prelude::*;
 use quorate_test_support::cases;
 
 use super::*;
