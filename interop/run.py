@@ -552,16 +552,20 @@ JOBS["mishaps"] = lambda options: mishaps.run(options.binary, options.mishap_onl
 HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken", "tikv-rust", "tikv-go", "ycsb",
          "quake-tikv", "balance", "recovery", "kubelets", "tenants", "kubeadm", "sharded", "restarts"}
 
-# Continuous integration runs these at every commit, and those of one turn. The jobs of a turn share their builds.
+# Continuous integration runs these at every commit, and those of one turn, which .ci/turns chooses. The jobs of a turn share their builds.
 EVERY_TURN = ["suite", "kill"]
 TURNS = {
     "clients": ["clients", "secured", "restarts", "differential", "quake", "post-quantum"],
     "tools": ["ctl", "gateway", "h2spec", "crowds", "proxy", "load", "book", "syscalls"],
     "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
-    "migration": ["upgrade", "moving", "standby", "takeover", "migrate", "kubelets", "tenants", "archive", "buckets"],
-    "shipping": ["packages", "life", "chart", "monitoring", "console"],
-    "fuzz": ["kubeadm"],
+    "upgrade": ["upgrade", "standby"],
+    "migration": ["moving", "takeover", "migrate"],
+    "backups": ["archive", "buckets"],
+    "kubernetes": ["kubelets", "tenants", "chart"],
+    "kubeadm": ["kubeadm"],
+    "shipping": ["packages", "life", "monitoring", "console"],
+    "fuzz": [],
 }
 assert sorted(JOBS) == sorted(sum(TURNS.values(), EVERY_TURN)), "each job needs one turn"
 
