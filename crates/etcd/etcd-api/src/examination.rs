@@ -1,8 +1,6 @@
 //! The health of a member in any mode of consensus: the findings that a backend shows, the
 //! report that the member serves, and its answers to peers.
 
-use std::time::UNIX_EPOCH;
-
 use bytes::Bytes;
 use quorate_duties::{
     HealthFinding, HealthReport, ListedMember, ProcessHealth, QuorumMember, QuorumView,
@@ -19,7 +17,7 @@ use quorate_etcd_proto::{
     inspect::QuotaUsage,
 };
 
-use crate::{dyn_backend::DynBackend, metrics::Metrics};
+use crate::{clock::wall_clock_ms, dyn_backend::DynBackend, metrics::Metrics};
 
 /// A peer's question for the [`ProcessHealth`], which is answered as JSON.
 pub const REPORT_QUESTION: &[u8] = b"\x01report";
@@ -30,11 +28,6 @@ pub const CLOCK_QUESTION: &[u8] = b"\x01clock";
 const QUOTA_LOW_PERCENT: u64 = 80;
 /// The most prefixes that one report names; it takes the fullest.
 const TENANT_FINDINGS_MAX: usize = 20;
-
-/// The wall clock in milliseconds since 1970. It is only reported: no decision depends on it.
-pub fn wall_clock_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
-}
 
 /// The answer to one of the two questions; `None` for any other.
 pub fn answer_peer(backend: &impl DynBackend, metrics: &Metrics, question: &[u8]) -> Option<Bytes> {

@@ -6,7 +6,7 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use parking_lot::{Mutex, MutexGuard};
@@ -19,6 +19,8 @@ use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
 };
+
+use crate::clock::wall_clock_ms;
 
 /// The newest changes of a member.
 #[derive(Debug)]
@@ -63,11 +65,7 @@ impl Feed {
 
     /// The time of a change that is made now, in Unix milliseconds.
     pub fn wall_ms(&self) -> u64 {
-        let system_ms = || {
-            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-        };
-        self.clock.get().map_or_else(system_ms, |it| it.wall_ms())
+        self.clock.get().map_or_else(wall_clock_ms, |it| it.wall_ms())
     }
 
     /// Locks the buffer. The apply thread waits meanwhile.

@@ -27,6 +27,7 @@ mod admission;
 pub mod auth;
 pub mod backend;
 mod bugs;
+mod clock;
 mod console;
 mod dyn_backend;
 pub mod errors;

@@ -1,16 +1,12 @@
 //! The Raft server's own metrics, and updates of those that belong to no other module.
 
-use std::{
-    ptr,
-    sync::Arc,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::{ptr, sync::Arc, time::Duration};
 
 use quorate_etcd_api::metrics::{
     Counter, Gauge, Histogram, Metrics, families, logged_key, success,
 };
 use quorate_etcd_kv::{ApplyOutput, Command, Committed, author_of, check};
-use quorate_host::{Activity, Observed, Observer};
+use quorate_host::{Activity, Observed, Observer, wall_clock};
 use quorate_raft::NodeId;
 
 families! {
@@ -109,7 +105,7 @@ fn logged_keys(encoded: &[u8]) -> Option<(String, String)> {
 pub(crate) fn count_purged(metrics: &Metrics, compact_revision: i64, took: Duration) {
     metrics.purge_ms.observe(took);
     // Only reported: no decision depends on the system clock.
-    metrics.purged_at.set(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed());
+    metrics.purged_at.set(wall_clock().as_secs().cast_signed());
     tracing::info!(compact_revision, ?took, "finished scheduled compaction");
 }
 

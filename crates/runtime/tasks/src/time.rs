@@ -1,12 +1,8 @@
 //! The clocks and timers of a [`Runtime`].
 
-use std::{
-    ops::Add,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{ops::Add, sync::Arc, time::Duration};
 
-use quorate_host::{Clock, IDLE_PAUSE, Idleness, nanoseconds};
+use quorate_host::{Clock, IDLE_PAUSE, Idleness, nanoseconds, wall_clock_ms};
 use quorate_raft::Mono;
 
 use crate::Runtime;
@@ -58,8 +54,7 @@ impl Runtime {
         if let Some(simulation) = &self.simulation {
             return simulation.wall_zero_ms.saturating_add(self.now().0 / 1_000_000);
         }
-        let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
+        wall_clock_ms()
     }
 
     /// Returns after `pause`.

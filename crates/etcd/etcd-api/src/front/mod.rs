@@ -27,7 +27,6 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use parking_lot::Mutex;
@@ -48,6 +47,7 @@ use crate::{
     },
     auth::Authenticator,
     backend::{Admitted, Backend, ServerError},
+    clock::wall_clock_ms,
     dyn_backend::DynBackend,
     errors::refusal_kind,
     metrics::Metrics,
@@ -415,8 +415,7 @@ impl Front {
 /// Two members differ in the first part. A restarted member differs in the second, unless it picked
 /// more than 256 ids per millisecond of its uptime. Source: etcd `pkg/idutil/id.go`.
 fn first_lease_id(member_id: u64) -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let millis = u64::try_from(since_epoch.as_millis()).unwrap_or_default();
+    let millis = wall_clock_ms();
     (member_id << 48) | ((millis << 8) & (u64::MAX >> 16))
 }
 

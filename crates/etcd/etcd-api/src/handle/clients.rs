@@ -3,11 +3,7 @@
 //! The member answers from memory, without a quorum. It examines every connection, but keeps only
 //! those that the answer may have, and does so beside the serving threads.
 
-use std::{
-    cmp::Reverse,
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{cmp::Reverse, sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use prost::Message;
@@ -25,6 +21,7 @@ use serde_json::Value;
 
 use crate::{
     backend::ServerError,
+    clock::unix_ms,
     front::Front,
     json::{self, JsonDialect},
     metrics::Metrics,
@@ -166,10 +163,6 @@ fn call(incident: &Incident) -> ClientCall {
         took_ms: incident.took.as_millis().try_into().unwrap_or(u64::MAX),
         error: incident.error.to_string(),
     }
-}
-
-fn unix_ms(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

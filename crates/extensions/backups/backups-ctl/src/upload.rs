@@ -8,7 +8,6 @@ use std::{
     hash::{BuildHasher, RandomState},
     io,
     path::Path,
-    time::SystemTime,
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -41,12 +40,6 @@ pub(crate) fn keep_name(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err(format!("give 1 to {KEEP_NAME_BYTES_MAX} letters, digits, dots, hyphens or underscores"))
-}
-
-/// The wall clock, in Unix milliseconds.
-pub(crate) fn now_ms() -> u64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    now.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 /// Parses the location of a repository.

@@ -13,9 +13,9 @@ use quorate_etcd_api::{
     ConsoleVisitor,
     backend::{Backend, ServerError},
     errors::EtcdError,
-    examination::wall_clock_ms,
     metrics::Metrics,
 };
+use quorate_host::wall_clock_ms;
 use quorate_rpc::metrics::{Families, MetricsPage};
 use quorate_text::hide_private_keys;
 use serde_json::{Map, Value, json};

@@ -1,8 +1,9 @@
 //! The overview's figures about a standby and about the archive. They tell no more than `/metrics`,
 //! so any user may see them.
 
-use quorate_etcd_api::{examination::wall_clock_ms, metrics::Metrics};
+use quorate_etcd_api::metrics::Metrics;
 use quorate_etcd_kv::standby::{Phase, StandbyRecord, Verdict};
+use quorate_host::wall_clock_ms;
 use quorate_rpc::metrics::MetricsPage;
 use serde_json::{Value, json};
 

@@ -125,7 +125,7 @@ fn newest(mut events: Vec<Event>) -> Vec<Event> {
 mod tests {
     use std::future::ready;
 
-    use quorate_etcd_api::examination::wall_clock_ms;
+    use quorate_host::wall_clock_ms;
 
     use super::*;
 

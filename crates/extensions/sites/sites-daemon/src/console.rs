@@ -1,10 +1,9 @@
 //! The console's Sites page: a parent's sites and grants, or a site's own record.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use quorate_console::SitesView;
 use quorate_etcd_api::backend::{Backend, ServerError};
 use quorate_etcd_server::Handle;
+use quorate_host::wall_clock_ms;
 use quorate_sites::{LinkState, PrefixGrant, PrefixHolding, ReadSites, SiteRecord, parent};
 use serde_json::{Value, json};
 use tonic::Status;
@@ -15,8 +14,7 @@ pub(crate) struct SitesPage(pub(crate) Handle);
 
 impl SitesView for SitesPage {
     fn sites(&self) -> Result<Value, Status> {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
+        let now_ms = wall_clock_ms();
         let status = self.0.reader().sites(|view| parent::status(view, now_ms));
         let status = status.map_err(ServerError::from)?;
         let ago = |then_ms: u64| (then_ms > 0).then(|| now_ms.saturating_sub(then_ms) / 1000);

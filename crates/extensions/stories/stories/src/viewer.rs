@@ -7,11 +7,12 @@ use std::{
     io::{self, IsTerminal},
     sync::mpsc::{self, Receiver},
     thread,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use anyhow::Result;
 use parking_lot::Mutex;
+use quorate_host::wall_clock;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -62,8 +63,7 @@ impl Viewer {
     }
 
     pub(crate) fn begin(&mut self) {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.began = Some(since_epoch.as_secs_f64());
+        self.began = Some(wall_clock().as_secs_f64());
     }
 
     /// Adds an event, with the label and the address of a link if it has one.

@@ -1,9 +1,8 @@
 //! Fetches the health report of one server process.
 
-use std::time::UNIX_EPOCH;
-
 use quorate_duties::{ClockOffset, HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 use quorate_etcd_proto::inspect::AdviceRequest;
+use quorate_host::wall_clock_ms;
 
 use super::{
     channel::Channel,
@@ -35,9 +34,4 @@ async fn ask(channel: &Channel, member: u64, call: &str) -> Result<TimedHealth, 
         .map_err(|error| CallError::unanswered(format!("its report can't be read: {error}")))?;
     let offset = ClockOffset::measured(sent_ms, health.clock_ms, wall_clock_ms());
     Ok((health, offset))
-}
-
-/// The wall clock, in Unix milliseconds.
-pub(super) fn wall_clock_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
 }

@@ -15,6 +15,7 @@ use quorate_cli_common::{CliError, output};
 use quorate_dial::{Connector, EndpointError, FirstReply, Target, grpc};
 use quorate_etcd_client::{Cause, Credentials, Delivery};
 use quorate_etcd_common::errors::EtcdError;
+use quorate_host::wall_clock_ms;
 use quorate_tls::{DatedKind, Tls};
 use tonic::{Code, Status, transport::Channel as Connection};
 
@@ -167,7 +168,7 @@ impl Session {
     /// A message if the client certificate has expired. A server may close such a connection before
     /// its alert arrives.
     pub(crate) fn expired_certificate(&self) -> Option<String> {
-        let now = (super::health::wall_clock_ms() / 1000).cast_signed();
+        let now = (wall_clock_ms() / 1000).cast_signed();
         let mut items = self.tls.as_ref()?.file_report().items.into_iter();
         let expired = items.find(|it| it.kind == DatedKind::Shown && it.not_after < now)?;
         Some(format!("this client's certificate in {} has expired", expired.path.display()))

@@ -11,7 +11,8 @@ use quorate_duties::{
     },
     span_text,
 };
-use quorate_etcd_api::{examination::wall_clock_ms, metrics::Metrics};
+use quorate_etcd_api::metrics::Metrics;
+use quorate_host::wall_clock_ms;
 use quorate_rpc::metrics::MetricsPage;
 use quorate_tls::{DatedItem, DatedKind, Tls, TlsFileReport};
 

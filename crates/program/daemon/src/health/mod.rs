@@ -13,10 +13,11 @@ use parking_lot::Mutex;
 use quorate_duties::{BackgroundTask, ClockOffset, Feature, HealthFinding, clock_skew};
 use quorate_etcd_api::{
     backend::Backend,
-    examination::{CLOCK_QUESTION, listed_members, wall_clock_ms},
+    examination::{CLOCK_QUESTION, listed_members},
     metrics::Metrics,
 };
 use quorate_etcd_server::ServerConfig;
+use quorate_host::wall_clock_ms;
 use quorate_tasks::{Runtime, Task};
 
 use self::retention::RetentionMonitor;

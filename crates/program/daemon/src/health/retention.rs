@@ -12,6 +12,7 @@ use quorate_duties::{
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_kv::{AutoCompaction, Dated};
 use quorate_etcd_member::{COMPACTION_MODE_FLAG, COMPACTION_RETENTION_FLAG};
+use quorate_host::milliseconds;
 
 /// The samples of the revision within one retention.
 const SAMPLES_MAX: u64 = 8;
@@ -52,7 +53,7 @@ impl RetentionMonitor {
             return None;
         }
         if let AutoCompaction::Periodic(age) = promised
-            && now_ms.abs_diff(self.sampled_ms) >= SLACK_MS.max(millis(age) / SAMPLES_MAX)
+            && now_ms.abs_diff(self.sampled_ms) >= SLACK_MS.max(milliseconds(age) / SAMPLES_MAX)
         {
             self.sampled_ms = now_ms;
             let newest = backend.reader().revision_at(u64::MAX);
@@ -118,15 +119,11 @@ impl RetentionMonitor {
                 .then(|| format!("short of the retention of {kept} revisions")),
             AutoCompaction::Periodic(age) => {
                 let reach_ms = now_ms.saturating_sub(self.compacted_ms?);
-                (reach_ms + SLACK_MS < millis(age))
+                (reach_ms + SLACK_MS < milliseconds(age))
                     .then(|| format!("short of the retention of {}", span_text(age.as_secs())))
             }
         }
     }
-}
-
-fn millis(time: Duration) -> u64 {
-    time.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

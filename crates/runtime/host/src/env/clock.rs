@@ -1,4 +1,4 @@
-//! The monotonic clock of a process, and its timers.
+//! The monotonic clock of a process, its timers, and the system's wall clock.
 
 use std::{
     future::{Future, poll_fn},
@@ -8,7 +8,7 @@ use std::{
         atomic::{AtomicU64, Ordering::SeqCst},
     },
     task::{Context, Poll},
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use quorate_raft::Mono;
@@ -77,6 +77,22 @@ impl Clock {
         };
         poll_fn(either).await
     }
+}
+
+/// The system's wall clock, as the time since 1970; zero if the clock is set earlier. It may jump,
+/// and a simulator does not control it.
+pub fn wall_clock() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// [`wall_clock`] in milliseconds.
+pub fn wall_clock_ms() -> u64 {
+    milliseconds(wall_clock())
+}
+
+/// A duration in milliseconds, saturating.
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// A duration in nanoseconds, saturating.

@@ -1,8 +1,7 @@
 //! Refuses messages that are larger than any that an honest member sends.
 
-use std::time::SystemTime;
-
 use quorate_accountable::PeerAnomaly;
+use quorate_host::wall_clock;
 use quorate_node::PeerMessage;
 use quorate_raft::{Membership, Message, SnapshotMeta};
 
@@ -48,7 +47,7 @@ pub(crate) fn is_small(membership: &Membership) -> bool {
 /// bound rises faster than any log: it is the microseconds since 1970.
 fn check_snapshot(snapshot: &SnapshotMeta) -> Result<(), PeerAnomaly> {
     let index = snapshot.last.index.0;
-    let micros = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+    let micros = || wall_clock().as_micros();
     let is_near = index <= SNAPSHOT_INDEX_LEAST || u128::from(index) <= micros();
     if is_near && is_small(&snapshot.membership) { Ok(()) } else { Err(PeerAnomaly::BadSnapshot) }
 }

@@ -29,6 +29,7 @@ use quorate_etcd_archive::{ClusterLabel, codes::RESTORE_UNFINISHED, copies::Full
 use quorate_etcd_disk::backup::{Database, Provenance};
 use quorate_etcd_kv::TimelineRequest;
 use quorate_etcd_proto::etcdserverpb::{Member, MemberListRequest};
+use quorate_host::wall_clock_ms;
 use quorate_tikv_ctl::dialer;
 use quorate_vfs::RealVfs;
 use tokio::task::spawn_blocking;
@@ -38,7 +39,7 @@ use crate::{
     manifest::{WholeBackup, WholeBackupDraft},
     region_settings::RegionSettings,
     regions,
-    upload::{CopyUpload, location, names_repository, now_ms, staging_dir},
+    upload::{CopyUpload, location, names_repository, staging_dir},
 };
 
 /// `backup`
@@ -155,10 +156,10 @@ async fn save(
     });
     let has_regions = Box::pin(has_regions).await?;
     let path = draft.path_of(BackupPart::Keys);
-    let mut facts = FullCopy { cluster_id, keys_ms: now_ms(), ..FullCopy::default() };
+    let mut facts = FullCopy { cluster_id, keys_ms: wall_clock_ms(), ..FullCopy::default() };
     let keys_key = Box::pin(stop.cancels(save_keys(session, &path, recipients))).await?;
     if has_regions {
-        facts.regions_ms = now_ms();
+        facts.regions_ms = wall_clock_ms();
         let path = draft.path_of(BackupPart::Regions);
         let cluster = dialer::connect(&at(session, endpoints.clone())).await.context(
             "reach the regions (`quorate ctl snapshot save` saves etcd's keys alone, and `quorate \
@@ -175,7 +176,7 @@ async fn save(
             saved.context("save the regions' settings")?;
         }
     }
-    facts.ended_ms = now_ms();
+    facts.ended_ms = wall_clock_ms();
     Ok(Saved { backup: draft.publish()?, facts, keys_key, stop })
 }
 

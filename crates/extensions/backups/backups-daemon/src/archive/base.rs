@@ -7,9 +7,10 @@ use quorate_archive_target::Target;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{Archiver, BaseName, promise::Mark, write_base};
 use quorate_etcd_kv::{Reader, feed::FeedPosition};
+use quorate_host::milliseconds;
 use quorate_tasks::{Job, Moment};
 
-use super::{Archiving, Member, milliseconds};
+use super::{Archiving, Member};
 
 /// The longest pause that a slow base causes before the next one.
 const PAUSE_MAX: Duration = Duration::from_hours(1);

@@ -35,6 +35,7 @@ pub(crate) use self::{
     health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics,
 };
 use quorate_assembly::{Ports, Process};
+use quorate_host::milliseconds;
 
 /// How often the task looks at the member's role and at its feed.
 const TICK: Duration = Duration::from_millis(100);
@@ -351,8 +352,4 @@ impl Segments {
         *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
         self.bases.tend(&mut self.archiver, &self.member)
     }
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -15,14 +15,12 @@ use quorate_archive_target::Target;
 use quorate_cli_common::datadir::PENDING_REGIONS;
 use quorate_etcd_api::metrics::{Counter, Gauge, Metrics, families};
 use quorate_etcd_server::ServerConfig;
+use quorate_host::milliseconds;
 use quorate_tasks::{Job, Moment, Runtime};
 use quorate_tikv_backup::{ClusterClient, IncrementWriter, RegionArchive, RoundOutcome};
 use quorate_tikv_client::physical_ms;
 
-use super::{
-    Archiving, IDLE_TICK, OwnCluster, TICK, health::ArchiveHealth, milliseconds,
-    stop::RecordedMember,
-};
+use super::{Archiving, IDLE_TICK, OwnCluster, TICK, health::ArchiveHealth, stop::RecordedMember};
 
 /// The least pause after a failed round.
 const ROUND_RETRY: Duration = Duration::from_secs(1);

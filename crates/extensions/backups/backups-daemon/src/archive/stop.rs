@@ -15,9 +15,10 @@ use std::{
 use anyhow::Context;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::histories;
+use quorate_host::milliseconds;
 use quorate_tikv_backup::{ArchivingMember, MemberReading, RegionArchive};
 
-use super::{Archiving, OwnCluster, TICK, milliseconds};
+use super::{Archiving, OwnCluster, TICK};
 
 /// The longest wait for the regions' last round.
 const LAST_ROUND_WAIT_MAX: Duration = Duration::from_secs(10);

@@ -23,7 +23,7 @@ use std::{
         mpsc::{self, Receiver, RecvTimeoutError},
     },
     thread,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use crate::{OwnCluster, timeline::Cluster};
@@ -39,7 +39,7 @@ use quorate_etcd_disk::backup::{BackupDir, BackupSource, Provenance};
 use quorate_etcd_kv::{Reader, Timeline};
 use quorate_etcd_member::BackupMetrics;
 use quorate_etcd_server::{Handle, ServerConfig, TroughWait};
-use quorate_host::RecoveredIdentity;
+use quorate_host::{RecoveredIdentity, wall_clock};
 use quorate_tikv_backup::RegionBackupSeries;
 use quorate_vfs::{RealVfs, Vfs};
 
@@ -244,7 +244,7 @@ impl<M: SavedMember> Freshness<M> {
         take: impl Fn(u64) -> anyhow::Result<()>,
     ) {
         // A time in the future says nothing of a backup's age.
-        let newest = newest.filter(|seconds| *seconds <= now_seconds()).unwrap_or(0);
+        let newest = newest.filter(|seconds| *seconds <= wall_clock().as_secs()).unwrap_or(0);
         self.note(part, newest);
         let mut pause = first_pause(interval, newest);
         self.health.watch(part, interval, pause);
@@ -259,7 +259,7 @@ impl<M: SavedMember> Freshness<M> {
             if pause == interval && !is_early {
                 self.handle.await_trough(interval);
             }
-            let seconds = now_seconds();
+            let seconds = wall_clock().as_secs();
             let begun = Instant::now();
             pause = interval;
             let checked = self.plain_directory.as_ref().map_or(Ok(()), PlainDirectory::check);
@@ -426,11 +426,8 @@ fn await_trough(handle: &Handle, interval: Duration) {
 
 /// The rest of the interval since the newest backup.
 fn first_pause(interval: Duration, newest_seconds: u64) -> Duration {
-    interval.saturating_sub(Duration::from_secs(now_seconds().saturating_sub(newest_seconds)))
-}
-
-fn now_seconds() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+    interval
+        .saturating_sub(Duration::from_secs(wall_clock().as_secs().saturating_sub(newest_seconds)))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::{
     path::Path,
     sync::Arc,
     thread,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use crate::OwnCluster;
@@ -26,6 +26,7 @@ use quorate_etcd_archive::{
 use quorate_etcd_disk::backup::{Export, MemberHome};
 use quorate_etcd_kv::Timeline;
 use quorate_etcd_server::ServerConfig;
+use quorate_host::wall_clock_ms;
 use quorate_tikv_backup::RegionArchive;
 use tokio::runtime::Runtime;
 
@@ -130,7 +131,7 @@ impl<M: SavedMember> CopySchedule<M> {
             }
             return self.finish_with_keys(&runtime, out, facts);
         };
-        let regions_ms = now_ms();
+        let regions_ms = wall_clock_ms();
         let Err(error) = self.write_regions(&runtime, cluster, &mut out) else {
             let warnings = vec![LACKS_SETTINGS.to_owned()];
             return self.finish_with_keys(
@@ -202,7 +203,7 @@ impl<M: SavedMember> CopySchedule<M> {
     }
 
     fn begin_copy(&self) -> Result<CopyWriter<'_>> {
-        let name = self.series.next_name(&self.target, now_ms())?;
+        let name = self.series.next_name(&self.target, wall_clock_ms())?;
         Ok(CopyWriter::begin(&self.target, name, self.recipients.is_some()))
     }
 
@@ -230,12 +231,12 @@ impl<M: SavedMember> CopySchedule<M> {
         mut out: CopyWriter<'_>,
         facts: FullCopy,
     ) -> Result<()> {
-        let keys_ms = now_ms();
+        let keys_ms = wall_clock_ms();
         let Freshness { handle, metrics, health, .. } = &*self.freshness;
         // A partitioned member must not save stale state as a new backup.
         runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
         let reader = handle.reader();
-        let ended_ms = now_ms();
+        let ended_ms = wall_clock_ms();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         handle.check_complete(&reader)?;
         let revision = reader.revision();
@@ -304,11 +305,6 @@ fn expiry_failure(pruned: Result<(), Error>) -> Option<String> {
     }
     tracing::error!(error, "old copies cannot be removed");
     Some(error)
-}
-
-fn now_ms() -> u64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    now.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
@@ -39,6 +39,7 @@ use quorate_etcd_kv::{
 };
 use quorate_etcd_member::{AutoCompactor, ServerConfig};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
+use quorate_host::{milliseconds, nanoseconds, wall_clock_ms};
 use quorate_keys::signing::MemberKeys;
 use quorate_raft::Mono;
 use quorate_storage::{WalConfig, wal::SyncObserver};
@@ -365,7 +366,7 @@ impl BftNode {
             let request = Request::Announce(self.announcement());
             self.waiters.announcement = Some(self.waiters.admit_own(request));
         }
-        let mono = Mono(shared.started.elapsed().as_nanos().try_into().unwrap_or(u64::MAX));
+        let mono = Mono(nanoseconds(shared.started.elapsed()));
         self.compactor.configure(shared.config.compaction_in_force(shared.own_settings()), mono);
         let due = self.compactor.due(mono, reader.revision(), reader.compact_revision());
         // With signed requests, a compaction takes effect when f+1 members have asked for it.
@@ -589,10 +590,6 @@ fn start_engine(
 }
 
 fn now(shared: &Shared) -> bft::Now {
-    let wall_ms = milliseconds(UNIX_EPOCH.elapsed().unwrap_or_default());
+    let wall_ms = wall_clock_ms();
     bft::Now { mono_ms: milliseconds(shared.started.elapsed()), wall_ms }
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    duration.as_millis().try_into().unwrap_or(u64::MAX)
 }

@@ -1,9 +1,6 @@
 //! A point in the history of the keys, as a revision or a time, and how far back that history goes.
 
-use std::{
-    fmt,
-    time::{Duration, SystemTime},
-};
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use quorate_cli_common::{CliError, flags::human};
@@ -11,6 +8,7 @@ use quorate_etcd_common::errors::TIME_COMPACTED;
 use quorate_etcd_proto::inspect::{
     HistoryCursor, HistoryRequest, HistoryResponse, RevisionAtRequest,
 };
+use quorate_host::wall_clock;
 
 use super::command::flag;
 pub(super) use crate::backup_source::Moment;
@@ -196,7 +194,7 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
             "a number is no time: give a revision with --rev, or Unix seconds after @".into()
         );
     }
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = wall_clock();
     let Some(age) = text.trim().strip_suffix("ago") else {
         let time_ms =
             human::time_ms(text).map_err(|why| format!("{why}; or an age, such as \"10m ago\""))?;

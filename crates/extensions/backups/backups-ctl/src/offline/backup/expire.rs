@@ -24,10 +24,11 @@ use quorate_etcd_archive::{
     histories,
     removal::remove_named,
 };
+use quorate_host::wall_clock_ms;
 use quorate_tikv_backup::RegionArchive;
 use serde::Serialize;
 
-use crate::upload::{location, now_ms};
+use crate::upload::location;
 
 /// The time between two full copies of the regions counts as this much at most, as for a member
 /// with the default interval.
@@ -115,7 +116,7 @@ pub(super) fn run(args: &ExpireArgs, format: Format) -> Result<(), CliError> {
 
 fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
     let url = location(&args.target)?;
-    let now_ms = now_ms();
+    let now_ms = wall_clock_ms();
     let deletes = Arc::new(Deletes { target: url.open()?, is_dry: args.dry_run, count: 0.into() });
     let target: &dyn Target = &*deletes;
     let is_repository = copies::is_repository(target).with_context(|| format!("list {url}"))?;

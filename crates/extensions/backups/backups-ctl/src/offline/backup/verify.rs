@@ -25,6 +25,7 @@ use quorate_ctl::{
 use quorate_etcd_archive::{Catalog, Goal, Leg, Restore};
 use quorate_etcd_disk::backup::hash_kv;
 use quorate_etcd_kv::{HashKv, Store};
+use quorate_host::wall_clock_ms;
 use quorate_tikv_backup::{CheckedBackup, RegionArchive};
 use tempfile::TempDir;
 
@@ -47,7 +48,6 @@ use crate::{
     },
     region_settings::RegionSettings,
     regions as region_files,
-    upload::now_ms,
 };
 
 const EXAMPLES: &str = "Without a goal, it checks everything that `quorate backup list` offers.
@@ -97,7 +97,7 @@ pub(super) fn run(args: VerifyArgs, format: Format) -> Result<(), CliError> {
     with_scratch(&parent, move |scratch| {
         let verifier = Verifier { args: &args, identities: args.decryption.identities()?, scratch };
         let source = Source::open(&args.source)?;
-        let listed_ms = now_ms();
+        let listed_ms = wall_clock_ms();
         let mut report = verifier.source(&source)?;
         if let Some(max_age) = args.max_age {
             let named = args.goal.history.as_deref().or(args.copy.as_deref());

@@ -16,6 +16,7 @@ use quorate_duties::BackupPart;
 use quorate_etcd_archive::copies::FullCopy;
 use quorate_etcd_bft_server::StoppedBftMember;
 use quorate_etcd_disk::backup::{MemberHome, Provenance, StoppedMember};
+use quorate_host::wall_clock_ms;
 use quorate_tikv_api::{StoppedRegions, TikvMachine};
 use quorate_tikv_backup::{DataSpace, RegionBackupWriter};
 use quorate_tikv_store::StoppedStore;
@@ -27,7 +28,6 @@ use crate::{
     manifest::{BackupManifest, WholeBackup, WholeBackupDraft, shortened},
     region_settings::RegionSettings,
     regions::check_written,
-    upload::now_ms,
 };
 
 /// The settings of a backup of stopped members and stores.
@@ -43,7 +43,7 @@ impl StoppedSave<'_> {
     pub(in crate::offline) fn write_to(&self, dir: &Path) -> Result<(WholeBackup, FullCopy)> {
         let cluster = StoppedCluster::open(self.data_dirs)?;
         let cluster_id = cluster.cluster_id();
-        let read_ms = now_ms();
+        let read_ms = wall_clock_ms();
         let mut facts = FullCopy::default();
         let backup = write(self, cluster, dir, &mut facts)?;
         let time_of = |part| backup.file(part).map_or(0, |_| read_ms);

@@ -35,8 +35,9 @@ use quorate_raft::NodeId;
 use quorate_tasks::{Moment, Runtime, Task};
 
 use self::{record::Record, upkeep::Upkeep};
-use super::{ArchiveTask, Archiving, IDLE_TICK, TICK, milliseconds, regions::LOGICAL_BITS};
+use super::{ArchiveTask, Archiving, IDLE_TICK, TICK, regions::LOGICAL_BITS};
 use quorate_assembly::Process;
+use quorate_host::milliseconds;
 
 /// How long a leader waits for every member's flags before it seeds the terms from those it has.
 const SEED_WAIT: Duration = Duration::from_secs(30);

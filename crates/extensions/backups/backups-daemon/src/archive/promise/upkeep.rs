@@ -15,14 +15,14 @@ use quorate_etcd_archive::{
     Error, Expiry,
     promise::{Mark, Promise, PromisedHistory, Range, Scan},
 };
+use quorate_host::milliseconds;
 use quorate_tasks::Moment;
 use quorate_tikv_backup::{Error as RegionError, RegionArchive};
 use quorate_tikv_client::physical_ms;
 
 use super::{leading_term, present_mark, record::Record, scrub::Scrub};
 use crate::archive::{
-    Archiving, CALL_TIME_MAX, INSPECT_INTERVALS, INSPECT_PAUSE_MAX, milliseconds,
-    regions::LOGICAL_BITS,
+    Archiving, CALL_TIME_MAX, INSPECT_INTERVALS, INSPECT_PAUSE_MAX, regions::LOGICAL_BITS,
 };
 
 /// A scan lists whole histories, so each object delays the next one by this much.

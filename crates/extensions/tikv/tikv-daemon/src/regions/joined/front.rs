@@ -11,10 +11,8 @@ use http::{
 use quorate_calls::Permission;
 use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 use quorate_etcd_api::{
-    HttpAccess, SAFE_POINT_KEY, TikvSide,
-    examination::{listed_members, wall_clock_ms},
-    handle::advice::health_response,
-    metrics::Metrics,
+    HttpAccess, SAFE_POINT_KEY, TikvSide, examination::listed_members,
+    handle::advice::health_response, metrics::Metrics,
 };
 use quorate_etcd_common::{methods::Method, pages::Page};
 use quorate_etcd_proto::{
@@ -23,6 +21,7 @@ use quorate_etcd_proto::{
     inspect::AdviceRequest,
     mvccpb::KeyValue,
 };
+use quorate_host::wall_clock_ms;
 use quorate_rpc::{
     CallFuture, ClientConnection, HttpFuture, ReplyBody, RequestBody, Service, ServiceLimits,
     ServiceSpec, Status,

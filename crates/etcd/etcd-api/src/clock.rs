@@ -1,0 +1,14 @@
+//! The wall clock, for this crate alone: it does not link `quorate-host`, from which the rest of a
+//! server reads the time.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The current time, in milliseconds since 1970.
+pub(crate) fn wall_clock_ms() -> u64 {
+    unix_ms(SystemTime::now())
+}
+
+/// `time` in milliseconds since 1970; zero if it is earlier.
+pub(crate) fn unix_ms(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+}
