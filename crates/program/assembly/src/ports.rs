@@ -33,7 +33,7 @@ impl Ports {
     pub fn spawn_vital(
         &self,
         name: &'static str,
-        work: BoxFuture<anyhow::Result<()>>,
+        work: BoxFuture<'static, anyhow::Result<()>>,
     ) -> io::Result<Task> {
         let report = FailureReport { name, ports: self.clone() };
         self.runtime.spawn(name, async move {
@@ -65,7 +65,7 @@ impl fmt::Debug for Ports {
 }
 
 /// Takes the encoded question of a store, and returns the encoded answer in a bounded time.
-pub type StoreAnswers = Arc<dyn Fn(Vec<u8>) -> BoxFuture<Vec<u8>> + Send + Sync>;
+pub type StoreAnswers = Arc<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
 /// The peer connections, as a store uses them. No call blocks.
 pub trait StorePeers: fmt::Debug + Send + Sync {

@@ -115,7 +115,7 @@ pub trait DaemonExtension: Extension {
     }
 
     /// Fails while a demo's node does not yet serve its part, for a demo with this many stores.
-    fn probe_demo(&self, _: Channel, _stores: usize) -> BoxFuture<anyhow::Result<()>> {
+    fn probe_demo(&self, _: Channel, _stores: usize) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
 

@@ -19,13 +19,9 @@ pub mod grpc;
 mod stream;
 mod target;
 
-use std::pin::Pin;
-
 pub use codec::Encoded;
 pub use connector::Connector;
+pub use futures_util::future::BoxFuture;
 pub use greeting::{FirstReply, Greeting, is_not_tls};
 pub use stream::Stream;
 pub use target::{EndpointError, Target};
-
-/// A future whose code is compiled once, in the crate that returns it.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -16,7 +16,6 @@ mod time;
 
 use std::{
     hash::{BuildHasher, Hasher, RandomState},
-    pin::Pin,
     sync::Arc,
 };
 
@@ -30,9 +29,7 @@ pub use crate::{
     stepped::SteppedTasks,
     time::{Moment, TimedOut},
 };
-
-/// A future that a port returns.
-pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub use futures_util::future::BoxFuture;
 
 /// The clocks, the randomness and the spawner of one process.
 #[derive(Clone, Debug)]

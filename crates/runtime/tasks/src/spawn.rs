@@ -30,7 +30,7 @@ impl Runtime {
         self.spawn_boxed(name, Box::pin(work))
     }
 
-    fn spawn_boxed(&self, name: &'static str, work: BoxFuture<()>) -> io::Result<Task> {
+    fn spawn_boxed(&self, name: &'static str, work: BoxFuture<'static, ()>) -> io::Result<Task> {
         let thread = self.thread(name)?;
         let (running, dropped) = oneshot::channel();
         let job = thread.clone().spawn(async move {
@@ -113,7 +113,7 @@ impl TaskThread {
         job
     }
 
-    fn spawn_boxed(&self, work: BoxFuture<()>) {
+    fn spawn_boxed(&self, work: BoxFuture<'static, ()>) {
         match &self.0 {
             Executor::Thread { handle, .. } => drop(handle.spawn(work)),
             Executor::Simulated(simulation) => simulation.spawn(work),

@@ -15,12 +15,12 @@ use quorate_random::SplitMix64;
 
 use crate::{BoxFuture, Runtime};
 
-type Spawned = Mutex<Vec<BoxFuture<()>>>;
+type Spawned = Mutex<Vec<BoxFuture<'static, ()>>>;
 
 /// Owns the tasks of one process. Dropping it drops them all, as a crash does.
 #[derive(Default)]
 pub struct SteppedTasks {
-    running: Vec<BoxFuture<()>>,
+    running: Vec<BoxFuture<'static, ()>>,
     spawned: Arc<Spawned>,
     woken: Arc<Woken>,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    pub(crate) fn spawn(&self, task: BoxFuture<()>) {
+    pub(crate) fn spawn(&self, task: BoxFuture<'static, ()>) {
         if let Some(spawned) = self.spawned.upgrade() {
             spawned.lock().push(task);
         }

@@ -67,7 +67,11 @@ impl GrpcLink {
 }
 
 impl ParentLink for GrpcLink {
-    fn call(&self, turn: usize, request: LinkRequest) -> BoxFuture<Result<LinkReply, CallError>> {
+    fn call(
+        &self,
+        turn: usize,
+        request: LinkRequest,
+    ) -> BoxFuture<'static, Result<LinkReply, CallError>> {
         let connection = self.connection(turn);
         Box::pin(async move {
             let Connection { channel, greeting } = connection?;

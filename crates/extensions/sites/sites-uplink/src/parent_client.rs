@@ -27,7 +27,11 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 pub trait ParentLink: Debug + Send + Sync {
     /// Begins a call. `turn` counts the failures so far: each turn has a connection of its own, to
     /// the next of the parent's URLs.
-    fn call(&self, turn: usize, request: LinkRequest) -> BoxFuture<Result<LinkReply, CallError>>;
+    fn call(
+        &self,
+        turn: usize,
+        request: LinkRequest,
+    ) -> BoxFuture<'static, Result<LinkReply, CallError>>;
 }
 
 #[derive(Debug)]

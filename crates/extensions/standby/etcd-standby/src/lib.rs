@@ -41,7 +41,7 @@ pub use crate::{
     client::{GrpcDialer, SourceCall, SourceChannel, SourceDialer},
     config::{FeedConfig, LearnerConfig, SourceConfig, StandbyConfig, TrialConfig},
     duties::StandbyMetrics,
-    source::{BoxFuture, Sink, Source, SourceError, SourceHash},
+    source::{Sink, Source, SourceError, SourceHash},
 };
 use crate::{
     duties::Report, etcd::EtcdSource, follower::Link, quorate::QuorateSource, rehearsal::Rehearsal,

@@ -213,7 +213,9 @@ mod tests {
     use quorate_vfs::MemoryVfs;
 
     use super::*;
-    use crate::{BoxFuture, SourceCall, SourceChannel};
+    use quorate_tasks::BoxFuture;
+
+    use crate::{SourceCall, SourceChannel};
 
     const SOURCE_ID: u64 = 7;
 
@@ -227,7 +229,7 @@ mod tests {
     }
 
     impl SourceDialer for Holder {
-        fn connect(&self, _: &str) -> BoxFuture<Result<Arc<dyn SourceChannel>>> {
+        fn connect(&self, _: &str) -> BoxFuture<'static, Result<Arc<dyn SourceChannel>>> {
             Box::pin(std::future::ready(Ok(Arc::new(*self) as _)))
         }
     }
@@ -237,7 +239,7 @@ mod tests {
             anyhow::bail!("a rehearsal does not log in")
         }
 
-        fn unary(&self, _: &'static str, _: Bytes) -> BoxFuture<Result<Bytes, CallError>> {
+        fn unary(&self, _: &'static str, _: Bytes) -> BoxFuture<'static, Result<Bytes, CallError>> {
             Box::pin(std::future::ready(match *self {
                 Self::Cluster(cluster_id) => {
                     let header = Some(ResponseHeader { cluster_id, ..<_>::default() });
@@ -251,7 +253,7 @@ mod tests {
             }))
         }
 
-        fn snapshot(&self) -> BoxFuture<Result<Box<dyn SourceCall>, CallError>> {
+        fn snapshot(&self) -> BoxFuture<'static, Result<Box<dyn SourceCall>, CallError>> {
             Box::pin(std::future::ready(Err(CallError::Incomplete("a snapshot"))))
         }
     }

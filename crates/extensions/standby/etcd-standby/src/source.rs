@@ -4,7 +4,6 @@ use std::{
     convert::Infallible,
     fmt::{Debug, Display},
     path::PathBuf,
-    pin::Pin,
     sync::Arc,
 };
 
@@ -13,11 +12,9 @@ use quorate_etcd_kv::{
     HashKv, RequestError,
     standby::{Fault, FollowedBatch, StandbyChange, StandbyRecord, StandbyRefusal},
 };
+use quorate_tasks::BoxFuture;
 
 use crate::StandbyDriver;
-
-/// A future of a [`Source`].
-pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A cluster whose committed log a standby follows.
 pub trait Source: Debug + Send + Sync {
@@ -26,16 +23,19 @@ pub trait Source: Debug + Send + Sync {
 
     /// Feeds the log to `sink`. Runs on the standby's leader while it follows, and is dropped when
     /// that ends. After an error it is called again.
-    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<Result<Infallible, SourceError>>;
+    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<'static, Result<Infallible, SourceError>>;
 
     /// `HashKV` at `revision` of every voter; with 0, at each one's newest. Any member may call it.
-    fn hashes(self: Arc<Self>, revision: i64) -> BoxFuture<Result<Vec<SourceHash>, SourceError>>;
+    fn hashes(
+        self: Arc<Self>,
+        revision: i64,
+    ) -> BoxFuture<'static, Result<Vec<SourceHash>, SourceError>>;
 
     /// Takes what the standby's record knows of the source, before the source is called.
     fn recall(&self, _record: &StandbyRecord) {}
 
     /// The task that looks for the source's members after a take-over, if this kind has one.
-    fn guard(self: Arc<Self>, _sink: Sink) -> Option<BoxFuture<()>> {
+    fn guard(self: Arc<Self>, _sink: Sink) -> Option<BoxFuture<'static, ()>> {
         None
     }
 
@@ -45,7 +45,7 @@ pub trait Source: Debug + Send + Sync {
     }
 
     /// The reasons why this member could not follow as a learner with these peer URLs.
-    fn probe(self: Arc<Self>, _learner_urls: Vec<String>) -> BoxFuture<Vec<String>> {
+    fn probe(self: Arc<Self>, _learner_urls: Vec<String>) -> BoxFuture<'static, Vec<String>> {
         Box::pin(std::future::ready(Vec::new()))
     }
 }

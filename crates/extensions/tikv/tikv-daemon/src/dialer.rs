@@ -17,7 +17,7 @@ pub trait StoreDialer: Send + Sync {
         address: &str,
         question: Vec<u8>,
         timeout: Duration,
-    ) -> BoxFuture<anyhow::Result<Vec<u8>>>;
+    ) -> BoxFuture<'static, anyhow::Result<Vec<u8>>>;
 }
 
 /// A simulator's dialler, or else one with sockets.
@@ -37,7 +37,7 @@ impl StoreDialer for SocketDialer {
         address: &str,
         question: Vec<u8>,
         timeout: Duration,
-    ) -> BoxFuture<anyhow::Result<Vec<u8>>> {
+    ) -> BoxFuture<'static, anyhow::Result<Vec<u8>>> {
         let address = address.to_owned();
         let tls = self.peer_tls.clone();
         let ask = move || ask_member(&address, &question, tls.as_deref(), timeout);

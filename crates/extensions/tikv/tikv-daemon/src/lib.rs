@@ -110,7 +110,11 @@ impl DaemonExtension for Tikv {
         report.check("authentication", is_open.then(open));
     }
 
-    fn probe_demo(&self, channel: Channel, stores: usize) -> BoxFuture<anyhow::Result<()>> {
+    fn probe_demo(
+        &self,
+        channel: Channel,
+        stores: usize,
+    ) -> BoxFuture<'static, anyhow::Result<()>> {
         Box::pin(demo::probe(channel, stores))
     }
 

@@ -6,11 +6,11 @@ use std::{
     future::Future,
     hash::{BuildHasher, RandomState},
     io,
-    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use futures_util::future::BoxFuture;
 use quorate_cli_common::{CliError, output};
 use quorate_dial::{Connector, EndpointError, FirstReply, Target, grpc};
 use quorate_etcd_client::{Cause, Credentials, Delivery};
@@ -61,7 +61,7 @@ pub struct Session {
 
 /// A network operation in progress. Boxing keeps its large state, and the code that drops it, out
 /// of every caller's future.
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type Pending<'a, T> = BoxFuture<'a, T>;
 
 /// A failed call.
 #[derive(Clone, Debug)]

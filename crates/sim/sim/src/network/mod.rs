@@ -156,7 +156,7 @@ impl MemoryDialer {
 fn serve<F>(
     member: &Weak<Served>,
     call: impl FnOnce(Arc<Served>) -> F,
-) -> BoxFuture<Option<F::Output>>
+) -> BoxFuture<'static, Option<F::Output>>
 where
     F: Future<Output: Send> + Send + 'static,
 {
@@ -170,7 +170,7 @@ impl StoreDialer for MemoryDialer {
         address: &str,
         question: Vec<u8>,
         _: Duration,
-    ) -> BoxFuture<anyhow::Result<Vec<u8>>> {
+    ) -> BoxFuture<'static, anyhow::Result<Vec<u8>>> {
         if let Some(store) = self.0.upgrade().and_then(|it| it.lock().stores.get(address).cloned())
         {
             return Box::pin(std::future::ready(Ok(store.answer(&question))));
@@ -204,7 +204,11 @@ struct MemoryLink {
 }
 
 impl ParentLink for MemoryLink {
-    fn call(&self, turn: usize, request: LinkRequest) -> BoxFuture<Result<LinkReply, CallError>> {
+    fn call(
+        &self,
+        turn: usize,
+        request: LinkRequest,
+    ) -> BoxFuture<'static, Result<LinkReply, CallError>> {
         let url = self.urls.get(turn % self.urls.len().max(1));
         let parent = url.map(|url| self.dialer.member(dial_address(url))).unwrap_or_default();
         let reply = serve(&parent, |parent| async move {

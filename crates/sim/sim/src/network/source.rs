@@ -33,7 +33,7 @@ const PREFIX_BYTES: usize = 5;
 struct MemoryChannel(Weak<Served>);
 
 impl SourceDialer for MemoryDialer {
-    fn connect(&self, url: &str) -> BoxFuture<anyhow::Result<Arc<dyn SourceChannel>>> {
+    fn connect(&self, url: &str) -> BoxFuture<'static, anyhow::Result<Arc<dyn SourceChannel>>> {
         let member = self.member(dial_address(url));
         Box::pin(async {
             ensure!(member.strong_count() > 0, REFUSED);
@@ -47,12 +47,16 @@ impl SourceChannel for MemoryChannel {
         bail!("calls in memory carry no token")
     }
 
-    fn unary(&self, path: &'static str, request: Bytes) -> BoxFuture<Result<Bytes, CallError>> {
+    fn unary(
+        &self,
+        path: &'static str,
+        request: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let reply = serve(&self.0, |member| async move { answer(&member, path, &request).await });
         Box::pin(async { received(reply.await).map(Bytes::from) })
     }
 
-    fn snapshot(&self) -> BoxFuture<Result<Box<dyn SourceCall>, CallError>> {
+    fn snapshot(&self) -> BoxFuture<'static, Result<Box<dyn SourceCall>, CallError>> {
         let pieces = serve(&self.0, |member| async move {
             let pieces = snapshot::snapshot(&member.front, SnapshotRequest {}).await?;
             Ok(pieces.map_ok(|piece| piece.blob).try_collect::<Vec<_>>().await?)
@@ -64,7 +68,7 @@ impl SourceChannel for MemoryChannel {
 struct Pieces(std::vec::IntoIter<Bytes>);
 
 impl SourceCall for Pieces {
-    fn next_piece(&mut self) -> future::BoxFuture<'_, Result<Bytes, CallError>> {
+    fn next_piece(&mut self) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(future::ready(self.0.next().ok_or(CallError::Incomplete("a response"))))
     }
 }

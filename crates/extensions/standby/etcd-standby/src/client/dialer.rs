@@ -10,9 +10,8 @@ use quorate_dial::{
 };
 use quorate_etcd_client::Streamed;
 use quorate_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use quorate_tasks::BoxFuture;
 use quorate_tls::Tls;
-
-use crate::BoxFuture;
 
 /// The largest reply. A batch is below 1 MiB, or one request of any size that the source allows.
 /// A response of etcd's watch has up to 1,000 revisions.
@@ -21,7 +20,7 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 /// Connects to the client ports of a source.
 pub trait SourceDialer: Debug + Send + Sync {
     /// Opens a connection, which is closed when it is dropped.
-    fn connect(&self, url: &str) -> BoxFuture<Result<Arc<dyn SourceChannel>>>;
+    fn connect(&self, url: &str) -> BoxFuture<'static, Result<Arc<dyn SourceChannel>>>;
 }
 
 /// A connection to one member.
@@ -30,10 +29,14 @@ pub trait SourceChannel: Debug + Send + Sync {
     fn with_token(&self, token: String) -> Result<Arc<dyn SourceChannel>>;
 
     /// Makes a call. The request has gRPC's length prefix, and the response has none.
-    fn unary(&self, path: &'static str, request: Bytes) -> BoxFuture<Result<Bytes, CallError>>;
+    fn unary(
+        &self,
+        path: &'static str,
+        request: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, CallError>>;
 
     /// Asks for the member's snapshot.
-    fn snapshot(&self) -> BoxFuture<Result<Box<dyn SourceCall>, CallError>>;
+    fn snapshot(&self) -> BoxFuture<'static, Result<Box<dyn SourceCall>, CallError>>;
 
     /// The connection itself, if it is a socket. Only such a one can watch etcd.
     fn socket(&self) -> Option<&Channel> {
@@ -52,7 +55,7 @@ pub trait SourceCall: Send {
 pub struct GrpcDialer(pub Option<Arc<Tls>>);
 
 impl SourceDialer for GrpcDialer {
-    fn connect(&self, url: &str) -> BoxFuture<Result<Arc<dyn SourceChannel>>> {
+    fn connect(&self, url: &str) -> BoxFuture<'static, Result<Arc<dyn SourceChannel>>> {
         let target = Target::parse(url, self.0.as_ref());
         Box::pin(async move {
             let channel = Channel::connect_untrusted(&target?).await?;
@@ -66,12 +69,16 @@ impl SourceChannel for Channel {
         Ok(Arc::new(self.clone().with_token(Some(token.try_into()?))))
     }
 
-    fn unary(&self, path: &'static str, request: Bytes) -> BoxFuture<Result<Bytes, CallError>> {
+    fn unary(
+        &self,
+        path: &'static str,
+        request: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, CallError>> {
         let channel = self.clone();
         Box::pin(async move { channel.unary_framed(path, request).await })
     }
 
-    fn snapshot(&self) -> BoxFuture<Result<Box<dyn SourceCall>, CallError>> {
+    fn snapshot(&self) -> BoxFuture<'static, Result<Box<dyn SourceCall>, CallError>> {
         let channel = self.clone();
         Box::pin(async move {
             let call = channel.request(SnapshotRequest::PATH, &SnapshotRequest {});

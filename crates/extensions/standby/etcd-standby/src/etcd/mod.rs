@@ -30,7 +30,7 @@ use bytes::Bytes;
 use hyper::{Request, Response};
 use parking_lot::Mutex;
 use quorate_etcd_kv::standby::{Phase, StandbyRecord};
-use quorate_tasks::Runtime;
+use quorate_tasks::{BoxFuture, Runtime};
 use quorate_tls::Tls;
 
 use self::{
@@ -39,7 +39,7 @@ use self::{
     peer::{ANSWER_TIMEOUT, Peer},
     session::Session,
 };
-use crate::{BoxFuture, Sink, Source, SourceError, SourceHash, backoff::Backoff};
+use crate::{Sink, Source, SourceError, SourceHash, backoff::Backoff};
 
 /// The silence after a snapshot has failed, and the longest after several in a row.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
@@ -142,11 +142,14 @@ impl Source for EtcdSource {
         "etcd"
     }
 
-    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<Result<Infallible, SourceError>> {
+    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<'static, Result<Infallible, SourceError>> {
         Box::pin(Session::run(self, sink))
     }
 
-    fn hashes(self: Arc<Self>, revision: i64) -> BoxFuture<Result<Vec<SourceHash>, SourceError>> {
+    fn hashes(
+        self: Arc<Self>,
+        revision: i64,
+    ) -> BoxFuture<'static, Result<Vec<SourceHash>, SourceError>> {
         Box::pin(async move { Ok(Cluster::list(&self).await?.hashes(&self, revision).await) })
     }
 
@@ -159,11 +162,11 @@ impl Source for EtcdSource {
         *self.recorded_urls.lock() = observed.chain(stopped).cloned().collect();
     }
 
-    fn guard(self: Arc<Self>, sink: Sink) -> Option<BoxFuture<()>> {
+    fn guard(self: Arc<Self>, sink: Sink) -> Option<BoxFuture<'static, ()>> {
         Some(Box::pin(guard::keep(self, sink)))
     }
 
-    fn probe(self: Arc<Self>, learner_urls: Vec<String>) -> BoxFuture<Vec<String>> {
+    fn probe(self: Arc<Self>, learner_urls: Vec<String>) -> BoxFuture<'static, Vec<String>> {
         Box::pin(probe::obstacles(self, learner_urls))
     }
 }

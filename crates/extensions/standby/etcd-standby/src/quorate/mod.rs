@@ -9,10 +9,10 @@ use std::{convert::Infallible, sync::Arc};
 
 use crate::FeedConfig;
 use quorate_etcd_kv::standby::StandbyRecord;
-use quorate_tasks::Runtime;
+use quorate_tasks::{BoxFuture, Runtime};
 
 use crate::{
-    BoxFuture, Sink, Source, SourceError, SourceHash,
+    Sink, Source, SourceError, SourceHash,
     client::{ClientPort, Server, SourceDialer},
 };
 
@@ -37,7 +37,7 @@ impl Source for QuorateSource {
         "quorate"
     }
 
-    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<Result<Infallible, SourceError>> {
+    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<'static, Result<Infallible, SourceError>> {
         Box::pin(async move {
             tokio::select! {
                 biased;
@@ -47,7 +47,10 @@ impl Source for QuorateSource {
         })
     }
 
-    fn hashes(self: Arc<Self>, revision: i64) -> BoxFuture<Result<Vec<SourceHash>, SourceError>> {
+    fn hashes(
+        self: Arc<Self>,
+        revision: i64,
+    ) -> BoxFuture<'static, Result<Vec<SourceHash>, SourceError>> {
         Box::pin(async move { self.port.hashes_of_voters(revision).await })
     }
 

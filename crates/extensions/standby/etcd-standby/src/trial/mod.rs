@@ -26,7 +26,7 @@ use quorate_etcd_kv::{
     FEATURE_LEVEL_PROMISES,
     standby::{Fault, StandbyRecord, TakeoverStage},
 };
-use quorate_tasks::Runtime;
+use quorate_tasks::{BoxFuture, Runtime};
 use quorate_tls::Tls;
 
 use self::{
@@ -34,7 +34,7 @@ use self::{
     users::UserFetches,
 };
 use crate::{
-    BoxFuture, Sink, Source, SourceError, SourceHash,
+    Sink, Source, SourceError, SourceHash,
     client::{ClientPort, GrpcDialer, Member, Server, code},
     etcd::EtcdSource,
 };
@@ -181,12 +181,15 @@ impl Source for TrialSource {
         self.learner.kind()
     }
 
-    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<Result<Infallible, SourceError>> {
+    fn follow(self: Arc<Self>, sink: Sink) -> BoxFuture<'static, Result<Infallible, SourceError>> {
         Box::pin(async move { self.run(sink).await })
     }
 
     /// A forced take-over takes an error for the loss of etcd, so both ports must fail.
-    fn hashes(self: Arc<Self>, revision: i64) -> BoxFuture<Result<Vec<SourceHash>, SourceError>> {
+    fn hashes(
+        self: Arc<Self>,
+        revision: i64,
+    ) -> BoxFuture<'static, Result<Vec<SourceHash>, SourceError>> {
         Box::pin(async move {
             match self.port.hashes_of_voters(revision).await {
                 Err(error) => Arc::clone(&self.learner).hashes(revision).await.or(Err(error)),
@@ -202,7 +205,7 @@ impl Source for TrialSource {
         self.port.note_urls(compared.flat_map(|it| &it.client_urls));
     }
 
-    fn guard(self: Arc<Self>, sink: Sink) -> Option<BoxFuture<()>> {
+    fn guard(self: Arc<Self>, sink: Sink) -> Option<BoxFuture<'static, ()>> {
         Arc::clone(&self.learner).guard(sink)
     }
 
@@ -210,7 +213,7 @@ impl Source for TrialSource {
         Some(&self.learner_url)
     }
 
-    fn probe(self: Arc<Self>, learner_urls: Vec<String>) -> BoxFuture<Vec<String>> {
+    fn probe(self: Arc<Self>, learner_urls: Vec<String>) -> BoxFuture<'static, Vec<String>> {
         Arc::clone(&self.learner).probe(learner_urls)
     }
 }
