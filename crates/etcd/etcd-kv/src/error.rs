@@ -147,9 +147,17 @@ pub enum Error {
         /// The decoder's message.
         what: String,
     },
-    /// The state or the command needs a layer that the store was opened without.
+    /// No layer of the store applies the command with this name.
     #[error("the data needs the layer {0}, which this program lacks: use the released binary")]
     LayerMissing(&'static str),
+    /// The state or the command needs the rules of sites, which the store was opened without.
+    #[error("the data needs the layer Sites, which this program lacks: use the released binary")]
+    SiteRulesMissing,
+    /// The run needs an account, which the caller does not keep.
+    #[error(
+        "the data needs the layer Accountable, which this program lacks: use the released binary"
+    )]
+    AccountMissing,
     /// The entry does not follow the last applied one.
     #[error("entry {found} does not follow the applied entry {applied}")]
     Gap {
@@ -169,6 +177,8 @@ impl Error {
             | Self::Malformed { .. }
             | Self::SchemaVersion { .. }
             | Self::LayerMissing(_)
+            | Self::SiteRulesMissing
+            | Self::AccountMissing
             | Self::Gap { .. } => false,
         }
     }

@@ -189,7 +189,7 @@ fn store_without_the_rules_applies_nothing_of_sites() {
         let index = store.applied().index + 1;
         let command = command.encode();
         let entry = Committed { index, term: 1, command: Some(&command), reply_bytes_max: 0 };
-        assert!(matches!(store.apply(&[entry], Durability::Relaxed), Err(Error::LayerMissing(_))));
+        assert!(matches!(store.apply(&[entry], Durability::Relaxed), Err(Error::SiteRulesMissing)));
         assert!(Store::open(store.into_engine()).unwrap().applied().index < index);
     }
 }

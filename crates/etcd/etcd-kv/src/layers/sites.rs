@@ -77,7 +77,7 @@ impl<Next: Applier> Applier for Sites<Next> {
         if !had_sites && !matches!(command, Command::Sites(_)) {
             return Next::apply(cx, command);
         }
-        let rules = rules.ok_or(Error::LayerMissing("Sites"))?;
+        let rules = rules.ok_or(Error::SiteRulesMissing)?;
         cx.run.keeps_deleted_keys = had_sites;
         if let Command::Sites(content) = command {
             let outcome = (rules.apply)(SiteWriter::new(cx), &content)?;

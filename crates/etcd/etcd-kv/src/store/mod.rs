@@ -184,7 +184,7 @@ impl Store {
     /// # Errors
     /// Any is fatal; the store must not be used any more. [`Error::Gap`] when an entry does not
     /// follow the applied one, [`Error::CommandVersion`] and [`Error::CommandMalformed`] for an
-    /// entry that can't be read, [`Error::LayerMissing`].
+    /// entry that can't be read, [`Error::SiteRulesMissing`].
     pub fn apply(
         &mut self,
         run: &[Committed<'_>],

@@ -45,9 +45,6 @@ const COUNT_STEPS: usize = 2_048;
 const LATER_VERSION: &str =
     "the log was written by a later version of this program: start this member with that version";
 
-/// The name under which a run is refused that needs an account.
-const ACCOUNT_LAYER: &str = "Accountable";
-
 const NOT_COMPACTED: &str = "the state's files can't be compacted";
 
 /// The key space, and its results that are not yet visible.
@@ -146,9 +143,7 @@ impl StateMachine for KvMachine {
             Some(chain) => Ok(chain.extend(&run, applied, output)),
             // The run must not be committed: the chain begins with this entry, and a later start in
             // the right mode could not make up for it.
-            None if fixes_account_mode(&self.shared.config, output) => {
-                Err(Error::LayerMissing(ACCOUNT_LAYER))
-            }
+            None if fixes_account_mode(&self.shared.config, output) => Err(Error::AccountMissing),
             None => Ok(AccountRecords::default()),
         };
         let output = self.store.apply_accounted(&committed, &sources, Durability::Relaxed, account);
@@ -404,10 +399,10 @@ impl KvMachine {
     #[cold]
     fn explain(&self, error: Error) -> anyhow::Error {
         let config = &self.shared.config;
-        if matches!(error, Error::LayerMissing(ACCOUNT_LAYER)) {
+        if matches!(error, Error::AccountMissing) {
             return MissingExtension::of_account(config).into();
         }
-        if matches!(error, Error::LayerMissing("Sites")) && config.site_rules.is_none() {
+        if matches!(error, Error::SiteRulesMissing) && config.site_rules.is_none() {
             return MissingExtension::Sites.into();
         }
         let is_later = matches!(error, Error::CommandVersion { .. });
