@@ -5,9 +5,8 @@
 //!
 //! Source: etcd `server/etcdserver/api/v3rpc/util.go`.
 
-pub use quorate_etcd_common::errors::{
-    AWAITS_APPROVALS, EtcdError, NO_PEER_REPORT, TIME_COMPACTED, TIME_UNKNOWN,
-};
+use quorate_etcd_common::cause_tag::CauseTag;
+pub use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_kv::{RequestError, auth::AuthError, sites::SiteRefusal, standby::StandbyRefusal};
 use quorate_rpc::activity::RefusalKind;
 use tonic::{Code, Status};
@@ -22,6 +21,33 @@ impl From<ServerError> for Status {
 
 /// The status that a client gets for `error`.
 pub fn status_of(error: &ServerError) -> Status {
+    let status = untagged_status(error);
+    match tag_of(error) {
+        Some(tag) => tag.attach(status),
+        None => status,
+    }
+}
+
+/// The tag of an error that etcd does not have, if any code decides by that error.
+#[expect(clippy::wildcard_enum_match_arm, reason = "most errors need no tag")]
+fn tag_of(error: &ServerError) -> Option<CauseTag> {
+    Some(match error {
+        ServerError::Witness => CauseTag::Witness,
+        ServerError::CatchingUp(_) => CauseTag::CatchingUp,
+        ServerError::Request(RequestError::Standby(StandbyRefusal::Loading)) => {
+            CauseTag::StandbyLoading
+        }
+        ServerError::AwaitsApprovals { .. } => CauseTag::AwaitsApprovals,
+        ServerError::TimeCompacted(seconds) => CauseTag::TimeCompacted { seconds: *seconds },
+        ServerError::TimeUnknown(_) => CauseTag::TimeUnknown,
+        ServerError::TooManyLeases
+        | ServerError::TooManyAlarms
+        | ServerError::Request(RequestError::Auth(AuthError::Full)) => CauseTag::LimitReached,
+        _ => return None,
+    })
+}
+
+fn untagged_status(error: &ServerError) -> Status {
     let unnamed =
         |text: &dyn std::fmt::Display| Status::new(Code::Internal, format!("etcdserver: {text}"));
     let named = match error {
@@ -51,6 +77,9 @@ pub fn status_of(error: &ServerError) -> Status {
         }
         ServerError::LevelRefused(..)
         | ServerError::Refused(_)
+        | ServerError::AwaitsApprovals { .. }
+        | ServerError::TimeCompacted(_)
+        | ServerError::TimeUnknown(_)
         | ServerError::StoreNeeded(..)
         | ServerError::Members(MembersError::TooManyWitnesses) => {
             return Status::new(Code::FailedPrecondition, format!("etcdserver: {error}"));
@@ -84,22 +113,20 @@ pub fn status_of(error: &ServerError) -> Status {
     named.into()
 }
 
-/// The kind of refusal that `status` is; `None` for a mistake in a request, and for a failure of the
-/// cluster. As for clients, its text identifies an error.
+/// The kind of refusal that `status` is; `None` for a mistake in a request, and for a failure of
+/// the cluster. As for clients, etcd's errors are identified by their texts, and others by tags.
 pub(crate) fn refusal_kind(status: &Status) -> Option<RefusalKind> {
     use EtcdError::{AuthFailed, NoSpace, RequestTooLarge, TooManyOps, TooManyRequests, UserEmpty};
-    let is = |errors: &[EtcdError]| errors.iter().any(|it| it.text() == status.message());
+    let named = EtcdError::from_text(status.message());
+    let is = |errors: &[EtcdError]| named.is_some_and(|named| errors.contains(&named));
     let is_exhausted = status.code() == Code::ResourceExhausted;
     let is_denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
-    let is_full = || {
-        let full = [ServerError::TooManyLeases, ServerError::TooManyAlarms, AuthError::Full.into()];
-        full.iter().any(|error| status_of(error).message() == status.message())
-    };
+    let is_full = || CauseTag::from_metadata(status) == Some(CauseTag::LimitReached);
     if is_denied || is(&[UserEmpty, AuthFailed]) {
         Some(RefusalKind::Denied)
     } else if is(&[NoSpace]) {
         Some(RefusalKind::OverQuota)
-    } else if is(&[TooManyRequests]) || (is_exhausted && is_full()) {
+    } else if is(&[TooManyRequests]) || is_full() {
         Some(RefusalKind::TooMany)
     } else {
         (is_exhausted || is(&[RequestTooLarge, TooManyOps])).then_some(RefusalKind::TooLarge)
@@ -207,6 +234,7 @@ mod tests {
             (ServerError::TxnTooHeavy(1), Some(RefusalKind::TooLarge)),
             (ServerError::TooManyRequests, Some(RefusalKind::TooMany)),
             (ServerError::TooManyLeases, Some(RefusalKind::TooMany)),
+            (AuthError::Full.into(), Some(RefusalKind::TooMany)),
             (ServerError::Request(RequestError::Compacted), None),
             (ServerError::NoLeader, None),
         ] {

@@ -5,11 +5,11 @@ use std::fmt;
 use http::HeaderValue;
 use parking_lot::Mutex;
 use prost::Message;
-use quorate_etcd_common::errors::EtcdError;
+use quorate_etcd_common::{cause_tag::CauseTag, errors::EtcdError};
 use quorate_etcd_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use tonic::{Status, transport::Channel as Connection};
 
-use crate::{Call, Cause, Unary, cause::is_standby_loading, decode};
+use crate::{Call, Cause, Unary, cause, decode};
 
 /// The credentials that all connections to a cluster share.
 pub struct Credentials {
@@ -97,7 +97,9 @@ async fn authenticate(connection: Connection, login: AuthenticateRequest) -> Res
         // The call itself gets the same error, and then fails over.
         Err(refusal) if Cause::of(&refusal) == Cause::WrongMember => Ok(Token::Unknown),
         // It has no users yet, and tells its status to anybody.
-        Err(refusal) if is_standby_loading(&refusal) => Ok(Token::Unknown),
+        Err(refusal) if cause::tag(&refusal) == Some(CauseTag::StandbyLoading) => {
+            Ok(Token::Unknown)
+        }
         Err(refusal) => Err(refusal),
     }
 }

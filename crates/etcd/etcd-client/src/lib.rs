@@ -5,14 +5,14 @@
 //!   once for all methods and all callers.
 //! - [`Credentials`] exchange a password for tokens.
 //! - After a failure, [`Delivery`] says whether the server may have seen the call, and [`Cause`]
-//!   why it refused.
+//!   why it refused. [`cause`] holds the texts by which errors are recognized.
 //!
 //! Connections come from `quorate-dial`. The choice of a member stays with each caller, since they
 //! differ: `ctl` takes the first that answers, the proxy stays with one for its watches, and a
 //! standby asks all.
 
 mod call;
-mod cause;
+pub mod cause;
 mod credentials;
 mod methods;
 

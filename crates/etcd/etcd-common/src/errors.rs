@@ -9,24 +9,6 @@
 
 use tonic::{Code, Status};
 
-/// The start of the refusal of a time that is known to be older than the compacted revision.
-pub const TIME_COMPACTED: &str = "that time is compacted: the history begins";
-/// Part of the refusal of a time whose revision has no author.
-pub const TIME_UNKNOWN: &str = "is not known, since it was restored";
-
-/// The start of the error of a member that has approved a membership change which too few others
-/// have. `ctl` recognizes it.
-pub const AWAITS_APPROVALS: &str = "the change awaits approvals";
-
-/// The error for a peer that returns no health report. `ctl doctor` recognizes it.
-pub const NO_PEER_REPORT: &str = "it hangs, or is an older release";
-
-/// The start of the refusal of a member that lags too far to serve. `ctl` tries another member.
-pub const CATCHING_UP: &str = "member is catching up: ";
-
-/// The refusal of a witness. `ctl` tries another member.
-pub const WITNESS: &str = "member is a witness and has no data";
-
 macro_rules! table {
     ($($(#[$doc:meta])* $name:ident, $code:ident, $text:literal;)*) => {
         /// An error that etcd has a name for.
@@ -124,6 +106,13 @@ table! {
     DeadlineExceeded, DeadlineExceeded, "etcdserver: context deadline exceeded";
     RangeStreamSorted, Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamFiltered, Unimplemented, "RangeStream does not support revision filters";
+}
+
+impl EtcdError {
+    /// The error that has exactly this text.
+    pub fn from_text(text: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|error| error.text() == text)
+    }
 }
 
 impl From<EtcdError> for Status {

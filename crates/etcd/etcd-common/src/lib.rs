@@ -3,11 +3,13 @@
 //!
 //! | Module | Holds |
 //! |---|---|
-//! | [`errors`] | etcd's errors with their codes and texts, and the texts that `ctl` recognizes |
+//! | [`errors`] | etcd's errors with their codes and texts |
+//! | [`cause_tag`] | the metadata that names the cause of Quorate's own errors |
 //! | [`methods`], [`pages`] | every gRPC method and HTTP route, with its rules |
 //! | [`json`] | protobuf's JSON mapping |
 //! | [`invariants`] | the check of the members' reports against Raft's invariants |
 
+pub mod cause_tag;
 pub mod errors;
 pub mod invariants;
 pub mod json;

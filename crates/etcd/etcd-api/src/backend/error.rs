@@ -57,7 +57,7 @@ pub enum ServerError {
     #[error("request timed out, possibly due to previous leader failure")]
     TimeoutDueToLeaderFail,
     /// The member has not caught up since its start, for this reason; nothing was done.
-    #[error("{prefix}{0}", prefix = quorate_etcd_common::errors::CATCHING_UP)]
+    #[error("member is catching up: {0}")]
     CatchingUp(String),
     /// A queue is full; nothing was done.
     #[error("too many requests")]
@@ -99,6 +99,29 @@ pub enum ServerError {
          or `replace --force`, and bring its regions back with `quorate ctl store recover`"
     )]
     StoreNeeded(u32, String),
+    /// This member has approved a membership change, and too few others have.
+    #[error(
+        "the change awaits approvals: this member has given its own, and {needed} of the {members} \
+         members must each be asked"
+    )]
+    AwaitsApprovals {
+        /// The approvals that the change needs.
+        needed: usize,
+        /// The number of members.
+        members: usize,
+    },
+    /// The history begins this many seconds after the requested time.
+    #[error(
+        "that time is compacted: the history begins {0} s after it. Use a later time, or a backup"
+    )]
+    TimeCompacted(u64),
+    /// The search for the requested time met this revision, which has no time.
+    #[error(
+        "the time of revision {0} is not known, since it was restored, copied from another \
+         cluster, or made below feature level 6 or with --consensus bft. Give a revision, or use a \
+         backup"
+    )]
+    TimeUnknown(i64),
     /// The cluster is not in the state that the request needs; the text says why.
     #[error("{0}")]
     Refused(String),
@@ -115,7 +138,7 @@ pub enum ServerError {
     #[error("request timed out, leader transfer took too long")]
     TransferTimeout,
     /// This member is a witness and has no data: the client should ask another one.
-    #[error("{}", quorate_etcd_common::errors::WITNESS)]
+    #[error("member is a witness and has no data")]
     Witness,
     /// A learner serves only serializable reads.
     #[error("not supported for a learner")]

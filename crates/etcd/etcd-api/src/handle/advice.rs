@@ -5,7 +5,7 @@ use std::{fmt::Debug, sync::Arc};
 
 use quorate_duties::{HEALTH_CALL, HEALTH_CODES_CALL, ProcessHealth};
 pub use quorate_etcd_common::BUNDLE_CALL;
-use quorate_etcd_common::methods::Method;
+use quorate_etcd_common::{cause_tag::CauseTag, methods::Method};
 use quorate_etcd_proto::inspect::{AdviceRequest, AdviceResponse};
 use tonic::Status;
 
@@ -91,7 +91,10 @@ async fn relay(front: &Front, member: u64) -> Result<AdviceResponse, Status> {
     let health = answer.and_then(|json| serde_json::from_slice::<ProcessHealth>(&json).ok());
     // The console of an older release answers with JSON too.
     let health = health.filter(|health| health.member == member);
-    let silent = || Status::failed_precondition(crate::errors::NO_PEER_REPORT);
+    let silent = || {
+        CauseTag::NoHealthReport
+            .attach(Status::failed_precondition("it hangs, or is an older release"))
+    };
     let health = health.ok_or_else(silent)?;
     // A witness has no users, so it cannot authorize access to other members' details.
     health_response(&if front.backend.is_witness() {

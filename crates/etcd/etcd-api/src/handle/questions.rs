@@ -16,7 +16,6 @@ use quorate_etcd_proto::{
 use crate::{
     admission::long_work::{PermittedResponse, Slices},
     backend::ServerError,
-    errors::{TIME_COMPACTED, TIME_UNKNOWN},
     front::{Front, layers},
     sites::KeyRead,
 };
@@ -47,24 +46,18 @@ pub(crate) async fn revision_at(
         layers.admit_read(serializable)?;
     }
     let find = |front: &Front, time_ms: &u64| front.permitted(|_| Ok(()))?.revision_at(*time_ms);
-    let why = match front.look_up(&time_ms, find).await?? {
+    match front.look_up(&time_ms, find).await?? {
         Dated::Known { revision, time_ms } => {
-            return Ok(RevisionAtResponse { header: Some(front.header()), revision, time_ms });
+            Ok(RevisionAtResponse { header: Some(front.header()), revision, time_ms })
         }
-        Dated::Compacted { oldest_ms: Some(oldest_ms) } => format!(
-            "{TIME_COMPACTED} {} s after it. Use a later time, or a backup",
-            oldest_ms.saturating_sub(time_ms).div_ceil(1000)
-        ),
-        Dated::Compacted { oldest_ms: None } => {
-            "that time is compacted, or not known. Give a revision, or use a backup".to_owned()
+        Dated::Compacted { oldest_ms: Some(oldest_ms) } => {
+            Err(ServerError::TimeCompacted(oldest_ms.saturating_sub(time_ms).div_ceil(1000)))
         }
-        Dated::Unknown { revision } => format!(
-            "the time of revision {revision} {TIME_UNKNOWN}, copied from another cluster, \
-             or made below feature level 6 or with --consensus bft. \
-             Give a revision, or use a backup"
-        ),
-    };
-    Err(ServerError::Refused(why))
+        Dated::Compacted { oldest_ms: None } => Err(ServerError::Refused(
+            "that time is compacted, or not known. Give a revision, or use a backup".to_owned(),
+        )),
+        Dated::Unknown { revision } => Err(ServerError::TimeUnknown(revision)),
+    }
 }
 
 /// Measures a prefix in this member's own state, so it needs no quorum.

@@ -8,6 +8,7 @@ use quorate_advice::FamilyReport;
 use quorate_advice::tune::{TuningFamily, TuningObjective, TuningPlan};
 use quorate_cli_common::{CliError, flags};
 use quorate_ctl::{args::coded, client::session::Session, print::Shown, signals::StopSignals};
+use quorate_etcd_client::cause;
 
 use super::advice::{self, AdviceVerb, command_at, render};
 
@@ -83,7 +84,7 @@ fn about_run<'a>(verb: &'a str, started: &'a FamilyReport) -> Vec<&'a str> {
 
 /// Whether the run is gone, so that no further poll can succeed.
 fn is_reverted(error: &CliError) -> bool {
-    matches!(error, CliError::Coded(_, why) if why.ends_with(TuningFamily::REVERTED))
+    matches!(error, CliError::Coded(_, why) if cause::is_tuning_reverted(why))
 }
 
 /// Polls until the run is over, and shows each new state on standard error.

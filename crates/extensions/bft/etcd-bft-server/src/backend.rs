@@ -239,12 +239,8 @@ impl Backend for BftHandle {
             if let Ok(outcome) = outcome {
                 outcome?;
                 let members = listed.len();
-                return Err(ServerError::Refused(format!(
-                    "{}: this member has given its own, and {} of the \
-                     {members} members must each be asked",
-                    quorate_etcd_api::errors::AWAITS_APPROVALS,
-                    members - faulty(members)
-                )));
+                let needed = members - faulty(members);
+                return Err(ServerError::AwaitsApprovals { needed, members });
             }
         }
     }

@@ -8,7 +8,7 @@ use prost::encoding::{
     DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
 };
 use quorate_calls::Namespace as Rule;
-use quorate_etcd_common::methods::Method;
+use quorate_etcd_common::{cause_tag::CauseTag, methods::Method};
 use quorate_etcd_proto::schema::{FieldKind, MessageType, Rpc};
 use tonic::Status;
 
@@ -76,12 +76,13 @@ impl Namespace {
             }
             Some(Rule::Passed) => Ok(message),
             Some(Rule::Refused | Rule::NotProxied) | None => {
-                Err(Status::permission_denied(format!(
+                let prefix = format!("\"{}\"", self.0.escape_ascii());
+                let refusal = Status::permission_denied(format!(
                     "a proxy with --namespace does not serve {}: connect to the member, which has \
-                     its keys below \"{}\"",
-                    rpc.path,
-                    self.0.escape_ascii()
-                )))
+                     its keys below {prefix}",
+                    rpc.path
+                ));
+                Err(CauseTag::Namespace(prefix).attach(refusal))
             }
         }
     }
@@ -230,6 +231,10 @@ mod tests {
         let rpc = schema::rpc("/quorate.Clients/List").unwrap();
         let refusal = Namespace::new("ns/").request(rpc, Bytes::new()).unwrap_err();
         assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
+        let tag = Some(CauseTag::Namespace("\"ns/\"".into()));
+        assert_eq!(CauseTag::from_metadata(&refusal), tag);
+        // An earlier `ctl` reads only the text.
+        assert_eq!(quorate_etcd_client::cause::tag(&Status::unknown(refusal.message())), tag);
         assert!(Namespace::default().request(rpc, Bytes::new()).is_ok());
     }
 

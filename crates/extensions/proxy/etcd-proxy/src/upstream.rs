@@ -9,7 +9,8 @@ use std::{fmt, pin::Pin, time::Duration};
 use bytes::Bytes;
 use http::HeaderValue;
 use prost::Message;
-use quorate_etcd_client::{Streamed, Unary};
+use quorate_etcd_client::{Streamed, Unary, cause};
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::{
     etcdserverpb::{
         LeaseKeepAliveRequest, LeaseKeepAliveResponse, MemberListRequest, RangeRequest,
@@ -105,12 +106,6 @@ pub(crate) const MEMBER_LIST: &str = MemberListRequest::PATH;
 /// The unary methods that wait for other clients.
 pub(crate) const BLOCKING: [&str; 2] = [LockRequest::PATH, CampaignRequest::PATH];
 
-/// The message of `UNAVAILABLE` from a member without a leader.
-pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
-
-/// The beginning of the reason for which a watch with too large a response is canceled.
-pub(crate) const OVERSIZED: &str = "a watch response exceeds the proxy's --max-recv-bytes";
-
 /// The first pause before a call or a stream is tried again. It doubles up to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -123,7 +118,8 @@ pub(crate) fn pause(pauses: u32) -> Duration {
 /// Whether a stream that ended with `status` may be opened again, as in etcd's client. A client
 /// that asked for a leader wants to hear that there is none.
 pub(crate) fn is_resumable(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::Internal) && status.message() != NO_LEADER
+    matches!(status.code(), Code::Unavailable | Code::Internal)
+        && !cause::is_etcd_error(status, EtcdError::NoLeader)
 }
 
 /// The request of health checks: a linearizable read that returns no value.
@@ -137,7 +133,7 @@ pub(crate) fn probe() -> (Caller, Bytes) {
 pub(crate) fn check_probe(reply: Result<Bytes, Status>) -> Result<(), Status> {
     match reply {
         Err(status) if status.code() == Code::PermissionDenied => Ok(()),
-        Err(status) if status.message() == "etcdserver: user name is empty" => Ok(()),
+        Err(status) if cause::is_etcd_error(&status, EtcdError::UserEmpty) => Ok(()),
         other => other.map(drop),
     }
 }

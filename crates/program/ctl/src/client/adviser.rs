@@ -1,7 +1,7 @@
 //! Calls of a member's adviser. Requests and responses are JSON, which the caller defines.
 
 use quorate_cli_common::CliError;
-use quorate_etcd_client::ADVICE_CHANGE;
+use quorate_etcd_client::{ADVICE_CHANGE, cause};
 use quorate_etcd_proto::inspect::{AdviceRequest, AdviceResponse};
 use serde::de::DeserializeOwned;
 use tonic::{Code, Status};
@@ -47,7 +47,7 @@ fn refusal(status: &Status) -> Option<String> {
         return Some("this server has no adviser: it is etcd, a store, or an older release".into());
     }
     let is_refusal = matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument);
-    (is_refusal && !status.message().starts_with("etcdserver")).then(|| plain(status.message()))
+    (is_refusal && !cause::has_etcd_prefix(status)).then(|| plain(status.message()))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! members do, so through such a proxy the same name means another key.
 
 use quorate_etcd_client::Cause;
+use quorate_etcd_common::cause_tag::CauseTag;
 use quorate_etcd_proto::{etcdserverpb::MemberListRequest, inspect::ClientsRequest};
 
 use super::{channel::Channel, session::CallError};
@@ -10,7 +11,7 @@ use super::{channel::Channel, session::CallError};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeyView {
     Whole,
-    /// Our proxy's namespace, as its refusal words it.
+    /// Our proxy's namespace, as [`CauseTag::Namespace`] gives it.
     Namespace(String),
     /// etcd's proxy does not tell its namespace.
     ForeignProxy,
@@ -45,20 +46,21 @@ impl Channel {
             return Ok(KeyView::Whole);
         }
         // Every release of our proxy refuses this call in a namespace, also behind another proxy.
-        match self.unary(&ClientsRequest { limit: 1, ..<_>::default() }).await {
-            Err(error) if error.text.contains("--namespace") => {
-                let name = error.text.split_once("its keys below ").map_or("unnamed", |it| it.1);
-                Ok(KeyView::Namespace(name.to_owned()))
-            }
-            Err(error) if error.cause == Cause::Unimplemented => {
-                // etcd's proxy lists itself, without an id.
-                let list = self.unary(&MemberListRequest::default()).await?;
-                let has_ids = list.members.iter().any(|it| it.id != 0);
-                Ok(if has_ids { KeyView::Unknown } else { KeyView::ForeignProxy })
-            }
-            Err(error) if error.is_transient || error.cause == Cause::Deadline => Err(error),
+        let Err(error) = self.unary(&ClientsRequest { limit: 1, ..<_>::default() }).await else {
+            return Ok(KeyView::Whole);
+        };
+        if let Some(CauseTag::Namespace(prefix)) = error.tag() {
+            Ok(KeyView::Namespace(prefix))
+        } else if error.cause == Cause::Unimplemented {
+            // etcd's proxy lists itself, without an id.
+            let list = self.unary(&MemberListRequest::default()).await?;
+            let has_ids = list.members.iter().any(|it| it.id != 0);
+            Ok(if has_ids { KeyView::Unknown } else { KeyView::ForeignProxy })
+        } else if error.is_transient || error.cause == Cause::Deadline {
+            Err(error)
+        } else {
             // A member has answered, if only to deny it.
-            Ok(_) | Err(_) => Ok(KeyView::Whole),
+            Ok(KeyView::Whole)
         }
     }
 }

@@ -9,7 +9,7 @@ use hyper::{
     Method, Request, StatusCode,
     header::{CONTENT_TYPE, HeaderValue},
 };
-use quorate_etcd_client::Credentials;
+use quorate_etcd_client::{Credentials, cause};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tonic::{Code, body::Body, codegen::Service, transport::Channel as Connection};
@@ -97,7 +97,7 @@ impl PdHttp {
         let text = serde_json::from_slice::<String>(&body);
         let text = text.unwrap_or_else(|_| String::from_utf8_lossy(&body).trim().to_owned());
         // PD's own 404, such as for an unknown region, has another body than an unknown route's.
-        if status == StatusCode::NOT_FOUND && text.starts_with("404") {
+        if status == StatusCode::NOT_FOUND && cause::is_unknown_route(&text) {
             return Err(PdError::NotServed.into());
         }
         Err(PdError::Rejected { status: status.as_u16(), text }.into())

@@ -13,8 +13,8 @@ use std::{
 use futures_util::future::BoxFuture;
 use quorate_cli_common::{CliError, output};
 use quorate_dial::{Connector, EndpointError, FirstReply, Target, grpc};
-use quorate_etcd_client::{Cause, Credentials, Delivery};
-use quorate_etcd_common::errors::EtcdError;
+use quorate_etcd_client::{Cause, Credentials, Delivery, cause};
+use quorate_etcd_common::{cause_tag::CauseTag, errors::EtcdError};
 use quorate_host::wall_clock_ms;
 use quorate_tls::{DatedKind, Tls};
 use tonic::{Code, Status, transport::Channel as Connection};
@@ -82,6 +82,11 @@ impl CallError {
         Self { cause: Cause::of_transport(&text), text, is_transient: true, status: None }
     }
 
+    /// The tag, if this is one of Quorate's own errors.
+    pub(crate) fn tag(&self) -> Option<CauseTag> {
+        self.status.as_ref().and_then(cause::tag)
+    }
+
     /// Whether the user's name and password were rejected.
     pub(crate) fn is_wrong_password(&self) -> bool {
         self.cause == Cause::Etcd(EtcdError::AuthFailed)
@@ -94,13 +99,13 @@ impl From<Status> for CallError {
         let is_broken = delivery != Delivery::Answered;
         let is_transient = status.code() == Code::Unavailable || is_broken;
         let late = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
-        let text = if late && !status.message().starts_with("etcdserver") {
+        let text = if late && !cause::has_etcd_prefix(&status) {
             TIMED_OUT.to_owned()
         } else if let Delivery::Unsent(cause) | Delivery::Broken(cause) = delivery {
             format!("the connection broke: {cause}")
-        } else if status.message().starts_with("etcdserver") {
+        } else if cause::has_etcd_prefix(&status) {
             status.message().to_owned()
-        } else if status.message().starts_with("unknown service quorate.") {
+        } else if cause::is_unknown_quorate_service(&status) {
             format!(
                 "rpc error: code = {:?} desc = {}. This server is etcd, a proxy or an older \
                  release: ask a member of this release",
@@ -364,13 +369,13 @@ pub(crate) async fn within<T>(
 #[cfg(test)]
 mod tests {
     use quorate_etcd_api::backend::ServerError;
-    use quorate_etcd_common::errors::{AWAITS_APPROVALS, NO_PEER_REPORT};
+    use quorate_etcd_kv::{RequestError, standby::StandbyRefusal};
 
     use super::*;
 
     #[test]
     fn server_errors_are_classified() {
-        let approvals = ServerError::Refused(format!("{AWAITS_APPROVALS}: 3 of 4"));
+        let approvals = ServerError::AwaitsApprovals { needed: 3, members: 4 };
         let rewrapped = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
         for (status, cause) in [
             (EtcdError::AuthFailed.into(), Cause::Etcd(EtcdError::AuthFailed)),
@@ -379,12 +384,29 @@ mod tests {
             (ServerError::NotSupportedForLearner.into(), Cause::WrongMember),
             (ServerError::CatchingUp("it lags".into()).into(), Cause::WrongMember),
             (approvals.into(), Cause::AwaitsApprovals),
-            (Status::failed_precondition(NO_PEER_REPORT), Cause::NoHealthReport),
             (Status::cancelled("Timeout expired"), Cause::Deadline),
             (Status::unimplemented(""), Cause::Unimplemented),
             (Status::internal("etcdserver: open wal: permission denied"), Cause::Other),
         ] {
             assert_eq!(Cause::of(&status), cause, "{status:?}");
+        }
+    }
+
+    #[test]
+    fn server_errors_carry_their_tags_and_the_texts_that_earlier_clients_read() {
+        let loading = RequestError::Standby(StandbyRefusal::Loading);
+        for (error, tag) in [
+            (ServerError::Witness, CauseTag::Witness),
+            (ServerError::CatchingUp("it lags".into()), CauseTag::CatchingUp),
+            (ServerError::Request(loading), CauseTag::StandbyLoading),
+            (ServerError::AwaitsApprovals { needed: 3, members: 4 }, CauseTag::AwaitsApprovals),
+            (ServerError::TimeCompacted(17), CauseTag::TimeCompacted { seconds: 17 }),
+            (ServerError::TimeUnknown(2), CauseTag::TimeUnknown),
+        ] {
+            let status = Status::from(error);
+            assert_eq!(CauseTag::from_metadata(&status).as_ref(), Some(&tag));
+            let untagged = Status::new(status.code(), status.message());
+            assert_eq!(CallError::from(untagged).tag(), Some(tag));
         }
     }
 }

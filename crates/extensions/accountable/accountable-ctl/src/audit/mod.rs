@@ -23,6 +23,8 @@ use quorate_ctl::{
     exit,
     verbs::keys::kv::PutArgs,
 };
+use quorate_etcd_client::Cause;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{MemberListRequest, MemberRemoveRequest};
 use serde_json::{Value, json};
 
@@ -225,7 +227,7 @@ async fn call(session: &Session, channel: &Channel, request: Value) -> anyhow::R
     };
     if status != StatusCode::OK {
         let message = answer.get("message").and_then(Value::as_str).unwrap_or("the call failed");
-        if message.contains("user name is empty") {
+        if Cause::of_text(message) == Some(Cause::Etcd(EtcdError::UserEmpty)) {
             bail!(
                 "`ctl audit` needs --user, since a certificate names no user at the console. If \
                  root has no password, run `ctl user add NAME` and `ctl user grant-role NAME root`"

@@ -15,6 +15,7 @@ use quorate_dial::{
     Target,
     grpc::{CallError, Code},
 };
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb as pb;
 
 use super::objects::Resource;
@@ -143,8 +144,11 @@ pub(super) fn has_code(error: &anyhow::Error, wanted: Code) -> bool {
 fn is_overload(error: &anyhow::Error) -> bool {
     has_code(error, Code::Unavailable)
         || has_code(error, Code::DeadlineExceeded)
-        || (has_code(error, Code::ResourceExhausted)
-            && error.to_string().contains("too many requests"))
+        || matches!(
+            error.downcast_ref(),
+            Some(CallError::Status { code: Code::ResourceExhausted, message })
+                if EtcdError::from_text(message) == Some(EtcdError::TooManyRequests)
+        )
 }
 
 #[cfg(test)]

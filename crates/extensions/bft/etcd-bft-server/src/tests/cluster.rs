@@ -190,7 +190,7 @@ async fn the_approval_that_completes_a_change_is_answered_with_success() {
         member.0.ready().await.unwrap();
         let change = MembersChange::Update { id, peer_urls: vec!["http://new:1".into()] };
         match member.0.change_members_for(None, change).await {
-            Err(ServerError::Refused(why)) if asked < 2 => assert!(why.contains("awaits"), "{why}"),
+            Err(ServerError::AwaitsApprovals { needed: 3, members: 4 }) if asked < 2 => {}
             outcome => assert_eq!((asked, outcome.unwrap()), (2, id)),
         }
     }

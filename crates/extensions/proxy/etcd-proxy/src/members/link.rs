@@ -7,8 +7,8 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use quorate_dial::{Connector, EndpointError, Target};
-use quorate_etcd_client::{Call, Delivery, Exchange, Transport};
-use quorate_etcd_common::errors::EtcdError;
+use quorate_etcd_client::{Call, Delivery, Exchange, Transport, cause};
+use quorate_etcd_common::{cause_tag, errors::EtcdError};
 use quorate_tls::{Tls, TlsConfig, common_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{
@@ -190,7 +190,7 @@ impl Failure {
         match self {
             Self::Unsent(_) => true,
             Self::Broken(_) => false,
-            Self::Refused(it) => it.message() == EtcdError::NotSupportedForLearner.text(),
+            Self::Refused(it) => cause::is_etcd_error(it, EtcdError::NotSupportedForLearner),
         }
     }
 }
@@ -199,8 +199,7 @@ impl From<Failure> for Status {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Unsent(error) | Failure::Broken(error) => Self::unavailable(error),
-            // Without its metadata, which holds the headers of the member's response.
-            Failure::Refused(status) => Self::new(status.code(), status.message()),
+            Failure::Refused(status) => cause_tag::forwarded(&status),
         }
     }
 }
@@ -328,5 +327,19 @@ impl Link {
             }
             _ => Err(failed(&response.lines().next().unwrap_or("no response"))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_etcd_common::cause_tag::CauseTag;
+
+    use super::*;
+
+    #[test]
+    fn member_refusal_keeps_its_tag() {
+        let refusal = CauseTag::Witness.attach(Status::unavailable("reworded"));
+        let forwarded = Status::from(Failure::of("member", refusal));
+        assert_eq!(cause::tag(&forwarded), Some(CauseTag::Witness));
     }
 }

@@ -12,7 +12,9 @@ use prost::{
 use quorate_etcd_proto::etcdserverpb::WatchResponse;
 use quorate_rpc::grpc::PREFIX_BYTES;
 
-use crate::upstream::OVERSIZED;
+/// The beginning of the reason for which a watch with too large a response is canceled. It is part
+/// of the protocol: see [`quorate_etcd_client::cause::is_oversized_watch`].
+const OVERSIZED: &str = "a watch response exceeds the proxy's --max-recv-bytes";
 
 /// The part of an oversized response that is kept. Its fields before the events are far shorter.
 /// It is also the lowest limit, so that responses without events always pass.
@@ -160,7 +162,10 @@ mod tests {
                     assert_eq!(got, *sent);
                 } else {
                     assert_eq!((got.header, got.watch_id), (sent.header, sent.watch_id));
-                    assert!(got.canceled && got.cancel_reason.starts_with(OVERSIZED));
+                    assert!(
+                        got.canceled
+                            && quorate_etcd_client::cause::is_oversized_watch(&got.cancel_reason)
+                    );
                 }
             }
             assert!(out.is_empty());

@@ -33,9 +33,11 @@ use std::{
 
 use futures_util::StreamExt;
 use parking_lot::Mutex;
+use quorate_etcd_client::cause;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_proto::etcdserverpb::{WatchRequest, WatchResponse, watch_request::RequestUnion};
 use quorate_rpc::{
-    Code, Status,
+    Status,
     admission::MemoryAccount,
     grpc::{ReplySource, Segments},
     metrics::MetricsPage,
@@ -54,7 +56,7 @@ use self::{
 };
 use crate::{
     namespace::Namespace,
-    upstream::{Caller, NO_LEADER, PAUSE_MAX, Requests, Upstream, is_resumable, pause},
+    upstream::{Caller, PAUSE_MAX, Requests, Upstream, is_resumable, pause},
 };
 
 /// The time between a session's own requests for progress. A quiet watch resumes at the revision
@@ -218,16 +220,15 @@ impl Watches {
 /// Fails the feeds that cannot continue on a session's next stream.
 fn stream_ended(hub: &mut Hub, id: SessionId, status: &Status, is_leaderless: bool) {
     if is_leaderless {
-        hub.fail_session(id, &Status::unavailable(NO_LEADER), false);
-    } else if status.code() == Code::ResourceExhausted
-        && status.message().contains("larger than max")
+        hub.fail_session(id, &EtcdError::NoLeader.into(), false);
+    } else if cause::is_message_too_large(status)
         && let Some(feed) = hub.session(id).and_then(|it| it.largest_creating())
     {
         // One client's oversized request must not end the watches of others.
         hub.fail(feed, status);
     } else if !is_resumable(status) {
         // The next member has no leader while the one that failed is being replaced.
-        hub.fail_session(id, status, status.message() == NO_LEADER);
+        hub.fail_session(id, status, cause::is_etcd_error(status, EtcdError::NoLeader));
     }
 }
 

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use hyper::{Request, http::request::Builder};
 use parking_lot::Mutex;
 use prost::Message as _;
+use quorate_etcd_client::cause;
 use quorate_etcd_kv::standby::{Fault, FollowedBatch, FollowedEntry};
 use quorate_etcd_learner::{Entry, Learner, Message, Release, translate};
 use tokio::{
@@ -46,7 +47,8 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The pause after a batch, which makes the next one larger and so saves syncs and responses.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
-/// The fault of a standby that has left etcd. The record keeps it across restarts.
+/// The fault of a standby that has left etcd. The record keeps it across restarts, so its
+/// beginning is part of the stored format: see [`cause::is_promoted_standby`].
 const HAS_LEFT: &str = "etcd promoted the standby, which is no full member and so has removed itself: stop whatever promotes learners, as k3s and RKE2 do, before you add it again";
 
 /// The state of one exchange. A change of the source's members or release starts another.
@@ -98,7 +100,8 @@ impl Session {
         sink.0.link.lock().peer_urls = cluster.peer_urls(&source);
         let release = cluster.release(&source).await?;
         let seen = record.observation.unwrap_or_default();
-        let has_left = source.was_promoted.load(Relaxed) || seen.fault_text == HAS_LEFT;
+        let has_left =
+            source.was_promoted.load(Relaxed) || cause::is_promoted_standby(&seen.fault_text);
         let own = cluster.own(&source).cloned().map_err(|error| {
             if has_left { SourceError::new(Fault::NotMember, HAS_LEFT) } else { error }
         })?;
@@ -379,5 +382,15 @@ impl Inbox for Session {
         self.has_entries.notify_one();
         self.has_responses.notify_one();
         wanted.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_fault_of_a_promoted_standby_is_recognized() {
+        assert!(cause::is_promoted_standby(HAS_LEFT));
     }
 }

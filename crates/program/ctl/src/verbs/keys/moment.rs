@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use quorate_cli_common::{CliError, flags::human};
-use quorate_etcd_common::errors::TIME_COMPACTED;
+use quorate_etcd_common::cause_tag::CauseTag;
 use quorate_etcd_proto::inspect::{
     HistoryCursor, HistoryRequest, HistoryResponse, RevisionAtRequest,
 };
@@ -106,8 +106,8 @@ impl HistoryReach {
 async fn oldest_time_ms(channel: &Channel) -> Option<u64> {
     let refusal =
         channel.unary(&RevisionAtRequest { time_ms: 0, serializable: true }).await.err()?;
-    let seconds = refusal.text.split_once(TIME_COMPACTED)?.1.split_whitespace().next()?;
-    seconds.parse::<u64>().ok()?.checked_mul(1000)
+    let CauseTag::TimeCompacted { seconds } = refusal.tag()? else { return None };
+    seconds.checked_mul(1000)
 }
 
 /// The newest revision at a time, [checked](Dating::check) for a range.

@@ -66,7 +66,8 @@ pub struct TuningFamily {
 }
 
 impl TuningFamily {
-    /// The refusal of a poll whose run is gone.
+    /// The refusal of a poll whose run is gone. It is part of the protocol: see
+    /// `quorate_etcd_client::cause::is_tuning_reverted`.
     pub const REVERTED: &str = "the run is reverted: it was reset, or the leader has changed";
     /// The name of the evidence that holds a run's id.
     pub const RUN_ID: &str = "run id";

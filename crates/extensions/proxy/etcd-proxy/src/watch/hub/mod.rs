@@ -8,6 +8,7 @@ use std::{
     task::{Poll, Waker},
 };
 
+use quorate_etcd_client::cause;
 use quorate_etcd_proto::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchResponse, watch_request::RequestUnion,
 };
@@ -23,7 +24,7 @@ use super::{
     session::{FeedId, NO_WATCH_ID, Route, Session},
     topic::Topic,
 };
-use crate::upstream::{Caller, OVERSIZED};
+use crate::upstream::Caller;
 
 /// The paused watchers of one stream that may wait for their first events again. More would fetch
 /// responses for which the queue has no room.
@@ -385,7 +386,7 @@ impl Hub {
             let reason = &head.cancel_reason;
             stream.fail(Status::unavailable(format!("the proxy cannot resume a watch: {reason}")));
         } else if head.compact_revision > 0 && watcher.next >= head.compact_revision
-            || head.cancel_reason.starts_with(OVERSIZED) && watcher.next > next
+            || cause::is_oversized_watch(&head.cancel_reason) && watcher.next > next
         {
             // It may not need the events that the feed could not get.
             self.resume((stream_id, id));

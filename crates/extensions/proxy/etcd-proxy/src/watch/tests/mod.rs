@@ -24,6 +24,7 @@ use crate::{
     upstream::{Reply, Responses},
 };
 
+const NO_LEADER: &str = EtcdError::NoLeader.text();
 const FRAGMENT_BYTES: usize = 1000;
 /// A longer key ends the stream to the cluster.
 const KEY_BYTES_MAX: usize = 100;

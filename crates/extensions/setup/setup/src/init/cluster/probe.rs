@@ -9,7 +9,7 @@ use quorate_dial::{
     Target,
     grpc::{CallError, Channel, Code},
 };
-use quorate_etcd_client::Unary;
+use quorate_etcd_client::{Unary, cause};
 use quorate_etcd_proto::etcdserverpb::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserGetRequest,
     AuthUserListRequest, Member, MemberListRequest,
@@ -160,7 +160,7 @@ async fn ask(host: &Host, ways: &[Way]) -> (Answer, Option<Channel>) {
                 );
             }
             // A host's refusal of the other authority's certificate says nothing about its state.
-            Err(_) if matches!(&failure, Answer::Silent(why) if !why.contains("fatal alert")) => {}
+            Err(_) if matches!(&failure, Answer::Silent(why) if !cause::is_tls_alert(why)) => {}
             Err(error) => failure = Answer::Silent(format!("{error:#}")),
         }
     }

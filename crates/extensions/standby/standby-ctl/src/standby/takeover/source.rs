@@ -7,6 +7,8 @@ use quorate_ctl::client::{
     channel::Channel,
     session::{CallError, Session},
 };
+use quorate_etcd_client::Cause;
+use quorate_etcd_common::errors::EtcdError;
 use quorate_etcd_kv::standby::{SourceMember, Takeover};
 use quorate_etcd_proto::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 use tokio::net::TcpStream;
@@ -33,8 +35,8 @@ pub(super) struct Source {
 }
 
 pub(super) fn failed(error: CallError) -> anyhow::Error {
-    let refuses_user = ["user name not found", "user name is empty", "permission denied"];
-    if refuses_user.iter().any(|it| error.text.ends_with(it)) {
+    use EtcdError::{PermissionDenied, UserEmpty, UserNotFound};
+    if matches!(error.cause, Cause::Etcd(UserNotFound | UserEmpty | PermissionDenied)) {
         return anyhow!(
             "{}; give a user that has the role root on both sides, with --user or ETCDCTL_USER",
             error.text

@@ -11,8 +11,8 @@ use std::ffi::OsString;
 
 use clap::Args;
 use quorate_cli_common::{CliError, output};
-use quorate_etcd_common::errors::{TIME_COMPACTED, TIME_UNKNOWN};
-use quorate_etcd_proto::inspect::HistoryRequest;
+use quorate_etcd_common::cause_tag::CauseTag;
+use quorate_etcd_proto::inspect::{HistoryRequest, RevisionAtRequest};
 
 pub(super) use self::page::shown_author;
 use self::{
@@ -22,12 +22,12 @@ use self::{
 use super::{
     command::{self, flag, operand},
     kv::is_serializable,
-    moment::{self, HistoryReach, Moment},
+    moment::{Dating, HistoryReach, Moment},
 };
 use crate::{
     args::{bytes, prefix_range},
     backup_source::SourceArgs,
-    client::session::Session,
+    client::session::{CallError, Session},
     print::shown_text,
     signals::StopSignals,
 };
@@ -117,13 +117,15 @@ impl HistoryArgs {
             Some(Moment::Time(time_ms)) if self.source.from.is_some() => (0, Some(time_ms)),
             Some(Moment::Time(time_ms)) => {
                 let channel = session.connect().await?;
-                match moment::revision_at(&channel, time_ms, range.clone(), serializable).await {
-                    Err(CliError::Coded(_, text))
-                        if text.contains(TIME_COMPACTED) || text.contains(TIME_UNKNOWN) =>
-                    {
-                        (0, Some(time_ms))
-                    }
-                    found => (found?, None),
+                let response = channel.unary(&RevisionAtRequest { time_ms, serializable }).await;
+                let tag = response.as_ref().err().and_then(CallError::tag);
+                if matches!(tag, Some(CauseTag::TimeCompacted { .. } | CauseTag::TimeUnknown)) {
+                    (0, Some(time_ms))
+                } else {
+                    let revision = response?.revision;
+                    let dating = Dating::new(time_ms, revision);
+                    dating.check(&channel, range.clone(), serializable).await?;
+                    (revision, None)
                 }
             }
         };

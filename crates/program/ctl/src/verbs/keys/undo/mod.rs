@@ -258,8 +258,8 @@ async fn show(session: &Session, args: &UndoArgs) -> Result<Option<PathBuf>, Cli
         offer(session, args, difference, file).await
     };
     match confirmed.await {
-        Err(CliError::Coded(code, text)) if text.ends_with(scan::COMPACTED) => {
-            Err(coded(code, format!("{text}: {}", reach(session, &scope, args).await)))
+        Err(CliError::Failed(error)) if error.is::<scan::Compacted>() => {
+            Err(coded(1, format!("{error}: {}", reach(session, &scope, args).await)))
         }
         confirmed => confirmed,
     }

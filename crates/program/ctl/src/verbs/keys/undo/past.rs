@@ -4,7 +4,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_client::Cause;
-use quorate_etcd_common::errors::{EtcdError, TIME_COMPACTED};
+use quorate_etcd_common::{cause_tag::CauseTag, errors::EtcdError};
 use quorate_etcd_proto::{
     etcdserverpb::{MemberListRequest, RangeRequest, ResponseHeader},
     inspect::RevisionAtRequest,
@@ -14,7 +14,7 @@ use quorate_undo::kubernetes::is_terminating;
 
 use super::{
     UndoArgs,
-    scan::{COMPACTED, Scan, compacted},
+    scan::{Compacted, Scan},
     scope::Scope,
 };
 use crate::{
@@ -65,7 +65,7 @@ impl Past {
         let then = loop {
             let mut then = match past.get(&key, past.revision).await? {
                 Lookup::Found(then) => then,
-                Lookup::Compacted => return Err(compacted(past.revision)),
+                Lookup::Compacted => return Err(Compacted(Moment::Revision(past.revision)).into()),
                 Lookup::Absent => {
                     let text = format!(
                         "{} did not exist at revision {}: `ctl history` of that key shows when it \
@@ -265,8 +265,8 @@ async fn revision_at(channel: &Channel, time_ms: u64) -> Result<i64, CliError> {
         Err(error) if error.cause == Cause::Unimplemented => {
             Err(coded(1, "this server does not record times: give --to a revision"))
         }
-        Err(error) if error.text.contains(TIME_COMPACTED) => {
-            Err(coded(1, format!("that time {COMPACTED}")))
+        Err(error) if matches!(error.tag(), Some(CauseTag::TimeCompacted { .. })) => {
+            Err(Compacted(Moment::Time(time_ms)).into())
         }
         Err(error) if error.cause == Cause::Other && !error.is_transient => {
             Err(coded(1, format!("{} with --from BACKUP", error.text)))

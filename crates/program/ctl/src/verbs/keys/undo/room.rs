@@ -1,5 +1,6 @@
 //! Asks the cluster whether its quota has room for an undo.
 
+use quorate_etcd_client::cause;
 use quorate_etcd_proto::etcdserverpb::StatusRequest;
 use quorate_sorted::SharedSort;
 use quorate_undo::quota::Quota;
@@ -43,7 +44,7 @@ async fn ask(channel: &Channel) -> Result<Quota, String> {
         used_bytes: status.db_size.unsigned_abs(),
         // A negative quota is none.
         limit_bytes: u64::try_from(status.db_size_quota).unwrap_or(u64::MAX),
-        has_alarm: status.errors.iter().any(|it| it.contains("alarm:NOSPACE")),
+        has_alarm: status.errors.iter().any(|it| cause::is_no_space_alarm(it)),
     })
 }
 

@@ -1,6 +1,6 @@
 //! Reads the keys of a range in order, one page at a time, from a cluster or a restored backup.
 
-use std::{cmp::Ordering, collections::VecDeque};
+use std::{cmp::Ordering, collections::VecDeque, fmt};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use tonic::Code;
 use crate::{
     args::coded,
     client::{channel::Channel, rpc::Call},
+    verbs::keys::moment::Moment,
 };
 
 /// etcd's API limits a page only by its keys, so their number starts low, and follows their sizes.
@@ -28,11 +29,26 @@ const PAGE_BYTES: usize = 1 << 20;
 /// A larger response is not read, and fewer keys are asked for. A single key may have any size.
 const UNDO_PAGE_BYTES_MAX: usize = 8 << 20;
 
-/// The end of the refusal of a moment that the cluster no longer has.
-pub(super) const COMPACTED: &str = "is compacted, and nothing was written";
+/// The refusal of a moment that the cluster no longer has.
+#[derive(Debug)]
+pub(super) struct Compacted(pub(super) Moment);
 
-pub(super) fn compacted(revision: i64) -> CliError {
-    coded(1, format!("revision {revision} {COMPACTED}"))
+impl fmt::Display for Compacted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Moment::Revision(revision) => write!(f, "revision {revision}")?,
+            Moment::Time(_) => f.write_str("that time")?,
+        }
+        f.write_str(" is compacted, and nothing was written")
+    }
+}
+
+impl std::error::Error for Compacted {}
+
+impl From<Compacted> for CliError {
+    fn from(error: Compacted) -> Self {
+        Self::Failed(error.into())
+    }
 }
 
 /// A range that is being read.
@@ -137,7 +153,7 @@ impl ClusterPages {
             let is_large = error.cause == Cause::Other
                 && error.status.as_ref().is_some_and(|it| it.code() == Code::OutOfRange);
             if is_compacted && *is_past {
-                return Err(compacted(request.revision));
+                return Err(Compacted(Moment::Revision(request.revision)).into());
             } else if is_compacted && request.revision > 0 {
                 request.revision = 0;
             } else if is_large && request.limit > 1 {
