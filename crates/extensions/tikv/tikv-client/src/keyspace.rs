@@ -4,11 +4,9 @@
 //! keys of API V1; otherwise they are [`memcomparable`].
 
 use bytes::Bytes;
+use quorate_tikv_proto::KEYSPACE_PREFIX_BYTES;
 pub use quorate_tikv_proto::kvrpcpb::ApiVersion;
 use quorate_tikv_txn::memcomparable;
-
-/// The mode and the keyspace id that begin a key of API V2.
-const PREFIX_BYTES: usize = 4;
 
 /// One of TiKV's two interfaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,8 +59,8 @@ impl Keyspace {
         let encoded = memcomparable::ceiling(memcomparable::without_suffix(bound));
         let mut key = memcomparable::decode(&encoded).unwrap_or_default();
         // API V2 refuses a shorter bound, and has no key between that and the padded one.
-        if self.is_v2() && key.len() < PREFIX_BYTES {
-            key.resize(PREFIX_BYTES, 0);
+        if self.is_v2() && key.len() < KEYSPACE_PREFIX_BYTES {
+            key.resize(KEYSPACE_PREFIX_BYTES, 0);
         }
         key.into()
     }

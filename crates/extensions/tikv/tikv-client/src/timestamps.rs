@@ -6,7 +6,11 @@
 use std::sync::Arc;
 
 use quorate_dial::grpc::Call;
-use quorate_tikv_proto::pdpb::{TsoRequest, TsoResponse};
+use quorate_tikv_proto::{
+    LOGICAL_BITS,
+    methods::TSO,
+    pdpb::{TsoRequest, TsoResponse},
+};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
@@ -15,10 +19,6 @@ use crate::{
     retry::within,
 };
 
-const TSO: &str = "/pdpb.PD/Tso";
-
-/// A timestamp is its milliseconds, followed by a counter of this many bits.
-const LOGICAL_BITS: u32 = 18;
 /// The most timestamps in one request, and the most callers in the queue. Further callers wait.
 const TIMESTAMPS_MAX: usize = 10_000;
 

@@ -1,7 +1,7 @@
 //! The verbs of `region`, and `list`, `show`, `split`, `merge`, `move` and `transfer-leader`
 //! themselves.
 
-use std::{ffi::OsString, fmt::Write};
+use std::ffi::OsString;
 
 use anyhow::Context;
 use clap::Subcommand;
@@ -12,6 +12,7 @@ use quorate_ctl::{
     print::{Done, PdListing},
 };
 use quorate_sorted::SharedSort;
+use quorate_tikv_proto::hex;
 use quorate_tikv_txn::memcomparable;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -164,15 +165,7 @@ impl Region {
 
 /// A key as a boundary in PD's form: memcomparable, in hexadecimal.
 pub fn boundary(key: &[u8]) -> String {
-    hex(&memcomparable::encode(key))
-}
-
-fn hex(key: &[u8]) -> String {
-    key.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02X}");
-        text
-    })
+    hex::encode(&memcomparable::encode(key))
 }
 
 #[cfg(test)]

@@ -38,9 +38,7 @@ pub use load::{
     WINDOW_SAMPLES_MAX,
 };
 pub use operator::{Operator, OperatorStep};
-pub use oracle::{
-    ClockReading, LOGICAL_BITS, TIMESTAMP_COUNT_MAX, TIMESTAMP_FLOOR_MAX, TimestampOracle,
-};
+pub use oracle::{ClockReading, TIMESTAMP_COUNT_MAX, TIMESTAMP_FLOOR_MAX, TimestampOracle};
 pub use plan::{PlanAction, PlanCause, PlanChange, PlanDraft, PlanState, RegionPlan, StepWatch};
 pub use scheduler::{
     ClusterFacts, DiskState, Scheduler, SchedulerConfig, StoreCondition, StoreLocation,

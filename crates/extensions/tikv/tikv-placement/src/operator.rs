@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use bytes::Bytes;
+use quorate_tikv_proto::hex;
 use quorate_tikv_region::{RegionDescriptor, RegionId, SPLIT_KEYS_MAX, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -127,10 +128,7 @@ impl fmt::Display for Operator {
         match self {
             Self::Split(keys) => {
                 f.write_str("split at")?;
-                keys.iter().try_for_each(|key| {
-                    f.write_str(" ")?;
-                    key.iter().try_for_each(|byte| write!(f, "{byte:02X}"))
-                })
+                keys.iter().try_for_each(|key| write!(f, " {}", hex::encode(key)))
             }
             Self::Merge { source, target, .. } => write!(f, "merge region {source} into {target}"),
             Self::Place(id, stores) => {

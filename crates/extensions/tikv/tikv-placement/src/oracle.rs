@@ -10,8 +10,7 @@
 
 use std::time::Duration;
 
-/// The low bits of a timestamp, which count within a millisecond of Unix time.
-pub const LOGICAL_BITS: u32 = 18;
+use quorate_tikv_proto::LOGICAL_BITS;
 
 /// The most timestamps of one request. A request's timestamps share a millisecond.
 pub const TIMESTAMP_COUNT_MAX: u32 = 1 << 17;

@@ -11,7 +11,15 @@
 
 pub mod changes;
 pub mod fields;
+pub mod hex;
 pub mod methods;
+
+/// The low bits of a timestamp, which count within one millisecond. The bits above them are the
+/// physical time, in Unix milliseconds.
+pub const LOGICAL_BITS: u32 = 18;
+
+/// The length of the mode and the keyspace id that begin a key of API V2.
+pub const KEYSPACE_PREFIX_BYTES: usize = 4;
 
 /// The `sender_id` by which Quorate's own tools ask PD for regions' bounds as they are. They serve
 /// raw and transactional keys over one connection, and round plain bounds themselves.

@@ -1,6 +1,9 @@
 //! The names of all methods of TiKV's and PD's services, served or not, so that a server can refuse
 //! a method by its name.
 
+/// The path of PD's stream of timestamps.
+pub const TSO: &str = "/pdpb.PD/Tso";
+
 /// The methods of `tikvpb.Tikv`.
 pub const TIKV: &[&str] = &[
     "KvGet",

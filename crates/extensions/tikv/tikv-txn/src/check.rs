@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_tikv_proto::{
-    errorpb,
+    KEYSPACE_PREFIX_BYTES, errorpb,
     kvrpcpb::{
         ApiVersion, Assertion, AssertionLevel, ChecksumAlgorithm, FlushRequest, IsolationLevel,
         Mutation, Op, PessimisticLockRequest, PessimisticLockWakeUpMode, PrewriteRequest,
@@ -38,9 +38,6 @@ const READ_RANGES_MAX: usize = 1 << 14;
 
 /// The longest `resource_group_tag` that a lock wait keeps. A longer one is left out.
 const WAIT_TAG_BYTES_MAX: usize = 1 << 10;
-
-/// The mode and the keyspace id that begin a key of API V2.
-const PREFIX_BYTES: usize = 4;
 
 /// A request that passed [`check`].
 #[derive(Clone, Debug)]
@@ -366,7 +363,7 @@ impl Rules {
     }
 
     fn has_prefix(&self, key: &[u8]) -> bool {
-        key.len() >= PREFIX_BYTES && key.first() == Some(&self.mode)
+        key.len() >= KEYSPACE_PREFIX_BYTES && key.first() == Some(&self.mode)
     }
 }
 

@@ -14,12 +14,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_tikv_proto::kvrpcpb::{
-    Action, CheckSecondaryLocksResponse, CheckTxnStatusRequest, CheckTxnStatusResponse, Context,
-    KeyError, LockInfo,
+use quorate_tikv_proto::{
+    LOGICAL_BITS,
+    kvrpcpb::{
+        Action, CheckSecondaryLocksResponse, CheckTxnStatusRequest, CheckTxnStatusResponse,
+        Context, KeyError, LockInfo,
+    },
 };
-
-use crate::mvcc::records::LOGICAL_BITS;
 
 /// The age of its timestamp from which a backup waits for no lock. After this time client-go gives
 /// up async commit, and it is too short to cost the archive a restorable moment.

@@ -3,12 +3,10 @@
 use quorate_cli_common::go;
 use quorate_ctl::print::{Answer, Lines, Table};
 use quorate_tikv_backup::{BackupContents, BackupFileInfo, DataSpace, RestoreOutcome, SpaceTotals};
+use quorate_tikv_proto::LOGICAL_BITS;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use time::{UtcDateTime, format_description::well_known::Rfc3339};
-
-/// The bits of a timestamp below its milliseconds.
-const LOGICAL_BITS: u32 = 18;
 
 pub(super) struct Report {
     title: String,

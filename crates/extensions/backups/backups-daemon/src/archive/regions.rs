@@ -32,8 +32,6 @@ const BASE_PAUSE_MAX: Duration = Duration::from_mins(10);
 const EXPIRE_PAUSE: Duration = Duration::from_mins(1);
 /// The target's listing is compared with the chain once in this many rounds.
 const CHECK_ROUNDS: u64 = 30;
-/// The bits of a timestamp below its milliseconds.
-pub(super) const LOGICAL_BITS: u32 = 18;
 
 families! {
     /// The continuous backup of regions. The leader writes it.

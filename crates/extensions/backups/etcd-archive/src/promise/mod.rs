@@ -15,6 +15,7 @@ mod terms;
 
 use prost::Message;
 use quorate_etcd_kv::Reader;
+use quorate_tikv_proto::LOGICAL_BITS;
 
 pub use self::{
     ranges::{Mark, Part, Range},
@@ -29,8 +30,6 @@ pub const PROMISE_SETTING: &str = "archive";
 const PROMISED_HISTORIES_MAX: usize = 16;
 /// The most damaged objects in the record. The newest finds stay.
 const DAMAGED_OBJECTS_MAX: usize = 64;
-/// The bits of a regions' timestamp below its milliseconds.
-const LOGICAL_BITS: u32 = 18;
 
 /// The record. It is empty in a cluster that does not archive.
 #[derive(Clone, PartialEq, Eq, Message)]

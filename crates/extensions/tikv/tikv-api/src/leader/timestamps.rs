@@ -2,11 +2,10 @@
 //! every later async commit of its region into the future.
 
 use parking_lot::Mutex;
+use quorate_tikv_proto::LOGICAL_BITS;
 
 use crate::{TikvStore, errors::Refusal};
 
-/// The bits of a timestamp below its milliseconds.
-const LOGICAL_BITS: u32 = 18;
 /// The most that a timestamp may be ahead of the estimate of placement's clock.
 const ALLOWANCE_MS: u64 = 500;
 /// The longest time for which the estimate is extrapolated with the local clock. A later timestamp

@@ -12,9 +12,8 @@ use quorate_tikv_pd::{
     ClientRights, Duty,
     KeyRight::{Read, Write},
 };
-use quorate_tikv_placement::LOGICAL_BITS;
 use quorate_tikv_proto::{
-    errorpb,
+    LOGICAL_BITS, errorpb,
     kvrpcpb::{
         CheckTxnStatusRequest, CheckTxnStatusResponse, CleanupRequest, CleanupResponse, Context,
         KeyError, LockInfo, Op, PessimisticRollbackRequest, PessimisticRollbackResponse,

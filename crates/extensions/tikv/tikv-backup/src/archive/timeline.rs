@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 
 use quorate_sorted::SharedSort;
 use quorate_tikv_client::physical_ms;
+use quorate_tikv_proto::LOGICAL_BITS;
 
 use super::{
     RegionArchive, RegionCatalog, RegionMoment,
@@ -20,8 +21,6 @@ use super::{
 };
 use crate::error::Result;
 
-/// The bits of a timestamp below its milliseconds.
-const LOGICAL_BITS: u32 = 18;
 /// A part is older than its goal if it lags by more than two intervals and this.
 const AGE_GRACE_MS: u64 = 10_000;
 /// Timestamps agree with the wall clock if they are at most this far ahead, as after an election.

@@ -6,7 +6,7 @@
 
 mod locks;
 
-use std::{fmt::Write, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header::CONTENT_TYPE};
@@ -15,6 +15,7 @@ use quorate_console::{StoreCall, StoreSource, StoreView, ViewAnswer};
 use quorate_rpc::{ClientInfo, ClientTransport, RequestBody, Service};
 use quorate_tikv_api::TikvStore;
 use quorate_tikv_pd::{PdAgent, RegionHealth, RegionOverview};
+use quorate_tikv_proto::hex;
 use quorate_tikv_region::{RegionId, ReplicaId, StoreId};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -78,7 +79,7 @@ impl RegionPage {
     ) -> ControlFlow<()> {
         if query.admits(&found) {
             if self.regions.len() == length {
-                self.next = Some(to_hex(&found.region.start));
+                self.next = Some(hex::encode(&found.region.start));
                 return ControlFlow::Break(());
             }
             self.regions.push(found);
@@ -209,8 +210,8 @@ fn region(found: &RegionOverview) -> Value {
     json!({
         "id": region.id.0,
         "has_range": region.has_range(),
-        "start_key": to_hex(&region.start),
-        "end_key": to_hex(&region.end),
+        "start_key": hex::encode(&region.start),
+        "end_key": hex::encode(&region.end),
         "version": region.epoch.version,
         "conf_version": region.epoch.conf_version,
         "replicas": region.replicas().map(replica).collect::<Value>(),
@@ -221,21 +222,8 @@ fn region(found: &RegionOverview) -> Value {
     })
 }
 
-fn to_hex(key: &[u8]) -> String {
-    key.iter().fold(String::new(), |mut text, byte| {
-        _ = write!(text, "{byte:02X}");
-        text
-    })
-}
-
 fn from_hex(text: &str) -> Result<Vec<u8>, Status> {
-    let digit = |digit: u8| char::from(digit).to_digit(16);
-    let byte = |pair: &[u8]| match *pair {
-        [high, low] => u8::try_from(digit(high)? << 4 | digit(low)?).ok(),
-        _ => None,
-    };
-    let key: Option<_> = text.as_bytes().chunks(2).map(byte).collect();
-    key.ok_or_else(|| Status::invalid_argument("a region key is not hexadecimal"))
+    hex::decode(text).ok_or_else(|| Status::invalid_argument("a region key is not hexadecimal"))
 }
 
 #[cfg(test)]
@@ -275,7 +263,7 @@ mod tests {
 
     #[test]
     fn malformed_keys_and_foreign_routes_are_refused() {
-        assert_eq!(from_hex(&to_hex(b"\0a\xff")).unwrap(), b"\0a\xff");
+        assert_eq!(from_hex(&hex::encode(b"\0a\xff")).unwrap(), b"\0a\xff");
         assert!(["6", "+1", "zz", "é"].iter().all(|text| from_hex(text).is_err()));
         let refusal = RegionQuery::parse(json!({ "health": "x".repeat(10_000) })).unwrap_err();
         assert!(refusal.message().len() < 2 * COMPLAINT_CHARS_MAX);

@@ -4,9 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_tikv_placement::{
-    GC_WORKER, KeyCoverage, LOGICAL_BITS, PlacementCommand, PlacementQuery, PlacementReply,
-    SafePoints, ServiceSafePoint,
+    GC_WORKER, KeyCoverage, PlacementCommand, PlacementQuery, PlacementReply, SafePoints,
+    ServiceSafePoint,
 };
+use quorate_tikv_proto::LOGICAL_BITS;
 use quorate_tikv_region::PLACEMENT_REGION;
 
 use super::{Core, PdAgent, State, message::Message, unexpected_reply};

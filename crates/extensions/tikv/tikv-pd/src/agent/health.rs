@@ -15,9 +15,9 @@ use quorate_duties::{
     codes::{members::NO_REDUNDANCY, process, regions::REGION_NO_MAJORITY},
 };
 use quorate_tikv_placement::{
-    GC_WORKER, LOGICAL_BITS, STEP_PROBATION, SettingName, StoreProfile, StoreStage, ZoneRule,
-    duration_text,
+    GC_WORKER, STEP_PROBATION, SettingName, StoreProfile, StoreStage, ZoneRule, duration_text,
 };
+use quorate_tikv_proto::LOGICAL_BITS;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionDescriptor, RegionId, ReplicaId, StoreId};
 
 use super::{Core, PdAgent, State};

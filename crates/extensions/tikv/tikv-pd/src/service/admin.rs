@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate_tikv_placement::{LOGICAL_BITS, SafePoints, SettingName};
+use quorate_tikv_placement::{SafePoints, SettingName};
+use quorate_tikv_proto::LOGICAL_BITS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

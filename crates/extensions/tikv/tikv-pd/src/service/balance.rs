@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use quorate_tikv_placement::{
     LoadRates, PlanChange, RegionPlan, SchedulerChange, SchedulerSettings, StoreStage,
 };
+use quorate_tikv_proto::hex;
 use quorate_tikv_region::StoreId;
 use serde_json::{Value, json};
 
-use super::{json::hex, meta::store_meta};
+use super::meta::store_meta;
 use crate::{
     PdAgent, PdError,
     agent::{Core, DrainStatus, StoreView},
@@ -103,8 +104,8 @@ pub(super) fn load(core: &Core, limit: usize) -> Value {
     });
     let regions = core.active_regions(if limit == 0 { usize::MAX } else { limit });
     let regions = regions.into_iter().map(|(region, leader, rates)| {
-        let start = hex(&region.start);
-        let end = hex(&region.end);
+        let start = hex::encode(&region.start);
+        let end = hex::encode(&region.end);
         let fields =
             json!({ "id": region.id.0, "start_key": start, "end_key": end, "leader": leader });
         with_rates(fields, rates)
@@ -136,7 +137,7 @@ pub(super) fn plan(plan: &RegionPlan) -> Value {
     json!({
         "id": plan.id,
         "region": draft.region.0,
-        "start_key": hex(&draft.start),
+        "start_key": hex::encode(&draft.start),
         "kind": draft.kind(),
         "cause": draft.cause.name(),
         "state": plan.state.name(),

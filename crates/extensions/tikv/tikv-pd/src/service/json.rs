@@ -1,10 +1,10 @@
 //! PD's JSON shapes, and its ways to write a key.
 
-use std::{fmt::Write, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_tikv_placement::StoreStage;
-use quorate_tikv_proto::{keyspacepb::KeyspaceMeta, metapb::PeerRole, pdpb::Member};
+use quorate_tikv_proto::{hex, keyspacepb::KeyspaceMeta, metapb::PeerRole, pdpb::Member};
 use quorate_tikv_region::ReplicaId;
 use serde_json::{Value, json};
 
@@ -33,8 +33,8 @@ pub(super) fn region(route: &Route, stores: &[StoreView]) -> Value {
     };
     json!({
         "id": region.id.0,
-        "start_key": hex(&region.start),
-        "end_key": hex(&region.end),
+        "start_key": hex::encode(&region.start),
+        "end_key": hex::encode(&region.end),
         "epoch": { "conf_ver": region.epoch.conf_version, "version": region.epoch.version },
         "peers": region.replicas().map(peer).collect::<Vec<_>>(),
         "leader": route.leader.map_or_else(|| json!({}), peer),
@@ -105,21 +105,8 @@ pub(super) fn keyspace(keyspace: &KeyspaceMeta) -> Value {
     })
 }
 
-pub(super) fn hex(key: &[u8]) -> String {
-    key.iter().fold(String::new(), |mut text, byte| {
-        _ = write!(text, "{byte:02X}");
-        text
-    })
-}
-
-fn hex_byte(digits: &mut impl Iterator<Item = u8>) -> Option<u8> {
-    let mut digit = || char::from(digits.next()?).to_digit(16);
-    u8::try_from(digit()? << 4 | digit()?).ok()
-}
-
 pub(super) fn from_hex(text: &str) -> Result<Bytes, PdError> {
-    let mut digits = text.bytes();
-    let key: Option<Bytes> = (0..text.len().div_ceil(2)).map(|_| hex_byte(&mut digits)).collect();
+    let key = hex::decode(text).map(Bytes::from);
     key.ok_or_else(|| PdError::Invalid(format!("the key {text:?} is not hexadecimal")))
 }
 
@@ -128,7 +115,7 @@ pub(super) fn from_escaped(text: &str) -> Result<Bytes, PdError> {
     let mut rest = text.bytes();
     let key = std::iter::from_fn(|| {
         Some(match rest.next()? {
-            b'%' => hex_byte(&mut rest),
+            b'%' => hex::next_byte(&mut rest),
             b'+' => Some(b' '),
             byte => Some(byte),
         })

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use quorate_tikv_placement::ZoneRule;
+use quorate_tikv_proto::hex;
 use quorate_tikv_txn::memcomparable;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::json::{from_hex, hex};
+use super::json::from_hex;
 use crate::{PdError, agent::Core};
 
 /// A [`ZoneRule`] in JSON.
@@ -36,8 +37,8 @@ pub(super) async fn rules(core: &Arc<Core>, new: Option<Vec<RuleShape>>) -> Resu
     let new = new.map(|new| new.into_iter().map(rule).collect::<Result<_, PdError>>());
     let shape = |ZoneRule { start, end, permitted, zones, leader }| {
         json!({
-            "start_key": hex(&start),
-            "end_key": hex(&end),
+            "start_key": hex::encode(&start),
+            "end_key": hex::encode(&end),
             "permitted": permitted,
             "zones": zones,
             "leader": leader,

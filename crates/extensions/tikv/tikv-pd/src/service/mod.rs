@@ -34,7 +34,10 @@ use quorate_rpc::{
     ServiceSpec, Status,
     grpc::{CallReply, GrpcCall, MethodSpec, unknown_method},
 };
-use quorate_tikv_proto::pdpb::{self, ErrorType, RequestHeader, ResponseHeader};
+use quorate_tikv_proto::{
+    methods::TSO,
+    pdpb::{self, ErrorType, RequestHeader, ResponseHeader},
+};
 
 pub use self::{
     meta::{peer_meta, region_meta},
@@ -42,7 +45,6 @@ pub use self::{
 };
 use crate::{PdAgent, PdError, StoreAccess, agent::Core};
 
-const TSO: &str = "/pdpb.PD/Tso";
 const QUERY_REGION: &str = "/pdpb.PD/QueryRegion";
 
 /// `pdpb.PD`, `keyspacepb.Keyspace`, `meta_storagepb.MetaStorage` and the HTTP routes under `/pd/`.

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_tikv_placement::{KEYSPACES_MAX, check_keyspace_name};
+use quorate_tikv_proto::hex;
 use quorate_tikv_region::{PLACEMENT_REGION, RecoveredRange, RecoverySource};
 use serde_json::{Value, json};
 
-use super::json::hex;
 use crate::{
     PdError,
     agent::{Core, RecoveryOutcome, RecoveryRequest},
@@ -66,8 +66,8 @@ fn range(range: &RecoveredRange) -> Value {
     json!({
         "region": range.region,
         "is_placement": is_placement,
-        "start_key": hex(&range.start),
-        "end_key": hex(&range.end),
+        "start_key": hex::encode(&range.start),
+        "end_key": hex::encode(&range.end),
         "store": range.store,
         "source": source,
         "may_lose": loss,

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt, stream};
 use quorate_rpc::Status;
-use quorate_tikv_placement::{LOGICAL_BITS, PlacementCommand, PlacementQuery, TIMESTAMP_COUNT_MAX};
-use quorate_tikv_proto::pdpb::{self, TsoRequest, TsoResponse};
+use quorate_tikv_placement::{PlacementCommand, PlacementQuery, TIMESTAMP_COUNT_MAX};
+use quorate_tikv_proto::{
+    LOGICAL_BITS,
+    pdpb::{self, TsoRequest, TsoResponse},
+};
 
 use super::checked;
 use crate::agent::{Core, number};

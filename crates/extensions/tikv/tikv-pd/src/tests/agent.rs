@@ -10,7 +10,8 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
-use quorate_tikv_placement::{LOGICAL_BITS, Operator};
+use quorate_tikv_placement::Operator;
+use quorate_tikv_proto::LOGICAL_BITS;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
 use quorate_tikv_store::{RegionRoute, StoreEvent};
 use serde_json::Value;

@@ -3,7 +3,8 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use quorate_duties::HealthReport;
-use quorate_tikv_placement::{LOGICAL_BITS, Operator, PlanCause, PlanChange, PlanState, ZoneRule};
+use quorate_tikv_placement::{Operator, PlanCause, PlanChange, PlanState, ZoneRule};
+use quorate_tikv_proto::LOGICAL_BITS;
 use quorate_tikv_region::{PLACEMENT_REGION, RegionId, StoreId};
 use quorate_tikv_store::{RegionRoute, StoreEvent, StoreObserver};
 use serde_json::{Value, json};

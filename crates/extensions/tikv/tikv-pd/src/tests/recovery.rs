@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use futures_channel::oneshot;
 use quorate_engine::{Engine, MemoryEngine, Staged, Table, View, assert_carried};
-use quorate_tikv_placement::{
-    LOGICAL_BITS, Operator, PlacementCommand, PlacementQuery, PlacementReply,
+use quorate_tikv_placement::{Operator, PlacementCommand, PlacementQuery, PlacementReply};
+use quorate_tikv_proto::{
+    LOGICAL_BITS,
+    pdpb::{RequestHeader, SetExternalTimestampRequest},
 };
-use quorate_tikv_proto::pdpb::{RequestHeader, SetExternalTimestampRequest};
 use quorate_tikv_region::{
     PLACEMENT_REGION, RecoveryFacts, RegionEpoch, StoreId, codec, plan_recovery,
 };

@@ -11,6 +11,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_engine::{Batch, Carry, Error, Staged, View};
+use quorate_tikv_proto::LOGICAL_BITS;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
     NEXT_ID, PLAN_INDEX_ROW, PlacementCatalog, REPLICATED, ReplicatedSettings, SETTINGS,
     SETTINGS_ROW, TIMESTAMP_BOUND, catalog, get, keyspaces, number, plans, put,
 };
-use crate::{LOGICAL_BITS, oracle::LATEST_MS};
+use crate::oracle::LATEST_MS;
 
 /// The jump of timestamps beyond the known bound and the clock.
 const TIMESTAMP_JUMP_MS: u64 = 60_000;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{ClockReading, LOGICAL_BITS, TIMESTAMP_COUNT_MAX, TimestampOracle};
+use quorate_tikv_proto::LOGICAL_BITS;
+
+use crate::{ClockReading, TIMESTAMP_COUNT_MAX, TimestampOracle};
 
 const EPOCH_MS: u64 = 1_700_000_000_000;
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, slice};
 
 use bytes::Bytes;
 use quorate_tikv_proto::{
-    errorpb,
+    LOGICAL_BITS, errorpb,
     kvrpcpb::{Context, KeyError, Op, PrewriteRequest},
 };
 
@@ -25,10 +25,10 @@ use crate::{
 const MEMORY_LOCKS_MAX: usize = 65_536;
 
 /// The lead over the limit that a timestamp may have if it only names a pessimistic lock: 60 s.
-const LOCK_LEAD_MAX: u64 = 60_000 << 18;
+const LOCK_LEAD_MAX: u64 = 60_000 << LOGICAL_BITS;
 
 /// The most that such a lock's other timestamps may be above its start: 500 ms.
-const LOCK_SPREAD_MAX: u64 = 500 << 18;
+const LOCK_SPREAD_MAX: u64 = 500 << LOGICAL_BITS;
 
 /// Names the locks in memory of one prewrite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

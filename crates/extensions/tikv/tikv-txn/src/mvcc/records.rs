@@ -3,7 +3,10 @@
 use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_engine::Error;
-use quorate_tikv_proto::kvrpcpb::{KeyError, LockInfo, Op, WriteConflict, write_conflict::Reason};
+use quorate_tikv_proto::{
+    LOGICAL_BITS,
+    kvrpcpb::{KeyError, LockInfo, Op, WriteConflict, write_conflict::Reason},
+};
 
 use crate::{
     failure::describe,
@@ -12,9 +15,6 @@ use crate::{
 
 /// A longer value has a row of its own in the default table.
 pub(crate) const SHORT_VALUE_BYTES: usize = 255;
-
-/// A timestamp is Unix milliseconds followed by a counter of this many bits.
-pub(crate) const LOGICAL_BITS: u32 = 18;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LockRecord {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use quorate_test_support::cases;
+use quorate_tikv_proto::LOGICAL_BITS;
 
 use super::*;
-use crate::mvcc::records::LOGICAL_BITS;
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 /// One look finds the locks, one sees that the committed ones are gone, and one reads.

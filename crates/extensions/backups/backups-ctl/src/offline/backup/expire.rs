@@ -26,6 +26,7 @@ use quorate_etcd_archive::{
 };
 use quorate_host::wall_clock_ms;
 use quorate_tikv_backup::RegionArchive;
+use quorate_tikv_proto::LOGICAL_BITS;
 use serde::Serialize;
 
 use crate::upload::location;
@@ -33,8 +34,6 @@ use crate::upload::location;
 /// The time between two full copies of the regions counts as this much at most, as for a member
 /// with the default interval.
 const REGIONS_STEP_MS_MAX: u64 = 6 * 3_600_000;
-/// The bits of a timestamp below its milliseconds.
-const LOGICAL_BITS: u32 = 18;
 
 const EXAMPLES: &str = "Examples:
   quorate backup expire s3://bucket/prod --retention 30d --dry-run

@@ -24,6 +24,7 @@ use std::{
 
 use anyhow::{Context, ensure};
 use parking_lot::Mutex;
+use quorate_assembly::Process;
 use quorate_duties::{BackgroundTask, HealthFinding};
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_archive::{
@@ -31,13 +32,13 @@ use quorate_etcd_archive::{
     promise::{Mark, Promise, Range, Terms},
 };
 use quorate_etcd_server::{Bug, Handle};
+use quorate_host::milliseconds;
 use quorate_raft::NodeId;
 use quorate_tasks::{Moment, Runtime, Task};
+use quorate_tikv_proto::LOGICAL_BITS;
 
 use self::{record::Record, upkeep::Upkeep};
-use super::{ArchiveTask, Archiving, IDLE_TICK, TICK, regions::LOGICAL_BITS};
-use quorate_assembly::Process;
-use quorate_host::milliseconds;
+use super::{ArchiveTask, Archiving, IDLE_TICK, TICK};
 
 /// How long a leader waits for every member's flags before it seeds the terms from those it has.
 const SEED_WAIT: Duration = Duration::from_secs(30);

@@ -19,11 +19,10 @@ use quorate_host::milliseconds;
 use quorate_tasks::Moment;
 use quorate_tikv_backup::{Error as RegionError, RegionArchive};
 use quorate_tikv_client::physical_ms;
+use quorate_tikv_proto::LOGICAL_BITS;
 
 use super::{leading_term, present_mark, record::Record, scrub::Scrub};
-use crate::archive::{
-    Archiving, CALL_TIME_MAX, INSPECT_INTERVALS, INSPECT_PAUSE_MAX, regions::LOGICAL_BITS,
-};
+use crate::archive::{Archiving, CALL_TIME_MAX, INSPECT_INTERVALS, INSPECT_PAUSE_MAX};
 
 /// A scan lists whole histories, so each object delays the next one by this much.
 const SCAN_PAUSE_PER_OBJECT: Duration = Duration::from_millis(10);
