@@ -19,6 +19,10 @@ use std::{
 
 use parking_lot::Mutex;
 
+/// This many streams keep their views regardless, so that a backup does not fail because another
+/// client pins one huge deletion.
+pub const STREAMS_SPARED: usize = 8;
+
 /// A stream whose pinned state can be revoked.
 pub(crate) trait HoldsView: Send + Sync {
     /// Releases the state; the client gets an error on its next read. Returns whether it did: the

@@ -7,6 +7,12 @@
 
 pub mod schema;
 
+/// The watch id of a response that concerns no watcher, or all of a stream's.
+pub const NO_WATCH_ID: i64 = -1;
+
+/// The number of `WatchResponse.events`. It is the last field, so its bytes follow all others.
+pub const EVENTS_FIELD: u8 = 11;
+
 /// Declares modules of generated code, which is exempt from lints.
 macro_rules! generated {
     ($($(#[$about:meta])* $name:ident = $file:literal;)*) => {$(

@@ -13,6 +13,7 @@ use std::{
 };
 
 use quorate_duties::{ClusterSetting, DiskLevel, Feature, SettingOrigin};
+use quorate_etcd_api::open_views::STREAMS_SPARED;
 use quorate_etcd_kv::{Command, MemberDirectories, MemberDirectory, StorageSettings};
 use quorate_etcd_member::{AutoCompactor, Bug};
 use quorate_etcd_proto::etcdserverpb::CompactionRequest;
@@ -33,9 +34,6 @@ use crate::{leases, members, new_cluster, readiness};
 const STATE_FILE_QUOTAS_MAX: u64 = 2;
 /// Old views may pin this many times `--memtable-bytes` in memory.
 const OLD_MEMTABLES_MAX: u64 = 32;
-/// This many streams keep their views regardless, so that a backup does not fail because another
-/// client pins one huge deletion.
-const STREAMS_SPARED: usize = 8;
 /// How long a member with known damage leads, if reelected, before its second leadership transfer.
 /// The pause then grows.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);

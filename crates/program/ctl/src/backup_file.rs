@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use quorate_cli_common::progress::files;
-use quorate_etcd_disk::backup::Database;
+use quorate_etcd_disk::backup::{Database, HASH_BYTES, SECTOR_BYTES};
 use quorate_text::FileKind;
 use quorate_vfs::{Open, RealVfs, Vfs};
 use tempfile::NamedTempFile;
@@ -16,9 +16,6 @@ pub const MANIFEST: &str = "manifest.json";
 const SIGN_BYTES: u64 = 20;
 /// The usual page size of a database.
 const PAGE_BYTES: u64 = 4096;
-/// A backup of etcd's keys is whole sectors, followed by a hash.
-const SECTOR_BYTES: u64 = 512;
-const HASH_BYTES: u64 = 32;
 /// The last 8 bytes of a block-based table (`kBlockBasedTableMagicNumber` in `RocksDB`).
 const ROCKSDB_TABLE_MAGIC: u64 = 0x88e2_41b7_85f4_cff7;
 

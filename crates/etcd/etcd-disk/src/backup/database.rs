@@ -27,8 +27,9 @@ use crate::backup::{
 };
 
 /// A database's size is a multiple of this, so the remainder shows whether a hash follows it.
-pub(crate) const SECTOR_BYTES: u64 = 512;
-const HASH_BYTES: u64 = 32;
+pub const SECTOR_BYTES: u64 = 512;
+/// The length of the SHA-256 hash that follows the database in a backup.
+pub const HASH_BYTES: u64 = 32;
 /// The size of one read when a file is hashed.
 const HASHED_BYTES: u64 = 1 << 20;
 /// The maximum number of members in a database.

@@ -34,7 +34,7 @@ mod stream_backup;
 mod tests;
 
 pub use backup_dir::{BackupCipher, BackupDir, BackupSource};
-pub use database::{Database, DatabaseStatus};
+pub use database::{Database, DatabaseStatus, HASH_BYTES, SECTOR_BYTES};
 pub use error::Error;
 pub use etcd_member::EtcdMember;
 pub use export::{Export, Provenance};

@@ -7,10 +7,10 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use quorate_etcd_proto::etcdserverpb::WatchResponse;
+use quorate_etcd_proto::{NO_WATCH_ID, etcdserverpb::WatchResponse};
 
 use super::{
-    History, NO_WATCH_ID, WatchHub, WatchMessage, WatchStream,
+    History, WatchHub, WatchMessage, WatchStream,
     batch::{Responses, header},
     encoded::EventId,
     hub::Taken,

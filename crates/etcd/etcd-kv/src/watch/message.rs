@@ -12,14 +12,12 @@ use prost::{
     encoding::{self, DecodeContext, WireType, encoded_len_varint},
 };
 use quorate_etcd_proto::{
+    EVENTS_FIELD,
     etcdserverpb::WatchResponse,
     mvccpb::{Event, KeyValue},
 };
 
 use crate::{schema, wire};
-
-/// The number of `WatchResponse.events`. It is the last field, so its bytes follow all others.
-const EVENTS_FIELD: u8 = 11;
 
 /// Events in a form that responses can share.
 #[derive(Clone, Debug, PartialEq)]

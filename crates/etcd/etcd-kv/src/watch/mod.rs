@@ -96,9 +96,6 @@ use crate::{
 /// Most revisions read from history in one step, and most put into one response.
 pub const CATCH_UP_REVISIONS_MAX: usize = 1000;
 
-/// Id in answers that concern no watcher or all of them.
-pub const NO_WATCH_ID: i64 = -1;
-
 /// etcd's default request limit of 1.5 MiB and its allowance of 512 KiB for overhead.
 const FRAGMENT_BYTES: usize = 2 << 20;
 

@@ -7,12 +7,13 @@ use std::{
 
 use bytes::Bytes;
 use quorate_etcd_proto::{
+    NO_WATCH_ID,
     etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion},
     inspect::WatchedRange,
 };
 
 use super::{
-    NO_WATCH_ID, StreamId, WatchHub, WatchLimits,
+    StreamId, WatchHub, WatchLimits,
     batch::header,
     hub::SharedWork,
     large::Gathering,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use quorate_etcd_proto::{
+    NO_WATCH_ID,
     etcdserverpb::{WatchCreateRequest, WatchResponse, watch_create_request::FilterType},
     mvccpb::Event,
 };
@@ -11,7 +12,7 @@ use quorate_test_support::cases;
 
 use super::{
     super::{
-        History, NO_WATCH_ID, WatchLimits, WatchStream,
+        History, WatchLimits, WatchStream,
         range_index::{KeySet, RangeIndex},
     },
     world::{World, on},

@@ -31,7 +31,9 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use prost::Message;
 use quorate_bft::{self as bft, REQUEST_BYTES_MAX};
-use quorate_etcd_api::{backend::ServerError, metrics::Metrics, watches::Watches};
+use quorate_etcd_api::{
+    backend::ServerError, metrics::Metrics, open_views::STREAMS_SPARED, watches::Watches,
+};
 use quorate_etcd_kv::{
     Command,
     auth::{Caller, ROOT},
@@ -68,8 +70,6 @@ const PEER_SLICE: Duration = Duration::from_millis(10);
 const UNAPPLIED_MAX: usize = 64;
 /// How long a removed member keeps serving blocks, since others may lack the last ones.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// The most client streams that keep their views across checkpoints.
-const STREAMS_SPARED: usize = 8;
 /// The bytes that a request needs beside a client's command.
 const REQUEST_OVERHEAD_BYTES: usize = 64 << 10;
 

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc, task::Waker};
 
 use bytes::Bytes;
 use prost::{Message, encoding};
-use quorate_etcd_proto::{etcdserverpb::WatchResponse, mvccpb::Event};
+use quorate_etcd_proto::{EVENTS_FIELD, etcdserverpb::WatchResponse, mvccpb::Event};
 use quorate_rpc::{
     admission::{Charge, MemoryAccount, SHARED_BYTES_MIN},
     grpc::Segments,
@@ -12,9 +12,6 @@ use quorate_rpc::{
 
 /// The bytes of one stream's waiting responses. A queue below it takes one more of any size.
 pub(super) const QUEUE_BYTES_MAX: usize = 4 << 20;
-
-/// The number of `WatchResponse`'s field `events`.
-const EVENTS_FIELD: u32 = 11;
 
 /// The events of one response of the cluster.
 pub(super) struct Batch {
@@ -26,12 +23,12 @@ pub(super) struct Batch {
 
 impl Batch {
     pub(super) fn new(events: Vec<Event>) -> Self {
-        let bytes = encoding::message::encoded_len_repeated(EVENTS_FIELD, &events);
+        let bytes = encoding::message::encoded_len_repeated(EVENTS_FIELD.into(), &events);
         let mut encoded = Vec::with_capacity(bytes);
         let mut starts = Vec::new();
         for event in events {
             starts.push((event.kv.as_ref().map_or(0, |pair| pair.mod_revision), encoded.len()));
-            encoding::message::encode(EVENTS_FIELD, &event, &mut encoded);
+            encoding::message::encode(EVENTS_FIELD.into(), &event, &mut encoded);
         }
         Self { encoded: encoded.into(), starts }
     }

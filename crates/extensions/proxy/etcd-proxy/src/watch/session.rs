@@ -9,15 +9,16 @@ use std::{
     task::Waker,
 };
 
-use quorate_etcd_proto::etcdserverpb::{
-    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse,
-    watch_request::RequestUnion,
+use quorate_etcd_proto::{
+    NO_WATCH_ID,
+    etcdserverpb::{
+        WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse,
+        watch_request::RequestUnion,
+    },
 };
 
 /// The create requests of one session that await their response.
 pub(super) const CREATING_MAX: usize = 256;
-/// The watch id of a response that belongs to no watcher.
-pub(super) const NO_WATCH_ID: i64 = -1;
 
 pub(super) type FeedId = u64;
 

@@ -10,6 +10,7 @@ use prost::Message;
 use quorate_cli_common::{CliError, output};
 use quorate_etcd_client::Cause;
 use quorate_etcd_common::errors::EtcdError;
+use quorate_etcd_kv::auth::ROOT;
 use quorate_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
     AuthStatusResponse, AuthUserGrantRoleRequest,
@@ -20,9 +21,6 @@ use crate::{
     client::session::{CallError, Session},
     print::{Answer, Lines, json},
 };
-
-/// The name of the superuser, and of its role.
-pub(crate) const ROOT: &str = "root";
 
 /// `auth`
 #[derive(Clone, Debug, Subcommand)]

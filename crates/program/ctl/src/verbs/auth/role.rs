@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use prost::Message;
 use quorate_cli_common::{CliError, terminal};
-use quorate_etcd_kv::auth::TikvGrant;
+use quorate_etcd_kv::auth::{ROOT, TikvGrant};
 use quorate_etcd_proto::{
     authpb::{Permission, permission::Type},
     etcdserverpb::{
@@ -17,10 +17,7 @@ use quorate_etcd_proto::{
 };
 use serde::Serialize;
 
-use super::{
-    ROOT,
-    tikv_keys::{self, TikvKeys},
-};
+use super::tikv_keys::{self, TikvKeys};
 use crate::{
     args::{bad_arguments, bytes, exactly, no_end, prefix_end},
     client::session::Session,

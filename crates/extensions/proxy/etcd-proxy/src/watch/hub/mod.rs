@@ -9,8 +9,11 @@ use std::{
 };
 
 use quorate_etcd_client::cause;
-use quorate_etcd_proto::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchResponse, watch_request::RequestUnion,
+use quorate_etcd_proto::{
+    NO_WATCH_ID,
+    etcdserverpb::{
+        ResponseHeader, WatchCreateRequest, WatchResponse, watch_request::RequestUnion,
+    },
 };
 use quorate_rpc::{
     Status,
@@ -21,7 +24,7 @@ use quorate_rpc::{
 use self::placement::CallerSessions;
 use super::{
     queue::{Batch, Outgoing, Queue, Unseen},
-    session::{FeedId, NO_WATCH_ID, Route, Session},
+    session::{FeedId, Route, Session},
     topic::Topic,
 };
 use crate::upstream::Caller;
