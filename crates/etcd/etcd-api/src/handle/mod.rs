@@ -31,3 +31,5 @@ pub mod upgrade;
 mod wait_queue;
 pub mod watch;
 mod watch_admission;
+
+pub use wait_queue::WAITER_LEASE_SECONDS;

@@ -29,7 +29,7 @@ use super::{kv, lease, watch::WatchSession};
 use crate::{backend::ServerError, front::Front};
 
 /// The TTL of the lease granted to a waiter that has none (etcd: a session's), in seconds.
-const LEASE_SECONDS: i64 = 60;
+pub const WAITER_LEASE_SECONDS: i64 = 60;
 /// The interval at which a waiter checks that there is a leader.
 const LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -184,7 +184,7 @@ pub(super) async fn lease_or_new(front: &Front, lease: i64) -> Result<i64, Serve
     if lease != 0 {
         return Ok(lease);
     }
-    Ok(lease::grant(front, LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?.id)
+    Ok(lease::grant(front, LeaseGrantRequest { ttl: WAITER_LEASE_SECONDS, id: 0 }).await?.id)
 }
 
 /// A comparison that a key was created at `revision`; 0: that it does not exist.

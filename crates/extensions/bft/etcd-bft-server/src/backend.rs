@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_bft::{self as bft, REQUEST_BYTES_MAX};
+use quorate_bft::{self as bft, MEMBERS_MIN, REQUEST_BYTES_MAX, protocol::liars_tolerated};
 use quorate_etcd_api::{
     backend::{
         Admitted, Backend, Identity, LeaseTimeToLive, MembersChange, MembersError, ServerError,
@@ -34,7 +34,7 @@ use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     founding::claims_on,
-    members::{Listing, MEMBERS_MIN, faulty, id_from},
+    members::{Listing, id_from},
     request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
     settings,
     shared::{Approval, BftHandle, Shared, Submission},
@@ -239,7 +239,7 @@ impl Backend for BftHandle {
             if let Ok(outcome) = outcome {
                 outcome?;
                 let members = listed.len();
-                let needed = members - faulty(members);
+                let needed = members - liars_tolerated(members);
                 return Err(ServerError::AwaitsApprovals { needed, members });
             }
         }
@@ -518,7 +518,7 @@ fn check_urls(urls: &[String]) -> Result<&String, MembersError> {
     urls.first().filter(|_| urls.iter().all(is_valid)).ok_or(MembersError::BadUrls)
 }
 
-fn internal(error: impl std::fmt::Display) -> ServerError {
+pub(crate) fn internal(error: impl std::fmt::Display) -> ServerError {
     ServerError::Internal(error.to_string())
 }
 

@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use prost::Message;
-use quorate_bft as bft;
+use quorate_bft::{self as bft, MEMBERS_MIN, protocol::liars_tolerated};
 use quorate_etcd_kv::{Reader, Timeline};
 use quorate_etcd_member::{ServerConfig, identity};
 use quorate_keys::signing::{KeyCertificate, KeyClaims, MemberKeys};
 
 use crate::{
-    members::{Listing, MEMBERS_MIN, faulty, id_from},
+    members::{Listing, id_from},
     state::{BftDirectory, Certificates, Machine, Trust},
 };
 
@@ -412,7 +412,7 @@ impl BftFounding {
     /// # Errors
     /// This member has served before, and has lost its votes with its directory.
     pub fn origin(&self) -> Result<Option<BftOrigin>> {
-        let liars = faulty(self.listed.len() - usize::from(self.joins));
+        let liars = liars_tolerated(self.listed.len() - usize::from(self.joins));
         let hellos = || self.hellos.values().map(|(hello, _)| hello);
         let is_agreed = |genesis: &&Bytes| {
             !genesis.is_empty()

@@ -6,9 +6,6 @@ use quorate_bft as bft;
 use quorate_keys::signing::sha256;
 use quorate_sorted::SharedSort;
 
-/// The smallest cluster that tolerates one faulty member.
-pub(crate) const MEMBERS_MIN: usize = 4;
-
 /// The content of [`bft::Member::info`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Listing {
@@ -32,11 +29,6 @@ impl Listing {
         self.peer_urls.shared_sort();
         bft::Member { id, key: Bytes::copy_from_slice(key), info: self.encode_to_vec().into() }
     }
-}
-
-/// The number of faulty members that a cluster of this size tolerates.
-pub(crate) fn faulty(members: usize) -> usize {
-    members.saturating_sub(1) / 3
 }
 
 /// An id from the hash of `bytes`: a cluster's from its genesis, a later member's from its key.

@@ -1,17 +1,14 @@
 //! The operator's calls that revoke a key, and that list and save the revoked ones.
 
 use anyhow::{Context, Result, ensure};
+use quorate_bft::protocol::liars_tolerated;
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_disk::backup::Provenance;
 use quorate_etcd_kv::Timeline;
 use quorate_keys::signing::{KeyRevocation, RevokedKey};
 use tokio::sync::oneshot;
 
-use crate::{
-    members::{Listing, faulty},
-    shared::BftHandle,
-    state::REPLICATED,
-};
+use crate::{members::Listing, shared::BftHandle, state::REPLICATED};
 
 impl BftHandle {
     /// Takes a revocation, and resolves when it is durable here. This member then passes it on.
@@ -35,7 +32,7 @@ impl BftHandle {
         let [before, after] = [&*revocations, &next]
             .map(|list| members.iter().filter(|member| list.is_revoked(member)).count());
         ensure!(
-            after <= before.max(faulty(members.len())),
+            after <= before.max(liars_tolerated(members.len())),
             "{after} of the {} members would be revoked, which leaves no quorum: replace one first",
             members.len()
         );

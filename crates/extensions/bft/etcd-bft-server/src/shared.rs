@@ -14,7 +14,7 @@ use std::{
 use arc_swap::ArcSwap;
 use bytes::{Buf, Bytes};
 use parking_lot::{Condvar, Mutex};
-use quorate_bft as bft;
+use quorate_bft::{self as bft, protocol::liars_tolerated};
 use quorate_duties::{ClusterSetting, SettingOrigin};
 use quorate_etcd_api::{
     backend::{Admitted, ServerError},
@@ -31,7 +31,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::{
     founding::BftOrigin,
-    members::{Listing, faulty},
+    members::Listing,
     outcomes::Outcomes,
     request::Request,
     revocations::Revocations,
@@ -348,7 +348,7 @@ impl BftHandle {
         };
         let others = members.iter().filter(|member| member.id != origin.member_id());
         others.clone().count() < members.len()
-            && others.filter(says_so).nth(faulty(members.len())).is_some()
+            && others.filter(says_so).nth(liars_tolerated(members.len())).is_some()
     }
 
     /// The current epoch and its members.

@@ -6,7 +6,7 @@
 use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, Result};
-use quorate_bft as bft;
+use quorate_bft::{self as bft, protocol::liars_tolerated};
 use quorate_etcd_disk::backup::Provenance;
 use quorate_etcd_kv::Store;
 use quorate_keys::signing::KeyRevocation;
@@ -17,7 +17,6 @@ use crate::{
     crypto::MemberCrypto,
     founding::BftOrigin,
     log::RecordLog,
-    members::faulty,
     revocations::Revocations,
     state::{BftDirectory, Layers, Machine, REPLICATED},
 };
@@ -153,7 +152,7 @@ impl StoppedBftMember {
     /// How many more members are needed beside `given`, so that one is sure to have every write.
     pub fn lacking(&self, given: &[Self]) -> usize {
         let is_given = |id: &&u64| given.iter().any(|it| it.origin.member_id() == **id);
-        (faulty(self.members.len()) + 1)
+        (liars_tolerated(self.members.len()) + 1)
             .saturating_sub(self.members.iter().filter(is_given).count())
     }
 }

@@ -5,7 +5,7 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use prost::Message;
-use quorate_etcd_api::backend::ServerError;
+use quorate_etcd_api::{auth::PASSWORD_BYTES_MAX, backend::ServerError};
 use quorate_etcd_kv::{
     Command, RequestError,
     auth::{AuthChange, AuthError},
@@ -28,8 +28,6 @@ const PAIR_WEIGHT: usize = 16;
 const OPERATIONS_PER_WEIGHT: usize = 16;
 /// etcd's default of `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;
-/// bcrypt ignores the bytes after these.
-const PASSWORD_BYTES_MAX: usize = 72;
 
 pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     M::decode(bytes).map_err(internal)

@@ -4,7 +4,7 @@
 //! are those of etcd's `client/v3/concurrency`, so both kinds of waiter can share a queue.
 
 use bytes::Bytes;
-use quorate_etcd_api::backend::ServerError;
+use quorate_etcd_api::{backend::ServerError, handle::WAITER_LEASE_SECONDS};
 use quorate_etcd_proto::{
     etcdserverpb::{
         self as pb,
@@ -22,9 +22,6 @@ use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
 
 use crate::{calls::decode, client::Client};
-
-/// The TTL of the lease granted to a waiter that has none, in seconds.
-const LEASE_SECONDS: i64 = 60;
 
 type Header = Option<pb::ResponseHeader>;
 
@@ -151,7 +148,8 @@ impl Client {
         value: Bytes,
     ) -> Result<(Header, KeyValue), Status> {
         if lease == 0 {
-            let granted = self.grant(pb::LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?;
+            let granted =
+                self.grant(pb::LeaseGrantRequest { ttl: WAITER_LEASE_SECONDS, id: 0 }).await?;
             lease = decode::<pb::LeaseGrantResponse>(granted)?.id;
         }
         let client = self.clone();

@@ -30,7 +30,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use prost::Message;
-use quorate_bft::{self as bft, REQUEST_BYTES_MAX};
+use quorate_bft::{self as bft, REQUEST_BYTES_MAX, protocol::liars_tolerated};
 use quorate_etcd_api::{
     backend::ServerError, metrics::Metrics, open_views::STREAMS_SPARED, watches::Watches,
 };
@@ -56,7 +56,7 @@ use crate::{
     crypto::{MemberCrypto, random},
     founding::BftOrigin,
     log::RecordLog,
-    members::{Listing, faulty},
+    members::Listing,
     request::{ANNOUNCEMENT_BYTES_MAX, Announcement, Request},
     revocations::Revocations,
     shared::{BftChannel, BftHandle, BftPeers, BftReport, Inbox, PeerMessage, Published, Shared},
@@ -334,7 +334,7 @@ impl BftNode {
 
     fn tick(&mut self) -> Result<()> {
         self.step(bft::Event::Tick)?;
-        self.catch_up.tick(faulty(self.members.len()));
+        self.catch_up.tick(liars_tolerated(self.members.len()));
         self.waiters.retry();
         self.tend_space();
         self.spread_revocations();
@@ -548,7 +548,7 @@ impl BftNode {
             leader: status.leader,
             height: before.height,
             certified_height: self.certified.height,
-            faults_tolerated: faulty(self.members.len()),
+            faults_tolerated: liars_tolerated(self.members.len()),
             refusals: refusals.collect(),
         };
         published.time_ahead_ms = status.time_ms.saturating_sub(now(shared).wall_ms);

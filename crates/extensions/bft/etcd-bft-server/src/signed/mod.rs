@@ -37,6 +37,7 @@ use tokio::time::timeout;
 
 use self::large::{LargeReplies, SMALL_REPLY_BYTES_MAX};
 use crate::{
+    backend::internal,
     outcomes::Kept,
     request::{HEAD_BYTES, Request, Traits},
     shared::BftHandle,
@@ -282,8 +283,4 @@ fn grows(statement: Statement) -> bool {
     };
     let operations = Operations::decode(statement.operations).unwrap_or_default();
     operations.list.into_iter().find_map(grows).is_some()
-}
-
-fn internal(error: impl std::fmt::Display) -> ServerError {
-    ServerError::Internal(error.to_string())
 }

@@ -12,10 +12,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_bft::protocol::liars_tolerated;
 use quorate_etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_sorted::SharedSort;
 
-use crate::{members::faulty, request::Announcement};
+use crate::request::Announcement;
 
 /// The bytes of growing commands that may run during the alarm before members close the quota. It
 /// spares the requests that honest members took just before the alarm.
@@ -29,7 +30,7 @@ pub(super) fn in_force(
     members: usize,
 ) -> Vec<AlarmMember> {
     let full = announced.iter().filter(|(_, announcement)| announcement.is_disk_full());
-    if full.clone().count() <= faulty(members) {
+    if full.clone().count() <= liars_tolerated(members) {
         return Vec::new();
     }
     full.map(|(&member_id, _)| AlarmMember { member_id, alarm: AlarmType::Nospace.into() })

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_bft as bft;
+use quorate_bft::{self as bft, protocol::liars_tolerated};
 use quorate_engine::{ALL_KEYS, Batch, Direction, Durability, Engine, View};
 use quorate_etcd_api::{backend::ServerError, metrics::Metrics};
 use quorate_etcd_kv::{
@@ -34,10 +34,7 @@ use super::{
     leases::Leases,
     signers::Signers,
 };
-use crate::{
-    members::faulty,
-    request::{Announcement, Request, Traits},
-};
+use crate::request::{Announcement, Request, Traits};
 
 pub(super) const TOTALS_KEY: &[u8] = b"totals";
 /// How many changes each block examines for purging, beside two for each change that it makes.
@@ -324,7 +321,7 @@ impl Machine {
             self.flush()?;
         }
         let work = self.store.reader().work(command, COMMAND_STEPS_MAX)?;
-        self.allowances.use_steps(origin, work.steps, faulty(members));
+        self.allowances.use_steps(origin, work.steps, liars_tolerated(members));
         let error = if work.is_excessive {
             ServerError::TxnTooHeavy(COMMAND_STEPS_MAX)
         } else if !self.allowances.keep(origin, work.kept_bytes) {
@@ -391,8 +388,8 @@ impl Machine {
         let mut quotas: Vec<_> = self.announced.values().map(|it| it.quota_bytes).collect();
         quotas.shared_sort();
         // With fewer announcements, the deciding one could be a faulty member's.
-        let is_enough = quotas.len() > 2 * faulty(members);
-        let agreed = quotas.into_iter().nth_back(faulty(members)).filter(|_| is_enough);
+        let is_enough = quotas.len() > 2 * liars_tolerated(members);
+        let agreed = quotas.into_iter().nth_back(liars_tolerated(members)).filter(|_| is_enough);
         agreed.unwrap_or(QUOTA_BYTES_DEFAULT)
     }
 

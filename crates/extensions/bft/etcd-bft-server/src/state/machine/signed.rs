@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use bytes::Bytes;
 use prost::Message;
+use quorate_bft::protocol::liars_tolerated;
 use quorate_etcd_api::backend::{MembersChange, ServerError};
 use quorate_etcd_kv::{
     Command, SettingChange,
@@ -24,7 +25,6 @@ use quorate_keys::signing::UserClaims;
 
 use super::{Answer, Machine, Outcome, Queued};
 use crate::{
-    members::faulty,
     mutant::SignedBug,
     request::{PUT_KEY_BYTES_MAX, Traits},
     settings,
@@ -168,7 +168,8 @@ impl Machine {
         let Command::Compaction(asked) = command else {
             return self.skip(origin, "unsigned", Err(unsigned()));
         };
-        let liars = if self.has(SignedBug::OneMemberCompacts) { 0 } else { faulty(members) };
+        let liars =
+            if self.has(SignedBug::OneMemberCompacts) { 0 } else { liars_tolerated(members) };
         let is_member = |id| self.announced.contains_key(&id);
         let batch = &mut self.own_writes;
         let agreed = self.signers.ask_compaction((origin, asked.revision), is_member, liars, batch);
