@@ -12,6 +12,9 @@ use quorate_vfs::RealVfs;
 
 use crate::{extension::extensions, flags, server, tls::TlsPlan};
 
+/// The exit code for a member that would start and serve, but could not write its backups.
+pub const TARGET_FAILS: u8 = 7;
+
 /// Check a server's configuration file, its keys and its backups' target, without starting
 #[derive(Debug, Parser)]
 #[command(name = "quorate check-config")]

@@ -7,13 +7,12 @@ use bytes::Bytes;
 use quorate_age::BackupRecipients;
 use quorate_archive_target::{Bounded, Error, Target, TargetUrl};
 use quorate_cli_common::CliError;
+use quorate_daemon::check_config::TARGET_FAILS;
 use quorate_etcd_archive::copies;
 use quorate_vfs::{RealVfs, Vfs};
 
 use crate::BackupSchedule;
 
-/// The exit code for a member that would start and serve, but could not write its backups.
-const TARGET_FAILS: u8 = 7;
 /// An empty file fits on a full disk.
 const PROBE_BYTES: usize = 8 << 10;
 /// The time for one call of a directory, whose share may hang.

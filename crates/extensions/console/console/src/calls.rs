@@ -17,7 +17,7 @@ use tonic::Status;
 use crate::{Console, StoreCall, member::Question};
 
 /// The most characters of a parser's error that are returned. It may quote all its input, escaped.
-const COMPLAINT_CHARS_MAX: usize = 300;
+pub const COMPLAINT_CHARS_MAX: usize = 300;
 
 /// The body of `POST /ui/api`.
 #[derive(Debug, Deserialize)]

@@ -61,6 +61,7 @@ use quorate_etcd_api::{
 use quorate_etcd_server::{Handle, ServerConfig};
 use serde::Serialize;
 
+pub use crate::calls::COMPLAINT_CHARS_MAX;
 pub use crate::consensus::{ConsensusCall, ConsensusSource};
 pub use crate::events::EventLog;
 pub use crate::history::rounded;

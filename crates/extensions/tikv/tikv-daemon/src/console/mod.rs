@@ -11,7 +11,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::{BodyExt, Full};
-use quorate_console::{StoreCall, StoreSource, StoreView, ViewAnswer};
+use quorate_console::{COMPLAINT_CHARS_MAX, StoreCall, StoreSource, StoreView, ViewAnswer};
 use quorate_rpc::{ClientInfo, ClientTransport, RequestBody, Service};
 use quorate_tikv_api::TikvStore;
 use quorate_tikv_pd::{PdAgent, RegionHealth, RegionOverview};
@@ -26,8 +26,6 @@ use crate::{Backends, Regions};
 
 /// The most regions on one page.
 const PAGE_REGIONS_MAX: usize = 50;
-/// The most characters of a parser's error that are returned. It may quote all its input.
-const COMPLAINT_CHARS_MAX: usize = 300;
 
 /// The running store of the serving member.
 #[derive(Clone, Debug)]

@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_cli_common::output;
+use quorate_daemon::check_config::TARGET_FAILS;
 
 use super::{
     CONFIGURATION, DEFAULT_DATA_DIRECTORY, DROP_IN_DIRECTORY, ETC, INSTALLED, PACKAGE, PROGRAM,
@@ -24,8 +25,6 @@ use crate::init::files;
 
 /// The time for a member to catch up with a majority after a restart.
 const RESTART_SECONDS_MAX: &str = "300";
-/// The status with which `check-config` says that only the backups' target fails.
-const TARGET_FAILS: i32 = 7;
 const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 const ROOT_GROUP: u32 = 0;
 
@@ -123,7 +122,7 @@ fn install_unit(seen: &Observation) -> Result<()> {
 fn check_configuration(path: &str, seen: &Observation) -> Result<()> {
     let mut check = command(&["runuser", "-u", "quorate", "--", PROGRAM, "check-config", path]);
     let verdict = status(check.envs(seen.bucket_variables()?).current_dir("/"))?;
-    if verdict.code() != Some(TARGET_FAILS) {
+    if verdict.code() != Some(TARGET_FAILS.into()) {
         return require_success(verdict);
     }
     output::complain(
