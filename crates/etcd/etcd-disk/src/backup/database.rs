@@ -19,7 +19,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256, digest::Output};
 
 use crate::backup::{
-    Error, MemberHome, Provenance,
+    Error, MemberLocation, Provenance,
     bolt::{BoltFile, Item},
     error::During,
     schema::{self, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
@@ -57,7 +57,7 @@ pub(crate) struct Head {
     pub(crate) applied: Applied,
     pub(crate) members: Vec<MemberRow>,
     pub(crate) has_auth: bool,
-    homes: Vec<MemberHome>,
+    locations: Vec<MemberLocation>,
     timeline: Option<Timeline>,
     compacted: Option<i64>,
     version: String,
@@ -224,9 +224,9 @@ impl Database {
         Ok(loader.finish(self.head.applied)?)
     }
 
-    /// The homes of its cluster's members, if it records them.
-    pub fn homes(&self) -> &[MemberHome] {
-        &self.head.homes
+    /// The locations of its cluster's members, if it records them.
+    pub fn locations(&self) -> &[MemberLocation] {
+        &self.head.locations
     }
 
     /// Its compacted revision, if it has one.
@@ -330,8 +330,8 @@ impl Head {
             schema::SCHEDULED_COMPACTION | schema::FINISHED_COMPACTION => {
                 self.compacted = self.compacted.max(Some(parse_revision(value)?.0));
             }
-            schema::HOMES => {
-                self.homes = MemberHome::of_row(value).take(DATABASE_MEMBERS_MAX).collect();
+            schema::MEMBER_LOCATIONS => {
+                self.locations = MemberLocation::of_row(value).take(DATABASE_MEMBERS_MAX).collect();
             }
             schema::TIMELINE => self.timeline = Timeline::decode(value).ok(),
             schema::STORAGE_VERSION => self.version = value.escape_ascii().to_string(),

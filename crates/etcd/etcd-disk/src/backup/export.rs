@@ -18,7 +18,7 @@ use quorate_vfs::{Open, Vfs, VfsFile};
 use sha2::{Digest, Sha256};
 
 use crate::backup::{
-    MemberHome, Meter, Stage,
+    MemberLocation, Meter, Stage,
     bolt::{BoltWriter, Layout},
     error::During,
     schema::{self, CLUSTER, CLUSTER_BUCKETS, MEMBERS, META, MemberRow},
@@ -153,9 +153,9 @@ fn cluster_rows(reader: &Reader, provenance: Provenance) -> Rows {
     for (key, value) in &protections {
         put(META, key, value);
     }
-    let homes = MemberHome::all(reader);
-    if !homes.is_empty() {
-        put(META, schema::HOMES, &MemberHome::to_row(&homes));
+    let locations = MemberLocation::all(reader);
+    if !locations.is_empty() {
+        put(META, schema::MEMBER_LOCATIONS, &MemberLocation::to_row(&locations));
     }
     if let Some(timeline) = timeline.or_else(|| reader.timeline().ok()?) {
         put(META, schema::TIMELINE, &timeline.encode_to_vec());

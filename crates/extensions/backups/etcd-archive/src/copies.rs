@@ -7,7 +7,7 @@ use std::io::{self, Write};
 
 use prost::Message;
 use quorate_archive_target::{Target, list_all};
-use quorate_etcd_disk::backup::MemberHome;
+use quorate_etcd_disk::backup::MemberLocation;
 use quorate_etcd_kv::Timeline;
 use sha2::{Digest, Sha256};
 
@@ -71,7 +71,7 @@ pub struct FullCopy {
     pub warnings: Vec<String>,
     /// They tell its cluster's copies without a timeline from others with the same id.
     #[prost(message, repeated, tag = "14")]
-    pub homes: Vec<MemberHome>,
+    pub locations: Vec<MemberLocation>,
     /// Its cluster, as far as its writer knew it.
     #[prost(message, required, tag = "15")]
     pub label: ClusterLabel,

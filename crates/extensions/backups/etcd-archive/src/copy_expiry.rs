@@ -56,11 +56,12 @@ pub fn usable_copies(target: &dyn Target) -> Result<Vec<FullCopy>, Error> {
 }
 
 /// Groups copies by their timeline. Several clusters may have one id, so a copy without a timeline
-/// goes only with those that have exactly its members: by their homes, or else their peer URLs.
+/// goes only with those that have exactly its members: by their locations, or else their peer URLs.
 pub(crate) fn by_timeline(copies: &[FullCopy]) -> Vec<Vec<&FullCopy>> {
     let members = |copy: &FullCopy| {
-        let urls = if copy.homes.is_empty() { copy.label.peer_urls.clone() } else { Vec::new() };
-        (copy.cluster_id, copy.homes.clone(), urls)
+        let urls =
+            if copy.locations.is_empty() { copy.label.peer_urls.clone() } else { Vec::new() };
+        (copy.cluster_id, copy.locations.clone(), urls)
     };
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for copy in copies {
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_without_homes_are_told_apart_by_their_peers() {
+    fn copies_without_locations_are_told_apart_by_their_peers() {
         let copy = |urls: &[&str]| {
             let peer_urls = urls.iter().map(|&it| it.to_owned()).collect();
             let label = crate::ClusterLabel { peer_urls, ..Default::default() };

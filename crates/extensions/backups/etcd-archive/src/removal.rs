@@ -161,7 +161,7 @@ impl Contents<'_> {
             return Ok(by_timeline(&self.copies).iter().any(|it| has(it, name) && has(it, other)));
         }
         let directories = |name: &str| match copy(name) {
-            Some(copy) => Ok(copy.homes.iter().map(|home| home.directory).collect()),
+            Some(copy) => Ok(copy.locations.iter().map(|it| it.directory).collect()),
             None => directories_of_history(self.target, name),
         };
         let own = directories(name)?;

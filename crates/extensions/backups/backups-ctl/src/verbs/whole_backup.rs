@@ -119,7 +119,7 @@ fn with_facts_of(
     Ok(FullCopy {
         revision: database.revision()?,
         index: database.last().index,
-        homes: database.homes().to_vec(),
+        locations: database.locations().to_vec(),
         label: ClusterLabel::new(token, &members),
         timeline,
         ..facts

@@ -23,7 +23,7 @@ use quorate_etcd_archive::{
     copies::{self, CopyFileKind, CopyWriter, FullCopy},
     copy_expiry::CopySeries,
 };
-use quorate_etcd_disk::backup::{Export, MemberHome};
+use quorate_etcd_disk::backup::{Export, MemberLocation};
 use quorate_etcd_kv::Timeline;
 use quorate_etcd_server::ServerConfig;
 use quorate_host::wall_clock_ms;
@@ -245,7 +245,7 @@ impl<M: SavedMember> CopySchedule<M> {
         let label = ClusterLabel::new(&self.config.initial_cluster_token, &provenance.members);
         let facts = FullCopy {
             index: reader.applied().index,
-            homes: MemberHome::all(&reader),
+            locations: MemberLocation::all(&reader),
             label,
             recipients: self.fingerprint(),
             ..facts

@@ -3,7 +3,7 @@
 use std::{io::Write, path::Path};
 
 use quorate_archive_target::{Directory, Target};
-use quorate_etcd_disk::backup::{Database, MemberHome};
+use quorate_etcd_disk::backup::{Database, MemberLocation};
 use quorate_vfs::RealVfs;
 
 use super::{
@@ -62,15 +62,16 @@ fn with_gap(facts: FullCopy) -> FullCopy {
     FullCopy { gaps: vec!["the regions are missing".to_owned()], ..facts }
 }
 
-/// With these homes, each a directory and an address.
-fn at(homes: &[(u64, u32)], facts: FullCopy) -> FullCopy {
-    let homes = homes.iter().map(|&(directory, address)| MemberHome { directory, address });
-    FullCopy { homes: homes.collect(), ..facts }
+/// With these member locations, each a directory and an address.
+fn at(locations: &[(u64, u32)], facts: FullCopy) -> FullCopy {
+    let locations =
+        locations.iter().map(|&(directory, address)| MemberLocation { directory, address });
+    FullCopy { locations: locations.collect(), ..facts }
 }
 
 #[test]
 fn cluster_with_the_same_id_replaces_no_copy_that_lacks_a_timeline() {
-    // Founded by the same flags; started from a copied directory; of unknown homes.
+    // Founded by the same flags; started from a copied directory; of unknown locations.
     for twin in [&[(8, 1), (9, 2)][..], &[(1, 8), (2, 9)], &[]] {
         let target = &MemoryTarget::default();
         let own = [1, 2, 4].map(|day| write(target, at(&[(1, 1), (2, 2)], on(day))));

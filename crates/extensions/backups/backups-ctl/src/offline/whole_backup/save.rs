@@ -15,7 +15,7 @@ use quorate_ctl::{
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::copies::FullCopy;
 use quorate_etcd_bft_server::StoppedBftMember;
-use quorate_etcd_disk::backup::{MemberHome, Provenance, StoppedMember};
+use quorate_etcd_disk::backup::{MemberLocation, Provenance, StoppedMember};
 use quorate_host::wall_clock_ms;
 use quorate_tikv_api::{StoppedRegions, TikvMachine};
 use quorate_tikv_backup::{DataSpace, RegionBackupWriter};
@@ -150,7 +150,7 @@ fn write_keys(
             let has_table = store.reader().store_table()?.is_some();
             write_backup(&store, Provenance::default(), &path, recipients)?;
             let reader = store.reader();
-            (facts.revision, facts.homes) = (reader.revision(), MemberHome::all(&reader));
+            (facts.revision, facts.locations) = (reader.revision(), MemberLocation::all(&reader));
             facts.index = reader.applied().index;
             facts.timeline = reader.timeline()?;
             Ok(has_table)

@@ -1,16 +1,16 @@
-//! What tells a cluster from another that has the same id.
+//! The members' locations, which tell a cluster from another that has the same id.
 //!
-//! The id follows from the founding members' URLs and the token, so equal configurations give equal
+//! The id follows from the initial members' URLs and the token, so equal configurations give equal
 //! ids. The numbers of the members' data directories are random.
 
 use bytes::Buf;
 use quorate_etcd_kv::Reader;
 
-const HOME_BYTES: usize = 12;
+const LOCATION_BYTES: usize = 12;
 
-/// The place of one member. Backups that have one in common are of the same cluster.
+/// The location of one member. Backups that have one in common are of the same cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-pub struct MemberHome {
+pub struct MemberLocation {
     /// The number of its data directory.
     #[prost(fixed64, tag = "1")]
     pub directory: u64,
@@ -19,17 +19,17 @@ pub struct MemberHome {
     pub address: u32,
 }
 
-impl MemberHome {
-    /// Those that a state records: none in the signed modes, or if they cannot be read.
+impl MemberLocation {
+    /// The locations that a state records: none in the signed modes, or if they cannot be read.
     pub fn all(reader: &Reader) -> Vec<Self> {
         let infos = reader.member_infos().unwrap_or_default();
         let directories = reader.member_directories().unwrap_or_default();
-        let homes = directories.iter().filter_map(|known| {
+        let locations = directories.iter().filter_map(|known| {
             let own = infos.iter().find(|info| info.id == known.member)?.attributes.as_ref()?;
             let address = Self::address_of(&own.name, &own.client_urls);
             Some(Self { directory: known.directory, address })
         });
-        homes.collect()
+        locations.collect()
     }
 
     /// The [`address`](Self::address) of such a member.
@@ -38,14 +38,14 @@ impl MemberHome {
     }
 
     /// The value of their row in a backup.
-    pub(crate) fn to_row(homes: &[Self]) -> Vec<u8> {
+    pub(crate) fn to_row(locations: &[Self]) -> Vec<u8> {
         let bytes =
             |it: &Self| [&it.directory.to_be_bytes()[..], &it.address.to_be_bytes()].concat();
-        homes.iter().flat_map(bytes).collect()
+        locations.iter().flat_map(bytes).collect()
     }
 
     pub(crate) fn of_row(row: &[u8]) -> impl Iterator<Item = Self> {
-        row.as_chunks::<HOME_BYTES>().0.iter().map(|bytes| {
+        row.as_chunks::<LOCATION_BYTES>().0.iter().map(|bytes| {
             let mut bytes = &bytes[..];
             Self { directory: bytes.get_u64(), address: bytes.get_u32() }
         })
