@@ -207,13 +207,9 @@ fn tls(all: &Provoked) {
     let (_server, _) = start_with(home.path(), port, &["--auto-tls", &urls[0], &urls[1]]);
     all.check(&at(port, "get a"), "it may speak TLS", "tls-mismatch");
     let stranger = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
-    let authority = home.path().join("other.pem");
-    fs::write(&authority, stranger.cert.pem()).unwrap();
-    all.check(
-        &at(port, &format!("get a --cacert {}", text(&authority))),
-        "certificate",
-        "tls-mismatch",
-    );
+    let ca = home.path().join("other.pem");
+    fs::write(&ca, stranger.cert.pem()).unwrap();
+    all.check(&at(port, &format!("get a --cacert {}", text(&ca))), "certificate", "tls-mismatch");
 }
 
 /// One member of two.

@@ -31,7 +31,7 @@ const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 /// revocation list.
 pub(crate) struct Site {
     home: TempDir,
-    authority: Issuer<'static, KeyPair>,
+    ca: Issuer<'static, KeyPair>,
 }
 
 impl Site {
@@ -45,7 +45,7 @@ impl Site {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         fs::write(home.path().join("ca"), params.self_signed(&key).unwrap().pem()).unwrap();
-        let site = Self { home, authority: Issuer::new(params, key) };
+        let site = Self { home, ca: Issuer::new(params, key) };
         let list = CertificateRevocationListParams {
             this_update: date_time_ymd(2020, 1, 1),
             next_update: date_time_ymd(4000, 1, 1),
@@ -59,7 +59,7 @@ impl Site {
             }],
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        fs::write(site.path("crl"), list.signed_by(&site.authority).unwrap().der()).unwrap();
+        fs::write(site.path("crl"), list.signed_by(&site.ca).unwrap().der()).unwrap();
         site.issue("member", HOSTS, &[]);
         site
     }
@@ -86,8 +86,8 @@ impl Site {
         params.distinguished_name.push(DnType::CommonName, name);
         params.serial_number = Some(SerialNumber::from_slice(name.as_bytes()));
         params.extended_key_usages = usages.to_vec();
-        let key = KeyPair::generate_for(self.authority.key().algorithm()).unwrap();
-        let certificate = params.signed_by(&key, &self.authority).unwrap();
+        let key = KeyPair::generate_for(self.ca.key().algorithm()).unwrap();
+        let certificate = params.signed_by(&key, &self.ca).unwrap();
         fs::write(self.path(name), certificate.pem() + &key.serialize_pem()).unwrap();
         let identity =
             Some(CertificateFiles { cert_file: self.path(name), key_file: self.path(name) });

@@ -66,8 +66,8 @@ fn lost_password_of_root_is_replaced_through_one_member() {
         ctl(&other, &line.split(' ').collect::<Vec<_>>()).unwrap();
     }
     let succeeds = |line: &str| Program::start_in(home, line).ended().0.success();
-    for authority in ["rescue", "stranger"] {
-        assert!(succeeds(&format!("pki init {authority} --members rescue --clients root")));
+    for ca in ["rescue", "stranger"] {
+        assert!(succeeds(&format!("pki init {ca} --members rescue --clients root")));
     }
 
     assert!(member.end(Signal::TERM).success());
@@ -77,9 +77,9 @@ fn lost_password_of_root_is_replaced_through_one_member() {
          --key-file=rescue/members/rescue/tls.key"
     );
     let member = start("a", a, &flags);
-    let as_root = |authority: &str| {
+    let as_root = |ca: &str| {
         let mut command = quorate();
-        let key = format!("{authority}/clients/root/tls");
+        let key = format!("{ca}/clients/root/tls");
         command.current_dir(home).args(["ctl", "--cacert=rescue/ca.crt"]);
         command.args([format!("--cert={key}.crt"), format!("--key={key}.key")]);
         command.arg(format!("--endpoints=https://127.0.0.1:{a}"));

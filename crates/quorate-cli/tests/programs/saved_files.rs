@@ -64,7 +64,7 @@ fn every_reader_gives_the_result_of_the_plain_file() {
     }
 }
 
-/// An authority or a key that `init` did not recognize would stay trusted after its replacement.
+/// A CA or a key that `init` did not recognize would stay trusted after its replacement.
 #[test]
 fn init_recognizes_its_own_lines_in_edited_files() {
     for variant in VARIANTS {
@@ -72,7 +72,7 @@ fn init_recognizes_its_own_lines_in_edited_files() {
         let home = scratch.path();
         let host = format!("a=127.0.0.1:{}", free_ports());
         run(home, &format!("init prod --hosts={host} --backup-to=s3://backups/prod?region=r"));
-        let authority = read(home, "prod/hosts/a/ca.crt");
+        let ca = read(home, "prod/hosts/a/ca.crt");
         let recipient = read(home, "prod/backup.pub");
         let description = read(home, "prod/cluster.yaml").replace("backup-key: 1", "backup-key: 2");
         fs::write(home.join("prod/cluster.yaml"), description).unwrap();
@@ -85,7 +85,7 @@ fn init_recognizes_its_own_lines_in_edited_files() {
         run(home, "init prod");
 
         let delivered = |name| read(home, &format!("prod/hosts/a/{name}")).trim_end().to_owned();
-        assert_eq!(delivered("ca.crt"), authority.trim_end(), "{}", variant.0);
+        assert_eq!(delivered("ca.crt"), ca.trim_end(), "{}", variant.0);
         assert_eq!(delivered("bucket.env"), "AWS_ACCESS_KEY_ID=id", "{}", variant.0);
         let former = recipient.lines().find(|line| !line.starts_with('#')).unwrap();
         assert!(!delivered("backup.pub").contains(former), "{}", variant.0);

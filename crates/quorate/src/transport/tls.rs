@@ -12,19 +12,19 @@ pub struct TlsFiles(TlsConfig);
 
 impl TlsFiles {
     /// This member presents `certificate`, which must be valid for the host in its address, as a
-    /// server and as a client. It admits every peer whose certificate `authority` has signed, so
-    /// use an authority that signs nothing else, or [name](Self::allow_names) the members.
+    /// server and as a client. It admits every peer whose certificate `ca` has signed, so
+    /// use a CA that signs nothing else, or [name](Self::allow_names) the members.
     pub fn new(
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
-        authority: impl Into<PathBuf>,
+        ca: impl Into<PathBuf>,
     ) -> Self {
         Self(TlsConfig {
             identity: Some(CertificateFiles {
                 cert_file: certificate.into(),
                 key_file: key.into(),
             }),
-            trusted_ca_file: Some(authority.into()),
+            trusted_ca_file: Some(ca.into()),
             requires_client_cert: true,
             ..TlsConfig::default()
         })

@@ -14,31 +14,29 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 
 use super::{cluster::*, *};
 
-/// A certificate of a new authority for the cluster's first two addresses.
+/// A certificate of a new CA for the cluster's first two addresses.
 fn certificate(cluster: &Cluster, name: &str) -> [std::path::PathBuf; 3] {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(DnType::CommonName, name);
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    ca.distinguished_name.push(DnType::CommonName, name);
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
     let hosts = [1, 2].map(|id| cluster.address(id).split(':').next().unwrap().to_owned());
     let key = KeyPair::generate().unwrap();
-    let signed = CertificateParams::new(hosts).unwrap().signed_by(&key, &authority).unwrap();
-    [("pem", signed.pem()), ("key", key.serialize_pem()), ("ca", authority.pem())].map(
-        |(kind, text)| {
-            let path = cluster.root.path().join(name).with_extension(kind);
-            fs::write(&path, text).unwrap();
-            path
-        },
-    )
+    let signed = CertificateParams::new(hosts).unwrap().signed_by(&key, &ca).unwrap();
+    [("pem", signed.pem()), ("key", key.serialize_pem()), ("ca", ca.pem())].map(|(kind, text)| {
+        let path = cluster.root.path().join(name).with_extension(kind);
+        fs::write(&path, text).unwrap();
+        path
+    })
 }
 
 #[tokio::test]
 async fn only_a_trusted_certificate_gets_into_a_cluster_under_tls() {
     let cluster = Cluster::new(28061, 1);
-    let [own, key, authority] = certificate(&cluster, "ours");
+    let [own, key, ca] = certificate(&cluster, "ours");
     let [foreign, foreign_key, _] = certificate(&cluster, "theirs");
-    let tls = TlsFiles::new(&own, &key, &authority);
-    let swapped = refusal(cluster.config(1).tls(TlsFiles::new(&key, &own, &authority)));
+    let tls = TlsFiles::new(&own, &key, &ca);
+    let swapped = refusal(cluster.config(1).tls(TlsFiles::new(&key, &own, &ca)));
     assert!(swapped.contains("ours.key"), "{swapped}");
     let first = started(cluster.config(1).tls(tls.clone().allow_names(["somebody else"])));
     first.add_voter(2, cluster.address(2)).await.unwrap();
@@ -46,7 +44,7 @@ async fn only_a_trusted_certificate_gets_into_a_cluster_under_tls() {
     drop(first);
     let first = started(cluster.config(1).tls(tls.clone()));
     add(&first, 0..3).await;
-    let untrusted = cluster.config(2).tls(TlsFiles::new(foreign, foreign_key, &authority));
+    let untrusted = cluster.config(2).tls(TlsFiles::new(foreign, foreign_key, &ca));
     for config in [cluster.config(2), untrusted] {
         assert!(refusal(config).contains("no other member answers"));
     }
@@ -62,10 +60,10 @@ async fn revoked_certificate_ends_its_open_connections() {
         fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path)).unwrap();
         path
     };
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(DnType::CommonName, "authority");
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    ca.distinguished_name.push(DnType::CommonName, "authority");
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
     let revoke = |serial: u64| {
         let date = |year| rcgen::date_time_ymd(year, 1, 1);
         let list = rcgen::CertificateRevocationListParams {
@@ -81,16 +79,16 @@ async fn revoked_certificate_ends_its_open_connections() {
             }],
             key_identifier_method: rcgen::KeyIdMethod::Sha256,
         };
-        write("crl", list.signed_by(&authority).unwrap().pem().unwrap())
+        write("crl", list.signed_by(&ca).unwrap().pem().unwrap())
     };
     let members = [1, 2].map(|id| {
         let host = cluster.address(id).split(':').next().unwrap().to_owned();
         let key = KeyPair::generate().unwrap();
         let mut own = CertificateParams::new([host]).unwrap();
         own.serial_number = Some(id.into());
-        let own = write(&format!("{id}.pem"), own.signed_by(&key, &authority).unwrap().pem());
+        let own = write(&format!("{id}.pem"), own.signed_by(&key, &ca).unwrap().pem());
         let key = write(&format!("{id}.key"), key.serialize_pem());
-        let files = TlsFiles::new(own, key, write("ca", authority.pem()));
+        let files = TlsFiles::new(own, key, write("ca", ca.pem()));
         started(cluster.config(id).tls(files.revocation_list(revoke(9))))
     });
     add(&members[1], 0..1).await;

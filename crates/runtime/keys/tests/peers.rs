@@ -88,12 +88,12 @@ fn members_with_their_own_certificates_connect_whoever_checks() {
 }
 
 #[test]
-fn members_connect_before_and_after_they_trust_the_renewed_authority() {
+fn members_connect_before_and_after_they_trust_the_renewed_ca() {
     let home = directory();
     let path = |name| home.path().join(name);
     let one = start(A, "https://", Some(tls(home.path(), "members/a", Some(true))));
     let mut pki = PkiDirectory::open(home.path()).unwrap();
-    let [renewed, _] = pki.renew_authority().unwrap();
+    let [renewed, _] = pki.renew_ca().unwrap();
     let role = HolderRole::Member;
     let name = "b".to_owned();
     let validity = Duration::from_hours(1);

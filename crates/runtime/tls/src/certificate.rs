@@ -93,7 +93,7 @@ pub(crate) fn allows(certificate: &X509Certificate<'_>, purpose: Purpose) -> boo
     })
 }
 
-/// Checks that a certificate may sign others, with `depth` authorities between it and the leaf.
+/// Checks that a certificate may sign others, with `depth` CAs between it and the leaf.
 /// Version 1 cannot express this; `webpki` takes such an issuer from the trusted file only. As in
 /// Go, an empty key usage counts as none.
 pub(crate) fn check_issuer(

@@ -24,7 +24,7 @@ pub(crate) struct Files {
     pub(crate) client_identity: Option<Identity>,
     trusted: Option<Watched<Trusted, 1>>,
     revocations: Option<Watched<Revocations, 1>>,
-    /// The system's authorities; empty if a file names the trusted ones.
+    /// The system's CAs; empty if a file names the trusted ones.
     system: Arc<Trusted>,
 }
 
@@ -59,7 +59,7 @@ impl Files {
         changes.contains(&Some(true))
     }
 
-    /// The reasons why older certificates, keys or authorities are in use instead of the current
+    /// The reasons why older certificates, keys or CAs are in use instead of the current
     /// files.
     pub(crate) fn problems(&self) -> impl Iterator<Item = &String> {
         let identities = self.identity.iter().chain(&self.client_identity).map(|it| &it.problem);

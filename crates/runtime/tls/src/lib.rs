@@ -66,11 +66,11 @@ pub struct TlsConfig {
     pub identity: Option<CertificateFiles>,
     /// The certificate to present when dialling, if it differs.
     pub client_identity: Option<CertificateFiles>,
-    /// The trusted authorities. If `None`, the system's are used when dialling.
+    /// The trusted CAs. If `None`, the system's are used when dialling.
     pub trusted_ca_file: Option<PathBuf>,
     /// Certificate revocation lists.
     pub crl_file: Option<PathBuf>,
-    /// Callers must present a certificate from a trusted authority.
+    /// Callers must present a certificate from a trusted CA.
     pub requires_client_cert: bool,
     /// A caller's certificate must have one of these common names. Empty allows any.
     pub allowed_cns: Vec<String>,
@@ -90,7 +90,7 @@ pub struct TlsConfig {
     pub server_id: Option<String>,
     /// The requirements for peers' certificates; `None` if bindings are not checked.
     pub binding: Option<BindingRules>,
-    /// The endorsement check for the post-quantum authorities in the trusted file.
+    /// The endorsement check for the post-quantum CAs in the trusted file.
     pub endorsement: Option<EndorsementCheck>,
     /// The allowed versions and algorithms.
     pub policy: Policy,

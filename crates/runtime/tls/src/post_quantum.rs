@@ -1,4 +1,4 @@
-//! Recognises post-quantum certificates, and checks the endorsement of their authorities.
+//! Recognises post-quantum certificates, and checks the endorsement of their CAs.
 
 use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 

@@ -81,8 +81,8 @@ impl Revocations {
         dated.collect()
     }
 
-    /// Finds damage that leaves a list well-formed: one that names a trusted authority as its
-    /// issuer must have that authority's signature. Lists signed with SHA-1 cannot be checked.
+    /// Finds damage that leaves a list well-formed: one that names a trusted CA as its
+    /// issuer must have that CA's signature. Lists signed with SHA-1 cannot be checked.
     pub(crate) fn check_signatures(
         &self,
         trusted: &[X509Certificate<'_>],

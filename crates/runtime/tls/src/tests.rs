@@ -19,10 +19,10 @@ use super::*;
 
 const YEAR: Duration = Duration::from_hours(24 * 365);
 
-/// An authority whose certificate is in `ca.pem`.
-struct Authority(Issuer<'static, KeyPair>);
+/// A CA whose certificate is in `ca.pem`.
+struct Ca(Issuer<'static, KeyPair>);
 
-impl Authority {
+impl Ca {
     fn new(directory: &Path) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -92,9 +92,9 @@ fn open(config: TlsConfig) -> Tls {
 #[test]
 fn keys_are_exchanged_so_that_quantum_computers_do_not_help() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new(directory.path());
+    let ca = Ca::new(directory.path());
     let trusted_ca_file = Some(directory.path().join("ca.pem"));
-    let identity = Some(authority.issue(directory.path(), "one"));
+    let identity = Some(ca.issue(directory.path(), "one"));
     let server = open(TlsConfig { identity, ..TlsConfig::default() });
     let client = open(TlsConfig { trusted_ca_file, ..TlsConfig::default() });
     assert_eq!(shake(&client, &server).unwrap(), "X25519MLKEM768");
@@ -105,8 +105,8 @@ fn keys_are_exchanged_so_that_quantum_computers_do_not_help() {
 #[test]
 fn whoever_calls_needs_a_certificate_with_the_right_name() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new(directory.path());
-    let issue = |name| Some(authority.issue(directory.path(), name));
+    let ca = Ca::new(directory.path());
+    let issue = |name| Some(ca.issue(directory.path(), name));
     let trusted_ca_file = Some(directory.path().join("ca.pem"));
     let base = TlsConfig { trusted_ca_file, ..TlsConfig::default() };
     let requires = TlsConfig { requires_client_cert: true, identity: issue("one"), ..base.clone() };
@@ -118,7 +118,7 @@ fn whoever_calls_needs_a_certificate_with_the_right_name() {
     let only_bob = TlsConfig { allowed_cns: vec!["bob".into()], ..requires.clone() };
     assert!(shake(&ann, &open(only_bob)).is_err_and(|why| why.contains("ann")));
     let elsewhere = |address: [u8; 4]| {
-        let found = authority.issue(directory.path(), "eve");
+        let found = ca.issue(directory.path(), "eve");
         let certificates = CertificateDer::pem_file_iter(&found.cert_file).unwrap();
         let certificates: Vec<_> = certificates.map(Result::unwrap).collect();
         let server = open(TlsConfig { checks_address: true, ..requires.clone() });
@@ -147,8 +147,8 @@ fn certificates_made_here_do_for_who_believes_anybody() {
 #[test]
 fn what_can_not_be_used_is_named() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new(directory.path());
-    let [one, two] = ["one", "two"].map(|name| authority.issue(directory.path(), name));
+    let ca = Ca::new(directory.path());
+    let [one, two] = ["one", "two"].map(|name| ca.issue(directory.path(), name));
     let text_of = |config| Tls::open(config).unwrap_err().to_string();
     let with = |cert_file: &Path, key_file: &Path| {
         let cert_file = cert_file.to_owned();
@@ -175,8 +175,8 @@ fn what_can_not_be_used_is_named() {
 #[test]
 fn changed_files_are_read_again_and_broken_ones_are_not_used() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new(directory.path());
-    let identity = authority.issue(directory.path(), "one");
+    let ca = Ca::new(directory.path());
+    let identity = ca.issue(directory.path(), "one");
     let tls = open(TlsConfig { identity: Some(identity.clone()), ..TlsConfig::default() });
     let shown = || {
         tls.state.lock().looked_at -= LOOK_INTERVAL;
@@ -185,12 +185,12 @@ fn changed_files_are_read_again_and_broken_ones_are_not_used() {
     let first = shown();
     fs::write(&identity.cert_file, "garbage").unwrap();
     assert_eq!(shown(), first);
-    authority.issue(directory.path(), "one");
+    ca.issue(directory.path(), "one");
     assert_ne!(shown(), first);
 }
 
 #[test]
-fn a_trusted_authority_may_show_its_own_certificate() {
+fn a_trusted_ca_may_show_its_own_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let own = |host: &str, until: i32| {
         let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();

@@ -19,7 +19,7 @@ use crate::{
     revocation::Revocations,
 };
 
-/// The trusted certificates: authorities, and leaves that are pinned.
+/// The trusted certificates: CAs, and leaves that are pinned.
 #[derive(Debug, Default)]
 pub(crate) struct Trusted {
     pub(crate) certificates: Vec<CertificateDer<'static>>,
@@ -38,7 +38,7 @@ impl Trusted {
         Ok(trusted)
     }
 
-    /// The system's authorities, without those that cannot be read.
+    /// The system's CAs, without those that cannot be read.
     pub(crate) fn of_the_system() -> Self {
         let mut trusted = Self::default();
         for certificate in rustls_native_certs::load_native_certs().certs {

@@ -35,7 +35,7 @@ pub struct DatedItem {
 /// The dates and the problems of one port's files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFileReport {
-    /// The items in use, without the system's authorities.
+    /// The items in use, without the system's CAs.
     pub items: Vec<DatedItem>,
     /// The reasons why changed files are not used.
     pub problems: Vec<String>,

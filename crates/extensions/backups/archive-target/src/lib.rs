@@ -103,7 +103,7 @@ pub enum Error {
         /// The target's answer, with the remedy.
         why: String,
     },
-    /// A bucket's endpoint, credentials or authorities are missing or unusable.
+    /// A bucket's endpoint, credentials or CAs are missing or unusable.
     #[error("{0}")]
     Settings(String),
     /// The text is not the name of an object.

@@ -1,4 +1,4 @@
-//! Mutual TLS for a started cluster: one authority, and a certificate for each member and for the
+//! Mutual TLS for a started cluster: one CA, and a certificate for each member and for the
 //! load generator.
 
 use std::{path::Path, sync::Arc, time::Duration};

@@ -121,7 +121,7 @@ pub struct KmeClient {
 }
 
 impl KmeClient {
-    /// `tls` has the SAE's certificate, the authority of the KME's, and the KME's id as its
+    /// `tls` has the SAE's certificate, the CA of the KME's, and the KME's id as its
     /// `server_id` (section 5.1). Without an id, the certificate must name the URL's host.
     pub fn new(url: KmeUrl, tls: impl Into<Arc<Tls>>) -> Self {
         Self { url, tls: tls.into(), is_simulated: false.into() }

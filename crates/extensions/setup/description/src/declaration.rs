@@ -46,7 +46,7 @@ pub enum Refusal {
         "the description in force has retired the authority {0}, whose keys may have leaked: in \
          cluster.yaml, replace it with the next number, and give --restore"
     )]
-    RetiredAuthority(u64),
+    RetiredCa(u64),
     /// The cluster wrote its backups elsewhere.
     #[error(
         "the description in force sends the backups to {used:?}, and this directory names \
@@ -138,7 +138,7 @@ impl Declaration {
             let mut trusted = self.record.authorities.iter();
             if let Some((number, _)) = trusted.find(|it| record.retired_authorities.contains(it.1))
             {
-                return Err(Refusal::RetiredAuthority(*number));
+                return Err(Refusal::RetiredCa(*number));
             }
         }
         Ok(records)

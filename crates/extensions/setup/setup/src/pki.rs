@@ -193,7 +193,7 @@ impl Issue {
             }
             (false, false) => pki.issue(&applicant)?.display().to_string(),
         };
-        let left = pki.authority_validity();
+        let left = pki.ca_validity();
         if left < applicant.validity {
             output::complain(format_args!(
                 "warning: the certificate expires with the CA, in {}; `quorate pki renew {}` \
@@ -208,7 +208,7 @@ impl Issue {
 
 impl Renew {
     fn run(self) -> anyhow::Result<String> {
-        let [plain, endorsed] = PkiDirectory::open(&self.directory)?.renew_authority()?;
+        let [plain, endorsed] = PkiDirectory::open(&self.directory)?.renew_ca()?;
         Ok(format!(
             "{} and {}\n\
              Put them in place of the old CA in the trusted files of members and clients, in any order.",

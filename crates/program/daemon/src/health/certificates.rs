@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn expiry_names_the_renewal_of_the_authority() {
+    fn expiry_names_the_renewal_of_the_ca() {
         let kind = DatedKind::Trusted;
         let path = "ca.crt".into();
         let name = "ca".into();

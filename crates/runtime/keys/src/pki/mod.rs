@@ -2,17 +2,17 @@
 //!
 //! | File | Holds |
 //! |---|---|
-//! | `root.key`, `root.pub` | the root, which certifies signing keys and endorses the authority |
-//! | `ca.key`, `ca.crt` | the X.509 authority, which issues the certificates of TLS |
+//! | `root.key`, `root.pub` | the root, which certifies signing keys and endorses the CA |
+//! | `ca.key`, `ca.crt` | the X.509 CA, which issues the certificates of TLS |
 //! | `ca-endorsed.crt` | `ca.crt` and the root's endorsement of it, which names the cluster |
-//! | `ca-N.crt`, `ca-endorsed-N.crt` | the authority's renewals, for the same key |
+//! | `ca-N.crt`, `ca-endorsed-N.crt` | the CA's renewals, for the same key |
 //! | `members/NAME/` | `tls.key`, `tls.crt`, `signing.key`, `signing.crt`, and later keys |
 //! | `clients/NAME/`, `stores/NAME/` | `tls.key`, `tls.crt` |
 //! | `users/NAME/` | `signing.key`, `signing.crt`, and later keys |
 //!
 //! No file is ever overwritten. A directory appears whole or not at all.
 
-mod authority;
+mod ca;
 mod files;
 mod users;
 mod x509;
@@ -32,7 +32,7 @@ pub use files::{KEY_FILE_BYTES_MAX, read_key_file};
 
 use crate::pki::{
     files::{Access, create_directory, create_file},
-    x509::Authority,
+    x509::Ca,
 };
 
 /// The reason why nothing was created.
@@ -70,9 +70,9 @@ pub enum PkiError {
     /// A host is not valid in a certificate.
     #[error("{0:?} is not a host name or IP address; give it without scheme and port")]
     Host(String),
-    /// The authority's last certificate has expired.
+    /// The CA's last certificate has expired.
     #[error("the authority has expired; renew it first, with `quorate pki renew DIRECTORY`")]
-    AuthorityExpired,
+    CaExpired,
     /// The system's generator fails.
     #[error("draw a serial number")]
     Random(#[source] io::Error),
@@ -124,7 +124,7 @@ pub struct Applicant {
     pub member_id: Option<u64>,
     /// The host names and addresses of a member or store.
     pub hosts: Vec<String>,
-    /// The validity period of its X.509 certificate, unless the authority expires earlier.
+    /// The validity period of its X.509 certificate, unless the CA expires earlier.
     pub validity: Duration,
     /// The suite of a member's signing key; `None`: hybrid under a post-quantum root.
     pub suite: Option<SignatureSuite>,
@@ -146,7 +146,7 @@ pub struct PkiDirectory {
     path: PathBuf,
     cluster: String,
     root: RootKey,
-    authority: Authority,
+    ca: Ca,
 }
 
 impl PkiDirectory {
@@ -171,13 +171,13 @@ impl PkiDirectory {
                 RootAlgorithm::Ed25519
             };
             let root = RootKey::generate(algorithm)?;
-            let (authority, certificate) = Authority::generate(cluster, is_post_quantum)?;
+            let (ca, certificate) = Ca::generate(cluster, is_post_quantum)?;
             create_file(&draft.join("root.key"), &root.to_pem(), Access::Owner)?;
             create_file(&draft.join("root.pub"), &root.public_key().to_pem(), Access::All)?;
-            create_file(&draft.join("ca.key"), &authority.key_pem(), Access::Owner)?;
-            authority::write(draft, 1, &root, cluster, &certificate)?;
+            create_file(&draft.join("ca.key"), &ca.key_pem(), Access::Owner)?;
+            ca::write(draft, 1, &root, cluster, &certificate)?;
             let cluster = cluster.to_owned();
-            let directory = Self { path: draft.to_owned(), cluster, root, authority };
+            let directory = Self { path: draft.to_owned(), cluster, root, ca };
             applicants.iter().try_for_each(|applicant| directory.issue(applicant).map(drop))?;
             Ok(directory)
         })?;
@@ -187,8 +187,8 @@ impl PkiDirectory {
     /// Opens a directory that [`Self::init`] created.
     pub fn open(path: &Path) -> Result<Self, PkiError> {
         let root = read_key_file(&path.join("root.key"), RootKey::from_pem)?;
-        let (cluster, authority) = authority::read(path, &root)?;
-        Ok(Self { path: path.to_owned(), cluster, root, authority })
+        let (cluster, ca) = ca::read(path, &root)?;
+        Ok(Self { path: path.to_owned(), cluster, root, ca })
     }
 
     /// The cluster that its certificates name.
@@ -296,7 +296,7 @@ impl PkiDirectory {
     }
 
     fn write_tls(&self, stem: &Path, applicant: &Applicant) -> Result<PathBuf, PkiError> {
-        let (key, certificate) = self.authority.issue(&self.cluster, applicant)?;
+        let (key, certificate) = self.ca.issue(&self.cluster, applicant)?;
         write_pair(stem, &key, &certificate)
     }
 

@@ -1,4 +1,4 @@
-//! The X.509 authority and its certificates: ECDSA P-256, which every client has, or ML-DSA-65.
+//! The X.509 CA and its certificates: ECDSA P-256, which every client has, or ML-DSA-65.
 
 use std::{
     net::IpAddr,
@@ -21,30 +21,30 @@ use crate::pki::{Applicant, HolderRole, PkiError};
 
 /// Certificates are valid from so long before they are made, since clocks differ.
 const BACKDATING: Duration = Duration::from_hours(1);
-pub(crate) const AUTHORITY_VALIDITY: Duration = Duration::from_hours(24 * 3650);
+pub(crate) const CA_VALIDITY: Duration = Duration::from_hours(24 * 3650);
 
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Debug)]
-pub(crate) struct Authority {
+pub(crate) struct Ca {
     issuer: Issuer<'static, KeyPair>,
     /// The end of its last certificate.
     expiry: SystemTime,
 }
 
-impl Authority {
+impl Ca {
     pub(crate) fn generate(
         cluster: &str,
         is_post_quantum: bool,
     ) -> Result<(Self, Certificate), PkiError> {
         let algorithm = if is_post_quantum { &PKCS_ML_DSA_65 } else { &PKCS_ECDSA_P256_SHA256 };
-        let mut authority = Self::new(cluster, KeyPair::generate_for(algorithm)?, UNIX_EPOCH);
-        let certificate = authority.certify_itself(cluster, AUTHORITY_VALIDITY)?;
-        Ok((authority, certificate))
+        let mut ca = Self::new(cluster, KeyPair::generate_for(algorithm)?, UNIX_EPOCH);
+        let certificate = ca.certify_itself(cluster, CA_VALIDITY)?;
+        Ok((ca, certificate))
     }
 
-    /// The authority of `certificate`, which is in DER and comes from `file`, with its `key`.
+    /// The CA of `certificate`, which is in DER and comes from `file`, with its `key`.
     pub(crate) fn open(
         cluster: &str,
         key: &str,
@@ -64,7 +64,7 @@ impl Authority {
     }
 
     fn new(cluster: &str, key: KeyPair, expiry: SystemTime) -> Self {
-        Self { issuer: Issuer::new(authority_params(cluster, &key, expiry), key), expiry }
+        Self { issuer: Issuer::new(ca_params(cluster, &key, expiry), key), expiry }
     }
 
     /// A new certificate for the same key and subject.
@@ -74,7 +74,7 @@ impl Authority {
         validity: Duration,
     ) -> Result<Certificate, PkiError> {
         let expiry = SystemTime::now() + validity;
-        let mut params = authority_params(cluster, self.issuer.key(), expiry);
+        let mut params = ca_params(cluster, self.issuer.key(), expiry);
         // The default follows from the key, and RFC 5280 4.1.2.2 forbids using one twice.
         let mut serial = [0; 16];
         crate::entropy::fill(&mut serial).map_err(PkiError::Random)?;
@@ -92,17 +92,17 @@ impl Authority {
         Zeroizing::new(self.issuer.key().serialize_pem())
     }
 
-    /// A new key, of the authority's algorithm, and its certificate, which ends with the
-    /// authority at the latest.
+    /// A new key, of the CA's algorithm, and its certificate, which ends with the
+    /// CA at the latest.
     pub(crate) fn issue(
         &self,
         cluster: &str,
         applicant: &Applicant,
     ) -> Result<(Zeroizing<String>, String), PkiError> {
         if self.time_left().is_zero() {
-            return Err(PkiError::AuthorityExpired);
+            return Err(PkiError::CaExpired);
         }
-        let wanted = SystemTime::now() + applicant.validity.min(AUTHORITY_VALIDITY);
+        let wanted = SystemTime::now() + applicant.validity.min(CA_VALIDITY);
         let mut params = params(&applicant.name, wanted.min(self.expiry));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ClientAuth];
@@ -124,7 +124,7 @@ impl Authority {
     }
 }
 
-/// The hosts of a certificate that [`Authority::issue`] made, and the member id that it binds.
+/// The hosts of a certificate that [`Ca::issue`] made, and the member id that it binds.
 pub(crate) fn holder_of(pem: &str) -> Result<(Vec<String>, Option<u64>), &'static str> {
     const UNREADABLE: &str = "it is not an X.509 certificate with alternative names";
     let (_, pem) = parse_x509_pem(pem.as_bytes()).map_err(|_| UNREADABLE)?;
@@ -148,8 +148,8 @@ pub(crate) fn holder_of(pem: &str) -> Result<(Vec<String>, Option<u64>), &'stati
     Ok((hosts, member_id))
 }
 
-/// The subject follows from the key, so that two authorities of one cluster differ in it.
-fn authority_params(cluster: &str, key: &KeyPair, expiry: SystemTime) -> CertificateParams {
+/// The subject follows from the key, so that two CAs of one cluster differ in it.
+fn ca_params(cluster: &str, key: &KeyPair, expiry: SystemTime) -> CertificateParams {
     let [first, second, third, fourth, ..] = sha256(&[key.der_bytes()]);
     let name = format!("Quorate CA {:08x}", u32::from_be_bytes([first, second, third, fourth]));
     let mut params = params(&name, expiry);

@@ -77,9 +77,9 @@ impl RootKey {
         RootSigned::sign(self, revoked)
     }
 
-    /// Vouches for an X.509 authority.
-    pub fn endorse(&self, authority: EndorsedCa) -> Result<CaEndorsement, SigningError> {
-        RootSigned::sign(self, authority)
+    /// Vouches for an X.509 CA.
+    pub fn endorse(&self, ca: EndorsedCa) -> Result<CaEndorsement, SigningError> {
+        RootSigned::sign(self, ca)
     }
 
     pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, SigningError> {

@@ -1,5 +1,5 @@
 //! The statements that a root signs: certificates and revocations of signing keys, and endorsements
-//! of X.509 authorities. Each statement has exactly one encoding.
+//! of X.509 CAs. Each statement has exactly one encoding.
 
 use std::{fmt, sync::Arc};
 
@@ -11,7 +11,7 @@ const VERSION: u8 = 1;
 pub type KeyCertificate = RootSigned<KeyClaims>;
 /// Withdraws one [`KeyCertificate`].
 pub type KeyRevocation = RootSigned<RevokedKey>;
-/// Vouches for an X.509 authority.
+/// Vouches for an X.509 CA.
 pub type CaEndorsement = RootSigned<EndorsedCa>;
 
 /// The claims of a [`KeyCertificate`].
@@ -54,7 +54,7 @@ impl RevokedKey {
 pub struct EndorsedCa {
     /// The cluster's `--initial-cluster-token`.
     pub cluster: String,
-    /// The SHA-256 of the authority's certificate, in DER.
+    /// The SHA-256 of the CA's certificate, in DER.
     pub certificate_sha256: [u8; 32],
 }
 

@@ -8,7 +8,7 @@ use rustls::pki_types::UnixTime;
 
 use super::{
     open,
-    pki::{Party, Site, WeakKey, authority, expired, plain},
+    pki::{Party, Site, WeakKey, ca, expired, plain},
     shake,
 };
 use crate::{
@@ -27,10 +27,10 @@ fn used_for(usage: Usage) -> impl FnOnce(&mut CertificateParams) {
     |params| params.extended_key_usages.push(usage)
 }
 
-/// An authority with one more property.
-fn authority_and(more: impl FnOnce(&mut CertificateParams)) -> impl FnOnce(&mut CertificateParams) {
+/// A CA with one more property.
+fn ca_and(more: impl FnOnce(&mut CertificateParams)) -> impl FnOnce(&mut CertificateParams) {
     |params| {
-        authority(params);
+        ca(params);
         more(params);
     }
 }
@@ -40,7 +40,7 @@ fn leaves(issuer: &Party) -> [Party; 4] {
     let any_policy = wrap(SEQUENCE, &[&wrap(SEQUENCE, &[&[6, 4, 0x55, 0x1d, 32, 0]])]);
     [
         issuer.issue_version_1("version 1", plain),
-        issuer.issue("CA:TRUE", authority),
+        issuer.issue("CA:TRUE", ca),
         issuer.issue("policies", critical(&[2, 5, 29, 32], any_policy)),
         issuer.issue("ordinary", plain),
     ]
@@ -49,7 +49,7 @@ fn leaves(issuer: &Party) -> [Party; 4] {
 #[test]
 fn leaves_that_go_accepts_are_accepted_in_both_tls_versions() {
     let root = Party::root("root");
-    let middle = root.issue("middle", authority);
+    let middle = root.issue("middle", ca);
     let site = Site::new(&[&root], None);
     for issuer in [&root, &middle] {
         let any_usage = issuer.issue("any usage", used_for(Usage::Any));
@@ -112,11 +112,11 @@ fn leaf_with_any_changed_byte_is_refused() {
 #[test]
 fn expired_certificate_is_refused_at_any_depth() {
     let root = Party::root("root");
-    let old_root = Party::new("old", None, authority_and(expired));
-    let old_middle = root.issue("middle", authority_and(expired));
+    let old_root = Party::new("old", None, ca_and(expired));
+    let old_middle = root.issue("middle", ca_and(expired));
     let site = Site::new(&[&root, &old_root], None);
     site.assert_refuses(&[&root.issue_version_1("ann", expired)], "expired");
-    site.assert_refuses(&[&root.issue("ann", authority_and(expired))], "expired");
+    site.assert_refuses(&[&root.issue("ann", ca_and(expired))], "expired");
     for issuer in [&old_middle, &old_root] {
         for leaf in leaves(issuer) {
             site.assert_refuses(&[&leaf, issuer], "expired");
@@ -125,7 +125,7 @@ fn expired_certificate_is_refused_at_any_depth() {
 }
 
 #[test]
-fn only_authorities_issue() {
+fn only_cas_issue() {
     let root = Party::root("root");
     let site = Site::new(&[&root], None);
     let only_signs = |params: &mut CertificateParams| {
@@ -134,8 +134,8 @@ fn only_authorities_issue() {
     for (issuer, cause) in [
         (root.issue("leaf", plain), "not an authority"),
         (root.issue_version_1("leaf", plain), "version 3"),
-        (root.issue("signer", authority_and(only_signs)), "keyCertSign"),
-        (root.issue("servers", authority_and(used_for(Usage::ServerAuth))), "clientAuth"),
+        (root.issue("signer", ca_and(only_signs)), "keyCertSign"),
+        (root.issue("servers", ca_and(used_for(Usage::ServerAuth))), "clientAuth"),
     ] {
         for leaf in leaves(&issuer) {
             site.assert_refuses(&[&leaf, &issuer], cause);
@@ -148,13 +148,13 @@ fn empty_usage_restricts_nothing() {
     let key_usage = critical(&[2, 5, 29, 15], vec![3, 1, 0]);
     let extended_key_usage = critical(&[2, 5, 29, 37], vec![SEQUENCE, 0]);
     for adjust in [key_usage, extended_key_usage] {
-        let root = Party::new("root", None, authority_and(adjust));
+        let root = Party::new("root", None, ca_and(adjust));
         Site::new(&[&root], None).call(&[&root.issue("ann", plain)]).unwrap();
     }
 }
 
 #[test]
-fn constraints_of_the_trusted_authority_hold() {
+fn constraints_of_the_trusted_ca_hold() {
     let root = Party::new("root", None, |params| {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.name_constraints = Some(NameConstraints {
@@ -168,12 +168,12 @@ fn constraints_of_the_trusted_authority_hold() {
     for leaf in outside {
         site.assert_refuses(&[&leaf], "NameConstraintViolation");
     }
-    let middle = root.issue("middle", authority_and(|params| params.subject_alt_names.clear()));
+    let middle = root.issue("middle", ca_and(|params| params.subject_alt_names.clear()));
     site.assert_refuses(&[&middle.issue_version_1("ann", plain), &middle], "length");
 }
 
 #[test]
-fn authority_of_version_1_issues_from_the_trusted_file() {
+fn ca_of_version_1_issues_from_the_trusted_file() {
     let root = Party::root("root");
     let root = Party { der: root.as_version_1(&root.der), ..root };
     let site = Site::new(&[&root], None);
@@ -202,9 +202,9 @@ fn pinned_leaf_vouches_only_for_itself() {
 fn unsafe_certificate_is_refused_by_its_cause() {
     let root = Party::root("root");
     let site = Site::new(&[&root], None);
-    let weak = root.issue("weak", authority);
+    let weak = root.issue("weak", ca);
     let der = weak.params.signed_by(&WeakKey::new(), &root.issuer()).unwrap().der().to_vec();
-    let odd = root.issue("odd", authority_and(critical(&[1, 2, 3, 4], vec![5, 0])));
+    let odd = root.issue("odd", ca_and(critical(&[1, 2, 3, 4], vec![5, 0])));
     for (party, cause) in [
         (Party { der, ..weak }, "RSA key of 1024 bits"),
         (odd, "unknown critical extension 1.2.3.4"),

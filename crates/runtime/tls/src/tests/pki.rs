@@ -29,7 +29,7 @@ pub(super) struct Party {
 
 pub(super) fn plain(_: &mut CertificateParams) {}
 
-pub(super) fn authority(params: &mut CertificateParams) {
+pub(super) fn ca(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 }
 
@@ -57,7 +57,7 @@ impl Party {
     }
 
     pub(super) fn root(name: &str) -> Self {
-        Self::new(name, None, authority)
+        Self::new(name, None, ca)
     }
 
     pub(super) fn issue(&self, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> Self {

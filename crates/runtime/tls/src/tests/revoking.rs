@@ -6,7 +6,7 @@ use rcgen::{DnType, DnValue};
 
 use super::{
     open,
-    pki::{Party, Site, authority, pem, plain},
+    pki::{Party, Site, ca, pem, plain},
     shake,
 };
 use crate::{Tls, TlsConfig};
@@ -54,8 +54,8 @@ fn issuer_matches_in_another_encoding() {
 #[test]
 fn revoked_certificate_is_refused_at_any_depth() {
     let root = Party::root("root");
-    let upper = root.issue("upper", authority);
-    let lower = upper.issue("lower", authority);
+    let upper = root.issue("upper", ca);
+    let lower = upper.issue("lower", ca);
     let ann = lower.issue("ann", plain);
     let lists = [
         lower.revoke(&[&ann]),
@@ -127,7 +127,7 @@ fn unusable_list_refuses_everybody_until_it_is_mended() {
 #[test]
 fn open_connections_are_judged_by_the_last_usable_list() {
     let root = Party::root("root");
-    let middle = root.issue("middle", authority);
+    let middle = root.issue("middle", ca);
     let ann = root.issue("ann", plain);
     let bob = middle.issue("bob", plain);
     let site = Site::new(&[&root, &middle], Some(&root.revoke(&[])));

@@ -1,4 +1,4 @@
-//! Chains under the policy that refuses classical certificates, and endorsed authorities.
+//! Chains under the policy that refuses classical certificates, and endorsed CAs.
 
 use std::{fs, path::Path, time::Instant};
 
@@ -74,7 +74,7 @@ fn one_classical_key_anywhere_in_a_trusted_chain_is_refused() {
 }
 
 #[test]
-fn an_authority_without_endorsement_is_not_trusted_on_a_reload_either() {
+fn a_ca_without_endorsement_is_not_trusted_on_a_reload_either() {
     let home = tempfile::tempdir().unwrap();
     let (classical, _) = chain(home.path(), "classical", &[CLASSICAL, CLASSICAL]);
     let (root, identity) = chain(home.path(), "new", &[ML_DSA, ML_DSA]);

@@ -80,7 +80,7 @@ pub(super) struct Transport {
 struct Shared {
     tls: Tls,
     proxies: Vec<Proxy>,
-    /// They are built again when the file of authorities has changed.
+    /// They are built again when the file of CAs has changed.
     clients: Mutex<Option<Clients>>,
 }
 

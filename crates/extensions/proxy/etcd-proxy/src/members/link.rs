@@ -38,7 +38,7 @@ const METRICS_BYTES_MAX: u64 = 16 << 20;
 /// The settings of connections to members.
 #[derive(Clone, Debug)]
 pub struct Dialer {
-    /// `None`: only `https` endpoints use TLS, with the system's authorities.
+    /// `None`: only `https` endpoints use TLS, with the system's CAs.
     pub tls: Option<Arc<Tls>>,
     /// The name that members' certificates must have, if not their host's.
     pub server_name: Option<String>,

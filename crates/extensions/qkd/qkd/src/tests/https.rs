@@ -12,7 +12,7 @@ use crate::{
     client::{KME_BODY_BYTES_MAX, KeyDelivery},
 };
 
-/// An authority, and the threads of its KMEs.
+/// A CA, and the threads of its KMEs.
 struct Site {
     home: TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -29,10 +29,10 @@ fn params(name: &str, hosts: &[&str]) -> (CertificateParams, KeyPair) {
 impl Site {
     fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
-        let (mut authority, key) = params("ca", &[]);
-        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        fs::write(home.path().join("ca"), authority.self_signed(&key).unwrap().pem()).unwrap();
-        Self { home, issuer: Issuer::new(authority, key), runtime: Runtime::new().unwrap() }
+        let (mut ca, key) = params("ca", &[]);
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        fs::write(home.path().join("ca"), ca.self_signed(&key).unwrap().pem()).unwrap();
+        Self { home, issuer: Issuer::new(ca, key), runtime: Runtime::new().unwrap() }
     }
 
     fn tls(&self, name: &str, hosts: &[&str]) -> TlsConfig {

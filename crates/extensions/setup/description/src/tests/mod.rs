@@ -163,7 +163,7 @@ fn edited_copy_is_refused_whatever_its_serial_number() {
 }
 
 #[test]
-fn retired_authority_never_returns() {
+fn retired_ca_never_returns() {
     let mut cluster = Cluster::default();
     cluster.apply(&declared("a", "")).unwrap();
     for changes in ["a b", "a b c"] {
@@ -172,7 +172,7 @@ fn retired_authority_never_returns() {
         cluster.apply(&next).unwrap();
     }
     let refusal = cluster.apply(&declared("a b c d", "")).unwrap_err();
-    assert_eq!(refusal, Refusal::RetiredAuthority(1));
+    assert_eq!(refusal, Refusal::RetiredCa(1));
     assert!(refusal.to_string().contains(Refusal::WORDS));
 }
 

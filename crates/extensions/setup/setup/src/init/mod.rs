@@ -4,10 +4,10 @@
 //! |---|---|
 //! | `cluster.yaml` | what is wanted; the operator edits it, and runs the command again |
 //! | `description.yaml` | its users, CAs and repository, as the cluster records them |
-//! | `pki/` | the authority, as `quorate pki init` writes it |
+//! | `pki/` | the CA, as `quorate pki init` writes it |
 //! | `backup.key`, `backup.pub` | the key pair of the backups |
 //! | `ctl.env` | the variables with which `ctl` and etcdctl act as root |
-//! | `clients/NAME/` | one user's certificate, with the authority's |
+//! | `clients/NAME/` | one user's certificate, with the CA's |
 //! | `hosts/NAME/` | one host's keys, configuration and unit, and the script that installs them |
 //!
 //! [`cluster`] keeps such a directory. [`from_etcd`] writes one without a description, for a

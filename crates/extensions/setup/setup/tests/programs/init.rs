@@ -94,7 +94,7 @@ fn cluster_starts_with_users_and_encrypted_backups() {
 }
 
 #[test]
-fn init_asks_the_members_and_refuses_those_of_another_authority() {
+fn init_asks_the_members_and_refuses_those_of_another_ca() {
     let scratch = tempfile::tempdir().unwrap();
     let home = init(scratch.path(), &["a"]);
     let _members = start(&home, &["a"]);

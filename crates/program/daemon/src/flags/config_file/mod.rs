@@ -370,10 +370,10 @@ fn scalar(entry: &Entry) -> Option<String> {
 
 fn loss_of_unknown(block: &str, entry: &Entry, siblings: &[Entry]) -> Protects {
     // Files from before etcd 3.4 often name the CA under both keys.
-    let repeats_authority = &*entry.key == "ca-file"
+    let repeats_ca = &*entry.key == "ca-file"
         && siblings.iter().any(|it| &*it.key == "trusted-ca-file" && scalar(it) == scalar(entry));
     match block {
-        _ if repeats_authority => Protects::Nothing,
+        _ if repeats_ca => Protects::Nothing,
         _ if entry.node.is_zero() => loss_of_entry(entry),
         "" => loss_of_entry(entry),
         "socket-options" => Protects::of_name(&entry.key),

@@ -298,7 +298,7 @@ fn page_of_a_region_backup_over_the_limit_is_asked_for_again() {
 }
 
 #[test]
-fn import_and_schedule_speak_tls_with_an_authority_for_each_side() {
+fn import_and_schedule_speak_tls_with_a_ca_for_each_side() {
     let [(from, source, _one), (to, target, _other)] =
         ["", "--backup-dir=@/backups"].map(|flags| {
             let site = Site::new();

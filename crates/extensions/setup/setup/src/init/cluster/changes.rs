@@ -7,7 +7,7 @@ use quorate_description::{Access, Declaration, Past, Record};
 use quorate_etcd_kv::auth::ROOT;
 use sha2::{Digest, Sha256};
 
-use super::{DECLARATION, description::Written, keys::authority_path, repository};
+use super::{DECLARATION, description::Written, keys::ca_path, repository};
 use crate::init::{
     files::{self, Editor},
     new_token,
@@ -112,7 +112,7 @@ impl Changes {
         };
         for serial in 1..=*wanted.authorities.end() {
             // A renewal of the CA adds another file, and keeps this one.
-            let path = authority_path(directory, serial).join("ca.crt");
+            let path = ca_path(directory, serial).join("ca.crt");
             let Some(certificate) = files::read_if_present(&path)? else { continue };
             let letters: String = certificate.split_whitespace().collect();
             let fingerprint = format!("{:.32x}", Sha256::digest(letters));

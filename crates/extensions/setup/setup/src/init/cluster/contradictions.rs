@@ -21,7 +21,7 @@ pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
         (_, Some(cluster)) => {
             check_known(situation, cluster)?;
             check_hosts(situation, cluster)?;
-            check_authorities(situation, cluster)
+            check_cas(situation, cluster)
         }
         (_, None) => check_unseen(situation),
     }
@@ -104,8 +104,8 @@ fn check_answers(Situation { next, seen, .. }: &Situation<'_>) -> Result<(), Str
     Ok(())
 }
 
-/// A restore may skip the rounds of a new authority, and its steps may never be taken. No other
-/// steps may then give that authority to a member that runs: they would not restart it.
+/// A restore may skip the rounds of a new CA, and its steps may never be taken. No other
+/// steps may then give that CA to a member that runs: they would not restart it.
 fn check_skipped_rounds(
     Situation { before, next, act, seen, .. }: &Situation<'_>,
 ) -> Result<(), String> {
@@ -197,7 +197,7 @@ fn check_hosts(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), Strin
 }
 
 /// A host that missed a step would be cut off by the next.
-fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), String> {
+fn check_cas(situation: &Situation<'_>, cluster: &Cluster) -> Result<(), String> {
     let Situation { before, next, seen, .. } = situation;
     let old = &before.wanted.authorities;
     let new = &next.wanted.authorities;
@@ -206,7 +206,7 @@ fn check_authorities(situation: &Situation<'_>, cluster: &Cluster) -> Result<(),
     }
     let is_ready = |host: &&Host| match seen.answer(host) {
         Some(Answer::Member { shows, accepts, .. }) => {
-            // Only two authorities are ever trusted at once.
+            // Only two CAs are ever trusted at once.
             accepts == old.end() && *shows + 1 >= *new.end()
         }
         _ => false,

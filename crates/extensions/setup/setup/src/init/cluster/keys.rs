@@ -1,6 +1,6 @@
-//! The directory's authorities, certificates and backup keys.
+//! The directory's CAs, certificates and backup keys.
 //!
-//! Each authority is a directory of `quorate pki`. The first also certifies the members' signing
+//! Each CA is a directory of `quorate pki`. The first also certifies the members' signing
 //! keys for good, since a cluster cannot change their root.
 
 use std::{
@@ -22,7 +22,7 @@ use crate::init::{
 /// Every certificate of a member is also valid for these, so that tools work on its host.
 pub(super) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-pub(super) fn authority_path(directory: &Path, serial: u64) -> PathBuf {
+pub(super) fn ca_path(directory: &Path, serial: u64) -> PathBuf {
     directory.join(if serial == 1 { "pki".to_owned() } else { format!("pki-{serial}") })
 }
 
@@ -40,7 +40,7 @@ pub(super) fn write(
     }
     BackupRecipients::read(&editor.root.join("backup.pub"))?;
     for serial in wanted.authorities.clone() {
-        let path = authority_path(editor.root, serial);
+        let path = ca_path(editor.root, serial);
         if was.is_none_or(|was| serial > *was.authorities.end()) && !path.exists() {
             PkiDirectory::init(&path, &next.token, false, &[])?;
         }
@@ -117,7 +117,7 @@ fn add_backup_key(editor: &mut Editor<'_>) -> Result<()> {
 }
 
 /// `bundle` without the PEM sections of `own`, also if an editor has changed their white space.
-/// Otherwise a retired authority would stay, as if the operator had added it.
+/// Otherwise a retired CA would stay, as if the operator had added it.
 fn without(bundle: &str, own: &str) -> String {
     let packed = |text: &str| text.split_whitespace().collect::<String>();
     let own_packed = packed(own);
@@ -151,20 +151,20 @@ impl Issuer<'_, '_> {
     }
 
     fn open(&self, serial: u64) -> Result<PkiDirectory> {
-        let mut pki = PkiDirectory::open(&authority_path(self.editor.root, serial))?;
-        // Otherwise the new certificates would end early, with the authority.
-        if pki.authority_validity() + Duration::from_hours(24) < self.validity {
-            pki.renew_authority()?;
+        let mut pki = PkiDirectory::open(&ca_path(self.editor.root, serial))?;
+        // Otherwise the new certificates would end early, with the CA.
+        if pki.ca_validity() + Duration::from_hours(24) < self.validity {
+            pki.renew_ca()?;
         }
         Ok(pki)
     }
 
-    /// Puts a new key and its certificate into `home`. The earlier ones stay with their authority.
+    /// Puts a new key and its certificate into `home`. The earlier ones stay with their CA.
     fn certify(&mut self, serial: u64, applicant: &Applicant, home: &str) -> Result<()> {
         let pki = self.open(serial)?;
         let folder = if applicant.role.is_server() { "members" } else { "clients" };
         let is_known =
-            authority_path(self.editor.root, serial).join(folder).join(&applicant.name).exists();
+            ca_path(self.editor.root, serial).join(folder).join(&applicant.name).exists();
         let certificate =
             if is_known { pki.reissue(applicant)? } else { pki.issue(applicant)?.join("tls.crt") };
         self.editor.copy(&certificate.with_extension("key"), &format!("{home}/tls.key"))?;
@@ -172,7 +172,7 @@ impl Issuer<'_, '_> {
     }
 
     fn give_signing_key(&mut self, host: &Host) -> Result<()> {
-        let pki = authority_path(self.editor.root, 1);
+        let pki = ca_path(self.editor.root, 1);
         let name = &host.name;
         let issued = pki.join("members").join(name);
         if !issued.exists() {
@@ -188,7 +188,7 @@ impl Issuer<'_, '_> {
         self.editor.copy(&pki.join("root.pub"), &format!("hosts/{name}/root.pub"))
     }
 
-    /// Gives every holder the described authorities. Others that the operator has added stay, and a
+    /// Gives every holder the described CAs. Others that the operator has added stay, and a
     /// new host gets those of the first.
     fn write_trust(&mut self) -> Result<()> {
         let root = self.editor.root;
@@ -196,7 +196,7 @@ impl Issuer<'_, '_> {
         let mut trusted = String::new();
         let mut own = Vec::new();
         for serial in 1..=*wanted.authorities.end() {
-            let pki = authority_path(root, serial);
+            let pki = ca_path(root, serial);
             if wanted.authorities.contains(&serial) {
                 trusted += &files::read(&last_certificate(&pki, "ca")?)?;
             }
@@ -224,8 +224,8 @@ impl Issuer<'_, '_> {
     /// Names the certificates that `quorate pki issue` has made, which the operator must replace.
     fn warn_of_other_holders(&self, serial: u64) -> Result<()> {
         let Written { wanted, retired_hosts, retired_users, .. } = self.next;
-        let pki = authority_path(self.editor.root, serial);
-        let newest = authority_path(self.editor.root, *wanted.authorities.end());
+        let pki = ca_path(self.editor.root, serial);
+        let newest = ca_path(self.editor.root, *wanted.authorities.end());
         let hosts = wanted.hosts.iter().chain(retired_hosts).map(|it| it.name.as_str());
         let known: Vec<_> = hosts
             .chain(wanted.user_names())

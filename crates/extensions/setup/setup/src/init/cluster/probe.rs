@@ -19,7 +19,7 @@ use quorate_keys::pki::last_certificate;
 use quorate_tls::{CertificateFiles, Tls, TlsConfig};
 use rustls::CertificateError;
 
-use super::{Mode, description::Written, keys::authority_path};
+use super::{Mode, description::Written, keys::ca_path};
 use crate::init::hosts::Host;
 
 /// The time for a connection, and for each call. It covers an election.
@@ -31,13 +31,13 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 pub(super) enum Answer {
     /// Nothing serves there, for this reason.
     Silent(String),
-    /// It shows a certificate of an authority that the directory lacks.
+    /// It shows a certificate of a CA that the directory lacks.
     Stranger,
     Member {
         cluster_id: u64,
-        /// The authority of its certificate.
+        /// The CA of its certificate.
         shows: u64,
-        /// The newest authority whose users it lets in.
+        /// The newest CA whose users it lets in.
         accepts: u64,
     },
 }
@@ -71,7 +71,7 @@ impl Observation {
     }
 }
 
-/// One way to connect: with the trust in one authority, and root's certificate of one.
+/// One way to connect: with the trust in one CA, and root's certificate of one.
 struct Way {
     shows: u64,
     accepts: u64,
@@ -109,19 +109,18 @@ pub(super) fn observe(directory: &Path, before: &Written, next: &Written) -> Res
     observation
 }
 
-/// Hosts may be one authority behind the directory.
+/// Hosts may be one CA behind the directory.
 fn ways(directory: &Path, newest: u64) -> Result<Vec<Way>> {
     let former = (newest > 1)
         .then(|| newest - 1)
-        .filter(|it| authority_path(directory, *it).join("clients/root").exists());
+        .filter(|it| ca_path(directory, *it).join("clients/root").exists());
     let serials = [newest].into_iter().chain(former);
     let mut ways = Vec::new();
     for accepts in serials.clone() {
-        let cert_file =
-            last_certificate(&authority_path(directory, accepts).join("clients/root"), "tls")?;
+        let cert_file = last_certificate(&ca_path(directory, accepts).join("clients/root"), "tls")?;
         let identity = CertificateFiles { key_file: cert_file.with_extension("key"), cert_file };
         for shows in serials.clone() {
-            let trusted_ca_file = Some(last_certificate(&authority_path(directory, shows), "ca")?);
+            let trusted_ca_file = Some(last_certificate(&ca_path(directory, shows), "ca")?);
             let config = TlsConfig {
                 identity: Some(identity.clone()),
                 trusted_ca_file,
@@ -144,7 +143,7 @@ async fn ask(host: &Host, ways: &[Way]) -> (Answer, Option<Channel>) {
         };
         let channel = match tokio::time::timeout(ANSWER_TIME_MAX, connect).await {
             Err(_) => return (Answer::Silent("no answer".to_owned()), None),
-            Ok(Err(error)) if is_of_other_authority(&error) => continue,
+            Ok(Err(error)) if is_of_other_ca(&error) => continue,
             Ok(connected) => connected.map(|it| it.with_response_bytes_max(RESPONSE_BYTES_MAX)),
         };
         let listed = match &channel {
@@ -159,7 +158,7 @@ async fn ask(host: &Host, ways: &[Way]) -> (Answer, Option<Channel>) {
                     channel.ok(),
                 );
             }
-            // A host's refusal of the other authority's certificate says nothing about its state.
+            // A host's refusal of the other CA's certificate says nothing about its state.
             Err(_) if matches!(&failure, Answer::Silent(why) if !cause::is_tls_alert(why)) => {}
             Err(error) => failure = Answer::Silent(format!("{error:#}")),
         }
@@ -167,7 +166,7 @@ async fn ask(host: &Host, ways: &[Way]) -> (Answer, Option<Channel>) {
     (failure, None)
 }
 
-fn is_of_other_authority(error: &io::Error) -> bool {
+fn is_of_other_ca(error: &io::Error) -> bool {
     matches!(
         error.get_ref().and_then(|it| it.downcast_ref()),
         Some(rustls::Error::InvalidCertificate(

@@ -28,7 +28,7 @@ const REFUSED_SWITCHES: [(&str, &str, &str); 3] = [
     ("peer-auto-tls", "peer-cert-file", "peers cannot be verified: give etcd a peer-cert-file"),
 ];
 
-/// The port for etcd's members has one certificate, and takes every one of etcd's authority.
+/// The port for etcd's members has one certificate, and takes every one of etcd's CA.
 const REFUSED_FOR_PEERS: [&str; 4] = [
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
@@ -176,12 +176,12 @@ impl Member {
                 self.towards_etcd.insert(own, path.to_owned());
             }
         }
-        let authority = settings.value("trusted-ca-file");
+        let ca = settings.value("trusted-ca-file");
         let is_peer_accepted = peers
-            && authority == settings.value("peer-trusted-ca-file")
+            && ca == settings.value("peer-trusted-ca-file")
             && !settings.given.keys().any(|flag| flag.starts_with("client-cert-allowed"));
-        let is_complete = options.source_cacert.is_some()
-            && (authority.is_none() || options.source_cert.is_some());
+        let is_complete =
+            options.source_cacert.is_some() && (ca.is_none() || options.source_cert.is_some());
         if clients && !is_peer_accepted && !is_complete {
             return Err(
                 "etcd's client port may refuse the peer certificate: give --source-cacert, \

@@ -50,7 +50,7 @@ fn running(text: &str) -> Observation {
     Observation { cluster: Some(Cluster { id: 9, members, access }), ..seen }
 }
 
-fn with_authorities(mut seen: Observation, shows: u64, accepts: u64) -> Observation {
+fn with_cas(mut seen: Observation, shows: u64, accepts: u64) -> Observation {
     seen.answers[0].1 = Answer::Member { cluster_id: 9, shows, accepts };
     for (_, answer) in &mut seen.answers[1..] {
         *answer = Answer::Member { cluster_id: 9, shows: accepts, accepts };
@@ -346,13 +346,13 @@ fn mistakes_in_the_description_are_named() {
 }
 
 #[test]
-fn authority_is_trusted_by_all_before_it_is_shown_and_shown_by_all_before_the_old_one_goes() {
+fn ca_is_trusted_by_all_before_it_is_shown_and_shown_by_all_before_the_old_one_goes() {
     let prod = Directory::new("a b c", Mode::Raft);
     let files = || {
         ["hosts/a/tls.crt", "clients/root/tls.crt", "hosts/a/ca.crt", "clients/root/ca.crt"]
             .map(|it| prod.read(it))
     };
-    let seen = |shows, accepts| with_authorities(running("a b c"), shows, accepts);
+    let seen = |shows, accepts| with_cas(running("a b c"), shows, accepts);
     let first = files();
     assert_has(&prod.edit(|it| it.authorities = 1..=2).steps("a b c-"), "c does not answer");
     assert!(!prod.steps("a b c").contains("--keep-trust"));

@@ -57,7 +57,7 @@ fn description_is_applied_until_it_is_in_force() {
 fn description_is_applied_after_the_update_while_the_cas_change() {
     let prod = Directory::new("a", Mode::Raft);
     for (authorities, accepts) in [(1..=2, 1), (2..=2, 2)] {
-        let seen = with_authorities(running("a"), 1, accepts);
+        let seen = with_cas(running("a"), 1, accepts);
         let steps =
             prod.edit(|it| it.authorities = authorities).script(&Act::Update, seen).unwrap();
         assert!(steps.find("ctl apply").unwrap() > steps.find("--update").unwrap(), "{steps}");

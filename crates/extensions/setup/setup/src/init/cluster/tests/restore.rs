@@ -84,7 +84,7 @@ fn only_an_outdated_directory_or_key_stops_the_restore_of_an_earlier_point() {
     let steps = prod.script(&restore("", "--copy x"), Observation::default()).unwrap();
     let check = &steps[steps.find("said=").unwrap()..steps.find("\nfailure=").unwrap()];
     for (failure, stops) in [
-        (quorate_description::Refusal::RetiredAuthority(1).to_string(), true),
+        (quorate_description::Refusal::RetiredCa(1).to_string(), true),
         (quorate_age::Error::WrongKey.to_string(), true),
         ("a segment is damaged".to_owned(), false),
     ] {

@@ -24,7 +24,7 @@ fn retirement_under_bft_is_taken_back_until_its_steps() {
 }
 
 #[test]
-fn abandoned_restore_skips_no_round_of_a_new_authority() {
+fn abandoned_restore_skips_no_round_of_a_new_ca() {
     let prod = Directory::new("a b c", Mode::Raft);
     let restore = Act::Restore { source: String::new(), goal: Vec::new(), mark: "mark".into() };
     prod.edit(|it| it.authorities = 2..=2).script(&restore, running("a b c")).unwrap();
