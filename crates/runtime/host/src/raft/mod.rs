@@ -1,21 +1,44 @@
-//! The Raft loop: owns the node, with all groups of this process.
+//! The Raft loop: decides what forms a batch. It owns the node, which has all groups of this
+//! process.
 //!
-//! A round takes all queued input, steps the node, sends the messages that may leave at once, and
-//! then hands the log loop the records to make durable, one batch at a time. Meanwhile the peers
-//! already work on the same entries, and the next batch gathers. The node may space a leader's
-//! batches, and a [tuning](crate::HostTuning) the log's writes.
+//! This is step 3 of "One write" in `ARCHITECTURE.md`. Proposals come from
+//! [`Replica::propose_in_place`] through the loop's queue. The node appends or forwards them, and
+//! `effects` passes the result on to the peers, the log loop and the apply loops.
 //!
-//! Durability order: the node holds back votes and acknowledgements until it learns that their
-//! batch is synced. Entries go to the state machine only when they are durable here. The record of
-//! a snapshot's install, and the group's later records, are written only when the state machine has
-//! durably installed it. Neither a write nor an install blocks this loop.
+//! # A round
 //!
-//! This loop never uses the disk, and never waits for a thread that does: jobs read and remove
-//! files for it. It visits only [active](ActiveGroups) groups, so an idle group costs a round
-//! nothing.
+//! 1. Take all queued input.
+//! 2. Step the node with each input. A proposal is only queued in its group at this point.
+//! 3. Let the node finish the round: each group turns its queued proposals into one append.
+//! 4. Execute the effects: send messages, dispatch committed entries, queue a write of the log.
+//!
+//! A batch needs no timer, because the proposals that arrive during one write of the log form the
+//! next. So batches grow with the load, and a lone write does not wait (Raft thesis, section
+//! 10.2.2). The node may space a leader's batches further, and a [tuning](crate::HostTuning) the
+//! log's writes.
+//!
+//! # Threads
+//!
+//! The loop has no thread of its own. Any thread that holds the lock of
+//! [`RaftThreads`](crate::RaftThreads) may run a round, usually the one that brought the input. A
+//! simulator calls [`RaftLoop::round`] directly.
+//!
+//! A round never uses the disk and never waits for a thread that does: jobs read and remove files
+//! for it. So a leader whose disk hangs still keeps its deadlines and can step down. A round visits
+//! only [active](ActiveGroups) groups, so an idle group costs it nothing.
+//!
+//! # Durability order
+//!
+//! - The node holds back votes and acknowledgements until it learns that their batch is synced
+//!   (Raft paper, figure 2).
+//! - Entries go to the state machine only when they are durable on this member.
+//! - The record of a snapshot's install, and the group's later records, are written only when the
+//!   state machine has durably installed the snapshot.
 
 mod active_groups;
+mod bugs;
 mod echoes;
+mod effects;
 mod groups;
 mod inspect;
 mod notices;
@@ -29,23 +52,19 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context;
-use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, ReadAnswer, earliest};
-use quorate_raft::{GroupId, Index, Mono, NodeId, Notice, SnapshotMeta, Term, View};
+use quorate_node::{Node, NodeEffects, NodeEvent, NodeIo, REMOVED, earliest};
+use quorate_raft::{GroupId, Index, Mono, NodeId, SnapshotMeta, Term, View};
 
 pub(crate) use self::echoes::Echoes;
 use self::{active_groups::ActiveGroups, inspect::Inspections, notices::Notices};
-#[cfg(feature = "mutants")]
-use crate::log::LogJob;
 use crate::{
-    Error,
     bugs::Bug,
     datadir::{SYSTEM_GROUP, flight_files::Reason},
     env::{Observed, nanoseconds},
-    host::{ApplyInput, Host, RaftInput, Replica},
+    host::{Host, RaftInput, Replica},
     log::{HostLog, LogWriter},
     oneshot::WakeBatch,
-    requests::{Milestone, Waiter},
+    requests::Waiter,
     snapshot::Snapshots,
 };
 
@@ -53,16 +72,18 @@ use crate::{
 /// proposal.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// The loop that drives the node.
+/// The loop that feeds input to the node and executes the node's effects.
 pub struct RaftLoop {
     pub(crate) host: Arc<Host>,
     node: Node,
     log: LogWriter,
     replicas: BTreeMap<GroupId, Arc<Replica>>,
     active: ActiveGroups,
+    /// The effects that the node has produced in this round.
     effects: Box<NodeEffects>,
-    /// Empty effects, which stand in while the others are carried out.
+    /// An empty buffer, which takes the place of `effects` while those are executed.
     spare_effects: Option<Box<NodeEffects>>,
+    /// The input of this round; empty between rounds.
     inputs: Vec<RaftInput>,
     /// The waiters of linearizable reads, by the id that the node knows.
     reads: BTreeMap<u64, Vec<Waiter<()>>>,
@@ -72,7 +93,8 @@ pub struct RaftLoop {
     /// Pending requests for a group's Raft state.
     inspections: Inspections,
     notices: Notices,
-    /// The group and the receiver of messages that could not be sent.
+    /// The group and the receiver of each message that could not be sent. The next round reports
+    /// them to the node, so that a leader stops sending entries to an unreachable peer.
     unsent: BTreeSet<(GroupId, NodeId)>,
     /// The waiters of membership changes, by the id that the node knows.
     changes: BTreeMap<u64, Waiter<()>>,
@@ -91,7 +113,7 @@ pub struct RaftLoop {
     pub(crate) round_begun: Mono,
     /// The buffer for the applied indexes of one round.
     newly_applied: Vec<(GroupId, Index)>,
-    /// Set by a driver that saves needless heartbeat replies.
+    /// The filter that drops redundant heartbeat replies; `None` unless the driver has set one.
     pub(crate) echoes: Option<Echoes>,
     /// The group whose apply loop the driver runs or wakes itself after this round.
     pub(crate) driver_applies: Option<GroupId>,
@@ -161,14 +183,12 @@ impl RaftLoop {
 
     /// When the next round is due at the latest.
     pub fn next_deadline(&self) -> Option<Mono> {
-        if self.is_stalled_by_bug() {
-            return None;
-        }
         let inspections = self.inspections.next_deadline(self.host.config.request_timeout);
         let pending =
             self.active.oldest_proposal().map(|since| since.after(self.proposal_timeout_ns()));
         let write = self.log.has_held_write().then_some(self.next_write_at);
         earliest([self.node.next_deadline(), inspections, pending, write, self.end_at])
+            .filter(|_| !self.is_stalled_by_bug())
     }
 
     /// Whether a round has work to do now.
@@ -177,16 +197,6 @@ impl RaftLoop {
         let has_work =
             || self.active.must_hear_of_applied(&self.node) || !self.host.raft.is_empty() || due();
         !self.is_stalled_by_bug() && has_work()
-    }
-
-    /// Whether an injected bug makes the loop wait for the disk or a state machine now.
-    fn is_stalled_by_bug(&self) -> bool {
-        let log = &self.log;
-        let host = &self.host;
-        let writes = host.makes(Bug::RaftWaitsForDisk) && host.log.is_ready();
-        let is_done = |input: &RaftInput| matches!(input, RaftInput::Installed(_));
-        let installs = host.makes(Bug::DeafWhileInstalling) && log.is_installing();
-        writes || (installs && !host.raft.any(is_done))
     }
 
     /// Whether a state machine is installing a snapshot that the log has not recorded yet.
@@ -204,7 +214,10 @@ impl RaftLoop {
         Some(run.map_or(view.compacted.term, |first| first.term))
     }
 
-    /// Until when the driver may wait for input; `None`: without a deadline.
+    /// The time until which the driver may wait for input; `None` if there is no deadline.
+    ///
+    /// Call it before sleeping: if the node waits for applied entries, this also asks the apply
+    /// loops for a wake-up.
     pub(crate) fn sleep_deadline(&self) -> Option<Mono> {
         if self.active.must_hear_of_applied(&self.node) {
             Some(Mono(0))
@@ -219,7 +232,7 @@ impl RaftLoop {
         self.node.progress(group).map(|progress| progress.forwarded).unwrap_or_default()
     }
 
-    /// How many linearizable reads are pending.
+    /// The number of pending linearizable reads.
     pub fn reads_waiting(&self) -> usize {
         self.reads.values().map(Vec::len).sum()
     }
@@ -237,7 +250,7 @@ impl RaftLoop {
     /// The log failed, or an invariant of a core is violated. That is fatal; the flight recordings
     /// are written to files.
     pub fn round(&mut self) -> anyhow::Result<bool> {
-        let outcome = self.take_round();
+        let outcome = self.run_round();
         match &outcome {
             Ok(false) => {}
             Ok(true) => self.close(),
@@ -246,23 +259,31 @@ impl RaftLoop {
         outcome
     }
 
-    fn take_round(&mut self) -> anyhow::Result<bool> {
+    fn run_round(&mut self) -> anyhow::Result<bool> {
+        // The queue swaps its buffer with this one, so a leftover input would be queued again.
+        debug_assert!(self.inputs.is_empty(), "the last round has left an input unhandled");
         let mut inputs = std::mem::take(&mut self.inputs);
         self.host.raft.take(&mut inputs);
         self.inputs = inputs;
         let now = self.host.clock.now();
         self.round_begun = now;
-        self.count_lateness(now);
+        self.observe_leader_lateness(now);
+        // The node forgets a proposal once it is committed. Without this timeout, its client would
+        // wait for as long as the state machine stalls.
         let limit = now.0.checked_sub(self.proposal_timeout_ns()).map(Mono);
         self.active.end_waits(limit);
-        self.step_all(now)?;
-        self.carry_out(now)?;
-        self.show(now)?;
+        self.step_node(now)?;
+        self.execute_effects(now)?;
+        // An inspection waits until the records staged so far are durable, so it comes after this
+        // round's records are staged.
+        self.answer_inspections(now)?;
         self.active.rest(&self.node);
         Ok(self.end_at.is_some_and(|end| end <= now || self.can_stop_now()))
     }
 
-    fn count_lateness(&self, now: Mono) {
+    /// Reports how far this round is behind the node's deadline, if this process leads the system
+    /// group. A leader that is late sends its heartbeats late.
+    fn observe_leader_lateness(&self, now: Mono) {
         let Some(due) = self.node.next_deadline().filter(|due| *due < now) else { return };
         let first = self.replicas.get(&SYSTEM_GROUP);
         if first.is_some_and(|replica| replica.status.leads().is_some()) {
@@ -270,13 +291,16 @@ impl RaftLoop {
         }
     }
 
-    /// How long a proposal may wait: slightly longer than the node keeps it, because the node's
-    /// error is more precise.
+    /// The longest wait of a proposal. It is slightly longer than the node's own timeout, so that
+    /// the node's more precise error comes first.
     fn proposal_timeout_ns(&self) -> u64 {
         nanoseconds(self.host.config.request_timeout.saturating_add(GRACE))
     }
 
-    fn step_all(&mut self, now: Mono) -> anyhow::Result<()> {
+    /// Steps the node with everything that has happened since the last round.
+    fn step_node(&mut self, now: Mono) -> anyhow::Result<()> {
+        // Applied indexes come first: a group refuses proposals while its state machine lags, and
+        // must not do so because of an outdated index.
         let mut newly_applied = std::mem::take(&mut self.newly_applied);
         newly_applied.extend(self.active.newly_applied());
         for (group, index) in newly_applied.drain(..) {
@@ -284,26 +308,30 @@ impl RaftLoop {
         }
         self.newly_applied = newly_applied;
         // Take the log back first: serving the peers' messages may need entries from it.
-        self.take_inputs(now, |input| matches!(input, RaftInput::LogDone(_)))?;
-        self.take_inputs(now, |_| true)?;
+        self.handle_inputs(now, |input| matches!(input, RaftInput::LogDone(_)))?;
+        self.handle_inputs(now, |_| true)?;
         self.inputs.clear();
         self.begin_reads(now);
         while let Some((group, to)) = self.unsent.pop_first() {
             self.step(now, NodeEvent::Unsent { group, to });
         }
+        // Timers fire after the messages are handled. Otherwise a follower whose round is late
+        // would begin an election although its leader's heartbeat is in the queue.
         if self.node.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.step(now, NodeEvent::Wake);
         }
         if self.end_at.is_some() {
             self.transfer_leaderships(now);
         }
+        // Each group appends or forwards its queued proposals here, as one batch.
         self.node.finish(now, &mut self.log, &mut self.effects);
         Ok(())
     }
 
-    /// Takes inputs one by one, so that after an error or a panic the remaining ones are still
-    /// there, and their waiters get an error.
-    fn take_inputs(
+    /// Handles the inputs that `wanted` selects, in order. They leave the buffer one by one, so
+    /// that after an error or a panic the remaining ones are still there and their waiters get an
+    /// error.
+    fn handle_inputs(
         &mut self,
         now: Mono,
         wanted: impl Fn(&RaftInput) -> bool,
@@ -312,14 +340,15 @@ impl RaftLoop {
         while let Some(slot) = self.inputs.get_mut(next) {
             next += 1;
             if wanted(slot) {
+                // `Applied` serves as the placeholder, since handling it does nothing.
                 let input = std::mem::replace(slot, RaftInput::Applied);
-                self.take_in(now, input)?;
+                self.handle_input(now, input)?;
             }
         }
         Ok(())
     }
 
-    fn take_in(&mut self, now: Mono, input: RaftInput) -> anyhow::Result<()> {
+    fn handle_input(&mut self, now: Mono, input: RaftInput) -> anyhow::Result<()> {
         match input {
             RaftInput::Event(NodeEvent::Peer { from, message }) if self.host.screen().is_some() => {
                 self.take_screened(now, from, message);
@@ -327,7 +356,7 @@ impl RaftLoop {
             RaftInput::Event(NodeEvent::SnapshotReceived { group, from, term, snapshot }) => {
                 let received = snapshot.clone();
                 self.step(now, NodeEvent::SnapshotReceived { group, from, term, snapshot });
-                self.discard_unwanted(group, received);
+                self.discard_unwanted_snapshot(group, received);
             }
             RaftInput::Event(event) => self.step(now, event),
             RaftInput::Read(group, waiter) => {
@@ -355,7 +384,11 @@ impl RaftLoop {
             }
             RaftInput::Retired(group, outcome) => self.retired(group, outcome),
             RaftInput::LogDone(written) => {
+                // A failed write ends the loop. A retry could report success for data that the
+                // kernel has dropped after the failed sync.
                 for (group, token) in self.log.take_back(*written)? {
+                    // This releases the messages that waited for the write, and lets a leader count
+                    // its own copy of the entries toward the quorum.
                     self.step(now, NodeEvent::IoDone { group, token });
                     if token == REMOVED {
                         self.host.replicas.forgotten(group);
@@ -363,6 +396,7 @@ impl RaftLoop {
                     }
                 }
             }
+            // This input only causes a round, which reads the applied indexes by itself.
             RaftInput::Applied => {}
             RaftInput::Send(to, message) => self.effects.send.push((to, message)),
             RaftInput::Installed(group) => self.log.installed(group),
@@ -376,13 +410,15 @@ impl RaftLoop {
         Ok(())
     }
 
-    /// Inlined, since an event is large and each call would move it.
+    /// Passes one event to the node. It is inlined, since an event is large and each call would
+    /// move it.
     #[inline]
     fn step(&mut self, now: Mono, event: NodeEvent) {
         self.note_active(event.group());
         self.node.step(now, event, &mut self.log, &mut self.effects);
     }
 
+    /// Adds the group of an event to those that the rounds visit.
     fn note_active(&mut self, group: Option<GroupId>) {
         let group = group.filter(|group| !self.active.contains(*group));
         if let Some(replica) = group.and_then(|group| self.replicas.get(&group)) {
@@ -391,7 +427,7 @@ impl RaftLoop {
     }
 
     /// Discards a received snapshot that the node does not install, to make room for another.
-    fn discard_unwanted(&self, of: GroupId, received: SnapshotMeta) {
+    fn discard_unwanted_snapshot(&self, of: GroupId, received: SnapshotMeta) {
         let installs = |io: &NodeIo| matches!(io, NodeIo::Install { group, .. } if *group == of);
         if let Some(replica) = self.replicas.get(&of)
             && !self.effects.io.iter().any(installs)
@@ -400,7 +436,9 @@ impl RaftLoop {
         }
     }
 
-    /// A group's reads from one round become one read for the node.
+    /// Merges each group's reads of this round into one read of the node, so that they share one
+    /// confirmation of the leadership (Raft thesis, section 6.4). All of them arrived before that
+    /// confirmation begins, so it is valid for each.
     fn begin_reads(&mut self, now: Mono) {
         while let Some((group, waiters)) = self.new_reads.pop_first() {
             self.reads_begun += 1;
@@ -410,18 +448,9 @@ impl RaftLoop {
         }
     }
 
-    fn carry_out(&mut self, now: Mono) -> anyhow::Result<()> {
-        // The steps borrow the whole loop. Boxes change places for less than the effects would.
-        let mut effects = self.spare_effects.take().unwrap_or_default();
-        std::mem::swap(&mut effects, &mut self.effects);
-        let outcome = self.carry_out_all(now, &mut effects);
-        effects.clear();
-        self.spare_effects = Some(std::mem::replace(&mut self.effects, effects));
-        outcome
-    }
-
-    /// Captures and answers the requests for Raft state.
-    fn show(&mut self, now: Mono) -> anyhow::Result<()> {
+    /// Captures the Raft state for new inspections, and answers those whose state is durable. Fails
+    /// if the capture finds a violated invariant.
+    fn answer_inspections(&mut self, now: Mono) -> anyhow::Result<()> {
         if self.inspections.is_empty() {
             return Ok(());
         }
@@ -434,164 +463,5 @@ impl RaftLoop {
         let written = |group| replicas.contains_key(&group).then(|| log.counts(group).1);
         self.inspections.answer(written, now, self.host.config.request_timeout);
         broken.map_or(Ok(()), |broken| Err(broken.into()))
-    }
-
-    fn carry_out_all(&mut self, now: Mono, effects: &mut NodeEffects) -> anyhow::Result<()> {
-        if let Some((group, broken)) = effects.broken.take() {
-            return Err(anyhow::Error::new(broken).context(format!("the core of group {group}")));
-        }
-        if let Some(echoes) = &mut self.echoes {
-            effects.send.retain(|(to, message)| !echoes.is_echo(now, *to, message));
-        }
-        if !effects.send.is_empty() {
-            self.unsent.extend(self.host.send_all(&mut effects.send));
-        }
-        // A round has few kinds of effects, and even an empty list costs something to drain.
-        if !effects.unsent.is_empty() {
-            self.unsent.append(&mut effects.unsent);
-        }
-        let NodeEffects { roles, notices, refused, unreadable, .. } = &*effects;
-        if roles.len() + notices.len() + refused.len() + unreadable.len() > 0 {
-            self.report(now, effects);
-        }
-        self.active.show_commits(&self.node);
-        if !effects.apply.is_empty() {
-            self.hand_over(effects);
-        }
-        if effects.answers.len() + effects.reads.len() + effects.changes.len() > 0 {
-            self.answer(effects);
-        }
-        if !effects.snapshots.is_empty() {
-            self.order_snapshots(effects);
-        }
-        if let Some(error) = effects.fault.take() {
-            return Err(error).context("the log can't be read");
-        }
-        self.write(now, effects);
-        Ok(())
-    }
-
-    fn order_snapshots(&self, effects: &mut NodeEffects) {
-        for order in effects.snapshots.drain(..) {
-            if let Some(replica) = self.replicas.get(&order.group) {
-                Snapshots::send(replica, order);
-            }
-        }
-    }
-
-    /// Passes committed entries to the apply loops.
-    fn hand_over(&mut self, effects: &mut NodeEffects) {
-        for mut apply in effects.apply.drain(..) {
-            if self.host.makes(Bug::GroupsMixed) && apply.group != SYSTEM_GROUP {
-                apply.group = self.replicas.keys().next_back().copied().unwrap_or(apply.group);
-            }
-            if let Some(replica) = self.replicas.get(&apply.group) {
-                self.active.note(replica, &self.node);
-                let entries = apply.entries.iter().map(|entry| (apply.group, entry));
-                self.host.stopwatches.among(entries).reach(Milestone::Committed);
-                if self.driver_applies == Some(apply.group) {
-                    replica.apply.put_without_wake(ApplyInput::Entries(apply));
-                } else {
-                    replica.apply.put(ApplyInput::Entries(apply));
-                }
-            }
-        }
-    }
-
-    fn answer(&mut self, effects: &mut NodeEffects) {
-        let mut batch = WakeBatch::default();
-        for answer in effects.answers.drain(..) {
-            self.host.observer.observe(Observed::ProposalFailed);
-            if let Some(replica) = self.replicas.get(&answer.group) {
-                replica.unanswered.fail(answer.sequence, answer.error.into(), &mut batch);
-            }
-        }
-        for read in effects.reads.drain(..) {
-            self.end_read(read, &mut batch);
-        }
-        for change in effects.changes.drain(..) {
-            if let Some(waiter) = self.changes.remove(&change.id) {
-                waiter.give(change.result.map_err(Error::from), &mut batch);
-            }
-        }
-    }
-
-    /// Passes snapshots to the apply loops to install, and the next job to the log loop.
-    fn write(&mut self, now: Mono, effects: &mut NodeEffects) {
-        for io in &effects.io {
-            if let NodeIo::Install { group, snapshot, .. } = io
-                && let Some(replica) = self.replicas.get(group)
-            {
-                replica.apply.put(ApplyInput::Install(snapshot.clone()));
-            }
-        }
-        if !effects.io.is_empty() {
-            self.log.stage(&mut effects.io);
-        }
-        self.log.holds_writes = now < self.next_write_at;
-        let job = self.log.next_job();
-        if self.sync_interval_ns > 0 && job.is_some() && self.log.runs_write() {
-            self.next_write_at = now.after(self.sync_interval_ns);
-        }
-        #[cfg(feature = "mutants")]
-        let job = job.map(|job| LogJob { forget: self.forgotten(), ..job });
-        if let Some(job) = job {
-            self.host.log.put(job);
-        }
-    }
-
-    /// The term of the log's last entry and the commit index, for the injected bug that forgets
-    /// votes.
-    #[cfg(feature = "mutants")]
-    fn forgotten(&self) -> Option<(crate::bugs::Breaks, Term, Index)> {
-        let view = self.view(*self.replicas.keys().next()?)?;
-        Some((self.host.config.breaks, view.last.term, view.commit))
-    }
-
-    fn end_read(&mut self, read: ReadAnswer, batch: &mut WakeBatch) {
-        for waiter in self.reads.remove(&read.id).into_iter().flatten() {
-            if read.result.is_err() {
-                self.host.observer.observe(Observed::ReadFailed);
-            }
-            waiter.give(read.result.map_err(Error::from), batch);
-        }
-    }
-
-    fn report(&mut self, now: Mono, effects: &mut NodeEffects) {
-        for change in effects.roles.drain(..) {
-            let Some(replica) = self.replicas.get(&change.group) else { continue };
-            if change.leader.is_some() && change.leader != replica.status.leader() {
-                self.host.observer.observe(Observed::LeaderChanged);
-            }
-            replica.status.set_role(now, &change);
-            self.host.idleness.note_work();
-            let leader = change.leader.map(|leader| format!("{:x}", leader.0));
-            let group = change.group.0;
-            let term = change.term.0;
-            tracing::info!(group, role = ?change.role, term, leader, "role");
-            replica.apply.put(ApplyInput::Role(change));
-        }
-        for (group, notice) in effects.notices.drain(..) {
-            let replica = self.replicas.get(&group);
-            if let (Notice::AcknowledgedLost { member, acknowledged, last }, Some(replica)) =
-                (notice, replica)
-            {
-                replica.losses.note(member, acknowledged, last);
-                if member == replica.id {
-                    self.host.observer.lost_acknowledged(group);
-                }
-            } else {
-                self.notices.log(&*self.host.observer, now, group, notice);
-            }
-        }
-        self.report_faults(effects);
-        for refused in effects.refused.drain(..) {
-            if let Some(replica) = self.replicas.get(&refused.group) {
-                replica.refusals.note(now, refused);
-            }
-        }
-        for (from, refusal) in effects.unreadable.drain(..) {
-            self.notices.log_unreadable(&self.host, now, from, refusal);
-        }
     }
 }
