@@ -1,8 +1,24 @@
-//! Executes the effects of a group's core: joins entries with their payloads, holds messages back
-//! until their writes are durable, and dispatches committed entries to the state machine.
+//! Executes the effects of a group's core, and decides when a message may leave.
+//!
+//! The core knows only the term, kind and size of an entry. This module joins its decisions with
+//! the payloads, in steps 4 to 6 of "One write" in `ARCHITECTURE.md`. The code is pure, and runs on
+//! the thread that runs the Raft loop's round. Events come from `write_path` and from the peers;
+//! the Raft loop passes the output on.
+//!
+//! | The core asks to | This module |
+//! |---|---|
+//! | save state and entries | caches the entries, and makes a record for the log loop |
+//! | send a message | attaches the entries, and holds it until the write it needs is durable |
+//! | commit a range | dispatches the entries to the apply loop, once and in order |
+//!
+//! Holding messages is Raft's rule that term, vote and log are on stable storage before a member
+//! responds (Raft paper, figure 2; thesis, section 3.8). A member that acknowledged an entry and
+//! lost it in a crash could undo a commit, and one that forgot its vote could elect two leaders in
+//! one term.
 //!
 //! A message gets its payloads in the step that requests it, because a later step of the same round
-//! may replace those entries with another leader's.
+//! may replace those entries with another leader's. An append that has to wait for a read of the
+//! log is sent only if this member still leads its term.
 
 use bytes::Bytes;
 use quorate_raft::{
@@ -17,7 +33,7 @@ use crate::log::{Entry, LogError};
 use crate::peers::PeerMessage;
 use crate::requests::Spacing;
 
-/// The most content of one [`Apply`], in bytes; a single larger entry goes alone.
+/// The most payload in one [`Apply`], in bytes. A single larger entry goes alone.
 const APPLY_BYTES_MAX: u64 = 4 << 20;
 
 /// The most messages that wait for the disk. A healthy disk keeps only a few waiting.
@@ -28,16 +44,17 @@ const STARVED_MAX: usize = 4_096;
 /// The payloads that accompany an event.
 #[derive(Clone, Copy)]
 pub(crate) enum Content<'a> {
-    /// None.
+    /// The event has no payloads.
     None,
-    /// Proposals.
+    /// The payloads of the proposals that a leader appends.
     Proposed(&'a [Bytes]),
-    /// Entries from a leader.
+    /// The entries that a follower has received from its leader.
     Received(&'a [Entry]),
 }
 
 impl Group {
-    /// Steps the core and executes its effects.
+    /// Steps the core with `event`, and executes its effects. `content` must hold the payloads of
+    /// the entries that the event describes.
     pub(crate) fn step_core(
         &mut self,
         event: Event<'_>,
@@ -53,6 +70,7 @@ impl Group {
         if let Some(recorder) = &mut self.recorder
             && let Err(broken) = recorder.after(&self.core, verdict, &effects)
         {
+            // The Raft loop then executes none of this round's effects, and stops.
             round.out.broken.get_or_insert((self.id, broken));
         }
         self.execute_effects(&mut effects, content, round);
@@ -60,7 +78,8 @@ impl Group {
         verdict
     }
 
-    /// Takes a Raft message. The core sees only the entries' metadata; the payloads stay here.
+    /// Passes a peer's Raft message to the core, which sees only the metadata of its entries. A
+    /// message that cannot be accepted is dropped, which Raft tolerates as a loss.
     pub(crate) fn receive_raft(
         &mut self,
         from: NodeId,
@@ -69,9 +88,11 @@ impl Group {
     ) {
         let mut entries = Vec::new();
         let message = message.map_entries(|received| entries = received);
+        // The core counts bytes by the metadata, so a false size would defeat its limits.
         if entries.iter().any(|entry| entry.meta.bytes as usize != entry.payload.len()) {
             return;
         }
+        // This member must not acknowledge an entry that it would be unable to apply.
         if let Some(refusal) = self.config.commands.unreadable(&entries) {
             round.out.unreadable.push((from, refusal));
             return;
@@ -84,6 +105,8 @@ impl Group {
         }
         entries.truncate(count);
         let metas: Vec<EntryMeta> = entries.iter().map(|entry| entry.meta).collect();
+        // A membership takes effect when it is appended, not when it is committed (Raft thesis,
+        // section 4.1). So it is the one payload that the core needs.
         let changes = entries.iter().filter(|entry| entry.meta.kind == EntryKind::Membership);
         let memberships: Option<Vec<Membership>> =
             changes.map(|entry| Membership::from_bytes(&entry.payload)).collect();
@@ -93,23 +116,27 @@ impl Group {
         let message = message.map_entries(|()| metas.as_slice());
         let event = Event::Message { from, message: &message, memberships: &memberships };
         if let Verdict::Rejected(why) = self.step_core(event, Content::Received(&entries), round) {
-            self.refused(from, why, round);
+            self.report_rejection(from, why, round);
         }
     }
 
     /// Reports a rejected message, once per round and sender, since a sender may send many.
-    fn refused(&self, from: NodeId, why: Reject, round: &mut Round<'_>) {
+    fn report_rejection(&self, from: NodeId, why: Reject, round: &mut Round<'_>) {
         if round.out.refused.iter().all(|known| known.from != from) {
             round.out.refused.push(Refused { group: self.id, from, why });
         }
     }
 
-    /// Gives committed entries to the state machine, up to its allowance.
+    /// Gives committed entries to the state machine, in log order (Raft paper, section 5.3).
+    ///
+    /// It stops at the group's allowance, so that a slow state machine does not pull its whole
+    /// backlog into memory, or at an entry that has to be read from the log. It is called again
+    /// when entries are applied, and at the end of a round.
     pub(crate) fn dispatch_committed(&mut self, round: &mut Round<'_>) {
         while self.handed < self.committed && self.bytes_at_machine < round.allowance.apply_bytes {
             let range = EntryRange { first: self.handed.next(), last: self.committed };
             let bytes_max = APPLY_BYTES_MAX.min(round.allowance.apply_bytes);
-            let entries = self.read_some(range, bytes_max, round);
+            let entries = self.read_prefix(range, bytes_max, round);
             self.is_unread = entries.is_none();
             let Some(entries) = entries else { return };
             for entry in &entries {
@@ -124,10 +151,12 @@ impl Group {
         }
     }
 
-    /// Makes `upto` the start of the log.
+    /// Discards the entries up to `upto` (Raft paper, section 7).
     pub(crate) fn compact_log_to(&mut self, upto: Index, round: &mut Round<'_>) {
         self.tell(Event::Compacted { upto }, round);
         let view = self.core.view();
+        // The log on disk is cut only if the core has agreed. Its base keeps the last index and
+        // term for the next consistency check, and the membership at that index.
         if view.compacted.index == upto {
             let membership = self.core.membership_at(upto).clone();
             let base = SnapshotMeta { last: view.compacted, membership };
@@ -141,12 +170,13 @@ impl Group {
         content: Content<'_>,
         round: &mut Round<'_>,
     ) {
-        // A step has few kinds of effects, and even an empty list costs something to drain.
+        // Writes come first: they put the new entries into the cache, from which the messages take
+        // their payloads. Testing a list is cheaper than draining an empty one.
         if !effects.io.is_empty() {
             effects.io.drain(..).for_each(|io| self.persist(io, content, round));
         }
         if !effects.send.is_empty() {
-            effects.send.drain(..).for_each(|send| self.post(send, round));
+            effects.send.drain(..).for_each(|send| self.send_message(send, round));
         }
         for notice in &effects.notices {
             self.on_notice(*notice, round);
@@ -165,11 +195,15 @@ impl Group {
         for &to in &effects.snapshots {
             let group = self.id;
             let term = self.core.view().term;
+            // Keep the log after the snapshot. If it were compacted during the transfer, the peer
+            // would need another snapshot at once.
             self.holds.begin(to, self.checkpoint.min(self.applied), round.now);
             round.out.snapshots.push(SnapshotOrder { group, to, term });
         }
     }
 
+    /// Turns a write that the core asks for into a record for the log loop. Term, vote and entries
+    /// are one record, so a crash keeps all of them or none.
     fn persist(&mut self, io: Io, content: Content<'_>, round: &mut Round<'_>) {
         let group = self.id;
         let io = match io {
@@ -177,22 +211,23 @@ impl Group {
                 let entries = match append {
                     None => Vec::new(),
                     Some(Append { origin: Origin::Membership { term }, .. }) => {
-                        vec![changed(term, self.core.view().membership)]
+                        vec![membership_entry(term, self.core.view().membership)]
                     }
-                    Some(append) => appended(append, content),
+                    Some(append) => entries_to_append(append, content),
                 };
                 let first = match append {
                     Some(append) => append.range.first,
                     None => self.core.view().last.index.next(),
                 };
                 if append.is_some() {
+                    // On a follower this also drops a conflicting suffix (Raft paper, section 5.3).
                     self.cache.replace_from(first, &entries);
                 }
                 let hard_state = Some(hard_state.unwrap_or_else(|| self.hard_state()));
                 NodeIo::Save { group, token, hard_state, first, entries }
             }
             Io::Install { token, hard_state, snapshot } => {
-                self.install(&snapshot, round);
+                self.skip_to_snapshot(&snapshot, round);
                 NodeIo::Install { group, token, hard_state, snapshot }
             }
         };
@@ -200,21 +235,23 @@ impl Group {
         round.out.io.push(io);
     }
 
-    /// Every write records the commit index, so a member that restarts without reaching a peer
-    /// still applies that much. The core itself asks for a hard state only when term or vote
-    /// change.
+    /// The hard state for a write for which the core gave none; it gives one only when term or vote
+    /// change. Raft does not require a durable commit index, but with one a member that restarts
+    /// without reaching a peer still applies that much.
     fn hard_state(&self) -> HardState {
         let View { term, vote, commit, .. } = self.core.view();
         HardState { term, vote, commit }
     }
 
-    /// Everything up to the snapshot counts as dispatched. `Applied` reports when the state machine
-    /// has installed it.
-    fn install(&mut self, snapshot: &SnapshotMeta, round: &mut Round<'_>) {
+    /// Moves the group past the entries that a received snapshot replaces. They count as
+    /// dispatched; `Applied` reports when the state machine has installed the snapshot.
+    fn skip_to_snapshot(&mut self, snapshot: &SnapshotMeta, round: &mut Round<'_>) {
         let last = snapshot.last;
         self.cache.replace_from(last.index.next(), &[]);
         self.committed = last.index;
         self.handed = last.index;
+        // The snapshot may or may not contain the proposals that were sent. Sending them again
+        // could apply them twice, so they fail with an unknown outcome.
         self.proposals.supersede(last.term, &mut round.answer(self.id));
     }
 
@@ -227,50 +264,63 @@ impl Group {
             return;
         }
         for send in std::mem::take(&mut self.starved) {
-            self.post(send, round);
+            self.send_message(send, round);
         }
     }
 
-    fn post(&mut self, send: quorate_raft::Send, round: &mut Round<'_>) {
+    /// Sends a message of the core. Only an append needs payloads.
+    fn send_message(&mut self, send: quorate_raft::Send, round: &mut Round<'_>) {
         if let Message::AppendEntries { term, entries, .. } = &send.message {
             let term = *term;
             let range = *entries;
-            self.append(send, term, range, round);
+            self.send_append(send, term, range, round);
         } else {
-            self.post_with(send, Vec::new(), round);
+            self.send_or_hold(send, Vec::new(), round);
         }
     }
 
-    /// Sends an append in order. The follower would reject one that overtakes others, and ask for
-    /// those again.
-    fn append(
+    /// Sends an append with its entries, or queues it until the log loop has read them.
+    fn send_append(
         &mut self,
         send: quorate_raft::Send,
         term: Term,
         range: EntryRange,
         round: &mut Round<'_>,
     ) {
+        // A queued append can be outdated. After a change of leader the same indexes may hold other
+        // entries, which must not go out under the old term; compacted ones cannot be read.
         let is_wanted =
             self.leads() == Some(term) && range.first > self.core.view().compacted.index;
-        let waits = self.starved.iter().any(|other| other.to == send.to);
-        let entries = (is_wanted && !waits).then(|| self.read_all(range, round)).flatten();
+        // Appends to one peer stay in order. The follower would reject one that overtakes others,
+        // and ask for those again.
+        let has_earlier = self.starved.iter().any(|other| other.to == send.to);
+        let entries = (is_wanted && !has_earlier).then(|| self.read_all(range, round)).flatten();
         if let Some(mut entries) = entries {
+            // A witness needs the terms and indexes to vote, but not the commands.
             if send.to.is_witness() {
                 self.config.commands.without_content(&mut entries);
             }
-            self.post_with(send, entries, round);
+            self.send_or_hold(send, entries, round);
         } else if is_wanted && round.out.fault.is_none() && self.starved.len() < STARVED_MAX {
-            // The core restarts replication at this index and has abandoned the queued appends from
-            // there on.
+            // If appends at or after this index are queued for the peer, the core has gone back to
+            // here and abandoned them.
             self.starved.retain(|other| other.to != send.to || begins_before(other, range.first));
             self.starved.push_back(send);
         } else {
-            // Dropped, which Raft tolerates for any message. An error of the log stops the node.
+            // The append is dropped, which Raft tolerates for any message. If the cause is an error
+            // of the log, the node stops at the end of this round.
             round.out.unsent.insert((self.id, send.to));
         }
     }
 
-    fn post_with(&mut self, send: quorate_raft::Send, entries: Vec<Entry>, round: &mut Round<'_>) {
+    /// Sends a message in this round, unless the write that it depends on is not durable yet. A
+    /// group's writes complete in order, so one comparison of tokens decides that.
+    fn send_or_hold(
+        &mut self,
+        send: quorate_raft::Send,
+        entries: Vec<Entry>,
+        round: &mut Round<'_>,
+    ) {
         let quorate_raft::Send { to, after, message } = send;
         let message = message.map_entries(|_| entries);
         let message = PeerMessage::Raft { group: self.id, message };
@@ -289,6 +339,7 @@ impl Group {
         self.held.push((token, to, message));
     }
 
+    /// Passes a notice of the core on. A change of role also resets what belonged to the old one.
     fn on_notice(&mut self, notice: Notice, round: &mut Round<'_>) {
         if let Notice::RoleChanged { role, term, leader } = notice {
             let leads = self.leads();
@@ -302,23 +353,27 @@ impl Group {
         round.out.notices.push((self.id, notice));
     }
 
+    /// Updates the local proposals for an entry that is committed.
     fn note_committed(&mut self, entry: &Entry, round: &mut Round<'_>) {
         let term = entry.meta.term;
+        // Terms never decrease along a log. So a proposal of an earlier term that is not committed
+        // by this point never will be, and can be sent again without being applied twice.
         self.proposals.bury(term, &mut round.answer(self.id));
         if entry.meta.kind == EntryKind::Normal
             && let Ok(envelope) = Envelope::open(&entry.payload)
             && envelope.origin == round.config.raft.id
         {
+            // The node stops tracking it, and the state machine answers its client.
             self.proposals.committed(term, envelope.sequence);
         }
     }
 
-    /// All entries of `range`.
+    /// Reads all entries of `range`. Returns `None` if the log has failed or is still reading.
     fn read_all(&self, range: EntryRange, round: &mut Round<'_>) -> Option<Vec<Entry>> {
         let mut all = Vec::new();
         let mut rest = range;
         while !rest.is_empty() {
-            let mut some = self.read_some(rest, u64::MAX, round)?;
+            let mut some = self.read_prefix(rest, u64::MAX, round)?;
             rest.first = Index(rest.first.0 + some.len() as u64);
             if all.is_empty() {
                 all = some;
@@ -329,23 +384,27 @@ impl Group {
         Some(all)
     }
 
-    /// The first entries of `range`, at least one, from the cache or else the log. `None`: the log
-    /// failed or is still reading them.
-    fn read_some(
+    /// Reads the first entries of `range`, at least one, from the cache or else the log. Returns
+    /// `None` if the log has failed or is still reading.
+    fn read_prefix(
         &self,
         range: EntryRange,
         bytes_max: u64,
         round: &mut Round<'_>,
     ) -> Option<Vec<Entry>> {
+        debug_assert!(!range.is_empty(), "an empty read would be taken for a gap in the log");
         if let Some(entries) = self.cache.get(range, bytes_max) {
             return Some(entries);
         }
+        // The log is asked only for entries before the cache. From there on, the disk may lack
+        // entries or still hold ones that were replaced.
         let last = range.last.min(self.cache.first().previous());
         let stored = EntryRange { first: range.first, last };
         let unavailable = LogError::Unavailable { group: self.id, index: range.first };
         let error = match round.log.read(self.id, stored, bytes_max) {
             Ok(entries) if !entries.is_empty() => return Some(entries),
             Ok(_) => unavailable,
+            // The log loop reads the range, and `read_again` retries.
             Err(LogError::Busy) => return None,
             Err(error) => error,
         };
@@ -360,17 +419,20 @@ fn begins_before(send: &quorate_raft::Send, index: Index) -> bool {
     entries.first < index
 }
 
-/// The entries that an append names, joined with the content of the event.
-fn appended(append: Append, content: Content<'_>) -> Vec<Entry> {
+/// Builds the entries that the core appends, from the payloads of the event.
+fn entries_to_append(append: Append, content: Content<'_>) -> Vec<Entry> {
     let count = usize::try_from(append.range.len()).unwrap_or(usize::MAX);
     match (append.origin, content) {
+        // A leader commits entries of earlier terms only through one of its own term, for which it
+        // needs no client (Raft paper, sections 5.4.2 and 8).
         (Origin::Noop { term }, _) => {
             let meta = EntryMeta { term, kind: EntryKind::Noop, bytes: 0 };
             vec![Entry { meta, payload: Bytes::new() }]
         }
         (Origin::Proposed { term }, Content::Proposed(payloads)) => {
-            payloads.iter().take(count).map(|payload| normal(term, payload)).collect()
+            payloads.iter().take(count).map(|payload| command_entry(term, payload)).collect()
         }
+        // The follower already has the first `skip` entries of the message.
         (Origin::Received { skip }, Content::Received(entries)) => {
             entries.iter().skip(skip).take(count).cloned().collect()
         }
@@ -381,13 +443,14 @@ fn appended(append: Append, content: Content<'_>) -> Vec<Entry> {
     }
 }
 
-/// The entry that changes the membership to this one.
-fn changed(term: Term, membership: &Membership) -> Entry {
+/// Builds the entry that makes `membership` the group's membership.
+fn membership_entry(term: Term, membership: &Membership) -> Entry {
     let meta = EntryMeta { term, kind: EntryKind::Membership, bytes: membership.content_bytes() };
     Entry { meta, payload: membership.to_bytes().into() }
 }
 
-fn normal(term: Term, payload: &Bytes) -> Entry {
+/// Builds the entry of a proposal.
+fn command_entry(term: Term, payload: &Bytes) -> Entry {
     let bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     Entry { meta: EntryMeta { term, kind: EntryKind::Normal, bytes }, payload: payload.clone() }
 }
