@@ -1,12 +1,18 @@
-//! The log loop: makes the Raft loop's records durable, and reads entries that are no longer in
-//! memory.
+//! The log loop: makes the Raft loop's records durable, and reads entries that have left memory.
 //!
-//! The Raft loop gathers work in `writer` and hands over one `job` at a time, together with the log
-//! itself, which returns with the outcome. So neither loop waits for the other. While the disk is
-//! slow or hangs, the Raft loop still serves peers and clients, keeps deadlines and can step down;
-//! its new records form the next batch.
+//! This is step 5 of "One write" in `ARCHITECTURE.md`. Raft requires term, vote and entries to be
+//! on stable storage before a member responds (Raft paper, figure 2; thesis, section 3.8). A sync
+//! costs about the same for one entry as for many, so the records of all groups share one write and
+//! one sync. When the Raft loop gets the outcome, it releases the acknowledgements that waited for
+//! it, and a leader counts its own copy toward the commit.
 //!
-//! The threads that drive both loops:
+//! The Raft loop gathers records in `writer` and hands over one `job` at a time, together with the
+//! log itself, which returns with the outcome. So the log needs no lock, and neither loop waits for
+//! the other. While the disk is slow or hangs, the Raft loop still serves peers and clients, keeps
+//! deadlines and can step down; its new records form the next batch.
+//!
+//! A job blocks on the disk. It runs on the main thread of [`RaftThreads`](crate::RaftThreads), or,
+//! while writes are quick, on the thread that has read a peer's message. See
 //! `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 
 mod job;
@@ -50,7 +56,7 @@ impl LogLoop {
         self.queue.is_ready()
     }
 
-    /// How long the running job has taken; `None` if there is none.
+    /// The time for which the current job has been running; `None` if there is none.
     pub fn busy_for(&self) -> Option<Duration> {
         self.queue.busy_for(self.clock.now().0)
     }
@@ -67,9 +73,12 @@ impl LogLoop {
         self.queue.take(|| self.clock.now().0)
     }
 
-    /// Runs a job, which has just `begun`. The caller must give the outcome to the Raft loop.
+    /// Runs a job that was [taken](Self::take), starting at the time `begun`. The caller must give
+    /// the outcome to the Raft loop, which has no log until then.
     pub(crate) fn run(&self, mut job: LogJob, begun: Mono) -> CompletedJob {
         let Self { queue, clock, idleness, observer, stopwatches, .. } = self;
+        // The standby thread watches this mark to release proposals that wait behind a slow disk.
+        debug_assert!(queue.busy_for(begun.0).is_some(), "a job runs that was not taken");
         idleness.note_work();
         let timed = stopwatches.among(job.work.entries());
         timed.reach(Milestone::Writing);
@@ -77,6 +86,8 @@ impl LogLoop {
             observer.observe(Observed::LogAppended(clock.elapsed(begun)));
             timed.reach(Milestone::Syncing);
         };
+        // A failure is never retried: after a failed sync, the kernel may have dropped the data and
+        // report success the next time. The Raft loop stops with the error.
         let outcome = job.perform(appended);
         if outcome.is_ok() {
             timed.reach(Milestone::Synced);
@@ -85,6 +96,7 @@ impl LogLoop {
                 observer.observe(batch);
             }
         }
+        // This precedes the return of the log, so it cannot clear the mark of the next job.
         queue.done();
         CompletedJob { job, outcome }
     }
