@@ -1,5 +1,10 @@
-//! The threads of a program: two for the Raft loop and the log loop, and one for each background
-//! job.
+//! Decides which thread runs the Raft loop and which one writes the log.
+//!
+//! This drives steps 3 to 6 of "One write" in `ARCHITECTURE.md`: it takes over when input is in the
+//! Raft loop's queue, and leaves committed entries to `apply_thread`. It has two aims. Waking a
+//! thread costs more than a round, so the thread that brings input should do the work itself
+//! ("inline"). And some thread must always be free for Raft, or a leader with a hung disk could not
+//! step down.
 //!
 //! A Raft round never blocks, so any thread may run one, under the lock of the [`Driver`]. No
 //! thread holds that lock while it waits, writes or applies.
@@ -12,16 +17,18 @@
 //! | one that [runs I/O inline](crate::RaftWaker::run_inline_with) | for its input, and after a write | a quick write | a small run |
 //!
 //! So one of the first two is always free for Raft, whatever the disk or a state machine does. The
-//! standby thread also has the transport replace a reader that runs inline for too long. It ticks
-//! only around the work that can block: a job of the log, or an inline apply.
+//! standby thread, which is unrelated to a standby cluster, is also the watchdog: it has the
+//! transport replace a peer's reader that runs inline for too long. It ticks only around the work
+//! that can block, which is a job of the log or an inline apply.
 //!
-//! Proposals wait in the queue during a write, and form the next batch. All other input is served.
-//! See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
+//! During a write, proposals are held in the queue and form the next batch (Raft thesis, section
+//! 10.2.2). All other input is served. See `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 //!
-//! No wake-up is lost, because a thread that has run a round passes on all that it does not do
-//! itself: the log's job and an earlier deadline by [calling](crate::queue::Queue::call) the main
-//! thread, and queued input by [waking](crate::queue::Queue::wake) the queue's consumer. It does so
-//! before it blocks.
+//! # No wake-up is lost
+//!
+//! A thread that has run a round passes on all work that it does not do itself, before it blocks.
+//! For a job of the log or an earlier deadline, it [calls](crate::queue::Queue::call) the main
+//! thread. For queued input, it [wakes](crate::queue::Queue::wake) the queue's consumer.
 
 use std::{
     io,
@@ -49,14 +56,16 @@ use crate::{
 
 /// The standby thread ticks this many times in a heartbeat interval.
 const TICKS_PER_HEARTBEAT: u32 = 4;
-/// It stops ticking after this many times its patience with a reader, in which nothing could block.
+/// The standby thread stops ticking when no blocking work has begun for this many times the period
+/// after which it replaces a reader.
 const PATIENCES_UNTIL_REST: u32 = 8;
 /// The most consecutive inline rounds: one for the thread's input, and one for what that round
 /// caused.
 const INLINE_ROUNDS_MAX: usize = 2;
 /// After a longer job of the log, the next one is left to the main thread.
 const QUICK_WRITE_MAX: Duration = Duration::from_millis(5);
-/// So it is after a job with more entries: under load, the reader decodes the next batch meanwhile.
+/// After a job with more entries, the next one is also left to the main thread. Under load, the
+/// reader then decodes the next batch during the write.
 const INLINE_ENTRIES_MAX: usize = 4;
 
 /// The state that the threads of the Raft loop and the log loop share.
@@ -65,27 +74,33 @@ pub struct RaftThreads {
     host: Arc<Host>,
     driver: Mutex<Driver>,
     log: LogLoop,
+    /// The period of the standby thread's checks.
     tick: Duration,
     /// Idle while no thread begins work that can block.
     blocking_work: Idleness,
+    /// Whether the last job of the log was small and quick, so that the next may run inline.
     was_write_quick: AtomicBool,
     /// Held by an inline thread while it has the log.
     inline_write: Mutex<()>,
     apply: OnceLock<Arc<dyn InlineApply>>,
 }
 
-/// Locked by the thread that runs a round.
+/// The Raft loop, and the state that changes with its rounds. The thread that runs a round locks
+/// it.
 #[derive(Debug)]
 struct Driver {
     /// `None` once the loop has ended.
     raft: Option<Box<RaftLoop>>,
-    /// When the main thread looks at the deadlines again by itself; [`AWAKE`] unless it sleeps.
+    /// The time at which the main thread wakes by itself: `None` for never, and [`AWAKE`] unless it
+    /// sleeps.
     alarm: Option<Mono>,
-    /// How the loop ended in an inline round, for the main or the standby thread to report.
+    /// The result of the inline round that ended the loop, for the main or the standby thread to
+    /// report.
     ended: Option<thread::Result<anyhow::Result<()>>>,
 }
 
-/// The alarm of a main thread that runs or writes.
+/// The alarm of a main thread that runs or writes. No deadline is earlier, so none causes a
+/// wake-up.
 const AWAKE: Option<Mono> = Some(Mono(0));
 
 impl RaftThreads {
@@ -121,16 +136,18 @@ impl RaftThreads {
     pub fn drive(&self) -> anyhow::Result<()> {
         loop {
             if let Some(job) = self.log.take() {
-                self.leave_and_write(job)?;
+                self.write_on_main_thread(job)?;
             }
             let mut driver = self.driver.lock();
             let Some(raft) = &driver.raft else {
                 driver.outcome()?;
                 drop(driver);
-                // The caller may expect that the log is closed.
+                // Wait for an inline write to end, since the caller may expect that the log is
+                // closed and open it again.
                 drop(self.inline_write.lock());
                 return Ok(());
             };
+            // Another thread's round has queued a job meanwhile.
             if self.log.is_ready() {
                 continue;
             }
@@ -138,13 +155,15 @@ impl RaftThreads {
             let until = driver.alarm.and_then(|due| self.host.clock.instant(due));
             MutexGuard::unlocked(&mut driver, || self.host.raft.wait(until));
             driver.alarm = AWAKE;
+            // A queued job goes first, because acknowledgements wait for it.
             if !self.log.is_ready() {
                 driver.round()?;
             }
         }
     }
 
-    fn leave_and_write(&self, job: LogJob) -> anyhow::Result<()> {
+    /// Leaves the Raft loop to the standby thread, and runs `job`.
+    fn write_on_main_thread(&self, job: LogJob) -> anyhow::Result<()> {
         let queue = &self.host.raft;
         queue.hold(RaftInput::is_proposal);
         queue.leave();
@@ -153,14 +172,17 @@ impl RaftThreads {
         if !queue.is_empty() {
             driver.round()?;
         }
-        self.pass_on_deadline(driver, self.host.clock.now());
+        self.schedule_next_round(driver, self.host.clock.now());
+        // The standby thread takes the input that is still queued, which would otherwise wait for
+        // the disk.
         queue.wake();
         self.write(job);
         Ok(())
     }
 
-    /// Runs a job of the log, and queues its outcome without a wake-up, with the proposals that
-    /// were held.
+    /// Runs a job of the log, and queues its outcome together with the proposals that were held, so
+    /// that one round takes both. It wakes no thread for them: the caller runs that round or passes
+    /// it on.
     fn write(&self, job: LogJob) {
         self.alert_standby();
         let begun = self.host.clock.now();
@@ -171,6 +193,8 @@ impl RaftThreads {
         self.host.raft.resume(RaftInput::LogDone(Box::new(done)));
     }
 
+    /// Restarts the standby thread's ticks if they have stopped. Call it before work that can
+    /// block.
     fn alert_standby(&self) {
         if self.blocking_work.note_work() {
             self.host.raft.call_standby();
@@ -205,13 +229,16 @@ impl RaftThreads {
         }
     }
 
+    /// One tick of the watchdog: limits the harm of a write or an inline apply that takes long.
     fn watch_blocking_work(&self) {
         // With less patience, readers that only wait for a busy CPU would be replaced.
         let patience = self.tick.max(QUICK_WRITE_MAX);
-        // Read first, so that the last tick relieves every reader that is stuck by then.
+        // The clock is read first, so that the last tick before a rest replaces every reader that
+        // is stuck by then.
         let now = self.host.clock.now();
         self.host.peers.relieve_readers(patience);
-        // A job counts as running from before its thread alerts this one.
+        // A job counts as running before its thread alerts this one, so the ticks cannot stop
+        // during a job.
         if let Some(lasted) = self.log.busy_for() {
             self.blocking_work.note_work();
             // Behind a slow disk, proposals must still be forwarded, refused and timed out.
@@ -222,12 +249,14 @@ impl RaftThreads {
         self.blocking_work.observe(now, patience * PATIENCES_UNTIL_REST);
     }
 
-    /// Ends a thread's turn at the Raft loop, and makes sure that the next round comes in time.
-    /// `now` may be the start of the round that has just ended.
-    fn pass_on_deadline(&self, mut driver: MutexGuard<'_, Driver>, now: Mono) {
+    /// Unlocks the Raft loop, and makes sure that its next round comes in time. Without this, the
+    /// main thread would sleep through a deadline that another thread's round has set. `now` may be
+    /// the start of the round that has just ended.
+    fn schedule_next_round(&self, mut driver: MutexGuard<'_, Driver>, now: Mono) {
         let Some(due) = driver.raft.as_ref().and_then(|raft| raft.sleep_deadline()) else { return };
         if due <= now {
             drop(driver);
+            // An empty input wakes the main thread, or the standby thread during a write.
             self.host.raft.put(RaftInput::Applied);
         } else if driver.alarm.is_none_or(|alarm| due < alarm) {
             driver.alarm = Some(due);
@@ -236,13 +265,17 @@ impl RaftThreads {
         }
     }
 
-    /// Runs rounds on this thread, unless another thread does. The caller must pass on the log's
-    /// job, the remaining input, and the committed entries of the group that it `applies`.
+    /// Runs rounds on this thread, unless another thread has the Raft loop. The caller must pass on
+    /// the log's job, the remaining input, and the committed entries of the group `applies`.
     fn run_rounds(&self, applies: Option<GroupId>) {
         let Some(mut driver) = self.driver.try_lock() else { return };
         let Some(raft) = &mut driver.raft else { return };
+        // A leftover value would make other threads' rounds queue entries without a wake-up.
+        debug_assert!(raft.driver_applies.is_none(), "an inline round has kept the apply loop");
         raft.driver_applies = applies;
         for _ in 0..INLINE_ROUNDS_MAX {
+            // This thread belongs to a connection. An error or a panic of the loop must reach the
+            // loop's own threads, whose callers stop the process.
             let outcome = catch_unwind(AssertUnwindSafe(|| queue::without_wake(|| driver.round())));
             if driver.raft.is_none() {
                 driver.ended = Some(outcome);
@@ -255,10 +288,11 @@ impl RaftThreads {
         let Some(raft) = &mut driver.raft else { return };
         raft.driver_applies = None;
         let now = raft.round_begun;
-        self.pass_on_deadline(driver, now);
+        self.schedule_next_round(driver, now);
     }
 
-    fn pass_on_job(&self) {
+    /// Wakes the main thread if a round on this thread has left a job for the log.
+    fn wake_main_for_job(&self) {
         if self.log.is_ready() {
             self.host.raft.call();
         }
@@ -271,6 +305,7 @@ impl RaftThreads {
         let job = self.was_write_quick.load(Relaxed).then(|| self.log.take());
         let Some(job) = job.flatten() else { return false };
         self.host.raft.hold(RaftInput::is_proposal);
+        // This thread is about to block, so the work that its rounds have left is passed on first.
         self.host.raft.wake();
         if let Some(apply) = self.apply.get() {
             apply.wake();
@@ -278,6 +313,7 @@ impl RaftThreads {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.write(job))) {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+            // The log was lost with the job, so the Raft loop would wait for it for ever.
             self.host.end(anyhow::anyhow!("the log panicked: {text}"));
         }
         true
@@ -287,18 +323,20 @@ impl RaftThreads {
 impl InlineDriver for RaftThreads {
     fn run_inline(&self) {
         self.run_rounds(None);
-        self.pass_on_job();
+        self.wake_main_for_job();
     }
 
     fn run_inline_with(&self, with: InlineWork) {
         let apply = self.apply.get();
         let applies = apply.map(|apply| apply.group());
         self.run_rounds(applies);
+        // The second call takes the write's outcome, and so sends a follower's acknowledgement.
         if with == InlineWork::WriteAndApply && self.write_inline() {
             self.run_rounds(applies);
         }
-        self.pass_on_job();
+        self.wake_main_for_job();
         self.host.raft.wake();
+        // Applying comes last, when all other work is passed on, because it can block.
         if let Some(apply) = apply {
             apply.apply_or_wake(&|| self.alert_standby());
         }
@@ -306,8 +344,10 @@ impl InlineDriver for RaftThreads {
 }
 
 impl Driver {
+    /// Runs one round. After a stop, an error or a panic, the loop is gone.
     fn round(&mut self) -> anyhow::Result<()> {
-        // Taken out, so that a panic drops the loop on this thread.
+        // The loop is taken out, so that a panic drops it on this thread, which fails its waiters.
+        // No other thread can then step a half-updated node.
         if let Some(mut raft) = self.raft.take()
             && !raft.round()?
         {
@@ -316,6 +356,7 @@ impl Driver {
         Ok(())
     }
 
+    /// Returns the error, or resumes the panic, with which an inline round has ended the loop.
     fn outcome(&mut self) -> anyhow::Result<()> {
         self.ended.take().map_or(Ok(()), |ended| ended.unwrap_or_else(|panic| resume_unwind(panic)))
     }
