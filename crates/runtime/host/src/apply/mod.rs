@@ -1,13 +1,27 @@
-//! The apply loop of a group: owns its state machine (the port is in `state_machine`).
+//! The apply loop of a group: decides which entries form a run, and when the state is synced.
 //!
-//! It takes all queued committed ranges and applies them as one run: one atomic write that includes
-//! the applied index. The results are then published in order, and nothing else happens until all
-//! of them are visible.
+//! This is step 7 of "One write" in `ARCHITECTURE.md`. The Raft loop queues committed entries, and
+//! this loop gives them to the group's [`StateMachine`] in log order (Raft paper, section 5.3). The
+//! state machine then publishes the results and answers the clients.
 //!
-//! A run's write is not synced, because the log can replay it. A checkpoint syncs the state every
-//! few seconds, in a background job if the state machine supports that; the log may then be
-//! compacted up to it. No group waits for another group's apply loop.
+//! The loop runs on a thread of its own, on a peer's reader for a few small commands
+//! ([`ApplyThread`](crate::ApplyThread)), or on a driver's pool, but on one thread at a time. It
+//! may block on the disk: neither Raft nor another group's state machine runs in it.
+//!
+//! # Runs
+//!
+//! A *run* is a sequence of entries that is applied as one atomic write. That write includes the
+//! applied index, so after a crash the state says exactly where to resume, and no entry is applied
+//! twice (Raft thesis, section 3.8). Nothing else happens until all results of a run are visible.
+//!
+//! # Checkpoints
+//!
+//! A run's write is not synced, because its entries are durable in the log and can be replayed. A
+//! *checkpoint* syncs the state every few seconds, in a background job if the state machine
+//! supports that. Only then may the log be compacted up to it (Raft thesis, section 5.2); otherwise
+//! a crash could lose entries from both the state and the log.
 
+mod bugs;
 mod state_machine;
 
 use std::{
@@ -25,7 +39,6 @@ use quorate_raft::{EntryKind, Index, Membership, Mono, SnapshotMeta};
 
 pub use self::state_machine::{Install, Run, StateMachine};
 use crate::{
-    bugs::Bug,
     env::{Activity, ActivityGuard, nanoseconds},
     host::{ApplyInput, RaftInput, Replica},
     requests::Milestone,
@@ -39,10 +52,10 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 const CHECKPOINT_RUNS_MAX: u64 = 50_000;
 /// The most payload in one run, in bytes.
 const RUN_BYTES_MAX: usize = 4 << 20;
-/// How many replaced states stay open for their readers.
+/// The most replaced states that stay open for their readers.
 const REPLACED_MAX: usize = 2;
-/// How often an idle loop checks whether a replaced state still has readers.
-const REPLACED_LOOK: Duration = Duration::from_secs(1);
+/// The period at which an idle loop checks whether a replaced state still has readers.
+const REPLACED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const NOT_DURABLE: &str = "the state can't be made durable";
 
@@ -56,6 +69,7 @@ pub struct ApplyLoop<M> {
     inputs: VecDeque<ApplyInput>,
     /// The entries to apply next.
     entries: VecDeque<(Index, Entry)>,
+    /// The number of runs and maintenance writes since the last checkpoint began.
     runs_unsynced: u64,
     last_checkpoint: Mono,
     /// The index that the running checkpoint makes durable.
@@ -63,7 +77,7 @@ pub struct ApplyLoop<M> {
     /// States that a snapshot or a rewrite replaced and that still have readers, oldest first.
     replaced: VecDeque<Box<dyn Engine>>,
     /// When the replaced states were last checked for readers.
-    replaced_looked_at: Mono,
+    replaced_checked_at: Mono,
     /// A snapshot was installed, and the Raft loop has not been notified yet.
     installed: bool,
     stopping: bool,
@@ -92,7 +106,7 @@ impl<M: StateMachine> ApplyLoop<M> {
             last_checkpoint,
             checkpointing: None,
             replaced: VecDeque::new(),
-            replaced_looked_at: last_checkpoint,
+            replaced_checked_at: last_checkpoint,
             installed: false,
             stopping: false,
         }
@@ -106,35 +120,35 @@ impl<M: StateMachine> ApplyLoop<M> {
     /// Whether a round has work to do now.
     pub fn is_ready(&self) -> bool {
         let due = self.next_deadline().is_some_and(|due| due <= self.replica.host.clock.now());
-        self.goes_on() || due || !self.replica.apply.is_empty()
+        self.has_pending_work() || due || !self.replica.apply.is_empty()
     }
 
     /// When the next round is due at the latest.
     pub fn next_deadline(&self) -> Option<Mono> {
         let checkpoint = || self.last_checkpoint.after(self.checkpoint_interval_ns());
         let checkpoint = self.may_checkpoint().then(checkpoint);
-        let look = self.replaced_looked_at.after(nanoseconds(REPLACED_LOOK));
-        let look = (!self.replaced.is_empty()).then_some(look);
-        earliest([checkpoint, look])
+        let check = self.replaced_checked_at.after(nanoseconds(REPLACED_CHECK_INTERVAL));
+        let check = (!self.replaced.is_empty()).then_some(check);
+        earliest([checkpoint, check])
     }
 
     /// Blocks until a round has work to do.
     pub fn wait(&mut self) {
-        if !self.goes_on() {
+        if !self.has_pending_work() {
             let until = self.next_deadline().and_then(|due| self.replica.host.clock.instant(due));
             self.replica.apply.wait(until);
         }
     }
 
     /// Whether there is work left without new input.
-    pub(crate) fn goes_on(&self) -> bool {
+    pub(crate) fn has_pending_work(&self) -> bool {
         let has_work = self.machine.has_work() && !self.replica.snapshots.is_healing();
-        has_work || !self.is_done()
+        has_work || !self.is_drained()
     }
 
     /// Whether all taken inputs are applied. Their results may still be unpublished: a round
     /// publishes first.
-    fn is_done(&self) -> bool {
+    fn is_drained(&self) -> bool {
         self.entries.is_empty() && self.inputs.is_empty()
     }
 
@@ -148,9 +162,12 @@ impl<M: StateMachine> ApplyLoop<M> {
         self.finish_round()
     }
 
-    /// Ends a loop that has stopped, or whose state machine has failed, while the group goes on.
-    /// Another may [take over](Replica::rewind).
+    /// Ends a loop that has stopped, or whose state machine has failed, while the group continues.
+    /// Another loop may [take over](Replica::rewind).
     pub fn abandon(self) {
+        // The group's log records wait for each install. So a finished one is reported, and the
+        // others are left to the next loop. Entries need no such care: the node dispatches them
+        // again.
         if self.installed {
             self.replica.host.raft.put(RaftInput::Installed(self.replica.group));
         }
@@ -159,7 +176,8 @@ impl<M: StateMachine> ApplyLoop<M> {
         }
     }
 
-    /// The first half of a round.
+    /// The first half of a round: takes the queued input. An inline thread looks at its size before
+    /// it decides to run the second half.
     pub(crate) fn take_inputs(&mut self) {
         self.replica.apply.take(&mut self.taken);
         self.inputs.extend(self.taken.drain(..));
@@ -176,11 +194,14 @@ impl<M: StateMachine> ApplyLoop<M> {
         })
     }
 
-    /// The second half of a round.
+    /// The second half of a round: applies the taken input. It returns as [`round`](Self::round).
     pub(crate) fn finish_round(&mut self) -> anyhow::Result<bool> {
-        if self.is_done() {
-            self.work(true)?;
+        // A round without input is idle time for the state machine's maintenance.
+        if self.is_drained() {
+            self.maintain(true)?;
         }
+        // Publishing precedes every step, so results become visible in the order of their entries.
+        // Only a simulator ends the round with some of them unpublished.
         while self.publish()? {
             if !self.step()? {
                 self.machine.end_round();
@@ -200,6 +221,8 @@ impl<M: StateMachine> ApplyLoop<M> {
         if !self.machine.publish() {
             return Ok(false);
         }
+        // The Raft loop may record the install and acknowledge it, since the new state is both
+        // durable and visible.
         if std::mem::take(&mut self.installed) {
             self.replica.host.raft.put(RaftInput::Installed(self.replica.group));
             self.checkpoint()?;
@@ -209,7 +232,9 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     /// Does the next piece of work. Returns whether there was one.
     fn step(&mut self) -> anyhow::Result<bool> {
-        if self.tend_checkpoint()? || self.work(false)? {
+        // Checkpoints and maintenance come before each run, so that constant load cannot starve
+        // them.
+        if self.advance_checkpoint()? || self.maintain(false)? {
             return Ok(true);
         }
         if !self.entries.is_empty() {
@@ -234,7 +259,9 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     /// Lets the state machine do its maintenance. Returns whether it wrote anything.
-    fn work(&mut self, is_idle: bool) -> anyhow::Result<bool> {
+    fn maintain(&mut self, is_idle: bool) -> anyhow::Result<bool> {
+        // The state is damaged and about to be replaced. Maintenance could hit the damage, which is
+        // fatal.
         if self.replica.snapshots.is_healing() {
             return Ok(false);
         }
@@ -244,7 +271,8 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(has_written)
     }
 
-    /// Merges consecutive ranges, so that they are applied together.
+    /// Merges `first` with the ranges that directly follow it, so that they share runs. It stops at
+    /// any other input, which keeps its place in the order.
     fn take_entries(&mut self, first: Apply) -> anyhow::Result<()> {
         let known = self.entries.len();
         self.entries.extend(indexed(first));
@@ -253,6 +281,8 @@ impl<M: StateMachine> ApplyLoop<M> {
                 self.entries.extend(indexed(next));
             }
         }
+        // Memberships are recorded before their entries are applied, so that a snapshot of any
+        // applied state finds the membership at its index.
         let new = self.entries.iter().skip(known);
         for (index, entry) in new.filter(|(_, entry)| entry.meta.kind == EntryKind::Membership) {
             let membership = Membership::from_bytes(&entry.payload);
@@ -264,6 +294,7 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     /// Applies as many entries as fit into one write.
     fn apply_run(&mut self) -> anyhow::Result<()> {
+        debug_assert!(!self.entries.is_empty(), "a state machine gets no empty run");
         let length = run_length(&self.entries, |entry| self.machine.ends_run(entry));
         let entries =
             self.entries.iter().take(length).map(|(_, entry)| (self.replica.group, entry));
@@ -274,6 +305,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         } else {
             self.entries.drain(..length).collect()
         };
+        // The state machine may stop early. The entries that it returns begin the next run.
         for entry in self.machine.apply(run)?.into_iter().rev() {
             self.entries.push_front(entry);
         }
@@ -282,9 +314,11 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(())
     }
 
-    /// Installs the received snapshot durably, before the log records it. Readers of the old state
-    /// keep reading it.
+    /// Installs a received snapshot (Raft paper, section 7). The state becomes durable before the
+    /// log records the install; in the other order, a crash could leave a log that begins after the
+    /// state ends. Readers of the old state keep reading it.
     fn install(&mut self, snapshot: &SnapshotMeta) -> anyhow::Result<()> {
+        debug_assert!(self.entries.is_empty(), "older entries would be applied after the snapshot");
         let replica = &*self.replica;
         let Replica { snapshots, host, members, .. } = replica;
         let arrived = snapshots.take_ready(snapshot)?;
@@ -302,11 +336,13 @@ impl<M: StateMachine> ApplyLoop<M> {
             // It is durable now, even if the state machine then fails to take it.
             *installed = true;
             is_new_file = old.is_some();
-            replaced.extend(old.filter(|_| !host.makes(Bug::ReplacedStateCloses)));
+            replaced.extend(old);
+            bugs::close_replaced_state(host, replaced, is_new_file);
             Ok(new)
         };
         self.machine.restore(Box::new(install)).context("switch to a snapshot")?;
         let applied = self.machine.applied();
+        // The log continues after `snapshot.last`, so any other state would skip or repeat entries.
         anyhow::ensure!(
             applied == snapshot.last,
             "a snapshot of {} holds the state at {applied}",
@@ -323,7 +359,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         if self.replaced.is_empty() {
             return;
         }
-        self.replaced_looked_at = self.replica.host.clock.now();
+        self.replaced_checked_at = self.replica.host.clock.now();
         self.replaced.retain(|engine| engine.views_held() > 0);
         while self.replaced.len() > REPLACED_MAX {
             tracing::warn!("too many replaced states have readers: the oldest is closed");
@@ -331,7 +367,8 @@ impl<M: StateMachine> ApplyLoop<M> {
         }
     }
 
-    /// A damaged state is not checkpointed while a snapshot is on its way to replace it.
+    /// Whether there are unsynced writes and a checkpoint may begin. A damaged state is not
+    /// checkpointed while a snapshot is on its way to replace it.
     fn may_checkpoint(&self) -> bool {
         self.runs_unsynced > 0
             && self.checkpointing.is_none()
@@ -350,14 +387,15 @@ impl<M: StateMachine> ApplyLoop<M> {
     }
 
     /// Completes a finished checkpoint, or begins one that is due. Returns whether it did either.
-    fn tend_checkpoint(&mut self) -> anyhow::Result<bool> {
+    fn advance_checkpoint(&mut self) -> anyhow::Result<bool> {
         if let Some(index) = self.checkpointing
             && !self.replica.snapshots.is_healing()
             && self.machine.end_checkpoint().context(NOT_DURABLE)?
         {
             self.checkpointing = None;
-            let is_wrong = self.replica.host.makes(Bug::CheckpointOvertaken);
-            self.report_checkpoint(if is_wrong { self.machine.applied().index } else { index });
+            // Entries that were applied while the job ran may not be durable, so the index is the
+            // one at which the checkpoint began.
+            self.report_checkpoint(self.overtaken_by_bug(index));
             return Ok(true);
         }
         let begins = self.may_checkpoint() && self.is_checkpoint_due();
@@ -367,15 +405,18 @@ impl<M: StateMachine> ApplyLoop<M> {
         Ok(begins)
     }
 
+    /// Begins a checkpoint in a background job, so that entries are applied during the sync. If the
+    /// state machine has no such job, or no thread can be started, it makes a blocking one.
     fn begin_checkpoint(&mut self) -> anyhow::Result<()> {
-        if self.replica.host.makes(Bug::CheckpointUnsynced) {
-            return self.checkpoint();
+        debug_assert!(self.checkpointing.is_none(), "two background checkpoints overlap");
+        if self.fakes_checkpoint_by_bug() {
+            return Ok(());
         }
         let Some(flush) = self.machine.begin_checkpoint().context(NOT_DURABLE)? else {
             return self.checkpoint();
         };
         self.checkpointing = Some(self.machine.applied().index);
-        (self.runs_unsynced, self.last_checkpoint) = (0, self.replica.host.clock.now());
+        self.restart_checkpoint_interval();
         let replica = Arc::clone(&self.replica);
         let job = move || {
             // The state machine reports a panic like any other failure, in `end_checkpoint`.
@@ -387,16 +428,21 @@ impl<M: StateMachine> ApplyLoop<M> {
 
     /// Makes a checkpoint and waits for it.
     fn checkpoint(&mut self) -> anyhow::Result<()> {
-        let index = if self.replica.host.makes(Bug::CheckpointUnsynced) {
-            self.machine.applied().index
-        } else {
-            self.machine.checkpoint().context(NOT_DURABLE)?
-        };
-        (self.runs_unsynced, self.last_checkpoint) = (0, self.replica.host.clock.now());
+        if self.fakes_checkpoint_by_bug() {
+            return Ok(());
+        }
+        let index = self.machine.checkpoint().context(NOT_DURABLE)?;
+        self.restart_checkpoint_interval();
         self.report_checkpoint(index);
         Ok(())
     }
 
+    fn restart_checkpoint_interval(&mut self) {
+        self.runs_unsynced = 0;
+        self.last_checkpoint = self.replica.host.clock.now();
+    }
+
+    /// Tells the Raft loop that the state is durable up to `index`, so that it may compact the log.
     fn report_checkpoint(&self, index: Index) {
         let group = self.replica.group;
         let log_bytes_max = self.machine.log_bytes_max();
@@ -412,7 +458,8 @@ fn indexed(apply: Apply) -> impl Iterator<Item = (Index, Entry)> {
     (apply.first.0..).map(Index).zip(apply.entries)
 }
 
-/// How many of `entries` fit into one run; at least one. An entry that `ends` a run is its last.
+/// The number of `entries` in the next run, which is at least one if there are any. An entry for
+/// which `ends` is true is the last of its run.
 fn run_length(entries: &VecDeque<(Index, Entry)>, ends: impl Fn(&Entry) -> bool) -> usize {
     let mut bytes = 0;
     let mut ended = false;

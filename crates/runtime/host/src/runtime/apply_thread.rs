@@ -1,7 +1,14 @@
-//! The thread of an apply loop, which lets a thread that has committed a few commands apply them.
+//! Decides which thread applies committed entries: the apply loop's own, or the one at hand.
 //!
-//! The loop is behind a lock, which an inline thread only tries. If it cannot apply, or leaves
-//! work or an earlier deadline behind, it wakes the loop's own thread.
+//! This lies between steps 6 and 7 of "One write" in `ARCHITECTURE.md`. A round of the Raft loop
+//! has put committed entries into the queue of an [`ApplyLoop`], which applies them next. For a few
+//! small commands, waking its thread takes longer than applying them. So the peer's reader that ran
+//! the round applies them itself ("inline"), if the last round was quick.
+//!
+//! The loop is behind a lock, so one thread applies at a time and entries keep their log order. An
+//! inline thread only tries that lock. If it cannot apply, or leaves work or an earlier deadline
+//! behind, it wakes the loop's own thread. See
+//! `docs/decisions/0002-disk-and-raft-share-a-thread.md`.
 
 use std::{
     fmt,
@@ -19,16 +26,17 @@ use crate::{
     host::Replica,
 };
 
-/// The most commands that an inline thread applies. More are worth a wake-up, since Raft then
-/// runs beside them.
+/// The most commands that an inline thread applies. More are worth a wake-up, since the inline
+/// thread can then serve Raft while they are applied.
 const INLINE_COMMANDS_MAX: usize = 16;
 /// The most payload that an inline thread applies, in bytes.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// After a longer round, the next one is left to the loop's own thread.
 const QUICK_ROUND_MAX: Duration = Duration::from_millis(2);
 
-/// An apply loop as an inline thread sees it.
+/// An apply loop as an inline thread sees it, without the type of its state machine.
 pub(super) trait InlineApply: fmt::Debug + Send + Sync {
+    /// The group whose entries the loop applies.
     fn group(&self) -> GroupId;
 
     /// Wakes the loop's thread if input is queued.
@@ -46,14 +54,16 @@ pub struct ApplyThread<M> {
     driver: Mutex<Driver<M>>,
 }
 
-/// Locked by the thread that runs a round.
+/// The apply loop, and the state that changes with its rounds. The thread that runs a round locks
+/// it.
 struct Driver<M> {
     /// `None` once the loop has ended.
     apply: Option<Box<ApplyLoop<M>>>,
-    /// When the loop's thread wakes by itself.
+    /// The time at which the loop's thread wakes by itself; `None` for never.
     alarm: Option<Mono>,
+    /// Whether the last round took at most [`QUICK_ROUND_MAX`].
     was_quick: bool,
-    /// How the last inline round failed, for the loop's thread to report.
+    /// The result of the inline round that ended the loop, for the loop's thread to report.
     failure: Option<thread::Result<anyhow::Result<()>>>,
 }
 
@@ -86,6 +96,7 @@ impl<M: StateMachine> ApplyThread<M> {
             } else {
                 driver.alarm = apply.next_deadline();
                 let until = driver.alarm.and_then(|due| host.clock.instant(due));
+                // Inline threads can take the loop only during this wait.
                 MutexGuard::unlocked(&mut driver, || queue.wait(until));
             }
         }
@@ -105,18 +116,23 @@ impl<M: StateMachine> InlineApply for ApplyThread<M> {
 
     fn apply_or_wake(&self, may_block: &dyn Fn()) {
         let queue = &self.replica.apply;
+        // Either nothing is queued, or the loop's thread is awake and looks before it sleeps.
         if !queue.has_unseen_items() {
             return;
         }
         may_block();
         let leaves_work = self.driver.try_lock().is_some_and(|mut driver| driver.round_inline());
+        // Left work may be inside the loop while the queue is empty, and `wake` does nothing for an
+        // empty queue.
         if leaves_work { queue.call() } else { queue.wake() }
     }
 }
 
 impl<M: StateMachine> Driver<M> {
+    /// Applies the taken inputs, and notes whether that was quick.
     fn finish_round(&mut self) -> anyhow::Result<()> {
-        // Taken out, so that no round follows an error or a panic.
+        // The loop is taken out, so that no round follows an error or a panic: the state machine
+        // may have applied half of a run.
         let Some(mut apply) = self.apply.take() else { return Ok(()) };
         let begun = apply.replica.host.clock.now();
         if !apply.finish_round()? {
@@ -126,23 +142,30 @@ impl<M: StateMachine> Driver<M> {
         Ok(())
     }
 
-    /// Returns whether the loop's own thread has to continue.
+    /// Runs a round on an inline thread, if it promises to be short. Returns whether the loop's own
+    /// thread has to continue.
     fn round_inline(&mut self) -> bool {
-        let Some(apply) = self.apply.as_mut().filter(|apply| self.was_quick && !apply.goes_on())
+        // A slow state machine, or one with maintenance to do, would keep this thread from its
+        // connection.
+        let Some(apply) =
+            self.apply.as_mut().filter(|apply| self.was_quick && !apply.has_pending_work())
         else {
             return true;
         };
         apply.take_inputs();
+        // Any other input, such as a snapshot, can take long. The inputs stay in the loop, in
+        // order, for its own thread.
         let Some((1..=INLINE_COMMANDS_MAX, ..=INLINE_BYTES_MAX)) = apply.commands_taken() else {
             return true;
         };
+        // A failure must reach the loop's own thread. On this one it would only end a connection.
         let outcome = catch_unwind(AssertUnwindSafe(|| self.finish_round()));
         let Some(apply) = &self.apply else {
             self.failure = Some(outcome);
             return true;
         };
         let is_sooner = |due| self.alarm.is_none_or(|alarm| due < alarm);
-        apply.goes_on() || apply.next_deadline().is_some_and(is_sooner)
+        apply.has_pending_work() || apply.next_deadline().is_some_and(is_sooner)
     }
 }
 
