@@ -1,9 +1,17 @@
-//! Reads an inbound connection after its handshake.
+//! Reads a peer's inbound connection after its handshake, and decides when its thread may block.
 //!
-//! A thread that has delivered everything that arrived is lent to the receiver, for work that may
-//! block. It leaves its [`Reader`] in a shared list meanwhile. If it stays away, a new thread takes
-//! the reader from there, and the old one ends when it returns. Only the thread that holds a reader
-//! reads or delivers, so messages keep their order.
+//! Each connection has a thread, which decodes frames and delivers their messages to the Raft
+//! loop's queue. In "One write" in `ARCHITECTURE.md`, it brings a follower the entries (step 5),
+//! and the leader the acknowledgements that commit them (step 6).
+//!
+//! A thread that has delivered everything that arrived is *lent* to the transport's user, which may
+//! write the log or apply entries on it. That saves a wake-up, but can block on the disk. An unread
+//! connection would then hold up all later messages of that peer, and healthy members could time
+//! out and begin an election.
+//!
+//! So a lent thread leaves its [`Reader`] in a shared list. If it stays away for too long,
+//! [`relieve`] starts a new thread that takes the reader from there, and the old one ends when it
+//! returns. Only the thread that holds a reader reads or delivers, so messages keep their order.
 
 use std::{
     io,
@@ -48,11 +56,14 @@ pub(crate) struct Reader {
     checked_at: Instant,
 }
 
-/// The readers whose threads are lent, each with the time when that began. A connection has one.
+/// The readers whose threads are lent, each with the time when that began. A connection has at most
+/// one reader here.
 #[derive(Default)]
 pub(crate) struct LentReaders(Mutex<Vec<(Instant, Box<Reader>)>>);
 
 impl LentReaders {
+    /// Removes the reader of connection `number`. The returning thread and its replacement race for
+    /// it, and the one that gets `None` ends.
     fn take(&self, number: u64) -> Option<Box<Reader>> {
         let mut lent = self.0.lock();
         let place = lent.iter().position(|(_, reader)| reader.number == number)?;
@@ -60,7 +71,8 @@ impl LentReaders {
     }
 }
 
-/// Starts a thread for each reader whose own has been lent for `patience`.
+/// Starts a replacement for each thread that has been lent for `patience` or longer. The Raft
+/// loop's standby thread calls this periodically.
 pub(crate) fn relieve(shared: &Arc<Shared>, patience: Duration) {
     let lent = shared.lent_readers.0.lock();
     let late = lent.iter().filter(|(since, _)| since.elapsed() >= patience);
@@ -69,6 +81,8 @@ pub(crate) fn relieve(shared: &Arc<Shared>, patience: Duration) {
     for number in numbers {
         let relief = move |shared: &Arc<Shared>| {
             let Some(reader) = shared.lent_readers.take(number) else { return };
+            // The old thread's registration ends with that thread. Without a new one, stopping the
+            // transport would not interrupt this thread's read.
             if let Some(_registration) = shared.register(reader.stream.socket()) {
                 reader.run(shared);
             }
@@ -115,14 +129,18 @@ impl Reader {
             let number = self.number;
             let lane = self.lane;
             let mut kept = Some(self);
-            let mut taken = Ok(());
+            let mut delivered = Ok(());
+            // The transport's user calls this. It returns the lane if the thread is lent, and so
+            // may block.
             let mut deliver = || {
-                taken = kept.as_mut()?.take_frames(shared);
-                // With more input under way, a write on this thread would cut the batch short.
+                delivered = kept.as_mut()?.deliver_frames(shared);
+                // The thread is lent only if the connection has nothing left to do. With more input
+                // under way, a write on this thread would cut the batch short, and a pong that
+                // waited for the disk would make the link look slow.
                 let is_idle = |reader: &mut Box<Self>| {
                     is_drained && reader.receiver.is_empty() && reader.answers.bytes() == 0
                 };
-                let idle = kept.take_if(|reader| taken.is_ok() && is_idle(reader))?;
+                let idle = kept.take_if(|reader| delivered.is_ok() && is_idle(reader))?;
                 shared.lent_readers.0.lock().push((Instant::now(), idle));
                 Some(lane)
             };
@@ -130,19 +148,22 @@ impl Reader {
                 Some(delivery) => delivery(&mut deliver),
                 None => _ = deliver(),
             }
+            // If the reader is gone from the list, a replacement has the connection.
             let Some(back) = kept.or_else(|| shared.lent_readers.take(number)) else { return };
             self = back;
             // Reply only after delivering what was received: the peer may be gone already.
-            if let Err(error) = taken.and_then(|()| self.answer()) {
+            if let Err(error) = delivered.and_then(|()| self.send_answers()) {
                 return self.close(shared, &error);
             }
         }
     }
 
-    /// Reads once. Returns whether that has taken all that has arrived.
+    /// Reads from the socket once. Returns whether the read has drained it.
     fn receive(&mut self, shared: &Shared) -> io::Result<bool> {
         let room = self.receiver.room().len();
         let count = wire::read_some(&mut &self.stream, &mut self.receiver)?;
+        // A connection can outlive the validity of its handshake. Without this check, a revoked
+        // peer would be heard for as long as it stays connected.
         if self.checked_at.elapsed() >= shared.config.limits.ping_interval {
             shared.check_not_revoked(&self.stream, self.from)?;
             self.checked_at = Instant::now();
@@ -151,7 +172,9 @@ impl Reader {
         Ok(count < room && !self.stream.has_buffered_input())
     }
 
-    fn take_frames(&mut self, shared: &Shared) -> io::Result<()> {
+    /// Delivers the message of each complete frame, and queues the pongs. A frame that cannot be
+    /// read is an error that closes the connection; Raft recovers from the lost messages.
+    fn deliver_frames(&mut self, shared: &Shared) -> io::Result<()> {
         let Self { receiver, unpacker, answers, from, lane, peer, .. } = self;
         let unreadable = |error| {
             Counters::add(&peer.counters.receive_failures, 1);
@@ -163,6 +186,8 @@ impl Reader {
         {
             let body = wire::decode_next(&frame, unpacker);
             let event = match body.map_err(io::Error::other).map_err(unreadable)? {
+                // A store is admitted only to exchange its own packets, and must not take part in
+                // the members' Raft group.
                 Body::Message(_) if is_store_node(*from) => {
                     let refusal =
                         io::Error::other("a store that is not a member sent a member's message");
@@ -176,6 +201,8 @@ impl Reader {
                     }
                     wire::encode(&Body::Pong(sent_ns), answers).map_err(wire::too_large)?;
                     if !cfg!(feature = "zstd") {
+                        // This keeps the peer from sending frames that this build cannot
+                        // decompress.
                         let pong = Body::Pong(NO_COMPRESSION_PONG);
                         wire::encode(&pong, answers).map_err(wire::too_large)?;
                     }
@@ -192,11 +219,13 @@ impl Reader {
         Ok(())
     }
 
-    fn answer(&mut self) -> io::Result<()> {
+    /// Writes the pongs and HTTP responses that are due.
+    fn send_answers(&mut self) -> io::Result<()> {
         self.answers.write_to(&mut &self.stream)
     }
 
-    /// End of stream is normal when a peer stops; any other cause is a warning.
+    /// Closes the connection, and logs why. The end of the stream is normal when a peer stops; any
+    /// other cause is a warning.
     fn close(&self, shared: &Shared, error: &io::Error) {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
 
@@ -208,10 +237,11 @@ impl Reader {
             warn!(remote, %error, "peer connection is closed");
         }
         self.peer.let_go(self.lane, self.number);
+        // Raft need not wait for a timeout to learn that the peer's process has ended.
         if self.peer.has_just_gone() {
             shared.tell(self.from, PeerEvent::Gone);
         }
-        // It may be shut already.
+        // The socket may be shut down already.
         let _ = self.stream.socket().shutdown(Shutdown::Both);
     }
 }
