@@ -1,7 +1,25 @@
-//! This process's unanswered proposals to one group, by sequence number.
+//! Matches committed entries with the clients of this process that wait for them.
 //!
-//! The node fails proposals that it cannot get into the log in time. The state machine answers
-//! committed ones; if it stalls, the Raft loop times them out here.
+//! This is step 2 of "One write" in `ARCHITECTURE.md`. A proposal's log index is not known when it
+//! is made: it may be forwarded, or sent again under another leader. So [`Pending::open_with`]
+//! wraps the command in an [`Envelope`] with this node's id and a sequence number, and keeps the
+//! waiter under that number. The [`Replica`](crate::Replica) then queues the proposal for the Raft
+//! loop. Every member applies the entry, and only the one that the envelope names has a client to
+//! answer.
+//!
+//! A waiter is answered once, by the first of these that removes it:
+//!
+//! | Cause | Thread | Method |
+//! |---|---|---|
+//! | the entry is applied | the apply loop's | [`Pending::answer`] |
+//! | it is refused or times out | the proposer's or the Raft loop's | [`Unanswered::fail`] |
+//! | the state machine stalls | the Raft loop's | [`Unanswered::expire`] |
+//! | the group or the process ends | any | [`Unanswered::stop`] |
+//!
+//! Waiters are answered outside the lock, because a waiter may be a callback that proposes again.
+//!
+//! The sequence number only routes the reply. It does not filter a client's retries, as the
+//! sessions of the Raft thesis do (section 6.3): after a timeout, the command may still be applied.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -30,7 +48,7 @@ pub trait Unanswered: fmt::Debug + Send + Sync {
     /// Fails one proposal.
     fn fail(&self, sequence: u64, error: Error, batch: &mut WakeBatch);
 
-    /// When the oldest pending proposal was made.
+    /// The time at which the oldest pending proposal was made.
     fn oldest(&self) -> Option<Mono>;
 
     /// Times out the proposals made at or before `limit`. Their outcome is unknown.
@@ -49,6 +67,7 @@ pub type Open<R, H> = (Waiter<R>, Option<H>);
 /// held until then.
 pub struct Pending<R, H = ()> {
     me: NodeId,
+    /// The next sequence number.
     next: AtomicU64,
     waiting: Mutex<Waiting<R, H>>,
 }
@@ -59,7 +78,8 @@ impl<R, H> fmt::Debug for Pending<R, H> {
     }
 }
 
-/// The keys are consecutive numbers of this process, so one multiplication spreads them.
+/// A hasher of sequence numbers. They are consecutive and no client chooses them, so one
+/// multiplication spreads them well enough.
 #[derive(Default)]
 struct SequenceHasher(u64);
 
@@ -79,9 +99,11 @@ impl Hasher for SequenceHasher {
     }
 }
 
+/// The state behind the lock of [`Pending`].
 struct Waiting<R, H> {
     waiters: HashMap<u64, Open<R, H>, BuildHasherDefault<SequenceHasher>>,
-    /// When each proposal was made, oldest first. The first one is always still pending.
+    /// The sequence number and time of each proposal, oldest first. The first one is always still
+    /// pending; later ones may have their answer.
     since: VecDeque<(u64, Mono)>,
     /// The error for new proposals, once the group has stopped.
     closed: Option<Error>,
@@ -102,12 +124,15 @@ impl<R, H> Default for Waiting<R, H> {
 
 impl<R, H> Waiting<R, H> {
     fn insert(&mut self, sequence: u64, waiter: Open<R, H>, now: Mono) {
-        self.waiters.insert(sequence, waiter);
+        let replaced = self.waiters.insert(sequence, waiter);
+        debug_assert!(replaced.is_none(), "two pending proposals have one sequence number");
         self.since.push_back((sequence, now));
     }
 
-    /// Room for a small proposal of `bytes`.
-    fn shared_room(&mut self, bytes: usize) -> BytesMut {
+    /// Cuts an empty buffer for `bytes` off the shared one, which saves a small proposal an
+    /// allocation.
+    fn take_shared_buffer(&mut self, bytes: usize) -> BytesMut {
+        debug_assert!(bytes <= SHARED_BUFFER_BYTES, "a proposal is larger than a shared buffer");
         if self.buffer.capacity() < bytes {
             self.buffer = BytesMut::with_capacity(SHARED_BUFFER_BYTES);
         }
@@ -117,6 +142,8 @@ impl<R, H> Waiting<R, H> {
 
     fn remove(&mut self, sequence: u64) -> Option<Open<R, H>> {
         let waiter = self.waiters.remove(&sequence);
+        // Answers can come out of order. Their times are dropped when they reach the front, which
+        // avoids a search and lets `expire` rely on the first one.
         while self.since.front().is_some_and(|(first, _)| !self.waiters.contains_key(first)) {
             self.since.pop_front();
         }
@@ -125,7 +152,9 @@ impl<R, H> Waiting<R, H> {
 }
 
 impl<R, H> Pending<R, H> {
-    /// `first` must be random, so that sequence numbers of an earlier run match nothing.
+    /// Creates an empty set whose sequence numbers begin at `first`. That must be random: entries
+    /// from before a restart are applied again, and one with the same number would give its result
+    /// to a new client.
     pub fn new(me: NodeId, first: u64) -> Self {
         Self { me, next: AtomicU64::new(first), waiting: Mutex::default() }
     }
@@ -142,7 +171,7 @@ impl<R, H> Pending<R, H> {
         self.open_with(now, command.len(), |out| out.put_slice(command), scope, waiter)
     }
 
-    /// The same for a command of `command_bytes` that `write` appends to the envelope.
+    /// As [`Pending::open`], for a command of `command_bytes` that `write` appends to the envelope.
     pub(crate) fn open_with(
         &self,
         now: Mono,
@@ -153,6 +182,7 @@ impl<R, H> Pending<R, H> {
     ) -> Option<Proposal> {
         let sequence = self.next.fetch_add(1, Relaxed);
         let mut waiting = self.waiting.lock();
+        // `stop` takes the same lock, so no waiter can be registered after it and wait for ever.
         if let Some(error) = waiting.closed {
             drop(waiting);
             if let Some((waiter, _held)) = waiter {
@@ -164,8 +194,9 @@ impl<R, H> Pending<R, H> {
             waiting.insert(sequence, waiter, now);
         }
         let bytes = ENVELOPE_BYTES + command_bytes;
-        let room = (bytes <= SHARED_PROPOSAL_BYTES_MAX).then(|| waiting.shared_room(bytes));
+        let room = (bytes <= SHARED_PROPOSAL_BYTES_MAX).then(|| waiting.take_shared_buffer(bytes));
         drop(waiting);
+        // The command is encoded outside the lock, which the apply loop needs for its answers.
         let mut sealed = room.unwrap_or_else(|| BytesMut::with_capacity(bytes));
         Envelope::begin(self.me, sequence, &mut sealed);
         write(&mut sealed);
@@ -177,7 +208,7 @@ impl<R, H> Pending<R, H> {
         self.waiting.lock().waiters.get(&sequence)?.1.as_ref().map(look)
     }
 
-    /// How many proposals are pending.
+    /// The number of pending proposals.
     pub fn len(&self) -> usize {
         self.waiting.lock().waiters.len()
     }
@@ -187,13 +218,14 @@ impl<R, H> Pending<R, H> {
         self.len() == 0
     }
 
-    /// How many waiters are tasks; the others are callbacks of the process itself.
+    /// The number of waiters that are tasks. The others are callbacks of the process itself.
     pub fn tasks(&self) -> usize {
         let waiting = self.waiting.lock();
         waiting.waiters.values().filter(|(waiter, _)| matches!(waiter, Waiter::Task(_))).count()
     }
 
-    /// Delivers many answers of the state machine under one lock.
+    /// Delivers many answers of the state machine, and takes the lock once. An answer without a
+    /// waiter, such as one that has timed out, is dropped.
     pub fn answer(&self, answers: impl IntoIterator<Item = (u64, R)>, batch: &mut WakeBatch) {
         let answers = answers.into_iter();
         let mut found = Vec::with_capacity(answers.size_hint().0);
@@ -235,6 +267,7 @@ impl<R: Send, H: Send> Unanswered for Pending<R, H> {
 
     fn stop(&self, error: Error) {
         let mut waiting = self.waiting.lock();
+        // The first cause stays, if the group is stopped twice.
         let closed = waiting.closed.or(Some(error.for_later()));
         let Waiting { waiters, .. } =
             std::mem::replace(&mut *waiting, Waiting { closed, ..Waiting::default() });
