@@ -1,4 +1,18 @@
-//! One group on this process: the state that its loops share, and the requests that it takes.
+//! One group on this process: the handle through which other threads reach its loops.
+//!
+//! This is step 2 of "One write" in `ARCHITECTURE.md`. A serving thread calls
+//! [`Replica::propose_in_place`] with an admitted command. [`Pending`] registers its waiter, and
+//! the proposal goes into the queue of the [`RaftLoop`](crate::RaftLoop), whose next round takes
+//! it.
+//!
+//! The one decision here is whether that queue has room. A request from a client is refused at once
+//! if it has none: waiting would block a thread that serves other connections, and an unbounded
+//! queue would turn overload into a lack of memory. The loops' own input is never refused for
+//! lack of room, since their progress depends on it.
+//!
+//! Any thread may call these methods. Requests do not wait for a loop; their results go to a
+//! [`Waiter`]. This member need not be the leader, because the node forwards proposals (Raft
+//! thesis, section 6.2).
 
 use std::sync::Arc;
 
@@ -43,6 +57,7 @@ pub struct Replica {
     /// The status that the Raft loop last published.
     pub status: RaftStatus,
     pub(crate) id: NodeId,
+    /// The queue of the group's apply loop.
     pub(crate) apply: Queue<ApplyInput>,
     pub(crate) snapshots: Snapshots,
     pub(crate) refusals: Rejections,
@@ -81,8 +96,8 @@ impl Replica {
         }
     }
 
-    /// Has the group know this replica as `id`, and not by its process's id. The transport must
-    /// keep it from getting the messages for any other replica.
+    /// Sets the id by which the group knows this replica, in place of its process's id. The
+    /// transport must keep it from getting the messages for any other replica.
     #[must_use]
     pub fn with_id(self, id: NodeId) -> Self {
         Self { id, ..self }
@@ -93,7 +108,8 @@ impl Replica {
         self.id
     }
 
-    /// Proposes a command. The waiter gets the state machine's answer or an error.
+    /// Proposes a command. The waiter gets the state machine's answer or an error. `scope` says
+    /// whether any leader may append it, or only this member in one term.
     pub fn propose<R: Send, H: Send>(
         &self,
         pending: &Pending<R, H>,
@@ -126,7 +142,7 @@ impl Replica {
         waiter: Option<Open<R, H>>,
     ) -> Option<Stopwatch> {
         let proposal = pending.open(self.host.clock.now(), command, Scope::Anywhere, waiter);
-        // It starts before any loop sees the proposal.
+        // The stopwatch starts before the proposal is queued, or it could miss a milestone.
         let start =
             |it: &Proposal| Stopwatch::start(&self.host.stopwatches, self.group, it.sequence);
         let stopwatch = proposal.as_ref().map(start);
@@ -134,16 +150,20 @@ impl Replica {
         stopwatch
     }
 
-    /// Queues a proposal; `None` is one that `pending` has refused.
+    /// Queues a proposal, or fails its waiter. `None` stands for one that `pending` has refused and
+    /// answered. The waiter is registered before this call, so even the quickest commit finds it.
     fn submit<R: Send, H: Send>(&self, pending: &Pending<R, H>, proposal: Option<Proposal>) {
         let Some(proposal) = proposal else { return self.host.count_refused_proposal() };
         let sequence = proposal.sequence;
-        if let Err(error) = self.offer(proposal) {
+        if let Err(error) = self.enqueue(proposal) {
+            // No loop has seen the proposal, so nothing else would answer the waiter in time.
             pending.fail(sequence, error, &mut WakeBatch::default());
         }
     }
 
-    fn offer(&self, proposal: Proposal) -> Result<(), Error> {
+    /// Puts a proposal into the Raft loop's queue, unless that is full or closed. Clients may fill
+    /// only half of it, so that their load cannot crowd out the peers' messages.
+    fn enqueue(&self, proposal: Proposal) -> Result<(), Error> {
         let bytes = proposal.payload.len() as u64;
         let input = RaftInput::Event(NodeEvent::Propose { group: self.group, proposal });
         self.host.raft.offer(Source::Client, input, bytes).map_err(|_| {
@@ -153,7 +173,7 @@ impl Replica {
     }
 
     /// Requests a linearizable read: `waiter` is answered when all writes acknowledged before this
-    /// call are visible here.
+    /// call are visible here (Raft thesis, section 6.4).
     pub fn read(&self, waiter: Waiter<()>) {
         self.host.read(self.group, waiter);
     }
@@ -193,6 +213,8 @@ impl Replica {
     /// Reports that everything up to `index` is applied and visible. That releases linearizable
     /// reads, and lets the node hand over more entries.
     pub fn set_applied(&self, index: u64) {
+        // The Raft loop reads the index in each round. It is woken only if it has asked for that,
+        // which saves most writes a round.
         if self.status.set_applied(index) {
             self.host.raft.put(RaftInput::Applied);
         }
@@ -204,8 +226,9 @@ impl Replica {
         self.apply.put(ApplyInput::Look);
     }
 
-    /// Has `wake` called whenever the apply loop gets input after it has taken all. It is for a
-    /// driver that runs many loops on few threads, and must be quick. The first one stays.
+    /// Registers `wake`, which is called whenever input enters the apply loop's empty queue. It is
+    /// for a driver that runs many loops on few threads, and must be quick. Only the first call has
+    /// an effect.
     pub fn on_apply_input(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.apply.listen(Box::new(wake));
     }
@@ -246,7 +269,7 @@ impl Replica {
         self.losses_of(|_| true)
     }
 
-    /// The [`losses`](Self::losses) of the members that `counts`.
+    /// The [`losses`](Self::losses) of the members for which `counts` is true.
     pub fn losses_of(&self, counts: impl Fn(NodeId) -> bool) -> Vec<String> {
         self.losses.texts(counts)
     }
@@ -256,7 +279,7 @@ impl Replica {
         self.apply.len()
     }
 
-    /// How many snapshots are being sent.
+    /// The number of snapshots that are being sent.
     pub fn snapshots_sent(&self) -> usize {
         self.snapshots.sending()
     }
