@@ -1,4 +1,21 @@
-//! Unary calls that another thread runs, from their metadata to their encoded answer.
+//! Decides which unary calls a busy connection lends to another serving thread, and runs them
+//! there.
+//!
+//! This begins step 1 of "One write" in `ARCHITECTURE.md`. One thread serves each connection, so a
+//! client that sends everything over one connection could use only one core. While that thread is
+//! busy, it *lends* calls to an idle one, the *helper*. The helper decodes the request, runs the
+//! service's handler and encodes the response. The socket, TLS and HTTP/2 frames stay on the
+//! connection's thread.
+//!
+//! Lending costs a wake-up in each direction, so it must carry enough work. A *turn* is one pass of
+//! the connection over the requests that have arrived:
+//!
+//! - Small calls are lent in batches, and only if a turn has at least [`BATCH_CALLS_MIN`].
+//! - After a large response the next calls are probably large too, and are lent one by one.
+//!
+//! The router asks [`CallBatch::has_helper`] for each call that may be lent, and runs it on the
+//! connection's thread if there is none. Either way, a write continues in its service's handler.
+//! See `docs/decisions/0082-a-busy-thread-lends-work.md`.
 
 use std::{
     future::poll_fn,
@@ -26,18 +43,19 @@ const BATCH_CALLS_MAX: usize = 32;
 
 /// A response of this size has taken longer to make than a wake-up does.
 const LARGE_RESPONSE_BYTES: usize = 64 << 10;
-/// The calls after such a response that are lent one by one.
+/// The number of calls after such a response that are lent one by one.
 const SINGLE_CALLS: usize = 16;
 
-/// Tells whether a connection's next calls are likely to be lists, each worth a thread of its own.
+/// A prediction of whether a connection's next calls are heavy, as large lists are. A heavy call is
+/// worth a thread of its own.
 #[derive(Debug, Default)]
 pub(crate) struct CallWeight {
-    /// The calls that are still expected to be heavy.
+    /// The number of further calls that are expected to be heavy.
     heavy_calls: usize,
 }
 
 impl CallWeight {
-    /// Notes that so much of a single response is sent.
+    /// Records that `bytes` of a single response have been sent.
     pub(crate) fn note_sent(&mut self, bytes: usize) {
         if bytes >= LARGE_RESPONSE_BYTES {
             self.heavy_calls = SINGLE_CALLS;
@@ -52,10 +70,11 @@ impl CallWeight {
     }
 }
 
-/// An answer, with the charge for it on its way to the connection.
+/// A call's answer, with the charge that counts it toward the connection's memory until the
+/// connection takes it.
 type Answered = (Answer, Option<Charge>);
 
-/// A call that has not begun.
+/// A call that has not begun, with all that another thread needs to run it.
 pub(crate) struct LendableCall {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) method: Arc<MethodMetrics>,
@@ -67,10 +86,12 @@ pub(crate) struct LendableCall {
 /// The connection's end of a call that it has lent. Dropping it cancels the call.
 pub(crate) struct LentCall(oneshot::Receiver<Answered>);
 
-/// The calls that a connection lends in one turn. Dropping it hands over the last of them.
+/// The calls that a connection lends in one turn. Dropping it sends the last of them to their
+/// helper.
 pub(crate) struct CallBatch<'a> {
-    /// `None`: the turn's other calls stay on this thread.
+    /// The source of helpers; `None` if the turn's remaining calls stay on this thread.
     lender: Option<&'a Lender>,
+    /// The thread that will get `calls`.
     helper: Option<Helper>,
     calls: Vec<(LendableCall, oneshot::Sender<Answered>)>,
     /// The most calls that a helper gets in this turn.
@@ -78,7 +99,7 @@ pub(crate) struct CallBatch<'a> {
 }
 
 impl<'a> CallBatch<'a> {
-    /// For a turn in which `arrived` requests have arrived.
+    /// Begins a turn in which `arrived` requests have arrived.
     pub(crate) fn new(
         connection: &'a ClientConnection,
         arrived: usize,
@@ -94,22 +115,26 @@ impl<'a> CallBatch<'a> {
     pub(crate) fn has_helper(&mut self) -> bool {
         if self.helper.is_none() {
             self.helper = self.lender.and_then(Lender::helper);
+            // If no thread is free, do not search again for each call of this turn.
             self.lender = self.helper.and(self.lender);
         }
         self.helper.is_some()
     }
 
+    /// Adds a call to the batch, and sends a full batch to its helper.
+    /// [`has_helper`](Self::has_helper) must have returned `true` for this call.
     pub(crate) fn lend(&mut self, call: LendableCall) -> LentCall {
+        debug_assert!(self.helper.is_some(), "a call that is lent without a helper may never run");
         let (sender, receiver) = oneshot::channel();
         self.calls.reserve_exact(self.calls_max.saturating_sub(self.calls.len()));
         self.calls.push((call, sender));
         if self.calls.len() >= self.calls_max {
-            self.hand_over();
+            self.send_to_helper();
         }
         LentCall(receiver)
     }
 
-    fn hand_over(&mut self) {
+    fn send_to_helper(&mut self) {
         if let Some((lender, helper)) = self.lender.zip(self.helper.take()) {
             let calls = mem::take(&mut self.calls).into_iter();
             let lent_at = Instant::now();
@@ -118,8 +143,9 @@ impl<'a> CallBatch<'a> {
     }
 }
 
-/// The fewest and the most of the `arrived` calls that are lent together. A longer burst than a
-/// large response speaks for is not split: it is more likely one of small calls.
+/// The smallest and the largest number of calls that are lent together. A burst of more than
+/// [`SINGLE_CALLS`] is batched even after a large response, since it is probably one of small
+/// calls.
 fn batch_sizes(arrived: usize, weight: &mut CallWeight) -> (usize, usize) {
     let is_heavy = weight.take(arrived) && arrived <= SINGLE_CALLS;
     if is_heavy { (1, 1) } else { (BATCH_CALLS_MIN, BATCH_CALLS_MAX) }
@@ -127,11 +153,13 @@ fn batch_sizes(arrived: usize, weight: &mut CallWeight) -> (usize, usize) {
 
 impl Drop for CallBatch<'_> {
     fn drop(&mut self) {
-        self.hand_over();
+        self.send_to_helper();
     }
 }
 
 impl LentCall {
+    /// Polls for the helper's answer. A call whose handler has panicked gets an error, so that its
+    /// client does not wait for ever.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Answer> {
         Pin::new(&mut self.0).poll(cx).map(|answered| match answered {
             Ok((answer, _charge)) => answer,
@@ -140,17 +168,20 @@ impl LentCall {
     }
 }
 
-/// Runs a call until it has its answer, or the connection wants none.
+/// Runs a call on the helper, until it has its answer or the connection cancels it.
 async fn run(call: LendableCall, lent_at: Instant, mut sender: oneshot::Sender<Answered>) {
     let LendableCall { service, method, limits, connection, mut request } = call;
-    // The wait for the helper counts: a call whose deadline has passed meanwhile does nothing.
+    // The wait for the helper counts toward the deadline. Otherwise a write could begin after its
+    // client has given up.
     request.timeout = request.timeout.map(|timeout| timeout.saturating_sub(lent_at.elapsed()));
     let answer = match CallScope::begin(&method, limits, &connection, request) {
         Ok((scope, call)) => {
             let mut call = scope.start(service.call(call));
             let answer = poll_fn(|cx| match sender.poll_closed(cx) {
+                // The connection has dropped its `LentCall`.
                 Poll::Ready(()) => Poll::Ready(None),
-                // The connection is about to be closed, and nothing more is built for it.
+                // The connection is about to be closed to free memory, so its calls must not build
+                // more responses.
                 Poll::Pending if connection.account.is_evicted() => Poll::Pending,
                 Poll::Pending => call.poll(cx).map(Some),
             });
@@ -161,14 +192,14 @@ async fn run(call: LendableCall, lent_at: Instant, mut sender: oneshot::Sender<A
     };
     let bytes = answer.made_bytes();
     let charge = (bytes > SMALL_BYTES).then(|| connection.account.charge(bytes));
-    after_ready_tasks().await;
+    yield_to_ready_tasks().await;
     // The client may have canceled the call meanwhile.
     drop(sender.send((answer, charge)));
 }
 
 /// Lets the thread's other ready calls finish, so that their answers reach the connection together
 /// and leave in one write.
-async fn after_ready_tasks() {
+async fn yield_to_ready_tasks() {
     let mut has_yielded = false;
     poll_fn(|cx| {
         if mem::replace(&mut has_yielded, true) {
