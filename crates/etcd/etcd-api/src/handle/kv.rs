@@ -1,4 +1,17 @@
-//! Key-value requests: range, put, delete, transaction, compaction.
+//! The handlers of etcd's KV service: decide whether a request goes through the Raft log.
+//!
+//! This is part of step 1 of "One write" in `ARCHITECTURE.md`. A handler runs on a serving thread,
+//! with a request that gRPC or the JSON gateway has decoded.
+//!
+//! - A put, a delete, a compaction and a transaction that may write are proposed, through
+//!   `Front::propose`. The handler resumes when this member has applied the entry.
+//! - A range and a read-only transaction bypass the log. A linearizable one first waits at a read
+//!   barrier, until this member has applied every write that was acknowledged before the request
+//!   (Raft thesis, section 6.4). A serializable one may see an older state.
+//!
+//! A handler first checks what the request alone decides, such as an empty key, so that a malformed
+//! request costs no log entry. Conditions on the state, such as whether a lease exists, are decided
+//! when the entry is applied, because earlier entries may still change them.
 
 use std::time::Instant;
 
@@ -20,7 +33,7 @@ use crate::{
     sites::KeyRead,
 };
 
-/// Answers a range; a linearizable one after a read barrier.
+/// Reads a range of keys. A linearizable read waits at a read barrier first.
 ///
 /// # Errors
 /// Those of [`check::range`], of a read barrier and of the read; [`ServerError::TooManyRequests`]
@@ -30,7 +43,7 @@ pub async fn range(front: &Front, request: RangeRequest) -> Result<RangeResponse
     Ok(RangeResponse { kvs, ..end })
 }
 
-/// The same, with the pairs written to the sink `P` as they are read.
+/// As [`range`], but writes the pairs to the sink `P` as they are read.
 pub(crate) async fn range_into<P: Pairs>(
     front: &Front,
     request: RangeRequest,
@@ -40,21 +53,23 @@ pub(crate) async fn range_into<P: Pairs>(
     let timer = front.metrics.time_request("Range");
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
     let ticket = front.settle_keys(request.serializable, KeyRead::Range(&request), wanted).await?;
-    let settled = Instant::now();
+    let read_begun = Instant::now();
     let _span = front.span("kv.read");
     let begin = || {
+        // The permission is checked after the barrier, in the state that is read. An earlier check
+        // could miss a revocation that was acknowledged before this request.
         let reader = front.permitted(wanted)?;
         Ok(RangeInto::new(reader.long_range(&request)?, kept_bytes_max))
     };
     let found = front.short_or_long(begin).await;
-    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
+    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(read_begun.elapsed()));
     let mut found = timer.end(found)?;
     layers::confirm(ticket).await?;
     front.complete(&mut found.response.end.header);
     Ok(found)
 }
 
-/// Sets a key.
+/// Sets a key. Returns when the write is committed, and applied on this member.
 ///
 /// # Errors
 /// Those of [`check::put`] and of a proposal.
@@ -74,7 +89,7 @@ pub async fn delete_range(
     Ok(delete_range_with_permit(front, request).await?.response)
 }
 
-/// The same, with the memory permit of a large response.
+/// As [`delete_range`], but also returns the memory permit of a large response.
 pub(crate) async fn delete_range_with_permit(
     front: &Front,
     request: DeleteRangeRequest,
@@ -83,7 +98,7 @@ pub(crate) async fn delete_range_with_permit(
     Ok(proposed_with_permit!(front, DeleteRange, request))
 }
 
-/// Runs a transaction: one of ranges alone as a read, every other through the log.
+/// Runs a transaction: as a read if it has only ranges, and otherwise through the log.
 ///
 /// # Errors
 /// Those of [`check::txn`], of a read barrier and read, or of a proposal.
@@ -91,12 +106,13 @@ pub async fn txn(front: &Front, request: TxnRequest) -> Result<TxnResponse, Serv
     Ok(txn_with_permit(front, request).await?.response)
 }
 
-/// The same, with the memory permit of a large response.
+/// As [`txn`], but also returns the memory permit of a large response.
 pub(crate) async fn txn_with_permit(
     front: &Front,
     request: TxnRequest,
 ) -> Result<PermittedResponse<TxnResponse>, ServerError> {
     check::txn(&request, front.settings.max_txn_ops)?;
+    // Both branches must be free of writes, since the comparisons have not chosen one yet.
     if check::is_read_only(&request) {
         let timer = front.metrics.time_request("ReadonlyTxn");
         let wanted = |access: Access<'_>| access.txn(&request);
@@ -126,6 +142,7 @@ pub async fn compact(
     front.audit(format_args!("compact {}", request.revision));
     let response = proposed!(front, Compaction, request);
     if request.physical {
+        // The compaction is applied, so a failure of this wait must not look like a refusal.
         front.backend.purged(request.revision).await.map_err(ServerError::after_apply)?;
     }
     Ok(response)
