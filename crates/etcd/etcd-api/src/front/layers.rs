@@ -20,8 +20,8 @@ impl Front {
         }
     }
 
-    /// Waits until the newest reader may answer a read of keys: as [`Front::settle`] does, unless
-    /// the call asks for a level or sites are involved.
+    /// Waits until the local state may serve a read of keys: as [`Front::wait_until_readable`]
+    /// does, unless the call asks for a level or sites are involved.
     pub(crate) async fn settle_keys(
         &self,
         serializable: bool,
@@ -29,7 +29,7 @@ impl Front {
         wanted: impl Fn(Access<'_>) -> Result<(), ReadError>,
     ) -> Result<Option<Confirmation<'_>>, ServerError> {
         if self.levels.is_none() {
-            self.settle(serializable).await?;
+            self.wait_until_readable(serializable).await?;
         }
         // Only a settled member knows which features its state has.
         if let Some(layers) = self.backend.layers().filter(|_| !self.is_for_probe) {

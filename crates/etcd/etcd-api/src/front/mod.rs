@@ -1,4 +1,16 @@
-//! [`Front`], the context of every request handler, and the steps that the handlers share.
+//! [`Front`], the context of every request handler, which decides whether and when a write is
+//! proposed.
+//!
+//! [`Front::propose`] ends step 1 of "One write" in `ARCHITECTURE.md`. A handler calls it on a
+//! serving thread with a checked command, and it passes the command to the [`Backend`], which
+//! queues it for Raft.
+//!
+//! This is the place to limit a write's cost. Once its entry is committed, every member must apply
+//! it, in order and while all later writes wait. So a write that is too large or too expensive is
+//! refused here, and the others wait for permits, which are shared fairly between clients. The
+//! checks here see a state that may be stale; the state machine makes the binding decisions.
+//!
+//! The steps that the handlers share are in these files:
 //!
 //! | File | Step |
 //! |---|---|
@@ -78,18 +90,18 @@ pub struct Front {
     pub(crate) certified: OnceLock<Arc<Self>>,
     /// The call's token.
     pub(crate) token: Option<String>,
-    /// More requests come on the call, and each is a use of its token.
+    /// Whether more requests come on the call, each of which is a use of its token.
     pub(crate) reuses_token: bool,
     pub(crate) subject: Subject,
     /// The span of the call, if this is the front of one that is sampled.
     pub(crate) trace: Option<Arc<SpanParent>>,
     /// The consistency levels that the call asks for, if it does.
     pub(crate) levels: Option<Arc<LevelMetadata>>,
-    numbers: Arc<Numbers>,
-    /// `None`: serializable reads see the local state, however old it is.
+    counters: Arc<Counters>,
+    /// The bound on the age of what serializable reads see; `None` if there is none.
     freshness: Option<Arc<Freshness>>,
-    /// It serves a probe, which only checks that this member can read its local state, whatever
-    /// that state's age or contents.
+    /// Whether this front serves a probe, which only checks that the member can read its local
+    /// state, whatever that state's age or contents.
     pub(crate) is_for_probe: bool,
 }
 
@@ -101,7 +113,7 @@ impl std::fmt::Debug for Front {
 
 /// A command's cost, and the permits acquired for it.
 #[derive(Debug, Default)]
-struct Weighed {
+struct CostPermits {
     cost: Cost,
     /// Its permits among the expensive writes.
     heavy: Vec<Permit>,
@@ -111,7 +123,7 @@ struct Weighed {
 
 /// Counters for lease ids and stream numbers.
 #[derive(Debug)]
-struct Numbers {
+struct Counters {
     lease_ids: AtomicU64,
     streams: AtomicU32,
 }
@@ -119,10 +131,14 @@ struct Numbers {
 impl Front {
     /// Creates the API layer over `backend`.
     pub fn new(backend: impl Backend, settings: Settings, metrics: Arc<Metrics>) -> Self {
-        Self::of_erased(Arc::new(backend), settings, metrics)
+        Self::with_dyn_backend(Arc::new(backend), settings, metrics)
     }
 
-    fn of_erased(backend: Arc<dyn DynBackend>, settings: Settings, metrics: Arc<Metrics>) -> Self {
+    fn with_dyn_backend(
+        backend: Arc<dyn DynBackend>,
+        settings: Settings,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         let lease_ids = AtomicU64::new(first_lease_id(backend.identity().member_id));
         let reporting = CallReporting {
             times_calls: settings.reporting.is_extensive,
@@ -150,7 +166,7 @@ impl Front {
             subject: Subject::new(),
             trace: None,
             levels: None,
-            numbers: Arc::new(Numbers { lease_ids, streams: AtomicU32::new(0) }),
+            counters: Arc::new(Counters { lease_ids, streams: AtomicU32::new(0) }),
             is_for_probe: false,
             freshness: (!age_max.is_zero()).then(|| Arc::new(Freshness::new(age_max))),
         }
@@ -204,7 +220,7 @@ impl Front {
             subject: Subject::new(),
             trace: self.trace.clone(),
             levels: self.levels.clone(),
-            numbers: Arc::clone(&self.numbers),
+            counters: Arc::clone(&self.counters),
             freshness: self.freshness.clone(),
             is_for_probe: self.is_for_probe,
         }
@@ -265,8 +281,12 @@ impl Front {
         });
     }
 
-    /// Proposes a command when it is its client's turn, unless it is too large or would block the
-    /// apply thread for too long. A large reply comes with its memory permit.
+    /// Proposes a command, and waits until this member has applied it. A large reply comes with its
+    /// memory permit.
+    ///
+    /// The command is refused if it is too large, not permitted, over its user's rate, or would
+    /// block the apply thread for too long. Otherwise it waits for its client's turn. After a
+    /// timeout the outcome is unknown: the entry may still be committed.
     pub(crate) async fn propose(
         &self,
         command: Command,
@@ -276,16 +296,20 @@ impl Front {
         if bytes > self.settings.max_request_bytes {
             return Err(ServerError::RequestTooLarge);
         }
-        // The state machine decides. But checking here keeps an unauthorized caller from using log
-        // space, and from learning anything from a command's cost.
+        // The state machine checks the permission again, and its decision counts. This check keeps
+        // an unauthorized caller from using log space, and from learning anything from a command's
+        // cost.
         self.permit_stored(&command, |access, command| access.command(command)).await?;
         self.pace_proposal(&command, bytes)?;
+        // With sites, another cluster may own the keys and execute the write.
         let ticket = match self.route(&command).await? {
             WriteRoute::Here(ticket) => ticket,
             WriteRoute::Forwarded(reply) => {
                 return Ok(PermittedResponse { response: *reply, permit: None });
             }
         };
+        // The caller goes into the entry, so that every member checks the permission against the
+        // same state and reaches the same result.
         let command = match &self.caller {
             Some(caller) => Command::By(caller.clone(), Box::new(command)),
             None => command,
@@ -293,24 +317,30 @@ impl Front {
         // The backend polls `admit`, so that the wait for admission counts toward its timeout.
         let mut permit = None;
         let admit = async {
+            // The span of the admission ends with the wait for the permits.
             let _ends_with_this_block = admitting;
-            let mut weighed = Weighed::default();
+            let mut costly = CostPermits::default();
             if quorate_etcd_kv::is_costly(&command) {
-                weighed = Box::pin(self.weigh(&command)).await?;
-                permit = weighed.answer.take();
+                costly = Box::pin(self.admit_costly(&command)).await?;
+                permit = costly.answer.take();
             }
-            let weight = PROPOSAL_BYTES + bytes as u64 + weighed.cost.kept_bytes;
+            // This permit bounds the memory of all proposals in flight.
+            let weight = PROPOSAL_BYTES + bytes as u64 + costly.cost.kept_bytes;
             let permit = self.admission.proposals.acquire(self.client, weight)?.await;
-            Ok(self.admitted(permit, weighed))
+            Ok(self.admitted(permit, costly))
         };
         let timer = self.metrics.time_request(command.name());
         let answer = timer.end(self.backend.propose(&command, pin!(admit)).await)?;
-        // The command has been applied, so no later error may read as a refusal.
+        // The command has been applied, so no later error may look like a refusal: a client would
+        // retry, and the write would take effect twice.
         layers::confirm(ticket).await.map_err(ServerError::after_apply)?;
         let Reply::Cut(cut) = answer else {
             return Ok(PermittedResponse { response: answer, permit });
         };
-        // The ranges have outgrown the estimate, and wait for memory as a large read does.
+        // The transaction's ranges have outgrown the estimate, so the apply loop has left them
+        // unread. They are read here, from a view that it has kept, and wait for memory as a large
+        // read does. The old permit goes first, so that the call does not wait for memory that it
+        // holds itself.
         drop(permit);
         let completed = Box::pin(self.short_or_long(|| Ok(cut.complete()))).await;
         let PermittedResponse { response: answer, permit } =
@@ -318,11 +348,12 @@ impl Front {
         Ok(PermittedResponse { response: Reply::Txn(answer), permit })
     }
 
-    fn admitted(&self, permit: Permit, Weighed { cost, heavy, .. }: Weighed) -> Admitted {
-        // The pairs that it reads may have grown a little by the time it is applied. Beyond this
-        // they are read afterwards.
-        let told = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
-        let reply_bytes_max = told.saturating_add(self.settings.max_request_bytes);
+    /// Bundles the permits that a proposal holds until its answer with the limit of its reply.
+    fn admitted(&self, permit: Permit, CostPermits { cost, heavy, .. }: CostPermits) -> Admitted {
+        // The pairs that the command reads may have grown by the time it is applied, so the limit
+        // has some slack. Ranges beyond it are read after the commit.
+        let estimate = usize::try_from(cost.reply_bytes).unwrap_or(usize::MAX);
+        let reply_bytes_max = estimate.saturating_add(self.settings.max_request_bytes);
         let ClientInfo { remote, common_name, .. } = &self.connection.info;
         let is_named = self.caller.as_ref().is_some_and(|it| !it.user.is_empty());
         Admitted {
@@ -336,9 +367,10 @@ impl Front {
         }
     }
 
-    /// Estimates what a command will scan, return and rewrite. One that scans many keys is admitted
-    /// alone, one with a large response when there is memory for it.
-    async fn weigh(&self, command: &Command) -> Result<Weighed, ServerError> {
+    /// Estimates what a command will scan, return and rewrite, and acquires the permits for that. A
+    /// command that scans many keys is admitted alone, and one with a large response when there is
+    /// memory for it. A command beyond the limits is refused.
+    async fn admit_costly(&self, command: &Command) -> Result<CostPermits, ServerError> {
         let limits = &self.settings.limits;
         let bytes_max = limits.write_reads_bytes_max;
         let most = Cost {
@@ -370,7 +402,8 @@ impl Front {
         } else {
             None
         };
-        // Acquired last: the wait for a response's memory may take as long as the slowest reader.
+        // These permits come last. The wait for a response's memory may take as long as the slowest
+        // client reads, and holding them meanwhile would block other writes.
         if cost.kept_pairs > 0 {
             heavy.push(kept_pairs.acquire(self.client, cost.kept_pairs)?.await);
         }
@@ -378,12 +411,14 @@ impl Front {
         if steps > LIGHT_STEPS_MAX {
             heavy.push(write_steps.acquire(self.client, steps)?.await);
         }
-        Ok(Weighed { cost, heavy, answer })
+        Ok(CostPermits { cost, heavy, answer })
     }
 
-    /// Waits until the newest reader may serve a read: at once for a serializable one, unless the
-    /// local state may be too old.
-    pub(crate) async fn settle(&self, serializable: bool) -> Result<(), ServerError> {
+    /// Waits until the local state may serve a read. A linearizable read waits at a read barrier
+    /// (Raft thesis, section 6.4). A serializable one does not wait, unless the state may be older
+    /// than the configured bound.
+    pub(crate) async fn wait_until_readable(&self, serializable: bool) -> Result<(), ServerError> {
+        // A witness has no keys, and would answer as if none existed.
         if self.backend.is_witness() && !self.is_for_probe {
             return Err(ServerError::Witness);
         }
@@ -400,12 +435,12 @@ impl Front {
 
     /// A number that distinguishes watch streams; it may repeat.
     pub(crate) fn next_stream_number(&self) -> u32 {
-        self.numbers.streams.fetch_add(1, Relaxed)
+        self.counters.streams.fetch_add(1, Relaxed)
     }
 
     /// A positive lease id that no member of this cluster has picked before.
     pub(crate) fn next_lease_id(&self) -> i64 {
-        let raw = self.numbers.lease_ids.fetch_add(1, Relaxed) & (u64::MAX >> 1);
+        let raw = self.counters.lease_ids.fetch_add(1, Relaxed) & (u64::MAX >> 1);
         i64::try_from(raw).map_or(1, |id| id.max(1))
     }
 }
@@ -436,7 +471,7 @@ macro_rules! proposed_with_permit {
 }
 pub(crate) use proposed_with_permit;
 
-/// The same, for a reply that is never large.
+/// As `proposed_with_permit!`, for a reply that is never large.
 macro_rules! proposed {
     ($front:expr, $kind:ident, $request:expr) => {
         $crate::front::proposed_with_permit!($front, $kind, $request).response

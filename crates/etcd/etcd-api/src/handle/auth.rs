@@ -80,7 +80,7 @@ pub async fn authenticate(
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, ServerError> {
     let password = passwords::significant(request.password);
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     // A standby that awaits its source's users must not say that authentication is off: Go clients
     // would drop their token, and then count as their certificate's user at every endpoint.
     if let Some(layers) = front.backend.layers()
@@ -133,7 +133,7 @@ pub(crate) async fn status(
     front: &Front,
     _: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, ServerError> {
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     let reader = front.backend.reader();
     let enabled = reader.auth().is_enabled();
     let auth_revision = reader.auth().revision();
@@ -145,7 +145,7 @@ pub(crate) async fn user(
     front: &Front,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, ServerError> {
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     let reader = front.permitted(|access| access.user(&request.name))?;
     let roles = reader.auth().user(&request.name).ok_or(AuthError::UserNotFound)?.roles.clone();
     Ok(pb::AuthUserGetResponse { header: Some(front.header()), roles })
@@ -156,7 +156,7 @@ pub(crate) async fn role(
     front: &Front,
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, ServerError> {
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     let reader = front.permitted(|access| access.role(&request.role))?;
     let perm = reader.auth().permissions(&request.role).ok_or(AuthError::RoleNotFound)?;
     Ok(pb::AuthRoleGetResponse { header: Some(front.header()), perm })
@@ -167,7 +167,7 @@ pub(crate) async fn users(
     front: &Front,
     _: pb::AuthUserListRequest,
 ) -> Result<pb::AuthUserListResponse, ServerError> {
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     let users = front.permitted(|access| access.root())?.auth().user_names();
     Ok(pb::AuthUserListResponse { header: Some(front.header()), users })
 }
@@ -177,7 +177,7 @@ pub(crate) async fn roles(
     front: &Front,
     _: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse, ServerError> {
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     let roles = front.permitted(|access| access.root())?.auth().role_names();
     Ok(pb::AuthRoleListResponse { header: Some(front.header()), roles })
 }

@@ -245,7 +245,7 @@ pub(crate) async fn leases(
     front: &Front,
     _: LeaseLeasesRequest,
 ) -> Result<PermittedResponse<LeaseLeasesResponse>, ServerError> {
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     let begin = || {
         let reader = front.permitted(|_| Ok(()))?;
         let front = front.for_caller(front.caller.clone());

@@ -41,7 +41,7 @@ pub(crate) async fn revision_at(
     front: &Front,
     RevisionAtRequest { time_ms, serializable }: RevisionAtRequest,
 ) -> Result<RevisionAtResponse, ServerError> {
-    front.settle(serializable).await?;
+    front.wait_until_readable(serializable).await?;
     if let Some(layers) = front.backend.layers() {
         layers.admit_read(serializable)?;
     }

@@ -20,7 +20,7 @@ const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// # Errors
 /// Those of a read barrier; the caller is refused.
 pub async fn list(front: &Front, request: TenantsRequest) -> Result<TenantsResponse, ServerError> {
-    front.settle(request.serializable).await?;
+    front.wait_until_readable(request.serializable).await?;
     let reader = front.permitted(|_| Ok(()))?;
     let access = reader.access(front.caller.as_ref())?;
     let sees_all = access.privilege(Privilege::Monitoring).is_ok();
@@ -54,7 +54,7 @@ pub async fn change(front: &Front, request: TenantChange) -> Result<TenantsRespo
         None => return Err(ServerError::Refused("this change of a limit is not known".into())),
     };
     front.audit(format_args!("{change:?}"));
-    front.settle(false).await?;
+    front.wait_until_readable(false).await?;
     if !front.permitted(|access| access.root())?.auth().tenants().is_in_force() {
         return Err(ServerError::Refused(format!(
             "the limits of tenants need feature level {FEATURE_LEVEL_TENANTS}: upgrade all members, \
