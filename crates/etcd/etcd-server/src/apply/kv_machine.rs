@@ -1,10 +1,22 @@
-//! etcd's key space as a replicated state machine.
+//! etcd's key space as a replicated state machine: turns committed entries into commands and
+//! results.
 //!
-//! A run of committed entries is one engine commit that includes the applied index. Its results
-//! then become visible step by step; [`publication`](super::publication) gives the order, and where
-//! a round may end. The machine also purges compacted revisions in small steps: when idle, and for
-//! a share of its time when busy.
+//! This is step 7 of "One write" in `ARCHITECTURE.md`, and runs on the thread that runs the apply
+//! loop's round. That loop passes a run of committed entries to
+//! [`KvMachine::apply`](StateMachine::apply), which opens their envelopes and has the [`Store`]
+//! execute them as one engine commit. The results are queued in
+//! [`publication`](super::publication), which makes them visible step by step.
+//!
+//! Every member applies the same commands in the same order, and must reach the same state (Raft
+//! paper, section 2). So this module keeps two things apart:
+//!
+//! - The replicated state depends on the entries alone. A member that cannot apply an entry stops,
+//!   because skipping it would make this member diverge silently.
+//! - The rest is local: which replies a client waits for, whether this member times the leases, and
+//!   the `housekeeping` between runs, such as purging compacted revisions. Purging takes small
+//!   steps, when the loop is idle and for a share of its time when it is busy.
 
+mod housekeeping;
 mod layers;
 
 use std::{
@@ -16,20 +28,20 @@ use anyhow::Context;
 use quorate_engine::{Durability, Engine};
 use quorate_etcd_api::backend::Admitted;
 use quorate_etcd_kv::{
-    AccountRecords, Budget, Committed, EntrySource, Error, PURGE_CHANGE_STEPS, Reader, Store,
+    AccountRecords, Budget, Committed, EntrySource, Error, PURGE_CHANGE_STEPS, Store,
 };
-use quorate_etcd_member::{Bug, account::HashChain};
+use quorate_etcd_member::account::HashChain;
 use quorate_host::{Install, Job, Run, StateMachine, Waiter, oneshot::WakeBatch};
 use quorate_node::{DirectoryId, Entry, Envelope, RoleChange};
 use quorate_raft::{EntryId, EntryKind, Index, Mono, NodeId, Role, Term};
 use quorate_storage::StateDir;
 
-use super::log_size;
 use super::publication::{Publication, Publications};
+use super::{bugs, log_size};
 use crate::extensions::{MissingExtension, check_command, fixes_account_mode};
 use crate::maintenance::{Defragmenter, Migrator, file_compaction};
 use crate::metrics;
-use crate::shared::{MachineInput, Shared, hashes, key_count};
+use crate::shared::{MachineInput, Shared, key_count};
 
 /// The [`Budget`] of one step of purging when idle: about half a millisecond, or 2 MiB.
 const PURGE_STEPS: usize = 4_096;
@@ -59,20 +71,21 @@ pub struct KvMachine {
     elected: Option<Term>,
     /// The term in which this node leads.
     leads: Option<Term>,
-    /// There may be something to purge.
+    /// Whether there may be compacted revisions to purge.
     purging: bool,
     /// The budget of purging before the next run.
     purge_share: usize,
+    /// The clients of physical compactions, each with the revision up to which it awaits the purge.
     purge_waiters: Vec<(i64, Waiter<()>)>,
     /// The most bytes that one run has written, and read for replies.
     made_bytes_most: usize,
-    /// A compaction is being hashed.
+    /// Whether a job is hashing a compaction.
     hashing: bool,
     /// A snapshot has replaced the state that is being hashed, so the result is ignored.
     hash_is_stale: bool,
-    /// Since when there is something to purge.
+    /// The time at which the current purge began.
     purging_since: Option<Mono>,
-    /// Since when a checkpoint is under way, and how many versions were purged before it.
+    /// The time at which the running checkpoint began, and the number of versions purged by then.
     checkpointing: Option<(Mono, u64)>,
     /// The versions purged before the last completed checkpoint. Only those have left the file and
     /// its size.
@@ -81,7 +94,7 @@ pub struct KvMachine {
     owes_checkpoint: bool,
     defragmenter: Defragmenter,
     migrator: Migrator,
-    /// The jobs that are compacting the engine's files.
+    /// The number of jobs that are compacting the engine's files.
     compactions: usize,
     /// A run was applied, or a job has compacted files, since the last step of a rewrite.
     owes_rewrite_step: bool,
@@ -101,26 +114,31 @@ impl StateMachine for KvMachine {
         EntryId { term: Term(applied.term), index: Index(applied.index) }
     }
 
-    /// The first entry of the term in which this node was elected ends its run: the lessor is
-    /// promoted right behind it.
+    /// Ends a run at the first entry of the term in which this node was elected. All entries of
+    /// earlier terms are applied at that point, so the lessor is promoted right after it.
     fn ends_run(&self, entry: &Entry) -> bool {
         self.elected.is_some_and(|elected| entry.meta.term >= elected)
     }
 
+    /// Applies `run`, or a prefix of it, and queues the results. Returns the remaining entries.
     fn apply(&mut self, mut run: Run) -> anyhow::Result<Run> {
+        debug_assert!(self.publications.is_empty(), "a run begins before the last one is visible");
+        // In accountable mode, the hash chain may shorten the run or replace a refused command.
         let (length, substitute) = match &self.chain {
             Some(chain) => chain.screen(&self.store, &run)?,
             None => (run.len(), None),
         };
         let mut committed = Vec::with_capacity(run.len());
         let mut sources = Vec::with_capacity(run.len());
-        let mut mine = Vec::with_capacity(run.len());
+        let mut local_sequences = Vec::with_capacity(run.len());
         for (index, entry) in run.iter().take(length) {
-            let envelope = open(*index, entry)?;
-            let is_mine = |envelope: &Envelope<'_>| envelope.origin == self.shared.host.identity.me;
-            let sequence = envelope.filter(is_mine).map(|envelope| envelope.sequence);
+            let envelope = open_envelope(*index, entry)?;
+            let is_local =
+                |envelope: &Envelope<'_>| envelope.origin == self.shared.host.identity.me;
+            let sequence = envelope.filter(is_local).map(|envelope| envelope.sequence);
+            // Each command has a reply, and entries without a command have none.
             if envelope.is_some() {
-                mine.push(sequence);
+                local_sequences.push(sequence);
             }
             sources
                 .push(EntrySource { buffer: Some(&entry.payload), is_foreign: sequence.is_none() });
@@ -134,6 +152,8 @@ impl StateMachine for KvMachine {
         if let Some(first) = committed.first_mut().filter(|_| substitute.is_some()) {
             first.command = substitute;
         }
+        // A command of an extension that this build lacks stops the member before any of the run is
+        // committed.
         if !self.shared.config.absent_extensions.is_empty() {
             let mut commands = committed.iter().filter_map(|entry| entry.command);
             commands.try_for_each(|command| check_command(&self.shared.config, command))?;
@@ -146,13 +166,16 @@ impl StateMachine for KvMachine {
             None if fixes_account_mode(&self.shared.config, output) => Err(Error::AccountMissing),
             None => Ok(AccountRecords::default()),
         };
+        // The commit need not be synced: the entries are durable in the log, which is kept until a
+        // checkpoint.
         let output = self.store.apply_accounted(&committed, &sources, Durability::Relaxed, account);
-        let output = output.map_err(|error| self.explain(error))?;
+        let output = output.map_err(|error| self.explain_error(error))?;
         self.layers_applied(&run, &committed, &output)?;
         let took = self.shared.host.clock.elapsed(begun);
         let slow_apply = self.shared.config.reporting.slow_apply;
         metrics::time_applied(&self.shared.metrics, slow_apply, &committed, &output, took);
         let applied = self.store.applied();
+        // The store ends a run early when it has produced too many bytes.
         let rest = run.split_off(run.partition_point(|(index, _)| index.0 <= applied.index));
         self.owes_rewrite_step = true;
         if output.compacted.is_some() {
@@ -162,6 +185,8 @@ impl StateMachine for KvMachine {
         self.made_bytes_most = self.made_bytes_most.max(output.made_bytes);
         self.shared.certified.charge(output.made_bytes);
         self.shared.keys.add(self.shared.metrics.count_applied(&output));
+        // Each run earns the purge a budget, or constant load would leave it no time and the files
+        // would grow without bound.
         if self.purging {
             let changes: usize = output.revisions.iter().map(|one| one.changes()).sum();
             // A value is charged when its change is examined, and when it is removed.
@@ -173,9 +198,10 @@ impl StateMachine for KvMachine {
             self.learn_directories()?;
         }
         self.publish_state()?;
+        // The new state is queued first, so that a client that has its reply can read its write.
         let promotion = self.elected.take_if(|elected| applied.term >= elected.0);
         let output = self.publish_rebase(output)?;
-        self.publications.push_run(output, mine, promotion, applied.index);
+        self.publications.push_run(output, local_sequences, promotion, applied.index);
         Ok(rest)
     }
 
@@ -204,6 +230,8 @@ impl StateMachine for KvMachine {
     }
 
     fn wants_checkpoint(&self) -> bool {
+        // A finished purge asks for one too: a physical compaction is answered only when its
+        // removals are durable.
         self.store.wants_checkpoint() || (!self.purging && !self.is_purged())
     }
 
@@ -224,7 +252,8 @@ impl StateMachine for KvMachine {
         Ok(true)
     }
 
-    /// Readers of the old state keep their views.
+    /// Replaces the state with a received snapshot (Raft paper, section 7). Readers of the old
+    /// state keep their views.
     fn restore(&mut self, install: Install<'_>) -> anyhow::Result<()> {
         self.chain.as_ref().map_or(Ok(()), |chain| chain.before_snapshot())?;
         self.replaced.extend(self.migrator.restore(&self.shared, &mut self.store, install)?);
@@ -234,12 +263,14 @@ impl StateMachine for KvMachine {
         self.layers_restored(&reader)?;
         let revision = reader.revision();
         self.learn_directories()?;
-        if !self.shared.makes(Bug::LeasesNotReloaded) {
+        // The snapshot replaces entries that granted and revoked leases, so the lessor starts over.
+        if !bugs::keeps_old_leases(&self.shared) {
             let leases = reader.leases().context("read the leases")?;
             self.publications.push(Publication::AllLeases(leases));
         }
         self.publish_state()?;
         self.publications.push(Publication::Restored(revision));
+        // The applied index comes last, as after a run, since it releases linearizable reads.
         self.publications.push(Publication::Applied(reader.applied().index));
         self.purging = true;
         self.hash_is_stale = self.hashing;
@@ -255,10 +286,13 @@ impl StateMachine for KvMachine {
         let leads = change.role == Role::Leader;
         self.elected = leads.then_some(change.term);
         self.leads = self.elected;
+        // The lessor is already primary for this term. A second promotion would restart its leases'
+        // timers.
         if self.shared.lessor.lock().demote_unless(self.elected.map(|term| term.0)) {
             self.elected = None;
         }
         let applied = self.store.applied().term;
+        // If an entry of this term is applied already, the promotion is due at once.
         if let Some(term) = self.elected.take_if(|elected| applied >= elected.0) {
             self.publications.push(Publication::Promotion(term));
         }
@@ -270,6 +304,7 @@ impl StateMachine for KvMachine {
         for input in inputs {
             match input {
                 MachineInput::Purged(revision, waiter) => {
+                    // Drop the waiters of clients that have left, before the list grows.
                     if self.purge_waiters.len() == self.purge_waiters.capacity() {
                         self.purge_waiters.retain(|(_, waiter)| !waiter.is_abandoned());
                     }
@@ -285,20 +320,21 @@ impl StateMachine for KvMachine {
                 MachineInput::Hashed(outcome) => {
                     let is_stale = std::mem::take(&mut self.hash_is_stale);
                     self.hashing = false;
-                    if is_stale {
-                        let is_wrong = self.shared.makes(Bug::StaleHashEnds);
-                        anyhow::ensure!(!is_wrong, "the state that was hashed is gone");
-                    } else {
+                    // A hash may fail because a snapshot has replaced its state. That is no damage,
+                    // and must not stop the member.
+                    if !is_stale {
                         outcome?;
                     }
+                    bugs::fail_on_stale_hash(&self.shared, is_stale)?;
                 }
             }
         }
         Ok(())
     }
 
+    /// Does one step of housekeeping. Returns whether the apply loop should count it as a write.
     fn work(&mut self, is_idle: bool) -> anyhow::Result<bool> {
-        // The loop makes checkpoints only after work.
+        // The loop makes a checkpoint only after a write, so this reports one.
         if std::mem::take(&mut self.owes_checkpoint) {
             return Ok(true);
         }
@@ -306,11 +342,13 @@ impl StateMachine for KvMachine {
             let counted = self.store.count_usage_within(&mut Budget::new(COUNT_STEPS));
             counted.context("count the usage of a quota")?;
         }
+        // Under load, a rewrite gets one step for each run, so that neither starves the other.
         let has_turn = std::mem::take(&mut self.owes_rewrite_step) || is_idle;
-        if has_turn && self.publications.is_empty() && self.rewrite()? {
+        if has_turn && self.publications.is_empty() && self.step_rewrite()? {
             return Ok(true);
         }
-        // Reported first: a file whose last reader leaves later is looked for at the next tick.
+        // The report precedes the attempt to start a job. A file whose last reader leaves after it
+        // is found at the next tick.
         file_compaction::report(&self.shared, &self.store);
         self.defragmenter.report(&self.shared);
         // A defragmentation needs a moment without jobs.
@@ -321,7 +359,7 @@ impl StateMachine for KvMachine {
             self.compactions += usize::from(started.context(NOT_COMPACTED)?);
         }
         if is_idle {
-            return if self.publications.is_empty() && self.purges_at_rest() {
+            return if self.publications.is_empty() && self.may_purge_when_idle() {
                 self.purge(PURGE_STEPS)
             } else {
                 Ok(false)
@@ -335,7 +373,7 @@ impl StateMachine for KvMachine {
     }
 
     fn has_work(&self) -> bool {
-        self.purges_at_rest()
+        self.may_purge_when_idle()
             || self.store.is_counting_usage()
             || !self.publications.is_empty()
             || self.must_migrate()
@@ -397,7 +435,7 @@ impl KvMachine {
 
     /// Adds the cause or the remedy to the error of a run.
     #[cold]
-    fn explain(&self, error: Error) -> anyhow::Error {
+    fn explain_error(&self, error: Error) -> anyhow::Error {
         let config = &self.shared.config;
         if matches!(error, Error::AccountMissing) {
             return MissingExtension::of_account(config).into();
@@ -410,13 +448,12 @@ impl KvMachine {
         anyhow::Error::new(error).context(what)
     }
 
-    /// The most bytes that may be read for the reply to a proposal of this process.
+    /// The most bytes that may be read for a command's reply: as much as was admitted if a client
+    /// of this process waits for it, and otherwise none.
     fn reply_bytes_max(&self, sequence: Option<u64>) -> usize {
-        if self.shared.makes(Bug::RunsUnbounded) {
-            return usize::MAX;
-        }
-        let Some(sequence) = sequence else { return 0 };
-        self.shared.pending.held(sequence, Admitted::reply_bytes_max).unwrap_or(0)
+        let admitted = |sequence| self.shared.pending.held(sequence, Admitted::reply_bytes_max);
+        let bytes_max = sequence.and_then(admitted).unwrap_or(0);
+        bugs::lift_reply_limit(&self.shared, bytes_max)
     }
 
     /// The number of clients that wait for a purge.
@@ -424,20 +461,7 @@ impl KvMachine {
         self.purge_waiters.len()
     }
 
-    /// Hashes one compaction at a time. A compaction gets no stored hash if another is being
-    /// hashed, if none is wanted, or if no thread is available.
-    fn hash_compaction(&mut self, reader: &Reader) {
-        if self.hashing || !hashes::is_wanted(&self.shared) {
-            return;
-        }
-        let previous = self.shared.state.reader.load().compact_revision();
-        match hashes::start(Arc::clone(&self.shared), reader.clone(), previous) {
-            Ok(()) => self.hashing = true,
-            Err(error) => tracing::warn!(%error, "failed to hash a compaction"),
-        }
-    }
-
-    /// Queues the state that was just committed, to become visible to reads.
+    /// Queues the state that was just committed. Reads see it once the queue is published.
     fn publish_state(&mut self) -> anyhow::Result<()> {
         let size = self.store.size().context("the state's size is not known")?;
         self.store.fit_cache(size.in_use);
@@ -450,68 +474,6 @@ impl KvMachine {
         self.publications.push(Publication::State(Arc::new(self.store.reader()), size));
         Ok(())
     }
-
-    /// Whether all compacted revisions have left the file.
-    fn is_purged(&self) -> bool {
-        !self.purging && self.purged_durably == self.store.purged_versions()
-    }
-
-    /// Whether to purge when idle. During a checkpoint, the second half of the memtable is reserved
-    /// for writes.
-    fn purges_at_rest(&self) -> bool {
-        self.purging && !(self.checkpointing.is_some() && self.store.wants_checkpoint())
-    }
-
-    /// Runs one step of purging. Returns whether there was work.
-    fn purge(&mut self, steps: usize) -> anyhow::Result<bool> {
-        if !self.purging {
-            return Ok(false);
-        }
-        let Shared { host, metrics, .. } = &*self.shared;
-        let begun = host.clock.now();
-        let before = self.store.purged_versions();
-        self.purging = self.store.purge_within(&mut Budget::new(steps)).context("purge")?;
-        let compacted = self.store.reader().compact_revision();
-        if compacted > 0 {
-            metrics.purge_step_ms.observe(host.clock.elapsed(begun));
-            metrics.purged_versions.add(self.store.purged_versions() - before);
-            let since = self.purging_since.unwrap_or(begun);
-            self.purging_since = self.purging.then_some(since);
-            if !self.purging {
-                metrics::count_purged(metrics, compacted, host.clock.elapsed(since));
-            }
-        }
-        self.publish_state()?;
-        Ok(true)
-    }
-
-    /// A rewrite waits for a purge, which leaves less to copy, and for a hash, which reads the old
-    /// file. A full compaction ends only between two jobs, when replaced files are gone.
-    fn must_defragment(&self) -> bool {
-        let may_begin = self.is_purged() && !self.hashing;
-        self.compactions == 0 && self.defragmenter.is_due(&self.shared, &self.store, may_begin)
-    }
-
-    /// The store makes one copy at a time.
-    fn must_migrate(&self) -> bool {
-        self.migrator.is_due(&self.shared, &self.store) && !self.defragmenter.is_under_way()
-    }
-
-    /// Runs one step of rewriting the state's file, if due. Returns whether the state is now in the
-    /// new file.
-    fn rewrite(&mut self) -> anyhow::Result<bool> {
-        let old = if self.must_migrate() {
-            self.migrator.step(&self.shared, &mut self.store).context("migrate the state")?
-        } else if self.must_defragment() {
-            self.defragmenter.step(&self.shared, &mut self.store).context("defragment")?
-        } else {
-            None
-        };
-        let Some(old) = old else { return Ok(false) };
-        self.replaced.push(old);
-        self.publish_state()?;
-        Ok(true)
-    }
 }
 
 /// Converts a committed directory record to the host's form.
@@ -519,8 +481,9 @@ pub(crate) fn directory(known: &quorate_etcd_kv::MemberDirectory) -> (NodeId, Di
     (NodeId(known.member), DirectoryId(known.directory))
 }
 
-/// The command in an entry, if it has one.
-fn open(index: Index, entry: &Entry) -> anyhow::Result<Option<Envelope<'_>>> {
+/// Opens the envelope of an entry. Returns `None` for Raft's own entries, which have no command and
+/// only advance the applied index.
+fn open_envelope(index: Index, entry: &Entry) -> anyhow::Result<Option<Envelope<'_>>> {
     match entry.meta.kind {
         EntryKind::Noop | EntryKind::Membership => Ok(None),
         EntryKind::Normal => Envelope::open(&entry.payload)

@@ -3,6 +3,7 @@
 //! `kv_machine` applies committed entries, purges compacted revisions and takes checkpoints.
 //! `publication` makes the results visible in a fixed order.
 
+mod bugs;
 mod kv_machine;
 mod log_size;
 mod publication;

@@ -1,15 +1,24 @@
-//! Makes the results of an applied run visible, in a fixed order.
+//! Decides the order in which the results of an applied run become visible.
 //!
-//! The state machine commits a run at once. Then come the new state, the events for watches, the
-//! leases, the replies to this node's clients, and last the applied index for the Raft side, which
-//! releases linearizable reads. So a client that has its reply can read its own write, a released
-//! read sees everything before it, and a watch never reports a revision that its client cannot read
-//! yet. Under certified commits, the results for clients then wait for their
-//! [certificate](crate::shared::certified).
+//! This is step 8, the last, of "One write" in `ARCHITECTURE.md`. The state machine has committed a
+//! run to the engine and queued its results here. The apply loop publishes them on its thread
+//! before it does anything else, and a reply wakes the handler that waits on a serving thread.
 //!
-//! Other threads may run between any two of these steps. A simulator reproduces that through
-//! [`Turns`](quorate_host::Turns): the apply side's round may end after each publication, and the
-//! next round continues there.
+//! Other threads may run between any two publications, so the order matters:
+//!
+//! 1. The new state. A client that has a reply or an event can then read that revision.
+//! 2. The events for watches.
+//! 3. The changes of leases, so that a client can renew a lease as soon as it is granted, and then
+//!    the promotion of the lessor on a new leader.
+//! 4. The replies to this node's clients.
+//! 5. The applied index. It releases linearizable reads, which must see everything up to their read
+//!    index (Raft thesis, section 6.4).
+//!
+//! Under certified commits, the results for clients also wait for their
+//! [certificate](crate::shared::certified), in the same order.
+//!
+//! A simulator reproduces the interleavings through [`Turns`](quorate_host::Turns): the apply
+//! loop's round may end after each publication, and the next round continues there.
 
 use std::{
     collections::VecDeque,
@@ -18,10 +27,10 @@ use std::{
 
 use quorate_engine::SizeBytes;
 use quorate_etcd_kv::{ApplyOutput, LeaseChange, LeaseRecord, Reader, RevisionEvents};
-use quorate_etcd_member::Bug;
 use quorate_host::nanoseconds;
 use quorate_raft::Term;
 
+use super::bugs;
 use crate::metrics::count_leases;
 use crate::shared::certified::{ClientResult, offer};
 use crate::shared::{Answered, Shared};
@@ -42,9 +51,9 @@ pub(crate) enum Publication {
     /// This node leads this term and has applied all earlier ones, so its lessor starts to keep
     /// time.
     Promotion(Term),
-    /// Replies to this node's clients.
+    /// Replies to this node's clients, by the sequence numbers of their proposals.
     Answers(Vec<(u64, Answered)>),
-    /// The applied index, for the Raft side.
+    /// The applied index, for the Raft loop.
     Applied(u64),
 }
 
@@ -63,19 +72,20 @@ impl Publications {
         self.0.push_back(publication);
     }
 
-    /// Queues the results of a run, except its new state. `mine` has, for each reply, the sequence
-    /// number of the local proposal that waits for it. `index` is the run's last entry.
+    /// Queues the results of a run; the caller has queued its new state. `local_sequences` has, for
+    /// each reply, the sequence number of its proposal if this node made it. `index` is that of the
+    /// run's last entry.
     pub(crate) fn push_run(
         &mut self,
         output: ApplyOutput,
-        mine: Vec<Option<u64>>,
+        local_sequences: Vec<Option<u64>>,
         promotion: Option<Term>,
         index: u64,
     ) {
         let ApplyOutput { replies, revisions, leases, .. } = output;
-        let is_mine = |(sequence, reply): (Option<u64>, Answered)| Some((sequence?, reply));
-        let mut answers = Vec::with_capacity(mine.iter().flatten().count());
-        answers.extend(mine.into_iter().zip(replies).filter_map(is_mine));
+        let if_local = |(sequence, reply): (Option<u64>, Answered)| Some((sequence?, reply));
+        let mut answers = Vec::with_capacity(local_sequences.iter().flatten().count());
+        answers.extend(local_sequences.into_iter().zip(replies).filter_map(if_local));
         if !revisions.is_empty() {
             self.push(Publication::Events(revisions));
         }
@@ -118,7 +128,10 @@ impl Publication {
                 shared.state.sizes.live.store(size.in_use, Relaxed);
                 shared.state.sizes.pinned.store(size.pinned, Relaxed);
             }
-            Self::Events(revisions) => offer(shared, ClientResult::Events(told(shared, revisions))),
+            Self::Events(mut revisions) => {
+                bugs::forget_events(shared, &mut revisions);
+                offer(shared, ClientResult::Events(revisions));
+            }
             Self::Restored(revision) => offer(shared, ClientResult::Restored(revision)),
             Self::Leases(changes) => {
                 let now = shared.host.clock.now();
@@ -132,9 +145,11 @@ impl Publication {
                 count_leases(&shared.metrics, leases.len());
                 shared.lessor.lock().load(leases);
             }
-            // A standby's leases end when its source revokes them.
+            // A standby cluster never expires leases itself: they end when its source revokes them.
             Self::Promotion(_) if shared.state.reader.load().standby_refusal().is_some() => {}
             Self::Promotion(term) => {
+                // Clients could not renew their leases during the election, so each lease gets an
+                // election timeout more.
                 let extend_ns = nanoseconds(shared.config.election_timeout);
                 shared.lessor.lock().promote(shared.host.clock.now().0, extend_ns, term.0);
             }
@@ -142,10 +157,4 @@ impl Publication {
             Self::Applied(index) => shared.replica.set_applied(index),
         }
     }
-}
-
-/// The revisions that watches receive: all of them, unless a bug is injected.
-fn told(shared: &Shared, mut revisions: Vec<Arc<RevisionEvents>>) -> Vec<Arc<RevisionEvents>> {
-    revisions.pop_if(|_| shared.makes(Bug::EventsForgotten));
-    revisions
 }
