@@ -1,4 +1,23 @@
-//! The single writer of the key space.
+//! The single writer of the key space: decides what one engine commit contains, and if it is
+//! synced.
+//!
+//! This ends step 7 of "One write" in `ARCHITECTURE.md`. The server's state machine passes a run of
+//! committed entries to [`Store::apply_accounted`], and publishes the replies and events that it
+//! returns. The code is pure, and runs on the thread that runs the apply loop's round. Other
+//! threads read through a [`Reader`], an immutable view that later commits do not change.
+//!
+//! Three rules make the store a state machine that Raft can replicate:
+//!
+//! - The same entries give the same key space on every member (Raft paper, section 2). Caches,
+//!   limits and the division into runs do not affect it. A command that fails, such as a put with
+//!   an unknown lease, has an error as its reply and counts as applied.
+//! - The applied index is in the same atomic commit as the changes. A persistent state machine
+//!   needs that, or it would apply entries twice after a restart (Raft thesis, section 3.8).
+//! - A commit need not be synced, because the log can replay it. The log may be compacted only up
+//!   to a [checkpoint](Store::checkpoint).
+//!
+//! Most other methods do local maintenance between runs: purging compacted revisions, compacting
+//! and rewriting the engine's files, and restoring a snapshot.
 
 mod event_bytes;
 pub(crate) mod known;
@@ -25,14 +44,15 @@ use crate::{
     schema::{META, STATE_KEY, State},
 };
 
-/// The bytes that a row of the history has beyond those of the command that put it, about.
+/// The approximate number of bytes by which a row of the history exceeds the command that put it.
 const ROW_OVERHEAD_BYTES: usize = 48;
-/// The cache of newest versions takes this fraction of the live data for keys. That holds them all
-/// unless their values are shorter than about 300 bytes.
+/// The cache of newest versions takes the live data's size divided by this for keys. That holds
+/// them all unless their values are shorter than about 300 bytes.
 const CACHED_KEYS_SHARE: u64 = 2;
-/// And this fraction for values.
+/// The same cache takes the live data's size divided by this for values.
 const CACHED_VALUES_SHARE: u64 = 16;
-/// Either may have this size however little data there is, and takes only what it needs.
+/// Keys and values may each take this much however little data there is. They take only what they
+/// need.
 const KEY_CACHE_BYTES_LEAST: usize = 8 << 20;
 /// Values take at most this fraction of [`StoreLimits::key_cache_bytes_max`], and keys the rest.
 const CACHED_VALUES_LIMIT_SHARE: usize = 4;
@@ -91,14 +111,14 @@ impl Default for StoreLimits {
     }
 }
 
-/// The key space over an engine.
-///
-/// Memory is bounded caches and what one run writes.
+/// The key space over an engine. Its memory consists of bounded caches and the writes of one run.
 #[derive(Debug)]
 pub struct Store {
     writer: Writer,
+    /// The applied entry and the revisions, as of the last commit.
     state: State,
     pub(crate) layers: LayerState,
+    /// The limits, caches and counts that are kept in memory between runs.
     known: Known,
     purge: Purge,
     /// The number of key versions purged since the store was opened.
@@ -168,18 +188,18 @@ impl Store {
         self.writer.level
     }
 
-    /// The state after the last call that changed it.
+    /// A reader of the current state. Later changes do not affect it.
     pub fn reader(&self) -> Reader {
         let caches = Arc::clone(&self.known.caches);
         Reader::new(Arc::clone(&self.writer.view), self.state, self.layers.clone(), caches)
     }
 
-    /// Applies a run of entries as one engine commit that holds the applied entry as well. A large
-    /// run is cut short, after at least one entry: those after [`Store::applied`] are still to be
-    /// applied.
+    /// Applies a run of entries as one engine commit, which also records the last applied entry. A
+    /// large run is cut short after at least one entry; the entries after [`Store::applied`] remain
+    /// to be applied.
     ///
-    /// Replies may be given to clients, and events to watchers, when it returns; with
-    /// [`Durability::Relaxed`] the log must still hold the run until a later durable commit.
+    /// When it returns, replies may be given to clients and events to watchers. With
+    /// [`Durability::Relaxed`], the log must keep the run until a later durable commit.
     ///
     /// # Errors
     /// Any is fatal; the store must not be used any more. [`Error::Gap`] when an entry does not
@@ -194,8 +214,10 @@ impl Store {
     }
 
     /// As [`Store::apply`], with the `sources` of the run's entries as far as they are known.
-    /// `account` sees how far the run was applied and with what output, and the records that it
-    /// returns are part of the same commit. If it fails, nothing is committed.
+    ///
+    /// `account` is called before the commit, with the last applied entry and the output. The
+    /// records that it returns are part of the same commit, so a crash cannot separate them from
+    /// the state that they describe. If it fails, nothing is committed.
     ///
     /// # Errors
     /// As [`Store::apply`].
@@ -207,19 +229,25 @@ impl Store {
         account: impl FnOnce(Applied, &ApplyOutput) -> Result<AccountRecords, Error>,
     ) -> Result<ApplyOutput, Error> {
         let durable_before = self.layers.durable_part();
+        // With a limit of zero, no entry would ever be applied.
         let run_bytes_max = self.known.limits.run_bytes_max.max(1);
         let commands = run.iter().filter_map(|entry| entry.command);
         self.known.coming_bytes = commands.map(|it| it.len() + ROW_OVERHEAD_BYTES).sum();
         let mut applying = Run::new(&mut self.writer, &mut self.known, self.state);
         applying.reserve(run.len());
         for (nth, entry) in run.iter().enumerate() {
+            // Small commands can rewrite or return large values, so the size of the entries does
+            // not bound the memory of a run.
             if applying.made_bytes() >= run_bytes_max {
                 break;
             }
+            // Looking up several keys ahead is cheaper than one by one. It changes no result.
             if nth % PREFETCHED_ENTRIES == 0 {
                 let next = run.get(nth..run.len().min(nth + PREFETCHED_ENTRIES));
                 prefetch::index_of(applying.stored(), next.unwrap_or_default());
             }
+            // A command passes the layers, such as permissions and quotas, before it reaches the
+            // keys.
             let layers = &mut self.layers;
             applying.entry(
                 entry,
@@ -230,11 +258,17 @@ impl Store {
         let Finished { mut batch, state, mut output, cuts } = applying.finish();
         invariants::check_run(run, &state, &output);
         account(state.applied, &output)?.write(&mut batch);
-        let is_same = durable_before == self.layers.durable_part();
-        let durability = if is_same { durability } else { Durability::Durable };
+        // A change of authentication is synced at once. A member that restarts without a quorum
+        // serves its last durable state, in which revoked access must not return.
+        let is_auth_unchanged = durable_before == self.layers.durable_part();
+        let durability = if is_auth_unchanged { durability } else { Durability::Durable };
         self.writer.commit(&mut batch, &[], durability)?;
+        // The next run reuses the batch's memory.
         self.writer.spare = batch;
         self.state = state;
+        // A transaction whose ranges outgrew their limit is applied all the same. Its reply gets a
+        // view of the committed state, from which the handler reads them without delaying later
+        // entries.
         for (position, ranges) in cuts {
             if let Some(Ok(reply)) = output.replies.get_mut(position)
                 && let Reply::Txn(response) = reply
@@ -268,10 +302,10 @@ impl Store {
     /// # Errors
     /// [`Error::Engine`], [`Error::Malformed`].
     pub fn purge_within(&mut self, budget: &mut Budget) -> Result<bool, Error> {
-        self.purge_by(|purge, view, state| purge.step(view, state, budget))
+        self.commit_purge_step(|purge, view, state| purge.step(view, state, budget))
     }
 
-    /// The same for the next `keys_max` changes, whatever their size.
+    /// As [`Store::purge_within`], for the next `keys_max` changes, whatever their size.
     ///
     /// # Errors
     /// As [`Store::purge_within`].
@@ -279,9 +313,9 @@ impl Store {
         self.purge_changes(&mut keys_max, &mut Budget::unlimited())
     }
 
-    /// The same for as many of the next `changes` as `budget` allows, and counts them off. Once
-    /// none is left, the rows depend only on their number and on the rows before, in every release
-    /// and with any budgets. So members can sign them.
+    /// Purges as many of the next `changes` as `budget` allows, and subtracts them from `changes`.
+    /// Once that is zero, the rows depend only on the number of changes and on the rows before, in
+    /// every release and with any budgets. So members can sign them.
     ///
     /// # Errors
     /// As [`Store::purge_within`].
@@ -290,10 +324,11 @@ impl Store {
         changes: &mut usize,
         budget: &mut Budget,
     ) -> Result<bool, Error> {
-        self.purge_by(|purge, view, state| purge.walk(view, state, changes, budget))
+        self.commit_purge_step(|purge, view, state| purge.walk(view, state, changes, budget))
     }
 
-    fn purge_by(
+    /// Runs `step`, and commits its removals. Returns whether there is more to purge.
+    fn commit_purge_step(
         &mut self,
         step: impl FnOnce(&mut Purge, &dyn View, &mut State) -> Result<Removals, Error>,
     ) -> Result<bool, Error> {
@@ -306,6 +341,8 @@ impl Store {
             step(&mut self.purge, &*self.writer.view, &mut state)?.write(&mut batch);
         invariants::check_purge(&self.state, &state);
         if versions > 0 || state != self.state {
+            // The purge's position is in the same commit as its removals. So the commit need not be
+            // synced: after a crash, the purge repeats what was lost.
             batch.put(META, STATE_KEY, state.encode());
             self.writer.commit(&mut batch, &removed, Durability::Relaxed)?;
             self.purged_versions += versions as u64;
@@ -391,8 +428,8 @@ impl Store {
         self.writer.engine.begin_full_compaction();
     }
 
-    /// Makes everything applied so far durable. After it, the log up to [`Store::applied`] is not
-    /// needed any more.
+    /// Makes everything applied so far durable. Recovery then needs no log entry up to
+    /// [`Store::applied`].
     ///
     /// # Errors
     /// [`Error::Engine`].
@@ -435,8 +472,8 @@ impl Store {
         Ok(self.writer.engine.size_bytes()?)
     }
 
-    /// Passes its engine to `install`, and continues with the state in the engine that `install`
-    /// returns.
+    /// Replaces the state, as for a received snapshot (Raft paper, section 7): passes the engine to
+    /// `install`, and continues with the one that `install` returns.
     ///
     /// Earlier readers still use the old engine: they get errors if it is dropped while
     /// [`Engine::views_held`] reports any.
@@ -447,6 +484,7 @@ impl Store {
         &mut self,
         install: impl FnOnce(Box<dyn Engine>) -> Result<Box<dyn Engine>, E>,
     ) -> Result<(), E> {
+        // A partial copy of the old state must never take the place of the new one.
         self.writer.rewrite = None;
         let old = std::mem::replace(&mut self.writer.engine, Box::new(MemoryEngine::new()));
         let mut restored = Self::open(install(old)?)?.with_limits(self.known.limits);
