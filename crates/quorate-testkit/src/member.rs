@@ -62,7 +62,7 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     label: u64,
     snapshot_count: u64,
     has_groups: bool,
-    /// Whether it has lost a disk, and so starts by joining instead of as a founder.
+    /// Whether it has lost a disk, and so starts by joining instead of as an initial member.
     joins: bool,
     /// Whether its starts force a new cluster.
     pub(crate) forces: bool,
@@ -70,7 +70,7 @@ pub(crate) struct Member<M: StateMachine<Answer: Clone>> {
     pub(crate) rosters: Vec<Vec<u8>>,
     /// The on-disk state machine of each group, between a crash and the next start.
     pub(crate) survivors: Vec<(u64, M)>,
-    founders: u64,
+    initial_members: u64,
     pub(crate) disk: MemoryVfs,
     now: Arc<AtomicU64>,
     random: Random,
@@ -125,7 +125,7 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
             forces: false,
             rosters: Vec::new(),
             survivors: Vec::new(),
-            founders: draft.members as u64,
+            initial_members: draft.members as u64,
             disk: MemoryVfs::with_seed(random.draw()),
             now: Arc::default(),
             random,
@@ -143,7 +143,11 @@ impl<M: StateMachine<Answer: Clone>> Member<M> {
         let config = if self.joins {
             Config::join("data", self.label, address(self.label), [address(0)])
         } else {
-            Config::founder("data", self.label, (1..=self.founders).map(|id| (id, address(id))))
+            Config::founder(
+                "data",
+                self.label,
+                (1..=self.initial_members).map(|id| (id, address(id))),
+            )
         };
         let config = config.snapshot_count(self.snapshot_count).wal_segment_bytes(SEGMENT_BYTES);
         let config = if self.forces { simulation::forcing(config) } else { config };

@@ -22,14 +22,14 @@ pub struct Config {
     pub(crate) data_dir: PathBuf,
     cluster_name: String,
     pub(crate) me: u64,
-    /// The founders; for a joining member, only itself.
+    /// The initial members; for a joining member, only itself.
     pub(crate) members: BTreeMap<u64, String>,
-    /// A number that the list of founders has twice.
+    /// A number that the list of initial members has twice.
     repeated_id: Option<u64>,
-    /// Whether an empty directory founds the cluster without a bootstrap.
+    /// Whether an empty directory bootstraps the cluster even without the marker file.
     pub(crate) founds_implicitly: bool,
     read_leases: bool,
-    /// The addresses through which this member joins; `None` for a founder.
+    /// The addresses through which this member joins; `None` for an initial member.
     pub(crate) seeds: Option<Vec<String>>,
     listen_on: Option<String>,
     pub(crate) heartbeat_interval: Duration,
@@ -51,23 +51,23 @@ pub struct Config {
 }
 
 impl Config {
-    /// Configures the founder `me`. `founders` lists the cluster's first members: their numbers,
-    /// and the addresses (`host:port`) at which they listen for peers. The list must be the same on
-    /// every founder and at every start, except that addresses may change: restart
-    /// the members with the new list, also those that were replaced. Later members are
+    /// Configures `me` as one of the cluster's initial members. `initial_members` lists them: their
+    /// numbers, and the addresses (`host:port`) at which they listen for peers. The list must be
+    /// the same on every initial member and at every start, except that addresses may change:
+    /// restart the members with the new list, also those that were replaced. Later members are
     /// [added](crate::Member::add_voter), and then [join](Self::join).
     ///
-    /// `data_dir` holds all durable state. An empty one founds the cluster only with
-    /// [`Start::Found`](crate::Start::Found). Otherwise the start fails, unless the other founders
-    /// say that this member was [replaced](crate::Member::replace_member).
+    /// `data_dir` holds all durable state. An empty one bootstraps the cluster only with
+    /// [`Start::Found`](crate::Start::Found). Otherwise the start fails, unless the other initial
+    /// members say that this member was [replaced](crate::Member::replace_member).
     pub fn founder<A: Into<String>>(
         data_dir: impl Into<PathBuf>,
         me: u64,
-        founders: impl IntoIterator<Item = (u64, A)>,
+        initial_members: impl IntoIterator<Item = (u64, A)>,
     ) -> Self {
         let mut members = BTreeMap::new();
         let mut repeated_id = None;
-        for (id, address) in founders {
+        for (id, address) in initial_members {
             if members.insert(id, address.into()).is_some() {
                 repeated_id = Some(id);
             }
@@ -201,7 +201,7 @@ impl Config {
     }
 
     /// Lets an empty directory found the cluster.
-    pub(crate) fn founding(self) -> Self {
+    pub(crate) fn allowing_bootstrap(self) -> Self {
         Self { founds_implicitly: true, ..self }
     }
 
@@ -243,7 +243,7 @@ impl Config {
         Ok(Identity { cluster_id, me: NodeId(self.me), members })
     }
 
-    /// The id of the cluster of this name whose founders have these numbers.
+    /// The id of the cluster of this name whose initial members have these numbers.
     pub(crate) fn cluster_id(&self, numbers: impl IntoIterator<Item = u64>) -> u64 {
         fnv1a(numbers.into_iter().flat_map(u64::to_le_bytes).chain(self.cluster_name.bytes()))
     }

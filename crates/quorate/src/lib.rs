@@ -34,9 +34,9 @@
 //! # }
 //! ```
 //!
-//! That is a cluster of one; each further founder adds a pair of number and address. Outside of an
-//! example, an operator's command chooses the [`Start`]. The [guide](guide/index.html) goes on from
-//! here.
+//! That is a cluster of one; each further initial member adds a pair of number and address. Outside
+//! of an example, an operator's command chooses the [`Start`]. The [guide](guide/index.html) goes
+//! on from here.
 //!
 //! ## Commands and reads
 //!

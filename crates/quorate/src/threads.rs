@@ -83,7 +83,7 @@ type Handles = RefCell<Option<Vec<JoinHandle<()>>>>;
 
 /// Starts a member.
 pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Result<Member<M>> {
-    startup::check_founded_once(config)?;
+    startup::check_bootstrapped_once(config)?;
     let link = transport::open(config).map_err(|error| FatalKind::Config.or(error))?;
     let opened = recover(config, &link).and_then(|recovered| recovered.attach(machine));
     let Opened { sides, process, state } = opened.inspect_err(|_| link.close())?;
@@ -148,7 +148,7 @@ pub(crate) fn recover(config: &Config, link: &Arc<dyn Link>) -> anyhow::Result<R
         // An unpredictable number, from the system's source.
         random: Box::new(|| RandomState::new().build_hasher().finish()),
     };
-    // Asked before listening: founders that start together would wait for one another.
+    // Asked before listening: initial members that start together would wait for one another.
     let asks = !startup::is_used(&RealVfs, config) && config.identity().is_ok();
     let admitted = if asks { startup::admission(config, &**link) } else { Ok(None) };
     let admitted = admitted.map_err(|error| FatalKind::NotAdmitted.or(error))?;

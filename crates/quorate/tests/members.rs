@@ -2,14 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+#[path = "members/bootstrap.rs"]
+mod bootstrap;
 #[path = "members/cluster.rs"]
 mod cluster;
 #[path = "members/deprecated.rs"]
 mod deprecated;
 #[path = "members/examples.rs"]
 mod examples;
-#[path = "members/founding.rs"]
-mod founding;
 #[path = "members/further_groups/mod.rs"]
 mod further_groups;
 #[path = "members/groups.rs"]
@@ -118,7 +118,7 @@ impl Machine for Journal {
 
 /// Starts members outside of an async function too.
 trait Launch {
-    /// Founds the cluster, if the directory is a founder's and is empty.
+    /// Bootstraps the cluster, if the directory is an initial member's and is empty.
     fn launch<M: Machine>(self, machine: M) -> Result<Replica<M>, FatalError>;
 }
 

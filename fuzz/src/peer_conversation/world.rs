@@ -44,7 +44,8 @@ impl World {
                 let _ = member.handle().admits(peer, peer_info);
                 member.handle().peer_connected(peer);
             }
-            // A new cluster rises to the newest feature level only when all founders have met.
+            // A new cluster rises to the newest feature level only when all initial members have
+            // met.
             let third = PeerInfo { directory: DirectoryId(3), ..member.handle().peer_info() };
             let _ = member.handle().admits(stranger, third);
         }

@@ -1,8 +1,8 @@
 //! `--initial-auth` and `--initial-tikv-auth`: protect a cluster before it serves its first client.
 //!
-//! TiKV's setting needs a feature level that a new cluster reaches only once all its founders have
-//! connected. If a member has served before that, the member that raises the level makes the
-//! change. An existing or restored cluster never gets it from the flag.
+//! TiKV's setting needs a feature level that a new cluster reaches only once all its initial
+//! members have connected. If a member has served before that, the member that raises the level
+//! makes the change. An existing or restored cluster never gets it from the flag.
 
 use quorate_etcd_kv::{
     Command,

@@ -1,8 +1,8 @@
 //! Raises the feature level of a new cluster, which has no earlier build to return to.
 //!
-//! The founding members may run different builds, so every log begins at the first level. A member
+//! The initial members may run different builds, so every log begins at the first level. A member
 //! raises it if it started with an empty state, caught up before any member had served a client,
-//! and has met every founding member and no build without stores. It stops at the highest level
+//! and has met every initial member and no build without stores. It stops at the highest level
 //! that all of them support. A restart forgets these facts, which errs on the side of keeping the
 //! way back: the operator then raises the level.
 
@@ -15,28 +15,28 @@ use quorate_raft::NodeId;
 
 use crate::{
     initial_auth,
-    shared::{Founding, Shared},
+    shared::{BootstrapState, Shared},
 };
 
 /// Notes how this process starts.
 pub(crate) fn begin(shared: &Shared) {
     let identity = &shared.host.identity;
     let is_empty = shared.state.reader.load().applied().index == 0;
-    *shared.founding.lock() = Founding {
+    *shared.bootstrap.lock() = BootstrapState {
         may_be_new: is_empty && !shared.config.joins && !identity.me.is_witness(),
         unmet: identity.members.keys().copied().filter(|node| *node != identity.me).collect(),
         level_max: shared.config.new_cluster_level,
-        ..Founding::default()
+        ..BootstrapState::default()
     };
 }
 
 /// Notes an admitted peer's handshake.
 pub(crate) fn met(shared: &Shared, peer: NodeId, info: PeerInfo) {
-    let mut founding = shared.founding.lock();
+    let mut bootstrap = shared.bootstrap.lock();
     let needed = shared.config.new_cluster_level.min(FEATURE_LEVEL_STORES);
-    founding.may_be_new &= info.command_version >= needed;
-    founding.level_max = founding.level_max.min(info.command_version);
-    founding.unmet.remove(&peer);
+    bootstrap.may_be_new &= info.command_version >= needed;
+    bootstrap.level_max = bootstrap.level_max.min(info.command_version);
+    bootstrap.unmet.remove(&peer);
 }
 
 /// Judges the state of a member that has caught up and is about to publish its attributes.
@@ -44,23 +44,23 @@ pub(crate) fn caught_up(shared: &Shared) {
     let reader = shared.state.reader.load();
     let is_unused = reader.revision() == 1
         && reader.member_infos().is_ok_and(|infos| infos.iter().all(|it| it.attributes.is_none()));
-    let mut founding = shared.founding.lock();
-    founding.saw_unused |= is_unused;
-    founding.may_be_new &= founding.saw_unused;
+    let mut bootstrap = shared.bootstrap.lock();
+    bootstrap.saw_unused |= is_unused;
+    bootstrap.may_be_new &= bootstrap.saw_unused;
 }
 
-/// Whether this member will raise the level once the founding members have all connected.
+/// Whether this member will raise the level once the initial members have all connected.
 pub(crate) fn is_pending(shared: &Shared) -> bool {
-    let founding = shared.founding.lock();
-    founding.may_be_new && founding.saw_unused
+    let bootstrap = shared.bootstrap.lock();
+    bootstrap.may_be_new && bootstrap.saw_unused
 }
 
 /// Raises the level step by step, if that is due, and calls `then` when it has ended or failed.
 /// Its argument says whether it may read the state.
 pub(crate) fn raise(shared: &Arc<Shared>, then: Box<dyn FnOnce(bool) + Send>) {
     let is_due = is_pending(shared) && {
-        let mut founding = shared.founding.lock();
-        founding.unmet.is_empty() && !std::mem::replace(&mut founding.is_raising, true)
+        let mut bootstrap = shared.bootstrap.lock();
+        bootstrap.unmet.is_empty() && !std::mem::replace(&mut bootstrap.is_raising, true)
     };
     if !is_due {
         return then(true);
@@ -71,14 +71,14 @@ pub(crate) fn raise(shared: &Arc<Shared>, then: Box<dyn FnOnce(bool) + Send>) {
 
 /// The step after the last level protects TiKV's API, if that is asked.
 fn step(shared: &Arc<Shared>, level: u8, then: Box<dyn FnOnce(bool) + Send>) {
-    let level_max = shared.founding.lock().level_max;
+    let level_max = shared.bootstrap.lock().level_max;
     let command = if level < level_max {
         Command::RaiseLevel(level + 1)
     } else if let Some(command) = initial_auth::due_for_tikv(shared).filter(|_| level == level_max)
     {
         command
     } else {
-        *shared.founding.lock() = Founding::default();
+        *shared.bootstrap.lock() = BootstrapState::default();
         return then(true);
     };
     let server = Arc::clone(shared);
@@ -86,7 +86,7 @@ fn step(shared: &Arc<Shared>, level: u8, then: Box<dyn FnOnce(bool) + Send>) {
         if outcome.is_ok() {
             return step(&server, level + 1, then);
         }
-        server.founding.lock().is_raising = false;
+        server.bootstrap.lock().is_raising = false;
         // A failure is told on the Raft thread.
         server.host.beside(then);
     };

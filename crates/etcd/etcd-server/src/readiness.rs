@@ -64,7 +64,7 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
         "it is enabling authentication, as --initial-auth asks".to_owned()
     } else if status.leader().is_some() {
         format!("it has applied the log up to index {}", status.applied())
-    } else if let Some(count) = founders(shared) {
+    } else if let Some(count) = initial_members(shared) {
         // The Helm chart's start script looks for these words.
         format!("it is founding a cluster of {count} members, and knows no leader")
     } else {
@@ -73,7 +73,7 @@ pub(crate) fn obstacle(shared: &Shared) -> Option<String> {
 }
 
 /// How many members the cluster has, if this is one of them and none has served clients yet.
-fn founders(shared: &Shared) -> Option<usize> {
+fn initial_members(shared: &Shared) -> Option<usize> {
     let members = members::list(shared);
     let is_listed = members.iter().any(|member| member.id == shared.host.identity.me.0);
     let is_new = members.iter().all(|member| member.client_ur_ls.is_empty());

@@ -374,7 +374,7 @@ fn share(
         lease_holdings: lessor.holdings(),
         lessor: Mutex::new(lessor),
         readiness,
-        founding: Mutex::default(),
+        bootstrap: Mutex::default(),
         joined_levels: Mutex::default(),
         account,
         certified: crate::shared::certified::CertifiedState::default(),

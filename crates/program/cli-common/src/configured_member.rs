@@ -8,7 +8,7 @@ use crate::flags::initial_cluster::MemberUrls;
 /// Reads a configuration file as the server does. The error is the server's message.
 pub type ConfigReader = fn(&Path) -> Result<ConfiguredMember, String>;
 
-/// The settings that decide where a member's data is, and which cluster it founds.
+/// The settings that decide where a member's data is, and which cluster it bootstraps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfiguredMember {
     /// `name`

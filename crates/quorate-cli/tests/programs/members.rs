@@ -41,10 +41,10 @@ fn id_in(output: &str) -> &str {
 }
 
 #[test]
-fn damaged_founder_of_a_grown_cluster_is_replaced() {
+fn damaged_initial_member_of_a_grown_cluster_is_replaced() {
     let home = tempfile::tempdir().unwrap();
     let ports = [free_ports(), free_ports(), free_ports()];
-    let founder = start(home.path(), &ports[..1]);
+    let initial_member = start(home.path(), &ports[..1]);
     let mut others = Vec::new();
     for (number, port) in ports.into_iter().enumerate().skip(1) {
         let added = ctl(ports[0], &format!("member add m{port} --peer-urls={}", peer_url(port)));
@@ -54,12 +54,12 @@ fn damaged_founder_of_a_grown_cluster_is_replaced() {
     ctl(ports[0], "put key value");
     let dir = home.path().join(format!("{}/member/quorate", ports[0]));
     wait_logged(&dir.join("peers"), &peer_url(ports[2]));
-    assert!(founder.end(Signal::TERM).success());
+    assert!(initial_member.end(Signal::TERM).success());
     let log = fs::File::options().write(true).open(dir.join("wal/0000000000000001.wal")).unwrap();
     log.write_all_at(b"damage", 4096).unwrap();
     ctl(ports[1], "put other value");
 
-    let _founder = start(home.path(), &ports[..1]);
+    let _initial_member = start(home.path(), &ports[..1]);
     assert!(dir.join("replaced").exists());
     assert_eq!(ctl(ports[0], "get key"), "key\nvalue\n");
 }

@@ -58,7 +58,7 @@ fn what_was_acknowledged_survives_a_kill() {
 }
 
 #[test]
-fn a_host_that_has_served_founds_no_cluster() {
+fn a_host_that_has_served_bootstraps_no_cluster() {
     let home = tempfile::tempdir().unwrap();
     let port = free_ports();
     let dir = home.path().join("data");

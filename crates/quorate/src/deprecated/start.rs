@@ -6,9 +6,9 @@ use crate::{Config, FatalError, Member, RestoreOptions, StateMachine, startup, t
 
 impl Config {
     /// As [`founder`](Self::founder), but every empty directory counts as
-    /// [bootstrapped](Self::bootstrap). Founders that have lost their disks, and reach no other
-    /// founder, therefore begin a second cluster. They end when a member of the old one calls, and
-    /// the commands that they acknowledged until then are not in the old cluster.
+    /// [bootstrapped](Self::bootstrap). Initial members that have lost their disks, and reach no
+    /// other initial member, therefore begin a second cluster. They end when a member of the old
+    /// one calls, and the commands that they acknowledged until then are not in the old cluster.
     #[deprecated = "takes a lost disk for a first start: use `Config::founder` and `Start`"]
     #[cfg_attr(not(quorate_api), doc(hidden))]
     pub fn new<A: Into<String>>(
@@ -16,12 +16,13 @@ impl Config {
         me: u64,
         members: impl IntoIterator<Item = (u64, A)>,
     ) -> Self {
-        Self::founder(data_dir, me, members).founding()
+        Self::founder(data_dir, me, members).allowing_bootstrap()
     }
 
-    /// Creates the directory of a [founder](Self::founder), so that its next [start](Self::start)
-    /// founds the cluster. Call it once in the cluster's life on each founder, on an operator's
-    /// command. Never call it because the directory is empty: so is that of a lost disk.
+    /// Creates the directory of an [initial member](Self::founder), so that its next
+    /// [start](Self::start) begins the cluster. Call it once in the cluster's life on each initial
+    /// member, on an operator's command. Never call it because the directory is empty: so is that
+    /// of a lost disk.
     ///
     /// # Errors
     /// A member has run in the directory, a setting is invalid, or the disk failed.
@@ -43,13 +44,13 @@ impl Config {
         self.forcing()
     }
 
-    /// Fills the empty directory of a founder of a new cluster from a backup: the file of
-    /// [`Member::backup`], or the directory of [`Member::backup_all`]. Do this on every founder in
-    /// place of [`bootstrap`](Self::bootstrap), with the same backup, options and list of founders,
-    /// and then [start](Self::start) them. Every founder gets every group.
+    /// Fills the empty directory of an initial member of a new cluster from a backup: the file of
+    /// [`Member::backup`], or the directory of [`Member::backup_all`]. Do this on every initial
+    /// member in place of [`bootstrap`](Self::bootstrap), with the same backup, options and list of
+    /// initial members, and then [start](Self::start) them. Every initial member gets every group.
     ///
-    /// Several founders need [`RestoreOptions::began_at`]. Indexes go on from that time, above all
-    /// that the backup's cluster and earlier restores gave out.
+    /// Several initial members need [`RestoreOptions::began_at`]. Indexes go on from that time,
+    /// above all that the backup's cluster and earlier restores gave out.
     ///
     /// # Errors
     /// The backup is damaged, lacks a group or has one under another's name; the time is missing or
@@ -65,9 +66,9 @@ impl Config {
         startup::restore(self, backup.as_ref(), options).map_err(FatalError::new)
     }
 
-    /// As [`restore`](Self::restore), but several founders need no common time. Their indexes then
-    /// depend on the backup alone, so two restores give out the same ones, and two of one backup
-    /// have the same cluster id.
+    /// As [`restore`](Self::restore), but several initial members need no common time. Their
+    /// indexes then depend on the backup alone, so two restores give out the same ones, and two of
+    /// one backup have the same cluster id.
     ///
     /// # Errors
     /// Those of `restore`, except for the time.

@@ -212,7 +212,7 @@ impl<M: StateMachine> Member<M> {
         loop {
             match process.first.control(&command).await {
                 Err(Error::OlderRelease) => {
-                    process.wait_for_founders(command.version(), began).await?;
+                    process.wait_for_initial_members(command.version(), began).await?;
                 }
                 outcome => return outcome.map(drop),
             }

@@ -109,7 +109,7 @@ impl<M: StateMachine> Member<M> {
         if command.has_extension {
             let began = process.host.clock.now();
             while process.host.command_version() < EXTENSION_VERSION {
-                process.wait_for_founders(EXTENSION_VERSION, began).await?;
+                process.wait_for_initial_members(EXTENSION_VERSION, began).await?;
             }
         }
         match request {

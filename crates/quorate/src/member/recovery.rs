@@ -141,7 +141,7 @@ impl<M: StateMachine> Member<M> {
         let began = process.host.clock.now();
         process.first.barrier().await?;
         while process.host.command_version() < RESTORES_VERSION {
-            process.wait_for_founders(RESTORES_VERSION, began).await?;
+            process.wait_for_initial_members(RESTORES_VERSION, began).await?;
         }
         if how == Recovery::LostMajority {
             process.records_or_seed().check_listed(id)?;

@@ -82,9 +82,9 @@ impl Process {
         }
         let mut addresses = self.addresses.lock();
         let dialled = addresses.peers.entry(record.node).or_default();
-        // A member that has joined knows no list of founders, and any peer may be at a seed.
-        let founder = self.config.members.get(&record.id).map(std::slice::from_ref);
-        let configured = founder.or(self.config.seeds.as_deref()).unwrap_or_default();
+        // A member that has joined knows no list of initial members, and any peer may be at a seed.
+        let initial_member = self.config.members.get(&record.id).map(std::slice::from_ref);
+        let configured = initial_member.or(self.config.seeds.as_deref()).unwrap_or_default();
         dialled.turn(self.host.clock.now(), &record.address, configured).to_owned()
     }
 

@@ -1,5 +1,5 @@
-//! Encounters with another cluster that has this one's founders: the old one of a member that
-//! founded again, an earlier restore of the same backup, or the restore of another one.
+//! Encounters with another cluster that has this one's initial members: the old one of a member
+//! that bootstrapped again, an earlier restore of the same backup, or the restore of another one.
 
 use std::{
     collections::BTreeSet,
@@ -26,26 +26,29 @@ pub(super) struct OtherClusters {
     old_member: Option<String>,
     /// The peers that know this member with another directory.
     refusers: BTreeSet<NodeId>,
-    /// The founders that await this one in a cluster of another id.
+    /// The initial members that await this one in a cluster of another id.
     restored_otherwise: Vec<NodeId>,
 }
 
 impl Process {
-    fn is_founder(&self) -> bool {
+    fn is_initial_member(&self) -> bool {
         self.host.identity.me.0 == self.config.me
     }
 
-    /// Whether the cluster's id is that of its founders, and not of a restore or a forced cluster.
-    fn has_founders_id(&self) -> bool {
+    /// Whether the cluster's id is that of its initial members, and not of a restore or a forced
+    /// cluster.
+    fn has_initial_id(&self) -> bool {
         let identity = &self.host.identity;
         identity.cluster_id == self.config.cluster_id(identity.members.keys().map(|node| node.0))
     }
 
     /// Ends this member, because `peer` knows it with another directory. After a restore the peer
-    /// may be left from an earlier one, so a founder goes on while a majority remains possible.
+    /// may be left from an earlier one, so an initial member goes on while a majority remains
+    /// possible.
     pub(crate) fn refused_by(&self, peer: NodeId) {
-        let founders = &self.host.identity.members;
-        if self.is_founder() && !self.has_founders_id() && founders.contains_key(&peer) {
+        let initial_members = &self.host.identity.members;
+        if self.is_initial_member() && !self.has_initial_id() && initial_members.contains_key(&peer)
+        {
             let refusers = &mut self.other_clusters.lock().refusers;
             if refusers.insert(peer) {
                 tracing::error!(
@@ -53,20 +56,20 @@ impl Process {
                     "a peer belongs to another restore of this backup: replace the member that is out of date"
                 );
             }
-            if 2 * refusers.len() < founders.len() {
+            if 2 * refusers.len() < initial_members.len() {
                 return;
             }
         }
         self.host.is_known_from_elsewhere(peer);
     }
 
-    /// Whether this is one of several founders, and has never met another.
-    fn is_unmet_founder(&self) -> bool {
+    /// Whether this is one of several initial members, and has never met another.
+    fn is_unmet_initial_member(&self) -> bool {
         self.first.replica.members().voters.len() > 1 && self.host.admitted_peers().is_empty()
     }
 
-    /// The founders whose cluster has another id, and has never seen this member. One that has seen
-    /// it is of an earlier restore, and is about to be restored too. Blocks.
+    /// The initial members whose cluster has another id, and has never seen this member. One that
+    /// has seen it is of an earlier restore, and is about to be restored too. Blocks.
     fn find_restored_otherwise(&self, link: &dyn Link) -> Vec<NodeId> {
         let identity = &self.host.identity;
         let awaits_me = |roster: Roster| {
@@ -83,8 +86,8 @@ impl Process {
 
     /// Notes a caller that the transport refused.
     pub(crate) fn note_refused(&self, node: NodeId, address: &str) {
-        let may_learn = self.has_founders_id() || self.is_unmet_founder();
-        if self.is_founder() && may_learn && self.config.is_address(address) {
+        let may_learn = self.has_initial_id() || self.is_unmet_initial_member();
+        if self.is_initial_member() && may_learn && self.config.is_address(address) {
             self.other_clusters.lock().caller = Some((node, address.to_owned()));
         }
     }
@@ -92,8 +95,8 @@ impl Process {
     /// Asks the last refused caller for its roster, in a job.
     ///
     /// # Errors
-    /// An earlier answer has shown that this member founded a second cluster, or that too many
-    /// founders were restored from another backup.
+    /// An earlier answer has shown that this member bootstrapped a second cluster, or that too many
+    /// initial members were restored from another backup.
     pub(crate) fn look_for_old_cluster(
         self: &Arc<Self>,
         link: &Arc<dyn Link>,
@@ -102,12 +105,12 @@ impl Process {
         if let Some(address) = seen.old_member.take() {
             drop(seen);
             tracing::error!(address, "a member of this one's old cluster runs");
-            startup::mark_founded_twice(&self.config)?;
-            return startup::check_founded_once(&self.config);
+            startup::mark_bootstrapped_twice(&self.config)?;
+            return startup::check_bootstrapped_once(&self.config);
         }
         let others: Vec<_> = seen.restored_otherwise.iter().map(|node| node.0).collect();
         anyhow::ensure!(
-            2 * others.len() < self.host.identity.members.len() || !self.is_unmet_founder(),
+            2 * others.len() < self.host.identity.members.len() || !self.is_unmet_initial_member(),
             FatalKind::Mismatch.error(format!(
                 "the founders {others:?} were restored from another backup, or with other options, \
                  so this member can have no majority: empty its directory, and restore it as they were"
@@ -118,7 +121,7 @@ impl Process {
         let this = Arc::clone(self);
         let link = Arc::clone(link);
         let inquire = move || {
-            let is_restored = !this.has_founders_id();
+            let is_restored = !this.has_initial_id();
             let roster = || link.inquire(&address, None).ok().and_then(|it| Roster::decode(&it));
             let is_old = !is_restored && roster().is_some_and(|it| this.is_old_cluster(node, &it));
             let others =

@@ -131,11 +131,15 @@ impl Process {
     }
 
     /// Waits for the next tick, for a request that `began` then and needs all members to have the
-    /// command `version`. A founder that has not connected yet counts as lacking it.
+    /// command `version`. An initial member that has not connected yet counts as lacking it.
     ///
     /// # Errors
     /// [`Error::OlderRelease`] if a member is known to lack it, or the request's time is over.
-    pub(crate) async fn wait_for_founders(&self, version: u8, began: Mono) -> Result<(), Error> {
+    pub(crate) async fn wait_for_initial_members(
+        &self,
+        version: u8,
+        began: Mono,
+    ) -> Result<(), Error> {
         let next = self.news.signal.next();
         if self.ended.is_over() {
             return Err(Error::Stopped);
@@ -151,7 +155,7 @@ impl Process {
     /// Notes that a node of this cluster connected from an unknown address.
     ///
     /// A member that has never had a peer elects itself, and its caller is of its old cluster. If
-    /// it dialled that one, the refusal would end it before its directory is marked as founded
+    /// it dialled that one, the refusal would end it before its directory is marked as bootstrapped
     /// twice, and its next start would serve again.
     pub(crate) fn found_at(&self, node: NodeId, address: String) {
         self.note_announced(node, &address);
@@ -210,7 +214,7 @@ impl Process {
         self.remember(live)
     }
 
-    /// Founders need no hints until the members change.
+    /// Initial members need no hints until the members change.
     fn remember(&self, hints: Vec<Record>) -> anyhow::Result<()> {
         if self.records().is_some() && self.local.lock().hints != hints {
             self.change_local(|local| local.hints = hints)?;
@@ -225,12 +229,12 @@ mod tests {
     use crate::{Config, threads, transport};
 
     #[test]
-    fn sole_founder_dials_no_caller_before_it_leads() {
-        for (founders, callers) in [(1, 0), (2, 1)] {
+    fn sole_initial_member_dials_no_caller_before_it_leads() {
+        for (initial_members, callers) in [(1, 0), (2, 1)] {
             let dir = tempfile::tempdir().unwrap();
             let config =
-                Config::founder(dir.path(), 1, (1..=founders).map(|id| (id, "127.0.0.1:0")));
-            let config = config.founding();
+                Config::founder(dir.path(), 1, (1..=initial_members).map(|id| (id, "127.0.0.1:0")));
+            let config = config.allowing_bootstrap();
             // No thread drives it, so it has no leader.
             let recovered = threads::recover(&config, &transport::open(&config).unwrap());
             let process = recovered.unwrap().process;

@@ -75,16 +75,17 @@ impl Process {
         if records.is_lost(group) || records.retires(group, me) {
             return false;
         }
-        let is_founder =
+        let is_initial_member =
             first_voters.contains(&me) && records.birth(group, me) == records.lineage(group).run;
         let is_here = || self.groups.read().contains_key(&GroupId(group));
         if self.was_removed(records) {
             // Without an epoch, a placement no longer tells whether the group waits for it.
             let is_in =
                 |it: Arc<Group>| records.is_leaving(group, id) || it.is_open() || it.is_member();
-            return self.group(GroupId(group)).map_or(is_founder, is_in);
+            return self.group(GroupId(group)).map_or(is_initial_member, is_in);
         }
-        records.places(group, id) || (!records.has_left(group, id) && (is_founder || is_here()))
+        records.places(group, id)
+            || (!records.has_left(group, id) && (is_initial_member || is_here()))
     }
 
     /// Begins the steps that are due at `now`.

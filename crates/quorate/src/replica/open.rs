@@ -20,16 +20,18 @@ pub enum Start {
     /// [added](Member::add_voter) or [replaced](Member::replace_member) it, and fails otherwise.
     #[default]
     Resume,
-    /// Founds the cluster, at the first start of each [founder](Config::founder). A directory that
-    /// holds a member is resumed, with a warning in the log. A member that joins ignores it.
+    /// Bootstraps the cluster, at the first start of each [initial member](Config::founder). A
+    /// directory that holds a member is resumed, with a warning in the log. A member that joins
+    /// ignores it.
     ///
-    /// Do not leave it on, since a lost disk is empty too. Founders that have lost theirs, and
-    /// reach no other founder, would begin a second cluster. They end when the old one calls, and
-    /// the commands that they acknowledged until then are not in it.
+    /// Do not leave it on, since a lost disk is empty too. Initial members that have lost theirs,
+    /// and reach no other initial member, would begin a second cluster. They end when the old one
+    /// calls, and the commands that they acknowledged until then are not in it.
     Found,
-    /// Founds a new cluster from a backup: the directory of [`Member::backup_all`], or the file of
-    /// [`Member::backup`]. Give every founder the same backup, options and list of founders; several
-    /// need [`RestoreOptions::began_at`]. Every founder gets every group.
+    /// Bootstraps a new cluster from a backup: the directory of [`Member::backup_all`], or the file
+    /// of [`Member::backup`]. Give every initial member the same backup, options and list of
+    /// initial members; several need [`RestoreOptions::began_at`]. Every initial member gets every
+    /// group.
     ///
     /// A directory that holds a member is refused. So repeat an interrupted restore, but
     /// [resume](Self::Resume) one that was complete when the start failed.
@@ -48,7 +50,7 @@ impl Config {
     ///
     /// # Errors
     /// The directory is damaged, in use or another member's, the address cannot be bound, a setting
-    /// is invalid, or `start` does not fit. A failed founding does not claim the directory.
+    /// is invalid, or `start` does not fit. A failed bootstrap does not claim the directory.
     ///
     /// # Cancel safety
     /// If the future is dropped, the start is completed and the member is stopped again. The
@@ -85,7 +87,7 @@ impl Config {
                          found a second one"
                     );
                 }
-                Ok(self.founding())
+                Ok(self.allowing_bootstrap())
             }
             Start::Restore(backup, options) => match startup::restore(&self, &backup, options) {
                 Err(error) if matches!(error.downcast_ref(), Some(DataDirError::NotEmpty(_))) => {

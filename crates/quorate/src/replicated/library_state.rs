@@ -129,7 +129,7 @@ pub(crate) fn records(bytes: &[u8]) -> anyhow::Result<Records> {
 }
 
 /// An encoded state for a restored cluster, which has only the groups that it `keeps`, on all
-/// founders.
+/// initial members.
 pub(crate) fn for_restore(bytes: &[u8], keeps: impl Fn(u64) -> bool) -> anyhow::Result<Vec<u8>> {
     let (tail, bytes) = split_tail(bytes)?;
     let (mut records, sessions) = decode(bytes)?;

@@ -60,7 +60,7 @@ pub(crate) enum ReplicaChange {
     Filled { epoch: u64, births: u64, at: EntryId },
     /// Begins a run, in which the group is lost until `node` has restored a backup that ends `at`.
     /// Only release 0.4.0 proposes it, and the next change, by themselves.
-    Refound { node: NodeId, run: u64, at: EntryId },
+    Rebootstrap { node: NodeId, run: u64, at: EntryId },
     /// The first replica of this run is durable.
     Restored { run: u64 },
 }
@@ -71,7 +71,7 @@ impl ReplicaChange {
             Self::Rebuild { node, birth } => to.u8(0).u64(node.0).u64(birth),
             Self::Vacated { node, birth, at } => to.u8(1).u64(node.0).u64(birth).entry(at),
             Self::Filled { epoch, births, at } => to.u8(2).u64(epoch).u64(births).entry(at),
-            Self::Refound { node, run, at } => to.u8(3).u64(node.0).u64(run).entry(at),
+            Self::Rebootstrap { node, run, at } => to.u8(3).u64(node.0).u64(run).entry(at),
             Self::Restored { run } => to.u8(4).u64(run),
         }
     }
@@ -81,7 +81,7 @@ impl ReplicaChange {
             0 => Self::Rebuild { node: from.node()?, birth: from.u64()? },
             1 => Self::Vacated { node: from.node()?, birth: from.u64()?, at: from.entry()? },
             2 => Self::Filled { epoch: from.u64()?, births: from.u64()?, at: from.entry()? },
-            3 => Self::Refound { node: from.node()?, run: from.u64()?, at: from.entry()? },
+            3 => Self::Rebootstrap { node: from.node()?, run: from.u64()?, at: from.entry()? },
             4 => Self::Restored { run: from.u64()? },
             _ => return None,
         })
@@ -207,7 +207,7 @@ impl Records {
                 self.change_group(group, super::GroupChange::Settle(epoch))?;
                 (lineage.is_filling, lineage.floor) = (false, lineage.floor.max(at));
             }
-            ReplicaChange::Refound { node, run, at } if run == lineage.births + 1 => {
+            ReplicaChange::Rebootstrap { node, run, at } if run == lineage.births + 1 => {
                 let is_repeated = self.is_lost(group) && lineage.run > 0;
                 let first_attempt = if is_repeated { lineage.first_attempt } else { run };
                 self.put_alone(group, node, [NOBODY, node].into())?;
@@ -222,7 +222,7 @@ impl Records {
                 }
                 self.groups.entry(group).and_modify(|voters| _ = voters.remove(&NOBODY));
             }
-            ReplicaChange::Refound { .. } | ReplicaChange::Restored { .. } => {
+            ReplicaChange::Rebootstrap { .. } | ReplicaChange::Restored { .. } => {
                 return Err(Error::Invalid(
                     "another call has restored or rebuilt the group meanwhile: look at its status",
                 ));
@@ -308,21 +308,21 @@ mod tests {
     fn only_the_newest_restore_ends_the_loss_of_a_group() {
         let mut records = rebuilt();
         let old = [ONE, TWO].map(|node| records.replica_on(7, node));
-        assert!(!change(&mut records, Refound { node: ONE, run: 1, at: AT }));
-        assert!(change(&mut records, Refound { node: ONE, run: 2, at: AT }));
-        assert!(change(&mut records, Refound { node: TWO, run: 3, at: AT }));
+        assert!(!change(&mut records, Rebootstrap { node: ONE, run: 1, at: AT }));
+        assert!(change(&mut records, Rebootstrap { node: ONE, run: 2, at: AT }));
+        assert!(change(&mut records, Rebootstrap { node: TWO, run: 3, at: AT }));
         assert!(!change(&mut records, Restored { run: 2 }));
         assert!(!change(&mut records, Rebuild { node: ONE, birth: 3 }));
-        assert!(!apply(&mut records, Change::Group(7, GroupChange::Found(TWO))));
+        assert!(!apply(&mut records, Change::Group(7, GroupChange::Bootstrap(TWO))));
         assert!(!apply(&mut records, Change::PlaceGroup(7, [1].into())));
         assert!(records.is_lost(7) && change(&mut records, Restored { run: 3 }));
         assert!(
-            !records.is_lost(7) && !change(&mut records, Refound { node: TWO, run: 3, at: AT })
+            !records.is_lost(7) && !change(&mut records, Rebootstrap { node: TWO, run: 3, at: AT })
         );
         assert!((0..5).filter(|birth| records.lineage(7).never_served(*birth)).eq([2]));
         assert_eq!(old.map(|it| records.node_with(7, it)), [NOBODY; 2]);
         assert_eq!(records.first_membership(7).voters, [records.replica_on(7, TWO)].into());
-        assert!(change(&mut records, Refound { node: ONE, run: 4, at: AT }));
+        assert!(change(&mut records, Rebootstrap { node: ONE, run: 4, at: AT }));
         assert!(!records.lineage(7).never_served(3));
     }
 

@@ -50,7 +50,7 @@ pub(crate) enum GroupChange {
     /// Reserves a new or lost group for a node that restores it. Only earlier releases propose it.
     Claim(NodeId),
     /// A lost or claimed group goes on with what this node has of it.
-    Found(NodeId),
+    Bootstrap(NodeId),
 }
 
 impl GroupChange {
@@ -60,7 +60,7 @@ impl GroupChange {
             Self::Settle(epoch) => (1, epoch),
             Self::Discard(node) => (2, node.0),
             Self::Claim(node) => (3, node.0),
-            Self::Found(node) => (4, node.0),
+            Self::Bootstrap(node) => (4, node.0),
         };
         to.u8(kind).u64(argument)
     }
@@ -71,7 +71,7 @@ impl GroupChange {
             (1, epoch) => Self::Settle(epoch),
             (2, node) => Self::Discard(NodeId(node)),
             (3, node) => Self::Claim(NodeId(node)),
-            (4, node) => Self::Found(NodeId(node)),
+            (4, node) => Self::Bootstrap(NodeId(node)),
             _ => return None,
         })
     }
@@ -272,15 +272,23 @@ impl Records {
                 }
                 self.discard_replica(group, node)?;
             }
-            (GroupChange::Claim(node), _) => self.refound(group, node, [NOBODY, node].into())?,
-            (GroupChange::Found(node), _) if self.groups.get(&group) == Some(&[node].into()) => {}
-            (GroupChange::Found(node), _) => self.refound(group, node, [node].into())?,
+            (GroupChange::Claim(node), _) => {
+                self.rebootstrap(group, node, [NOBODY, node].into())?;
+            }
+            (GroupChange::Bootstrap(node), _)
+                if self.groups.get(&group) == Some(&[node].into()) => {}
+            (GroupChange::Bootstrap(node), _) => self.rebootstrap(group, node, [node].into())?,
         }
         Ok(())
     }
 
     /// Puts a lost group on `node` alone.
-    fn refound(&mut self, group: u64, node: NodeId, voters: BTreeSet<NodeId>) -> Result<(), Error> {
+    fn rebootstrap(
+        &mut self,
+        group: u64,
+        node: NodeId,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<(), Error> {
         if !self.is_lost(group) {
             return Err(Error::Invalid(
                 "the group exists: take a new id, or call `Member::recover`",
@@ -439,14 +447,15 @@ mod tests {
     fn removal_leaves_the_first_members_inside_until_they_have_left() {
         let place = |members: &[u64]| Change::PlaceGroup(7, members.iter().copied().collect());
         let settle = |epoch| Change::Group(7, Settle(epoch));
-        // The founders, what follows the creation, and whether 1 was outside once 3 is removed.
-        for (founders, changes, is_outside) in [
+        // The initial members, what follows the creation, and whether 1 was outside once 3 is
+        // removed.
+        for (initial_members, changes, is_outside) in [
             ([1, 3], vec![], false),
             ([2, 3], vec![place(&[1])], true),
             ([1, 3], vec![place(&[2, 3]), settle(2), place(&[1])], true),
         ] {
             let mut records = three_members();
-            let begin = [Change::CreateCounted(7, founders.into())];
+            let begin = [Change::CreateCounted(7, initial_members.into())];
             for change in begin.into_iter().chain(changes).chain([Change::Remove(NodeId(3))]) {
                 assert!(apply(&mut records, change));
             }
@@ -455,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn removals_do_not_hide_that_a_founder_has_left_and_returned() {
+    fn removals_do_not_hide_that_an_initial_member_has_left_and_returned() {
         let mut records = three_members();
         records.members.push(Record { node: NodeId(4), id: 4, ..records.members[0].clone() });
         for change in [
@@ -473,14 +482,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_node_that_claimed_a_group_founds_it() {
+    fn only_the_node_that_claimed_a_group_bootstraps_it() {
         let mut records = moving();
         let mut change = |group, change| apply(&mut records, Change::Group(group, change));
         assert!(!change(7, Claim(NodeId(2))) && !change(0, Claim(NodeId(2))));
-        assert!(!change(8, Found(NodeId(2))) && !change(8, Claim(NodeId(9))));
+        assert!(!change(8, Bootstrap(NodeId(2))) && !change(8, Claim(NodeId(9))));
         assert!(change(8, Claim(NodeId(2))) && change(8, Claim(NodeId(2))));
-        assert!(!change(8, Claim(NodeId(1))) && !change(8, Found(NodeId(1))));
-        assert!(change(8, Found(NodeId(2))) && change(8, Found(NodeId(2))));
+        assert!(!change(8, Claim(NodeId(1))) && !change(8, Bootstrap(NodeId(1))));
+        assert!(change(8, Bootstrap(NodeId(2))) && change(8, Bootstrap(NodeId(2))));
         assert!(!records.is_lost(8) && records.places(8, 2) && records.has_left(8, 1));
     }
 

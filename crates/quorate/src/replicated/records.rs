@@ -1,9 +1,10 @@
 //! The intended members and the list of groups, replicated in the first group.
 //!
 //! A program names a member by a number that survives its replacement. Raft names it by a node id
-//! that is never reused: a founder's is its number, and every later one is drawn. Each group's
-//! leader moves its Raft membership towards the records' goals. A node's removal is final, so a
-//! leader may act on it with stale records; before it takes any other vote away, it reads anew.
+//! that is never reused: an initial member's is its number, and every later one is drawn. Each
+//! group's leader moves its Raft membership towards the records' goals. A node's removal is final,
+//! so a leader may act on it with stale records; before it takes any other vote away, it reads
+//! anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,7 @@ pub(crate) struct Record {
     pub(crate) id: u64,
     pub(crate) address: String,
     pub(crate) goal: Goal,
-    /// A founder that was never moved: the configuration's address overrides this one.
+    /// An initial member that was never moved: the configuration's address overrides this one.
     pub(crate) follows_config: bool,
 }
 
@@ -98,7 +99,7 @@ pub(crate) enum Change {
     CreateCounted(u64, BTreeSet<u64>),
 }
 
-/// Derives a non-founder's node id from a random number. No store has such an id.
+/// Derives a later member's node id from a random number. No store has such an id.
 pub(crate) fn later_node(number: u64, is_witness: bool) -> NodeId {
     if is_witness {
         NodeId::witness((number >> 32) as u32)

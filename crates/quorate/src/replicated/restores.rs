@@ -148,7 +148,7 @@ impl Records {
                 let kept = self.origins.get(&group).map_or((0, 0), |origin| origin.undo);
                 let undo = if keeps_undo { kept } else { (self.served_since(group), run) };
                 let at = EntryId::default();
-                self.change_replicas(group, ReplicaChange::Refound { node, run, at })?;
+                self.change_replicas(group, ReplicaChange::Rebootstrap { node, run, at })?;
                 self.change_replicas(group, ReplicaChange::Restored { run })?;
                 self.origins.insert(group, Origin { node, call, source, base, undo });
                 self.holds.remove(&group);
@@ -274,8 +274,9 @@ mod tests {
             let mut target = None;
             for _ in 0..random.below(4) {
                 let run = records.lineage(7).births + 1;
-                let refound = ReplicaChange::Refound { node: TWO, run, at: EntryId::default() };
-                apply(&mut records, Change::Replicas(7, refound)).unwrap();
+                let rebootstrap =
+                    ReplicaChange::Rebootstrap { node: TWO, run, at: EntryId::default() };
+                apply(&mut records, Change::Replicas(7, rebootstrap)).unwrap();
                 target = served.last().copied();
                 if random.below(2) == 0 {
                     let restored = ReplicaChange::Restored { run };

@@ -13,7 +13,7 @@ use quorate_host::{Identity, RecoveredIdentity};
 use quorate_net::Damaged;
 use quorate_vfs::{RealVfs, Vfs, write_durably};
 
-use super::{LocalFile, founding};
+use super::{LocalFile, bootstrap};
 use crate::{
     Config,
     error::REPLACE_ADVICE,
@@ -77,21 +77,21 @@ fn configured_others(config: &Config) -> BTreeSet<String> {
     all.filter(|address| **address != config.address()).cloned().collect()
 }
 
-/// Finds the identity of a process with an empty directory; `None` for a founder. A bootstrapped
-/// founder asks once, in case it was replaced or has lost its directory. Any other retries until
-/// its request timeout, since the others may learn of it a little later.
+/// Finds the identity of a process with an empty directory; `None` for an initial member. An
+/// initial member that may bootstrap asks once, in case it was replaced or has lost its directory.
+/// Any other retries until its request timeout, since the others may learn of it a little later.
 pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Option<Admitted>> {
     let mut addresses = configured_others(config);
     let began = Instant::now();
     if let Some(seed) = addresses.iter().find(|address| !config.is_address(address)) {
         bail!("the seed {seed:?} is not host:port");
     }
-    let may_found = founding::may_found(config)?;
+    let may_bootstrap = bootstrap::may_bootstrap(config)?;
     loop {
         let (rosters, silent) = ask(link, &addresses, None);
         let outcome = admit(config, &rosters);
-        let is_founder = may_found && matches!(outcome, Ok(None));
-        if is_founder || matches!(outcome, Ok(Some(_))) {
+        let is_initial_member = may_bootstrap && matches!(outcome, Ok(None));
+        if is_initial_member || matches!(outcome, Ok(Some(_))) {
             return outcome;
         }
         if began.elapsed() >= config.start_timeout() || addresses.is_empty() {
@@ -123,18 +123,19 @@ pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Opti
 }
 
 /// Derives the identity of a process with an empty directory from these rosters; `None` if they do
-/// not list it, or list it as a founder that has never started.
+/// not list it, or list it as an initial member that has never started.
 pub(crate) fn admit(config: &Config, rosters: &[Roster]) -> anyhow::Result<Option<Admitted>> {
     let me = config.me;
     let address = config.address();
-    let founded = config.identity()?.cluster_id;
+    let bootstrapped = config.identity()?.cluster_id;
     let is_ours = |roster: &&Roster| {
         let lists_us = roster.known.iter().any(|it| it.id == me && it.address == address);
-        roster.cluster_id == founded || (roster.name_hash == config.name_hash() && lists_us)
+        roster.cluster_id == bootstrapped || (roster.name_hash == config.name_hash() && lists_us)
     };
     let ours = || rosters.iter().filter(is_ours);
     let Some(newest) = ours().max_by_key(|roster| roster.applied) else {
-        // After a forced new cluster, emptied founders would begin a second one with no data.
+        // After a forced new cluster, emptied initial members would begin a second one with no
+        // data.
         let named = rosters.iter().filter(|roster| roster.name_hash == config.name_hash());
         let fellow = named
             .flat_map(|roster| &roster.known)
@@ -157,13 +158,13 @@ pub(crate) fn admit(config: &Config, rosters: &[Roster]) -> anyhow::Result<Optio
          member last ran, or {REPLACE_ADVICE}",
         config.data_dir.display()
     );
-    let is_founder = newest.cluster_id == founded && own.node.0 == me;
+    let is_initial_member = newest.cluster_id == bootstrapped && own.node.0 == me;
     ensure!(
         own.follows_config || own.address == address,
         "the cluster expects member {me} at {}, and it is configured for {address}",
         own.address
     );
-    Ok((!is_founder).then(|| Admitted::new(newest, own)))
+    Ok((!is_initial_member).then(|| Admitted::new(newest, own)))
 }
 
 /// Has the others replace this member, and gives the directory to its successor.

@@ -33,7 +33,7 @@ pub(crate) struct LocalFile {
     pub(crate) is_successor: bool,
     /// The cluster that `hints` describe.
     pub(crate) cluster_id: u64,
-    /// The members as they were last known; empty while they are the founders.
+    /// The members as they were last known; empty while they are the initial members.
     pub(crate) hints: Vec<Record>,
     pub(crate) births: Births,
 }

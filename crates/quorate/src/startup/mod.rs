@@ -1,7 +1,7 @@
 //! Opens a member's directory, and recovers its groups.
 
 mod backup_info;
-mod founding;
+mod bootstrap;
 mod generations;
 mod group_backup;
 mod join;
@@ -24,7 +24,7 @@ use quorate_vfs::Vfs;
 
 pub use self::{backup_info::BackupInfo, restore::RestoreOptions};
 pub(crate) use self::{
-    founding::{bootstrap, check_founded_once, end_bootstrap, mark_founded_twice},
+    bootstrap::{bootstrap, check_bootstrapped_once, end_bootstrap, mark_bootstrapped_twice},
     generations::{Generation, Generations},
     group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
@@ -251,18 +251,20 @@ fn check_owner(
     local: Option<&LocalFile>,
 ) -> anyhow::Result<()> {
     let data_dir = config.data_dir.display();
-    let founders: Vec<_> = stored.iter().flat_map(|it| it.members.keys()).map(|id| id.0).collect();
-    let is_founded = stored.is_some_and(|it| it.cluster_id == config.cluster_id(founders.clone()));
+    let initial_members: Vec<_> =
+        stored.iter().flat_map(|it| it.members.keys()).map(|id| id.0).collect();
+    let is_bootstrapped =
+        stored.is_some_and(|it| it.cluster_id == config.cluster_id(initial_members.clone()));
     let (id, has_name) = match (local, stored) {
         (Some(local), _) => (local.id, local.name_hash == config.name_hash()),
-        (None, Some(stored)) => (stored.me.0, is_founded),
+        (None, Some(stored)) => (stored.me.0, is_bootstrapped),
         (None, None) => return Ok(()),
     };
-    let is_unchanged = is_founded && local.is_none_or(|local| local.hints.is_empty());
+    let is_unchanged = is_bootstrapped && local.is_none_or(|local| local.hints.is_empty());
     let named: Vec<_> = config.members.keys().copied().collect();
     ensure!(
-        !is_unchanged || config.seeds.is_some() || named == founders,
-        "{data_dir} is the directory of a member of the cluster {founders:?}, and the configuration \
+        !is_unchanged || config.seeds.is_some() || named == initial_members,
+        "{data_dir} is the directory of a member of the cluster {initial_members:?}, and the configuration \
          names {named:?}: keep the founders there, and call `Member::add_voter` or \
          `Member::remove_member`"
     );

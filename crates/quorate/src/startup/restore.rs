@@ -1,4 +1,4 @@
-//! Creates a founder's directory from a backup.
+//! Creates an initial member's directory from a backup.
 //!
 //! Indexes serve as fencing tokens, so a restored cluster must begin above all that were given out:
 //! by the backup's cluster, and by earlier restores. No backup knows those, so the logs go on from
@@ -31,14 +31,15 @@ use crate::{
 const PLAUSIBLE_MICROS: Range<u64> = 1 << 50..1 << 53;
 /// A restore's time that is older than this is taken for that of an earlier restore.
 const RESTORE_AGE_MAX: Duration = Duration::from_hours(24);
-/// A restore's time may be this far ahead of a founder's clock.
+/// A restore's time may be this far ahead of an initial member's clock.
 const RESTORE_SKEW_MAX: Duration = Duration::from_mins(1);
 /// Without a common time, the logs go on from a multiple of this.
 const UNTIMED_STEP: u64 = 1 << 40;
 /// The name of a group's file in the directory of a backup, before its id.
 pub(super) const FILE_PREFIX: &str = "group-";
 
-/// The options of a [restore](crate::Start::Restore), which must be the same on every founder.
+/// The options of a [restore](crate::Start::Restore), which must be the same on every initial
+/// member.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreOptions {
     began: Option<SystemTime>,
@@ -49,8 +50,9 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// The time at which this restore began. Read a clock once, give that time to every founder
-    /// within a day, and never use it for another restore. A sole founder reads its own clock.
+    /// The time at which this restore began. Read a clock once, give that time to every initial
+    /// member within a day, and never use it for another restore. A sole initial member reads its
+    /// own clock.
     ///
     /// The cluster's id depends on it, and the groups' indexes go on from it, in microseconds since
     /// 1970.
@@ -196,17 +198,17 @@ pub(crate) fn micros(time: SystemTime) -> u64 {
 pub(super) fn base_index(
     highest: u64,
     options: RestoreOptions,
-    is_sole_founder: bool,
+    is_sole_initial_member: bool,
     now: SystemTime,
 ) -> anyhow::Result<u64> {
     let usable = PLAUSIBLE_MICROS.start.max(highest.saturating_add(1))..PLAUSIBLE_MICROS.end;
     let is_clock_usable = usable.contains(&micros(now));
-    if options.is_lenient && !(is_sole_founder && is_clock_usable) {
+    if options.is_lenient && !(is_sole_initial_member && is_clock_usable) {
         tracing::warn!("another restore of this cluster may repeat indexes: use `Start::Restore`");
         let base = highest.saturating_add(UNTIMED_STEP / 2).checked_next_multiple_of(UNTIMED_STEP);
         return base.context("the backup's index is too high");
     }
-    let began = options.began.or(is_sole_founder.then_some(now)).context(
+    let began = options.began.or(is_sole_initial_member.then_some(now)).context(
         "several founders need a common time, or two restores would give out the same indexes: \
          pass one to all with `RestoreOptions::began_at`, or restore one founder and add the others",
     )?;
@@ -274,12 +276,12 @@ pub(crate) fn restore(
         origin.extend(tail.iter().flatten());
         highest = highest.max(tail.map_or(index.0, |[last, _]| last));
     }
-    let is_sole_founder = identity.members.len() == 1;
-    let index = base_index(highest, options, is_sole_founder, SystemTime::now());
+    let is_sole_initial_member = identity.members.len() == 1;
+    let index = base_index(highest, options, is_sole_initial_member, SystemTime::now());
     let index = Index(index.map_err(|error| FatalKind::Config.or(error))?);
     origin.push(index.0);
-    // A sole founder has no other to agree with.
-    if is_sole_founder {
+    // A sole initial member has no other to agree with.
+    if is_sole_initial_member {
         origin.push(vfs.random()?);
     }
     identity.cluster_id = config.cluster_id(origin);

@@ -80,12 +80,13 @@ async fn lean_directory_opens_in_both_builds_and_gets_an_engine_for_the_way_back
 }
 
 #[tokio::test]
-async fn lean_build_founds_and_restores_without_an_engine() {
+async fn lean_build_bootstraps_and_restores_without_an_engine() {
     let home = fixture("710ba911");
-    let [founded, restored, backup] = ["new", "restored", "backup"].map(|it| home.path().join(it));
-    super::bootstrap(&config(&founded, false)).unwrap();
+    let [bootstrapped, restored, backup] =
+        ["new", "restored", "backup"].map(|it| home.path().join(it));
+    super::bootstrap(&config(&bootstrapped, false)).unwrap();
     super::restore(&config(&restored, false), &backup, RestoreOptions::default()).unwrap();
-    for (dir, is_empty) in [(&founded, true), (&restored, false), (&founded, true)] {
+    for (dir, is_empty) in [(&bootstrapped, true), (&restored, false), (&bootstrapped, true)] {
         assert_eq!(state(dir, false).await.is_empty(), is_empty);
         assert_eq!(state_version(dir), 4);
     }

@@ -31,12 +31,12 @@ pub(crate) type Node = Replica<Numbers>;
 pub(crate) struct Cluster {
     pub(crate) root: TempDir,
     port: u16,
-    founders: u64,
+    initial_members: u64,
 }
 
 impl Cluster {
-    pub(crate) fn new(port: u16, founders: u64) -> Self {
-        Self { root: tempfile::tempdir().unwrap(), port, founders }
+    pub(crate) fn new(port: u16, initial_members: u64) -> Self {
+        Self { root: tempfile::tempdir().unwrap(), port, initial_members }
     }
 
     pub(crate) fn address(&self, id: u64) -> String {
@@ -47,12 +47,16 @@ impl Cluster {
         self.root.path().join(id.to_string())
     }
 
-    /// A later member joins through the last founder.
+    /// A later member joins through the last initial member.
     pub(crate) fn config(&self, id: u64) -> Config {
-        let config = if id <= self.founders {
-            Config::founder(self.dir(id), id, (1..=self.founders).map(|id| (id, self.address(id))))
+        let config = if id <= self.initial_members {
+            Config::founder(
+                self.dir(id),
+                id,
+                (1..=self.initial_members).map(|id| (id, self.address(id))),
+            )
         } else {
-            Config::join(self.dir(id), id, self.address(id), [self.address(self.founders)])
+            Config::join(self.dir(id), id, self.address(id), [self.address(self.initial_members)])
         };
         config.request_timeout(PATIENCE).snapshot_count(4).wal_segment_bytes(1 << 20)
     }
@@ -62,7 +66,7 @@ impl Cluster {
     }
 
     pub(crate) fn start_all(&self) -> Vec<Node> {
-        (1..=self.founders).map(|id| self.start(id)).collect()
+        (1..=self.initial_members).map(|id| self.start(id)).collect()
     }
 }
 
@@ -155,7 +159,7 @@ pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Waits until the member `at` has stored the directory of the founder `of`.
+/// Waits until the member `at` has stored the directory of the initial member `of`.
 pub(crate) async fn knows_directory(cluster: &Cluster, at: u64, of: u64) {
     let stored = || std::fs::read_to_string(cluster.dir(at).join("members")).unwrap();
     until(async || stored().contains(&format!("met {of:016x}"))).await;

@@ -125,7 +125,7 @@ async fn a_machine_without_a_codec_has_no_sessions() {
 }
 
 #[tokio::test]
-async fn only_a_bootstrapped_directory_founds_a_cluster() {
+async fn only_a_bootstrapped_directory_begins_a_cluster() {
     let cluster = Cluster::new(28201, 1);
     let config = || Config::founder(cluster.dir(1), 1, [(1, cluster.address(1))]);
     let started = |config: Config| Node::from(config.start(Hosted::default()).unwrap());

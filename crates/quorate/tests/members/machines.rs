@@ -348,7 +348,7 @@ async fn nil_inside_some_survives_the_log_a_snapshot_and_a_retry() {
 }
 
 #[tokio::test]
-async fn late_founder_is_not_taken_for_an_older_release() {
+async fn late_initial_member_is_not_taken_for_an_older_release() {
     let cluster = Cluster::new(28375, 3);
     let start = |id| cluster.config(id).launch(Flag::default()).unwrap();
     let [first, _second] = [1, 2].map(start);

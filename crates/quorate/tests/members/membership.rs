@@ -5,11 +5,11 @@ use quorate::{Error, MemberRole};
 use super::{cluster::*, *};
 
 #[tokio::test]
-async fn every_founder_is_exchanged_for_a_later_member() {
+async fn every_initial_member_is_exchanged_for_a_later_member() {
     let cluster = Cluster::new(28001, 2);
-    let founders = cluster.start_all();
-    add(&founders[0], 0..10).await;
-    founders[1].add_learner(3, cluster.address(3)).await.unwrap();
+    let initial_members = cluster.start_all();
+    add(&initial_members[0], 0..10).await;
+    initial_members[1].add_learner(3, cluster.address(3)).await.unwrap();
     let third = cluster.start(3);
     has(&third, 10).await;
     assert_eq!(third.members().last().unwrap().role, MemberRole::Learner);
@@ -17,17 +17,17 @@ async fn every_founder_is_exchanged_for_a_later_member() {
     third.promote(3).await.unwrap();
     third.add_voter(4, cluster.address(4)).await.unwrap();
     assert_eq!(third.members().last().unwrap().role, MemberRole::Joining);
-    cut(&founders).await;
+    cut(&initial_members).await;
     cut(std::slice::from_ref(&third)).await;
     let fourth = cluster.start(4);
     voters(&fourth, &[1, 2, 3, 4]).await;
-    // The leader is removed, and then the other founder removes itself.
+    // The leader is removed, and then the other initial member removes itself.
     fourth.try_transfer_leader(1).await.unwrap();
     fourth.remove_member(1).await.unwrap();
-    founders[1].remove_member(2).await.unwrap();
-    for founder in &founders {
-        founder.ended().await;
-        assert!(founder.stop().unwrap_err().to_string().contains("was removed"));
+    initial_members[1].remove_member(2).await.unwrap();
+    for initial_member in &initial_members {
+        initial_member.ended().await;
+        assert!(initial_member.stop().unwrap_err().to_string().contains("was removed"));
     }
     voters(&third, &[3, 4]).await;
     add(&fourth, 10..12).await;

@@ -28,7 +28,7 @@ async fn read_after_a_proposals_index_sees_it_at_a_member_that_lagged() {
 #[test]
 fn timeout_of_one_call_ends_it_without_a_runtime() {
     let cluster = Cluster::new(28405, 2);
-    // The other founder never starts.
+    // The other initial member never starts.
     let member = started(cluster.config(1).request_timeout(Duration::MAX));
     let timeout = Duration::from_millis(50);
     let began = Instant::now();

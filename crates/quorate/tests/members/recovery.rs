@@ -34,7 +34,7 @@ async fn a_damaged_member_is_replaced_by_itself_once_a_day() {
 }
 
 #[tokio::test]
-async fn a_backup_founds_a_cluster_of_other_members_with_its_sessions() {
+async fn a_backup_bootstraps_a_cluster_of_other_members_with_its_sessions() {
     let old = Cluster::new(28012, 1);
     let member = old.start(1);
     let backup = old.root.path().join("backup");
@@ -173,8 +173,9 @@ async fn damaged_member_keeps_a_group_that_later_members_have_not_opened() {
 }
 
 #[tokio::test]
-async fn founder_that_was_restored_from_another_file_ends() {
-    let [old, new] = [(28595, 1), (28596, 3)].map(|(port, founders)| Cluster::new(port, founders));
+async fn initial_member_that_was_restored_from_another_file_ends() {
+    let [old, new] =
+        [(28595, 1), (28596, 3)].map(|(port, initial_members)| Cluster::new(port, initial_members));
     let member = old.start(1);
     for (number, day) in (0..).zip(["monday", "friday"]) {
         member.propose(&number).await.unwrap();

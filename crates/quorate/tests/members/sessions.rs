@@ -9,7 +9,7 @@ use super::{cluster::*, *};
 #[tokio::test]
 async fn a_retry_gets_the_first_answer_from_another_leader_and_from_a_snapshot() {
     let cluster = Cluster::new(28021, 3);
-    // The third founder has never started, which must not keep sessions from working.
+    // The third initial member has never started, which must not keep sessions from working.
     let members = [cluster.start(1), cluster.start(2)];
     let first = members[0].open_session().await.unwrap();
     assert_eq!(members[0].propose(&0).session(first).await, Ok(1));

@@ -137,9 +137,9 @@ async fn a_programs_transport_carries_commands_snapshots_and_changes_of_members(
     let tuned = |config: Config| {
         config.transport(channels.clone()).snapshot_count(4).request_timeout(Duration::from_mins(1))
     };
-    let founder = |id| tuned(Config::founder(dir(id), id, [(1, "queue/a"), (2, "queue/b")]));
+    let initial_member = |id| tuned(Config::founder(dir(id), id, [(1, "queue/a"), (2, "queue/b")]));
     let joiner = || tuned(Config::join(dir(3), 3, "queue/c", ["queue/b"]));
-    let members = [started(founder(1)), started(founder(2))];
+    let members = [started(initial_member(1)), started(initial_member(2))];
     add(&members[1], 0..10).await;
     members[0].add_voter(3, "queue/c").await.unwrap();
     cut(&members).await;

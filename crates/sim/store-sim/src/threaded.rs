@@ -25,7 +25,7 @@ pub struct ThreadedStores {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     config: StoreConfig,
-    founding: Vec<RegionDescriptor>,
+    initial_regions: Vec<RegionDescriptor>,
     running: BTreeMap<StoreId, StoreThreads>,
     shared: Arc<Shared>,
 }
@@ -78,11 +78,11 @@ impl ThreadedStores {
 
     /// Stores in `dir` whose key space is split at `boundaries`. None runs yet.
     pub fn new(vfs: Arc<dyn Vfs>, dir: &Path, config: StoreConfig, boundaries: &[Bytes]) -> Self {
-        let founding = RegionDescriptor::founding(&Self::IDS.into(), boundaries);
+        let initial_regions = RegionDescriptor::bootstrap(&Self::IDS.into(), boundaries);
         let dir = dir.to_owned();
         let running = BTreeMap::new();
         let shared = Arc::default();
-        Self { vfs, dir, config, founding, running, shared }
+        Self { vfs, dir, config, initial_regions, running, shared }
     }
 
     /// Starts a store, which campaigns at once in the `wanted` regions. `seed` must differ at each
@@ -100,8 +100,14 @@ impl ThreadedStores {
         let dir = self.dir.join(id.to_string());
         let identity = StoreIdentity { cluster: 1, store: id };
         let seed = quorate_random::mix(seed);
-        let store =
-            RegionStore::open(&dir, identity, &self.founding, self.config.clone(), env, seed)?;
+        let store = RegionStore::open(
+            &dir,
+            identity,
+            &self.initial_regions,
+            self.config.clone(),
+            env,
+            seed,
+        )?;
         for region in wanted {
             store.handle().hurry(*region);
         }

@@ -27,16 +27,16 @@ const RETIRED_STARTS_MAX: usize = 256;
 /// The stores of a cluster.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoreTable {
-    /// The cluster's id when the stores were founded. TiKV's clients see it.
+    /// The cluster's id when the stores were bootstrapped. TiKV's clients see it.
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
-    /// A random number that distinguishes these stores from those of another founding, such as the
+    /// A random number that distinguishes these stores from those of another bootstrap, such as the
     /// one before a restore, which may have the same cluster id.
     #[prost(uint64, tag = "2")]
     pub nonce: u64,
     /// The stores that begin with the first regions. Some may be retired by now.
     #[prost(uint32, repeated, tag = "3")]
-    pub founders: Vec<u32>,
+    pub initial_members: Vec<u32>,
     /// The highest id allocated. A lower one that is not in `stores` is retired.
     #[prost(uint32, tag = "4")]
     pub last_id: u32,
@@ -163,7 +163,7 @@ pub struct StoreFounding {
     /// See [`StoreTable::nonce`].
     #[prost(uint64, tag = "2")]
     pub nonce: u64,
-    /// The members that get the founding stores.
+    /// The members that get the initial stores.
     #[prost(uint64, repeated, tag = "3")]
     pub members: Vec<u64>,
 }
@@ -216,8 +216,8 @@ impl StoreTable {
                         table.register(*member);
                     }
                 }
-                table.founders = table.stores.iter().map(|row| row.id).collect();
-                (!table.founders.is_empty()).then_some(table)
+                table.initial_members = table.stores.iter().map(|row| row.id).collect();
+                (!table.initial_members.is_empty()).then_some(table)
             }
             (Some(mut table), StoreChange::Register(member)) => {
                 table.register(*member);
@@ -298,7 +298,7 @@ impl StoreTable {
     }
 }
 
-/// The table, once the stores are founded.
+/// The table, once the stores are bootstrapped.
 pub(crate) fn read(view: &dyn View) -> Result<Option<StoreTable>, Error> {
     parse(view.get(META, KEY)?)
 }
@@ -352,7 +352,7 @@ mod tests {
         table.stores.iter().map(|row| (row.id, row.member)).collect()
     }
 
-    fn found(members: &[u64]) -> StoreChange {
+    fn bootstrap(members: &[u64]) -> StoreChange {
         Found(StoreFounding { cluster_id: 5, nonce: 6, members: members.to_vec() })
     }
 
@@ -361,19 +361,19 @@ mod tests {
     }
 
     #[test]
-    fn founders_are_fixed_once() {
+    fn initial_members_are_fixed_once() {
         let mut store = empty();
         assert_eq!(change(&mut store, &[Register(70)]), []);
-        let changes = [found(&[70, 80]), found(&[90]), Register(80), Register(90)];
+        let changes = [bootstrap(&[70, 80]), bootstrap(&[90]), Register(80), Register(90)];
         assert_eq!(change(&mut store, &changes), [(1, 70), (2, 80), (3, 90)]);
-        assert_eq!(store.reader().store_table().unwrap().unwrap().founders, [1, 2]);
+        assert_eq!(store.reader().store_table().unwrap().unwrap().initial_members, [1, 2]);
         assert_eq!(store.reader().revision(), 1);
     }
 
     #[test]
     fn lost_store_gets_a_new_id_unless_it_is_the_last() {
         let mut store = empty();
-        let changes = [found(&[70, 80]), Created(2), Lost(2), Register(80)];
+        let changes = [bootstrap(&[70, 80]), Created(2), Lost(2), Register(80)];
         assert_eq!(change(&mut store, &changes), [(1, 70), (2, 80)]);
         let changes = [Created(1), Lost(2), Register(80), Lost(2), Created(2)];
         assert_eq!(change(&mut store, &changes), [(1, 70), (3, 80)]);
@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn removed_member_loses_its_store() {
         let mut store = empty();
-        change(&mut store, &[found(&[70, 80])]);
+        change(&mut store, &[bootstrap(&[70, 80])]);
         let gone = MemberInfo { id: 80, is_gone: true, ..MemberInfo::default() };
         run(&mut store, &Command::MemberInfo(gone));
         assert_eq!(change(&mut store, &[Register(80), Register(90)]), [(1, 70), (3, 90)]);
@@ -393,7 +393,7 @@ mod tests {
     fn store_passes_to_a_successor_and_returns_from_retirement() {
         let adopt = |store, member, from| Adopt(StoreAdoption { store, member, from });
         let mut store = empty();
-        change(&mut store, &[found(&[70, 80]), Created(1), Created(2)]);
+        change(&mut store, &[bootstrap(&[70, 80]), Created(1), Created(2)]);
         let table = store.reader().store_table().unwrap().unwrap();
         assert_eq!([table.handover(4, 80, 81), table.handover(5, 90, 91)], [None, None]);
         change(&mut store, &[table.handover(5, 80, 81).unwrap()]);
@@ -427,7 +427,8 @@ mod tests {
         let join =
             |directory, url: &str| Join(JoinedStore { id: 0, directory, peer_url: url.into() });
         let mut store = empty();
-        let changes = [found(&[70]), Created(1), join(8, "a"), join(9, "b"), join(8, "c"), Lost(3)];
+        let changes =
+            [bootstrap(&[70]), Created(1), join(8, "a"), join(9, "b"), join(8, "c"), Lost(3)];
         assert_eq!(change(&mut store, &changes), [(1, 70), (2, 0)]);
         let moved = JoinedStore { id: 2, directory: 8, peer_url: "c".into() };
         assert_eq!(store.reader().store_table().unwrap().unwrap().joined, [moved]);
@@ -440,6 +441,6 @@ mod tests {
         let mut store = empty();
         let alarm = AlarmRequest { action: 1, member_id: 70, alarm: AlarmType::Nospace.into() };
         run(&mut store, &Command::Alarm(alarm));
-        assert_eq!(change(&mut store, &[found(&[70])]), [(1, 70)]);
+        assert_eq!(change(&mut store, &[bootstrap(&[70])]), [(1, 70)]);
     }
 }

@@ -71,7 +71,7 @@ impl Reader {
         Ok(feature_level::read(&**self.view())?)
     }
 
-    /// The stores of regions, once they are founded.
+    /// The stores of regions, once they are bootstrapped.
     ///
     /// # Errors
     /// [`ReadError::Store`] only.

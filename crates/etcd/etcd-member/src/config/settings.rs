@@ -43,12 +43,12 @@ pub struct ServerConfig {
     /// `--initial-cluster-state` is `existing`, at this start or a later one, so the member needs
     /// no token.
     pub is_added: bool,
-    /// The feature level to which a new cluster rises by itself, once all its founding members
+    /// The feature level to which a new cluster rises by itself, once all its initial members
     /// have connected and support it.
     pub new_cluster_level: u8,
     /// A cluster that has never had users gets `root`, and authentication.
     pub has_initial_auth: bool,
-    /// A cluster that is founded empty also enforces users and roles on TiKV's API.
+    /// A cluster that is bootstrapped empty also enforces users and roles on TiKV's API.
     pub has_initial_tikv_auth: bool,
     /// After the permanent loss of a majority: makes a new one-member cluster from this directory
     /// (etcd: `--force-new-cluster`).

@@ -65,7 +65,7 @@ impl Handle {
         &self.0.host
     }
 
-    /// The ids of this member, its cluster and the founding members.
+    /// The ids of this member, its cluster and the initial members.
     pub fn membership(&self) -> &ClusterIdentity {
         &self.0.host.identity
     }

@@ -42,7 +42,7 @@ pub enum JoinError {
         .0.join(",")
     )]
     Ambiguous(Vec<String>),
-    /// The founding member with this id has run before, from another directory.
+    /// The initial member with this id has run before, from another directory.
     #[error(
         "member {0:x} has started before, but this data directory is not that member's. Put its \
          own back as it was when it last ran; if it is lost, `quorate ctl member replace {0:x}` \
@@ -50,7 +50,7 @@ pub enum JoinError {
          directory"
     )]
     StartedBefore(u64),
-    /// Too few voters answer to rule out that a founding member has run before.
+    /// Too few voters answer to rule out that an initial member has run before.
     #[error(
         "too few members answer to rule out that member {id:x} has started before: start those at \
          {}. If this member has never run, start it with --initial-cluster-state new",

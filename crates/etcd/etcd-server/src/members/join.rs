@@ -58,7 +58,7 @@ impl MemberListing {
     }
 
     /// The identity of a member that starts with an empty directory: it knows the voters. It is one
-    /// of them only if the cluster was founded with it, since no entry will tell it so.
+    /// of them only if the cluster was bootstrapped with it, since no entry will tell it so.
     pub(crate) fn identity_of(&self, me: NodeId) -> Identity {
         let is_added = |one: &Member| one.id == me.0 && one.name.is_empty();
         let others = self.members.iter().filter(|one| !is_added(one) && !one.is_learner);
@@ -136,7 +136,7 @@ pub fn join_by(
             "--initial-cluster is out of date; the cluster's own list of members counts"
         );
     }
-    // An added member has no name before its first start; a founding member has one all along.
+    // An added member has no name before its first start; an initial member has one all along.
     if !own.name.is_empty() {
         check_never_started(own.id, &roster, &rosters)?;
     }
@@ -160,7 +160,7 @@ fn find<'a>(
     Ok(first)
 }
 
-/// Makes sure that a founding member with an empty directory has forgotten nothing.
+/// Makes sure that an initial member with an empty directory has forgotten nothing.
 ///
 /// Members record each other durably before they exchange a message. So if the voters that did not
 /// answer are no quorum together with it, and no other knows it, it was never part of a quorum.
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn founder_starts_late_only_if_no_quorum_can_have_met_it() {
+    fn initial_member_starts_late_only_if_no_quorum_can_have_met_it() {
         let told = |told_by: u64, never_met: &[u64]| {
             let members = (1..=5).map(|id| Member { name: format!("m{id}"), ..member(id, false) });
             let members = members.collect();

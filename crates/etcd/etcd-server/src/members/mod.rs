@@ -1,7 +1,7 @@
 //! The cluster's members: the list, and how it changes.
 //!
 //! The Raft log says which members exist. Their URLs are part of the replicated state; the data
-//! directory also holds those of the founding members, which must find each other before any state
+//! directory also holds those of the initial members, which must find each other before any state
 //! exists. This file reads the list.
 //!
 //! | File | Topic |

@@ -7,12 +7,12 @@
 
 pub(crate) mod advice;
 mod auth_index;
+mod bootstrap;
 mod calls;
 pub(crate) mod certified;
 pub(crate) mod connections;
 mod errors;
 mod features;
-mod founding;
 pub(crate) mod hashes;
 mod health_checks;
 pub(crate) mod key_count;
@@ -23,10 +23,10 @@ mod readiness_gate;
 pub(crate) mod standby_seen;
 
 pub(crate) use auth_index::AuthIndex;
+pub(crate) use bootstrap::BootstrapState;
 pub(crate) use calls::{CallGuard, Calls, send};
 pub(crate) use connections::{Connections, DiscoveredAddress};
 pub(crate) use errors::{reply, server_error};
-pub(crate) use founding::Founding;
 pub(crate) use hashes::CompactionHashes;
 pub(crate) use health_checks::{Check, Failure, HealthChecks, Healthy, Requirement};
 pub(crate) use key_count::SharedKeyCount;
@@ -110,7 +110,7 @@ pub(crate) struct Shared {
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) lease_holdings: Holdings,
     pub(crate) readiness: Readiness,
-    pub(crate) founding: Mutex<Founding>,
+    pub(crate) bootstrap: Mutex<BootstrapState>,
     /// The highest feature level that each connected joined store supports, by the store's id.
     pub(crate) joined_levels: Mutex<BTreeMap<u32, u8>>,
     /// `None` unless the member is accountable.

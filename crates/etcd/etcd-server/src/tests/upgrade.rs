@@ -58,7 +58,7 @@ fn new_cluster() -> Cluster {
 }
 
 #[test]
-fn new_cluster_rises_once_all_founders_have_met() {
+fn new_cluster_rises_once_all_initial_members_have_met() {
     let mut cluster = new_cluster();
     cluster.leader();
     cluster.pass_ms(1_000);
@@ -68,7 +68,7 @@ fn new_cluster_rises_once_all_founders_have_met() {
 }
 
 #[test]
-fn cluster_founded_with_an_earlier_build_keeps_the_way_back() {
+fn cluster_bootstrapped_with_an_earlier_build_keeps_the_way_back() {
     for (command_version, level) in [(3, 2), (4, 4)] {
         let mut cluster = new_cluster();
         cluster.leader();

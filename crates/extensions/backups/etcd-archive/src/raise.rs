@@ -23,7 +23,7 @@ pub struct RestoreNote {
     pub revision: i64,
     /// The id that the new cluster's members and token give, before its data is mixed in.
     #[prost(fixed64, tag = "3")]
-    pub founding_id: u64,
+    pub bootstrap_id: u64,
     /// The number by which the revision was raised.
     #[prost(uint64, tag = "4")]
     pub bump: u64,

@@ -18,8 +18,8 @@ pub fn open(data_dir: &Path) -> Result<StoppedBftMember> {
     files::measure("read log", log_bytes, open)
 }
 
-/// Makes `data_dir` a founder's directory, with the data that `load` puts into an empty engine.
-/// Returns its revision.
+/// Makes `data_dir` an initial member's directory, with the data that `load` puts into an empty
+/// engine. Returns its revision.
 pub(crate) fn restore(data_dir: &Path, bump_revisions: u64, load: LoadStore<'_>) -> Result<i64> {
     let has_files = [MEMBER, JOINED_STORE_DIR].iter().any(|name| data_dir.join(name).exists());
     ensure!(

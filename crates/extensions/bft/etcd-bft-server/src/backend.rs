@@ -33,7 +33,7 @@ use quorate_sorted::SharedSort;
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
-    founding::claims_on,
+    bootstrap::claims_on,
     members::{Listing, id_from},
     request::{HEAD_BYTES, PUT_KEY_BYTES_MAX, Request, longest_put_key},
     settings,
@@ -429,7 +429,7 @@ impl BftHandle {
         };
         let claims = tokio::task::spawn_blocking(ask).await.map_err(internal)??;
         let key = claims.key.as_bytes();
-        if self.0.origin.genesis.members.iter().any(|founder| founder.key == key) {
+        if self.0.origin.genesis.members.iter().any(|initial_member| initial_member.key == key) {
             return Err(ServerError::Refused("a founding member's key cannot join again".into()));
         }
         if self.0.revocations.lock().covers(&claims) {

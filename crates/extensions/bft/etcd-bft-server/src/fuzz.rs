@@ -15,7 +15,7 @@ use quorate_vfs::MemoryVfs;
 
 use crate::{
     request::Request,
-    simulated::{ReplyProgress, SimulatedFounding, SimulatedMember, SimulatedSnapshot},
+    simulated::{ReplyProgress, SimulatedBootstrap, SimulatedMember, SimulatedSnapshot},
     state::{BftDirectory, Layers, Machine, StateDigest, StateFiles},
     transfer::{Chunk, Download},
 };
@@ -93,8 +93,8 @@ pub fn signed_messages(input: &[u8]) -> Result<Option<Answers>> {
     let envelopes = envelopes.iter().map(|it| Bytes::from(it.encode_to_vec())).chain([input]);
     let requests = envelopes.map(Request::Signed).chain([SimulatedMember::announcement()]);
     let requests = requests.map(|request| request.encode(1)).collect();
-    let founding = SimulatedFounding { genesis, keys, requires_signatures: true, bug: None };
-    let mut member = SimulatedMember::start(&founding, SimulatedSnapshot::default())?;
+    let bootstrap = SimulatedBootstrap { genesis, keys, requires_signatures: true, bug: None };
+    let mut member = SimulatedMember::start(&bootstrap, SimulatedSnapshot::default())?;
     let batches = vec![bft::Batch { origin: 1, own: true, requests }];
     let block =
         member.apply(&bft::Commit { height: 1, time_ms: 1, batches, next_members: None })?;

@@ -30,7 +30,7 @@
 //! | `revocations` | the revoked keys, and the members that have them |
 //! | `outcomes` | the results of signed requests, until their clients ask |
 //! | `transfer` | snapshots between members |
-//! | `founding` | how a member finds its genesis |
+//! | `bootstrap` | how a member finds its genesis |
 //! | `approvals` | when a member gives and withdraws its approval of a change of the members |
 //! | `state` | the state machine, its digest and its files |
 //! | `settings` | this member's own quota and automatic compaction |
@@ -42,9 +42,9 @@
 
 mod approvals;
 mod backend;
+mod bootstrap;
 mod crypto;
 mod duties;
-mod founding;
 #[doc(hidden)]
 pub mod fuzz;
 #[cfg(any(feature = "mutants", test))]
@@ -68,7 +68,7 @@ mod stopped;
 mod tests;
 mod transfer;
 
-pub use founding::{BftFounding, BftOrigin};
+pub use bootstrap::{BftBootstrap, BftOrigin};
 #[cfg(any(feature = "mutants", test))]
 pub use liar::BftLiar;
 pub use node::{BftNode, BftStop};

@@ -13,8 +13,8 @@ pub(crate) struct Listing {
     pub(crate) name: String,
     #[prost(string, repeated, tag = "2")]
     pub(crate) peer_urls: Vec<String>,
-    /// A founder's random contribution to the genesis. Later members, and the founders of release
-    /// 0.1.4, have none.
+    /// An initial member's random contribution to the genesis. Later members, and the initial
+    /// members of release 0.1.4, have none.
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) nonce: Bytes,
 }

@@ -3,7 +3,7 @@
 /// A bug. It has an effect only in a build with the feature `mutants`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignedBug {
-    /// A statement for another founding runs.
+    /// A statement for another bootstrap runs.
     AnyGenesis,
     /// A statement's signature is not checked.
     AnySignature,

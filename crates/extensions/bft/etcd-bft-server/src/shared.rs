@@ -30,7 +30,7 @@ use quorate_keys::signing::MemberKeys;
 use tokio::sync::{oneshot, watch};
 
 use crate::{
-    founding::BftOrigin,
+    bootstrap::BftOrigin,
     members::Listing,
     outcomes::Outcomes,
     request::Request,
@@ -325,7 +325,7 @@ impl BftHandle {
         report
     }
 
-    /// This member's signed hello, for members that found or join the cluster.
+    /// This member's signed hello, for members that bootstrap or join the cluster.
     ///
     /// # Errors
     /// The state cannot be read, or the hello cannot be signed.

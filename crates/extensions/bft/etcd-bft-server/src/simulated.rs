@@ -34,7 +34,7 @@ pub use crate::{
 
 /// The settings of all members of a run.
 #[derive(Clone, Debug)]
-pub struct SimulatedFounding {
+pub struct SimulatedBootstrap {
     /// The hash of the genesis, which clients sign.
     pub genesis: [u8; 32],
     /// Any member's keys, for their root.
@@ -104,13 +104,13 @@ pub struct SimulatedMember {
 
 impl SimulatedMember {
     /// Opens the state of a checkpoint.
-    pub fn start(founding: &SimulatedFounding, stored: SimulatedSnapshot) -> Result<Self> {
+    pub fn start(bootstrap: &SimulatedBootstrap, stored: SimulatedSnapshot) -> Result<Self> {
         let layers = Layers::new(stored.files.view()?, stored.digest.clone());
         let mut machine = Machine::open(layers, Arc::default())?;
-        let genesis = founding.genesis;
-        let trust = Trust { genesis, certificates: Certificates::new(&founding.keys) };
-        machine.trust(trust, founding.requires_signatures);
-        machine.inject(founding.bug);
+        let genesis = bootstrap.genesis;
+        let trust = Trust { genesis, certificates: Certificates::new(&bootstrap.keys) };
+        machine.trust(trust, bootstrap.requires_signatures);
+        machine.inject(bootstrap.bug);
         Ok(Self {
             genesis,
             machine,

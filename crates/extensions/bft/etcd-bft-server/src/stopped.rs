@@ -14,8 +14,8 @@ use quorate_storage::WalConfig;
 use quorate_vfs::{Open, OverlayVfs, Vfs};
 
 use crate::{
+    bootstrap::BftOrigin,
     crypto::MemberCrypto,
-    founding::BftOrigin,
     log::RecordLog,
     revocations::Revocations,
     state::{BftDirectory, Layers, Machine, REPLICATED},

@@ -31,7 +31,7 @@ mod tasks;
 mod tests;
 
 pub use errors::UnknownOutcome;
-pub use machine::{TikvMachine, founding_regions};
+pub use machine::{TikvMachine, bootstrap_regions};
 pub use scans::{InlineScans, ScanExecutor};
 pub use service::{CONFIG_RULES, tikv_service, tikv_service_spec};
 pub use stopped::{RangeReport, RangeShortfall, StoppedRegions};

@@ -65,10 +65,10 @@ impl RegionMachine for TikvMachine {
 }
 
 /// The regions with which a cluster on `stores` begins.
-pub fn founding_regions(stores: &BTreeSet<StoreId>) -> Vec<RegionDescriptor> {
+pub fn bootstrap_regions(stores: &BTreeSet<StoreId>) -> Vec<RegionDescriptor> {
     let boundaries: Vec<Bytes> =
         quorate_tikv_txn::bootstrap_boundaries().into_iter().map(Bytes::from).collect();
-    RegionDescriptor::founding(stores, &boundaries)
+    RegionDescriptor::bootstrap(stores, &boundaries)
 }
 
 pub(crate) fn span_of(region: &RegionDescriptor) -> KeySpan {

@@ -27,5 +27,5 @@ pub use directory::{FoundStore, StoreClaim, USE_ANYWAY_FILE};
 pub use join::{JoinDecision, JoinRequest, JoinedStart, decide_join, joined_start};
 pub use need::StoreNeed;
 pub use obstacle::StoreObstacle;
-pub use start::{MemberStart, StartRefusal, StartStep, founders};
+pub use start::{MemberStart, StartRefusal, StartStep, initial_members};
 pub use used_ids::skip_used_id;

@@ -159,9 +159,15 @@ fn start(id: StoreId, all: &BTreeSet<StoreId>, stores: &Stores) -> Outcome<Store
         observer: agent.clone(),
     };
     let identity = StoreIdentity { cluster: 1, store: id };
-    let founding = RegionDescriptor::founding(all, &[]);
-    let store =
-        RegionStore::open(Path::new("/store"), identity, &founding, config, env, id.0.into())?;
+    let initial_regions = RegionDescriptor::bootstrap(all, &[]);
+    let store = RegionStore::open(
+        Path::new("/store"),
+        identity,
+        &initial_regions,
+        config,
+        env,
+        id.0.into(),
+    )?;
     agent.attach(store.handle());
     agent.set_stores(all.clone());
     stores.write().insert(id, (store.handle(), agent));

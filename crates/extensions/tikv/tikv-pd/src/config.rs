@@ -53,7 +53,7 @@ pub struct PdConfig {
     pub cluster_id: u64,
     /// This store.
     pub store: StoreInfo,
-    /// The lowest id that no founding region has.
+    /// The lowest id that no initial region has.
     pub first_free_region_id: u64,
     /// Distinguishes this run's messages from those of the store's earlier runs. [`PdConfig::new`]
     /// draws it at random; a simulator sets it, to another value at each start.
@@ -158,7 +158,7 @@ impl PdConfig {
     }
 }
 
-/// Whether clients rely on this boundary: it is a founding one, or a keyspace's.
+/// Whether clients rely on this boundary: it is an initial one, or a keyspace's.
 pub(crate) fn is_fixed_boundary(boundary: &[u8]) -> bool {
     let key = memcomparable::decode(boundary).unwrap_or_default();
     matches!(*key, [b'r' | b'x', _, _, _]) || key == [0xFF; 8]
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn founding_and_keyspace_boundaries_are_fixed() {
+    fn initial_and_keyspace_boundaries_are_fixed() {
         let mut fixed = quorate_tikv_txn::bootstrap_boundaries();
         fixed.extend(quorate_tikv_txn::keyspace_boundaries(4_096));
         assert!(fixed.iter().all(|boundary| is_fixed_boundary(boundary)));

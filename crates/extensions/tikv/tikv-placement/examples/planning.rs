@@ -104,8 +104,8 @@ fn regions(stores: u32, count: u32) -> (RegionTable, BTreeMap<StoreId, StoreLoad
             Bytes::copy_from_slice(&at.to_be_bytes())
         }
     };
-    let founded = RegionDescriptor::founding(&[StoreId(1)].into(), &[]);
-    for (at, like) in (0..count).zip(founded.iter().cycle()) {
+    let bootstrapped = RegionDescriptor::bootstrap(&[StoreId(1)].into(), &[]);
+    for (at, like) in (0..count).zip(bootstrapped.iter().cycle()) {
         let id = RegionId(u64::from(at) + 2);
         let leader = StoreId(at % stores + 1);
         let region = RegionDescriptor { id, start: key(at), end: key(at + 1), ..like.clone() };

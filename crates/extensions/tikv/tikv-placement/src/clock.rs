@@ -98,7 +98,7 @@ impl SteadyClock {
 
     /// Takes the time as proven, because the cluster is new and no earlier clock has dated
     /// anything.
-    pub fn found(&mut self) {
+    pub fn bootstrap(&mut self) {
         self.proven.get_or_insert(self.steady);
     }
 

@@ -291,13 +291,13 @@ fn absorb(target: &mut RegionDescriptor, source: &RegionDescriptor) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{StoreId, descriptor::tests::founded};
+    use crate::{StoreId, descriptor::tests::bootstrapped};
 
     const FIRST: RegionEpoch = RegionEpoch { version: 1, conf_version: 1 };
     const ATTEMPT: MergeAttempt = MergeAttempt { target: RegionId(3), index: Index(9) };
 
     fn region(id: usize) -> RegionState {
-        RegionState::new(founded().remove(id - 1))
+        RegionState::new(bootstrapped().remove(id - 1))
     }
 
     fn after(state: &RegionState, command: &AdminCommand) -> Result<RegionState, AdminRefusal> {
@@ -358,7 +358,7 @@ mod tests {
     fn merge_needs_neighbours_on_the_same_stores() {
         assert!(matches!(after(&region(2), &begin(4)), Err(AdminRefusal::Invalid(_))));
         let stores = [1, 2, 4].map(StoreId).into();
-        let source = RegionDescriptor::founding(&stores, &["g".into()]).remove(1);
+        let source = RegionDescriptor::bootstrap(&stores, &["g".into()]).remove(1);
         let elsewhere = AdminCommand::BeginMerge { epoch: FIRST, source };
         assert!(matches!(after(&region(3), &elsewhere), Err(AdminRefusal::Invalid(_))));
     }

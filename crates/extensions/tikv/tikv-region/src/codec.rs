@@ -81,11 +81,11 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{RegionState, descriptor::tests::founded};
+    use crate::{RegionState, descriptor::tests::bootstrapped};
 
     #[test]
     fn format_1_is_stable() {
-        let state = RegionState::new(founded().remove(2));
+        let state = RegionState::new(bootstrapped().remove(2));
         let bytes = b"\x01\x03\x01g\x01p\x01\x01\x03\x81\x80\x40\x82\x80\x40\x83\x80\x40\0\0\0\0";
         assert_eq!(encode(&state), bytes);
         assert_eq!(decode(bytes), Ok(state));
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn other_formats_and_lengths_are_refused() {
-        let bytes = encode(&RegionState::new(founded().remove(2)));
+        let bytes = encode(&RegionState::new(bootstrapped().remove(2)));
         for length in 0..bytes.len() {
             assert!(decode::<RegionState>(bytes.split_at(length).0).is_err());
         }

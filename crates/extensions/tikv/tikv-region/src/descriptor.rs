@@ -38,7 +38,7 @@ pub struct RegionDescriptor {
 impl RegionDescriptor {
     /// The first regions of a cluster, each with a voter on every store: the placement region, and
     /// the key space cut at `boundaries`, which ascend. Their ids count up from 1.
-    pub fn founding(stores: &BTreeSet<StoreId>, boundaries: &[Bytes]) -> Vec<Self> {
+    pub fn bootstrap(stores: &BTreeSet<StoreId>, boundaries: &[Bytes]) -> Vec<Self> {
         let voters = stores.iter().map(|store| ReplicaId::new(*store, 1).member());
         let members = Membership::of_voters(voters);
         let open = Bytes::new();
@@ -130,13 +130,13 @@ pub(crate) mod tests {
     use super::*;
 
     /// Regions 1 to 4 on stores 1 to 3, cut at `g` and `p`.
-    pub(crate) fn founded() -> Vec<RegionDescriptor> {
-        RegionDescriptor::founding(&[1, 2, 3].map(StoreId).into(), &["g".into(), "p".into()])
+    pub(crate) fn bootstrapped() -> Vec<RegionDescriptor> {
+        RegionDescriptor::bootstrap(&[1, 2, 3].map(StoreId).into(), &["g".into(), "p".into()])
     }
 
     #[test]
-    fn founding_regions_tile_the_key_space() {
-        let regions = founded();
+    fn initial_regions_tile_the_key_space() {
+        let regions = bootstrapped();
         assert_eq!(regions.iter().map(|region| region.id.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
         assert!(regions.iter().all(|region| region.problem().is_none()));
         for (key, id) in [("", 2), ("f", 2), ("g", 3), ("p", 4), ("zz", 4)] {
@@ -154,7 +154,7 @@ pub(crate) mod tests {
 
     #[test]
     fn old_descriptor_does_not_exclude_a_later_replica() {
-        let region = founded().remove(1);
+        let region = bootstrapped().remove(1);
         assert!(!region.excludes(ReplicaId::new(StoreId(1), 1)));
         assert!(region.excludes(ReplicaId::new(StoreId(4), 1)));
         assert!(!region.excludes(ReplicaId::new(StoreId(4), 2)));
@@ -162,7 +162,7 @@ pub(crate) mod tests {
 
     #[test]
     fn impossible_descriptors_are_named() {
-        let mut region = founded().remove(2);
+        let mut region = bootstrapped().remove(2);
         region.epoch.conf_version = 2;
         region.members.learners.insert(ReplicaId::new(StoreId(1), 2).member());
         assert_eq!(region.problem(), Some("a store has two replicas"));

@@ -70,7 +70,7 @@ pub fn next_placing_step(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{RegionState, descriptor::tests::founded};
+    use crate::{RegionState, descriptor::tests::bootstrapped};
 
     fn stores(ids: &[u32]) -> BTreeSet<StoreId> {
         ids.iter().copied().map(StoreId).collect()
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn region_that_returns_to_a_store_gets_a_new_replica() {
         let first = ReplicaId::new(StoreId(1), 1);
-        let (away, step) = place(founded().remove(1), &[2, 3, 4], None, &[1]);
+        let (away, step) = place(bootstrapped().remove(1), &[2, 3, 4], None, &[1]);
         assert_eq!((away.voter_stores(), step), (stores(&[2, 3, 4]), PlacingStep::Done));
         let (back, _) = place(away, &[1, 2, 3], None, &[]);
         assert!(back.replica_on(StoreId(1)) > Some(first) && back.excludes(first));
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn lagging_learner_is_not_promoted_and_can_be_dropped() {
-        let (stuck, step) = place(founded().remove(1), &[2, 3, 4], None, &[4]);
+        let (stuck, step) = place(bootstrapped().remove(1), &[2, 3, 4], None, &[4]);
         assert_eq!((stuck.voter_stores(), step), (stores(&[1, 2, 3]), PlacingStep::Wait));
         let (back, step) = place(stuck, &[1, 2, 3], None, &[4]);
         assert_eq!((back.replicas().count(), step), (3, PlacingStep::Done));
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn no_step_loses_the_quorum() {
         let first = Some(ReplicaId::new(StoreId(1), 1));
-        let region = founded().remove(1);
+        let region = bootstrapped().remove(1);
         let unchanged = (region.clone(), PlacingStep::Wait);
         assert_eq!(place(region.clone(), &[2, 3], None, &[3]), unchanged);
         assert_eq!(place(region.clone(), &[1, 2, 3], first, &[3]), unchanged);

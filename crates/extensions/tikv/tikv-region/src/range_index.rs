@@ -69,12 +69,12 @@ impl RangeIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::descriptor::tests::founded;
+    use crate::descriptor::tests::bootstrapped;
 
     #[test]
     fn lookups_respect_gaps_and_open_ends() {
         let mut index = RangeIndex::default();
-        for region in &founded() {
+        for region in &bootstrapped() {
             index.insert(region);
         }
         let ids = |index: &RangeIndex, start: &str, end: &str| -> Vec<u64> {
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(ids(&index, "h", "h"), [0_u64; 0]);
         assert_eq!((index.before(b"g"), index.before(b"")), (Some(RegionId(2)), None));
         assert_eq!(index.bounds(), ["", "g", "p"]);
-        index.remove(&founded().remove(2));
+        index.remove(&bootstrapped().remove(2));
         assert_eq!(index.bounds(), ["", "g", "p"], "a gap begins at the end of a region");
         assert_eq!(ids(&index, "h", "q"), [4]);
         assert_eq!((index.find(b"g"), index.before(b"p")), (None, None));

@@ -28,7 +28,7 @@
 //!
 //! Invariants:
 //! - The ranges of a store's replicas never overlap, and the engine holds no key outside them.
-//! - A replica comes only from founding, a split, a snapshot or a recovery, never from a Raft
+//! - A replica comes only from the bootstrap, a split, a snapshot or a recovery, never from a Raft
 //!   message.
 //! - A replica takes part in Raft only once its record is durable in the engine, and leaves the log
 //!   only once its tombstone is. So a crash can't leave a vote without its replica.

@@ -48,7 +48,7 @@ impl PeerHints {
     pub fn update(&mut self, me: NodeId, members: &[Member]) {
         let others = members.iter().filter(|member| member.id != me.0);
         let urls: Vec<_> = others.filter_map(|one| one.peer_ur_ls.first().cloned()).collect();
-        // A founder that replays its log lists only itself at first.
+        // An initial member that replays its log lists only itself at first.
         if urls.is_empty() || (urls == self.urls && !self.has_failed) {
             return;
         }

@@ -102,7 +102,7 @@ impl EtcdDir {
     ) -> Result<Restored> {
         let disk = Arc::new(RealVfs) as _;
         let member = NewMember { feature_level, ..self.member.successor()? };
-        // Nothing kept etcd from founding an empty cluster beside the files of release 0.1.3.
+        // Nothing kept etcd from bootstrapping an empty cluster beside the files of release 0.1.3.
         let may_be_mistake = !self.member.is_restored() && !self.dir.join(SET_ASIDE).is_dir();
         if may_be_mistake && member_dir::is_flat_member(&self.dir) {
             bail!(

@@ -21,8 +21,8 @@ pub type WriteState<'a> = &'a dyn Fn(&Store, Provenance, u64) -> Result<()>;
 /// The reader and writer of such directories.
 #[derive(Clone, Copy, Debug)]
 pub struct BftDirectories {
-    /// Makes a founder's directory, and advances the revision by the given amount. Returns the
-    /// revision.
+    /// Makes an initial member's directory, and advances the revision by the given amount. Returns
+    /// the revision.
     pub restore: fn(&Path, u64, LoadStore<'_>) -> Result<i64>,
     /// Reads a stopped member without changing its directory.
     pub export: fn(&Path, WriteState<'_>) -> Result<()>,

@@ -78,13 +78,13 @@ fn sound() -> Faulty {
 struct Cluster {
     root: tempfile::TempDir,
     port: u16,
-    founders: u64,
+    initial_members: u64,
     faults: Faults,
 }
 
 impl Cluster {
-    fn new(port: u16, founders: u64) -> Self {
-        Self { root: tempfile::tempdir().unwrap(), port, founders, faults: Arc::default() }
+    fn new(port: u16, initial_members: u64) -> Self {
+        Self { root: tempfile::tempdir().unwrap(), port, initial_members, faults: Arc::default() }
     }
 
     fn address(&self, id: u64) -> String {
@@ -106,8 +106,8 @@ impl Cluster {
 
     /// A member without a factory.
     fn plain(&self, id: u64) -> Config {
-        let founders = (1..=self.founders).map(|id| (id, self.address(id)));
-        let config = Config::founder(self.path(&id.to_string()), id, founders);
+        let initial_members = (1..=self.initial_members).map(|id| (id, self.address(id)));
+        let config = Config::founder(self.path(&id.to_string()), id, initial_members);
         config.request_timeout(PATIENCE).snapshot_count(4).wal_segment_bytes(1 << 20)
     }
 
@@ -134,7 +134,7 @@ impl Cluster {
 
     async fn start_with(&self, config: impl Fn(&Self, u64) -> Config) -> Vec<Node> {
         let mut members = Vec::new();
-        for id in 1..=self.founders {
+        for id in 1..=self.initial_members {
             members.push(start(config(self, id)).await);
         }
         members

@@ -25,7 +25,7 @@ fn is_refused(outcome: Result<(), RecoveryError>, why: &str) {
 /// Group 7 has the numbers 0 to 2, and the file `monday` has only 0.
 async fn with_backup(cluster: &Cluster, config: impl Fn(&Cluster, u64) -> Config) -> Vec<Node> {
     let members = cluster.start_with(config).await;
-    members[0].create_group(7, &(1..=cluster.founders).collect::<Vec<_>>()).await.unwrap();
+    members[0].create_group(7, &(1..=cluster.initial_members).collect::<Vec<_>>()).await.unwrap();
     let shard = replica(&members[0], 7).await;
     add(&shard, 0..1).await;
     shard.backup(cluster.path("monday")).await.unwrap();

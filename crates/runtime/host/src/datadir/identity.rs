@@ -36,7 +36,7 @@ pub fn dial_address(peer_url: &str) -> &str {
     }
 }
 
-/// A member, and the members at the time it joined. A founding member is itself among them.
+/// A member, and the members at the time it joined. An initial member is itself among them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Unique among all clusters that the members could connect to.

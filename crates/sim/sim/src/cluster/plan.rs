@@ -39,7 +39,7 @@ pub(super) struct Plan {
     pub(super) operates: bool,
     /// Whether it has the cluster under faults that the remaining fields describe.
     pub(super) injects_faults: bool,
-    /// The number of founding members.
+    /// The number of initial members.
     pub(super) members: usize,
     /// The number of members that join later, each replacing another.
     pub(super) joins: usize,
@@ -69,7 +69,7 @@ pub(super) struct Plan {
     pub(super) apply_bytes_max: u64,
     pub(super) store_limits: StoreLimits,
     pub(super) memtable_bytes: usize,
-    /// The feature level to which the cluster rises when it is founded.
+    /// The feature level to which the cluster rises when it is bootstrapped.
     pub(super) initial_level: u8,
     /// The time it takes to install a received snapshot.
     pub(super) install_ns: u64,

@@ -61,7 +61,7 @@ pub struct Bound {
     /// The golden-script commands that run before the exploration begins. They use no budget.
     pub prelude: &'static [&'static str],
     /// The group's initial membership.
-    pub(super) founders: MemberBits,
+    pub(super) initial_members: MemberBits,
     budgets: [u8; SPENDS],
 }
 
@@ -92,7 +92,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 2,
         log_max: 2,
         prelude: &[],
-        founders: ALL,
+        initial_members: ALL,
         budgets: [2, 0, 0, 1, 0, 0, 0, 0, 0, 0],
     },
     Bound {
@@ -100,7 +100,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 2,
         log_max: 2,
         prelude: &[],
-        founders: ALL,
+        initial_members: ALL,
         budgets: [2, 0, 0, 1, 1, 1, 1, 0, 0, 0],
     },
     Bound {
@@ -108,7 +108,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 3,
         log_max: 3,
         prelude: &[],
-        founders: ALL,
+        initial_members: ALL,
         budgets: [3, 0, 0, 1, 1, 0, 0, 0, 0, 0],
     },
     Bound {
@@ -116,7 +116,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 2,
         log_max: 6,
         prelude: &LED,
-        founders: ALL,
+        initial_members: ALL,
         budgets: [1, 0, 0, 1, 0, 0, 0, 0, 0, 2],
     },
     Bound {
@@ -124,7 +124,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 2,
         log_max: 2,
         prelude: &[],
-        founders: ALL,
+        initial_members: ALL,
         budgets: [2, 0, 1, 0, 0, 0, 0, 2, 0, 0],
     },
     Bound {
@@ -132,7 +132,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 2,
         log_max: 4,
         prelude: &LED,
-        founders: ALL,
+        initial_members: ALL,
         budgets: [1, 1, 0, 2, 0, 0, 0, 0, 1, 0],
     },
     Bound {
@@ -140,7 +140,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 2,
         log_max: 3,
         prelude: &[],
-        founders: WITH_WITNESS,
+        initial_members: WITH_WITNESS,
         budgets: [2, 1, 0, 1, 1, 0, 0, 0, 0, 0],
     },
     Bound {
@@ -148,7 +148,7 @@ pub const BOUNDS: [Bound; 8] = [
         term_max: 1,
         log_max: 1,
         prelude: &[],
-        founders: ALL,
+        initial_members: ALL,
         budgets: [2, 0, 0, 0, 1, 0, 0, 0, 0, 0],
     },
 ];

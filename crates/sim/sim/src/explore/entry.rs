@@ -150,9 +150,9 @@ pub(super) fn place_of(node: NodeId) -> usize {
     usize::try_from(number_of(node)).unwrap_or(0).wrapping_sub(1)
 }
 
-/// The newest membership in a log, or `founders` if it has none.
-pub(super) fn newest_seats(log: &[Entry], founders: MemberBits) -> MemberBits {
-    log.iter().rev().find_map(|entry| entry.seats).unwrap_or(founders)
+/// The newest membership in a log, or `initial_members` if it has none.
+pub(super) fn newest_seats(log: &[Entry], initial_members: MemberBits) -> MemberBits {
+    log.iter().rev().find_map(|entry| entry.seats).unwrap_or(initial_members)
 }
 
 /// The core's metadata for these entries, which follow one of the term `before`. A leader's first

@@ -92,7 +92,7 @@ pub(super) struct Member {
     /// The snapshots in flight: each one's receiver and last entry.
     sending: Vec<(NodeId, EntryId)>,
     /// The group's initial membership.
-    founders: MemberBits,
+    initial_members: MemberBits,
     /// The number of restarts.
     starts: u64,
     /// The same member in the executable specification of the paper.
@@ -122,12 +122,12 @@ fn configuration(id: NodeId, bug: Bug) -> Config {
 fn recover(
     id: NodeId,
     disk: &Disk,
-    founders: MemberBits,
+    initial_members: MemberBits,
     starts: u64,
     bug: Bug,
 ) -> Result<Core, String> {
     let (state, entries) = disk.log.split_at(disk.base);
-    let snapshot = snapshot_of(state, founders);
+    let snapshot = snapshot_of(state, initial_members);
     let recovered = Recovered {
         hard_state: disk.hard_state,
         entries: metas(snapshot.last.term, entries),
@@ -142,10 +142,10 @@ fn recover(
 }
 
 /// The snapshot metadata for a log that starts at the first entry.
-fn snapshot_of(log: &[Entry], founders: MemberBits) -> SnapshotMeta {
+fn snapshot_of(log: &[Entry], initial_members: MemberBits) -> SnapshotMeta {
     let term = log.last().map(|entry| entry.term).unwrap_or_default();
     let last = EntryId { term, index: Index(log.len() as u64) };
-    SnapshotMeta { last, membership: newest_seats(log, founders).membership() }
+    SnapshotMeta { last, membership: newest_seats(log, initial_members).membership() }
 }
 
 /// Checks that no member reports lost entries: no disk loses acknowledged data in these worlds.
@@ -185,9 +185,9 @@ impl Member {
     ///
     /// # Errors
     /// The core refuses to start.
-    pub(super) fn fresh(id: NodeId, founders: MemberBits, bug: Bug) -> Result<Self, String> {
+    pub(super) fn fresh(id: NodeId, initial_members: MemberBits, bug: Bug) -> Result<Self, String> {
         let disk = Disk::default();
-        let core = recover(id, &disk, founders, 0, bug)?;
+        let core = recover(id, &disk, initial_members, 0, bug)?;
         Ok(Self {
             core,
             disk,
@@ -196,8 +196,8 @@ impl Member {
             outbox: Vec::new(),
             sending: Vec::new(),
             starts: 0,
-            founders,
-            spec: Server::fresh(id, founders),
+            initial_members,
+            spec: Server::fresh(id, initial_members),
         })
     }
 
@@ -207,7 +207,7 @@ impl Member {
 
     /// The newest membership in a log of this group.
     pub(super) fn seats_of(&self, log: &[Entry]) -> MemberBits {
-        newest_seats(log, self.founders)
+        newest_seats(log, self.initial_members)
     }
 
     /// Its log from the first entry on.
@@ -330,7 +330,7 @@ impl Member {
         let snapshot = last
             .filter(|_| !failed)
             .map(|last| self.log.get(..place(last.index.next())).unwrap_or_default())
-            .map(|state| snapshot_of(state, self.founders));
+            .map(|state| snapshot_of(state, self.initial_members));
         let event = Event::SnapshotSent { to, snapshot: snapshot.as_ref() };
         self.core.step(NOW, event, out)
     }
@@ -342,7 +342,7 @@ impl Member {
         let term = view.term;
         let state = self.log.get(..place(applied.next())).unwrap_or_default();
         for to in out.snapshots.drain(..) {
-            let snapshot = snapshot_of(state, self.founders);
+            let snapshot = snapshot_of(state, self.initial_members);
             self.sending.retain(|(node, _)| *node != to);
             self.sending.push((to, snapshot.last));
             let message = Message::InstallSnapshot { term, snapshot };
@@ -361,7 +361,8 @@ impl Member {
         self.sending.clear();
         self.starts += 1;
         self.log.clone_from(&self.disk.log);
-        self.core = recover(self.core.view().id, &self.disk, self.founders, self.starts, bug)?;
+        self.core =
+            recover(self.core.view().id, &self.disk, self.initial_members, self.starts, bug)?;
         self.spec = self.spec.restarted(&self);
         let sent = Vec::new();
         let grants = Vec::new();

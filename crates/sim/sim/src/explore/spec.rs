@@ -32,7 +32,7 @@ enum Part {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Server {
     id: u64,
-    founders: MemberBits,
+    initial_members: MemberBits,
     term: Term,
     vote: Option<NodeId>,
     part: Part,
@@ -46,13 +46,13 @@ pub(super) struct Server {
 
 impl Server {
     /// A server that has never run.
-    pub(super) fn fresh(id: NodeId, founders: MemberBits) -> Self {
-        Self { id: number_of(id), founders, ..Self::default() }
+    pub(super) fn fresh(id: NodeId, initial_members: MemberBits) -> Self {
+        Self { id: number_of(id), initial_members, ..Self::default() }
     }
 
     /// The newest membership in its log.
     fn seats(&self) -> MemberBits {
-        newest_seats(&self.log, self.founders)
+        newest_seats(&self.log, self.initial_members)
     }
 
     /// A member's observable state, combined with this server's own bookkeeping.

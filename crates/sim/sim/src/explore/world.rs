@@ -51,7 +51,7 @@ pub(super) enum Fate {
 
 /// The members in a bit set.
 fn others(bits: u8, universe: &Universe) -> impl Iterator<Item = NodeId> {
-    universe.bound.founders.nodes().filter(move |node| bits >> number_of(*node) & 1 == 1)
+    universe.bound.initial_members.nodes().filter(move |node| bits >> number_of(*node) & 1 == 1)
 }
 
 impl World {
@@ -80,9 +80,9 @@ impl World {
     /// The core refuses to start.
     pub(super) fn fresh(universe: &mut Universe) -> Result<Self, String> {
         let mut world = Self { budgets: universe.bound.prelude_budgets(), ..Self::default() };
-        let founders = universe.bound.founders;
-        for (member, node) in world.members.iter_mut().zip(founders.nodes()) {
-            *member = universe.member_id(Member::fresh(node, founders, universe.bug)?);
+        let initial_members = universe.bound.initial_members;
+        for (member, node) in world.members.iter_mut().zip(initial_members.nodes()) {
+            *member = universe.member_id(Member::fresh(node, initial_members, universe.bug)?);
         }
         world.past = universe.past_id(Past::default());
         world.sum(universe)?;

@@ -37,7 +37,7 @@ pub(crate) enum Fault {
     Flap,
     /// A bit of a table file flips.
     Flip,
-    /// One of the founding stores crashes, and stays down until the faults end.
+    /// One of the initial stores crashes, and stays down until the faults end.
     Outage,
 }
 

@@ -162,7 +162,8 @@ impl World<'_> {
         let identity = StoreIdentity { cluster: 1, store: id };
         let config = self.plan.config.clone();
         let dir = Path::new("/store");
-        let store = match RegionStore::open(dir, identity, &self.founding, config, env, seed) {
+        let store = match RegionStore::open(dir, identity, &self.initial_regions, config, env, seed)
+        {
             Ok(store) => store,
             Err(error) => return self.failed(id, &error),
         };

@@ -49,7 +49,7 @@ struct World<'a> {
     plan: &'a StorePlan,
     workload: &'a mut dyn StoreWorkload,
     machine: Arc<dyn RegionMachine>,
-    founding: Vec<RegionDescriptor>,
+    initial_regions: Vec<RegionDescriptor>,
     cluster: StoreCluster,
     network: Network,
     placement: Placement,
@@ -80,13 +80,14 @@ pub fn simulate(plan: &StorePlan, workload: &mut dyn StoreWorkload) -> StoreRun 
 impl<'a> World<'a> {
     fn new(plan: &'a StorePlan, workload: &'a mut dyn StoreWorkload) -> Self {
         let mut cluster = StoreCluster::new(plan);
-        let (placement, founding) = Placement::new(plan, workload.boundaries(), &mut cluster.rng);
-        cluster.table.found(&founding);
+        let (placement, initial_regions) =
+            Placement::new(plan, workload.boundaries(), &mut cluster.rng);
+        cluster.table.bootstrap(&initial_regions);
         Self {
             plan,
             machine: workload.machine(),
             workload,
-            founding,
+            initial_regions,
             cluster,
             network: Network::default(),
             placement,

@@ -55,10 +55,10 @@ impl Placement {
         let cuts =
             (1..plan.first_regions).filter_map(|_| boundaries.get(rng.index(boundaries.len())));
         let cuts: Vec<_> = cuts.cloned().collect::<BTreeSet<_>>().into_iter().collect();
-        let founding = RegionDescriptor::founding(&(1..=3).map(StoreId).collect(), &cuts);
+        let initial_regions = RegionDescriptor::bootstrap(&(1..=3).map(StoreId).collect(), &cuts);
         let placement = Self {
             boundaries,
-            next_region: founding.len() as u64,
+            next_region: initial_regions.len() as u64,
             announces_moves: plan.gives(Order::Learn),
             last: RegionId(0),
             moved: None,
@@ -66,7 +66,7 @@ impl Placement {
             answers: Arc::default(),
             refused: BTreeSet::new(),
         };
-        (placement, founding)
+        (placement, initial_regions)
     }
 
     pub(super) fn order(&mut self, plan: &StorePlan, cluster: &mut StoreCluster) {

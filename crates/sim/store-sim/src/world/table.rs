@@ -31,7 +31,7 @@ pub(super) fn is_same_range(one: &RegionDescriptor, other: &RegionDescriptor) ->
 }
 
 impl RegionTable {
-    pub(super) fn found(&mut self, regions: &[RegionDescriptor]) {
+    pub(super) fn bootstrap(&mut self, regions: &[RegionDescriptor]) {
         for region in regions {
             self.insert(Arc::new(region.clone()), None);
         }

@@ -115,7 +115,7 @@ fn damaged_learner_is_replaced_by_a_learner() {
 }
 
 #[test]
-fn founder_may_start_late_until_it_has_been_met() {
+fn initial_member_may_start_late_until_it_has_been_met() {
     let mut cluster = Cluster::unmet(3, &ServerConfig::default());
     cluster.cut.insert(2);
     let leader = cluster.leader();

@@ -19,8 +19,8 @@ fn five_with_stores(level: u8) -> (Cluster, [usize; 5]) {
     let order = [0, 1, 2, 3, 4].map(|it| (leader + it) % 5);
     cluster.wait(handle.raise_level(None, level.into())).unwrap();
     let members = order.map(|number| id(&cluster, number)).into();
-    let founding = StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members });
-    for change in [founding].into_iter().chain((1..=5).map(StoreChange::Created)) {
+    let bootstrap = StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members });
+    for change in [bootstrap].into_iter().chain((1..=5).map(StoreChange::Created)) {
         change_stores(&mut cluster, leader, change);
     }
     cluster.pass_ms(1_000);

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_founders_name_cannot_be_given_to_another_member() {
+    fn name_of_an_initial_member_cannot_be_given_to_another() {
         let published = [(1, "x"), (2, "liar"), (3, "gone")].map(|(id, it)| (id, it.to_owned()));
         let fixed = BTreeMap::from([(1, "liar"), (2, ""), (9, "gone")]);
         let names = names(published.into(), |id| fixed.get(&id).copied());

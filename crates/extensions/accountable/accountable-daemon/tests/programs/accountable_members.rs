@@ -89,9 +89,9 @@ impl Members {
         }
     }
 
-    /// Founds the cluster so that `b` and `c` never meet, and waits until each member has the
+    /// Bootstraps the cluster so that `b` and `c` never meet, and waits until each member has the
     /// directories that its peers signed.
-    fn found_apart(&mut self) {
+    fn bootstrap_apart(&mut self) {
         self.start(&[0, 1]);
         self.expect(0, "audit status", "Signed directories: 2");
         self.end(&[1], Signal::KILL);
@@ -118,7 +118,7 @@ impl Members {
 #[test]
 fn wiped_member_is_refused_by_one_that_never_met_it() {
     let mut members = Members::new();
-    members.found_apart();
+    members.bootstrap_apart();
     members.expect(0, "put acked yes", "OK");
     members.end(&[0, 1], Signal::KILL);
     fs::remove_dir_all(members.path("b")).unwrap();
@@ -131,7 +131,7 @@ fn wiped_member_is_refused_by_one_that_never_met_it() {
 #[test]
 fn directory_of_an_earlier_cluster_costs_no_write() {
     let mut members = Members::new();
-    members.found_apart();
+    members.bootstrap_apart();
     members.end(&[0, 1], Signal::TERM);
     fs::rename(members.path("b"), members.path("earlier")).unwrap();
     for name in ["a", "c"] {

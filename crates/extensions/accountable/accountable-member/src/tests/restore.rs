@@ -40,9 +40,11 @@ fn restored_accountable_cluster_keeps_its_revocations_and_certifies_again() {
     Export::new(state, old.provenance()).save(&disk, path).unwrap();
     let backup = Database::open(&disk, path).unwrap();
     let config = member.config();
-    let founder = NewMember { bump_revisions: 0, ..NewMember::new(identity(config).unwrap()) };
+    let initial_member =
+        NewMember { bump_revisions: 0, ..NewMember::new(identity(config).unwrap()) };
     let load = |engine| backup.load(engine);
-    restore(&(Arc::new(disk.clone()) as _), &config.data_dir, founder, load, &mut |_| {}).unwrap();
+    restore(&(Arc::new(disk.clone()) as _), &config.data_dir, initial_member, load, &mut |_| {})
+        .unwrap();
     cluster.put_back(0, disk);
 
     let new = account(&cluster, 0);

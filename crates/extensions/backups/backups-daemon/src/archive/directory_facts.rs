@@ -69,7 +69,8 @@ impl DirectoryFacts {
 
     pub(super) fn census(&self, handle: &Handle) -> Census {
         let members = handle.members();
-        // The state alone would not do: it records no directory until every founder has started.
+        // The state alone would not do: it records no directory until every initial member has
+        // started.
         let has_started = |id: u64| handle.host().knows_any_directory(NodeId(id));
         let awaited = members.iter().map(|it| it.id).filter(|id| !has_started(*id)).collect();
         let label = ClusterLabel::new(&self.token, &members);

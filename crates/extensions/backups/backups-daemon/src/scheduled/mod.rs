@@ -167,7 +167,7 @@ pub(super) fn begin_bft(
     let url = repository::named_by(&dir)?;
     let health = Arc::new(BackupHealth::new(url.is_some()));
     metrics.subsystems.register(Arc::clone(&health) as _);
-    // No member starts over under its id, and each founding gives the cluster a new one.
+    // No member starts over under its id, and each bootstrap gives the cluster a new one.
     let series = handle.identity().cluster_id ^ handle.identity().member_id;
     let freshness = Arc::new(Freshness {
         metrics: metrics.registry.group(),

@@ -129,9 +129,9 @@ fn copy_of_a_cluster_with_the_same_id_stands_in_for_no_other() {
     drop(member);
 
     // The same peer URLs and token give the same id.
-    let founders = fs::read(home.join("now.db")).unwrap();
-    let founders = String::from_utf8_lossy(&founders);
-    let peer = founders.split_once("\"peerURLs\":[\"").unwrap().1.split_once('"').unwrap().0;
+    let initial_members = fs::read(home.join("now.db")).unwrap();
+    let initial_members = String::from_utf8_lossy(&initial_members);
+    let peer = initial_members.split_once("\"peerURLs\":[\"").unwrap().1.split_once('"').unwrap().0;
     let flags = format!("--name m --initial-advertise-peer-urls {peer} --initial-cluster m={peer}");
     run(home, &format!("backup restore now.db --data-dir twin {flags}")).unwrap();
     save("--data-dir twin").unwrap();

@@ -290,19 +290,19 @@ fn default_token_of_a_member_that_has_joined_selects_no_cluster() {
 }
 
 #[test]
-fn member_that_has_joined_without_a_token_is_restored_like_a_founder() {
+fn member_that_has_joined_without_a_token_is_restored_like_an_initial_member() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let [archive, ..] = places(home);
-    let founder = Host::new(home, "founder", "prod", &archive);
+    let initial_member = Host::new(home, "founder", "prod", &archive);
     let file = fs::read_to_string(home.join("founder.yaml")).unwrap();
     let members = file.lines().find_map(|it| it.strip_prefix("initial-cluster: ")).unwrap();
     let joined = file.replace("-token: prod", "-state: existing").replace("founder", "joined");
     fs::write(home.join("joined.yaml"), joined).unwrap();
-    let joined = Host { home, name: "joined", endpoint: founder.endpoint.clone() };
+    let joined = Host { home, name: "joined", endpoint: initial_member.endpoint.clone() };
     let ids = |host: &Host<'_>| ctl_at_last(&host.endpoint, &["member", "list"]);
-    let member = founder.start();
-    founder.save("first");
+    let member = initial_member.start();
+    initial_member.save("first");
     drop(member);
 
     joined.restore(&format!("saved --to-latest --initial-cluster {members}")).unwrap();
@@ -311,9 +311,9 @@ fn member_that_has_joined_without_a_token_is_restored_like_a_founder() {
     let joined_ids = ids(&joined);
     drop(member);
     fs::remove_dir_all(home.join("founder")).unwrap();
-    founder.restore("saved --to-latest").unwrap();
-    let _member = founder.start();
-    assert_eq!((founder.value().as_str(), ids(&founder)), ("second", joined_ids));
+    initial_member.restore("saved --to-latest").unwrap();
+    let _member = initial_member.start();
+    assert_eq!((initial_member.value().as_str(), ids(&initial_member)), ("second", joined_ids));
 }
 
 #[test]

@@ -71,7 +71,7 @@ fn at(locations: &[(u64, u32)], facts: FullCopy) -> FullCopy {
 
 #[test]
 fn cluster_with_the_same_id_replaces_no_copy_that_lacks_a_timeline() {
-    // Founded by the same flags; started from a copied directory; of unknown locations.
+    // Bootstrapped by the same flags; started from a copied directory; of unknown locations.
     for twin in [&[(8, 1), (9, 2)][..], &[(1, 8), (2, 9)], &[]] {
         let target = &MemoryTarget::default();
         let own = [1, 2, 4].map(|day| write(target, at(&[(1, 1), (2, 2)], on(day))));

@@ -258,7 +258,7 @@ fn lineage_follows_the_members_at_once_and_the_keys_at_inspections() {
 #[test]
 fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
     let source = original();
-    let note = RestoreNote { history: history(&source), revision: 2, founding_id: 9, bump: 0 };
+    let note = RestoreNote { history: history(&source), revision: 2, bootstrap_id: 9, bump: 0 };
     let bump = |note: &RestoreNote, member| note.raise(&[&*source.target], member).unwrap().bump;
     for (twin, expected) in [(1, REVISION_STEP), (2, 2 * REVISION_STEP)] {
         assert_eq!([1, 2, 3].map(|member| bump(&note, member)), [expected; 3]);
@@ -282,7 +282,7 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
         assert_eq!([ran_in(expected, 3), ran_in(expected + 1, 1)], [None, None]);
         for other in [
             RestoreNote { revision: 1, ..note.clone() },
-            RestoreNote { founding_id: 8, ..note.clone() },
+            RestoreNote { bootstrap_id: 8, ..note.clone() },
         ] {
             assert_eq!(bump(&other, 3), expected + REVISION_STEP);
         }
@@ -294,7 +294,7 @@ fn each_restore_rises_above_the_last_and_a_late_host_joins_it() {
 
 #[test]
 fn damaged_note_of_a_restore_is_no_note() {
-    let note = RestoreNote { history: "h".into(), revision: 2, founding_id: 9, bump: 5 };
+    let note = RestoreNote { history: "h".into(), revision: 2, bootstrap_id: 9, bump: 5 };
     let mut content = note.to_file();
     assert_eq!(RestoreNote::from_file(&content), Some(note));
     content[2] ^= 1;

@@ -376,7 +376,7 @@ fn restored_cluster_begins_no_plain_history_beside_its_encrypted_source() {
     source.base().unwrap();
     let history = histories(&*source.target).unwrap().remove(0);
     let own = || Arc::clone(&source.target);
-    // The same cluster founded anew, a restored one, one elsewhere, and a stranger.
+    // The same cluster bootstrapped anew, a restored one, one elsewhere, and a stranger.
     for (target, cluster_id, is_restored, is_refused) in [
         (own(), 7, false, true),
         (own(), 8, true, true),

@@ -307,10 +307,10 @@ fn cluster_takes_the_token_that_all_of_its_members_state() {
         state.next(&MemberFacts { token: token.to_owned(), ..facts(member, 3, 0) }, 1)
     };
     let token = |state: &TimelineState| state.timeline.clone().unwrap().token;
-    let founded = with(with(with(TimelineState::default(), 3, ""), 1, "prod"), 2, "prod");
-    let mistyped = with(founded.clone(), 1, "etcd-cluster");
+    let started = with(with(with(TimelineState::default(), 3, ""), 1, "prod"), 2, "prod");
+    let mistyped = with(started.clone(), 1, "etcd-cluster");
     let changed = with(mistyped.clone(), 2, "etcd-cluster");
-    assert_eq!([&founded, &mistyped, &changed].map(token), ["prod", "prod", ""]);
+    assert_eq!([&started, &mistyped, &changed].map(token), ["prod", "prod", ""]);
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! | `removal` | inquiries at the peers while there is no leader | time, peers |
 //! | `client-N`, `peer-*` | connections | requests, messages |
 
-mod founding;
+mod bootstrap;
 mod peers;
 
 use std::{
@@ -85,7 +85,7 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
         "0.2.0 founded this cluster without the signatures that its backup required: save a \
          backup, then restore it and start all founders with this release"
     );
-    founding::forget_nonce(&config.data_dir)?;
+    bootstrap::forget_nonce(&config.data_dir)?;
 
     let sockets = Arc::new(BftSockets::new(config));
     server::warn_if_breakable(config);
@@ -211,7 +211,7 @@ fn open_directory(
     // Release 0.2.0 ignores inherited protections, but obeys the genesis.
     let inherits = found.as_ref().map_or(Ok(false), BftDirectory::inherits_signatures)?;
     let is_signed = is_signed || inherits;
-    let Some(origin) = founding::find_origin(config, keys, restored, is_signed, events)? else {
+    let Some(origin) = bootstrap::find_origin(config, keys, restored, is_signed, events)? else {
         return Ok(None);
     };
     let mut directory = found.map_or_else(open, Ok)?;

@@ -9,7 +9,7 @@ use crate::process::{
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// The directory and the ports of four founders and a later member.
+/// The directory and the ports of four initial members and a later member.
 struct Site<'a> {
     home: &'a Path,
     ports: [u16; 5],
@@ -46,7 +46,7 @@ impl Site<'_> {
 }
 
 #[test]
-fn survivors_give_a_backup_that_founds_a_cluster_whose_members_can_change() {
+fn survivors_give_a_backup_that_bootstraps_a_cluster_whose_members_can_change() {
     let home = tempfile::tempdir().unwrap();
     let site = Site { home: home.path(), ports: NAMES.map(|_| free_ports()) };
     site.run("pki init pki --members=a,b,c,d,e").unwrap();

@@ -53,8 +53,8 @@ use self::{
 };
 use crate::{
     approvals::Approvals,
+    bootstrap::BftOrigin,
     crypto::{MemberCrypto, random},
-    founding::BftOrigin,
     log::RecordLog,
     members::Listing,
     request::{ANNOUNCEMENT_BYTES_MAX, Announcement, Request},

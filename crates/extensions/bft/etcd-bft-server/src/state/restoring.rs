@@ -1,7 +1,7 @@
 //! Restores a backup as the first state of a new cluster.
 //!
-//! The result depends only on the backup and the bump of the revision. Founders compare its digest
-//! before they build the genesis, which names it.
+//! The result depends only on the backup and the bump of the revision. Initial members compare its
+//! digest before they build the genesis, which names it.
 
 use std::{num::NonZeroU64, ops::ControlFlow};
 
@@ -84,7 +84,8 @@ fn own_rows(reader: &Reader) -> Result<Batch> {
     leases.write(&mut batch);
     for table in OWN_TABLES {
         for (key, value) in reader.inherited_rows(table)? {
-            // The founders adopt their own root instead, since a restore is the way to a new one.
+            // The initial members adopt their own root instead, since a restore is the way to a new
+            // one.
             if !ADOPTED_ROOT.covers(table, &key) {
                 batch.put(table, key, value);
             }

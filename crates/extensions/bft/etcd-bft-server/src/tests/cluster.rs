@@ -22,7 +22,7 @@ use quorate_vfs::MemoryVfs;
 
 use super::{apply, empty_machine, put, request};
 use crate::{
-    BftChannel, BftDirectory, BftFounding, BftHandle, BftNode, BftOrigin, BftPeers, BftStop,
+    BftBootstrap, BftChannel, BftDirectory, BftHandle, BftNode, BftOrigin, BftPeers, BftStop,
     log::RecordLog,
     request::{PUT_KEY_BYTES_MAX, Request},
     shared::{CONSOLE_MESSAGE_BYTES_MAX, PEER_INBOX_BYTES_MAX},
@@ -70,8 +70,8 @@ pub(super) fn config(name: &str) -> ServerConfig {
     }
 }
 
-fn founding(name: &str) -> BftFounding {
-    BftFounding::new(&config(name), &keys(name), [1; 32], None).unwrap()
+fn bootstrap(name: &str) -> BftBootstrap {
+    BftBootstrap::new(&config(name), &keys(name), [1; 32], None).unwrap()
 }
 
 fn origin(name: &str) -> BftOrigin {
@@ -79,12 +79,12 @@ fn origin(name: &str) -> BftOrigin {
 }
 
 fn origin_with(name: &str, config: fn(&str) -> ServerConfig) -> BftOrigin {
-    let founding =
-        |name: &str| BftFounding::new(&config(name), &keys(name), [1; 32], None).unwrap();
-    let mut own = founding(name);
+    let bootstrap =
+        |name: &str| BftBootstrap::new(&config(name), &keys(name), [1; 32], None).unwrap();
+    let mut own = bootstrap(name);
     for (other, _) in own.others() {
         assert!(own.origin().unwrap().is_none(), "founding needs every hello");
-        own.take(&other, &founding(&other).hello().unwrap()).unwrap();
+        own.take(&other, &bootstrap(&other).hello().unwrap()).unwrap();
     }
     own.origin().unwrap().unwrap()
 }
@@ -356,17 +356,18 @@ async fn a_long_key_is_refused_by_name_and_skipped_in_a_block() {
 
 #[test]
 fn foreign_hellos_and_a_lost_directory_are_refused_by_name() {
-    let refusal = |hello: &[u8]| founding("a").take("b", hello).unwrap_err().to_string();
+    let refusal = |hello: &[u8]| bootstrap("a").take("b", hello).unwrap_err().to_string();
     let foreign = MemberKeys::for_tests("other", "b", SignatureSuite::Ed25519).unwrap();
-    let foreign = BftFounding::new(&config("b"), &foreign, [1; 32], None).unwrap().hello().unwrap();
-    let mut forged = founding("b").hello().unwrap();
+    let foreign =
+        BftBootstrap::new(&config("b"), &foreign, [1; 32], None).unwrap().hello().unwrap();
+    let mut forged = bootstrap("b").hello().unwrap();
     *forged.last_mut().unwrap() ^= 1;
     assert_eq!(refusal(b"a roster of Raft"), "it does not run with --consensus bft");
     assert_eq!(refusal(&foreign), "its key certificate is refused");
     assert_eq!(refusal(&forged), "its hello is forged");
-    assert_eq!(refusal(&founding("c").hello().unwrap()), "its key certificate is for \"c\"");
+    assert_eq!(refusal(&bootstrap("c").hello().unwrap()), "its key certificate is for \"c\"");
 
-    let mut wiped = founding("a");
+    let mut wiped = bootstrap("a");
     let id = origin("a").member_id();
     wiped.take("b", &origin("b").hello(&keys("b"), vec![id], 0, &[]).unwrap()).unwrap();
     assert!(wiped.origin().unwrap().is_none(), "one member may lie");
@@ -400,7 +401,7 @@ async fn initial_auth_is_on_before_any_member_serves_and_a_late_member_leaves_it
 #[test]
 fn initial_auth_stops_a_new_cluster_that_takes_only_signed_changes() {
     let network = Network::default();
-    let signed = |name: &str| founding(name).requiring_signatures(true);
+    let signed = |name: &str| bootstrap(name).requiring_signatures(true);
     let members = NAMES.map(|name| {
         let mut own = signed(name);
         for (other, _) in own.others() {

@@ -1,4 +1,4 @@
-//! Second foundings, old copies, backups, revocations and missed removals, with whole members.
+//! Second bootstraps, old copies, backups, revocations and missed removals, with whole members.
 
 use std::{path::Path, sync::Arc, thread};
 
@@ -15,7 +15,7 @@ use super::{
     put, request,
 };
 use crate::{
-    BftDirectory, BftFounding, BftHandle, BftNode, BftOrigin, StoppedBftMember,
+    BftBootstrap, BftDirectory, BftHandle, BftNode, BftOrigin, StoppedBftMember,
     members::Listing,
     request::Request,
     revocations::{REVOCATIONS_MAX, Revocations},
@@ -40,23 +40,23 @@ pub(super) fn restored(disk: &Disk, export: Export) -> BftDirectory {
     directory
 }
 
-fn founding(name: &str, nonce: u8, restored: Option<[u8; 32]>) -> BftFounding {
-    BftFounding::new(&config(name), &keys(name), [nonce; 32], restored).unwrap()
+fn bootstrap(name: &str, nonce: u8, restored: Option<[u8; 32]>) -> BftBootstrap {
+    BftBootstrap::new(&config(name), &keys(name), [nonce; 32], restored).unwrap()
 }
 
-/// The origins of founders with these nonces and data.
+/// The origins of initial members with these nonces and data.
 fn origins(nonces: [u8; 4], restored: [Option<[u8; 32]>; 4]) -> [BftOrigin; 4] {
-    let founder = |at: usize| founding(NAMES[at], nonces[at], restored[at]);
+    let initial_member = |at: usize| bootstrap(NAMES[at], nonces[at], restored[at]);
     [0, 1, 2, 3].map(|at| {
-        let mut own = founder(at);
+        let mut own = initial_member(at);
         for other in (0..4).filter(|other| *other != at) {
-            own.take(NAMES[other], &founder(other).hello().unwrap()).unwrap();
+            own.take(NAMES[other], &initial_member(other).hello().unwrap()).unwrap();
         }
         own.origin().unwrap().unwrap()
     })
 }
 
-fn found(disks: &[Disk; 4]) {
+fn bootstrap_cluster(disks: &[Disk; 4]) {
     let restored = disks.each_ref().map(|disk| directory(disk).restored().unwrap());
     for (origin, disk) in origins([1; 4], restored).iter().zip(disks) {
         origin.store(&mut directory(disk)).unwrap();
@@ -92,7 +92,7 @@ fn revocation(seed: u8, member: &str, serial: u64) -> KeyRevocation {
 }
 
 #[test]
-fn each_founders_nonce_changes_the_genesis_and_an_earlier_genesis_is_refused() {
+fn each_initial_members_nonce_changes_the_genesis_and_an_earlier_genesis_is_refused() {
     let earlier = origins([1; 4], [None; 4]);
     assert!(earlier.iter().all(|origin| origin.genesis == earlier[0].genesis));
     for at in 0..4 {
@@ -103,7 +103,7 @@ fn each_founders_nonce_changes_the_genesis_and_an_earlier_genesis_is_refused() {
         assert_ne!(later.genesis.members, earlier[0].genesis.members);
     }
     // Hellos that were recorded before any member had served.
-    let mut later = founding("a", 2, None);
+    let mut later = bootstrap("a", 2, None);
     for at in 1..3 {
         let hello = earlier[at].hello(&keys(NAMES[at]), Vec::new(), 0, &[]).unwrap();
         later.take(NAMES[at], &hello).unwrap();
@@ -112,13 +112,13 @@ fn each_founders_nonce_changes_the_genesis_and_an_earlier_genesis_is_refused() {
 }
 
 #[test]
-fn founders_with_different_data_do_not_found() {
-    let mut own = founding("a", 1, Some([7; 32]));
+fn initial_members_with_different_data_do_not_bootstrap() {
+    let mut own = bootstrap("a", 1, Some([7; 32]));
     for name in ["b", "c"] {
-        own.take(name, &founding(name, 1, Some([7; 32])).hello().unwrap()).unwrap();
+        own.take(name, &bootstrap(name, 1, Some([7; 32])).hello().unwrap()).unwrap();
     }
     for other in [None, Some([8; 32])] {
-        let refusal = own.take("d", &founding("d", 1, other).hello().unwrap()).unwrap_err();
+        let refusal = own.take("d", &bootstrap("d", 1, other).hello().unwrap()).unwrap_err();
         assert!(refusal.to_string().contains("restore the same backup"));
         assert!(own.origin().unwrap().is_none());
     }
@@ -128,7 +128,7 @@ fn founders_with_different_data_do_not_found() {
 async fn member_on_an_old_copy_reports_it_and_its_acknowledged_put_runs() {
     let network = Network::default();
     let disks = disks();
-    found(&disks);
+    bootstrap_cluster(&disks);
     let others = [0, 1, 2].map(|at| start(at, &disks[at], &network));
     // Only the first of these starts reaches the disk.
     let overlay = || Arc::new(OverlayVfs::new(Arc::clone(&disks[3]))) as Disk;
@@ -147,11 +147,11 @@ async fn member_on_an_old_copy_reports_it_and_its_acknowledged_put_runs() {
 }
 
 #[tokio::test]
-async fn survivors_data_founds_a_new_cluster_in_which_its_leases_end() {
+async fn survivors_data_bootstraps_a_new_cluster_in_which_its_leases_end() {
     let network = Network::default();
     let old = disks();
     let new = disks();
-    found(&old);
+    bootstrap_cluster(&old);
     let members = [0, 1, 2].map(|at| start(at, &old[at], &network));
     while members[0].0.report().certified_height == 0 {
         order(&members[0].0, put("early", "v", 0)).await;
@@ -179,7 +179,7 @@ async fn survivors_data_founds_a_new_cluster_in_which_its_leases_end() {
         assert!(directory(disk).restore(100, load).unwrap_err().to_string().contains("not empty"));
     }
 
-    found(&new);
+    bootstrap_cluster(&new);
     let members = [0, 1, 2].map(|at| start(at, &new[at], &network));
     let member = &members[0].0;
     member.ready().await.unwrap();
@@ -187,7 +187,7 @@ async fn survivors_data_founds_a_new_cluster_in_which_its_leases_end() {
         member.read_barrier().await.unwrap();
     }
     assert_eq!((member.key_count(), member.reader().revision()), (Some(1), revision + 101));
-    // The late founder checks the snapshot against the digest that the restore began.
+    // The late initial member checks the snapshot against the digest that the restore began.
     let late = start(3, &new[3], &network);
     late.0.ready().await.unwrap();
     assert_eq!(late.0.key_count(), Some(1));
@@ -200,7 +200,7 @@ async fn survivors_data_founds_a_new_cluster_in_which_its_leases_end() {
 async fn revocation_spreads_survives_a_restart_and_stops_its_member() {
     let network = Network::default();
     let disks = disks();
-    found(&disks);
+    bootstrap_cluster(&disks);
     let [a, b, c, d] = [0, 1, 2, 3].map(|at| start(at, &disks[at], &network));
     a.0.ready().await.unwrap();
     let refusal = async |revocation: KeyRevocation| {
@@ -226,7 +226,7 @@ async fn revocation_spreads_survives_a_restart_and_stops_its_member() {
 async fn restored_cluster_refuses_the_members_that_its_own_root_has_revoked() {
     let network = Network::default();
     let old = disks();
-    found(&old);
+    bootstrap_cluster(&old);
     let member = start(0, &old[0], &network);
     member.0.revoke_key(&revocation(0, "d", 1).to_pem()).await.unwrap();
     let mut provenance = member.0.provenance().unwrap();
@@ -244,7 +244,7 @@ async fn restored_cluster_refuses_the_members_that_its_own_root_has_revoked() {
     for disk in &new {
         restored(disk, Export::new(stopped.store().reader(), provenance.clone()));
     }
-    found(&new);
+    bootstrap_cluster(&new);
     assert_eq!(node(2, &new[2], &network).unwrap().handle().revoked_keys().len(), 1);
     assert!(node(3, &new[3], &network).unwrap_err().to_string().contains("key is revoked"));
 }
@@ -253,7 +253,7 @@ async fn restored_cluster_refuses_the_members_that_its_own_root_has_revoked() {
 async fn bad_revocations_of_one_survivor_cost_neither_the_backup_nor_good_ones() {
     let network = Network::default();
     let disks = disks();
-    found(&disks);
+    bootstrap_cluster(&disks);
     let mut lists = [Revocations::default(), Revocations::default()];
     lists[0].list = vec![revocation(0, "d", 1)];
     lists[1].list = vec![revocation(9, "a", 1), revocation(0, "c", 1)];
@@ -295,7 +295,7 @@ fn revocations_are_bounded_and_spare_a_member_that_shows_another_serial() {
 fn removal_is_believed_only_from_enough_members_of_a_later_epoch() {
     let network = Network::default();
     let disks = disks();
-    found(&disks);
+    bootstrap_cluster(&disks);
     let nodes = [0, 1, 2, 3].map(|at| node(at, &disks[at], &network).unwrap());
     let all = nodes[0].handle().0.origin.genesis.members.clone();
     let tell = |at: usize, epoch, members: &[_]| {

@@ -39,10 +39,10 @@ type Replica = (u32, [&'static str; 2], u64, u8, &'static str);
 
 /// The pairs, and the reports without placement's.
 fn assemble(replicas: &[Replica]) -> (String, Vec<String>) {
-    let founded = RegionDescriptor::founding(&[1, 2, 3].map(StoreId).into(), &[]).remove(1);
+    let bootstrapped = RegionDescriptor::bootstrap(&[1, 2, 3].map(StoreId).into(), &[]).remove(1);
     let parts = |(_, [start, end], version, applied, bad): &Replica| {
         let mut region =
-            RegionDescriptor { start: (*start).into(), end: (*end).into(), ..founded.clone() };
+            RegionDescriptor { start: (*start).into(), end: (*end).into(), ..bootstrapped.clone() };
         region.epoch.version = *version;
         let mut engine = MemoryEngine::new();
         let mut batch = Batch::new();
@@ -116,7 +116,7 @@ fn missing_damaged_outdated_and_unconfirmed_ranges_are_named() {
 
 #[test]
 fn keyspaces_with_keys_keep_their_ids_without_placement() {
-    let region = RegionDescriptor::founding(&[StoreId(1)].into(), &[]).remove(1);
+    let region = RegionDescriptor::bootstrap(&[StoreId(1)].into(), &[]).remove(1);
     let mut rows = quorate_engine::Staged::new(MemoryEngine::new().view().unwrap());
     rows.put(Table("raw2_default"), quorate_tikv_txn::memcomparable::encode(b"r\0\0\x02k"), [0]);
     let view: Arc<dyn View> = Arc::new(rows);

@@ -115,7 +115,7 @@ fn deposed_leader_does_not_report_its_region_as_resolved() {
         while let Some(leader) = cluster.tikv(deposed).unwrap().agent.leader().or(Some(deposed))
             && leader != fourth
         {
-            let placement = &crate::founding_regions(&STORES[..3].iter().copied().collect())[0];
+            let placement = &crate::bootstrap_regions(&STORES[..3].iter().copied().collect())[0];
             cluster.order(leader, placement, RegionOrder::Place([fourth].into())).await;
             cluster.wait(300).await;
         }

@@ -37,7 +37,7 @@ use quorate_tikv_txn::Injection;
 use quorate_vfs::{CrashStyle, MemoryVfs};
 use tokio::sync::oneshot;
 
-use crate::{InlineScans, TikvConfig, TikvMachine, TikvStore, founding_regions};
+use crate::{InlineScans, TikvConfig, TikvMachine, TikvStore, bootstrap_regions};
 
 /// The first three found the cluster.
 pub(super) const STORES: [StoreId; 4] = [StoreId(1), StoreId(2), StoreId(3), StoreId(4)];
@@ -336,7 +336,7 @@ impl Cluster {
         }
         let ms = Duration::from_millis;
         let settings = self.settings;
-        let founding = founding_regions(&STORES[..3].iter().copied().collect());
+        let initial_regions = bootstrap_regions(&STORES[..3].iter().copied().collect());
         let info = StoreInfo {
             id,
             member_id: id.0.into(),
@@ -356,7 +356,7 @@ impl Cluster {
             requested_merge_delay: ms(1_000),
             replace_delay: ms(1_000),
             steady_delay: ms(500),
-            ..PdConfig::new(1, info, founding.len() as u64 + 1)
+            ..PdConfig::new(1, info, initial_regions.len() as u64 + 1)
         };
         let config = StoreConfig {
             engine: LsmConfig { memtable_bytes: 32 << 10, ..LsmConfig::default() },
@@ -385,7 +385,8 @@ impl Cluster {
         let identity = StoreIdentity { cluster: 1, store: id };
         let seed = self.below(u64::MAX);
         let store =
-            RegionStore::open(Path::new("/store"), identity, &founding, config, env, seed).unwrap();
+            RegionStore::open(Path::new("/store"), identity, &initial_regions, config, env, seed)
+                .unwrap();
         agent.attach(store.handle());
         agent.set_stores(STORES.into());
         let scans = Arc::new(InlineScans);

@@ -38,7 +38,7 @@ impl ServerFlags {
     /// Adds what is implied. Settings that do not fit together go to `left`, by their keys.
     ///
     /// # Errors
-    /// Leaving a setting out would found another cluster, or drop its TLS.
+    /// Leaving a setting out would bootstrap another cluster, or drop its TLS.
     pub(super) fn complete(&mut self, left: &mut BTreeMap<String, String>) -> Result<()> {
         self.find_own_entry()?;
         self.set_default(ADVERTISE_CLIENT, self.get(LISTEN_CLIENT));

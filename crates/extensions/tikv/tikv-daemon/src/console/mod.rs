@@ -234,7 +234,7 @@ mod tests {
     pub(super) fn overviews() -> impl Iterator<Item = RegionOverview> {
         let boundaries: Vec<Bytes> =
             (1..1000_u16).map(|it| it.to_be_bytes().to_vec().into()).collect();
-        let regions = RegionDescriptor::founding(&[StoreId(1)].into(), &boundaries);
+        let regions = RegionDescriptor::bootstrap(&[StoreId(1)].into(), &boundaries);
         let healths = [RegionHealth::Healthy, RegionHealth::Degraded].into_iter().cycle();
         regions.into_iter().skip(2).zip(healths).map(|(region, health)| RegionOverview {
             region: Arc::new(region),

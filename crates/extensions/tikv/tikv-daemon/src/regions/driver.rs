@@ -9,7 +9,7 @@ use quorate_duties::DiskUser;
 use quorate_etcd_kv::{StoreStart, StoreTable};
 use quorate_etcd_server::ServerConfig;
 use quorate_tasks::Runtime;
-use quorate_tikv_api::{TikvMachine, TikvStore, founding_regions, tikv_service};
+use quorate_tikv_api::{TikvMachine, TikvStore, bootstrap_regions, tikv_service};
 use quorate_tikv_pd::{PdAgent, PdConfig, StoreInfo, pd_service};
 use quorate_tikv_region::{RegionDescriptor, StoreId};
 use quorate_tikv_store::{RegionStore, StoreConfig, StoreEnv, StoreError, StoreIdentity};
@@ -123,9 +123,11 @@ impl Drop for OpenCalls<'_> {
 impl Driver {
     pub(super) fn open_files(&self, table: &StoreTable, claim: Claim) -> anyhow::Result<Opened> {
         let id = StoreId(claim.store);
-        let founding = founding_regions(&table.founders.iter().copied().map(StoreId).collect());
+        let initial_regions =
+            bootstrap_regions(&table.initial_members.iter().copied().map(StoreId).collect());
         let runtime = &self.ports.runtime;
-        let agent = PdAgent::new(self.pd_config(table, id, &founding), AgentClock::start(runtime));
+        let agent =
+            PdAgent::new(self.pd_config(table, id, &initial_regions), AgentClock::start(runtime));
         let runner = StoreRunner::new(runtime)?;
         let config = StoreConfig {
             heartbeat_interval: self.config.heartbeat_interval,
@@ -145,7 +147,7 @@ impl Driver {
         let identity = StoreIdentity { cluster: table.cluster_id, store: id };
         let dir = self.directory.path();
         let seed = self.random()?;
-        let store = RegionStore::open(dir, identity, &founding, config, env, seed)?;
+        let store = RegionStore::open(dir, identity, &initial_regions, config, env, seed)?;
         Ok(Opened { store, runner, agent })
     }
 
@@ -153,7 +155,7 @@ impl Driver {
         &self,
         table: &StoreTable,
         id: StoreId,
-        founding: &[RegionDescriptor],
+        initial_regions: &[RegionDescriptor],
     ) -> PdConfig {
         let config = &self.config;
         let (member_id, peer_urls) = self.cluster.own(id);
@@ -166,7 +168,8 @@ impl Driver {
             labels: Vec::new(),
             version: config.build.clone(),
         };
-        let last_region = founding.iter().map(|region| region.id.0).max().unwrap_or_default();
+        let last_region =
+            initial_regions.iter().map(|region| region.id.0).max().unwrap_or_default();
         let mut pd = PdConfig::new(table.cluster_id, store, last_region + 1);
         pd.is_member = table.joined.iter().all(|joined| joined.id != id.0);
         pd.incarnation = self.ports.runtime.random();

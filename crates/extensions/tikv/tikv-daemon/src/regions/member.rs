@@ -13,7 +13,7 @@ use quorate_etcd_server::Handle;
 use quorate_host::is_damage;
 use quorate_net::{Lane, StorePacket, store_node};
 use quorate_raft::NodeId;
-use quorate_tikv_lifecycle::{MemberStart, StartStep, StoreNeed, StoreObstacle, founders};
+use quorate_tikv_lifecycle::{MemberStart, StartStep, StoreNeed, StoreObstacle, initial_members};
 use quorate_tikv_region::StoreId;
 
 use super::{
@@ -193,7 +193,7 @@ impl MemberStore<'_> {
         let claim = super::directory::Claim { nonce: table.nonce, store };
         self.driver.directory.claim(claim)?;
         self.driver.directory.count_start(table.last_start(store).saturating_add(1));
-        self.driver.open_files(&StoreTable { founders: vec![store], ..table }, claim)
+        self.driver.open_files(&StoreTable { initial_members: vec![store], ..table }, claim)
     }
 
     /// Carries out a step, and returns the pause before the next.
@@ -205,9 +205,9 @@ impl MemberStore<'_> {
     ) -> anyhow::Result<Duration> {
         let directory = &self.driver.directory;
         match step {
-            StartStep::Found => {
+            StartStep::Bootstrap => {
                 self.handle.check_feature(quorate_duties::Feature::Regions)?;
-                self.propose(StoreChange::Found(self.founding()?));
+                self.propose(StoreChange::Found(self.bootstrap()?));
             }
             StartStep::Propose(change) => {
                 if let StoreChange::Lost(store) = change {
@@ -256,13 +256,13 @@ impl MemberStore<'_> {
         }
     }
 
-    fn founding(&self) -> anyhow::Result<StoreFounding> {
+    fn bootstrap(&self) -> anyhow::Result<StoreFounding> {
         let members = self.handle.members().into_iter();
         let voters = members.filter(|it| !it.is_learner && !NodeId(it.id).is_witness());
         let identity = self.handle.membership();
         let voters = voters.map(|member| member.id).collect();
         let members =
-            founders(identity.me.0, voters, crate::settings(&self.driver.config).replicas);
+            initial_members(identity.me.0, voters, crate::settings(&self.driver.config).replicas);
         tracing::info!("this cluster has no stores; founding them with empty regions");
         Ok(StoreFounding { cluster_id: identity.cluster_id, nonce: self.driver.random()?, members })
     }

@@ -15,12 +15,12 @@ use quorate_sorted::SharedSort;
 use crate::{FoundStore, StoreClaim, StoreNeed, StoreObstacle};
 
 /// The most stores that begin with the first regions.
-const FOUNDERS_MAX: usize = 3;
+const INITIAL_MEMBERS_MAX: usize = 3;
 
 /// A member's observations. None is older than the start of its process.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberStart<'a> {
-    /// The store table, once the stores are founded.
+    /// The store table, once the stores are bootstrapped.
     pub table: Option<&'a StoreTable>,
     /// The cluster's feature level.
     pub level: u8,
@@ -38,7 +38,7 @@ pub struct MemberStart<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub enum StartStep {
     /// Make the store table.
-    Found,
+    Bootstrap,
     /// Change the store table.
     Propose(StoreChange),
     /// Rename the directory, whose store the regions can do without.
@@ -86,7 +86,7 @@ impl MemberStart<'_> {
     /// The invariants of the life cycle, which hold whatever the running stores say.
     fn allows(&self, step: &StartStep) -> bool {
         let Some(table) = self.table else {
-            return *step == StartStep::Found && self.found.is_none();
+            return *step == StartStep::Bootstrap && self.found.is_none();
         };
         let here = self.found.map(|found| found.claim.store);
         let is_old_copy = self.found.is_some_and(|found| found.is_old_copy(table));
@@ -96,7 +96,7 @@ impl MemberStart<'_> {
                 .is_some_and(|row| row.member == self.member && row.is_created == is_created)
         };
         match step {
-            StartStep::Found => false,
+            StartStep::Bootstrap => false,
             // A store that may have voted never begins empty again, or from older files.
             StartStep::Create(claim) => is_own(claim.store, false),
             StartStep::Open(claim) => {
@@ -125,7 +125,7 @@ impl MemberStart<'_> {
 
     fn decide(&self, mut need: impl FnMut(u32) -> StoreNeed) -> Result<StartStep, StartRefusal> {
         let Some(found) = self.found else {
-            return Ok(self.table.map_or(StartStep::Found, |it| self.without_store(it, need)));
+            return Ok(self.table.map_or(StartStep::Bootstrap, |it| self.without_store(it, need)));
         };
         let StoreClaim { nonce, store } = found.claim;
         let table = self.table.filter(|table| table.nonce == nonce && store <= table.last_id);
@@ -243,11 +243,11 @@ fn set_old_copy_aside(store: u32, need: StoreNeed) -> StartStep {
     }
 }
 
-/// The members that get the founding stores: `me` if it is one of the `voters`, then the first
+/// The members that get the initial stores: `me` if it is one of the `voters`, then the first
 /// others.
-pub fn founders(me: u64, mut voters: Vec<u64>, replicas: usize) -> Vec<u64> {
+pub fn initial_members(me: u64, mut voters: Vec<u64>, replicas: usize) -> Vec<u64> {
     voters.shared_sort_by_key(|voter| (*voter != me, *voter));
-    voters.truncate(replicas.min(FOUNDERS_MAX));
+    voters.truncate(replicas.min(INITIAL_MEMBERS_MAX));
     voters.shared_sort();
     voters
 }

@@ -49,7 +49,7 @@ fn store_runs_only_after_its_creation_and_its_start_are_recorded() {
     let mut table = table();
     let own = found(1, 2);
     let empty = start(&table, 50, None);
-    assert_eq!(step(MemberStart { table: None, ..empty }, &unknown()), Found);
+    assert_eq!(step(MemberStart { table: None, ..empty }, &unknown()), Bootstrap);
     assert_eq!(step(empty, &unknown()), Propose(StoreChange::Register(50)));
     let first = start(&table, 10, Some(own));
     assert_eq!(step(MemberStart { level: 4, ..first }, &unknown()), Open(own.claim));
@@ -123,7 +123,7 @@ fn former_store_displaces_the_present_one_only_if_it_is_needed() {
 }
 
 #[test]
-fn store_of_another_founding_or_member_is_refused() {
+fn store_of_another_bootstrap_or_member_is_refused() {
     let table = table();
     let refusal = |start: MemberStart<'_>| start.next(|_| unknown()).unwrap_err();
     let foreign = FoundStore { claim: StoreClaim { nonce: 7, store: 1 }, ..found(1, 2) };
@@ -142,8 +142,8 @@ fn remedy_for_an_old_copy_names_its_directory_and_the_override() {
 }
 
 #[test]
-fn proposer_is_among_the_founders() {
-    assert_eq!(founders(5, vec![1, 2, 3, 4, 5], 5), [1, 2, 5]);
-    assert_eq!(founders(2, vec![1, 2, 3], 1), [2]);
-    assert_eq!(founders(9, vec![1, 2], 3), [1, 2]);
+fn proposer_is_among_the_initial_members() {
+    assert_eq!(initial_members(5, vec![1, 2, 3, 4, 5], 5), [1, 2, 5]);
+    assert_eq!(initial_members(2, vec![1, 2, 3], 1), [2]);
+    assert_eq!(initial_members(9, vec![1, 2], 3), [1, 2]);
 }

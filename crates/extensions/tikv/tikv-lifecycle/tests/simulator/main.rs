@@ -23,7 +23,7 @@ fn seeds() -> u64 {
 }
 
 fn run(seed: u64, bug: Option<Bug>) -> Result<World, Violation> {
-    let mut world = World::found(seed, bug)?;
+    let mut world = World::bootstrap(seed, bug)?;
     for _ in 0..STEPS {
         world.step()?;
     }

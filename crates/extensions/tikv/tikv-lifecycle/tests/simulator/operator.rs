@@ -75,7 +75,7 @@ impl World {
     fn recover(&mut self, holders: &mut [BTreeSet<u32>], serves: &mut [bool]) {
         let open = (1..=self.table.last_id).filter(|store| self.host(*store).is_some());
         let stores: BTreeSet<_> = open.map(StoreId).collect();
-        let descriptors = RegionDescriptor::founding(&stores, &["m".into()]);
+        let descriptors = RegionDescriptor::bootstrap(&stores, &["m".into()]);
         // Placement comes back first, and alone.
         let mut refounded = BTreeMap::<usize, RegionDescriptor>::new();
         for _ in 0..2 {

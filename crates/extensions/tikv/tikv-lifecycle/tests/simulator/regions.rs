@@ -27,7 +27,7 @@ pub(crate) struct Replica {
 }
 
 impl Region {
-    pub(crate) fn founded(stores: &[u32]) -> Self {
+    pub(crate) fn bootstrapped(stores: &[u32]) -> Self {
         Self { voters: stores.iter().copied().collect(), index: 0, values: [0; KEYS] }
     }
 

@@ -8,7 +8,9 @@ use std::{
 
 use quorate_etcd_kv::{FEATURE_LEVEL_RECOVERY, StoreChange, StoreFounding, StoreStart, StoreTable};
 use quorate_random::SplitMix64;
-use quorate_tikv_lifecycle::{FoundStore, MemberStart, StartStep, StoreClaim, StoreNeed, founders};
+use quorate_tikv_lifecycle::{
+    FoundStore, MemberStart, StartStep, StoreClaim, StoreNeed, initial_members,
+};
 
 use crate::regions::{KEYS, REGIONS, Region, Replica};
 
@@ -90,13 +92,13 @@ pub(crate) struct World {
 
 impl World {
     /// Two to five members, whose stores are open. One to three of them found the regions.
-    pub(crate) fn found(seed: u64, bug: Option<Bug>) -> Result<Self, Violation> {
+    pub(crate) fn bootstrap(seed: u64, bug: Option<Bug>) -> Result<Self, Violation> {
         let replicas = SplitMix64::mixed(!seed).one_of([1, 2, 3, 3]);
-        let members = founders(1, (1..=2 + seed % 4).collect(), replicas);
-        let founding = StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members });
-        let Ok(table) = StoreTable::changed(None, &founding, |_| Ok::<_, Infallible>(false));
+        let members = initial_members(1, (1..=2 + seed % 4).collect(), replicas);
+        let bootstrap = StoreChange::Found(StoreFounding { cluster_id: 1, nonce: 1, members });
+        let Ok(table) = StoreTable::changed(None, &bootstrap, |_| Ok::<_, Infallible>(false));
         let table = table.unwrap();
-        let regions = vec![Region::founded(&table.founders); REGIONS];
+        let regions = vec![Region::bootstrapped(&table.initial_members); REGIONS];
         let machines = Vec::new();
         let seen = BTreeSet::new();
         let random = SplitMix64::new(seed);
@@ -222,13 +224,13 @@ impl World {
             }
             StartStep::Open(_) => machine.is_open = true,
             StartStep::Hold(_) => _ = self.seen.insert("hold"),
-            StartStep::Create(_) | StartStep::Found | StartStep::Wait => {}
+            StartStep::Create(_) | StartStep::Bootstrap | StartStep::Wait => {}
         }
         Ok(())
     }
 
     fn create(&mut self, at: usize, claim: StoreClaim) {
-        let count = if self.table.founders.contains(&claim.store) { REGIONS } else { 0 };
+        let count = if self.table.initial_members.contains(&claim.store) { REGIONS } else { 0 };
         let replicas = (0..count).map(|region| (region, self.regions[region].replica())).collect();
         let found = FoundStore { claim, start: 0, is_forced: false };
         self.machines[at].directory.get_or_insert(Directory { found, replicas });

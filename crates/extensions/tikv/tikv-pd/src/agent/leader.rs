@@ -53,7 +53,7 @@ impl Core {
         }
         if let PlacementReply::Catalog(catalog) = catalog.map_err(unreadable)? {
             if catalog.revision == 0 && bound == 0 {
-                self.steady.write().found();
+                self.steady.write().bootstrap();
             }
             self.publish(&mut state, catalog);
         }

@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn joint_region_needs_both_majorities() {
-        let on = |stores: [u32; 3]| RegionDescriptor::founding(&stores.map(StoreId).into(), &[]);
+        let on = |stores: [u32; 3]| RegionDescriptor::bootstrap(&stores.map(StoreId).into(), &[]);
         let mut region = on([1, 2, 3]).remove(1);
         let without = |region: &_, down: &[u32]| health(region, |store| !down.contains(&store.0));
         assert_eq!(without(&region, &[4, 5]), RegionHealth::Healthy);

@@ -333,7 +333,7 @@ impl Core {
     }
 }
 
-/// Gives ranges that begin empty the founding `boundaries`, on which clients' scans rely. Each
+/// Gives ranges that begin empty the initial `boundaries`, on which clients' scans rely. Each
 /// boundary has its id, counted from `first_id`.
 fn cut_empty_regions(
     steps: Vec<(StoreId, RecoveryStep)>,
@@ -411,10 +411,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn empty_range_is_cut_at_the_founding_boundaries() {
+    fn empty_range_is_cut_at_the_initial_boundaries() {
         let store = StoreId(1);
         let base = EntryId { term: Term(1), index: Index(1) };
-        let regions = RegionDescriptor::founding(&[store].into(), &["g".into()]);
+        let regions = RegionDescriptor::bootstrap(&[store].into(), &["g".into()]);
         let steps =
             regions.into_iter().map(|region| (store, RecoveryStep::Create { region, base }));
         let steps = cut_empty_regions(steps.collect(), &["g".into(), "m".into(), "t".into()], 70);

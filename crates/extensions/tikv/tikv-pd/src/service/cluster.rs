@@ -84,7 +84,7 @@ pub(crate) async fn is_bootstrapped(
     core: &Arc<Core>,
     request: pdpb::IsBootstrappedRequest,
 ) -> Result<pdpb::IsBootstrappedResponse, Status> {
-    // A store opens only once the cluster is founded.
+    // A store opens only once the cluster is bootstrapped.
     let header = checked(core, request.header.as_ref())?;
     Ok(pdpb::IsBootstrappedResponse { header, bootstrapped: true })
 }

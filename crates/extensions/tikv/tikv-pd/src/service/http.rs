@@ -64,7 +64,7 @@ async fn route(core: &Arc<Core>, head: &Parts, body: RequestBody) -> Result<Stri
         R::Version => json!({ "version": format!("v{TIKV_VERSION}") }),
         R::Health => present_stores(core).iter().map(health).collect(),
         R::Cluster => json!({ "id": core.config.cluster_id, "max_peer_count": core.replicas() }),
-        // A store opens only once the cluster is founded.
+        // A store opens only once the cluster is bootstrapped.
         R::ClusterStatus => json!({ "is_initialized": true }),
         R::Members => {
             let (members, leader) = cluster::members(core).await?;

@@ -131,7 +131,7 @@ pub(super) struct Cluster {
     pub(super) traffic: usize,
     delayed: Vec<(u32, StoreId, Bytes)>,
     disks: BTreeMap<u32, Arc<MemoryVfs>>,
-    founding: Vec<RegionDescriptor>,
+    initial_regions: Vec<RegionDescriptor>,
     configure: fn(&mut PdConfig),
     feature_level: u8,
     time_ms: Arc<AtomicU64>,
@@ -149,7 +149,7 @@ impl Cluster {
     }
 
     pub(super) fn at_level(level: u8, count: u32, seed: u64, configure: fn(&mut PdConfig)) -> Self {
-        let founders = (1..=count).map(StoreId).collect();
+        let initial_stores = (1..=count).map(StoreId).collect();
         let mut cluster = Self {
             running: BTreeMap::new(),
             cut_off: BTreeSet::new(),
@@ -157,7 +157,7 @@ impl Cluster {
             traffic: 0,
             delayed: Vec::new(),
             disks: BTreeMap::new(),
-            founding: RegionDescriptor::founding(&founders, &[boundary("m")]),
+            initial_regions: RegionDescriptor::bootstrap(&initial_stores, &[boundary("m")]),
             configure,
             feature_level: level,
             time_ms: Arc::default(),
@@ -210,7 +210,8 @@ impl Cluster {
         let identity = StoreIdentity { cluster: CLUSTER_ID, store: StoreId(id) };
         let dir = Path::new("/store");
         let store =
-            RegionStore::open(dir, identity, &self.founding, store_config, env, seed).unwrap();
+            RegionStore::open(dir, identity, &self.initial_regions, store_config, env, seed)
+                .unwrap();
         store.handle().set_feature_level(self.feature_level);
         agent.attach(store.handle());
         self.tell(id, LinkEvent::Up);

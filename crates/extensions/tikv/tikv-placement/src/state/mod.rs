@@ -83,7 +83,7 @@ pub enum PlacementCommand {
     AllocateIds {
         /// The number of ids.
         count: u32,
-        /// The lowest id that founding left free.
+        /// The lowest id that the bootstrap left free.
         floor: u64,
     },
     /// Lets the leader allocate timestamps up to this one.

@@ -18,12 +18,12 @@ struct Stores {
 }
 
 impl Stores {
-    fn founded(count: usize) -> Self {
+    fn bootstrapped(count: usize) -> Self {
         let clocks = Vec::new();
         let errors_ms = vec![0; count];
         let mut stores = Self { clocks, errors_ms, elapsed: Duration::ZERO };
         stores.clocks = (0..count).map(|at| SteadyClock::new(stores.reading(at))).collect();
-        stores.clocks[0].found();
+        stores.clocks[0].bootstrap();
         stores.pass(MINUTE);
         stores
     }
@@ -69,7 +69,7 @@ impl Stores {
 #[test]
 fn passing_step_moves_nothing() {
     for (count, step) in [(1, DAY_MS), (1, -DAY_MS), (2, DAY_MS), (3, DAY_MS), (3, -DAY_MS)] {
-        let mut stores = Stores::founded(count);
+        let mut stores = Stores::bootstrapped(count);
         stores.errors_ms.fill(step);
         stores.pass(STEP_PROBATION.saturating_sub(MINUTE));
         assert_eq!(stores.errors(SteadyClock::steady_ms), vec![0; count]);
@@ -86,7 +86,7 @@ fn passing_step_moves_nothing() {
 #[test]
 fn lasting_step_of_a_majority_is_followed_and_proven_later() {
     for (count, stepped) in [(1, 1), (2, 2), (3, 2), (3, 3), (5, 3)] {
-        let mut stores = Stores::founded(count);
+        let mut stores = Stores::bootstrapped(count);
         stores.errors_ms[..stepped].fill(DAY_MS);
         stores.pass(STEP_PROBATION + MINUTE);
         assert_eq!(stores.errors(SteadyClock::steady_ms), vec![DAY_MS; count]);
@@ -99,7 +99,7 @@ fn lasting_step_of_a_majority_is_followed_and_proven_later() {
 #[test]
 fn one_wrong_clock_is_outvoted_for_good() {
     for (count, restarts) in [(2, false), (2, true), (3, false), (3, true)] {
-        let mut stores = Stores::founded(count);
+        let mut stores = Stores::bootstrapped(count);
         stores.errors_ms[0] = DAY_MS;
         if restarts {
             stores.restart(0, DAY_MS);
@@ -116,7 +116,7 @@ fn one_wrong_clock_is_outvoted_for_good() {
 #[test]
 fn nothing_is_proven_soon_after_all_stores_have_started() {
     for count in [1, 3] {
-        let mut stores = Stores::founded(count);
+        let mut stores = Stores::bootstrapped(count);
         (0..count).for_each(|at| stores.restart(at, DAY_MS));
         stores.pass(PROOF_TIME.saturating_sub(MINUTE));
         assert_eq!(stores.clocks[0].proven_ms(stores.reading(0)), 0);
@@ -129,7 +129,7 @@ fn nothing_is_proven_soon_after_all_stores_have_started() {
 
 #[test]
 fn slow_answer_is_ignored() {
-    let mut stores = Stores::founded(1);
+    let mut stores = Stores::bootstrapped(1);
     let report = stores.clocks[0].report(stores.reading(0));
     let asked_at = stores.elapsed;
     stores.clocks[0].hear(StoreId(2), report, asked_at, asked_at + MINUTE);

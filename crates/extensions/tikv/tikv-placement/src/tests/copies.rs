@@ -13,7 +13,7 @@ use crate::{CopyFacts, RegionTable, StoreCondition, StoreLocation, StoreProfile,
 fn verdict(stores: &str, ask: impl Fn(CopyFacts<'_>) -> Result<(), UnsafeStep>) -> &'static str {
     let mut table = RegionTable::default();
     let mut profiles = BTreeMap::new();
-    for region in RegionDescriptor::founding(&[1, 2, 3].map(StoreId).into(), &["m".into()]) {
+    for region in RegionDescriptor::bootstrap(&[1, 2, 3].map(StoreId).into(), &["m".into()]) {
         table.learn(&region, Duration::ZERO);
     }
     for (id, letter) in (1..).zip(stores.chars()).filter(|(_, letter)| *letter != '-') {

@@ -29,10 +29,10 @@ pub(super) struct Regions {
 }
 
 impl Regions {
-    /// Founded on stores 1 to `count`, with all leaders on store 1.
+    /// Bootstrapped on stores 1 to `count`, with all leaders on store 1.
     pub(super) fn new(count: u32, boundaries: &[Bytes]) -> Self {
         let mut regions = Self { all: BTreeMap::new(), history: Vec::new(), next_id: 1_000 };
-        for descriptor in RegionDescriptor::founding(&stores(1..=count), boundaries) {
+        for descriptor in RegionDescriptor::bootstrap(&stores(1..=count), boundaries) {
             regions.put(descriptor, StoreId(1));
         }
         regions

@@ -33,13 +33,13 @@ pub(super) struct World {
 }
 
 impl World {
-    /// `count` regions with a range on `founders` stores. Nothing merges unless `config` enables
-    /// it.
-    pub(super) fn new(founders: u32, count: u16, config: Option<SchedulerConfig>) -> Self {
+    /// `count` regions with a range on `initial_stores` stores. Nothing merges unless `config`
+    /// enables it.
+    pub(super) fn new(initial_stores: u32, count: u16, config: Option<SchedulerConfig>) -> Self {
         let config = config.unwrap_or(SchedulerConfig { merge_size: (0, 0), ..Default::default() });
         let boundaries: Vec<_> = (1..count).map(|at| key(100 * at)).collect();
         let mut world = Self {
-            regions: Regions::new(founders, &boundaries),
+            regions: Regions::new(initial_stores, &boundaries),
             table: RegionTable::default(),
             load: LoadTable::default(),
             stores: BTreeMap::new(),
@@ -52,7 +52,7 @@ impl World {
             rules: Vec::new(),
             watches: BTreeMap::new(),
         };
-        (1..=founders).for_each(|store| world.set(store, true));
+        (1..=initial_stores).for_each(|store| world.set(store, true));
         world.regions.report(&mut world.table, world.now);
         world
     }

@@ -387,7 +387,7 @@ mod tests {
             entries: commands.iter().map(write).collect(),
             outcome: RunOutcome::default(),
         };
-        let regions = RegionDescriptor::founding(&[store].into(), &["m".into(), "t".into()]);
+        let regions = RegionDescriptor::bootstrap(&[store].into(), &["m".into(), "t".into()]);
         let commands = [&["before"][..], &["good", "bad"], &["after"], &[]];
         let mut runs: Vec<_> = regions.into_iter().zip(commands).map(run).collect();
         let evaluator = Evaluator {

@@ -41,21 +41,22 @@ use crate::{
 /// from a new one.
 const SENTINEL: GroupId = GroupId(0);
 /// The sentinel's term once the engine has its identity, so that a lost engine can be distinguished
-/// from a crash during the founding.
-const FOUNDED: Term = Term(2);
+/// from a crash during the bootstrap.
+const BOOTSTRAPPED: Term = Term(2);
 
 type Logs = BTreeMap<GroupId, GroupLog<EntryMeta>>;
 
 impl RegionStore {
-    /// Opens the store in `dir`, or makes it. A new store gets a replica of each of the `founding`
-    /// regions that names it; an existing one ignores them. `seed` must differ at each start.
+    /// Opens the store in `dir`, or makes it. A new store gets a replica of each of the
+    /// `initial_regions` regions that names it; an existing one ignores them. `seed` must differ at
+    /// each start.
     ///
     /// A store whose whole directory is lost can't be distinguished from a new one here, and must
     /// not come back under its old id: it would have forgotten its votes.
     pub fn open(
         dir: &Path,
         identity: StoreIdentity,
-        founding: &[RegionDescriptor],
+        initial_regions: &[RegionDescriptor],
         config: StoreConfig,
         env: StoreEnv,
         seed: u64,
@@ -82,14 +83,14 @@ impl RegionStore {
             Some(_) if sentinel.is_none() => {
                 return Err(refuse("the store's log is missing".into()));
             }
-            None if sentinel == Some(FOUNDED) || !logs.is_empty() => {
+            None if sentinel == Some(BOOTSTRAPPED) || !logs.is_empty() => {
                 return Err(refuse("the store's engine is missing".into()));
             }
             Some(_) => {}
-            None => found_store(&mut wal, &mut lsm, identity, founding)?,
+            None => bootstrap_store(&mut wal, &mut lsm, identity, initial_regions)?,
         }
-        if sentinel != Some(FOUNDED) {
-            write_sentinel(&mut wal, FOUNDED)?;
+        if sentinel != Some(BOOTSTRAPPED) {
+            write_sentinel(&mut wal, BOOTSTRAPPED)?;
         }
         let inbox = Arc::new(Inbox::new(id, &config, seed));
         let engine = SharedEngine::new(lsm, Arc::clone(&inbox.journal))?;
@@ -164,15 +165,15 @@ fn node_config(config: &StoreConfig, identity: StoreIdentity, seed: u64) -> Node
 }
 
 /// The log first: an engine with an identity beside a log without the sentinel means a lost log.
-fn found_store(
+fn bootstrap_store(
     wal: &mut Wal,
     lsm: &mut Lsm,
     identity: StoreIdentity,
-    founding: &[RegionDescriptor],
+    initial_regions: &[RegionDescriptor],
 ) -> Result<(), StoreError> {
     let mut batch = Batch::new();
     records::put_identity(&mut batch, identity);
-    for region in founding {
+    for region in initial_regions {
         if let Some(problem) = region.problem() {
             return Err(StoreError::of_region(region.id, problem));
         }

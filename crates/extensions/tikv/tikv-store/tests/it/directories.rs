@@ -83,7 +83,7 @@ fn log_and_engine_of_different_times_are_refused() {
 }
 
 #[test]
-fn founding_survives_a_power_cut_at_every_call() {
+fn bootstrap_survives_a_power_cut_at_every_call() {
     for call in 0.. {
         let mut rig = Rig::new(1, &[]);
         let disk = MemoryVfs::new();

@@ -73,9 +73,10 @@ fn panic_replaces_the_recordings_in_the_stores_directory() {
         observer: Arc::new(PanicsAtMessage),
     };
     let identity = StoreIdentity { cluster: 1, store: StoreId(1) };
-    let founding = RegionDescriptor::founding(&[identity.store].into(), &[]);
+    let initial_regions = RegionDescriptor::bootstrap(&[identity.store].into(), &[]);
     let config = quorate_tikv_store::StoreConfig { hold_time: timeout, ..config() };
-    let store = RegionStore::open(Path::new("/s"), identity, &founding, config, env, 1).unwrap();
+    let store =
+        RegionStore::open(Path::new("/s"), identity, &initial_regions, config, env, 1).unwrap();
     let (report, reported) = mpsc::channel();
     let (done, answer) = mpsc::channel();
     let threads = StoreThreads::start(store, executor, move |it| report.send(it).unwrap()).unwrap();

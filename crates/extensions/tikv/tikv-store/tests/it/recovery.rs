@@ -218,7 +218,7 @@ fn step_that_does_not_fit_the_replicas_is_refused() {
     rig.handle(3).survey(RegionId(1), move |page| done.send(page).unwrap());
     let own = rig.until(|_| answer.try_recv().ok()).unwrap().remove(0);
     let shared = own.descriptor;
-    let alone = RegionDescriptor::founding(&[StoreId(3)].into(), &["m".into()]);
+    let alone = RegionDescriptor::bootstrap(&[StoreId(3)].into(), &["m".into()]);
     let [_, left, right] = alone.try_into().unwrap();
     let named =
         |id, region: &RegionDescriptor| RegionDescriptor { id: RegionId(id), ..region.clone() };

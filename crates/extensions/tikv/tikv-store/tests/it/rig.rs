@@ -88,7 +88,7 @@ pub(crate) struct Rig {
     pub(crate) delivered: Vec<Bytes>,
     /// While it is `Some`: every packet that is delivered, with its sender and its receiver.
     pub(crate) recorded: Option<Vec<(u32, u32, Bytes)>>,
-    founding: Vec<RegionDescriptor>,
+    initial_regions: Vec<RegionDescriptor>,
     starts: u64,
 }
 
@@ -118,8 +118,8 @@ pub(crate) fn route(status: &RegionStatus) -> RegionRoute {
 }
 
 impl Rig {
-    /// A cluster whose first regions are on stores 1 to `founders`. No store runs yet.
-    pub(crate) fn new(founders: u32, boundaries: &[String]) -> Self {
+    /// A cluster whose first regions are on stores 1 to `initial_stores`. No store runs yet.
+    pub(crate) fn new(initial_stores: u32, boundaries: &[String]) -> Self {
         let boundaries: Vec<_> = boundaries.iter().cloned().map(Bytes::from).collect();
         Self {
             config: config(),
@@ -128,8 +128,8 @@ impl Rig {
             running: BTreeMap::new(),
             delivered: Vec::new(),
             recorded: None,
-            founding: RegionDescriptor::founding(
-                &(1..=founders).map(StoreId).collect(),
+            initial_regions: RegionDescriptor::bootstrap(
+                &(1..=initial_stores).map(StoreId).collect(),
                 &boundaries,
             ),
             muted: None,
@@ -159,7 +159,7 @@ impl Rig {
         let config = self.config.clone();
         let seed = quorate_random::mix(self.starts);
         let store =
-            RegionStore::open(Path::new("/s"), identity, &self.founding, config, env, seed)?;
+            RegionStore::open(Path::new("/s"), identity, &self.initial_regions, config, env, seed)?;
         for (other, running) in &self.running {
             running.store.handle().link(StoreId(id), LinkEvent::Up);
             store.handle().link(StoreId(*other), LinkEvent::Up);

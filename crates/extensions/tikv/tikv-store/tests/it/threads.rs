@@ -98,8 +98,9 @@ fn failed_store_answers_its_requests_and_may_be_dropped_by_its_callback() {
         observer: ports,
     };
     let identity = StoreIdentity { cluster: 1, store: StoreId(1) };
-    let founding = RegionDescriptor::founding(&[identity.store].into(), &[]);
-    let store = RegionStore::open(Path::new("/s"), identity, &founding, patient(), env, 1).unwrap();
+    let initial_regions = RegionDescriptor::bootstrap(&[identity.store].into(), &[]);
+    let store =
+        RegionStore::open(Path::new("/s"), identity, &initial_regions, patient(), env, 1).unwrap();
     let handle = store.handle();
     let (give, given) = mpsc::channel();
     let (report, reported) = mpsc::channel();

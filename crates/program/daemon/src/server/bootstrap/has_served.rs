@@ -17,7 +17,7 @@ const VARIABLE: &str = "QUORATE_HAS_SERVED";
 /// This start would bootstrap a cluster, and the marker exists. The message lists the remedies.
 pub(crate) fn check(config: &ServerConfig) -> Result<(), String> {
     let Some(file) = std::env::var_os(VARIABLE).map(PathBuf::from) else { return Ok(()) };
-    if !would_found(config) || !file.exists() {
+    if !would_bootstrap(config) || !file.exists() {
         return Ok(());
     }
     let data_dir = config.data_dir.display();
@@ -31,7 +31,7 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), String> {
     ))
 }
 
-fn would_found(config: &ServerConfig) -> bool {
+fn would_bootstrap(config: &ServerConfig) -> bool {
     !config.joins && !holds_member(&config.data_dir) && !config.data_dir.join(BFT_DIR).exists()
 }
 
@@ -43,8 +43,8 @@ mod tests {
     fn byzantine_safe_member_is_no_empty_directory() {
         let home = tempfile::tempdir().unwrap();
         let config = ServerConfig { data_dir: home.path().into(), ..ServerConfig::default() };
-        assert!(would_found(&config));
+        assert!(would_bootstrap(&config));
         std::fs::create_dir(home.path().join(BFT_DIR)).unwrap();
-        assert!(!would_found(&config));
+        assert!(!would_bootstrap(&config));
     }
 }

@@ -1,8 +1,8 @@
 //! How a process without usable data becomes a member.
 //!
 //! [`join`] asks a running cluster for this member's identity. [`replace`] has a member with
-//! damaged files replaced by a new one. [`has_served`] refuses to found an empty cluster on a host
-//! that has lost its data directory.
+//! damaged files replaced by a new one. [`has_served`] refuses to bootstrap an empty cluster on a
+//! host that has lost its data directory.
 
 mod damage_note;
 pub(crate) mod has_served;

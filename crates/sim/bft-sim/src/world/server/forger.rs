@@ -174,7 +174,7 @@ impl Forger {
                 let statement = of_user.encode_to_vec().into();
                 Envelope { statement, signature: signature.unwrap_or_default() }
             }
-            // The user signed it for an earlier founding.
+            // The user signed it for an earlier bootstrap.
             2 => seal(&Statement { genesis: vec![8; 32].into(), ..of_user }, &keys.user)?,
             3 => {
                 let own = keys.member(at.id)?.clone();

@@ -51,7 +51,7 @@ pub(super) struct Judge {
     checkpoints: BTreeMap<u64, bft::State>,
     pairs: BTreeMap<Bytes, KeyValue>,
     members: Vec<bft::Member>,
-    is_founded_signed: bool,
+    is_signed_from_genesis: bool,
     is_adoption_confirmed: bool,
     /// The highest revision that an honest member has asked to compact.
     pub(super) compaction_asked: i64,
@@ -61,8 +61,8 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    pub(super) fn new(members: Vec<bft::Member>, is_founded_signed: bool) -> Self {
-        Self { members, is_founded_signed, ..Self::default() }
+    pub(super) fn new(members: Vec<bft::Member>, is_signed_from_genesis: bool) -> Self {
+        Self { members, is_signed_from_genesis, ..Self::default() }
     }
 
     pub(super) fn note_signed(&mut self, id: RequestId, task: Task, deadline_ms: u64) {
@@ -131,7 +131,7 @@ impl Judge {
     fn writes(&mut self, block: &AppliedBlock) -> Result<(), String> {
         // Up to the block of the adoption, a member may write what it likes.
         let is_guarded =
-            self.blocks.last().map_or(self.is_founded_signed, |it| it.requires_signatures);
+            self.blocks.last().map_or(self.is_signed_from_genesis, |it| it.requires_signatures);
         for revision in &block.revisions {
             for pair in revision.events.iter().filter_map(|event| event.kv.clone()) {
                 let task = Task::Put(pair.key.clone(), pair.value.clone());
@@ -153,7 +153,7 @@ impl Judge {
             let Task::Move(id, url) = &it.task else { return false };
             members_after_move(&self.members, *id, url.clone()).is_ok_and(|list| list == next)
         });
-        let is_guarded = self.is_founded_signed || self.is_adoption_confirmed;
+        let is_guarded = self.is_signed_from_genesis || self.is_adoption_confirmed;
         ensure(is_asked || !is_guarded, || {
             "members: they changed without an administrator".into()
         })?;

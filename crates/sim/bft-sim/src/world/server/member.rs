@@ -46,7 +46,7 @@ impl ServerProcess {
         service: &Service,
         stored: SimulatedSnapshot,
     ) -> Result<Self, String> {
-        let member = SimulatedMember::start(&service.founding, stored);
+        let member = SimulatedMember::start(&service.bootstrap, stored);
         let member = member.map_err(|error| format!("start: {error:#}"))?;
         Ok(Self { member, block: AppliedBlock::default(), calls: Vec::new(), has_announced: false })
     }

@@ -17,7 +17,7 @@ use std::fmt;
 
 use prost::Message;
 use quorate_bft::{self as bft, protocol::liars_tolerated};
-use quorate_etcd_bft_server::simulated::{Request, SignedBug, SimulatedFounding};
+use quorate_etcd_bft_server::simulated::{Request, SignedBug, SimulatedBootstrap};
 use quorate_etcd_signed::{
     faulty,
     wire::{Ask, Confirmation, Envelope, RequestId},
@@ -99,7 +99,7 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Service {
     keys: Keys,
-    founding: SimulatedFounding,
+    bootstrap: SimulatedBootstrap,
     /// The administrator, then the users.
     clients: Vec<Client>,
     forger: Forger,
@@ -118,7 +118,7 @@ impl World {
         let members = self.hosts.first().map(|host| host.config.genesis.members.clone());
         let members = members.unwrap_or_default();
         let keys = Keys::new(&members).map_err(|error| format!("keys: {error}"))?;
-        let founding = SimulatedFounding {
+        let bootstrap = SimulatedBootstrap {
             genesis: GENESIS,
             keys: keys.member(1)?.clone(),
             requires_signatures: self.rng.one_in(3),
@@ -146,9 +146,9 @@ impl World {
         self.service = Some(Service {
             clients: [administrator].into_iter().chain(users).collect(),
             forger: Forger::new(lies, SplitMix64::new(self.rng.draw())),
-            judge: Judge::new(members, founding.requires_signatures),
+            judge: Judge::new(members, bootstrap.requires_signatures),
             keys,
-            founding,
+            bootstrap,
             needed,
             phase: Phase::Faults,
         });

@@ -27,7 +27,7 @@ impl Deployment {
         let retention = if self.rng.chance(500_000) { RETENTION } else { Duration::MAX };
         self.flags.archive_briskly(retention);
         self.clock_errors_ms = self.rng.pick(&CLOCK_ERRORS_MS).copied().unwrap_or_default();
-        self.found()?;
+        self.bootstrap()?;
         self.perform(Act::FailTarget)?;
         if self.rng.chance(250_000) {
             self.perform(Act::RestoreArchive)?;

@@ -27,7 +27,7 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 /// The flags that the members of one cluster share.
 #[derive(Clone, Debug)]
 pub(super) struct Flags {
-    /// The number of founding members.
+    /// The number of initial members.
     pub(super) size: usize,
     /// The feature level to which they rise.
     pub(super) level: u8,

@@ -18,7 +18,7 @@ fn idle_member() -> Deployment {
     let flags = &mut deployment.flags;
     (flags.size, flags.level, flags.limits) = (1, COMMAND_VERSION, None);
     (flags.has_archive, flags.has_regions, flags.advice) = (true, false, "off");
-    deployment.found().unwrap();
+    deployment.bootstrap().unwrap();
     deployment.datacenter.pass(80 * SECOND).unwrap();
     assert!(is_idle(&deployment));
     deployment

@@ -137,7 +137,7 @@ impl Deployment {
     }
 
     fn run(&mut self) -> Result<()> {
-        self.found()?;
+        self.bootstrap()?;
         for _ in 0..ACTS {
             let act = self.draw_act()?;
             self.perform(act)?;
@@ -145,7 +145,7 @@ impl Deployment {
         Ok(())
     }
 
-    fn found(&mut self) -> Result<()> {
+    fn bootstrap(&mut self) -> Result<()> {
         self.members = self.datacenter.provide(&self.flags)?;
         self.members.iter().try_for_each(|member| self.datacenter.start(*member))?;
         self.expected.expect_level(self.flags.level);

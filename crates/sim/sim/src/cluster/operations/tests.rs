@@ -11,7 +11,7 @@ fn run(size: usize, mutant: u16, acts: &[Act]) -> Result<Deployment> {
     deployment.flags.level = COMMAND_VERSION;
     deployment.flags.has_archive = false;
     deployment.flags.has_regions = acts.contains(&Act::RecoverStores);
-    deployment.found()?;
+    deployment.bootstrap()?;
     acts.iter().try_for_each(|act| deployment.perform(*act))?;
     Ok(deployment)
 }
@@ -37,7 +37,7 @@ fn usage_stays_exact_over_restarts_restores_a_takeover_and_a_sites_writes() {
     deployment.flags.level = FEATURE_LEVEL_PROMISES;
     deployment.flags.has_archive = true;
     deployment.flags.has_regions = false;
-    deployment.found().unwrap();
+    deployment.bootstrap().unwrap();
     for act in [
         Act::Finalize,
         Act::PowerCut,

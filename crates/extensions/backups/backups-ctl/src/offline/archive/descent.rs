@@ -46,7 +46,7 @@ impl Descent {
         let note = RestoreNote {
             history: source.to_owned(),
             revision,
-            founding_id: member.identity.cluster_id,
+            bootstrap_id: member.identity.cluster_id,
             bump: member.bump_revisions,
         };
         if note.bump == 0 {

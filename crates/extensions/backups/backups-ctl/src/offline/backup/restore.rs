@@ -105,7 +105,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     };
     let choice = choose(&source, wanted)?;
     let is_named = wanted.history.or(wanted.copy).is_some();
-    // The ids follow from the token, and must be those that the founders' files give.
+    // The ids follow from the token, and must be those that the initial members' files give.
     if configured.is_some()
         && !is_described
         && let Some(token) = recorded_token(&source, &choice)

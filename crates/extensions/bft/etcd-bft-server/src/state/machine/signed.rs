@@ -60,7 +60,7 @@ pub(crate) fn caller_of(claims: &UserClaims) -> Caller {
     Caller::certified(if claims.is_administrator { ROOT } else { &claims.user })
 }
 
-/// The facts of the founding that statements are checked against.
+/// The facts of the bootstrap that statements are checked against.
 #[derive(Debug)]
 pub(crate) struct Trust {
     /// The SHA-256 of the genesis.
@@ -126,7 +126,7 @@ pub(super) struct Slot {
 }
 
 impl Machine {
-    /// Lets it verify statements. `from_genesis`: the cluster was founded to require them.
+    /// Lets it verify statements. `from_genesis`: the cluster was bootstrapped to require them.
     pub(crate) fn trust(&mut self, trust: Trust, from_genesis: bool) {
         if from_genesis || self.verification.is_inherited {
             self.signers.adopt(&trust.certificates, &mut self.own_writes);

@@ -44,7 +44,7 @@ use super::{
     empty_machine, put, request,
 };
 use crate::{
-    BftDirectory, BftFounding, BftHandle, BftOrigin, BftStop, StoppedBftMember, serve_bft_clients,
+    BftBootstrap, BftDirectory, BftHandle, BftOrigin, BftStop, StoppedBftMember, serve_bft_clients,
     shared::Approval,
 };
 
@@ -503,17 +503,17 @@ async fn stopped_member_replays_signed_writes_without_a_key() {
 }
 
 #[test]
-fn founders_that_all_ask_for_it_require_signatures_from_the_first_block() {
-    let founding = |name: &str, requires| {
-        let plain = BftFounding::new(&config(name), &cluster::keys(name), [1; 32], None);
+fn initial_members_that_all_ask_for_it_require_signatures_from_the_first_block() {
+    let bootstrap = |name: &str, requires| {
+        let plain = BftBootstrap::new(&config(name), &cluster::keys(name), [1; 32], None);
         plain.unwrap().requiring_signatures(requires)
     };
-    let mut own = founding("a", true);
+    let mut own = bootstrap("a", true);
     for name in ["b", "c", "d"] {
-        let refusal = own.take(name, &founding(name, false).hello().unwrap()).unwrap_err();
+        let refusal = own.take(name, &bootstrap(name, false).hello().unwrap()).unwrap_err();
         assert!(refusal.to_string().contains("--require-signed-requests"));
         assert!(own.origin().unwrap().is_none());
-        own.take(name, &founding(name, true).hello().unwrap()).unwrap();
+        own.take(name, &bootstrap(name, true).hello().unwrap()).unwrap();
     }
     let mut origin = own.origin().unwrap().unwrap();
     let mut machine = empty_machine();

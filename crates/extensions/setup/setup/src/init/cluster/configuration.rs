@@ -113,7 +113,7 @@ impl Configuration {
         Ok(moved)
     }
 
-    /// The file of a founder. `home` is the directory's absolute path.
+    /// The file of an initial member. `home` is the directory's absolute path.
     pub(super) fn first(
         home: &str,
         written: &Written,

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, anyhow};
 use quorate_cli_common::output::listed;
 
 use super::{
-    Act, FOUNDED, Mode, REHEARSAL, RESTORE,
+    Act, BOOTSTRAPPED, Mode, REHEARSAL, RESTORE,
     changes::Changes,
     configuration::{Configuration, initial_cluster},
     description::Written,
@@ -147,7 +147,7 @@ fn changed(
     let joins = !is_known || *act == Act::Replace(host.name.clone());
     if next.is_in_place && is_restore {
         configuration.set("initial-cluster-state", "new")?;
-    } else if next.is_in_place && joins && editor.root.join(FOUNDED).exists() {
+    } else if next.is_in_place && joins && editor.root.join(BOOTSTRAPPED).exists() {
         configuration.set("initial-cluster-state", "existing")?;
     }
     Ok(configuration)

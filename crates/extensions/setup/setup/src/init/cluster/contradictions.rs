@@ -28,7 +28,7 @@ pub(super) fn check(situation: &Situation<'_>) -> Result<(), String> {
 }
 
 fn check_past(situation: &Situation<'_>) -> Result<(), String> {
-    let Situation { before, next, act, is_founded, seen, .. } = situation;
+    let Situation { before, next, act, is_bootstrapped, seen, .. } = situation;
     let was = &before.wanted;
     let wanted = &next.wanted;
     let old = &was.authorities;
@@ -61,13 +61,13 @@ fn check_past(situation: &Situation<'_>) -> Result<(), String> {
         ))
     } else if *new.start() < first || *new.end() < last || *new.end() > last + 1 {
         Err(format!("the newest authority is {last}: give authorities: [{last}], or add the next"))
-    } else if *new.start() > last && *is_founded && !is_restore {
+    } else if *new.start() > last && *is_bootstrapped && !is_restore {
         Err(format!(
             "the members would refuse each other: first give authorities: [{last}, {}], and take its steps",
             last + 1
         ))
     } else if let Some(host) =
-        returning.next().filter(|_| wanted.mode == Mode::Bft && *is_founded && !is_restore)
+        returning.next().filter(|_| wanted.mode == Mode::Bft && *is_bootstrapped && !is_restore)
     {
         Err(format!(
             "under bft no name returns with a new machine: give {} another name",
@@ -126,14 +126,14 @@ fn check_skipped_rounds(
 
 /// Without a majority's word, a missing host cannot be told from a member.
 fn check_unseen(
-    Situation { before, next, act, is_founded, .. }: &Situation<'_>,
+    Situation { before, next, act, is_bootstrapped, .. }: &Situation<'_>,
 ) -> Result<(), String> {
     let was = &before.wanted;
     let wanted = &next.wanted;
     let has_same_hosts = was.hosts.len() == wanted.hosts.len()
         && was.hosts.iter().all(|it| wanted.hosts.contains(it));
     if **act == Act::Update
-        && (!is_founded || (has_same_hosts && was.authorities == wanted.authorities))
+        && (!is_bootstrapped || (has_same_hosts && was.authorities == wanted.authorities))
     {
         return Ok(());
     }

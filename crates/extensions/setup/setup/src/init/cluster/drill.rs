@@ -90,7 +90,7 @@ pub(super) fn write(
         act,
         seen: &Observation::default(),
         declared: &declared,
-        is_founded: false,
+        is_bootstrapped: false,
         is_drill: true,
     };
     Ok(report(&folder, &situation, &["hosts".into()]))

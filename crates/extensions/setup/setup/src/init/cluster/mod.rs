@@ -40,7 +40,7 @@ const DECLARATION: &str = "description.yaml";
 const REHEARSAL: &str = ".rehearsal";
 const WRITTEN: &str = ".written.yaml";
 /// The first day's steps create this file. While it exists, no steps found an empty cluster.
-const FOUNDED: &str = "founded";
+const BOOTSTRAPPED: &str = "founded";
 /// The mark of the restore whose steps may run. Any other run of `init` withdraws them.
 const RESTORE: &str = ".restore";
 
@@ -109,7 +109,7 @@ pub(super) fn create(
         act: &Act::Update,
         seen: &Observation::default(),
         declared: &changes.declare(directory, &next)?,
-        is_founded: false,
+        is_bootstrapped: false,
         is_drill: false,
     };
     Ok(report(directory, &situation, &["hosts".into(), "clients".into(), "backup.key".into()]))
@@ -217,7 +217,7 @@ fn update_by(
         let added = changes.add_edit(directory, &before, &next, superseded, access);
         added.map_err(|why| refusal(directory, why))?;
     }
-    let is_founded = is_adopted || seen.has_answer() || directory.join(FOUNDED).exists();
+    let is_bootstrapped = is_adopted || seen.has_answer() || directory.join(BOOTSTRAPPED).exists();
     let declared = &changes.declare(directory, &next)?;
     let situation = Situation {
         before: &before,
@@ -225,15 +225,15 @@ fn update_by(
         act,
         seen,
         declared,
-        is_founded,
+        is_bootstrapped,
         is_drill: false,
     };
     contradictions::check(&situation).map_err(|why| refusal(directory, why))?;
     repository::check(directory, &before, &next, act).map_err(|why| refusal(directory, why))?;
 
     let mut editor = Editor { root: directory, changed: Vec::new() };
-    if is_founded && !directory.join(FOUNDED).exists() {
-        editor.write(FOUNDED, "")?;
+    if is_bootstrapped && !directory.join(BOOTSTRAPPED).exists() {
+        editor.write(BOOTSTRAPPED, "")?;
     }
     if is_adopted {
         adoption::keep_first_files(&mut editor, &before)?;

@@ -43,7 +43,7 @@ fn source() -> KeySpace {
 
 /// Writes rows of the other kinds, and returns the feed of that.
 fn change(source: &mut KeySpace) -> Vec<FeedEntry> {
-    let founding = StoreFounding { cluster_id: 1, nonce: 1, members: vec![1] };
+    let bootstrap = StoreFounding { cluster_id: 1, nonce: 1, members: vec![1] };
     let members = vec![MemberDirectory { member: 1, directory: 1 }];
     let action = pb::alarm_request::AlarmAction::Activate.into();
     let commands = [
@@ -54,7 +54,7 @@ fn change(source: &mut KeySpace) -> Vec<FeedEntry> {
             ..<_>::default()
         }),
         Command::MemberDirectories(MemberDirectories { members }),
-        Command::Stores(StoreCommand { change: Some(StoreChange::Found(founding)) }),
+        Command::Stores(StoreCommand { change: Some(StoreChange::Found(bootstrap)) }),
         Command::Setting(SettingChange { name: "a".into(), version: 0, value: "b".into() }),
         Command::LeaseGrant(pb::LeaseGrantRequest { id: 7, ttl: 60 }),
         Command::Put(pb::PutRequest { key: "leased".into(), lease: 7, ..<_>::default() }),

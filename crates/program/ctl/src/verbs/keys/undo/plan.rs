@@ -46,7 +46,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// A cluster with an earlier revision was restored or founded again.
+    /// A cluster with an earlier revision was restored or bootstrapped again.
     pub(super) fn fits(&self, cluster_id: u64, revision: i64) -> bool {
         cluster_id == self.cluster_id && revision >= self.revision
     }

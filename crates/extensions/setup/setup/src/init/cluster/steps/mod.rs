@@ -12,7 +12,7 @@ use quorate_etcd_proto::etcdserverpb::Member;
 use quorate_sorted::SharedSort;
 
 use super::{
-    Act, DECLARATION, DESCRIPTION, FOUNDED, Mode,
+    Act, BOOTSTRAPPED, DECLARATION, DESCRIPTION, Mode,
     configuration::initial_cluster,
     description::Written,
     probe::{Answer, Cluster, Observation},
@@ -34,7 +34,7 @@ pub(super) struct Situation<'a> {
     pub(super) seen: &'a Observation,
     pub(super) declared: &'a Declaration,
     /// The cluster may have run.
-    pub(super) is_founded: bool,
+    pub(super) is_bootstrapped: bool,
     /// `next` is a drill, and `declared` is production's.
     pub(super) is_drill: bool,
 }
@@ -108,8 +108,8 @@ pub(super) fn script(directory: &str, situation: &Situation<'_>, changed: &[Stri
         (Act::Restore { source, goal, mark }, _) => writer.restore(source, goal, mark),
         (Act::Renew { .. }, _) => writer.install_certificates(),
         (_, Some(cluster)) => writer.converge(cluster),
-        (_, None) if situation.is_founded => writer.update_unseen(),
-        (_, None) => writer.found(),
+        (_, None) if situation.is_bootstrapped => writer.update_unseen(),
+        (_, None) => writer.bootstrap(),
     }
     writer.end(changed);
     Script { text: writer.lines.join("\n"), warnings: writer.warnings }
@@ -173,7 +173,7 @@ impl<'a> Writer<'a> {
     fn begin(&mut self, changed: &[String]) {
         let mut places: Vec<_> =
             changed.iter().map(|it| it.rsplit_once('/').map_or(&**it, |it| it.0)).collect();
-        places.retain(|it| !it.starts_with('.') && *it != FOUNDED && !it.ends_with("/first"));
+        places.retain(|it| !it.starts_with('.') && *it != BOOTSTRAPPED && !it.ends_with("/first"));
         places.shared_sort();
         places.dedup();
         let at = self.at.clone();
@@ -194,8 +194,8 @@ impl<'a> Writer<'a> {
     fn end(&mut self, changed: &[String]) {
         let at = self.at.clone();
         let has = |start: &str| changed.iter().any(|it| it.starts_with(start));
-        let Situation { before, next, is_founded, .. } = self.situation;
-        if next.is_in_place && *is_founded && has("hosts") {
+        let Situation { before, next, is_bootstrapped, .. } = self.situation;
+        if next.is_in_place && *is_bootstrapped && has("hosts") {
             self.heading(
                 "Restart the members whose quorate.yaml or backup.pub has changed, one at a time.",
             );
@@ -223,23 +223,23 @@ impl<'a> Writer<'a> {
                 "After the steps, save a new copy of {at}: a restore refuses an older one."
             ));
         }
-        if next.wanted.backup_to != before.wanted.backup_to && *is_founded {
+        if next.wanted.backup_to != before.wanted.backup_to && *is_bootstrapped {
             self.warn(
                 "Before the steps, copy the backups to the new target, or they count as lost.",
             );
         }
     }
 
-    fn found(&mut self) {
+    fn bootstrap(&mut self) {
         if !self.situation.next.is_in_place {
             let at = self.at.clone();
             self.heading(&format!("Install the files, and {at}/quorate.deb if that exists. The hosts need ssh and the backups' target."));
             self.on_all("");
         }
         self.heading("Start the members.");
-        self.lines.push(format!("touch {}/{FOUNDED}", self.at));
+        self.lines.push(format!("touch {}/{BOOTSTRAPPED}", self.at));
         self.start_all();
-        // A new cluster raises its feature level shortly after the last founder has started.
+        // A new cluster raises its feature level shortly after the last initial member has started.
         self.apply(if self.situation.declared.record.has_tenants() { "retry " } else { "" });
         self.heading("Then check the cluster: quorate ctl doctor --production");
     }
@@ -258,7 +258,8 @@ impl<'a> Writer<'a> {
         self.on_all("--renew");
     }
 
-    /// No member founds a cluster at such a start, unless the first day's steps were interrupted.
+    /// No member bootstraps a cluster at such a start, unless the first day's steps were
+    /// interrupted.
     fn update_unseen(&mut self) {
         let at = self.at.clone();
         self.warn(&format!(

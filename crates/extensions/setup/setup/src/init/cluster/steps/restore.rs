@@ -7,7 +7,7 @@ use quorate_description::Refusal;
 
 use super::{Situation, Writer, at_address};
 use crate::init::{
-    cluster::{DECLARATION, FOUNDED, Mode, REHEARSAL, RESTORE},
+    cluster::{BOOTSTRAPPED, DECLARATION, Mode, REHEARSAL, RESTORE},
     hosts::Host,
     install::needs_key,
     texts::shell,
@@ -258,7 +258,7 @@ impl Writer<'_> {
     fn start_restored(&mut self) {
         let at = self.at.clone();
         self.heading("Start them, only now that all are restored.");
-        self.lines.push(format!("touch {at}/{FOUNDED}; : >{at}/{RESTORE}"));
+        self.lines.push(format!("touch {at}/{BOOTSTRAPPED}; : >{at}/{RESTORE}"));
         self.start_all();
         if self.mode() == Mode::Tikv {
             self.heading("Keep TiKV's clients away until the regions are loaded.");

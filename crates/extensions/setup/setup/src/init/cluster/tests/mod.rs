@@ -75,7 +75,7 @@ impl Directory {
         let path = home.path().join("prod");
         let wanted = Description::new(hosts(names), "/mnt/b".into());
         create(&path, Description { mode, ..wanted }, false).unwrap();
-        fs::write(path.join(FOUNDED), "").unwrap();
+        fs::write(path.join(BOOTSTRAPPED), "").unwrap();
         Self { path, _home: home }
     }
 
@@ -294,12 +294,12 @@ fn contradiction_is_refused_before_a_file_changes() {
 }
 
 #[test]
-fn cluster_that_has_run_is_never_founded_again() {
+fn cluster_that_has_run_is_never_bootstrapped_again() {
     let prod = Directory::new("a b c", Mode::Raft);
     let unseen = || prod.run(&Act::Update, Observation::default());
     assert!(unseen().starts_with("on a --update --no-restart"));
     assert_has(&unseen(), "on c --update --no-restart; on a --start --no-block");
-    fs::remove_file(prod.path.join(FOUNDED)).unwrap();
+    fs::remove_file(prod.path.join(BOOTSTRAPPED)).unwrap();
     assert!(unseen().starts_with("on a; on b; on c; touch founded; on a --start --no-block"));
     prod.steps("a b c");
     assert!(unseen().starts_with("on a --update"));

@@ -32,7 +32,7 @@ fn warnings(prod: &Directory, act: &Act, seen: &Observation) -> String {
         act,
         seen,
         declared,
-        is_founded: true,
+        is_bootstrapped: true,
         is_drill: false,
     };
     steps::script("prod", &situation, &[]).warnings.join("\n")
@@ -49,7 +49,7 @@ fn description_is_applied_until_it_is_in_force() {
     assert!(steps.find("ctl apply").unwrap() < steps.find("--update").unwrap(), "{steps}");
     assert_eq!(declared(&prod).record.serial, 2);
     assert_has(&prod.run(&restore("", ""), recording(&first)), "may lack the newest");
-    fs::remove_file(prod.path.join(FOUNDED)).unwrap();
+    fs::remove_file(prod.path.join(BOOTSTRAPPED)).unwrap();
     assert_has(&prod.script(&Act::Update, Observation::default()).unwrap(), "ctl apply");
 }
 

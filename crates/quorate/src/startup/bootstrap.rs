@@ -1,14 +1,14 @@
-//! The marker files that allow a founding, and that stop a second one.
+//! The marker files that allow a bootstrap, and that stop a second one.
 
 use anyhow::{Context, ensure};
 use quorate_vfs::{Open, RealVfs, Vfs};
 
 use crate::{Config, FatalKind, error::REPLACE_ADVICE};
 
-/// The next start may found the cluster. It is removed once the directory is claimed.
+/// The next start may bootstrap the cluster. It is removed once the directory is claimed.
 const BOOTSTRAP_FILE: &str = "bootstrap";
-/// This member founded a cluster while its old one still existed.
-const FOUNDED_TWICE_FILE: &str = "founded-twice";
+/// This member bootstrapped a cluster while its old one still existed.
+const BOOTSTRAPPED_TWICE_FILE: &str = "founded-twice";
 
 fn is_marked(config: &Config, name: &str) -> anyhow::Result<bool> {
     let path = config.data_dir.join(name);
@@ -24,7 +24,7 @@ fn mark(config: &Config, name: &str) -> anyhow::Result<()> {
         .with_context(|| format!("create {}", path.display()))
 }
 
-/// Allows the next start to found the cluster.
+/// Allows the next start to bootstrap the cluster.
 pub(crate) fn bootstrap(config: &Config) -> anyhow::Result<()> {
     ensure!(config.seeds.is_none(), "only a founder is bootstrapped: use `Config::founder`");
     super::checked_identity(config)?;
@@ -38,8 +38,8 @@ pub(crate) fn bootstrap(config: &Config) -> anyhow::Result<()> {
     mark(config, BOOTSTRAP_FILE)
 }
 
-/// Whether an unused directory may found the cluster.
-pub(super) fn may_found(config: &Config) -> anyhow::Result<bool> {
+/// Whether an unused directory may bootstrap the cluster.
+pub(super) fn may_bootstrap(config: &Config) -> anyhow::Result<bool> {
     Ok(config.seeds.is_none() && (config.founds_implicitly || is_marked(config, BOOTSTRAP_FILE)?))
 }
 
@@ -54,20 +54,20 @@ pub(crate) fn end_bootstrap(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Keeps the member from starting again: it would serve until its old cluster next calls.
-pub(crate) fn mark_founded_twice(config: &Config) -> anyhow::Result<()> {
-    mark(config, FOUNDED_TWICE_FILE)
+pub(crate) fn mark_bootstrapped_twice(config: &Config) -> anyhow::Result<()> {
+    mark(config, BOOTSTRAPPED_TWICE_FILE)
 }
 
 /// Fails if the directory was [marked](mark_founded_twice).
-pub(crate) fn check_founded_once(config: &Config) -> anyhow::Result<()> {
+pub(crate) fn check_bootstrapped_once(config: &Config) -> anyhow::Result<()> {
     ensure!(
-        !is_marked(config, FOUNDED_TWICE_FILE)?,
+        !is_marked(config, BOOTSTRAPPED_TWICE_FILE)?,
         FatalKind::Mismatch.error(format!("member {} founded a second cluster, and its old one still runs without the commands that \
          were acknowledged here. To return to the old cluster, set this directory aside, \
          {REPLACE_ADVICE} and `Config::join`. To keep the new one, stop the old members and \
          remove {}",
         config.me,
-        config.data_dir.join(FOUNDED_TWICE_FILE).display()))
+        config.data_dir.join(BOOTSTRAPPED_TWICE_FILE).display()))
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Foundings, lost disks, and clusters that begin from a backup.
+//! Bootstraps, lost disks, and clusters that begin from a backup.
 
 use std::{fs, time::SystemTime};
 
@@ -7,7 +7,7 @@ use quorate::RestoreOptions;
 use super::{cluster::*, *};
 
 #[tokio::test]
-async fn only_the_operators_word_founds_a_cluster() {
+async fn only_the_operators_word_bootstraps_a_cluster() {
     let cluster = Cluster::new(28401, 1);
     let open = |start| cluster.config(1).open(start, Numbers::default());
     for is_disk_lost in [false, true] {
@@ -21,7 +21,7 @@ async fn only_the_operators_word_founds_a_cluster() {
         }
         fs::remove_dir_all(cluster.dir(1)).unwrap();
     }
-    // A founding that fails leaves no permission behind.
+    // A bootstrap that fails leaves no permission behind.
     let hasty = cluster.config(1).election_timeout(Duration::ZERO);
     assert!(hasty.open(Start::Found, Numbers::default()).await.is_err());
     assert!(open(Start::Resume).await.is_err());
@@ -29,7 +29,7 @@ async fn only_the_operators_word_founds_a_cluster() {
 }
 
 #[tokio::test]
-async fn implicit_founder_stops_when_its_old_cluster_calls() {
+async fn implicit_initial_member_stops_when_its_old_cluster_calls() {
     let cluster = Cluster::new(28202, 1);
     let first = cluster.start(1);
     let mut others = Vec::new();
@@ -106,7 +106,7 @@ async fn restore_has_all_groups_and_repeats_no_index() {
 }
 
 #[tokio::test]
-async fn second_restore_of_several_founders_repeats_no_index_or_cluster_id() {
+async fn second_restore_of_several_initial_members_repeats_no_index_or_cluster_id() {
     let source = Cluster::new(28251, 1);
     let cluster = Cluster::new(28252, 2);
     let backup = source.root.path().join("backup");

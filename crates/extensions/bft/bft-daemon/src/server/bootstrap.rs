@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use quorate_etcd_bft_server::{BftFounding, BftOrigin, BftPeers};
+use quorate_etcd_bft_server::{BftBootstrap, BftOrigin, BftPeers};
 use quorate_etcd_server::ServerConfig;
 use quorate_keys::signing::MemberKeys;
 use quorate_net::Transport;
@@ -24,12 +24,12 @@ use quorate_daemon::server::ProcessEvent;
 /// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Holds this member's nonce until it has its origin. It is beside the mode's folder, so a founding
-/// that is given up leaves the directory free for another mode.
+/// Holds this member's nonce until it has its origin. It is beside the mode's folder, so a
+/// bootstrap that is given up leaves the directory free for another mode.
 const NONCE_FILE: &str = "bft-founding";
 
-/// The nonce of an earlier attempt, which other founders may have used, or else a new one.
-fn nonce(data_dir: &Path) -> io::Result<[u8; BftFounding::NONCE_BYTES]> {
+/// The nonce of an earlier attempt, which other initial members may have used, or else a new one.
+fn nonce(data_dir: &Path) -> io::Result<[u8; BftBootstrap::NONCE_BYTES]> {
     let path = data_dir.join(NONCE_FILE);
     let stored = match fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
@@ -39,7 +39,7 @@ fn nonce(data_dir: &Path) -> io::Result<[u8; BftFounding::NONCE_BYTES]> {
     if let Ok(nonce) = stored.try_into() {
         return Ok(nonce);
     }
-    let mut nonce = [0; BftFounding::NONCE_BYTES];
+    let mut nonce = [0; BftBootstrap::NONCE_BYTES];
     for part in nonce.as_chunks_mut().0 {
         *part = RealVfs.random()?.to_be_bytes();
     }
@@ -50,7 +50,7 @@ fn nonce(data_dir: &Path) -> io::Result<[u8; BftFounding::NONCE_BYTES]> {
     RealVfs.sync_dir(data_dir).map(|()| nonce)
 }
 
-/// Deletes the nonce, so that no later founding in this directory uses it again.
+/// Deletes the nonce, so that no later bootstrap in this directory uses it again.
 pub(super) fn forget_nonce(data_dir: &Path) -> Result<()> {
     match fs::remove_file(data_dir.join(NONCE_FILE)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -69,9 +69,9 @@ pub(super) fn find_origin(
 ) -> Result<Option<BftOrigin>> {
     let nonce = nonce(&config.data_dir)
         .with_context(|| format!("keep {NONCE_FILE} in {}", config.data_dir.display()))?;
-    let mut founding =
-        BftFounding::new(config, keys, nonce, restored)?.requiring_signatures(is_signed);
-    let hello = founding.hello()?;
+    let mut bootstrap =
+        BftBootstrap::new(config, keys, nonce, restored)?.requiring_signatures(is_signed);
+    let hello = bootstrap.hello()?;
     // There is no cluster and no peer yet, so this transport only answers inquiries.
     let waiting = transport_config(config, 1, 1);
     let transport = Transport::start(waiting, |_, _| Admission::Unavailable, |_, _| {});
@@ -80,9 +80,9 @@ pub(super) fn find_origin(
     let sockets = BftSockets::new(config);
     let mut logged = BTreeMap::new();
     loop {
-        for (name, url) in founding.others() {
+        for (name, url) in bootstrap.others() {
             if let Err(error) =
-                sockets.hello_at(&url).and_then(|hello| founding.take(&name, &hello))
+                sockets.hello_at(&url).and_then(|hello| bootstrap.take(&name, &hello))
             {
                 let why = format!("{error:#}");
                 if logged.insert(name.clone(), why.clone()).as_ref() != Some(&why) {
@@ -94,7 +94,7 @@ pub(super) fn find_origin(
                 }
             }
         }
-        if let Some(origin) = founding.origin()? {
+        if let Some(origin) = bootstrap.origin()? {
             return Ok(Some(origin));
         }
         if matches!(events.recv_timeout(PAUSE), Ok(ProcessEvent::Signal(signal)) if signal != SIGUSR1)
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nonce_survives_a_restart_and_serves_one_founding() {
+    fn nonce_survives_a_restart_and_serves_one_bootstrap() {
         let home = tempfile::tempdir().unwrap();
         let dir = &home.path().join("member");
         let first = nonce(dir).unwrap();

@@ -1,12 +1,12 @@
 //! How a member with an empty directory finds its genesis, the root of all later certificates.
 //!
-//! Every member answers an inquiry at its peer port with a signed hello. Founders build the genesis
-//! from the certificates in all hellos; the cluster's id is its hash, so founders that disagree
-//! never connect. A joining member takes the genesis on which f+1 hellos agree.
+//! Every member answers an inquiry at its peer port with a signed hello. Initial members build the
+//! genesis from the certificates in all hellos; the cluster's id is its hash, so initial members
+//! that disagree never connect. A joining member takes the genesis on which f+1 hellos agree.
 //!
-//! Each founder adds a random nonce, and accepts only a genesis that has its own. Every signature
-//! is bound to the genesis, so nothing that an earlier cluster signed with the same keys counts
-//! here.
+//! Each initial member adds a random nonce, and accepts only a genesis that has its own. Every
+//! signature is bound to the genesis, so nothing that an earlier cluster signed with the same keys
+//! counts here.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,7 @@ struct Hello {
     /// The members that have served.
     #[prost(uint64, repeated, tag = "5")]
     started: Vec<u64>,
-    /// A founder's contribution to the genesis.
+    /// An initial member's contribution to the genesis.
     #[prost(bytes = "bytes", tag = "6")]
     nonce: Bytes,
     /// As in the genesis.
@@ -180,14 +180,14 @@ impl BftOrigin {
         self.genesis.cluster
     }
 
-    /// The timeline of the cluster whose state `reader` reads. The founders' nonces make the
+    /// The timeline of the cluster whose state `reader` reads. The initial members' nonces make the
     /// cluster's id random, so no member has to propose a number.
     pub(crate) fn timeline(&self, reader: &Reader, token: &str) -> Option<Timeline> {
         let restored = reader.restored_timeline().ok()?;
         Some(Timeline::begin(restored, self.cluster_id(), token, self.cluster_id()))
     }
 
-    /// Whether the cluster was founded to take only signed changes.
+    /// Whether the cluster was bootstrapped to take only signed changes.
     pub fn requires_signatures(&self) -> bool {
         self.requires_signatures
     }
@@ -248,7 +248,7 @@ impl BftOrigin {
             genesis: self.record.genesis.clone(),
             checkpoint_blocks: self.genesis.checkpoint_blocks,
             started,
-            nonce: self.founder().map(|it| Listing::of(it).nonce).unwrap_or_default(),
+            nonce: self.initial_member().map(|it| Listing::of(it).nonce).unwrap_or_default(),
             restored: self.restored.clone(),
             epoch,
             members: members.iter().map(|member| member.id).collect(),
@@ -274,8 +274,8 @@ impl BftOrigin {
         })
     }
 
-    /// This member in the genesis, if it is a founder.
-    fn founder(&self) -> Option<&bft::Member> {
+    /// This member in the genesis, if it is an initial member.
+    fn initial_member(&self) -> Option<&bft::Member> {
         self.genesis.members.iter().find(|member| member.key == self.record.key)
     }
 
@@ -298,7 +298,7 @@ impl BftOrigin {
 
 /// Collects the hellos of the members that `--initial-cluster` names.
 #[derive(Debug)]
-pub struct BftFounding {
+pub struct BftBootstrap {
     keys: MemberKeys,
     joins: bool,
     checkpoint_blocks: u64,
@@ -306,17 +306,17 @@ pub struct BftFounding {
     /// As in [`GenesisRecord`].
     restored: Bytes,
     requires_signatures: bool,
-    /// Each listed member's id as a founder, and its peer URLs, by name.
+    /// Each listed member's id as an initial member, and its peer URLs, by name.
     listed: BTreeMap<String, (u64, Vec<String>)>,
     hellos: BTreeMap<String, (Hello, KeyClaims)>,
 }
 
-impl BftFounding {
-    /// The size of a founder's nonce.
+impl BftBootstrap {
+    /// The size of an initial member's nonce.
     pub const NONCE_BYTES: usize = 32;
 
-    /// `nonce` is random, and stays the same until the origin is stored: the other founders may use
-    /// it at any time. `restored` is [`BftDirectory::restored`].
+    /// `nonce` is random, and stays the same until the origin is stored: the other initial members
+    /// may use it at any time. `restored` is [`BftDirectory::restored`].
     ///
     /// # Errors
     /// `--initial-cluster` is invalid, or names too few members.
@@ -353,7 +353,7 @@ impl BftFounding {
         })
     }
 
-    /// Sets whether the new cluster takes only signed changes. All founders must agree.
+    /// Sets whether the new cluster takes only signed changes. All initial members must agree.
     #[must_use]
     pub fn requiring_signatures(self, requires_signatures: bool) -> Self {
         Self { requires_signatures, ..self }
@@ -384,13 +384,13 @@ impl BftFounding {
     pub fn take(&mut self, name: &str, hello: &[u8]) -> Result<()> {
         let (hello, claims) = Hello::open(hello, &self.keys)?;
         ensure!(claims.member == name, "its key certificate is for {:?}", claims.member);
-        let fits = if self.joins { Ok(()) } else { self.check_founder(&hello) };
+        let fits = if self.joins { Ok(()) } else { self.check_initial_member(&hello) };
         // Even so it may tell that the cluster exists.
         self.hellos.insert(name.to_owned(), (hello, claims));
         fits
     }
 
-    fn check_founder(&self, hello: &Hello) -> Result<()> {
+    fn check_initial_member(&self, hello: &Hello) -> Result<()> {
         let is_alike = hello.checkpoint_blocks == self.checkpoint_blocks;
         ensure!(is_alike, "it has another --snapshot-count");
         let is_alike = hello.requires_signatures == self.requires_signatures;
@@ -419,7 +419,7 @@ impl BftFounding {
                 && hellos().filter(|hello| hello.genesis == *genesis).count() > liars
         };
         let all_fit = self.hellos.len() + 1 == self.listed.len()
-            && hellos().all(|hello| self.check_founder(hello).is_ok());
+            && hellos().all(|hello| self.check_initial_member(hello).is_ok());
         let genesis = match hellos().map(|hello| &hello.genesis).find(is_agreed) {
             Some(genesis) => genesis.clone(),
             None if !self.joins && all_fit => self.build(),
@@ -428,9 +428,9 @@ impl BftFounding {
         let key = Bytes::copy_from_slice(self.keys.key.public_key().as_bytes());
         let record = OriginRecord { genesis, id: id_from(&key), key, ..OriginRecord::default() };
         let mut origin = BftOrigin::new(record)?;
-        let founder = origin.founder().cloned();
-        match &founder {
-            Some(founder) => origin.record.id = founder.id,
+        let initial_member = origin.initial_member().cloned();
+        match &initial_member {
+            Some(initial_member) => origin.record.id = initial_member.id,
             None if self.joins => {
                 let contact = |(name, url)| Some((self.hellos.get(&name)?.0.id, url));
                 origin.record.contacts = self.others().into_iter().filter_map(contact).collect();
@@ -447,7 +447,7 @@ impl BftFounding {
         );
         let is_own = |it| Listing::of(it).nonce == self.nonce && origin.restored == self.restored;
         ensure!(
-            founder.as_ref().is_none_or(is_own),
+            initial_member.as_ref().is_none_or(is_own),
             "the cluster was founded with another directory of this member. Put that back, or add a \
              member with a new name and key, then remove this one"
         );
