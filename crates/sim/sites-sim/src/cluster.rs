@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use quorate_random::SplitMix64;
 use quorate_sites::{
-    Absorption, GrantOrder, KeyHome, KeyWrite, LINK_BATCH_BYTES, ListedWrites, PrefixOrder,
+    Absorption, GrantOrder, KeyLocation, KeyWrite, LINK_BATCH_BYTES, ListedWrites, PrefixOrder,
     RowVisitor, SiteBug, SiteChange, SiteCommand, SiteEnrolment, SiteLimits, SiteOutcome,
     SiteRefusal, SiteSpace, SiteSpan, SiteView, SyncReply, SyncRequest, WriteListing, apply,
     capture, check_write, locate, parent, site,
@@ -95,11 +95,11 @@ impl Cluster {
         self.apply(now_ms, SiteChange::Absorb(Absorption::of(&request, reply)));
     }
 
-    /// The home of a key that a client may write here now.
-    pub(crate) fn admit(&self, key: &Bytes, now_ms: u64) -> Result<KeyHome, SiteRefusal> {
+    /// The location of a key that a client may write here now.
+    pub(crate) fn admit(&self, key: &Bytes, now_ms: u64) -> Result<KeyLocation, SiteRefusal> {
         let spans = [SiteSpan::key(key)];
-        let home = locate(self, &spans, Some(now_ms))?;
-        check_write(self, &spans, true).map(|()| home)
+        let location = locate(self, &spans, Some(now_ms))?;
+        check_write(self, &spans, true).map(|()| location)
     }
 
     /// A client's write.

@@ -18,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use prost::Message;
 use quorate_sites::{
-    Absorption, KeyHome, KeyWrite, SiteBug, SiteChange, SiteSpan, SyncRequest, WriteListing,
+    Absorption, KeyLocation, KeyWrite, SiteBug, SiteChange, SiteSpan, SyncRequest, WriteListing,
     parent, site, term::CLOCK_SKEW_MS,
 };
 
@@ -153,7 +153,7 @@ impl State {
         if !seen.insert(hasher.finish()) {
             return Ok(());
         }
-        let owners: Vec<usize> = (0..3).filter(|at| self.home(*at).is_some()).collect();
+        let owners: Vec<usize> = (0..3).filter(|at| self.location(*at).is_some()).collect();
         self.check(&owners).map_err(|problem| format!("{problem}, after {path:?}"))?;
         for action in self.actions(&owners) {
             let mut next = self.clone();
@@ -173,7 +173,7 @@ impl State {
         START_MS + if at == 0 { parent_ms } else { site_ms }
     }
 
-    fn home(&self, at: usize) -> Option<KeyHome> {
+    fn location(&self, at: usize) -> Option<KeyLocation> {
         self.clusters[at].admit(&KEY, self.now_ms(at)).ok()
     }
 
@@ -258,7 +258,7 @@ impl State {
     }
 
     fn check(&self, owners: &[usize]) -> Result<(), &'static str> {
-        let is_forced = |at: &&usize| matches!(self.home(**at), Some(KeyHome::Site(epochs)) if self.forced_epochs.contains(&epochs[0]));
+        let is_forced = |at: &&usize| matches!(self.location(**at), Some(KeyLocation::Site(epochs)) if self.forced_epochs.contains(&epochs[0]));
         if owners.iter().filter(|at| !is_forced(at)).count() > 1 {
             return Err("two owners");
         }

@@ -1,7 +1,7 @@
 //! The guards of ownership and of stored writes that only a late or wrong message reaches.
 
 use quorate_sites::{
-    Forwarded, KeyHome, KeyWrite, LapsedGrants, PrefixOrder, SilentGrant, SiteChange,
+    Forwarded, KeyLocation, KeyWrite, LapsedGrants, PrefixOrder, SilentGrant, SiteChange,
     SiteEnrolment, SiteRefusal, SiteSpan, SiteView, SyncRequest, locate, parent,
     room::{self, QuotaUse},
     site,
@@ -292,12 +292,12 @@ fn request_at_a_site_reads_one_cache_or_only_owned_prefixes() {
     parent.apply(1, SiteChange::Share(about("c/", "a")));
     parent.apply(1, grant("q/", "a", 0));
     sync_repeatedly(&mut site, &mut parent);
-    let home = |keys: [&'static str; 2]| {
+    let location = |keys: [&'static str; 2]| {
         locate(&site, &keys.map(|key| SiteSpan::key(&key.into())), Some(1))
     };
-    assert!(matches!(home(["c/1", "c/2"]), Ok(KeyHome::Cache(_))));
-    assert!(matches!(home(["p/1", "q/1"]), Ok(KeyHome::Site(epochs)) if epochs.len() == 2));
-    assert_eq!(home(["p/1", "c/1"]), Err(SiteRefusal::CrossesOwners));
+    assert!(matches!(location(["c/1", "c/2"]), Ok(KeyLocation::Cache(_))));
+    assert!(matches!(location(["p/1", "q/1"]), Ok(KeyLocation::Site(epochs)) if epochs.len() == 2));
+    assert_eq!(location(["p/1", "c/1"]), Err(SiteRefusal::CrossesOwners));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use quorate_check::{
 use quorate_random::SplitMix64;
 use quorate_sim_kit::{Arguments, Case, Dimension, Failure, Quota};
 use quorate_sites::{
-    Absorption, Consistency, Forwarded, KeyHome, KeyWrite, PrefixHolding, ReadGate, ReadStep,
+    Absorption, Consistency, Forwarded, KeyLocation, KeyWrite, PrefixHolding, ReadGate, ReadStep,
     Receipt, SessionToken, SiteChange, SiteSpan, SyncRequest, locate, parent, site,
 };
 
@@ -334,17 +334,17 @@ impl World {
     fn write(&mut self, at: usize, call: &mut Call) -> Option<bool> {
         let key = Bytes::from(KEYS[call.key]);
         let clock_ms = self.clock_ms(at);
-        let home = locate(&self.members[at], &[SiteSpan::key(&key)], Some(clock_ms));
+        let location = locate(&self.members[at], &[SiteSpan::key(&key)], Some(clock_ms));
         if let Some((feed, position)) = call.position {
             return Some(
-                matches!(home, Ok(KeyHome::Cache(held)) if held.id == feed && held.position >= position),
+                matches!(location, Ok(KeyLocation::Cache(held)) if held.id == feed && held.position >= position),
             );
         }
-        let home = home.ok()?;
+        let location = location.ok()?;
         let version = self.versions[call.key].len() + 1;
         let write = KeyWrite::put(key, version.to_string());
-        let receipt = Receipt::current(&home);
-        if let KeyHome::Cache(held) = home {
+        let receipt = Receipt::current(&location);
+        if let KeyLocation::Cache(held) = location {
             self.forward(at, call, held, vec![write])?;
         } else {
             self.clusters[at].change(write, clock_ms).ok()?;

@@ -1,4 +1,4 @@
-//! The steps around each request of etcd's API: find its keys' home, and get it its level.
+//! The steps around each request of etcd's API: find its keys' location, and get it its level.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate_etcd_api::{
 };
 use quorate_etcd_kv::{Command, RequestError, auth::Caller};
 use quorate_sites::{
-    AdminReply, AdminRequest, Consistency, Forwarded, KeyHome, LinkState, ReadGate, ReadStep,
+    AdminReply, AdminRequest, Consistency, Forwarded, KeyLocation, LinkState, ReadGate, ReadStep,
     Receipt, SessionToken, SiteChange, SiteRefusal, SiteSpan, SiteView, locate, parent, shown,
     site,
 };
@@ -31,8 +31,8 @@ const SILENCE_MS: u64 = 3_000;
 pub(crate) struct SiteTicket {
     /// Its keys.
     spans: Vec<SiteSpan>,
-    /// Their home at admission, if it must stay the same.
-    home: Option<KeyHome>,
+    /// Their location at admission, if it must stay the same.
+    location: Option<KeyLocation>,
     /// The level that was asked for, of those listed.
     level: Consistency,
     /// The guarantees achieved so far.
@@ -73,8 +73,8 @@ impl SiteDriver {
         wish: Option<&ConsistencyWish<'_>>,
     ) -> Result<SiteTicket, ServerError> {
         let level = Consistency::Local;
-        let receipt = Receipt::current(&KeyHome::Parent);
-        let mut ticket = SiteTicket { spans, home: None, level, receipt, is_write: false };
+        let receipt = Receipt::current(&KeyLocation::Parent);
+        let mut ticket = SiteTicket { spans, location: None, level, receipt, is_write: false };
         // `etcdctl endpoint health` reads this key, and asks only whether the cluster has a quorum.
         let is_health = ticket.spans == [SiteSpan::key(&Bytes::from_static(b"health"))];
         if is_health && wish.is_none() && self.prefix_of(&ticket.spans)?.is_none() {
@@ -93,8 +93,8 @@ impl SiteDriver {
                 ReadGate { spans: &ticket.spans, level, session, has_barrier, position: None };
             let patience = if has_fallback { LEVEL_TIMEOUT / 2 } else { LEVEL_TIMEOUT };
             match self.runtime.timeout(patience, self.pass(gate, has_fallback)).await {
-                Ok(Ok((receipt, home))) => {
-                    (ticket.level, ticket.receipt, ticket.home) = (level, receipt, home);
+                Ok(Ok((receipt, location))) => {
+                    (ticket.level, ticket.receipt, ticket.location) = (level, receipt, location);
                     return Ok(ticket);
                 }
                 Ok(Err(error)) => last_error = error,
@@ -111,7 +111,7 @@ impl SiteDriver {
         &self,
         mut gate: ReadGate<'_>,
         has_fallback: bool,
-    ) -> Result<(Receipt, Option<KeyHome>), ServerError> {
+    ) -> Result<(Receipt, Option<KeyLocation>), ServerError> {
         loop {
             let step = self.look(|view| gate.next(view, self.runtime.wall_ms()))?;
             match step.map_err(|it| unmet(&it))? {
@@ -139,11 +139,11 @@ impl SiteDriver {
                     gate.position = Some((feed, self.parent()?.forward(question).await?.position));
                 }
                 ReadStep::Wait => self.runtime.sleep(POLL).await,
-                ReadStep::Serve(receipt, home) => {
+                ReadStep::Serve(receipt, location) => {
                     if gate.level == Consistency::Global && receipt.level == Consistency::Site {
                         self.check_uplink()?;
                     }
-                    return Ok((receipt, home));
+                    return Ok((receipt, location));
                 }
             }
         }
@@ -163,26 +163,26 @@ impl SiteDriver {
             return Err(ServerError::RequestTooLarge);
         }
         let find = || self.look(|view| locate(view, &spans, Some(self.runtime.wall_ms())));
-        let mut home = find()?;
-        if matches!(home, Err(_) | Ok(KeyHome::Granted { .. })) {
+        let mut location = find()?;
+        if matches!(location, Err(_) | Ok(KeyLocation::Granted { .. })) {
             // This member may be behind.
             self.handle.read_barrier().await?;
-            home = find()?;
+            location = find()?;
         }
-        let home = home.map_err(RequestError::Site)?;
-        let receipt = Receipt::current(&home);
-        match &home {
-            KeyHome::Granted { owners, is_one_owner: true, .. } => {
+        let location = location.map_err(RequestError::Site)?;
+        let receipt = Receipt::current(&location);
+        match &location {
+            KeyLocation::Granted { owners, is_one_owner: true, .. } => {
                 let (prefix, site) = owners.first().cloned().unwrap_or_default();
                 return Err(refused(format!(
                     "{} is owned by site {site}: write there",
                     shown(&prefix)
                 )));
             }
-            KeyHome::Granted { .. } => {
+            KeyLocation::Granted { .. } => {
                 return Err(RequestError::Site(SiteRefusal::CrossesOwners).into());
             }
-            KeyHome::Cache(held) => {
+            KeyLocation::Cache(held) => {
                 // This member may not have heard that a permission was taken away.
                 self.handle.read_barrier().await?;
                 self.handle.reader().access(caller)?.command(command)?;
@@ -190,7 +190,7 @@ impl SiteDriver {
                 wish.map(|wish| self.answer(&wish, receipt)).transpose()?;
                 return Ok(WriteRoute::Forwarded(Box::new(reply)));
             }
-            KeyHome::Parent | KeyHome::Site(_) => {}
+            KeyLocation::Parent | KeyLocation::Site(_) => {}
         }
         let mut level = Consistency::Site;
         for (asked, has_fallback) in levels(wish.as_ref()) {
@@ -202,7 +202,7 @@ impl SiteDriver {
                 Err(error) => return Err(error),
             }
         }
-        let ticket = SiteTicket { spans, home: Some(home), level, receipt, is_write: true };
+        let ticket = SiteTicket { spans, location: Some(location), level, receipt, is_write: true };
         Ok(WriteRoute::Here(Some(self.confirm(ticket, wish))))
     }
 
@@ -251,7 +251,7 @@ impl SiteDriver {
 
     /// Checks that a site had the keys, within their term, until the request was carried out.
     fn check_home(&self, ticket: &SiteTicket) -> Result<(), ServerError> {
-        let Some(then @ (KeyHome::Site(_) | KeyHome::Cache(_))) = &ticket.home else {
+        let Some(then @ (KeyLocation::Site(_) | KeyLocation::Cache(_))) = &ticket.location else {
             return Ok(());
         };
         let is_kept = |view: &dyn SiteView| match (
@@ -260,7 +260,7 @@ impl SiteDriver {
         ) {
             (Ok(now), _) => then.is_kept(&now),
             // A release came behind the request, and hands its write over too.
-            (Err(SiteRefusal::Moving), KeyHome::Site(epochs)) if ticket.is_write => {
+            (Err(SiteRefusal::Moving), KeyLocation::Site(epochs)) if ticket.is_write => {
                 site::link(view).is_some_and(|link| holds_all(&link, epochs))
             }
             (Err(_), _) => false,
@@ -281,7 +281,8 @@ impl SiteDriver {
         ticket: &SiteTicket,
         wish: &ConsistencyWish<'_>,
     ) -> Result<Consistency, ServerError> {
-        let (Consistency::Global, Some(KeyHome::Site(epochs))) = (ticket.level, &ticket.home)
+        let (Consistency::Global, Some(KeyLocation::Site(epochs))) =
+            (ticket.level, &ticket.location)
         else {
             return Ok(ticket.receipt.level);
         };

@@ -5,7 +5,9 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use crate::{KeyHome, PrefixHolding, SiteRefusal, SiteSpan, SiteView, locate, parent, shown, site};
+use crate::{
+    KeyLocation, PrefixHolding, SiteRefusal, SiteSpan, SiteView, locate, parent, shown, site,
+};
 
 /// The metadata that lists a request's levels, and names the level of its reply.
 pub const LEVEL_HEADER: &str = "quorate-consistency";
@@ -115,10 +117,10 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// The receipt of a linearizable request for keys with this home. A site's keys are `global`
-    /// only once the parent has them.
-    pub fn current(home: &KeyHome) -> Self {
-        let is_at_site = matches!(home, KeyHome::Site(_));
+    /// The receipt of a linearizable request for keys with this location. A site's keys are
+    /// `global` only once the parent has them.
+    pub fn current(location: &KeyLocation) -> Self {
+        let is_at_site = matches!(location, KeyLocation::Site(_));
         let level = if is_at_site { Consistency::Site } else { Consistency::Global };
         Self { level, staleness_ms: Some(0) }
     }
@@ -171,9 +173,9 @@ pub enum ReadStep {
     AskParent(PrefixHolding),
     /// Wait until more is applied.
     Wait,
-    /// Read. At a site, the home must still be the same afterwards; and a `global` read of the
+    /// Read. At a site, the location must still be the same afterwards; and a `global` read of the
     /// site's own keys then waits until the parent has the stream as far as it went.
-    Serve(Receipt, Option<KeyHome>),
+    Serve(Receipt, Option<KeyLocation>),
 }
 
 /// One read on its way to one level.
@@ -197,23 +199,23 @@ impl ReadGate<'_> {
     /// # Errors
     /// The level can't be had here.
     pub fn next(&self, view: &dyn SiteView, now_ms: u64) -> Result<ReadStep, ConsistencyError> {
-        let home = locate(view, self.spans, Some(now_ms));
-        let staleness_ms = match &home {
-            Ok(KeyHome::Cache(held)) if held.current_ms > 0 => {
+        let location = locate(view, self.spans, Some(now_ms));
+        let staleness_ms = match &location {
+            Ok(KeyLocation::Cache(held)) if held.current_ms > 0 => {
                 let is_sane = now_ms + crate::term::CLOCK_SKEW_MS >= held.current_ms;
                 is_sane.then(|| now_ms.saturating_sub(held.current_ms))
             }
-            Ok(KeyHome::Granted { lag_ms, .. }) if self.has_barrier => Some(*lag_ms),
+            Ok(KeyLocation::Granted { lag_ms, .. }) if self.has_barrier => Some(*lag_ms),
             Ok(_) | Err(_) => None,
         };
         let receipt = Receipt { level: self.level, staleness_ms };
         if self.level == Consistency::Local {
             return Ok(ReadStep::Serve(receipt, None));
         }
-        let home = match home {
+        let location = match location {
             // This member may be behind.
             Err(_) if !self.has_barrier => return Ok(ReadStep::Barrier),
-            home => home?,
+            location => location?,
         };
         let here = site::link(view).map(|link| link.name).unwrap_or_default();
         let is_good_enough = match self.level {
@@ -229,29 +231,29 @@ impl ReadGate<'_> {
             Consistency::Global | Consistency::Site | Consistency::Local => false,
         };
         if is_good_enough {
-            return Ok(ReadStep::Serve(receipt, Some(home)));
+            return Ok(ReadStep::Serve(receipt, Some(location)));
         }
-        self.current(view, home, receipt)
+        self.current(view, location, receipt)
     }
 
     /// The steps of a linearizable read, or the nearest to it of a parent's copy.
     fn current(
         &self,
         view: &dyn SiteView,
-        home: KeyHome,
+        location: KeyLocation,
         receipt: Receipt,
     ) -> Result<ReadStep, ConsistencyError> {
-        Ok(match &home {
-            KeyHome::Cache(held) => match self.position.filter(|(feed, _)| *feed == held.id) {
+        Ok(match &location {
+            KeyLocation::Cache(held) => match self.position.filter(|(feed, _)| *feed == held.id) {
                 None => ReadStep::AskParent(held.clone()),
                 Some((_, position)) if held.position < position => ReadStep::Wait,
-                Some(_) => ReadStep::Serve(Receipt::current(&home), Some(home)),
+                Some(_) => ReadStep::Serve(Receipt::current(&location), Some(location)),
             },
             _ if !self.has_barrier => ReadStep::Barrier,
-            KeyHome::Parent | KeyHome::Site(_) => {
-                ReadStep::Serve(Receipt::current(&home), Some(home))
+            KeyLocation::Parent | KeyLocation::Site(_) => {
+                ReadStep::Serve(Receipt::current(&location), Some(location))
             }
-            KeyHome::Granted { owners, .. } if self.level == Consistency::Session => {
+            KeyLocation::Granted { owners, .. } if self.level == Consistency::Session => {
                 let has_arrived = |(_, name): &(_, String)| {
                     let delivered = parent::site(view, name).map_or(0, |site| site.delivered.seq);
                     self.session.0.get(name).is_none_or(|seen| seen.1 <= delivered)
@@ -259,26 +261,28 @@ impl ReadGate<'_> {
                 if !owners.iter().all(has_arrived) {
                     return Ok(ReadStep::Wait);
                 }
-                ReadStep::Serve(receipt, Some(home))
+                ReadStep::Serve(receipt, Some(location))
             }
-            KeyHome::Granted { lag_ms, .. } if matches!(self.level, Consistency::Bounded(_)) => {
+            KeyLocation::Granted { lag_ms, .. }
+                if matches!(self.level, Consistency::Bounded(_)) =>
+            {
                 return Err(ConsistencyError::TooStale(*lag_ms));
             }
-            KeyHome::Granted { owners, .. } => return Err(ConsistencyError::owned_by(owners)),
+            KeyLocation::Granted { owners, .. } => return Err(ConsistencyError::owned_by(owners)),
         })
     }
 }
 
 impl ConsistencyError {
-    /// Names the first of [`KeyHome::Granted`]'s owners.
+    /// Names the first of [`KeyLocation::Granted`]'s owners.
     pub fn owned_by(owners: &[(bytes::Bytes, String)]) -> Self {
         let (prefix, site) = owners.first().cloned().unwrap_or_default();
         Self::OwnedBySite { prefix: shown(&prefix), site }
     }
 }
 
-impl KeyHome {
-    /// Whether keys that had this home have it still, and were not reloaded in between.
+impl KeyLocation {
+    /// Whether keys that had this location have it still, and were not reloaded in between.
     pub fn is_kept(&self, now: &Self) -> bool {
         match (self, now) {
             (Self::Cache(then), Self::Cache(now)) => then.load_round == now.load_round,

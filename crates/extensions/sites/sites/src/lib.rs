@@ -52,7 +52,7 @@ pub use message::{
     GrantOrder, LINK_PATH, LapsedGrants, LinkCall, LinkReply, LinkRequest, ListedWrites, LoadPage,
     PrefixOffer, PrefixOrder, SilentGrant, SiteEnrolment, SyncReply, SyncRequest, WriteListing,
 };
-pub use ownership::{KeyHome, capture, check_write, has_sites, locate};
+pub use ownership::{KeyLocation, capture, check_write, has_sites, locate};
 pub use quorate_etcd_kv::sites::SiteRefusal;
 pub use record::{
     AccessCount, ChangeBatch, EndedGrant, KeptSpan, KeyWrite, LinkState, PrefixGrant,

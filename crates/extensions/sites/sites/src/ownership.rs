@@ -13,7 +13,7 @@ use crate::{
 
 /// The owner of a request's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyHome {
+pub enum KeyLocation {
     /// This cluster is no site, and owns them.
     Parent,
     /// This site owns them, under grants with these epochs.
@@ -36,7 +36,7 @@ pub fn has_sites(view: &dyn SiteView) -> bool {
     view.row(&[HEAD]).is_some() || view.row(&[LINK]).is_some()
 }
 
-/// Finds the home of `spans`. With `now_ms`, a site checks the terms of its grants too.
+/// Finds the location of `spans`. With `now_ms`, a site checks the terms of its grants too.
 ///
 /// # Errors
 /// A site can't serve them.
@@ -44,14 +44,14 @@ pub fn locate(
     view: &dyn SiteView,
     spans: &[SiteSpan],
     now_ms: Option<u64>,
-) -> Result<KeyHome, SiteRefusal> {
+) -> Result<KeyLocation, SiteRefusal> {
     match site::link(view) {
         Some(link) => locate_at_site(view, &link, spans, now_ms),
         None => Ok(locate_at_parent(view, spans, now_ms.unwrap_or(0))),
     }
 }
 
-fn locate_at_parent(view: &dyn SiteView, spans: &[SiteSpan], now_ms: u64) -> KeyHome {
+fn locate_at_parent(view: &dyn SiteView, spans: &[SiteSpan], now_ms: u64) -> KeyLocation {
     let mut owners = Vec::<(Bytes, String)>::new();
     let mut lag_ms = 0;
     let mut is_one_owner = true;
@@ -65,9 +65,9 @@ fn locate_at_parent(view: &dyn SiteView, spans: &[SiteSpan], now_ms: u64) -> Key
         }
     }
     if owners.is_empty() {
-        KeyHome::Parent
+        KeyLocation::Parent
     } else {
-        KeyHome::Granted { owners, lag_ms, is_one_owner }
+        KeyLocation::Granted { owners, lag_ms, is_one_owner }
     }
 }
 
@@ -76,7 +76,7 @@ fn locate_at_site(
     link: &LinkState,
     spans: &[SiteSpan],
     now_ms: Option<u64>,
-) -> Result<KeyHome, SiteRefusal> {
+) -> Result<KeyLocation, SiteRefusal> {
     let mut found: Vec<&PrefixHolding> = Vec::new();
     for span in spans {
         match link.holdings.iter().find(|held| span.overlaps(&held.prefix)) {
@@ -96,7 +96,7 @@ fn locate_at_site(
             return Err(SiteRefusal::Moving);
         }
         if !held.is_owned {
-            return Ok(KeyHome::Cache((*held).clone()));
+            return Ok(KeyLocation::Cache((*held).clone()));
         }
         let margin_ms =
             if SiteBug::NoDriftMargin.is_in(view) { 0 } else { term::margin_ms(held.term_ms) };
@@ -106,7 +106,7 @@ fn locate_at_site(
             return Err(SiteRefusal::TermOver);
         }
     }
-    Ok(KeyHome::Site(found.iter().map(|held| held.id).collect()))
+    Ok(KeyLocation::Site(found.iter().map(|held| held.id).collect()))
 }
 
 /// Checks a client's write at its place in the log: `spans` are all keys that it may read or
@@ -123,11 +123,11 @@ pub fn check_write(
 ) -> Result<(), SiteRefusal> {
     let parts = || if !grows && view.has_recovery_rules() { 2 } else { 1 };
     match locate(view, spans, None)? {
-        KeyHome::Parent => Ok(()),
-        KeyHome::Granted { .. } if SiteBug::ParentWritesGranted.is_in(view) => Ok(()),
-        KeyHome::Granted { is_one_owner: false, .. } => Err(SiteRefusal::CrossesOwners),
-        KeyHome::Granted { .. } | KeyHome::Cache(_) => Err(SiteRefusal::NotOwner),
-        KeyHome::Site(_) => match site::link(view) {
+        KeyLocation::Parent => Ok(()),
+        KeyLocation::Granted { .. } if SiteBug::ParentWritesGranted.is_in(view) => Ok(()),
+        KeyLocation::Granted { is_one_owner: false, .. } => Err(SiteRefusal::CrossesOwners),
+        KeyLocation::Granted { .. } | KeyLocation::Cache(_) => Err(SiteRefusal::NotOwner),
+        KeyLocation::Site(_) => match site::link(view) {
             Some(link) if link.backlog_bytes / parts() >= link.backlog_bytes_max => {
                 rare!("backlog is full");
                 Err(SiteRefusal::BacklogFull)
