@@ -66,5 +66,5 @@ pub use crate::{
     restore::{Goal, Leg, Moment, Restore},
     retention::{Expiry, expire},
     times::{Offer, RestorableTimes},
-    writers::{DirectoryBirth, Writer},
+    writers::{DirectoryIncarnation, Writer},
 };

@@ -8,24 +8,29 @@ use quorate_archive_target::{Target, list_all};
 
 use crate::Error;
 
+/// The first word in the name of a [`RecordKind::Creation`] record.
+const CREATION_PREFIX: &str = "at";
+/// The first word in the name of a [`RecordKind::Host`] record.
+const HOST_PREFIX: &str = "on";
+
 /// The member that writes, as far as a history's ownership depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Writer {
     /// The term in which it leads, if it does.
     pub leading_term: Option<u64>,
     /// Its data directory; `None` if the file system cannot tell that from a copy.
-    pub directory: Option<DirectoryBirth>,
+    pub directory: Option<DirectoryIncarnation>,
     /// The history that its cluster's replicated state names.
     pub promised: Option<String>,
 }
 
-/// One instance of a data directory.
+/// One incarnation of a data directory: the original, or one of its copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DirectoryBirth {
+pub struct DirectoryIncarnation {
     /// The directory's id, which its copies share.
     pub id: u64,
     /// A number from the file system that a restart or a rename keeps, and a copy of files does not.
-    pub birth: u64,
+    pub creation_stamp: u64,
     /// A number for the machine and the member's name, which a clone of its disk does not keep.
     pub host: u32,
     /// A number for the member's peer URLs.
@@ -53,12 +58,28 @@ pub(crate) struct Claim {
     pub(crate) from: ForkPoint,
 }
 
+/// The property of a data directory that a record names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RecordKind {
+    /// Its [creation stamp](DirectoryIncarnation::creation_stamp).
+    Creation,
+    /// Its host in the high 32 bits, and its address in the low ones.
+    Host,
+}
+
+/// An object that binds a data directory's id to one property of its incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct DirectoryRecord {
+    kind: RecordKind,
+    id: u64,
+    value: u64,
+}
+
 /// A listing of the folder.
 #[derive(Debug, Default)]
 pub(crate) struct Writers {
     pub(crate) claims: Vec<Claim>,
-    /// The directories' ids, each with its birth, and then each with its host.
-    directories: [Vec<(u64, u64)>; 2],
+    directories: Vec<DirectoryRecord>,
     /// The earliest fork. Nothing continues a history that has one.
     pub(crate) fork: Option<ForkPoint>,
 }
@@ -77,10 +98,11 @@ impl Writers {
     /// Unknown names are ignored.
     fn add(&mut self, name: &str) -> Option<()> {
         match *name.split('-').collect::<Vec<_>>() {
-            [kind @ ("at" | "on"), id, number] => {
-                let [id, number] = [id, number].map(|it| u64::from_str_radix(it, 16).ok());
-                let [births, hosts] = &mut self.directories;
-                if kind == "at" { births } else { hosts }.push((id?, number?));
+            [CREATION_PREFIX, id, value] => {
+                self.directories.push(DirectoryRecord::parse(RecordKind::Creation, id, value)?);
+            }
+            [HOST_PREFIX, id, value] => {
+                self.directories.push(DirectoryRecord::parse(RecordKind::Host, id, value)?);
             }
             ["fork", index, time_ms] => {
                 let point = ForkPoint::parse(index, time_ms)?;
@@ -96,26 +118,22 @@ impl Writers {
         Some(())
     }
 
-    /// Whether the history knows this directory only as another instance.
-    pub(crate) fn is_copy(&self, directory: Option<DirectoryBirth>) -> bool {
+    /// Whether the history knows this directory only as another incarnation.
+    pub(crate) fn is_copy(&self, directory: Option<DirectoryIncarnation>) -> bool {
         let may_move = directory.is_some_and(|it| !it.is_alone);
-        self.facts(directory).any(|(kind, known, (id, own))| {
-            let address_bits = if kind == "on" && may_move { u32::BITS } else { 0 };
-            let mut numbers = known.iter().filter(|it| it.0 == id).map(|it| it.1).peekable();
-            numbers.peek().is_some() && numbers.all(|it| it >> address_bits != own >> address_bits)
+        DirectoryRecord::all_of(directory).any(|own| {
+            let ignored_bits = if own.kind == RecordKind::Host && may_move { u32::BITS } else { 0 };
+            let mut values = self.known_values(own).peekable();
+            values.peek().is_some()
+                && values.all(|it| it >> ignored_bits != own.value >> ignored_bits)
         })
     }
 
-    /// For the birth and for the host: the word in their names, the records, and this directory's.
-    fn facts(
-        &self,
-        own: Option<DirectoryBirth>,
-    ) -> impl Iterator<Item = (&str, &Vec<(u64, u64)>, (u64, u64))> {
-        let [births, hosts] = &self.directories;
-        own.into_iter().flat_map(move |it| {
-            let place = (u64::from(it.host) << u32::BITS) | u64::from(it.address);
-            [("at", births, (it.id, it.birth)), ("on", hosts, (it.id, place))]
-        })
+    /// The values that the history has for the directory and the kind of `own`.
+    fn known_values(&self, own: DirectoryRecord) -> impl Iterator<Item = u64> {
+        let known =
+            self.directories.iter().filter(move |it| it.kind == own.kind && it.id == own.id);
+        known.map(|it| it.value)
     }
 
     /// Records a directory that the history does not know.
@@ -123,11 +141,11 @@ impl Writers {
         &self,
         target: &dyn Target,
         history: &str,
-        directory: Option<DirectoryBirth>,
+        directory: Option<DirectoryIncarnation>,
     ) -> Result<(), Error> {
-        let mut new =
-            self.facts(directory).filter(|(_, known, own)| known.iter().all(|it| it.0 != own.0));
-        new.try_for_each(|(kind, _, own)| put_fact(target, history, kind, own))
+        DirectoryRecord::all_of(directory)
+            .filter(|own| self.known_values(*own).next().is_none())
+            .try_for_each(|own| own.put(target, history))
     }
 
     /// The same for a leader, and its new address. Its election shows that the cluster has accepted
@@ -136,11 +154,39 @@ impl Writers {
         &self,
         target: &dyn Target,
         history: &str,
-        directory: Option<DirectoryBirth>,
+        directory: Option<DirectoryIncarnation>,
     ) -> Result<(), Error> {
         let original = directory.filter(|_| !self.is_copy(directory));
-        let mut new = self.facts(original).filter(|(_, known, own)| !known.contains(own));
-        new.try_for_each(|(kind, _, own)| put_fact(target, history, kind, own))
+        DirectoryRecord::all_of(original)
+            .filter(|own| !self.directories.contains(own))
+            .try_for_each(|own| own.put(target, history))
+    }
+}
+
+impl DirectoryRecord {
+    /// The records that describe a directory, one of each kind.
+    fn all_of(directory: Option<DirectoryIncarnation>) -> impl Iterator<Item = Self> {
+        directory.into_iter().flat_map(|it| {
+            let place = (u64::from(it.host) << u32::BITS) | u64::from(it.address);
+            [
+                Self { kind: RecordKind::Creation, id: it.id, value: it.creation_stamp },
+                Self { kind: RecordKind::Host, id: it.id, value: place },
+            ]
+        })
+    }
+
+    fn parse(kind: RecordKind, id: &str, value: &str) -> Option<Self> {
+        let hex = |text| u64::from_str_radix(text, 16).ok();
+        Some(Self { kind, id: hex(id)?, value: hex(value)? })
+    }
+
+    fn put(self, target: &dyn Target, history: &str) -> Result<(), Error> {
+        let Self { kind, id, value } = self;
+        let prefix = match kind {
+            RecordKind::Creation => CREATION_PREFIX,
+            RecordKind::Host => HOST_PREFIX,
+        };
+        put(target, history, &format!("{prefix}-{id:016x}-{value:016x}"))
     }
 }
 
@@ -166,11 +212,6 @@ fn folder(history: &str) -> String {
     format!("{history}/writers/")
 }
 
-fn put_fact(target: &dyn Target, history: &str, kind: &str, fact: (u64, u64)) -> Result<(), Error> {
-    let (id, number) = fact;
-    put(target, history, &format!("{kind}-{id:016x}-{number:016x}"))
-}
-
 fn put(target: &dyn Target, history: &str, name: &str) -> Result<(), Error> {
     Ok(target.put(&format!("{}{name}", folder(history)), Bytes::new())?)
 }
@@ -184,22 +225,28 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let target = quorate_archive_target::Directory::new(home.path().into());
         let read = || Writers::read(&target, "h", 0).unwrap();
-        let own = DirectoryBirth { id: 1, birth: 2, host: 3, address: 6, is_alone: false };
-        let clone = Some(DirectoryBirth { host: 4, ..own });
+        let own =
+            DirectoryIncarnation { id: 1, creation_stamp: 2, host: 3, address: 6, is_alone: false };
+        let clone = Some(DirectoryIncarnation { host: 4, ..own });
         put(&target, "h", "at-1-2").unwrap();
         assert!(!read().is_copy(clone), "release 0.3.0 recorded no host");
         read().register(&target, "h", Some(own)).unwrap();
         read().register(&target, "h", clone).unwrap();
         assert!(read().is_copy(clone) && !read().is_copy(Some(own)));
-        assert!(!read().is_copy(Some(DirectoryBirth { id: 9, birth: 5, host: 4, ..own })));
+        assert!(!read().is_copy(Some(DirectoryIncarnation {
+            id: 9,
+            creation_stamp: 5,
+            host: 4,
+            ..own
+        })));
 
-        let moved = DirectoryBirth { address: 7, ..own };
+        let moved = DirectoryIncarnation { address: 7, ..own };
         assert!(!read().is_copy(Some(moved)), "one of several members may change its address");
-        assert!(read().is_copy(Some(DirectoryBirth { birth: 5, ..moved })));
-        assert!(read().is_copy(Some(DirectoryBirth { is_alone: true, ..moved })));
-        assert!(!read().is_copy(Some(DirectoryBirth { is_alone: true, ..own })));
+        assert!(read().is_copy(Some(DirectoryIncarnation { creation_stamp: 5, ..moved })));
+        assert!(read().is_copy(Some(DirectoryIncarnation { is_alone: true, ..moved })));
+        assert!(!read().is_copy(Some(DirectoryIncarnation { is_alone: true, ..own })));
 
-        let left_alone = Some(DirectoryBirth { is_alone: true, ..moved });
+        let left_alone = Some(DirectoryIncarnation { is_alone: true, ..moved });
         read().register(&target, "h", Some(moved)).unwrap();
         read().register_leader(&target, "h", left_alone).unwrap();
         assert!(read().is_copy(left_alone));

@@ -7,7 +7,7 @@ use quorate_cli_common::datadir::RESTORED_FROM;
 use quorate_daemon::flags::EffectiveSetting;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{
-    Census, ClusterLabel, DirectoryBirth, RestoreNote, Writer, promise::Promise,
+    Census, ClusterLabel, DirectoryIncarnation, RestoreNote, Writer, promise::Promise,
 };
 use quorate_etcd_server::{ExtensionConfig, Handle, ServerConfig};
 use quorate_host::RecoveredIdentity;
@@ -23,7 +23,7 @@ use crate::mounts::Mounts;
 pub(crate) struct DirectoryFacts {
     /// The directory's id.
     pub(super) id: u64,
-    birth: Option<DirectoryBirth>,
+    incarnation: Option<DirectoryIncarnation>,
     restored: Option<RestoreNote>,
     token: String,
 }
@@ -40,9 +40,9 @@ impl DirectoryFacts {
         let note = std::fs::read(dir.join(RESTORED_FROM)).ok();
         Ok(Self {
             id,
-            birth: birth(dir).map(|birth| DirectoryBirth {
+            incarnation: creation_stamp(dir).map(|creation_stamp| DirectoryIncarnation {
                 id,
-                birth,
+                creation_stamp,
                 host: host(&process.config),
                 address: process.config.extensions.of::<PeerAddress>().0,
                 is_alone: true,
@@ -52,9 +52,9 @@ impl DirectoryFacts {
         })
     }
 
-    pub(crate) fn birth(&self, handle: &Handle) -> Option<DirectoryBirth> {
+    pub(crate) fn incarnation(&self, handle: &Handle) -> Option<DirectoryIncarnation> {
         let is_alone = handle.members().iter().filter(|it| !it.is_learner).count() <= 1;
-        self.birth.map(|birth| DirectoryBirth { is_alone, ..birth })
+        self.incarnation.map(|it| DirectoryIncarnation { is_alone, ..it })
     }
 
     pub(super) fn writer(&self, handle: &Handle) -> Writer {
@@ -63,7 +63,7 @@ impl DirectoryFacts {
         // A state that cannot be read stops the member.
         let promise = Promise::read(&handle.reader()).unwrap_or_default();
         let promised = promise.history().map(str::to_owned);
-        let directory = self.birth(handle);
+        let directory = self.incarnation(handle);
         Writer { leading_term: leads.then_some(raft_term), directory, promised }
     }
 
@@ -86,7 +86,7 @@ impl DirectoryFacts {
 
 /// The directory's time of creation in nanoseconds. The inode is only the fallback, since some file
 /// systems number theirs anew at each mount.
-fn birth(dir: &Path) -> Option<u64> {
+fn creation_stamp(dir: &Path) -> Option<u64> {
     let metadata = std::fs::metadata(dir).ok()?;
     let created = metadata.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
     let created = created.and_then(|it| u64::try_from(it.as_nanos()).ok());
@@ -134,14 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn birth_survives_writes_and_a_rename() {
+    fn creation_stamp_survives_writes_and_a_rename() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("data");
         let moved = home.path().join("moved");
         std::fs::create_dir(&dir).unwrap();
-        let born = birth(&dir).unwrap();
+        let stamp = creation_stamp(&dir).unwrap();
         std::fs::write(dir.join("file"), "content").unwrap();
         std::fs::rename(&dir, &moved).unwrap();
-        assert_eq!([birth(&dir), birth(&moved)], [None, Some(born)]);
+        assert_eq!([creation_stamp(&dir), creation_stamp(&moved)], [None, Some(stamp)]);
     }
 }

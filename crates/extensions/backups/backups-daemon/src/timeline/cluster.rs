@@ -143,7 +143,7 @@ impl RaftCluster {
             revision: reader.revision(),
             voters: voters.map(|it| it.id).collect(),
             members: members.iter().map(|it| it.id).collect(),
-            directory: directory.birth(handle),
+            directory: directory.incarnation(handle),
             restored: reader.restored_timeline()?,
         };
         ensure!(facts.members.contains(&facts.member), "this member is not in its cluster");

@@ -229,11 +229,11 @@ fn signed_cluster_that_is_bootstrapped_anew_is_a_rival() {
         let home = home.path();
         run(home, &format!("pki init pki --members={}", names.join(","))).unwrap();
         let schedule = format!("--backup-dir=file://{}/saved --backup-interval=1s", text(home));
-        let start = |life: u8| {
+        let start = |incarnation: u8| {
             let flags = |name: &str| {
                 let schedule = if name == "a" { &schedule } else { "" };
                 format!(
-                    "--data-dir={name}{life} --consensus={mode} {} {schedule}",
+                    "--data-dir={name}{incarnation} --consensus={mode} {} {schedule}",
                     signing_flags(name)
                 )
             };

@@ -7,7 +7,7 @@
 use prost::Message;
 use quorate_etcd_kv::{Timeline, TimelineId};
 
-use crate::DirectoryBirth;
+use crate::DirectoryIncarnation;
 
 /// The value of [`TIMELINE_SETTING`](quorate_etcd_kv::TIMELINE_SETTING).
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -19,7 +19,7 @@ pub struct TimelineState {
     directories: Vec<KnownDirectory>,
 }
 
-/// A member's [`DirectoryBirth`] and token when it last looked.
+/// A member's [`DirectoryIncarnation`] and token when it last looked.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct KnownDirectory {
     #[prost(fixed64, tag = "1")]
@@ -27,7 +27,7 @@ struct KnownDirectory {
     #[prost(fixed64, tag = "2")]
     id: u64,
     #[prost(fixed64, tag = "3")]
-    birth: u64,
+    creation_stamp: u64,
     #[prost(fixed32, tag = "4")]
     host: u32,
     #[prost(fixed32, tag = "5")]
@@ -57,7 +57,7 @@ pub struct MemberFacts {
     /// The ids of the voters that hold data.
     pub voters: Vec<u64>,
     /// `None` if the file system cannot tell its data directory from a copy.
-    pub directory: Option<DirectoryBirth>,
+    pub directory: Option<DirectoryIncarnation>,
     /// The timeline that a restore has left for the cluster to begin.
     pub restored: Option<Timeline>,
 }
@@ -129,14 +129,16 @@ impl TimelineState {
     }
 
     fn note_directory(&mut self, facts: &MemberFacts) {
-        let Some(DirectoryBirth { id, birth, host, address, is_alone }) = facts.directory else {
+        let Some(DirectoryIncarnation { id, creation_stamp, host, address, is_alone }) =
+            facts.directory
+        else {
             return;
         };
         let member = facts.member;
         let own = KnownDirectory {
             member,
             id,
-            birth,
+            creation_stamp,
             host,
             address,
             is_copy: false,
@@ -147,7 +149,7 @@ impl TimelineState {
         };
         // Among several voters a new address is a move: a clone would dial the stored ones.
         let has_moved = is_alone && known.address != address;
-        let differs = known.birth != birth || known.host != host || has_moved;
+        let differs = known.creation_stamp != creation_stamp || known.host != host || has_moved;
         *known = KnownDirectory { is_copy: known.id == id && (known.is_copy || differs), ..own };
     }
 }

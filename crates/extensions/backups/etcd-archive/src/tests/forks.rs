@@ -11,7 +11,7 @@ use super::{
     world::{IDLE_MS, World, at_once, restored},
 };
 use crate::{
-    Catalog, DirectoryBirth, Goal, HistoryRecord, Parent, REVISION_STEP, RestoreNote,
+    Catalog, DirectoryIncarnation, Goal, HistoryRecord, Parent, REVISION_STEP, RestoreNote,
     copies::{self, CopyWriter, FullCopy},
     histories,
     lineage::timeline_of,
@@ -29,19 +29,19 @@ fn copy_of(original: &World) -> World {
     copy
 }
 
-/// Its directories are born at 0, and it has archived revision 3.
+/// Its directories have the creation stamp 0, and it has archived revision 3.
 fn original() -> World {
     let mut world = World::new(Arc::default(), None, 0);
-    set_birth(&mut world, 0);
+    set_creation_stamp(&mut world, 0);
     world.base().unwrap();
     world.archive_puts(2);
     world
 }
 
-fn set_birth(world: &mut World, birth: u64) {
+fn set_creation_stamp(world: &mut World, creation_stamp: u64) {
     for (id, (member, _)) in (0..).zip(&mut world.members) {
         member.writer.directory =
-            Some(DirectoryBirth { id, birth, host: 0, address: 0, is_alone: false });
+            Some(DirectoryIncarnation { id, creation_stamp, host: 0, address: 0, is_alone: false });
     }
 }
 
@@ -107,7 +107,7 @@ fn copied_files_begin_a_child_while_the_original_is_down() {
             at_once(archiver.register(member)).unwrap();
         }
         let mut copy = copy_of(&original);
-        set_birth(&mut copy, 1);
+        set_creation_stamp(&mut copy, 1);
         copy.elect(leader);
         if has_gap {
             copy.members[leader].0.restart();
@@ -131,7 +131,7 @@ fn later_changes_of_the_original_hide_no_loss_of_its_copy() {
     promise.enter(&history(&original), Mark::default());
     assert_eq!(scan(&mut promise, &original), (3, 0));
     let mut copy = copy_of(&original);
-    set_birth(&mut copy, 1);
+    set_creation_stamp(&mut copy, 1);
     copy.elect(0);
     copy.base().unwrap();
     copy.archive_puts(2);
@@ -160,7 +160,7 @@ fn restore_below_a_full_copy_is_told_the_bump_that_passes_it() {
 fn moved_cluster_stays_in_its_child_whichever_member_leads() {
     let mut world = original();
     let parent = history(&world);
-    set_birth(&mut world, 1);
+    set_creation_stamp(&mut world, 1);
     world.now_ms -= 10 * IDLE_MS;
     world.elect(0);
     world.base().unwrap();
@@ -308,7 +308,7 @@ fn upgraded_cluster_adopts_its_history_and_keeps_it_on_a_moved_disk() {
     set_timeline(&world, 1);
     world.round().unwrap();
     assert_eq!(named_nonce(&world), Some(1));
-    set_birth(&mut world, 1);
+    set_creation_stamp(&mut world, 1);
     world.elect(0);
     world.archive_put();
     assert_eq!(histories(&*world.target).unwrap(), [own]);

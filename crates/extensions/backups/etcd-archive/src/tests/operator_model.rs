@@ -10,7 +10,7 @@ use quorate_random::SplitMix64;
 use quorate_test_support::cases;
 
 use crate::{
-    ClusterLabel, DirectoryBirth, Goal, Point,
+    ClusterLabel, DirectoryIncarnation, Goal, Point,
     copies::FullCopy,
     copy_expiry::expired_among,
     lineage::{Backup, Inventory, Ledger, MemberFacts, Owner, Record, Standing, TimelineState},
@@ -98,7 +98,7 @@ struct Repository {
 struct Cluster {
     state: TimelineState,
     restored: Option<Timeline>,
-    members: Vec<(u64, DirectoryBirth)>,
+    members: Vec<(u64, DirectoryIncarnation)>,
     id: u64,
     token: &'static str,
     repository: usize,
@@ -134,7 +134,7 @@ impl Cluster {
         self.state.timeline.as_ref().unwrap()
     }
 
-    fn facts(&self, member: u64, directory: DirectoryBirth) -> MemberFacts {
+    fn facts(&self, member: u64, directory: DirectoryIncarnation) -> MemberFacts {
         let members: Vec<_> = self.members.iter().map(|(id, _)| *id).collect();
         MemberFacts {
             member,
@@ -142,7 +142,7 @@ impl Cluster {
             token: self.token.to_owned(),
             now_ms: self.now.time_ms,
             revision: self.now.revision,
-            directory: Some(DirectoryBirth { is_alone: members.len() == 1, ..directory }),
+            directory: Some(DirectoryIncarnation { is_alone: members.len() == 1, ..directory }),
             voters: members.clone(),
             members,
             restored: self.restored.clone(),
@@ -215,9 +215,9 @@ impl Model {
         model
     }
 
-    fn new_member(&mut self) -> (u64, DirectoryBirth) {
-        let [member, id, birth] = [(); 3].map(|()| self.random.draw());
-        (member, DirectoryBirth { id, birth, host: 0, address: 0, is_alone: false })
+    fn new_member(&mut self) -> (u64, DirectoryIncarnation) {
+        let [member, id, creation_stamp] = [(); 3].map(|()| self.random.draw());
+        (member, DirectoryIncarnation { id, creation_stamp, host: 0, address: 0, is_alone: false })
     }
 
     /// Equal flags give equal ids, so all clusters have the same.
@@ -285,7 +285,7 @@ impl Model {
             Act::MoveDisk if is_running => {
                 let before = self.clusters[own].timeline().id;
                 let cluster = &mut self.clusters[own];
-                cluster.members[some_member].1.birth = self.random.draw();
+                cluster.members[some_member].1.creation_stamp = self.random.draw();
                 cluster.record(&mut self.random);
                 let is_alone = cluster.members.len() == 1;
                 assert_eq!(cluster.timeline().id != before, is_alone, "{:?}", self.acts);
@@ -324,7 +324,7 @@ impl Model {
             Act::Clone => {
                 let mut clone = self.random.pick(self.clusters.iter()).unwrap().clone();
                 let is_visible = self.is_known_or_seen(&clone);
-                clone.members.iter_mut().for_each(|(_, it)| it.birth = self.random.draw());
+                clone.members.iter_mut().for_each(|(_, it)| it.creation_stamp = self.random.draw());
                 clone.is_running = is_visible;
                 self.clusters.extend(is_visible.then_some(clone));
             }

@@ -1,14 +1,19 @@
 //! How members decide that their cluster continues its timeline, or begins another.
 
 use crate::{
-    DirectoryBirth,
+    DirectoryIncarnation,
     lineage::{MemberFacts, TimelineState},
 };
 
-/// Member `member` of `voters`, whose directory was born at `birth`.
-pub(super) fn facts(member: u64, voters: u64, birth: u64) -> MemberFacts {
-    let directory =
-        DirectoryBirth { id: member, birth, host: 0, address: 0, is_alone: voters == 1 };
+/// Member `member` of `voters`, whose directory has the stamp `creation_stamp`.
+pub(super) fn facts(member: u64, voters: u64, creation_stamp: u64) -> MemberFacts {
+    let directory = DirectoryIncarnation {
+        id: member,
+        creation_stamp,
+        host: 0,
+        address: 0,
+        is_alone: voters == 1,
+    };
     let voters: Vec<_> = (1..=voters).collect();
     MemberFacts {
         member,
@@ -44,8 +49,10 @@ fn copied_directory_is_in_doubt_until_an_original_vouches_or_most_voters_are_cop
 
 #[test]
 fn learner_does_not_vouch_and_a_voter_of_an_earlier_release_need_not() {
-    let with_learner =
-        |member, birth| MemberFacts { members: vec![1, 2, 3, 4], ..facts(member, 3, birth) };
+    let with_learner = |member, creation_stamp| MemberFacts {
+        members: vec![1, 2, 3, 4],
+        ..facts(member, 3, creation_stamp)
+    };
     let moved = recorded(3).next(&with_learner(1, 7), 2);
     assert!(moved.next(&with_learner(4, 0), 2).is_in_doubt(1));
     assert!(!recorded(2).next(&facts(1, 3, 7), 2).is_in_doubt(1));
@@ -53,7 +60,7 @@ fn learner_does_not_vouch_and_a_voter_of_an_earlier_release_need_not() {
 
 #[test]
 fn sole_voter_forks_on_another_host_or_address_and_not_in_a_new_directory() {
-    let nonce_after = |voters, change: fn(&mut DirectoryBirth)| {
+    let nonce_after = |voters, change: fn(&mut DirectoryIncarnation)| {
         let mut facts = facts(1, voters, 0);
         change(facts.directory.as_mut().unwrap());
         let state = recorded(voters).next(&facts, 2);
@@ -63,13 +70,14 @@ fn sole_voter_forks_on_another_host_or_address_and_not_in_a_new_directory() {
     assert_eq!(nonce_after(1, |it| it.host = 1), (2, false));
     assert_eq!(nonce_after(1, |it| it.address = 1), (2, false));
     assert_eq!(nonce_after(3, |it| it.address = 1), (1, false));
-    assert_eq!(nonce_after(1, |it| (it.id, it.birth) = (9, 9)), (1, false));
+    assert_eq!(nonce_after(1, |it| (it.id, it.creation_stamp) = (9, 9)), (1, false));
 }
 
 #[test]
 fn forced_cluster_succeeds_its_parent_unless_it_is_a_copy() {
-    let forced =
-        |birth| id(&recorded(3).next(&MemberFacts { cluster_id: 5, ..facts(1, 1, birth) }, 2));
+    let forced = |creation_stamp| {
+        id(&recorded(3).next(&MemberFacts { cluster_id: 5, ..facts(1, 1, creation_stamp) }, 2))
+    };
     assert_eq!([0, 7].map(forced), [(2, 2), (1, 2)]);
 }
 
