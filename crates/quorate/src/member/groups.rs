@@ -199,7 +199,8 @@ impl<M: StateMachine> Member<M> {
         let records = process.records_or_seed();
         let nodes = members.iter().filter_map(|member| process.node_of(*member));
         for node in nodes.filter(|node| records.retires(id, *node)).collect::<Vec<_>>() {
-            let rebuild = ReplicaChange::Rebuild { node, birth: records.birth(id, node) };
+            let rebuild =
+                ReplicaChange::Rebuild { node, incarnation: records.incarnation(id, node) };
             self.change(|| Ok(Change::Replicas(id, rebuild))).await?;
             self.until_placed(id, |records| !records.retires(id, node)).await?;
         }

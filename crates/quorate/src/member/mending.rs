@@ -56,7 +56,8 @@ impl<M: StateMachine> Member<M> {
         self.change(|| {
             let records = self.process().records_or_seed();
             let node = self.node();
-            let rebuild = ReplicaChange::Rebuild { node, birth: records.birth(id, node) };
+            let rebuild =
+                ReplicaChange::Rebuild { node, incarnation: records.incarnation(id, node) };
             let change = Change::Replicas(id, rebuild);
             records.places(id, self.id()).then_some(change).ok_or(Error::NotHere)
         })

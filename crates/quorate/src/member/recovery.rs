@@ -1,7 +1,7 @@
 //! Gives one group the state of a backup, while the others run.
 //!
 //! The call holds the group, has every running member copy its replica, and tries the backup. Only
-//! then does one entry of group 0 end the old incarnation and begin the new one.
+//! then does one entry of group 0 end the old timeline and begin the new one.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -128,7 +128,7 @@ impl<M: StateMachine> Member<M> {
         Ok(())
     }
 
-    /// Begins the next incarnation, and returns the node and the number of this call. `None` if an
+    /// Begins the next timeline, and returns the node and the number of this call. `None` if an
     /// earlier call with this backup has done all.
     async fn switch(
         &self,
@@ -192,7 +192,7 @@ impl<M: StateMachine> Member<M> {
         Ok(true)
     }
 
-    /// Does all that can fail while the group is held. Returns the new incarnation's first index.
+    /// Does all that can fail while the group is held. Returns the new timeline's first index.
     async fn prepare(
         &self,
         id: u64,
@@ -255,7 +255,7 @@ impl<M: StateMachine> Member<M> {
             );
             // An interrupted call of an earlier release has claimed the group, and has no data.
             let has_replica = records.epoch(id) == 0 && voters.iter().any(|node| *node != NOBODY);
-            if !has_replica && records.lineage(id).run == 0 {
+            if !has_replica && records.lineage(id).timeline == 0 {
                 return Ok(());
             }
         }
@@ -294,7 +294,7 @@ impl<M: StateMachine> Member<M> {
             );
         }
         let Some((found, has_data, member)) = newest else { return Ok(()) };
-        let way = match (has_data, records.is_lost(id), records.lineage(id).run) {
+        let way = match (has_data, records.is_lost(id), records.lineage(id).timeline) {
             (false, ..) => "it is a witness, so start the voter that has these entries",
             (true, true, 0) => "call `Member::give_up_group` there, to go on with that replica",
             (true, true, _) => "repeat the interrupted call, with its file",

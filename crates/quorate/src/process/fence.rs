@@ -1,13 +1,13 @@
 //! Keeps a further group's replica from serving unless it is known to be current.
 //!
-//! A recovery ends a group's incarnation without the members that are down. Stored records do not
+//! A recovery ends a group's timeline without the members that are down. Stored records do not
 //! tell such a member of that, and its old replicas could form a majority. So a *fenced* replica
 //! sends and takes no messages, and its calls wait. A replica is fenced:
 //!
 //! - after a start or a long pause, until the member has made a linearizable read of the records;
 //! - while it has had no leader for long, unless such a read is recent;
 //! - while a recovery holds its group;
-//! - once the records or a peer say that its incarnation has ended.
+//! - once the records or a peer say that its timeline has ended.
 //!
 //! A replica that keeps its leader needs no further read, so groups run on without group 0.
 
@@ -53,7 +53,7 @@ struct Evidence {
     /// When the last read that counts ended.
     confirmed_at: Option<Mono>,
     is_reading: bool,
-    /// The first birth of each group's incarnation, as peers have told it.
+    /// The timeline of each group, as peers have told it.
     told: BTreeMap<u64, u64>,
 }
 
@@ -115,7 +115,7 @@ impl Process {
             let id = group.replica.group;
             let has_ended = self.is_superseded(&records, group)
                 || records.removed_groups.contains(&id.0)
-                || evidence.told.get(&id.0).is_some_and(|first| group.birth < *first);
+                || evidence.told.get(&id.0).is_some_and(|first| group.incarnation < *first);
             // A replica that its group has left has no leader for good, and may not be needed.
             let since = group.replica.status.leaderless_since();
             let since = since.filter(|_| !self.muted.load().contains(&id));
@@ -145,11 +145,11 @@ impl Process {
         self.first.replica.read_surely(Waiter::Call(Box::new(done)));
     }
 
-    /// Takes a peer's word that each of these groups has an incarnation that began with this birth.
+    /// Takes a peer's word that each of these groups is in this timeline.
     /// It counts at once, while the records here may lag far behind.
-    pub(super) fn take_incarnations(&self, firsts: BTreeMap<u64, u64>) {
+    pub(super) fn take_timelines(&self, firsts: BTreeMap<u64, u64>) {
         let ends_own = |(id, first): &(u64, u64)| {
-            self.group(GroupId(*id)).is_some_and(|group| group.birth < *first)
+            self.group(GroupId(*id)).is_some_and(|group| group.incarnation < *first)
         };
         let ended: Vec<_> = firsts.into_iter().filter(ends_own).collect();
         if !ended.is_empty() {

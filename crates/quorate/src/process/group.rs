@@ -67,7 +67,7 @@ pub(crate) struct Surroundings<'a> {
 pub(crate) struct Group {
     pub(crate) replica: Arc<Replica>,
     /// Tells it from the earlier and later replicas of its group on this node.
-    pub(crate) birth: u64,
+    pub(crate) incarnation: u64,
     pub(crate) log: LogShare,
     pub(crate) store: Arc<SnapshotStore>,
     pub(crate) waiters: Arc<Waiters>,
@@ -122,7 +122,7 @@ impl Group {
     pub(crate) fn new(
         Surroundings { host, news, reader, fence }: Surroundings<'_>,
         id: GroupId,
-        birth: u64,
+        incarnation: u64,
         membership: Membership,
         state: OpenState,
         number: u64,
@@ -136,13 +136,13 @@ impl Group {
         let state = Arc::clone(&store) as _;
         let parts = Parts { dir, unanswered, state, membership };
         let applied = store.applied().index.0;
-        let own = replica_id(host.identity.cluster_id, host.identity.me, birth);
+        let own = replica_id(host.identity.cluster_id, host.identity.me, incarnation);
         let replica = Replica::new(Arc::clone(host), id, applied, parts, || number);
         let replica = Arc::new(replica.with_id(own));
         store.replica.get_or_init(|| Arc::downgrade(&replica));
         let group = Self {
             replica,
-            birth,
+            incarnation,
             log: LogShare::default(),
             store,
             waiters,
@@ -227,7 +227,7 @@ impl Group {
         Stamp {
             cluster_id: host.identity.cluster_id,
             node: host.identity.me,
-            birth: self.birth,
+            incarnation: self.incarnation,
             last,
             call,
             written_at: has_time.then(|| startup::micros(startup::wall_time(host))),

@@ -169,8 +169,8 @@ pub(super) fn tend(
 #[derive(Clone, Copy, Debug)]
 enum Fact {
     Placement(GroupChange),
-    Vacated { node: NodeId, birth: u64 },
-    Filled { epoch: u64, births: u64 },
+    Vacated { node: NodeId, incarnation: u64 },
+    Filled { epoch: u64, newest: u64 },
 }
 
 impl Fact {
@@ -178,14 +178,14 @@ impl Fact {
     fn of_rebuild(records: &Records, group: u64, from: &Membership) -> Option<Self> {
         let mut nodes = records.lineage(group).rebuilding.iter().copied();
         let node = nodes.find(|node| !from.contains(records.replica_on(group, *node)))?;
-        Some(Self::Vacated { node, birth: records.birth(group, node) })
+        Some(Self::Vacated { node, incarnation: records.incarnation(group, node) })
     }
 
     /// The group has the members that the records ask for.
     fn of_move(process: &Process, records: &Records, group: u64) -> Option<Self> {
         let lineage = records.lineage(group);
         let epoch = records.epoch(group);
-        let filled = Self::Filled { epoch, births: lineage.births };
+        let filled = Self::Filled { epoch, newest: lineage.newest };
         if lineage.is_filling {
             return Some(filled);
         }
@@ -206,11 +206,11 @@ impl Fact {
         let at = run.map_or(seen.base, |first| EntryId { term: first.term, index });
         match self {
             Self::Placement(change) => Change::Group(group, change),
-            Self::Vacated { node, birth } => {
-                Change::Replicas(group, ReplicaChange::Vacated { node, birth, at })
+            Self::Vacated { node, incarnation } => {
+                Change::Replicas(group, ReplicaChange::Vacated { node, incarnation, at })
             }
-            Self::Filled { epoch, births } => {
-                Change::Replicas(group, ReplicaChange::Filled { epoch, births, at })
+            Self::Filled { epoch, newest } => {
+                Change::Replicas(group, ReplicaChange::Filled { epoch, newest, at })
             }
         }
     }

@@ -3,11 +3,11 @@
 mod addresses;
 mod appliers;
 mod balance;
-mod births;
 mod calls;
 mod factory;
 mod fence;
 mod group;
+mod incarnations;
 mod leader;
 mod log_budget;
 mod notices;

@@ -1,4 +1,4 @@
-//! Tells peers which incarnations have begun, and whether this member's state machines hang.
+//! Tells peers which timelines have begun, and whether this member's state machines hang.
 //!
 //! A notice is sent before anything else on a new connection, so that a member that was cut off
 //! fences its ended replicas before they hear of a peer.
@@ -21,20 +21,20 @@ pub(super) struct Notices {
     sent_at: Mono,
     /// Its content.
     has_stall: bool,
-    incarnations: Vec<(u64, u64)>,
+    timelines: Vec<(u64, u64)>,
     /// When each peer last said that a state machine hangs.
     stalled: BTreeMap<NodeId, Mono>,
 }
 
 impl Notices {
     fn is_empty(&self) -> bool {
-        !self.has_stall && self.incarnations.is_empty()
+        !self.has_stall && self.timelines.is_empty()
     }
 
     fn message(&self) -> PeerMessage {
         let body = Encoder::collect(|to| {
             to.u8(KIND).flag(self.has_stall);
-            to.list(&self.incarnations, |to, (group, first)| to.u64(*group).u64(*first))
+            to.list(&self.timelines, |to, (group, first)| to.u64(*group).u64(*first))
         });
         PeerMessage::ServiceRequest { id: 0, body: Bytes::from(body) }
     }
@@ -52,17 +52,17 @@ impl Process {
     pub(super) fn exchange_notices(&self, has_stall: bool) {
         let now = self.host.clock.now();
         let records = self.records().unwrap_or_default();
-        let restored = records.lineages.iter().filter(|(_, lineage)| lineage.run > 0);
-        let incarnations: Vec<_> = restored.map(|(id, lineage)| (*id, lineage.run)).collect();
+        let restored = records.lineages.iter().filter(|(_, lineage)| lineage.timeline > 0);
+        let timelines: Vec<_> = restored.map(|(id, lineage)| (*id, lineage.timeline)).collect();
         let mut notices = self.notices.lock();
         notices.stalled.retain(|_, at| now.since(*at) < 3 * INTERVAL_NS);
         let is_due = !notices.is_empty() && now.since(notices.sent_at) >= INTERVAL_NS;
-        if !is_due && notices.has_stall == has_stall && notices.incarnations == incarnations {
+        if !is_due && notices.has_stall == has_stall && notices.timelines == timelines {
             return;
         }
         notices.sent_at = now;
         notices.has_stall = has_stall;
-        notices.incarnations = incarnations;
+        notices.timelines = timelines;
         let message = notices.message();
         drop(notices);
         for (peer, _) in self.host.admitted_peers() {
@@ -75,8 +75,8 @@ impl Process {
             from.u8()?;
             Some((from.flag()?, from.list(|from| Some((from.u64()?, from.u64()?)))?))
         });
-        let Some((has_stall, incarnations)) = notice else { return };
-        self.take_incarnations(incarnations);
+        let Some((has_stall, timelines)) = notice else { return };
+        self.take_timelines(timelines);
         let stalled = &mut self.notices.lock().stalled;
         stalled.remove(&sender);
         stalled.extend(has_stall.then(|| (sender, self.host.clock.now())));

@@ -116,9 +116,10 @@ impl Process {
             let floor = inherited.lineage(id).floor.index.0.max(1);
             let is_filled =
                 self.group(GroupId(id)).is_some_and(|it| it.forced_after.load(SeqCst) >= floor);
-            let birth = self.local.lock().births.get(inherited.cluster_id, me, id).number;
-            let is_current =
-                inherited.has_filled(id, self.config.me, me) && birth == inherited.birth(id, me);
+            let incarnation =
+                self.local.lock().incarnations.get(inherited.cluster_id, me, id).number;
+            let is_current = inherited.has_filled(id, self.config.me, me)
+                && incarnation == inherited.incarnation(id, me);
             if !is_filled || !is_current || inherited.is_lost(id) {
                 groups.entry(id).or_default().insert(NOBODY);
             }

@@ -145,7 +145,10 @@ mod tests {
             (Change::PlaceGroup(7, [1, 2, 3].into()), true),
             (Change::Group(7, GroupChange::Count), false),
             (Change::Group(7, GroupChange::Settle(1)), true),
-            (Change::Replicas(7, ReplicaChange::Rebuild { node: NodeId(2), birth: 0 }), false),
+            (
+                Change::Replicas(7, ReplicaChange::Rebuild { node: NodeId(2), incarnation: 0 }),
+                false,
+            ),
             (Change::Remove(NodeId(3)), false),
         ] {
             records.apply(Records::default(), change).unwrap();

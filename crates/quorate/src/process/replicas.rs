@@ -75,8 +75,8 @@ impl Process {
         if records.is_lost(group) || records.retires(group, me) {
             return false;
         }
-        let is_initial_member =
-            first_voters.contains(&me) && records.birth(group, me) == records.lineage(group).run;
+        let is_initial_member = first_voters.contains(&me)
+            && records.incarnation(group, me) == records.lineage(group).timeline;
         let is_here = || self.groups.read().contains_key(&GroupId(group));
         if self.was_removed(records) {
             // Without an epoch, a placement no longer tells whether the group waits for it.
@@ -200,7 +200,7 @@ impl Process {
                 && self.group(GroupId(*id)).is_none()
                 && !self.is_reserved(records, *id)
                 && self.needs_replica(records, *id)
-                && self.is_unborn(records, *id)
+                && self.needs_incarnation(records, *id)
         };
         let stays = |id: &u64, (_, retry_at): &(_, Mono)| now < *retry_at && needs(id);
         absent.creating.retain(|id, failed| failed.as_ref().is_none_or(|it| stays(id, it)));
@@ -242,16 +242,17 @@ impl Process {
     /// Adds a closed replica, from the group's snapshot if there is one. Every member begins a
     /// group with the same first members, and its leader adds later ones. It blocks on the disk.
     pub(crate) fn create(&self, records: &Records, id: u64) -> anyhow::Result<Arc<Group>> {
-        self.prepare_birth(records, id)?;
+        self.prepare_incarnation(records, id)?;
         self.place_staged(records, GroupId(id))?;
-        let birth = records.birth(id, self.host.identity.me);
+        let incarnation = records.incarnation(id, self.host.identity.me);
         let first = records.first_membership(id);
         let id = GroupId(id);
         let host = &self.host;
         let number = self.draw()?;
         let fence = &self.router.fence;
         let shared = Surroundings { host, news: &self.news, reader: &self.first.reader, fence };
-        let (group, _) = Group::new(shared, id, birth, first, host.make_bare_state(id)?, number)?;
+        let (group, _) =
+            Group::new(shared, id, incarnation, first, host.make_bare_state(id)?, number)?;
         let behind = Arc::clone(host);
         let added = move |outcome: Result<(), _>| {
             if let Err(error) = outcome {

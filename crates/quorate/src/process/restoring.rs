@@ -259,7 +259,7 @@ impl Process {
     }
 
     /// Stores `backup` for the recovery `call`, and checks that a state machine takes it. Returns
-    /// the index with which the next incarnation begins. It blocks.
+    /// the index with which the next timeline begins. It blocks.
     pub(crate) fn stage(
         &self,
         id: GroupId,

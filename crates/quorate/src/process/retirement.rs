@@ -35,7 +35,7 @@ pub(super) enum End {
     /// A new replica takes its place. Other members have all that it has, or it has never served.
     Replaced,
     Removed,
-    /// A recovery has begun another incarnation. Release 0.4.0 records no origin for it.
+    /// A recovery has begun another timeline. Release 0.4.0 records no origin for it.
     Restored(Option<Origin>),
 }
 
@@ -70,7 +70,7 @@ impl Process {
             Some(End::Removed)
         } else if self.is_current(records, group) {
             records.retires(id, self.host.identity.me).then_some(End::Discarded)
-        } else if group.birth < lineage.run && !lineage.never_served(group.birth) {
+        } else if group.incarnation < lineage.timeline && !lineage.never_served(group.incarnation) {
             Some(End::Restored(records.origins.get(&id).copied()))
         } else {
             self.is_superseded(records, group).then_some(End::Replaced)
@@ -211,7 +211,7 @@ impl Process {
         drop(self.deleting.lock());
         self.set_aside.lock().insert(id, self.host.clock.now());
         let write = |is_export| {
-            let path = set_aside::copy_path(&self.host, id, group.birth, last, is_export)?;
+            let path = set_aside::copy_path(&self.host, id, group.incarnation, last, is_export)?;
             if set_aside::exists(&self.host, &path) {
                 return Ok(path);
             }
@@ -287,7 +287,9 @@ impl Process {
         let has_undo = self.records_or_seed().has_undo(id.0);
         match end {
             End::Removed | End::Restored(None) => true,
-            End::Restored(Some(Origin { undo, .. })) => (undo.0..undo.1).contains(&group.birth),
+            End::Restored(Some(Origin { undo, .. })) => {
+                (undo.0..undo.1).contains(&group.incarnation)
+            }
             End::Discarded => !has_undo,
             End::Replaced => !has_undo && !set_aside::has_short_name(&self.host, id),
         }

@@ -31,20 +31,21 @@ pub(crate) struct Router {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Routes {
-    /// The groups that have had a birth. Their messages need a route.
+    /// The groups that have had an incarnation above 0. Their messages need a route.
     groups: BTreeSet<GroupId>,
     outward: BTreeMap<Address, Address>,
     inward: BTreeMap<Address, Address>,
 }
 
 impl Routes {
-    /// `own` has the births of the replicas on the node `me`, except those of 0.
+    /// `own` has the incarnations of the replicas on the node `me`, except those of 0.
     fn new(records: &Records, me: NodeId, own: &BTreeMap<u64, u64>) -> Self {
-        let recorded = records.lineages.iter().filter(|(_, it)| it.births > 0).map(|(id, _)| id);
+        let recorded = records.lineages.iter().filter(|(_, it)| it.newest > 0).map(|(id, _)| id);
         let groups: BTreeSet<_> = recorded.chain(own.keys()).copied().map(GroupId).collect();
         let mut outward = BTreeMap::new();
         let mut inward = BTreeMap::new();
-        let is_current = |id: &&GroupId| own.get(&id.0).unwrap_or(&0) == &records.birth(id.0, me);
+        let is_current =
+            |id: &&GroupId| own.get(&id.0).unwrap_or(&0) == &records.incarnation(id.0, me);
         for &group in groups.iter().filter(is_current) {
             let here = records.replica_on(group.0, me);
             for node in records.members.iter().map(|it| it.node) {
@@ -132,7 +133,8 @@ impl Peers for Router {
 }
 
 impl Process {
-    /// Brings the routes up to the records. `has_new_replica` says that a birth here has changed.
+    /// Brings the routes up to the records. `has_new_replica` says that an incarnation here has
+    /// changed.
     pub(crate) fn update_routes(&self, has_new_replica: bool) {
         let mut routed = self.routed.lock();
         let newest = self.first.records.load_full();
@@ -141,7 +143,7 @@ impl Process {
         }
         let identity = &self.host.identity;
         let records = self.records().unwrap_or_default();
-        let own = self.local.lock().births.all(identity.cluster_id, identity.me);
+        let own = self.local.lock().incarnations.all(identity.cluster_id, identity.me);
         let routes = Routes::new(&records, identity.me, &own);
         if routes != *self.router.routes.read_recursive() {
             let aliases = routes.outward.iter().map(|((_, replica), (_, node))| (*replica, *node));
@@ -188,16 +190,16 @@ mod tests {
         let records = records.unwrap();
         let one = NodeId(1);
         let two = NodeId(2);
-        let reborn = records.replica_on(7, two);
+        let rebuilt = records.replica_on(7, two);
         let unaware = Routes::default();
         let [peer, old] = [one, two].map(|node| Routes::new(&records, node, &BTreeMap::new()));
         let [new, replaying] =
             [&records, &Records::default()].map(|it| Routes::new(it, two, &[(7, 1)].into()));
-        assert!(arrives(&peer, 1, reborn, &new) && arrives(&new, 2, one, &peer));
+        assert!(arrives(&peer, 1, rebuilt, &new) && arrives(&new, 2, one, &peer));
         assert!(arrives(&unaware, 1, two, &unaware));
         for predecessor in [&old, &unaware] {
             assert!(
-                !arrives(&peer, 1, reborn, predecessor) && !arrives(predecessor, 2, one, &peer)
+                !arrives(&peer, 1, rebuilt, predecessor) && !arrives(predecessor, 2, one, &peer)
             );
         }
         for successor in [&new, &replaying] {

@@ -189,7 +189,7 @@ impl Records {
 
     pub(super) fn place_group(&mut self, group: u64, members: BTreeSet<u64>) -> Result<(), Error> {
         self.check_listed(group)?;
-        if self.is_lost(group) && self.lineage(group).run > 0 {
+        if self.is_lost(group) && self.lineage(group).timeline > 0 {
             return Err(Error::GroupLost);
         }
         for id in &members {
@@ -294,7 +294,7 @@ impl Records {
                 "the group exists: take a new id, or call `Member::recover`",
             ));
         }
-        if self.lineage(group).run > 0 {
+        if self.lineage(group).timeline > 0 {
             return Err(Error::Invalid("a recovery of the group has begun: repeat that call"));
         }
         let mut others = self.members.iter().filter(|it| it.is_live() && it.node != node);

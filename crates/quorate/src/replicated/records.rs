@@ -61,7 +61,7 @@ pub(crate) struct Records {
     pub(crate) lineages: BTreeMap<u64, Lineage>,
     /// The groups that are being recovered, also those that are still to be created.
     pub(crate) holds: BTreeMap<u64, Hold>,
-    /// The groups whose incarnation was restored from a backup.
+    /// The groups whose timeline was restored from a backup.
     pub(crate) origins: BTreeMap<u64, Origin>,
 }
 

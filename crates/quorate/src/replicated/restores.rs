@@ -2,7 +2,7 @@
 //!
 //! A recovery first *holds* the group: its replicas stop serving, and keep all that they have. The
 //! hold ends in one of two ways. A release lets the old replicas go on, and is safe at any time. A
-//! switch ends them, and begins the next incarnation from a file that one node has tried and
+//! switch ends them, and begins the next timeline from a file that one node has tried and
 //! stored. So the group is never without a state, wherever a call is interrupted.
 
 use quorate_raft::{EntryId, NodeId};
@@ -28,7 +28,7 @@ pub(crate) struct Hold {
     exists: bool,
 }
 
-/// Where a group's incarnation comes from.
+/// Where a group's timeline comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// The node and the call that have stored its first snapshot.
@@ -38,7 +38,7 @@ pub(crate) struct Origin {
     pub(crate) source: u64,
     /// The index of that snapshot.
     pub(crate) base: u64,
-    /// The first birth of the incarnation that an undo returns to, and the first one after it.
+    /// The timeline that an undo returns to, and the first incarnation after it.
     pub(crate) undo: (u64, u64),
 }
 
@@ -101,21 +101,21 @@ impl Records {
 
     /// The origin of `group`, if the replica of `node` is the one that begins from the backup.
     pub(crate) fn origin_on(&self, group: u64, node: NodeId) -> Option<&Origin> {
-        let is_first = self.birth(group, node) == self.lineage(group).run;
+        let is_first = self.incarnation(group, node) == self.lineage(group).timeline;
         self.origins.get(&group).filter(|origin| origin.node == node && is_first)
     }
 
     /// Whether `group` has been recovered, by any release, so that an undo has a state to return
     /// to.
     pub(crate) fn has_undo(&self, group: u64) -> bool {
-        self.lineage(group).run > 0
+        self.lineage(group).timeline > 0
     }
 
-    /// The first birth of the last incarnation that has served. An interrupted call of release
-    /// 0.4.0 has overwritten that number, so any earlier birth may belong to it.
+    /// The last timeline that has served. An interrupted call of release
+    /// 0.4.0 has overwritten that number, so any earlier incarnation may belong to it.
     fn served_since(&self, group: u64) -> u64 {
         let is_known = !self.is_lost(group) || self.origins.contains_key(&group);
-        if is_known { self.lineage(group).run } else { 0 }
+        if is_known { self.lineage(group).timeline } else { 0 }
     }
 
     pub(super) fn change_restore(
@@ -144,12 +144,12 @@ impl Records {
                     return Err(Error::Invalid("the group was created meanwhile: take a new id"));
                 }
                 self.add_group(group, [NOBODY].into())?;
-                let run = self.lineage(group).births + 1;
+                let timeline = self.lineage(group).newest + 1;
                 let kept = self.origins.get(&group).map_or((0, 0), |origin| origin.undo);
-                let undo = if keeps_undo { kept } else { (self.served_since(group), run) };
+                let undo = if keeps_undo { kept } else { (self.served_since(group), timeline) };
                 let at = EntryId::default();
-                self.change_replicas(group, ReplicaChange::Rebootstrap { node, run, at })?;
-                self.change_replicas(group, ReplicaChange::Restored { run })?;
+                self.change_replicas(group, ReplicaChange::Rebootstrap { node, timeline, at })?;
+                self.change_replicas(group, ReplicaChange::Restored { timeline })?;
                 self.origins.insert(group, Origin { node, call, source, base, undo });
                 self.holds.remove(&group);
             }
@@ -241,7 +241,7 @@ mod tests {
         assert!(records.restored_by(7, 3).is_some() && records.restored_by(7, 2).is_none());
         assert!(records.origin_on(7, TWO).is_some() && records.origin_on(7, NodeId(1)).is_none());
         // A rebuilt replica on that node is filled by its leader.
-        let vacated = ReplicaChange::Vacated { node: TWO, birth: 1, at: EntryId::default() };
+        let vacated = ReplicaChange::Vacated { node: TWO, incarnation: 1, at: EntryId::default() };
         apply(&mut records, Change::Replicas(7, vacated)).unwrap();
         assert!(records.origin_on(7, TWO).is_none());
     }
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn undo_leads_to_the_last_incarnation_that_served_after_calls_of_any_release() {
+    fn undo_leads_to_the_last_timeline_that_served_after_calls_of_any_release() {
         for seed in 0..200 {
             let mut random = quorate_random::SplitMix64::mixed(seed);
             let mut records = with_group_seven();
@@ -273,15 +273,15 @@ mod tests {
             let mut served = vec![0];
             let mut target = None;
             for _ in 0..random.below(4) {
-                let run = records.lineage(7).births + 1;
+                let timeline = records.lineage(7).newest + 1;
                 let rebootstrap =
-                    ReplicaChange::Rebootstrap { node: TWO, run, at: EntryId::default() };
+                    ReplicaChange::Rebootstrap { node: TWO, timeline, at: EntryId::default() };
                 apply(&mut records, Change::Replicas(7, rebootstrap)).unwrap();
                 target = served.last().copied();
                 if random.below(2) == 0 {
-                    let restored = ReplicaChange::Restored { run };
+                    let restored = ReplicaChange::Restored { timeline };
                     apply(&mut records, Change::Replicas(7, restored)).unwrap();
-                    served.push(run);
+                    served.push(timeline);
                 }
             }
             for call in 1..6 {
@@ -301,7 +301,7 @@ mod tests {
                     assert!(was_interrupted || named.len() == 1, "seed {seed}");
                 }
                 assert!(Some(from) <= target, "seed {seed}");
-                served.push(records.lineage(7).run);
+                served.push(records.lineage(7).timeline);
             }
         }
     }

@@ -66,8 +66,8 @@ pub(crate) struct Head {
 pub(crate) struct Stamp {
     pub(crate) cluster_id: u64,
     pub(crate) node: NodeId,
-    /// The birth of the replica, which tells the group's run.
-    pub(crate) birth: u64,
+    /// The incarnation of the replica, which tells the group's timeline.
+    pub(crate) incarnation: u64,
     /// The last entry that it holds, in its state or behind it.
     pub(crate) last: EntryId,
     /// A random number of the call that wrote it along with others; 0 if it was written alone.
@@ -78,16 +78,27 @@ pub(crate) struct Stamp {
 
 impl Stamp {
     fn encode(self, to: &mut Encoder) -> &mut Encoder {
-        to.u64(self.cluster_id).u64(self.node.0).u64(self.birth).entry(self.last).u64(self.call);
+        to.u64(self.cluster_id)
+            .u64(self.node.0)
+            .u64(self.incarnation)
+            .entry(self.last)
+            .u64(self.call);
         self.written_at.into_iter().fold(to, Encoder::u64)
     }
 
     fn decode(from: &mut Decoder<'_>) -> Option<Self> {
         let cluster_id = from.u64()?;
         let node = from.node()?;
-        let birth = from.u64()?;
+        let incarnation = from.u64()?;
         let last = from.entry()?;
-        Some(Self { cluster_id, node, birth, last, call: from.u64()?, written_at: from.u64() })
+        Some(Self {
+            cluster_id,
+            node,
+            incarnation,
+            last,
+            call: from.u64()?,
+            written_at: from.u64(),
+        })
     }
 }
 

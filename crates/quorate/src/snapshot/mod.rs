@@ -58,7 +58,7 @@ pub(crate) fn path(data_dir: &Path, node: NodeId, group: GroupId) -> PathBuf {
     data_dir.join("snapshots").join(format!("{:016x}-{}", node.0, group.0))
 }
 
-/// Where the recovery `call` keeps the first snapshot of a group's next incarnation.
+/// Where the recovery `call` keeps the first snapshot of a group's next timeline.
 pub(crate) fn staged_path(host: &Host, group: GroupId, call: u64) -> PathBuf {
     let path = path(&host.config.data_dir, host.identity.me, group);
     path.with_added_extension(format!("{call:016x}{STAGED}"))

@@ -32,7 +32,7 @@ fn dir(host: &Host) -> PathBuf {
 pub(crate) fn copy_path(
     host: &Host,
     group: GroupId,
-    birth: u64,
+    incarnation: u64,
     last: EntryId,
     is_export: bool,
 ) -> io::Result<PathBuf> {
@@ -40,7 +40,7 @@ pub(crate) fn copy_path(
     // A forced cluster or a replacement counts incarnations anew, in the same directory.
     let owner = mix(host.identity.cluster_id, host.identity.me.0, last.term.0);
     let tag = mix(owner, is_export.into(), 0) >> 32;
-    let name = format!("{INCARNATION}{birth}.index-{}.{tag:08x}", last.index.0);
+    let name = format!("{INCARNATION}{incarnation}.index-{}.{tag:08x}", last.index.0);
     Ok(backup_file(&dir(host), group).with_added_extension(name))
 }
 

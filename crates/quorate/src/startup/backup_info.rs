@@ -50,7 +50,7 @@ impl BackupInfo {
         let recorded = micros.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_micros(it)));
         Ok(Self {
             group: file.head.backup_of.map(|group| group.0),
-            incarnation: file.head.stamp.map(|stamp| stamp.birth),
+            incarnation: file.head.stamp.map(|stamp| stamp.incarnation),
             term: file.last().term.0,
             index: file.last().index.0,
             written_at: recorded.map_or_else(|| fs::metadata(path)?.modified(), Ok)?,

@@ -52,7 +52,7 @@ impl GroupBackup {
             self.path.display()
         );
         let stamp = self.file.head.stamp.filter(|it| it.cluster_id == records.cluster_id);
-        let is_earlier = |(stamp, origin): (Stamp, &Origin)| stamp.birth < origin.undo.0;
+        let is_earlier = |(stamp, origin): (Stamp, &Origin)| stamp.incarnation < origin.undo.0;
         ensure!(
             !(self.is_undo_of(id) && stamp.zip(records.origins.get(&id)).is_some_and(is_earlier)),
             "{} is from before an earlier recovery than the last: take another member's file, or \
@@ -87,13 +87,15 @@ impl GroupBackup {
             }
             None => Some("of an earlier release, and does not say how old it is"),
             Some(it) if it.cluster_id != records.cluster_id => Some("of another cluster"),
-            Some(it) if it.birth < lineage.run => Some("from before the group's last restore"),
+            Some(it) if it.incarnation < lineage.timeline => {
+                Some("from before the group's last restore")
+            }
             Some(it) if it.last < lineage.floor => Some("from before the group's last move"),
             Some(_) => None,
         }
     }
 
-    /// Copies it to `path`, as the first snapshot of a new incarnation.
+    /// Copies it to `path`, as the first snapshot of a new timeline.
     pub(crate) fn stage(&self, host: &Host, path: &Path) -> anyhow::Result<SnapshotFile> {
         let now = restore::wall_time(host);
         let index = restore::base_index(self.last().index.0, RestoreOptions::lenient(), true, now)?;

@@ -16,7 +16,7 @@ use crate::{
 const FILE: &str = "library";
 const MAGIC: &[u8; 8] = b"QLIBSELF";
 const FIRST_VERSION: u8 = 1;
-/// Written only with births. An earlier release would run such a replica under its node's id.
+/// Written only with incarnations. An earlier release would run such a replica under its node's id.
 const VERSION: u8 = 2;
 /// The most bytes read from the file, which is more than the records of all members need.
 const READ_BYTES: u64 = 1 << 20;
@@ -35,41 +35,41 @@ pub(crate) struct LocalFile {
     pub(crate) cluster_id: u64,
     /// The members as they were last known; empty while they are the initial members.
     pub(crate) hints: Vec<Record>,
-    pub(crate) births: Births,
+    pub(crate) incarnations: Incarnations,
 }
 
-/// The birth of the replica of a group that this directory has, or had last.
+/// The incarnation of the replica of a group that this directory has, or had last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Birth {
+pub(crate) struct Incarnation {
     pub(crate) number: u64,
     /// It has not run yet, so a tombstone is its predecessor's.
     pub(crate) is_pending: bool,
 }
 
-impl Birth {
-    /// Whether a replica of the birth `wanted` may be made, where the log has none.
+impl Incarnation {
+    /// Whether a replica of the incarnation `wanted` may be made, where the log has none.
     pub(crate) fn allows(self, wanted: u64, has_tombstone: bool) -> bool {
         wanted > self.number || (wanted == self.number && (self.is_pending || !has_tombstone))
     }
 }
 
-/// The births above 0, by group. They do not hold for a successor, or in a forced cluster.
+/// The incarnations above 0, by group. They do not hold for a successor, or in a forced cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Births {
+pub(crate) struct Incarnations {
     /// The ids of the cluster and the node.
     owner: (u64, NodeId),
-    groups: BTreeMap<u64, Birth>,
+    groups: BTreeMap<u64, Incarnation>,
 }
 
-impl Births {
-    pub(crate) fn get(&self, cluster_id: u64, node: NodeId, group: u64) -> Birth {
+impl Incarnations {
+    pub(crate) fn get(&self, cluster_id: u64, node: NodeId, group: u64) -> Incarnation {
         let found = self.groups.get(&group).filter(|_| self.owner == (cluster_id, node));
         found.copied().unwrap_or_default()
     }
 
     pub(crate) fn all(&self, cluster_id: u64, node: NodeId) -> BTreeMap<u64, u64> {
         let valid = self.groups.iter().filter(|_| self.owner == (cluster_id, node));
-        valid.map(|(group, birth)| (*group, birth.number)).collect()
+        valid.map(|(group, incarnation)| (*group, incarnation.number)).collect()
     }
 
     /// Also forgets each group that `is_gone` for good.
@@ -77,12 +77,12 @@ impl Births {
         &mut self,
         of: &Identity,
         group: u64,
-        birth: Birth,
+        incarnation: Incarnation,
         is_gone: impl Fn(u64) -> bool,
     ) {
         let before = std::mem::replace(&mut self.owner, (of.cluster_id, of.me));
         self.groups.retain(|id, _| before == self.owner && !is_gone(*id));
-        self.groups.insert(group, birth);
+        self.groups.insert(group, incarnation);
     }
 
     fn encode<'e>(&self, to: &'e mut Encoder) -> &'e mut Encoder {
@@ -93,7 +93,7 @@ impl Births {
     fn decode(from: &mut Decoder<'_>) -> Option<Self> {
         let owner = (from.u64()?, from.node()?);
         let groups = from.list(|from| {
-            Some((from.u64()?, Birth { number: from.u64()?, is_pending: from.flag()? }))
+            Some((from.u64()?, Incarnation { number: from.u64()?, is_pending: from.flag()? }))
         })?;
         Some(Self { owner, groups })
     }
@@ -127,10 +127,10 @@ impl LocalFile {
                     is_successor: from.flag()?,
                     cluster_id: from.u64()?,
                     hints: from.list(Record::decode)?,
-                    births: if *version == VERSION {
-                        Births::decode(from)?
+                    incarnations: if *version == VERSION {
+                        Incarnations::decode(from)?
                     } else {
-                        Births::default()
+                        Incarnations::default()
                     },
                 })
             })
@@ -141,11 +141,11 @@ impl LocalFile {
     /// Replaces the file atomically and durably.
     pub(crate) fn write(&self, vfs: &dyn Vfs, dir: &Path) -> anyhow::Result<()> {
         let bytes = Encoder::collect(|to| {
-            let version = if self.births.groups.is_empty() { FIRST_VERSION } else { VERSION };
+            let version = if self.incarnations.groups.is_empty() { FIRST_VERSION } else { VERSION };
             to.raw(MAGIC).u8(version).u64(self.id).u64(self.name_hash);
             to.u8(self.oldest_version).flag(self.is_successor).u64(self.cluster_id);
             to.list(&self.hints, |to, hint| hint.encode(to));
-            if version == VERSION { self.births.encode(to).seal() } else { to.seal() }
+            if version == VERSION { self.incarnations.encode(to).seal() } else { to.seal() }
         });
         let path = dir.join(FILE);
         let write = || {
@@ -173,29 +173,32 @@ mod tests {
             [(false, false, 2), (true, true, 2), (false, true, 3)]
         {
             let allows =
-                |wanted: &u64| Birth { number: 2, is_pending }.allows(*wanted, has_tombstone);
+                |wanted: &u64| Incarnation { number: 2, is_pending }.allows(*wanted, has_tombstone);
             assert!((0..5).filter(allows).eq(least..5));
         }
     }
 
     #[test]
-    fn births_of_the_fixture_hold_for_their_cluster_and_node_alone() {
+    fn incarnations_of_the_fixture_hold_for_their_cluster_and_node_alone() {
         let vfs = MemoryVfs::new();
         let dir = Path::new("data");
         vfs.create_dir_all(dir).unwrap();
         write_durably(&vfs, &dir.join(FILE), include_bytes!("../../testdata/library-2")).unwrap();
-        let mut births = LocalFile::read(&vfs, dir).unwrap().unwrap().births;
+        let mut incarnations = LocalFile::read(&vfs, dir).unwrap().unwrap().incarnations;
         let me = NodeId(2);
-        let birth = Birth { number: 3, is_pending: true };
-        assert_eq!(births.get(5, me, 7), birth);
-        assert_eq!([births.get(6, me, 7), births.get(5, NodeId(3), 7)], [Birth::default(); 2]);
+        let incarnation = Incarnation { number: 3, is_pending: true };
+        assert_eq!(incarnations.get(5, me, 7), incarnation);
+        assert_eq!(
+            [incarnations.get(6, me, 7), incarnations.get(5, NodeId(3), 7)],
+            [Incarnation::default(); 2]
+        );
         for (cluster_id, new, gone, left) in
             [(5, 8, 0, &[7, 8][..]), (5, 9, 7, &[8, 9]), (6, 7, 0, &[7])]
         {
             let identity = Identity { cluster_id, me, members: BTreeMap::new() };
-            births.set(&identity, new, birth, |group| group == gone);
-            assert!(births.all(cluster_id, me).keys().eq(left));
+            incarnations.set(&identity, new, incarnation, |group| group == gone);
+            assert!(incarnations.all(cluster_id, me).keys().eq(left));
         }
-        assert!(births.all(5, me).is_empty());
+        assert!(incarnations.all(5, me).is_empty());
     }
 }

@@ -28,7 +28,7 @@ pub(crate) use self::{
     generations::{Generation, Generations},
     group_backup::GroupBackup,
     join::{Admitted, admission, admit, replace_damaged},
-    local_file::{Birth, LocalFile},
+    local_file::{Incarnation, LocalFile},
     restore::{backup_file, group_of_file, micros, restore, wall_time},
 };
 use crate::{
@@ -204,7 +204,7 @@ pub(crate) fn open(
         let (group, mut installed) = Group::new(
             shared,
             id,
-            local.births.get(host.identity.cluster_id, host.identity.me, id.0).number,
+            local.incarnations.get(host.identity.cluster_id, host.identity.me, id.0).number,
             logged.unwrap_or_else(|| host.identity.membership()),
             state,
             number,

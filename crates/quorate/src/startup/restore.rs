@@ -171,7 +171,7 @@ fn mixture(stamps: &[(u64, Stamp)], records: &Records) -> Option<String> {
         if stamp.cluster_id != cluster.cluster_id {
             return Some(format!("the files of groups {first} and {id} are of different clusters"));
         }
-        if records.are_of(stamp.cluster_id) && stamp.birth < records.lineage(*id).run {
+        if records.are_of(stamp.cluster_id) && stamp.incarnation < records.lineage(*id).timeline {
             return Some(format!("the file of group {id} is from before its last restore"));
         }
         let own = (stamp.call != 0).then_some((id, stamp.call))?;

@@ -10,7 +10,7 @@ use std::{
 
 use quorate::{PeerInbox, PeerTransport, RecoveryError};
 
-use super::{rebirths::refuses, survivors::lead, *};
+use super::{incarnations::refuses, survivors::lead, *};
 
 /// The timeout of calls that must get no answer.
 const BRIEFLY: Duration = Duration::from_millis(500);

@@ -3,9 +3,9 @@
 mod by_hand;
 mod failures;
 mod fencing;
+mod incarnations;
 mod leaders;
 mod moves;
-mod rebirths;
 mod rollbacks;
 mod survivors;
 

@@ -11,7 +11,7 @@ use std::{
 use quorate::{BackupInfo, FrozenState, LogPosition, RecoveryError};
 
 use super::{
-    rebirths::refuses,
+    incarnations::refuses,
     survivors::{Stored, lead, shift},
     *,
 };

@@ -11,18 +11,18 @@ use crate::{
     fatal::catch,
     replicated::Records,
     snapshot::{self, set_aside},
-    startup::Birth,
+    startup::Incarnation,
 };
 
 impl Process {
     /// Whether `group` is the replica that `records` speak of. During a replay it may be newer.
     pub(crate) fn is_current(&self, records: &Records, group: &Group) -> bool {
-        group.birth == records.birth(group.replica.group.0, self.host.identity.me)
+        group.incarnation == records.incarnation(group.replica.group.0, self.host.identity.me)
     }
 
     /// Whether a rebuild or a restore has put an end to this replica.
     pub(crate) fn is_superseded(&self, records: &Records, group: &Group) -> bool {
-        group.birth < records.birth(group.replica.group.0, self.host.identity.me)
+        group.incarnation < records.incarnation(group.replica.group.0, self.host.identity.me)
     }
 
     /// This member's replica of the group `id`, unless it is superseded or removed.
@@ -51,32 +51,33 @@ impl Process {
         self.records().map_or(node, |it| it.replica_on(group.replica.group.0, node))
     }
 
-    fn stored_birth(&self, id: u64) -> Birth {
-        self.local.lock().births.get(self.host.identity.cluster_id, self.host.identity.me, id)
+    fn stored_incarnation(&self, id: u64) -> Incarnation {
+        self.local.lock().incarnations.get(self.host.identity.cluster_id, self.host.identity.me, id)
     }
 
     /// Whether the replica that `records` ask for has never voted. Records that are being replayed
     /// may ask for one that was deleted since.
-    pub(super) fn is_unborn(&self, records: &Records, id: u64) -> bool {
-        let wanted = records.birth(id, self.host.identity.me);
-        self.stored_birth(id).allows(wanted, self.host.has_removed(GroupId(id)))
+    pub(super) fn needs_incarnation(&self, records: &Records, id: u64) -> bool {
+        let wanted = records.incarnation(id, self.host.identity.me);
+        self.stored_incarnation(id).allows(wanted, self.host.has_removed(GroupId(id)))
     }
 
-    /// Clears the place of the replica that `records` ask for, and stores its birth. The group must
-    /// not be here. It blocks on the disk, and on the program's deletion of an earlier state.
-    pub(crate) fn prepare_birth(&self, records: &Records, id: u64) -> anyhow::Result<()> {
-        ensure!(self.is_unborn(records, id), Error::GroupRemoved);
+    /// Clears the place of the replica that `records` ask for, and stores its incarnation. The
+    /// group must not be here. It blocks on the disk, and on the program's deletion of an earlier
+    /// state.
+    pub(crate) fn prepare_incarnation(&self, records: &Records, id: u64) -> anyhow::Result<()> {
+        ensure!(self.needs_incarnation(records, id), Error::GroupRemoved);
         let identity = &self.host.identity;
         let group = GroupId(id);
-        let number = records.birth(id, identity.me);
-        if self.stored_birth(id) == (Birth { number, is_pending: false }) {
+        let number = records.incarnation(id, identity.me);
+        if self.stored_incarnation(id) == (Incarnation { number, is_pending: false }) {
             return Ok(());
         }
         let store = |is_pending| {
             let is_gone =
                 |id| records.removed_groups.contains(&id) && self.group(GroupId(id)).is_none();
             self.change_local(|local| {
-                local.births.set(identity, id, Birth { number, is_pending }, is_gone);
+                local.incarnations.set(identity, id, Incarnation { number, is_pending }, is_gone);
             })
         };
         if self.host.has_removed(group) {
