@@ -7,7 +7,7 @@ use quorate_raft::GroupId;
 use super::Member;
 use crate::{
     FatalError, StateMachine,
-    process::Life,
+    process::ReplicaPhase,
     replicated::{Record, Records},
 };
 
@@ -69,10 +69,10 @@ impl<M: StateMachine> Member<M> {
         let process = self.process();
         let placement = records.placements.get(&id);
         let group = process.living(id);
-        let (replica, failure) = match group.as_ref().map(|group| group.life()) {
+        let (replica, failure) = match group.as_ref().map(|group| group.phase()) {
             _ if records.is_lost(id) => (ReplicaState::Lost, None),
-            Some(Life::Open) => (ReplicaState::Open, None),
-            Some(Life::Failed { error, .. }) => (ReplicaState::Failed, Some(error)),
+            Some(ReplicaPhase::Open) => (ReplicaState::Open, None),
+            Some(ReplicaPhase::Failed { error, .. }) => (ReplicaState::Failed, Some(error)),
             Some(_) => (ReplicaState::Closed, None),
             None => match process.creation_failure(id) {
                 Some(error) => (ReplicaState::Failed, Some(error)),

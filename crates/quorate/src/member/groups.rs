@@ -13,7 +13,7 @@ use super::{Member, Running};
 use crate::{
     Error, FatalError, StateMachine,
     command::RESTORES_VERSION,
-    process::{Group, Life, Process, attach},
+    process::{Group, Process, ReplicaPhase, attach},
     replicated::{Change, GroupChange, Records, ReplicaChange},
     startup,
 };
@@ -29,8 +29,8 @@ impl<M: StateMachine> Member<M> {
         let look = || {
             let records = process.records_or_seed();
             let group = process.living(id);
-            let has_failed = match group.as_ref().map(|group| group.life()) {
-                Some(life) => matches!(life, Life::Failed { .. }),
+            let has_failed = match group.as_ref().map(|group| group.phase()) {
+                Some(phase) => matches!(phase, ReplicaPhase::Failed { .. }),
                 None => process.creation_failure(id).is_some(),
             };
             let refusal = match records.check_listed(id) {
@@ -105,7 +105,7 @@ impl<M: StateMachine> Member<M> {
             self.process().until_confirmed().await;
         }
         let look = || {
-            if let Life::Failed { error, .. } = group.life() {
+            if let ReplicaPhase::Failed { error, .. } = group.phase() {
                 return Some(Err(error));
             }
             let is_gone = self.process().group(GroupId(id)).is_none();

@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use quorate_host::{ApplyLoop, Clock, StateMachine as _};
 use quorate_raft::{GroupId, Index, Mono};
 
-use super::Life;
+use super::ReplicaPhase;
 use crate::{FatalError, FatalKind, StateMachine, fatal::catch, replicated::Replicated};
 
 /// The threads that run as soon as there are as many open groups.
@@ -55,16 +55,16 @@ impl<M: StateMachine> Applier for ApplyLoop<Replicated<M>> {
     fn end(self: Box<Self>, failure: Option<anyhow::Error>) {
         let state = std::sync::Arc::clone(self.machine().state());
         let group = std::sync::Arc::clone(&state.group);
-        let (pending, life) = match (failure, group.life()) {
+        let (pending, phase) = match (failure, group.phase()) {
             (Some(error), _) if is_of_machine(&error) => {
                 let error = FatalError::new(error);
                 tracing::error!(%error, group = group.replica.group.0, "the replica has failed");
                 state.failure.get_or_init(|| error.clone());
-                (quorate_host::Error::MachineFailed, Life::Failed { error, retry_at: None })
+                (quorate_host::Error::MachineFailed, ReplicaPhase::Failed { error, retry_at: None })
             }
             // All groups share the disk.
             (Some(error), _) => return group.replica.host.end(error),
-            (None, Life::Closing(pending)) => (pending, Life::Closed),
+            (None, ReplicaPhase::Closing(pending)) => (pending, ReplicaPhase::Closed),
             // The member is ending.
             (None, _) => return,
         };
@@ -83,7 +83,7 @@ impl<M: StateMachine> Applier for ApplyLoop<Replicated<M>> {
             drop(state);
             Ok(())
         });
-        group.set_life(life);
+        group.set_phase(phase);
         queues.iter().flat_map(|it| it.iter()).for_each(|queue| queue.stop(pending));
     }
 }

@@ -21,7 +21,7 @@ use quorate_node::Scope;
 use quorate_raft::{EntryId, GroupId, Index, Membership, Mono, NodeId, SnapshotMeta};
 
 use super::{
-    Life, fence::Fence, leader::Pause, log_budget::LogShare, retirement::Copying,
+    ReplicaPhase, fence::Fence, leader::Pause, log_budget::LogShare, retirement::Copying,
     session_clock::SessionClock, signal::News, stall::Watchdog,
 };
 use crate::{
@@ -107,9 +107,9 @@ pub(crate) struct Group {
     pub(crate) has_handle: AtomicBool,
     /// The state that its apply loop owns.
     pub(crate) state: Mutex<Option<Weak<dyn AnyState>>>,
-    pub(super) life: Mutex<Life>,
+    pub(super) phase: Mutex<ReplicaPhase>,
     pub(super) pause: Mutex<Pause>,
-    /// Whether `life` is [`Life::Open`].
+    /// Whether `phase` is [`ReplicaPhase::Open`].
     pub(super) is_open: AtomicBool,
     /// Whether this leader has a membership step in flight.
     pub(super) is_changing: AtomicBool,
@@ -167,7 +167,7 @@ impl Group {
             copying: Mutex::default(),
             has_handle: AtomicBool::new(id == SYSTEM_GROUP),
             state: Mutex::default(),
-            life: Mutex::new(Life::Closed),
+            phase: Mutex::new(ReplicaPhase::Closed),
             pause: Mutex::default(),
             is_open: AtomicBool::new(false),
             is_changing: AtomicBool::new(false),
@@ -203,14 +203,16 @@ impl Group {
         if self.is_open() {
             return Ok(());
         }
-        match self.life() {
-            Life::Open => Ok(()),
+        match self.phase() {
+            ReplicaPhase::Open => Ok(()),
             _ if self.has_successor.load(SeqCst) => Err(Error::NotHere),
-            Life::Failed { .. } => Err(Error::GroupFailed),
-            Life::Closed | Life::Opening | Life::Closing(quorate_host::Error::MachineClosed) => {
-                Err(Error::NotHere)
+            ReplicaPhase::Failed { .. } => Err(Error::GroupFailed),
+            ReplicaPhase::Closed
+            | ReplicaPhase::Opening
+            | ReplicaPhase::Closing(quorate_host::Error::MachineClosed) => Err(Error::NotHere),
+            ReplicaPhase::Closing(_) | ReplicaPhase::Deleting | ReplicaPhase::Forgotten => {
+                Err(Error::GroupRemoved)
             }
-            Life::Closing(_) | Life::Deleting | Life::Forgotten => Err(Error::GroupRemoved),
         }
     }
 
@@ -236,8 +238,8 @@ impl Group {
 
     /// Its state, while it is open.
     pub(crate) fn open_state(&self) -> Option<Arc<dyn AnyState>> {
-        let life = self.life.lock();
-        self.state.lock().as_ref().filter(|_| matches!(*life, Life::Open))?.upgrade()
+        let phase = self.phase.lock();
+        self.state.lock().as_ref().filter(|_| matches!(*phase, ReplicaPhase::Open))?.upgrade()
     }
 
     pub(crate) fn is_first(&self) -> bool {

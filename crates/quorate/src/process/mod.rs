@@ -48,7 +48,7 @@ pub(crate) use self::{
     calls::{Question, Standing, decode_hash, decode_progress},
     factory::GroupSettings,
     group::{AnyState, Group, Surroundings},
-    replicas::{Life, attach},
+    replicas::{ReplicaPhase, attach},
     restoring::Progress,
     retirement::HANGS,
     roster::{Roster, successor},

@@ -1,7 +1,7 @@
 //! Creates, opens and closes this member's replicas, as the records ask.
 //!
 //! [`Process::reconcile`] only begins steps. Jobs do what may block, and the loops' callbacks end
-//! it, so a simulator can drive all of it. A replica's [`Life`] allows one step at a time.
+//! it, so a simulator can drive all of it. A replica's [`ReplicaPhase`] allows one step at a time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,9 +27,9 @@ use crate::{
 /// The pause before a replica that could not be created or opened is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// Where a replica stands. It votes and keeps its log in all states but the last two.
+/// The phase of a replica's life cycle. It votes and keeps its log in all states but the last two.
 #[derive(Clone, Debug)]
-pub(crate) enum Life {
+pub(crate) enum ReplicaPhase {
     /// It has no state machine.
     Closed,
     Opening,
@@ -292,7 +292,10 @@ impl Process {
         let made = catch(make).with_context(|| format!("open group {id}"));
         let applier = made.map_err(FatalError::new).inspect_err(|error| {
             tracing::error!(%error, group = id.0, "the replica cannot be opened");
-            group.set_life(Life::Failed { error: error.clone(), retry_at: Some(self.retry_at()) });
+            group.set_phase(ReplicaPhase::Failed {
+                error: error.clone(),
+                retry_at: Some(self.retry_at()),
+            });
         })?;
         let appliers = Arc::downgrade(&self.appliers);
         let opened = Arc::clone(group);
@@ -301,7 +304,7 @@ impl Process {
         let applied = applier.applied();
         let rewound = move |outcome: Result<(), _>| {
             if let Some(appliers) = appliers.upgrade().filter(|_| outcome.is_ok()) {
-                opened.set_life(Life::Open);
+                opened.set_phase(ReplicaPhase::Open);
                 appliers.insert(id, applier);
             }
         };
@@ -323,48 +326,56 @@ impl Group {
         self.replica.members().contains(self.replica.id())
     }
 
-    pub(crate) fn life(&self) -> Life {
-        self.life.lock().clone()
+    pub(crate) fn phase(&self) -> ReplicaPhase {
+        self.phase.lock().clone()
     }
 
-    pub(crate) fn set_life(&self, to: Life) {
-        self.change_life(to, |_| true);
+    pub(crate) fn set_phase(&self, to: ReplicaPhase) {
+        self.change_phase(to, |_| true);
     }
 
     /// Goes on to `to` if the present state `allows` that. Returns whether it did.
-    pub(super) fn change_life(&self, to: Life, allows: impl FnOnce(&Life) -> bool) -> bool {
-        let mut life = self.life.lock();
-        if !allows(&life) {
+    pub(super) fn change_phase(
+        &self,
+        to: ReplicaPhase,
+        allows: impl FnOnce(&ReplicaPhase) -> bool,
+    ) -> bool {
+        let mut phase = self.phase.lock();
+        if !allows(&phase) {
             return false;
         }
-        self.is_open.store(matches!(to, Life::Open), SeqCst);
-        *life = to;
-        drop(life);
+        self.is_open.store(matches!(to, ReplicaPhase::Open), SeqCst);
+        *phase = to;
+        drop(phase);
         self.news.note();
         true
     }
 
     /// Claims a replica that is closed, or has failed and whose time to retry `is_due`.
     pub(crate) fn begin_opening(&self, is_due: impl FnOnce(Option<Mono>) -> bool) -> bool {
-        self.change_life(Life::Opening, |life| {
-            if let Life::Failed { retry_at, .. } = life {
+        self.change_phase(ReplicaPhase::Opening, |phase| {
+            if let ReplicaPhase::Failed { retry_at, .. } = phase {
                 return is_due(*retry_at);
             }
-            matches!(life, Life::Closed)
+            matches!(phase, ReplicaPhase::Closed)
         })
     }
 
     pub(crate) fn forget_failure(&self) {
-        self.change_life(Life::Closed, |life| matches!(life, Life::Failed { .. }));
+        self.change_phase(ReplicaPhase::Closed, |phase| {
+            matches!(phase, ReplicaPhase::Failed { .. })
+        });
     }
 
     pub(crate) fn close(&self, pending: quorate_host::Error) {
-        if self.change_life(Life::Closing(pending), |life| matches!(life, Life::Open)) {
+        if self.change_phase(ReplicaPhase::Closing(pending), |phase| {
+            matches!(phase, ReplicaPhase::Open)
+        }) {
             self.replica.stop_apply();
         }
     }
 
     pub(crate) fn is_closing(&self) -> bool {
-        matches!(*self.life.lock(), Life::Closing(_))
+        matches!(*self.phase.lock(), ReplicaPhase::Closing(_))
     }
 }

@@ -16,7 +16,7 @@ use quorate_raft::{GroupId, Mono, NodeId};
 use quorate_vfs::write_durably;
 
 use super::{
-    Life, Process,
+    Process, ReplicaPhase,
     retirement::{Copying, Purpose},
 };
 use crate::{
@@ -193,7 +193,7 @@ impl Process {
         };
         let is_done = if self.is_superseded(records, &group) {
             !is_first && matches!(*group.copying.lock(), Copying::Done(Purpose::End(_), _))
-        } else if let Life::Failed { error, .. } = group.life() {
+        } else if let ReplicaPhase::Failed { error, .. } = group.phase() {
             return Progress::Failed(error.to_string());
         } else if self.config.groups.factory.is_some() {
             group.is_open() && group.replica.status.applied() > origin.base && !group.is_fenced()

@@ -13,7 +13,7 @@ use quorate_host::{Inspection, Waiter, nanoseconds};
 use quorate_node::ProposeError;
 use quorate_raft::{EntryId, GroupId, Mono};
 
-use super::{Group, Life, Process};
+use super::{Group, Process, ReplicaPhase};
 use crate::{
     FatalError,
     fatal::catch,
@@ -93,13 +93,16 @@ impl Process {
             return;
         }
         let group = Arc::clone(group);
-        if group.change_life(Life::Deleting, |it| matches!(it, Life::Closed | Life::Failed { .. }))
-        {
+        if group.change_phase(ReplicaPhase::Deleting, |it| {
+            matches!(it, ReplicaPhase::Closed | ReplicaPhase::Failed { .. })
+        }) {
             let done = move |outcome: Result<(), _>| {
-                group.set_life(outcome.map_or(Life::Closed, |()| Life::Forgotten));
+                group.set_phase(outcome.map_or(ReplicaPhase::Closed, |()| ReplicaPhase::Forgotten));
             };
             self.host.remove_group(id, Waiter::Call(Box::new(done)));
-        } else if group.change_life(Life::Deleting, |it| matches!(it, Life::Forgotten)) {
+        } else if group
+            .change_phase(ReplicaPhase::Deleting, |it| matches!(it, ReplicaPhase::Forgotten))
+        {
             self.in_job("delete-group", move |this| {
                 group.replica.close();
                 let moved = group.store.retire(&this.host, copy.is_some());
@@ -138,7 +141,7 @@ impl Process {
             }
             Copying::Idle | Copying::Done(..) | Copying::Failed(..) => {}
         }
-        let is_changing = matches!(group.life(), Life::Opening | Life::Closing(_));
+        let is_changing = matches!(group.phase(), ReplicaPhase::Opening | ReplicaPhase::Closing(_));
         if is_changing || self.is_trying(group.replica.group) {
             return None;
         }

@@ -35,7 +35,7 @@ use crate::{
     Config, FatalKind, StateMachine, Witness, command,
     error::REPLACE_ADVICE,
     log::LogReader,
-    process::{Counters, Group, Life, Process, Router, Surroundings},
+    process::{Counters, Group, Process, ReplicaPhase, Router, Surroundings},
     replicated::{Replicated, SharedState},
     simulation::Sides,
     snapshot,
@@ -70,7 +70,7 @@ impl Recovered {
             check_empty(&process, &machine)?;
         }
         let apply = attach(&process, &process.first, machine)?;
-        process.first.set_life(Life::Open);
+        process.first.set_phase(ReplicaPhase::Open);
         let state = Arc::clone(apply.machine().state());
         let machine = state.machine()?;
         let pending = Arc::clone(&state.pending);
