@@ -29,7 +29,7 @@ impl World {
         let mut application: Application = application.unwrap_or_default();
         let stored = application.server.take().map(|(_, stored)| stored).unwrap_or_default();
         let server = self.service.as_ref().map(|service| ServerProcess::start(service, stored));
-        host.life += 1;
+        host.incarnation += 1;
         host.process = Some(Process {
             engine: engine.map_err(|error| format!("start: {error}"))?,
             application,
@@ -42,9 +42,9 @@ impl World {
             has_probed: false,
             has_approved: false,
         });
-        let life = host.life;
+        let incarnation = host.incarnation;
         let first_ms = self.rng.below(TICK_MS);
-        self.after(first_ms, Event::Tick { host: index, life });
+        self.after(first_ms, Event::Tick { host: index, incarnation });
         self.carry_out(index, out)?;
         self.sync(index)
     }
@@ -55,13 +55,13 @@ impl World {
             process.server.as_ref().is_none_or(|server| server.member.is_ready())
         });
         self.tick_server(index)?;
-        let Some(Host { config, life, is_liar, process: Some(process), .. }) =
+        let Some(Host { config, incarnation, is_liar, process: Some(process), .. }) =
             self.hosts.get_mut(index)
         else {
             return Ok(());
         };
         let id = config.id;
-        let life = *life;
+        let incarnation = *incarnation;
         let is_liar = *is_liar;
         let status = process.engine.status();
         let mut events = vec![bft::Event::Tick];
@@ -86,7 +86,7 @@ impl World {
         ensure(status.batches_held <= batches_most && status.blocks_held <= BLOCKS_HELD, || {
             format!("memory: {id} is at {status:?}")
         })?;
-        self.after(TICK_MS, Event::Tick { host: index, life });
+        self.after(TICK_MS, Event::Tick { host: index, incarnation });
         if is_liar {
             let mut sends = Vec::new();
             self.adversary.tick(id, &mut sends);
@@ -126,13 +126,13 @@ impl World {
 
     fn carry_out(&mut self, index: usize, effects: Vec<bft::Effect>) -> Result<(), String> {
         for effect in effects {
-            let Some(Host { process: Some(process), records, life, is_liar, .. }) =
+            let Some(Host { process: Some(process), records, incarnation, is_liar, .. }) =
                 self.hosts.get_mut(index)
             else {
                 break;
             };
             let host = index;
-            let life = *life;
+            let incarnation = *incarnation;
             let delay_ms = 1 + self.rng.below(self.delay_ms);
             match effect {
                 bft::Effect::Persist { height, record } => records.push((height, record)),
@@ -158,7 +158,7 @@ impl World {
                     if let Some(process) = self.process(index) {
                         process.checkpoints.insert(height, kept);
                     }
-                    self.after(delay_ms, Event::Hash { host, life, height });
+                    self.after(delay_ms, Event::Hash { host, incarnation, height });
                 }
                 bft::Effect::Stable { height, anchor } => {
                     let kept =
@@ -172,14 +172,14 @@ impl World {
                     }
                 }
                 bft::Effect::NeedSnapshot { from } => {
-                    self.after(delay_ms, Event::Download { host, life, from: from.id });
+                    self.after(delay_ms, Event::Download { host, incarnation, from: from.id });
                 }
             }
             if let Some(process) = self.process(index)
                 && (!process.held.is_empty() || process.stable.is_some())
                 && !std::mem::replace(&mut process.is_syncing, true)
             {
-                self.after(delay_ms / 2, Event::Sync { host, life });
+                self.after(delay_ms / 2, Event::Sync { host, incarnation });
             }
         }
         Ok(())

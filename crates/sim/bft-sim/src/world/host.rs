@@ -63,7 +63,7 @@ pub(super) struct Host {
     /// Its side of the partition.
     pub(super) side: u64,
     /// The number of starts, so that a process ignores the timers of an earlier one.
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) process: Option<Process>,
     pub(super) records: Vec<(u64, Bytes)>,
     pub(super) synced: usize,
@@ -75,7 +75,17 @@ impl Host {
         let process = None;
         let records = Vec::new();
         let snapshot = None;
-        Self { config, is_liar, wall_ms, side: 0, life: 0, process, records, synced: 0, snapshot }
+        Self {
+            config,
+            is_liar,
+            wall_ms,
+            side: 0,
+            incarnation: 0,
+            process,
+            records,
+            synced: 0,
+            snapshot,
+        }
     }
 
     pub(super) fn crash(&mut self, rng: &mut SplitMix64) {

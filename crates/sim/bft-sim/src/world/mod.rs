@@ -76,20 +76,20 @@ enum Event {
     },
     Tick {
         host: usize,
-        life: u64,
+        incarnation: u64,
     },
     Sync {
         host: usize,
-        life: u64,
+        incarnation: u64,
     },
     Hash {
         host: usize,
-        life: u64,
+        incarnation: u64,
         height: u64,
     },
     Download {
         host: usize,
-        life: u64,
+        incarnation: u64,
         from: bft::MemberId,
     },
     Start {
@@ -210,15 +210,21 @@ impl World {
                     wiretap(now_ms, self.id(host), &bytes);
                     self.deliver(host, from, bytes)?;
                 }
-                Event::Tick { host, life } if self.lives(host, life) => self.tick(host)?,
-                Event::Sync { host, life } if self.lives(host, life) => self.sync(host)?,
-                Event::Hash { host, life, height } if self.lives(host, life) => {
+                Event::Tick { host, incarnation } if self.is_running(host, incarnation) => {
+                    self.tick(host)?
+                }
+                Event::Sync { host, incarnation } if self.is_running(host, incarnation) => {
+                    self.sync(host)?
+                }
+                Event::Hash { host, incarnation, height } if self.is_running(host, incarnation) => {
                     let kept = self.process(host).and_then(|at| at.checkpoints.get(&height));
                     if let Some(state) = kept.map(host::Application::state) {
                         self.step(host, bft::Event::Checkpointed { height, state })?;
                     }
                 }
-                Event::Download { host, life, from } if self.lives(host, life) => {
+                Event::Download { host, incarnation, from }
+                    if self.is_running(host, incarnation) =>
+                {
                     self.download(host, from)?;
                 }
                 Event::Start { host } => self.start(host)?,
@@ -348,8 +354,10 @@ impl World {
         self.hosts.get_mut(index)?.process.as_mut()
     }
 
-    fn lives(&self, index: usize, life: u64) -> bool {
-        self.hosts.get(index).is_some_and(|host| host.life == life && host.process.is_some())
+    fn is_running(&self, index: usize, incarnation: u64) -> bool {
+        self.hosts
+            .get(index)
+            .is_some_and(|host| host.incarnation == incarnation && host.process.is_some())
     }
 
     fn count(&mut self, name: &str, count: u64) {

@@ -59,9 +59,9 @@ enum Delivery {
     /// A message, when it left, and whether it is a further copy.
     Parcel(Parcel, u64, Fate),
     /// A connection broke; its sender hears of it.
-    Broken { seat: usize, life: u32, peer: usize },
+    Broken { seat: usize, incarnation: u32, peer: usize },
     /// The stream of a snapshot ended, at its sender.
-    Report { seat: usize, life: u32, to: usize, last: Option<EntryId> },
+    Report { seat: usize, incarnation: u32, to: usize, last: Option<EntryId> },
 }
 
 /// Who looks on, and writes down.
@@ -96,7 +96,7 @@ pub(crate) struct Run<'a> {
     pub(crate) heap: EventQueue<u64, u32>,
     slab: Vec<Option<Delivery>>,
     free: Vec<u32>,
-    lives: [u32; MEMBERS_MAX],
+    incarnations: [u32; MEMBERS_MAX],
     wakes_in_a_row: u32,
     hash: Rolling,
     events: u64,
@@ -158,7 +158,7 @@ impl<'a> Run<'a> {
             heap: EventQueue::default(),
             slab: Vec::new(),
             free: Vec::new(),
-            lives: [0; MEMBERS_MAX],
+            incarnations: [0; MEMBERS_MAX],
             wakes_in_a_row: 0,
             hash: Rolling::new(plan.seed),
             events: 0,
@@ -269,14 +269,14 @@ impl<'a> Run<'a> {
         self.free.push(slot);
         match delivery {
             Delivery::Parcel(parcel, left, fate) => self.deliver(seat, parcel, left, fate),
-            Delivery::Report { life, to, last, .. } => {
-                if self.lives.get(seat) != Some(&life) {
+            Delivery::Report { incarnation, to, last, .. } => {
+                if self.incarnations.get(seat) != Some(&incarnation) {
                     return Ok(());
                 }
                 self.act(seat, Act::SnapshotSent { to, last })
             }
-            Delivery::Broken { life, peer, .. } => {
-                if self.lives.get(seat) != Some(&life) {
+            Delivery::Broken { incarnation, peer, .. } => {
+                if self.incarnations.get(seat) != Some(&incarnation) {
                     return Ok(());
                 }
                 self.act(seat, Act::Unreachable { peer })
@@ -344,12 +344,12 @@ impl<'a> Run<'a> {
             let fate = self.network.fate(self.now, from, to, kind);
             if self.plan.config.quiesces && self.world.running(to).is_none() {
                 // There is no connection to write to.
-                let life = self.lives.get(from).copied().unwrap_or(0);
-                self.post(self.now, Delivery::Broken { seat: from, life, peer: to });
+                let incarnation = self.incarnations.get(from).copied().unwrap_or(0);
+                self.post(self.now, Delivery::Broken { seat: from, incarnation, peer: to });
             }
             if let Some(at) = fate.broken {
-                let life = self.lives.get(from).copied().unwrap_or(0);
-                self.post(at, Delivery::Broken { seat: from, life, peer: to });
+                let incarnation = self.incarnations.get(from).copied().unwrap_or(0);
+                self.post(at, Delivery::Broken { seat: from, incarnation, peer: to });
                 if self.plan.mutant == driver::BAD_FRAME {
                     let parcel = garbled(&parcel);
                     self.post(at, Delivery::Parcel(parcel, self.now, Fate::Delivered));
@@ -357,9 +357,9 @@ impl<'a> Run<'a> {
             }
             if let Body::Snapshot { snapshot, .. } = &parcel.body {
                 let last = fate.first.map(|_| snapshot.last);
-                let life = self.lives.get(from).copied().unwrap_or(0);
+                let incarnation = self.incarnations.get(from).copied().unwrap_or(0);
                 let at = fate.first.unwrap_or(self.now) + self.plan.conditions.delay_ns + 1;
-                self.post(at, Delivery::Report { seat: from, life, to, last });
+                self.post(at, Delivery::Report { seat: from, incarnation, to, last });
             }
             if fate.first.is_none() && fate.second.is_none() {
                 self.record_message(&parcel, self.now, Fate::Lost);
@@ -498,8 +498,8 @@ impl<'a> Run<'a> {
     /// The others' connections to a member break.
     fn disconnect(&mut self, seat: usize) {
         for other in (0..self.plan.members()).filter(|other| *other != seat) {
-            let life = self.lives.get(other).copied().unwrap_or(0);
-            self.post(self.now, Delivery::Broken { seat: other, life, peer: seat });
+            let incarnation = self.incarnations.get(other).copied().unwrap_or(0);
+            self.post(self.now, Delivery::Broken { seat: other, incarnation, peer: seat });
         }
     }
 
@@ -510,8 +510,8 @@ impl<'a> Run<'a> {
         if self.plan.config.quiesces {
             self.disconnect(seat);
         }
-        if let Some(life) = self.lives.get_mut(seat) {
-            *life += 1;
+        if let Some(incarnation) = self.incarnations.get_mut(seat) {
+            *incarnation += 1;
         }
         let random = self.rng.draw();
         self.act(seat, Act::Start { random })
