@@ -133,7 +133,7 @@ pub struct Transition {
     /// The region afterwards.
     pub state: RegionState,
     /// The regions that a split made, in key order.
-    pub born: Vec<RegionDescriptor>,
+    pub created: Vec<RegionDescriptor>,
     /// The merge that was committed.
     pub absorbed: Option<MergeIntent>,
 }
@@ -165,12 +165,12 @@ impl RegionState {
 
     /// The outcome of `command` at `index`. Every replica comes to the same one.
     pub fn apply(&self, index: Index, command: &AdminCommand) -> Result<Transition, AdminRefusal> {
-        let mut next = Transition { state: self.clone(), born: Vec::new(), absorbed: None };
+        let mut next = Transition { state: self.clone(), created: Vec::new(), absorbed: None };
         let Self { descriptor, merge } = &mut next.state;
         match (command, &self.merge) {
             (AdminCommand::Split { epoch, children }, _) => {
                 self.check_idle_at(*epoch)?;
-                next.born = split(descriptor, children)?;
+                next.created = split(descriptor, children)?;
             }
             (AdminCommand::BeginMerge { epoch, source }, _) => {
                 self.check_idle_at(*epoch)?;
@@ -245,7 +245,7 @@ fn split(
         return Err(AdminRefusal::Invalid("a split takes 1 to 512 keys"));
     }
     parent.epoch.version += children.len() as u64;
-    let mut born: Vec<RegionDescriptor> = Vec::with_capacity(children.len());
+    let mut created: Vec<RegionDescriptor> = Vec::with_capacity(children.len());
     for (key, id) in children {
         if *key == parent.start || !parent.contains(key) {
             return Err(AdminRefusal::Invalid("split keys must ascend strictly inside the region"));
@@ -253,13 +253,16 @@ fn split(
         if key.len() > BOUNDARY_BYTES_MAX {
             return Err(AdminRefusal::Invalid("a split key is too long"));
         }
-        if *id <= PLACEMENT_REGION || *id == parent.id || born.iter().any(|child| child.id == *id) {
+        if *id <= PLACEMENT_REGION
+            || *id == parent.id
+            || created.iter().any(|child| child.id == *id)
+        {
             return Err(AdminRefusal::Invalid("a new region needs an unused id"));
         }
-        born.push(RegionDescriptor { id: *id, end: key.clone(), ..parent.clone() });
+        created.push(RegionDescriptor { id: *id, end: key.clone(), ..parent.clone() });
         parent.start = key.clone();
     }
-    Ok(born)
+    Ok(created)
 }
 
 fn check_mergeable(
@@ -316,7 +319,7 @@ mod tests {
     #[test]
     fn split_leaves_the_right_end_to_the_parent() {
         let done = region(3).apply(Index(2), &split_at(&[("h", 7), ("k", 8)])).unwrap();
-        let parts = done.born.iter().chain([&done.state.descriptor]);
+        let parts = done.created.iter().chain([&done.state.descriptor]);
         let parts: Vec<_> =
             parts.map(|it| (it.id.0, &*it.start, &*it.end, it.epoch.version)).collect();
         assert_eq!(parts, [(7, &b"g"[..], &b"h"[..], 3), (8, b"h", b"k", 3), (3, b"k", b"p", 3)]);

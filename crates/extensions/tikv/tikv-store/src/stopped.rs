@@ -21,7 +21,7 @@ use quorate_vfs::{OverlayVfs, Vfs};
 
 use crate::{
     RegionMachine, StoreConfig, StoreError, StoreIdentity,
-    coordinator::BIRTH,
+    coordinator::INITIAL_ENTRY,
     disk::records,
     wire::entry::{self, Content},
 };
@@ -228,7 +228,7 @@ impl StoppedStore {
     }
 
     fn change(&mut self, region: RegionId, transition: Transition) -> Result<(), StoreError> {
-        let Transition { state, born, absorbed } = transition;
+        let Transition { state, created, absorbed } = transition;
         if let Some(intent) = absorbed {
             let source = self.replicas.get(&intent.source.id);
             if !source.is_some_and(|(source, _)| source.is_frozen()) {
@@ -236,8 +236,8 @@ impl StoppedStore {
             }
             self.replicas.remove(&intent.source.id);
         }
-        for child in born {
-            self.replicas.entry(child.id).or_insert((RegionState::new(child), BIRTH));
+        for child in created {
+            self.replicas.entry(child.id).or_insert((RegionState::new(child), INITIAL_ENTRY));
         }
         self.replicas.entry(region).and_modify(|replica| replica.0 = state);
         Ok(())

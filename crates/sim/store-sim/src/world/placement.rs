@@ -186,8 +186,9 @@ impl Placement {
             }
         }
         let mut refused = self.refused.iter().take_while(|_| has_news);
-        let born = refused.find(|region| cluster.table.get(**region).is_some());
-        StoreCheck::Answer.require(born.is_none(), || format!("a refused split made {born:?}"))
+        let created = refused.find(|region| cluster.table.get(**region).is_some());
+        StoreCheck::Answer
+            .require(created.is_none(), || format!("a refused split made {created:?}"))
     }
 
     pub(super) fn unanswered(&self) -> Option<String> {

@@ -13,7 +13,8 @@ use quorate_tikv_region::{
 };
 
 use super::{
-    Health, Phase, RegionReplica, RegionStore, Removal, lifecycle::BIRTH, requests::Proposed,
+    Health, Phase, RegionReplica, RegionStore, Removal, lifecycle::INITIAL_ENTRY,
+    requests::Proposed,
 };
 use crate::{
     RegionError, StoreBug, StoreError,
@@ -40,7 +41,7 @@ impl RegionStore {
             let state = replica.state().with_members(members);
             let is_removed = state.descriptor.excludes(replica.id);
             self.commit_transition(
-                Transition { state, born: Vec::new(), absorbed: None },
+                Transition { state, created: Vec::new(), absorbed: None },
                 applied,
             )?;
             self.advance_move(region);
@@ -55,7 +56,7 @@ impl RegionStore {
         };
         let state = replica.state();
         let outcome = state.apply(applied.index, &command);
-        let unchanged = Transition { state, born: Vec::new(), absorbed: None };
+        let unchanged = Transition { state, created: Vec::new(), absorbed: None };
         let transition = outcome.clone().unwrap_or(unchanged);
         if transition.absorbed.as_ref().is_some_and(|intent| !self.holds_frozen(intent)) {
             rare!("merge commits without its source");
@@ -82,7 +83,7 @@ impl RegionStore {
             }
             Ok(transition) => {
                 self.after_admin(&command, &descriptor);
-                Ok(transition.born.into_iter().chain([descriptor]).collect())
+                Ok(transition.created.into_iter().chain([descriptor]).collect())
             }
             Err(AdminRefusal::Outdated) => Err(self.epoch_changed(&descriptor)),
             Err(AdminRefusal::Busy) => Err(RegionError::Changing),
@@ -153,7 +154,7 @@ impl RegionStore {
         transition: Transition,
         applied: EntryId,
     ) -> Result<(), StoreError> {
-        let Transition { state, born, absorbed } = transition;
+        let Transition { state, created, absorbed } = transition;
         let region = state.descriptor.id;
         let mut batch = Batch::new();
         let source = absorbed.map(|intent| intent.source.id);
@@ -179,7 +180,7 @@ impl RegionStore {
                     && state.descriptor.end == replica.descriptor.end),
             "region {region} changes its range within a version"
         );
-        let (children, orphaned) = self.children_of(&replica, born, &mut batch)?;
+        let (children, orphaned) = self.children_of(&replica, created, &mut batch)?;
         let record = ReplicaRecord { replica: replica.id, state, installed: replica.installed };
         records::put_replica(&mut batch, &record, applied);
         if orphaned.is_empty() {
@@ -205,7 +206,7 @@ impl RegionStore {
             let id = child.region();
             self.stats.splits += 1;
             self.replicas.insert(RegionReplica { recorded_at: commit, ..child });
-            self.lifecycle.unborn.push_back((commit, id));
+            self.lifecycle.creating.push_back((commit, id));
             if self.config.has(StoreBug::SplitReportsParentOnly) {
                 self.replicas.unreported.remove(&id);
             }
@@ -223,12 +224,12 @@ impl RegionStore {
     fn children_of(
         &self,
         parent: &RegionReplica,
-        born: Vec<RegionDescriptor>,
+        created: Vec<RegionDescriptor>,
         batch: &mut Batch,
     ) -> Result<(Vec<RegionReplica>, Vec<TableRange>), StoreError> {
         let mut children = Vec::new();
         let mut orphaned = Vec::new();
-        for child in born {
+        for child in created {
             let was_here = self.replicas.get(child.id).is_some()
                 || records::tombstone(&*self.engine.view, child.id)?.is_some();
             if was_here {
@@ -237,10 +238,11 @@ impl RegionStore {
                 continue;
             }
             let state = RegionState::new(child);
-            let record = ReplicaRecord { replica: parent.id, state, installed: BIRTH.index };
-            records::put_replica(batch, &record, BIRTH);
-            let phase = Phase::Unborn { campaigns: parent.leads() };
-            children.push(RegionReplica::new(record, BIRTH, phase));
+            let record =
+                ReplicaRecord { replica: parent.id, state, installed: INITIAL_ENTRY.index };
+            records::put_replica(batch, &record, INITIAL_ENTRY);
+            let phase = Phase::Creating { campaigns: parent.leads() };
+            children.push(RegionReplica::new(record, INITIAL_ENTRY, phase));
         }
         Ok((children, orphaned))
     }

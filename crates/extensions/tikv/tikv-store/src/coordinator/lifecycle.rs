@@ -24,7 +24,7 @@ use crate::{
 
 /// The entry behind which a new region's log begins. Not 0, so a new replica always needs a
 /// snapshot.
-pub(crate) const BIRTH: EntryId = EntryId { term: Term(1), index: Index(1) };
+pub(crate) const INITIAL_ENTRY: EntryId = EntryId { term: Term(1), index: Index(1) };
 
 /// The reason why a replica is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) struct Lifecycle {
     /// Regions whose removal from the log is not durable yet. They can't come back before.
     pub(crate) leaving: BTreeSet<RegionId>,
     /// New regions, each with the engine commit that it waits for.
-    pub(crate) unborn: VecDeque<(u64, RegionId)>,
+    pub(crate) creating: VecDeque<(u64, RegionId)>,
     /// The first campaign of a new region often arrives before its split is durable here.
     early_votes: VecDeque<(RegionId, ReplicaId, NodeEvent)>,
     early_votes_max: usize,
@@ -53,7 +53,7 @@ impl Lifecycle {
         Self {
             dormant,
             leaving: BTreeSet::new(),
-            unborn: VecDeque::new(),
+            creating: VecDeque::new(),
             early_votes: VecDeque::new(),
             early_votes_max,
         }
@@ -117,7 +117,7 @@ impl RegionStore {
         let start = match std::mem::replace(&mut replica.phase, Phase::Running) {
             Phase::Running => return Ok(()),
             Phase::Dormant(start) => *start,
-            Phase::Unborn { .. } => {
+            Phase::Creating { .. } => {
                 // A patch of a damaged replica moves `recorded_at` too.
                 debug_assert!(
                     replica.recorded_at <= self.engine.durable
@@ -149,11 +149,13 @@ impl RegionStore {
         Ok(())
     }
 
-    /// Completes the births, snapshots and removals whose engine commits are durable.
+    /// Completes the creations, snapshots and removals whose engine commits are durable.
     pub(super) fn complete_durable_changes(&mut self) -> Result<(), StoreError> {
         let durable = self.engine.durable;
-        while let Some((_, region)) = self.lifecycle.unborn.pop_front_if(|(at, _)| *at <= durable) {
-            if let Some(Phase::Unborn { campaigns }) = self.replicas.get(region).map(|it| &it.phase)
+        while let Some((_, region)) = self.lifecycle.creating.pop_front_if(|(at, _)| *at <= durable)
+        {
+            if let Some(Phase::Creating { campaigns }) =
+                self.replicas.get(region).map(|it| &it.phase)
             {
                 self.start(region, *campaigns)?;
             }
@@ -185,7 +187,7 @@ impl RegionStore {
     pub(crate) fn remove(&mut self, region: RegionId, why: Removal) -> Result<(), StoreError> {
         self.wake(region, false)?;
         let Some(replica) = self.replicas.get(region).filter(|it| it.is_running()) else {
-            // An unborn replica asks its peers once it runs.
+            // A replica that is being created asks its peers once it runs.
             return Ok(());
         };
         if self.pinned_by(replica).is_some() {

@@ -38,7 +38,7 @@ use self::{
     spare_heartbeats::SpareHeartbeats, steps::CommitNotice,
 };
 pub(crate) use self::{
-    lifecycle::{BIRTH, Removal, tombstone_of},
+    lifecycle::{INITIAL_ENTRY, Removal, tombstone_of},
     replica::{Health, Phase, RegionReplica, Replicas},
 };
 use crate::{

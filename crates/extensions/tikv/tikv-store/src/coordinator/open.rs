@@ -19,7 +19,7 @@ use quorate_tikv_region::{RegionDescriptor, RegionId, RegionState, ReplicaId};
 use super::{
     ORIGIN, Phase, RegionReplica, RegionStore, Replicas,
     apply::Backlog,
-    lifecycle::{BIRTH, Lifecycle, group_start},
+    lifecycle::{INITIAL_ENTRY, Lifecycle, group_start},
     nanos,
     pressure::Throttle,
     requests::Requests,
@@ -179,17 +179,18 @@ fn bootstrap_store(
         }
         if let Some(replica) = region.replica_on(identity.store) {
             let state = RegionState::new(region.clone());
-            let record = ReplicaRecord { replica, state, installed: BIRTH.index };
-            records::put_replica(&mut batch, &record, BIRTH);
+            let record = ReplicaRecord { replica, state, installed: INITIAL_ENTRY.index };
+            records::put_replica(&mut batch, &record, INITIAL_ENTRY);
         }
     }
-    write_sentinel(wal, BIRTH.term)?;
+    write_sentinel(wal, INITIAL_ENTRY.term)?;
     Ok(lsm.commit(batch, Durability::Durable)?)
 }
 
 fn write_sentinel(wal: &mut Wal, term: Term) -> Result<(), StoreError> {
-    let snapshot = &SnapshotMeta { last: BIRTH, membership: Membership::of_voters([NodeId(1)]) };
-    let hard_state = HardState { term, vote: None, commit: BIRTH.index };
+    let snapshot =
+        &SnapshotMeta { last: INITIAL_ENTRY, membership: Membership::of_voters([NodeId(1)]) };
+    let hard_state = HardState { term, vote: None, commit: INITIAL_ENTRY.index };
     wal.append(&[LogRecord::Install { group: SENTINEL, hard_state, snapshot }])?;
     Ok(wal.sync()?)
 }

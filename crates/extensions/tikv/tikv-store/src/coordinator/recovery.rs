@@ -16,7 +16,9 @@ use quorate_tikv_region::{
     StoreId, SurvivingReplica,
 };
 
-use super::{Health, Phase, RegionReplica, RegionStore, Removal, lifecycle::BIRTH, tombstone_of};
+use super::{
+    Health, Phase, RegionReplica, RegionStore, Removal, lifecycle::INITIAL_ENTRY, tombstone_of,
+};
 use crate::{
     RegionError, StoreError,
     disk::{
@@ -193,7 +195,7 @@ impl RegionStore {
         let gaps = gaps.iter().chain(&rest).flat_map(|gap| ranges_of(&*self.env.machine, gap));
         let gaps: Vec<_> = gaps.collect();
         self.forget(from.id);
-        self.begin_regions(parts, BIRTH, &gaps, batch)?;
+        self.begin_regions(parts, INITIAL_ENTRY, &gaps, batch)?;
         self.end_group(from.id);
         self.stats.replicas_removed += 1;
         Ok(())
@@ -218,7 +220,7 @@ impl RegionStore {
         self.engine.replace_durably(clear, batch)?;
         for record in all {
             let region = record.state.descriptor.id;
-            let mut new = RegionReplica::new(record, base, Phase::Unborn { campaigns: true });
+            let mut new = RegionReplica::new(record, base, Phase::Creating { campaigns: true });
             if let Some(old) = self.replicas.remove(region) {
                 (new.phase, new.term, new.leader) = (old.phase, old.term, old.leader);
             }

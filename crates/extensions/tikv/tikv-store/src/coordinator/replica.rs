@@ -17,7 +17,7 @@ use crate::{RegionStatus, disk::records::ReplicaRecord};
 #[derive(Debug)]
 pub(crate) enum Phase {
     /// A split or a snapshot made it, and is not durable yet.
-    Unborn {
+    Creating {
         /// Its parent leads here, so it campaigns at once.
         campaigns: bool,
     },

@@ -45,7 +45,8 @@ impl RegionStore {
             // The sender must not count on an earlier snapshot that a crash would still undo.
             Some(own) if own.installed_at > self.engine.durable => return Ok(Admission::Later),
             Some(own) => {
-                // An unborn replica has no group yet, and will get the log from its start.
+                // A replica that is being created has no group yet, and will get the log from its
+                // start.
                 let commit = self.node.view(region.group()).map(|view| view.commit);
                 let is_behind = commit.is_some_and(|commit| commit < offer.applied.index);
                 rare!("late snapshot names an earlier replica", own.id > offer.to);
@@ -121,7 +122,7 @@ impl RegionStore {
             self.forget(old);
             self.end_group(old);
         }
-        let mut new = RegionReplica::new(record, applied, Phase::Unborn { campaigns: false });
+        let mut new = RegionReplica::new(record, applied, Phase::Creating { campaigns: false });
         if let Some(old) = self.replicas.remove(region) {
             debug_assert_eq!(old.id, new.id, "a snapshot inherits another replica's votes");
             debug_assert!(old.applied.index < applied.index, "a snapshot undoes applied entries");
@@ -132,7 +133,7 @@ impl RegionStore {
         self.replicas.insert(RegionReplica { recorded_at: commit, installed_at: commit, ..new });
         self.backlog.discard(region);
         if !exists {
-            self.lifecycle.unborn.push_back((commit, region));
+            self.lifecycle.creating.push_back((commit, region));
         } else if !self.config.has(StoreBug::InstallLoggedEarly) {
             // The node's record of the snapshot is only staged at the round's end.
             self.log.fence(region.group(), commit);
