@@ -156,7 +156,7 @@ impl MemberPart for ArchivePart {
             // The regions are read through the client port, so it must still be open.
             if let Some(archive) = self.archive.as_ref().filter(|_| stage == StopStage::Serving) {
                 step("archive the last changes");
-                archive.archive_last_moment().await;
+                archive.archive_last_point().await;
             }
             if let Some(archive) = self.archive.take_if(|_| stage == StopStage::Ended) {
                 archive.stop(&self.runtime).await;

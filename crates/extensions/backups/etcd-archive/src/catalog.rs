@@ -76,7 +76,7 @@ impl Catalog {
     /// Lists a history page by page. With `merges`, each run of segments without a hole counts as
     /// one, so that its memory does not grow with the history's age; the [stretches](Self::stretches)
     /// stay the same. Segments that touch one of `apart` stay single. Returns their number too.
-    pub(crate) fn survey(
+    pub(crate) fn scan_catalog(
         target: &dyn Target,
         history: &str,
         merges: bool,
@@ -264,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survey_of_a_long_history_holds_few_segments_and_finds_the_same_stretches() {
+    fn scan_of_a_long_history_holds_few_segments_and_finds_the_same_stretches() {
         for seed in 1..=40_u64 {
             let mut state = seed;
             let mut draw = |below: u64| {
@@ -294,12 +294,13 @@ mod tests {
                     .mark(&target, "h")
                     .unwrap();
             }
-            let (merged, count) = Catalog::survey(&target, "h", true, &all[100..=100]).unwrap();
+            let (merged, count) =
+                Catalog::scan_catalog(&target, "h", true, &all[100..=100]).unwrap();
             let whole = Catalog::read(&target, "h").unwrap();
             assert_eq!((merged.stretches(), count), (whole.stretches(), 400), "{seed}");
             assert!(merged.segments.len() < 60 && merged.segments.contains(&all[100]), "{seed}");
             assert_eq!(
-                Catalog::survey(&target, "h", false, &[]).unwrap().0.segments,
+                Catalog::scan_catalog(&target, "h", false, &[]).unwrap().0.segments,
                 whole.segments
             );
         }

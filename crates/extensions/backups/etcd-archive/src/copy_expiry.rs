@@ -171,8 +171,8 @@ impl Jumps {
     }
 }
 
-/// The copies that no moment of the retention needs. Each timeline keeps its copies of the last
-/// `retention_ms`, and the newest intact one before them.
+/// The copies that no restore point of the retention needs. Each timeline keeps its copies of the
+/// last `retention_ms`, and the newest intact one before them.
 ///
 /// The retention is counted back from the timeline's newest complete copy, or from `now_ms` if that
 /// is earlier. So a clock that is ahead removes nothing, and neither does the end of backups. A few

@@ -1,8 +1,8 @@
 //! The continuous backup of etcd's key space.
 //!
 //! A target holds one *history* for each cluster that wrote to it. A history has *bases*, which are
-//! full backups at a known log index, and *segments* of the [feed](quorate_etcd_kv::feed). A moment
-//! is restorable if segments lead to it from a base without a hole.
+//! full backups at a known log index, and *segments* of the [feed](quorate_etcd_kv::feed). A
+//! restore point is restorable if segments lead to it from a base without a hole.
 //!
 //! | Module | Topic |
 //! |---|---|
@@ -13,8 +13,8 @@
 //! | `raise` | a restored cluster's first revision |
 //! | `label` | the token and the members by which a backup names its cluster |
 //! | `base` | writes and reads a base, in parts |
-//! | `restore` | finds a moment, and replays up to it |
-//! | `retention` | removes what no promised moment needs |
+//! | `restore` | finds a restore point, and replays up to it |
+//! | `retention` | removes what no promised restore point needs |
 //! | `promise` | the cluster's record of what it has promised, and its comparison with the target |
 //! | `catalog` | ranges and gaps, from the names alone |
 //! | [`copies`] | full copies without changes after them, in every mode |
@@ -63,7 +63,7 @@ pub use crate::{
     label::ClusterLabel,
     names::{BaseName, cluster_of},
     raise::{REVISION_STEP, Raise, RestoreNote},
-    restore::{Goal, Leg, Moment, Restore},
+    restore::{Goal, Leg, Restore, RestorePoint},
     retention::{Expiry, expire},
     times::{Offer, RestorableTimes},
     writers::{DirectoryIncarnation, Writer},

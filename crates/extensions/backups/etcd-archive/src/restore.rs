@@ -1,4 +1,4 @@
-//! Finds a moment in a history, and replays the changes up to it onto a base.
+//! Finds a restore point in a history, and replays the changes up to it onto a base.
 
 mod verify;
 
@@ -30,10 +30,10 @@ const CHECKPOINT_BYTES: usize = 16 << 20;
 /// The compacted changes that one commit removes.
 const PURGED_CHANGES: usize = 10_000;
 
-/// The moment that an operator asks for.
+/// The restore point that an operator asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// The last moment at which the cluster had this revision.
+    /// The last restore point at which the cluster had this revision.
     Revision(i64),
     /// This time, in Unix milliseconds.
     Time(u64),
@@ -41,9 +41,9 @@ pub enum Goal {
     Latest,
 }
 
-/// The moment that a restore leads to.
+/// The restore point that a restore leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct RestorePoint {
     /// The history's name.
     pub history: String,
     /// The last log index that is restored.
@@ -57,11 +57,11 @@ pub struct Moment {
 /// One restore: [`plan`](Self::plan), [`download`](Self::download), [`replay`](Self::replay).
 pub struct Restore<'a> {
     archive: Segments<'a>,
-    /// The bases that lead to the moment, oldest first.
+    /// The bases that lead to the restore point, oldest first.
     bases: Vec<BaseName>,
     /// That of the downloaded base.
     manifest: Head,
-    moment: Moment,
+    point: RestorePoint,
     undated: Option<RangeInclusive<u64>>,
 }
 
@@ -83,7 +83,7 @@ impl Goal {
 }
 
 impl<'a> Restore<'a> {
-    /// Finds the moment of a goal.
+    /// Finds the restore point of a goal.
     pub fn plan(
         target: &'a dyn Target,
         identities: Option<&'a BackupIdentities>,
@@ -117,12 +117,12 @@ impl<'a> Restore<'a> {
         let range = ranges.iter().rfind(|it| it.from.index <= index).ok_or(Error::NotCovered)?;
         let mut bases = catalog.bases.clone();
         bases.retain(|base| (range.from.index..=index).contains(&base.index));
-        let moment = Moment { history: catalog.history.clone(), index, revision, time_ms };
-        Ok(Self { archive, bases, manifest: Head::default(), moment, undated })
+        let point = RestorePoint { history: catalog.history.clone(), index, revision, time_ms };
+        Ok(Self { archive, bases, manifest: Head::default(), point, undated })
     }
 
     /// Begins at an earlier base, so that every change after `since` is replayed, or every change
-    /// of the moment's whole range.
+    /// of the restore point's whole range.
     pub fn begin_before(&mut self, since: Option<Goal>) {
         let is_early =
             |base: &&BaseName| since.is_some_and(|it| !it.is_before(base.revision, base.time_ms));
@@ -134,17 +134,18 @@ impl<'a> Restore<'a> {
         self.bases.last().copied()
     }
 
-    /// The moment that it leads to.
-    pub fn moment(&self) -> &Moment {
-        &self.moment
+    /// The restore point that it leads to.
+    pub fn restore_point(&self) -> &RestorePoint {
+        &self.point
     }
 
-    /// The times between which the moment lies, if its own is unknown. It then has the first.
+    /// The times between which the restore point lies, if its own is unknown. It then has the
+    /// first.
     pub fn undated(&self) -> Option<RangeInclusive<u64>> {
         self.undated.clone()
     }
 
-    /// Fills `file` with the newest intact base before the moment, as a plain backup.
+    /// Fills `file` with the newest intact base before the restore point, as a plain backup.
     pub fn download(&mut self, mut file: &File) -> Result<BaseName, Error> {
         self.download_into(&mut file, |file| file.set_len(0).and_then(|()| file.rewind()))
     }
@@ -171,8 +172,9 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// Brings `store`, which was loaded from the downloaded base, to the moment. Every command must
-    /// succeed and lead to its recorded revision. `tell` receives the revisions that are reached.
+    /// Brings `store`, which was loaded from the downloaded base, to the restore point. Every
+    /// command must succeed and lead to its recorded revision. `tell` receives the revisions that
+    /// are reached.
     pub fn replay(&self, store: &mut Store, tell: &mut dyn FnMut(i64)) -> Result<(), Error> {
         self.replay_observed(store, tell, &mut |_| Ok(()))
     }
@@ -196,14 +198,14 @@ impl<'a> Restore<'a> {
         let mut position = *last;
         let mut unsynced_bytes = 0;
         let chain = self.archive.catalog.chain(position.index);
-        let needed = chain.filter(|segment| segment.after < self.moment.index);
-        let names = needed.map(|segment| segment.object(&self.moment.history)).collect();
+        let needed = chain.filter(|segment| segment.after < self.point.index);
+        let names = needed.map(|segment| segment.object(&self.point.history)).collect();
         let _ahead = self.archive.target.read_ahead(names);
         for segment in self.archive.catalog.chain(position.index) {
-            if position.index >= self.moment.index {
+            if position.index >= self.point.index {
                 break;
             }
-            let name = segment.object(&self.moment.history);
+            let name = segment.object(&self.point.history);
             let batch = self.archive.batch(segment, position.revision)?;
             let mismatch = |revision, what| Error::Mismatch { name: name.clone(), revision, what };
             let (own, mut entries) = split(&batch, position);
@@ -212,7 +214,7 @@ impl<'a> Restore<'a> {
                     mismatch(position.revision, "another cluster wrote it".to_owned()).into()
                 );
             }
-            entries.retain(|entry| entry.index <= self.moment.index);
+            entries.retain(|entry| entry.index <= self.point.index);
             for run in entries.chunk_by(|_, next| !is_compaction(next)) {
                 if run.first().is_some_and(|it| is_compaction(it)) {
                     before_compaction(&store.reader())?;
@@ -228,7 +230,7 @@ impl<'a> Restore<'a> {
             position = batch.last;
             tell(store.revision());
         }
-        if store.revision() != self.moment.revision {
+        if store.revision() != self.point.revision {
             return Err(
                 Error::damaged(name, "its changes do not lead to the recorded revision").into()
             );
@@ -330,6 +332,6 @@ fn apply(
 
 impl fmt::Debug for Restore<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Restore").field("moment", &self.moment).finish_non_exhaustive()
+        f.debug_struct("Restore").field("point", &self.point).finish_non_exhaustive()
     }
 }

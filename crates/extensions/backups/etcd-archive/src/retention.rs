@@ -1,4 +1,4 @@
-//! Removes the objects that no moment of the retention needs.
+//! Removes the objects that no restore point of the retention needs.
 
 use quorate_archive_target::Target;
 

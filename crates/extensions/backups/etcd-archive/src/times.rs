@@ -10,7 +10,7 @@ use quorate_sorted::SharedSort;
 
 use crate::{Catalog, Error, Point, catalog::Step, clock, dating::Undated};
 
-/// Moments that can all be restored.
+/// Restore points that can all be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     /// In Unix milliseconds.

@@ -44,7 +44,7 @@ use quorate_age::{AgeFile, AgeInput, AgeWriter, BackupRecipients, ReadBackKey};
 pub use crate::{
     archive::{
         ArchivingMember, IncrementWriter, MemberReading, RegionArchive, RegionCatalog, RegionGoal,
-        RegionGoalKind, RegionMiss, RegionMoment, RegionPlan, RegionScan, RegionTimeline,
+        RegionGoalKind, RegionMiss, RegionPlan, RegionRestorePoint, RegionScan, RegionTimeline,
         RoundOutcome,
     },
     client::{ClusterClient, TransferPace, UnfinishedRestore},

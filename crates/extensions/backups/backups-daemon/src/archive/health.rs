@@ -68,7 +68,7 @@ pub(super) struct ArchiveHealth {
     leader: Mutex<Option<Leader>>,
     /// The finding of a member that does not write.
     passive: Mutex<Option<HealthFinding>>,
-    /// This process has written a restorable moment, or has seen its leader write.
+    /// This process has written a restore point, or has seen its leader write.
     is_proven: AtomicBool,
 }
 

@@ -109,8 +109,8 @@ impl std::fmt::Debug for ArchiveTask {
 
 impl ArchiveTask {
     /// Archives both APIs up to now, while the member still serves.
-    pub(super) async fn archive_last_moment(&self) {
-        stop::archive_last_moment(&self.shared, self.cluster.clone()).await;
+    pub(super) async fn archive_last_point(&self) {
+        stop::archive_last_point(&self.shared, self.cluster.clone()).await;
     }
 
     /// Archives what the stopped member has applied, so that a restart leaves no gap.

@@ -1,4 +1,5 @@
-//! The first step of a clean stop, while the member still serves: the archive gets a last moment.
+//! The first step of a clean stop, while the member still serves: the archive gets a last restore
+//! point.
 //!
 //! The regions are read through the client ports, and need their quorums. So every member with
 //! regions stays until a round has begun after its signal and ended, whichever member leads. That
@@ -64,7 +65,7 @@ impl Stop {
 
 /// Archives both APIs up to now, as far as that is possible in a bounded time. `cluster` is given
 /// if the regions are archived.
-pub(super) async fn archive_last_moment(shared: &Arc<Archiving>, cluster: Option<Arc<OwnCluster>>) {
+pub(super) async fn archive_last_point(shared: &Arc<Archiving>, cluster: Option<Arc<OwnCluster>>) {
     shared.stop.has_begun.store(true, SeqCst);
     if let Some(cluster) = cluster.filter(|_| shared.has_stores())
         && let Err(error) = await_round(shared, cluster).await

@@ -1,11 +1,11 @@
 //! The cluster's replicated record of its archive: the terms that its members' flags agree on, the
-//! moments that were restorable, and those of them that the target has lost.
+//! restore points that were restorable, and those of them that the target has lost.
 //!
 //! | Module | Topic |
 //! |---|---|
 //! | `terms` | how the members' flags seed and change the terms |
-//! | `ranges` | promised moments less offered ones |
-//! | `scan` | the moments that a target offers, and the check of one object |
+//! | `ranges` | promised restore points less offered ones |
+//! | `scan` | the restore points that a target offers, and the check of one object |
 //!
 //! Format: `docs/formats/archive-promise.md`.
 
@@ -26,7 +26,7 @@ use crate::Error;
 
 /// The name of the [setting](Reader::setting) that holds the record.
 pub const PROMISE_SETTING: &str = "archive";
-/// The most histories in the record. The moments of a forgotten one count as lost.
+/// The most histories in the record. The restore points of a forgotten one count as lost.
 const PROMISED_HISTORIES_MAX: usize = 16;
 /// The most damaged objects in the record. The newest finds stay.
 const DAMAGED_OBJECTS_MAX: usize = 64;
@@ -40,13 +40,13 @@ pub struct Promise {
     /// The flags with which each member was last started, by ascending member.
     #[prost(message, repeated, tag = "2")]
     pub flags: Vec<MemberTerms>,
-    /// The histories that hold the promised moments. The cluster writes to the last one.
+    /// The histories that hold the promised restore points. The cluster writes to the last one.
     #[prost(message, repeated, tag = "3")]
     pub histories: Vec<PromisedHistory>,
-    /// The moments of etcd's keys, by log index.
+    /// The restore points of etcd's keys, by log index.
     #[prost(message, required, tag = "4")]
     pub keys: Part,
-    /// The moments of the regions, by timestamp.
+    /// The restore points of the regions, by timestamp.
     #[prost(message, required, tag = "5")]
     pub regions: Part,
     /// The objects that were found damaged, in the order of their finding.
@@ -69,7 +69,8 @@ pub struct PromisedHistory {
     /// The log index and the time at which the cluster had gone on in another.
     #[prost(message, optional, tag = "2")]
     pub left: Option<Mark>,
-    /// The cluster's last moment of the keys at that time. Later ones may be another cluster's.
+    /// The cluster's last restore point of the keys at that time. Later ones may be another
+    /// cluster's.
     #[prost(message, optional, tag = "3")]
     pub keys_end: Option<Mark>,
     /// The same for the regions.
@@ -112,7 +113,7 @@ impl Promise {
         self.histories.retain(|it| it.name != history);
         if let Some(last) = self.histories.last_mut() {
             last.left = Some(now);
-            // The newest moments there may not be promised yet.
+            // The newest restore points there may not be promised yet.
             let position = now.time_ms.saturating_mul(1 << LOGICAL_BITS);
             last.keys_end = self.keys.newest().max(Some(now));
             last.regions_end = self.regions.newest().max(Some(Mark { position, ..now }));
@@ -148,7 +149,7 @@ impl Promise {
         self.damaged.iter().filter(|it| !it.is_accepted).map(|it| it.object.as_str())
     }
 
-    /// Gives up the lost moments and the damaged objects that are known now.
+    /// Gives up the lost restore points and the damaged objects that are known now.
     pub fn accept_losses(&mut self) {
         self.keys.accept_losses();
         self.regions.accept_losses();

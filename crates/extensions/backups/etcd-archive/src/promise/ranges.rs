@@ -1,7 +1,7 @@
-//! The promised moments of one API, and their difference from those that the target offers.
+//! The promised restore points of one API, and their difference from those that the target offers.
 //!
-//! A moment is promised once it has been restorable. So a gap that was never archived is no loss,
-//! and the past that an earlier release has archived is promised by the first scan.
+//! A restore point is promised once it has been restorable. So a gap that was never archived is no
+//! loss, and the past that an earlier release has archived is promised by the first scan.
 
 use prost::Message;
 use quorate_sorted::SharedSort;
@@ -28,16 +28,16 @@ pub struct Mark {
 /// The positions between two marks, which it includes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct Range {
-    /// Its first moment.
+    /// Its first restore point.
     #[prost(message, required, tag = "1")]
     pub from: Mark,
-    /// Its last moment.
+    /// Its last restore point.
     #[prost(message, required, tag = "2")]
     pub to: Mark,
 }
 
 impl Range {
-    /// Its moments up to `end`. Without an end there are none.
+    /// Its restore points up to `end`. Without an end there are none.
     pub fn until(self, end: Option<Mark>) -> Option<Self> {
         let end = end.filter(|end| self.from.position <= end.position)?;
         Some(Self { from: self.from, to: self.to.min(end).max(self.from) })
@@ -62,7 +62,7 @@ pub struct Part {
 }
 
 impl Part {
-    /// The oldest promised moment.
+    /// The oldest promised restore point.
     pub fn oldest(&self) -> Option<Mark> {
         self.promised.first().map(|it| it.from)
     }
@@ -71,8 +71,8 @@ impl Part {
         self.promised.last().map(|it| it.to)
     }
 
-    /// Promises the new moments of a range that the leader has `written`. It may not know of a
-    /// loss among the earlier ones, which an operator may have accepted.
+    /// Promises the new restore points of a range that the leader has `written`. It may not know of
+    /// a loss among the earlier ones, which an operator may have accepted.
     pub fn extend(&mut self, written: Range) {
         let known = Mark { position: self.known_until, ..written.from };
         self.add(&without(&[written], &[Range { from: Mark::default(), to: known }]));

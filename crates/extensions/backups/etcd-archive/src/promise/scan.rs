@@ -1,4 +1,4 @@
-//! The moments of etcd's keys that a target offers, by its listing and the known damage.
+//! The restore points of etcd's keys that a target offers, by its listing and the known damage.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::{
 pub struct Scan {
     /// The restorable ranges of all the cluster's histories.
     pub offered: Vec<Range>,
-    /// The oldest moment that the retention needs; `None` if it needs all.
+    /// The oldest restore point that the retention needs; `None` if it needs all.
     pub cut: Option<Mark>,
     /// Those of the damaged objects that still matter.
     pub damaged: Vec<String>,
@@ -83,7 +83,7 @@ impl Scan {
         let folder = names::changes(history);
         let apart = damaged.iter().filter_map(|it| SegmentName::parse(it.strip_prefix(&folder)?));
         let (catalog, segments) =
-            Catalog::survey(target, history, merges, &apart.collect::<Vec<_>>())?;
+            Catalog::scan_catalog(target, history, merges, &apart.collect::<Vec<_>>())?;
         self.objects += catalog.bases.len() + segments;
         Ok(catalog)
     }

@@ -7,7 +7,7 @@ use quorate_age::BackupIdentities;
 use quorate_archive_target::Target;
 use quorate_etcd_kv::Store;
 
-use super::{Moment, Restore, Segments};
+use super::{Restore, RestorePoint, Segments};
 use crate::{
     BaseName, Catalog, Error, Point,
     base::PART_BYTES,
@@ -56,7 +56,7 @@ impl Leg {
             archive: Segments { target, identities, catalog },
             bases: vec![self.base],
             manifest: Head::default(),
-            moment: Moment { history: catalog.history.clone(), index, revision, time_ms },
+            point: RestorePoint { history: catalog.history.clone(), index, revision, time_ms },
             undated: None,
         }
     }

@@ -186,8 +186,11 @@ fn leader_whose_claim_is_overtaken_marks_the_fork() {
         assert_eq!(lineage(world).parent, Some(forked_from(&parent, 3)));
     }
     let catalog = Catalog::read(&*original.target, &parent).unwrap();
-    let (moment, _) = restored(&*original.target, &catalog, Goal::Latest, None).unwrap();
-    assert_eq!((catalog.is_forked(), catalog.stretches().len(), moment.revision), (true, 1, 3));
+    let (restore_point, _) = restored(&*original.target, &catalog, Goal::Latest, None).unwrap();
+    assert_eq!(
+        (catalog.is_forked(), catalog.stretches().len(), restore_point.revision),
+        (true, 1, 3)
+    );
     for world in [&mut original, &mut clone] {
         world.elect(1);
         let revision = world.archive_put();

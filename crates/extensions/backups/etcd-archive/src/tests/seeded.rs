@@ -1,4 +1,5 @@
-//! Random commands, elections, outages, restarts and retention; then every moment is asked for.
+//! Random commands, elections, outages, restarts and retention; then every restore point is asked
+//! for.
 
 use quorate_etcd_kv::{Command, auth::AuthChange};
 use quorate_etcd_proto::etcdserverpb as pb;
@@ -44,7 +45,10 @@ fn command(dice: &mut SplitMix64, revision: i64) -> Command {
 fn promised(world: &World, since_ms: u64) -> Vec<Option<u64>> {
     let catalog = world.catalog();
     let plan = |time_ms| Restore::plan(&*world.target, None, &catalog, Goal::Time(time_ms)).ok();
-    (since_ms..world.now_ms).step_by(1700).map(|it| plan(it).map(|it| it.moment().index)).collect()
+    (since_ms..world.now_ms)
+        .step_by(1700)
+        .map(|it| plan(it).map(|it| it.restore_point().index))
+        .collect()
 }
 
 /// Returns the number of objects that the retention has removed.
@@ -106,10 +110,10 @@ fn check_revisions(world: &World, dice: &mut SplitMix64) {
         let mut ranges = stretches.iter().filter(|it| it.is_restorable);
         let range = ranges.rfind(|it| (it.from.revision..=it.to.revision).contains(&revision));
         match (world.restore(Goal::Revision(revision)), range) {
-            (Ok(moment), Some(range)) => {
+            (Ok(restore_point), Some(range)) => {
                 let last = log.iter().rposition(|it| it.state.revision() == revision).unwrap();
                 assert_eq!(
-                    (moment.revision, moment.index),
+                    (restore_point.revision, restore_point.index),
                     (revision, range.to.index.min(last as u64))
                 );
             }
@@ -126,9 +130,9 @@ fn check_times(world: &World, dice: &mut SplitMix64) {
         let mut ranges = stretches.iter().filter(|it| it.is_restorable);
         let is_covered = ranges.any(|it| (it.from.time_ms..=it.to.time_ms).contains(&time_ms));
         match world.restore(Goal::Time(time_ms)) {
-            Ok(moment) if is_covered => {
+            Ok(restore_point) if is_covered => {
                 let then = log.iter().rfind(|it| it.time_ms <= time_ms).unwrap();
-                assert_eq!(moment.revision, then.state.revision(), "time {time_ms}");
+                assert_eq!(restore_point.revision, then.state.revision(), "time {time_ms}");
             }
             Err(Error::NotCovered) if !is_covered => {}
             other => panic!("time {time_ms}: {other:?}"),
@@ -137,7 +141,7 @@ fn check_times(world: &World, dice: &mut SplitMix64) {
 }
 
 #[test]
-fn every_listed_moment_is_restored_exactly_and_no_other() {
+fn every_listed_restore_point_is_restored_exactly_and_no_other() {
     let mut gaps = 0;
     let mut removed = 0;
     for seed in 0..cases(8, 24) {

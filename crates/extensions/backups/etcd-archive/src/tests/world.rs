@@ -22,8 +22,8 @@ use quorate_etcd_proto::etcdserverpb as pb;
 use quorate_vfs::RealVfs;
 
 use crate::{
-    Archiver, Catalog, Census, Dating, DatingReading, Error, Goal, Moment, Origin, Restore, Writer,
-    histories, write_base,
+    Archiver, Catalog, Census, Dating, DatingReading, Error, Goal, Origin, Restore, RestorePoint,
+    Writer, histories, write_base,
 };
 
 pub(super) const START_MS: u64 = 1_800_000_000_000;
@@ -416,25 +416,25 @@ impl World {
         stretches.iter().map(|it| (it.is_restorable, it.from.revision, it.to.revision)).collect()
     }
 
-    pub(super) fn restore(&self, goal: Goal) -> Result<Moment, Error> {
+    pub(super) fn restore(&self, goal: Goal) -> Result<RestorePoint, Error> {
         self.restore_with(goal, None)
     }
 
-    /// Checks that the result is the state that the cluster had at the moment's index.
+    /// Checks that the result is the state that the cluster had at the restore point's index.
     pub(super) fn restore_with(
         &self,
         goal: Goal,
         identities: Option<&BackupIdentities>,
-    ) -> Result<Moment, Error> {
-        let (moment, state) = restored(&*self.target, &self.catalog(), goal, identities)?;
+    ) -> Result<RestorePoint, Error> {
+        let (restore_point, state) = restored(&*self.target, &self.catalog(), goal, identities)?;
         let log = self.log.borrow();
         assert_eq!(
             content(&state),
-            content(&log[usize::try_from(moment.index).unwrap()].state),
+            content(&log[usize::try_from(restore_point.index).unwrap()].state),
             "{goal:?}"
         );
-        assert_eq!(state.revision(), moment.revision);
-        Ok(moment)
+        assert_eq!(state.revision(), restore_point.revision);
+        Ok(restore_point)
     }
 }
 
@@ -443,13 +443,13 @@ pub(super) fn restored(
     catalog: &Catalog,
     goal: Goal,
     identities: Option<&BackupIdentities>,
-) -> Result<(Moment, Reader), Error> {
+) -> Result<(RestorePoint, Reader), Error> {
     let mut restore = Restore::plan(target, identities, catalog, goal)?;
     let copy = tempfile::NamedTempFile::new().unwrap();
     restore.download(copy.as_file())?;
     let mut store = Database::open(&RealVfs, copy.path())?.load(Box::new(MemoryEngine::new()))?;
     restore.replay(&mut store, &mut |_| {})?;
-    Ok((restore.moment().clone(), store.reader()))
+    Ok((restore.restore_point().clone(), store.reader()))
 }
 
 /// The revision, the compacted one, and a checksum of all that a backup holds.

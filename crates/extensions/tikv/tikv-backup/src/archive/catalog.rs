@@ -58,7 +58,7 @@ pub struct RegionCatalog {
 
 /// A restorable timestamp, with the objects that lead to it.
 #[derive(Clone, Debug)]
-pub struct RegionMoment {
+pub struct RegionRestorePoint {
     /// Transactional keys are restored as of this timestamp.
     pub timestamp: u64,
     /// The states that were sealed up to this timestamp are restored.
@@ -88,7 +88,7 @@ impl RegionArchive {
     /// Like [`Self::catalog`], but each run of increments without a hole counts as one, so that its
     /// memory does not grow with the history's age. The `damaged` ones stay single. Returns the
     /// number of increments too.
-    pub(super) fn survey(&self, damaged: &[String]) -> Result<(RegionCatalog, usize)> {
+    pub(super) fn scan_catalog(&self, damaged: &[String]) -> Result<(RegionCatalog, usize)> {
         let bases = self.entries(BASES, 0)?;
         let prefix = self.name(CHANGES);
         let named = damaged.iter().filter_map(|it| Entry::parse(it.strip_prefix(&prefix)?));
@@ -175,7 +175,7 @@ impl RegionCatalog {
     }
 
     /// The way to `timestamp`, if it is in a range.
-    pub fn moment(&self, timestamp: u64) -> Option<RegionMoment> {
+    pub fn restore_point(&self, timestamp: u64) -> Option<RegionRestorePoint> {
         let base = *self.bases.iter().rfind(|base| base.other <= timestamp)?;
         let mut increments = Vec::new();
         for increment in self.chain(base) {
@@ -184,7 +184,13 @@ impl RegionCatalog {
                 let mut others = self.clone();
                 others.bases.retain(|other| *other < base);
                 let sealed_max = timestamp;
-                return Some(RegionMoment { timestamp, sealed_max, base, increments, others });
+                return Some(RegionRestorePoint {
+                    timestamp,
+                    sealed_max,
+                    base,
+                    increments,
+                    others,
+                });
             }
         }
         None
@@ -227,11 +233,11 @@ mod tests {
         assert_eq!(ranges, [15..=40, 65..=80]);
         for timestamp in 0..100 {
             let is_inside = ranges.iter().any(|range| range.contains(&timestamp));
-            assert_eq!(catalog.moment(timestamp).is_some(), is_inside, "{timestamp}");
+            assert_eq!(catalog.restore_point(timestamp).is_some(), is_inside, "{timestamp}");
         }
-        let moment = catalog.moment(35).unwrap();
-        let ends: Vec<_> = moment.increments.iter().map(|it| it.timestamp).collect();
-        assert_eq!((moment.base.timestamp, &ends[..]), (22, &[30, 33, 40][..]));
+        let restore_point = catalog.restore_point(35).unwrap();
+        let ends: Vec<_> = restore_point.increments.iter().map(|it| it.timestamp).collect();
+        assert_eq!((restore_point.base.timestamp, &ends[..]), (22, &[30, 33, 40][..]));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! between two timestamps, and the state of the raw keys and deleted ranges that were written
 //! meanwhile. The two are written independently, so a long base delays no increment.
 //!
-//! States have no timestamp of their own. They count from the moment at which their increment was
+//! States have no timestamp of their own. They count from the time at which their increment was
 //! *sealed*, which is after they were read. So a restore never shows a change from after its time.
 //!
 //! `catalog` has the names, `bundle` the objects, `increment` their content, `writer` the rounds,
@@ -37,7 +37,7 @@ use self::{
     checkpoint::{Checkpoint, MOMENTS},
 };
 pub use self::{
-    catalog::{RegionCatalog, RegionMoment},
+    catalog::{RegionCatalog, RegionRestorePoint},
     checkpoint::{ArchivingMember, MemberReading},
     scan::RegionScan,
     timeline::{RegionGoal, RegionGoalKind, RegionMiss, RegionPlan, RegionTimeline},
@@ -107,9 +107,9 @@ impl RegionArchive {
         Ok((to, bundle.commit(&name, Manifest { to, sealed, ..Manifest::default() })?))
     }
 
-    /// Removes the objects that no moment needs which is at most `retention` before the newest
-    /// base. Both arguments are differences of timestamps. Bases go first, so an interruption
-    /// leaves no false promise.
+    /// Removes the objects that no restore point needs which is at most `retention` before the
+    /// newest base. Both arguments are differences of timestamps. Bases go first, so an
+    /// interruption leaves no false promise.
     ///
     /// The time between two bases counts as `step_max` at most, so that neither a clock that jumps
     /// ahead nor a long outage empties the archive.

@@ -14,7 +14,7 @@ use std::{
 use quorate_age::BackupIdentities;
 
 use super::{
-    RegionArchive, RegionMoment,
+    RegionArchive, RegionRestorePoint,
     catalog::{BASES, CHANGES},
     increment::ItemReader,
     overlay::Overlay,
@@ -29,60 +29,64 @@ use crate::{
 const OVERLAY_BYTES_MAX: usize = 256 << 20;
 
 impl RegionArchive {
-    /// Writes the regions of `moment` as a plain backup to `path`, and syncs that file. Meanwhile
-    /// it needs room for a second one beside it. `progress` is called after each increment. A
-    /// damaged base is replaced by the one before.
+    /// Writes the regions of `restore_point` as a plain backup to `path`, and syncs that file.
+    /// Meanwhile it needs room for a second one beside it. `progress` is called after each
+    /// increment. A damaged base is replaced by the one before.
     ///
     /// # Errors
     /// An object is missing, damaged or encrypted to other keys; or the disk fails.
     pub fn restore(
         &self,
-        moment: &RegionMoment,
+        restore_point: &RegionRestorePoint,
         identities: Option<&BackupIdentities>,
         path: &Path,
         progress: &dyn Fn(),
     ) -> Result<BackupFileInfo> {
-        let mut moment = moment.clone();
+        let mut restore_point = restore_point.clone();
         loop {
             let restored =
-                self.restore_within(OVERLAY_BYTES_MAX, &moment, identities, path, progress);
+                self.restore_within(OVERLAY_BYTES_MAX, &restore_point, identities, path, progress);
             let Err(failure) = restored else { return restored };
             // The failure may be an increment's, the key's or the disk's, which no base avoids.
-            let Some(earlier) = moment.others.moment(moment.timestamp) else { return Err(failure) };
-            let Err(error @ Error::Object { .. }) = self.verify(&moment.base.name(BASES)) else {
+            let Some(earlier) = restore_point.others.restore_point(restore_point.timestamp) else {
+                return Err(failure);
+            };
+            let Err(error @ Error::Object { .. }) = self.verify(&restore_point.base.name(BASES))
+            else {
                 return Err(failure);
             };
             tracing::warn!(%error, "a full copy of the regions is unusable; replaying from the one before");
-            moment = RegionMoment { sealed_max: moment.sealed_max, ..earlier };
+            restore_point = RegionRestorePoint { sealed_max: restore_point.sealed_max, ..earlier };
         }
     }
 
     pub(super) fn restore_within(
         &self,
         overlay_bytes_max: usize,
-        moment: &RegionMoment,
+        restore_point: &RegionRestorePoint,
         identities: Option<&BackupIdentities>,
         path: &Path,
         progress: &dyn Fn(),
     ) -> Result<BackupFileInfo> {
-        let mut base = Some(self.manifest(&moment.base.name(BASES))?);
+        let mut base = Some(self.manifest(&restore_point.base.name(BASES))?);
         let mut merge = |overlay| {
             let input = match base.take() {
                 Some(base) => self.stream(base, identities)?,
                 None => Box::new(File::open(path).map_err(failed("read", path))?),
             };
-            merge_into(path, overlay, input, moment.timestamp)
+            merge_into(path, overlay, input, restore_point.timestamp)
         };
         let mut overlay = Overlay::default();
-        let names = moment.increments.iter().map(|increment| self.name(&increment.name(CHANGES)));
+        let names =
+            restore_point.increments.iter().map(|increment| self.name(&increment.name(CHANGES)));
         let _ahead = self.target.read_ahead(names.collect());
-        for increment in &moment.increments {
+        for increment in &restore_point.increments {
             let manifest = self.manifest(&increment.name(CHANGES))?;
-            let is_sealed = manifest.sealed <= moment.sealed_max;
+            let is_sealed = manifest.sealed <= restore_point.sealed_max;
             let mut input = self.stream(manifest, identities)?;
             let mut items = ItemReader::begin(&mut input, *increment)?;
             while let Some(item) = items.next()? {
-                overlay.apply(item, moment.timestamp, is_sealed)?;
+                overlay.apply(item, restore_point.timestamp, is_sealed)?;
                 if overlay.bytes > overlay_bytes_max {
                     merge(take(&mut overlay))?;
                 }
@@ -93,7 +97,7 @@ impl RegionArchive {
     }
 }
 
-impl RegionMoment {
+impl RegionRestorePoint {
     /// The number of increments that a restore reads.
     pub fn increments(&self) -> u64 {
         self.increments.len() as u64

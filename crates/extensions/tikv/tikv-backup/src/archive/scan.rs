@@ -35,7 +35,7 @@ impl RegionArchive {
     /// # Errors
     /// The target's.
     pub fn scan(&self, damaged: &[String], retention: u64, step_max: u64) -> Result<RegionScan> {
-        let (mut catalog, increments) = self.survey(damaged)?;
+        let (mut catalog, increments) = self.scan_catalog(damaged)?;
         let objects = catalog.bases.len() + increments;
         let kept = oldest_needed(&catalog.bases, retention, step_max).copied();
         let take = |entries: &mut Vec<Entry>, folder| {

@@ -61,9 +61,9 @@ impl Fixture {
     }
 
     fn restore(&self, timestamp: u64, overlay_bytes_max: usize) -> Result<Model> {
-        let moment = self.archive.catalog()?.moment(timestamp).unwrap();
+        let restore_point = self.archive.catalog()?.restore_point(timestamp).unwrap();
         let path = self.home.path().join("restored");
-        self.archive.restore_within(overlay_bytes_max, &moment, None, &path, &|| {})?;
+        self.archive.restore_within(overlay_bytes_max, &restore_point, None, &path, &|| {})?;
         let file = fs::read(path).unwrap();
         let mut model = Model::new();
         let mut input = &file[..];
@@ -219,12 +219,12 @@ fn retention_removes_nothing_if_the_kept_base_is_lost_after_its_check() {
 }
 
 #[test]
-fn survey_joins_increments_except_across_a_hole_or_a_damaged_one() {
+fn scan_joins_increments_except_across_a_hole_or_a_damaged_one() {
     let fixture = Fixture::new();
     for to in [20, 30, 50, 60, 70, 80, 90] {
         fixture.increment(to, &[]);
     }
-    let (catalog, count) = fixture.archive.survey(&fixture.names(CHANGES)[4..5]).unwrap();
+    let (catalog, count) = fixture.archive.scan_catalog(&fixture.names(CHANGES)[4..5]).unwrap();
     let spans: Vec<_> = catalog.increments.iter().map(|it| (it.other, it.timestamp)).collect();
     assert_eq!((spans, count), (vec![(10, 30), (40, 60), (60, 70), (70, 90)], 7));
 }
@@ -259,8 +259,9 @@ fn damaged_base_of_regions_is_replaced_by_the_one_before() {
     for to in [20, 30, 40] {
         fixture.increment(to, &[]);
     }
-    let moment = fixture.archive.catalog().unwrap().moment(40).unwrap();
-    let restore = || fixture.archive.restore(&moment, None, &fixture.home.path().join("f"), &|| {});
+    let restore_point = fixture.archive.catalog().unwrap().restore_point(40).unwrap();
+    let restore =
+        || fixture.archive.restore(&restore_point, None, &fixture.home.path().join("f"), &|| {});
     let intact = restore().unwrap().checksum;
     let bases = fixture.names(BASES);
     fixture.archive.target.put(&bases[2], "damaged".into()).unwrap();
@@ -396,7 +397,7 @@ fn archive_of_regions_of_version_1_is_restored() {
     };
     assert_eq!(shown(*range.start()), "txn:a=1 txn:b=1 raw-v1:r=1 raw-v1:s=1");
     assert_eq!(shown(*range.end()), "txn:a=2 txn:c=2 raw-v1:r=2 raw-v1:t=2");
-    let last = fixture.archive.catalog().unwrap().moment(*range.end()).unwrap();
+    let last = fixture.archive.catalog().unwrap().restore_point(*range.end()).unwrap();
     let info = fixture.archive.restore(&last, None, &fixture.home.path().join("file"), &|| {});
     assert_eq!(info.unwrap().contents.keyspaces[&1], "later");
 }

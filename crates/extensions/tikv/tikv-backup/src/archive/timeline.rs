@@ -1,4 +1,5 @@
-//! The state of the regions that belongs to a moment of etcd's keys, and the times that have one.
+//! The state of the regions that belongs to a restore point of etcd's keys, and the times that have
+//! one.
 //!
 //! Raw keys are known only as each round has read them. Transactional keys are known at every
 //! timestamp, but a timestamp stands for a time only where the [`Checkpoint`]s around it show that
@@ -15,7 +16,7 @@ use quorate_tikv_client::physical_ms;
 use quorate_tikv_proto::LOGICAL_BITS;
 
 use super::{
-    RegionArchive, RegionCatalog, RegionMoment,
+    RegionArchive, RegionCatalog, RegionRestorePoint,
     catalog::{CHANGES, Entry},
     checkpoint::Checkpoint,
 };
@@ -32,12 +33,12 @@ const GUESSED_INTERVAL_MS_MAX: u64 = 30_000;
 /// Without checkpoints, regions that end more than this after etcd's keys may have another clock.
 const LEAD_MS_MAX: u64 = 10_000;
 
-/// The moment to which etcd's keys are restored.
+/// The restore point to which etcd's keys are restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RegionGoal {
     /// What the operator has asked for.
     pub kind: RegionGoalKind,
-    /// The moment's log index.
+    /// The restore point's log index.
     pub index: u64,
     /// Its time, in Unix milliseconds.
     pub time_ms: u64,
@@ -48,7 +49,7 @@ pub struct RegionGoal {
 pub enum RegionGoalKind {
     /// The time.
     Time,
-    /// The last moment with that index.
+    /// The last restore point with that index.
     Revision,
     /// The end of the archive.
     Latest,
@@ -67,7 +68,7 @@ pub enum RegionMiss {
 #[derive(Clone, Debug)]
 pub struct RegionPlan {
     /// The way there.
-    pub moment: RegionMoment,
+    pub restore_point: RegionRestorePoint,
     /// Whether a checkpoint dates them. If not, their times are those of their timestamps.
     pub is_recorded: bool,
     goal_ms: u64,
@@ -127,12 +128,12 @@ impl RegionArchive {
     /// # Errors
     /// One of them is missing or damaged, or the target fails.
     pub fn date_raw_keys(&self, plan: &mut RegionPlan) -> Result<()> {
-        for increment in plan.moment.increments.iter().rev() {
+        for increment in plan.restore_point.increments.iter().rev() {
             let read_ms = physical_ms(increment.timestamp);
             if plan.is_recorded || read_ms <= plan.raw_ms {
                 break;
             }
-            if self.manifest(&increment.name(CHANGES))?.sealed <= plan.moment.sealed_max {
+            if self.manifest(&increment.name(CHANGES))?.sealed <= plan.restore_point.sealed_max {
                 plan.raw_ms = read_ms;
             }
         }
@@ -221,11 +222,12 @@ impl RegionTimeline {
             }
             None => (round.to, round.sealed, round.read_ms),
         };
-        let moment = self.catalog.moment(timestamp).ok_or(RegionMiss::NothingBefore)?;
+        let restore_point =
+            self.catalog.restore_point(timestamp).ok_or(RegionMiss::NothingBefore)?;
         let wall_ms = round.checkpoint.map_or(u64::MAX, |it| it.member.wall_ms);
         let stamped_ms = round.checkpoint.map_or(0, |it| physical_ms(it.sealed));
         Ok(RegionPlan {
-            moment: RegionMoment { sealed_max, ..moment },
+            restore_point: RegionRestorePoint { sealed_max, ..restore_point },
             is_recorded: round.checkpoint.is_some(),
             goal_ms,
             raw_ms: round.raw_ms.min(transactions_ms),

@@ -250,7 +250,7 @@ impl IncrementWriter {
 }
 
 /// The chain ends when a restore sets or removes its marker, and no base is taken in between. So no
-/// restorable moment has only a part of a restore's keys.
+/// restore point has only a part of a restore's keys.
 fn has_marker(section: &ChangeSection) -> bool {
     let space = DataSpace::ALL.get(section.space as usize);
     space.is_some_and(|space| section.changes.iter().any(|it| is_marker(*space, &it.key)))

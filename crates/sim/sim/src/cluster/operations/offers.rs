@@ -203,7 +203,7 @@ impl Deployment {
     fn check_goal(&mut self, catalog: &Catalog, goal: Goal) -> Result<()> {
         let target = self.datacenter.network.archive(ARCHIVE);
         let mut plan = Restore::plan(&*target, None, catalog, goal)?;
-        let revision = plan.moment().revision;
+        let revision = plan.restore_point().revision;
         let allowed = match goal {
             Goal::Time(time_ms) => self.told.revisions_at(time_ms),
             Goal::Revision(revision) => revision..=revision,

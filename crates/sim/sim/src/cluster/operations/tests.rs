@@ -90,7 +90,7 @@ fn run_on_faulty_target(seed: u64, mutant: u16) -> Result<Deployment> {
 }
 
 #[test]
-fn archive_on_a_faulty_target_offers_only_true_moments_and_the_run_repeats() {
+fn archive_on_a_faulty_target_offers_only_true_restore_points_and_the_run_repeats() {
     let hash = || run_on_faulty_target(0, 0).unwrap().datacenter.hash.value();
     assert_eq!(hash(), hash());
 }

@@ -1,4 +1,4 @@
-//! Both APIs in one history: the moments on offer, and the regions' part of a restore.
+//! Both APIs in one history: the restore points on offer, and the regions' part of a restore.
 
 use std::{ops::RangeInclusive, path::Path, sync::Arc};
 
@@ -9,7 +9,9 @@ use quorate_cli_common::{
     datadir::PENDING_REGIONS,
     progress::{ProgressReporter, ProgressUnit},
 };
-use quorate_etcd_archive::{Catalog, Error, Goal, Moment, Offer, Point, RestorableTimes, Restore};
+use quorate_etcd_archive::{
+    Catalog, Error, Goal, Offer, Point, RestorableTimes, Restore, RestorePoint,
+};
 use quorate_tikv_backup::{
     RegionArchive, RegionCatalog, RegionGoal, RegionGoalKind, RegionMiss, RegionPlan,
     RegionTimeline,
@@ -45,7 +47,7 @@ fn stretches_of(catalog: &RegionCatalog) -> Vec<RegionStretch> {
     for (range, next) in ranges.iter().zip(next_starts) {
         let until_ms = physical_ms(*range.end()).saturating_sub(1);
         stretches.push((true, physical_ms(*range.start())..=until_ms));
-        // A base may be newer than the last increment for a moment.
+        // A base may be newer than the last increment for a short time.
         if catalog.has_increment_after(*range.end()) {
             stretches.push((false, until_ms..=physical_ms(next)));
         }
@@ -53,7 +55,7 @@ fn stretches_of(catalog: &RegionCatalog) -> Vec<RegionStretch> {
     stretches
 }
 
-/// The moments of a history that can be restored for both APIs.
+/// The restore points of a history that can be restored for both APIs.
 pub(in crate::offline) fn offers(
     target: &Arc<dyn Target>,
     keys: &Catalog,
@@ -99,7 +101,7 @@ fn shown_offers(offers: &[Offer], time_ms: u64) -> String {
 
 /// The true time of the keys that a restore leads to.
 pub(in crate::offline) fn keys_time(restore: &Restore<'_>) -> String {
-    let Moment { revision, time_ms, .. } = restore.moment();
+    let RestorePoint { revision, time_ms, .. } = restore.restore_point();
     let when = match restore.undated() {
         Some(times) => format!(
             "an unknown time between {} and {}",
@@ -126,12 +128,12 @@ pub(in crate::offline) struct RegionRestore {
 }
 
 impl RegionRestore {
-    /// Finds the regions of the `moment` to which `goal` leads in `keys`; `None` if the history has
-    /// none.
+    /// Finds the regions of the `restore_point` to which `goal` leads in `keys`; `None` if the
+    /// history has none.
     pub(in crate::offline) fn plan(
         target: &Arc<dyn Target>,
         keys: &Catalog,
-        moment: &Moment,
+        restore_point: &RestorePoint,
         goal: Goal,
         accepts_older: bool,
     ) -> anyhow::Result<Option<Self>> {
@@ -141,7 +143,7 @@ impl RegionRestore {
             Goal::Revision(_) => RegionGoalKind::Revision,
             Goal::Latest => RegionGoalKind::Latest,
         };
-        let Moment { index, time_ms, .. } = *moment;
+        let RestorePoint { index, time_ms, .. } = *restore_point;
         let why = match timeline.plan(RegionGoal { kind, index, time_ms }) {
             Ok(mut plan) => {
                 archive.date_raw_keys(&mut plan).context(WAYS_OUT)?;
@@ -177,12 +179,12 @@ impl RegionRestore {
         identities: Option<&BackupIdentities>,
         data_dir: &Path,
     ) -> anyhow::Result<()> {
-        let moment = &self.plan.moment;
+        let restore_point = &self.plan.restore_point;
         let path = data_dir.join(PENDING_REGIONS);
-        let total = Some(moment.increments());
+        let total = Some(restore_point.increments());
         let progress =
             ProgressReporter::begin("replay regions", ProgressUnit::Items("increments"), total);
-        let written = self.archive.restore(moment, identities, &path, &|| progress.add(1));
+        let written = self.archive.restore(restore_point, identities, &path, &|| progress.add(1));
         progress.end(written).context(WAYS_OUT)?;
         Ok(RealVfs.sync_dir(data_dir)?)
     }
@@ -194,14 +196,14 @@ impl RegionRestore {
              Member {loader} then loads them, and `quorate ctl doctor` reports restore-unfinished \
              until they are verified.\nTheir raw keys have every write up to {}.",
             shown_time(self.plan.transactions_ms()),
-            self.plan.moment.timestamp,
+            self.plan.restore_point.timestamp,
             shown_time(self.plan.raw_ms())
         )
     }
 }
 
 /// Warns if regions without checkpoints end so much later than the keys that a time may mean
-/// another moment in each.
+/// another restore point in each.
 fn warn_of_lead(keys: &Catalog, regions: &RegionTimeline) {
     let end = keys.stretches().pop().map(|last| last.to.time_ms);
     if let Some(lead_ms) = end.and_then(|end_ms| regions.unrecorded_lead_ms(end_ms)) {

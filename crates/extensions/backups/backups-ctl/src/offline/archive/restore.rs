@@ -1,4 +1,4 @@
-//! `archive restore`: a base, and the changes after it up to a moment.
+//! `archive restore`: a base, and the changes after it up to a restore point.
 
 use std::{path::Path, sync::Arc};
 
@@ -112,12 +112,12 @@ pub(in crate::offline) fn resolve(
     let identities = args.restore.member.decryption.identities()?;
     let restore = Restore::plan(&**target, identities.as_ref(), catalog, *goal);
     let restore = restore.map_err(|error| explain(error, catalog))?;
-    let moment = restore.moment();
-    Descent::plan(surroundings, &moment.history, moment.revision, member)?;
+    let restore_point = restore.restore_point();
+    Descent::plan(surroundings, &restore_point.history, restore_point.revision, member)?;
     if !args.skip_regions {
-        RegionRestore::plan(target, catalog, moment, *goal, args.accept_older)?;
+        RegionRestore::plan(target, catalog, restore_point, *goal, args.accept_older)?;
     }
-    Ok((moment.index, keys_time(&restore)))
+    Ok((restore_point.index, keys_time(&restore)))
 }
 
 /// Creates the directory of `member` from a history. `confirm` may refuse its base before that is
@@ -133,10 +133,10 @@ pub(in crate::offline) fn restore(
     let identities = args.restore.member.decryption.identities()?;
     let restore = Restore::plan(&*target, identities.as_ref(), catalog, goal);
     let mut restore = restore.map_err(|error| explain(error, catalog))?;
-    let moment = restore.moment().clone();
-    let history = &moment.history;
-    let revision = moment.revision;
-    let time = shown_time(moment.time_ms);
+    let restore_point = restore.restore_point().clone();
+    let history = &restore_point.history;
+    let revision = restore_point.revision;
+    let time = shown_time(restore_point.time_ms);
     tracing::info!(history, revision, time, "restoring from the archive");
     let data_dir = args.restore.member.data_dir();
     let keys_time = keys_time(&restore);
@@ -153,7 +153,7 @@ pub(in crate::offline) fn restore(
     if args.skip_regions {
         skip_regions(&mut member);
     }
-    let plan = || RegionRestore::plan(&target, catalog, &moment, goal, args.accept_older);
+    let plan = || RegionRestore::plan(&target, catalog, &restore_point, goal, args.accept_older);
     let Some(regions) = (if args.skip_regions { None } else { plan()? }) else {
         args.restore.make_member(url, member, timeline, load)?;
         return Ok(quorate_cli_common::output::line(format_args!("{keys_time}"))?);
@@ -201,7 +201,7 @@ pub(in crate::offline) fn load_observed(
     confirm(&database)?;
     let mut store = quorate_ctl::offline::load(&database, engine)?;
     drop(database);
-    let revisions = restore.moment().revision.abs_diff(reached);
+    let revisions = restore.restore_point().revision.abs_diff(reached);
     let progress = ProgressReporter::begin(
         "replay changes",
         ProgressUnit::Items("revisions"),

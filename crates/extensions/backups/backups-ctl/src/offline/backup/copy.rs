@@ -24,7 +24,7 @@ use crate::{
     encryption::Decrypt, fetch, manifest::WholeBackup, offline::whole_backup::restore::BackupFiles,
 };
 
-/// A backup of one moment. Fields that only a full read would tell are `None`.
+/// A backup of one restore point. Fields that only a full read would tell are `None`.
 #[derive(Default)]
 pub(super) struct SavedCopy {
     pub(super) name: String,

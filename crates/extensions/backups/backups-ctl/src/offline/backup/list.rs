@@ -1,4 +1,5 @@
-//! `backup list`: the moments that a source offers. It reads names and manifests, and needs no key.
+//! `backup list`: the restore points that a source offers. It reads names and manifests, and needs
+//! no key.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -46,7 +47,7 @@ struct History {
     lineage: Option<LineageRow>,
     is_forked: bool,
     has_regions: bool,
-    /// The moments that restore for all of the cluster's APIs.
+    /// The restore points that restore for all of the cluster's APIs.
     moments: Vec<Range>,
     /// The revisions to which etcd's keys restore, even if no time or regions go with them.
     keys: Vec<Range>,

@@ -1,4 +1,5 @@
-//! `backup restore`: chooses a moment of any source, and hands it to the restore of its format.
+//! `backup restore`: chooses a restore point of any source, and hands it to the restore of its
+//! format.
 
 use std::{
     path::{Path, PathBuf},

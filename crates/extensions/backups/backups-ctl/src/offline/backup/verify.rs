@@ -119,7 +119,7 @@ impl Verifier<'_> {
             match choose(source, Wanted { goal, history, copy, owner: None })? {
                 Choice::Copy(copy) => self.copy(copy, &mut report),
                 Choice::History(target, catalog, goal) => {
-                    report.record(catalog.history(), self.moment(target, catalog, goal));
+                    report.record(catalog.history(), self.restore_point(target, catalog, goal));
                 }
             }
             return Ok(report);
@@ -199,18 +199,23 @@ impl Verifier<'_> {
         Ok(details.join("; "))
     }
 
-    /// Restores one moment of a history, as `backup restore` would.
-    fn moment(&self, target: &Arc<dyn Target>, catalog: &Catalog, goal: Goal) -> Result<String> {
+    /// Restores one restore point of a history, as `backup restore` would.
+    fn restore_point(
+        &self,
+        target: &Arc<dyn Target>,
+        catalog: &Catalog,
+        goal: Goal,
+    ) -> Result<String> {
         let identities = self.identities.as_ref();
         let restore = Restore::plan(&**target, identities, catalog, goal);
         let mut restore = restore.map_err(|error| archive::explain(error, catalog))?;
-        let moment = restore.moment().clone();
-        let regions = RegionRestore::plan(target, catalog, &moment, goal, false)?;
-        let leg = catalog.legs().into_iter().rfind(|leg| leg.base.index <= moment.index);
+        let restore_point = restore.restore_point().clone();
+        let regions = RegionRestore::plan(target, catalog, &restore_point, goal, false)?;
+        let leg = catalog.legs().into_iter().rfind(|leg| leg.base.index <= restore_point.index);
         // The restore reports an unusable manifest, or falls back to an earlier one.
         let base_bytes = leg.and_then(|leg| leg.base_bytes_max(&**target, catalog).ok());
         let keys = self.replay(&mut restore, base_bytes.unwrap_or(0), |_| Ok(()))?;
-        let mut details = format!("{}: {keys}", shown_time(moment.time_ms));
+        let mut details = format!("{}: {keys}", shown_time(restore_point.time_ms));
         if let Some(regions) = regions {
             let home = TempDir::new_in(self.scratch)?;
             regions.write(identities, home.path())?;
@@ -278,7 +283,7 @@ impl Verifier<'_> {
         }
     }
 
-    /// Reads all full copies and increments of the regions, and restores the newest moment.
+    /// Reads all full copies and increments of the regions, and restores the newest restore point.
     fn regions_of(
         &self,
         target: &Arc<dyn Target>,
@@ -305,7 +310,10 @@ impl Verifier<'_> {
         }
         match regions::offers(target, catalog)?.last() {
             Some(newest) => {
-                report.record(name, self.moment(target, catalog, Goal::Time(*newest.times.end())));
+                report.record(
+                    name,
+                    self.restore_point(target, catalog, Goal::Time(*newest.times.end())),
+                );
             }
             None => report.add(name, Outcome::Failed, "the regions are not restorable".to_owned()),
         }

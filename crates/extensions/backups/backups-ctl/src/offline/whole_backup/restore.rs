@@ -26,7 +26,7 @@ use crate::{
     regions,
 };
 
-/// The files of one moment.
+/// The files of one restore point.
 #[derive(Clone, Debug, Default)]
 pub(in crate::offline) struct BackupFiles {
     pub(in crate::offline) keys: Option<PathBuf>,

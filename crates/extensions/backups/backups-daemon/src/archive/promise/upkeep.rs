@@ -1,7 +1,7 @@
 //! The leader's scans of its target, and the retention.
 //!
-//! A scan gives up the expired moments in the promise before their objects are removed. So no
-//! removal looks like a loss, and a target that refuses removals needs no other treatment.
+//! A scan gives up the expired restore points in the promise before their objects are removed. So
+//! no removal looks like a loss, and a target that refuses removals needs no other treatment.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},

@@ -47,10 +47,10 @@ pub(super) fn archived_until(home: &Path, part: &str) -> Option<u64> {
 }
 
 /// A time, the value of etcd's key `phase` then, and the accounts.
-type Moment = (u64, &'static str, Vec<(Bytes, Bytes)>);
+type RestorePoint = (u64, &'static str, Vec<(Bytes, Bytes)>);
 
-/// A moment amid transfers. Returns when it is archived.
-fn archived_moment(home: &Path, source: &Cluster, bank: &Bank, phase: &'static str) -> Moment {
+/// A restore point amid transfers. Returns when it is archived.
+fn archived_point(home: &Path, source: &Cluster, bank: &Bank, phase: &'static str) -> RestorePoint {
     let client = source.client();
     source.ctl_at_last(&format!("put phase {phase}"));
     bank.goes_on();
@@ -63,7 +63,7 @@ fn archived_moment(home: &Path, source: &Cluster, bank: &Bank, phase: &'static s
     (time_ms, phase, snapshot(&client, Some(timestamp)))
 }
 
-fn bank_under_faults(home: &Path) -> Vec<Moment> {
+fn bank_under_faults(home: &Path) -> Vec<RestorePoint> {
     let flags = format!(
         "--archive-to={0}/archive --archive-interval=200ms --backup-encrypt-to={0}/a.pub",
         text(home)
@@ -86,7 +86,7 @@ fn bank_under_faults(home: &Path) -> Vec<Moment> {
         source.ctl_at_last(&format!("region move {id} 1 2"));
         source.ctl_at_last(&format!("region move {id} 1 2 3"));
         source.ctl_at_last(&format!("region transfer-leader {id} 3"));
-        let reshaped = archived_moment(home, &source, bank, "reshaped");
+        let reshaped = archived_point(home, &source, bank, "reshaped");
         // The leader writes the archive, so another member must continue its chain.
         let status = super::json(&source.ctl_at_last("endpoint status -w json"));
         let leads =
@@ -98,7 +98,7 @@ fn bank_under_faults(home: &Path) -> Vec<Moment> {
         for store in 1..=3 {
             source.ctl_at_last(&format!("region transfer-leader {id} {store}"));
         }
-        vec![reshaped, archived_moment(home, &source, bank, "killed")]
+        vec![reshaped, archived_point(home, &source, bank, "killed")]
     })
 }
 
@@ -107,11 +107,11 @@ fn archived_bank_is_restored_to_times_between_splits_merges_moves_and_a_kill() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     run(home, "snapshot keygen a").unwrap();
-    let moments = bank_under_faults(home);
+    let restore_points = bank_under_faults(home);
     let restore = |time_ms, more: &str| {
         run(home, &format!("archive restore archive --to-time {} {more}", shown(time_ms)))
     };
-    for (time_ms, phase, expected) in &moments {
+    for (time_ms, phase, expected) in &restore_points {
         // The kill may have delayed a round for long, which leaves only raw keys older.
         let prepare = |member: &str| {
             restore(*time_ms, &format!("--decrypt-with a.key --accept-older {member}")).unwrap();
@@ -129,7 +129,7 @@ fn archived_bank_is_restored_to_times_between_splits_merges_moves_and_a_kill() {
         assert_eq!(found, *expected, "{phase}");
         assert_eq!(target.ctl_at_last("get phase"), format!("phase\n{phase}\n"));
     }
-    assert_ne!(moments[0].2, moments[1].2);
+    assert_ne!(restore_points[0].2, restore_points[1].2);
 
     let history = super::json(&run(home, "archive list archive -w json").unwrap());
     let regions = format!("archive/{}/regions", history["histories"][0]["name"].as_str().unwrap());
@@ -141,12 +141,12 @@ fn archived_bank_is_restored_to_times_between_splits_merges_moves_and_a_kill() {
         assert!(object.contains("age-encryption.org") && !object.contains("QREGIONS"), "{path:?}");
     }
     fs::remove_dir_all(home.join(regions).join("changes")).unwrap();
-    let error = restore(moments[0].0, "--decrypt-with a.key --data-dir none").unwrap_err();
+    let error = restore(restore_points[0].0, "--decrypt-with a.key --data-dir none").unwrap_err();
     assert!(
         error.contains("does not have the regions at") && !home.join("none").exists(),
         "{error}"
     );
-    restore(moments[0].0, "--decrypt-with a.key --data-dir keys --skip-regions").unwrap();
+    restore(restore_points[0].0, "--decrypt-with a.key --data-dir keys --skip-regions").unwrap();
 }
 
 /// The interval is so long that only the stop's round has the last write.
@@ -311,8 +311,8 @@ impl ManualArchive {
     /// A client of a new cluster with the regions at `timestamp`.
     fn restored(&self, timestamp: u64) -> (Cluster, Client) {
         let target = Cluster::start(1, "");
-        let moment = self.archive.catalog().unwrap().moment(timestamp).unwrap();
-        self.archive.restore(&moment, None, &target.path("file"), &|| {}).unwrap();
+        let restore_point = self.archive.catalog().unwrap().restore_point(timestamp).unwrap();
+        self.archive.restore(&restore_point, None, &target.path("file"), &|| {}).unwrap();
         target.ctl(&format!("region backup restore {}", text(&target.path("file")))).unwrap();
         let client = target.client();
         (target, client)

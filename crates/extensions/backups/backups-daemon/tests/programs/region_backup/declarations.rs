@@ -40,15 +40,15 @@ fn backup_and_archive_carry_each_kind_of_row_as_declared() {
     };
     client.pd::<()>("/pdpb.PD/SetExternalTimestamp", &external);
     // Raw keys are restored as of the last round before the goal, so a whole round must pass.
-    let archived_moment = || {
+    let archived_point = || {
         let now_ms = physical_ms(client.now());
         let has_passed = |part| archived_until(home, part) > Some(now_ms);
         source.ctl_at_last("put etcd value");
         wait_until("a round is archived", || has_passed("regions") && has_passed("stretches"));
         now_ms
     };
-    archived_moment();
-    let goal = shown(archived_moment());
+    archived_point();
+    let goal = shown(archived_point());
     assert!(client.prewrite(&client.begin("open", 60_000), "open", "value"));
     let dir = source.data_dirs().remove(0);
     source.members.clear();

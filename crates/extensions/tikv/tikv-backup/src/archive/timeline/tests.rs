@@ -82,12 +82,12 @@ impl Source {
     /// The true times of a plan's raw keys and transactional keys.
     fn true_times(&self, plan: &RegionPlan) -> (u64, u64) {
         let is_applied = |it: &&Checkpoint| {
-            it.sealed <= plan.moment.sealed_max
-                && plan.moment.increments.iter().any(|own| own.timestamp == it.to)
+            it.sealed <= plan.restore_point.sealed_max
+                && plan.restore_point.increments.iter().any(|own| own.timestamp == it.to)
         };
         let raw =
             self.checkpoints.iter().rfind(is_applied).map_or(START_MS, |it| physical_ms(it.to));
-        (raw, physical_ms(plan.moment.timestamp))
+        (raw, physical_ms(plan.restore_point.timestamp))
     }
 }
 
@@ -135,7 +135,7 @@ fn regions_without_checkpoints_go_to_their_own_end_if_that_is_far_ahead() {
     let mut source = Source::new();
     source.rounds(9);
     source.checkpoints.clear();
-    let found = |time_ms| physical_ms(source.plan(Latest, time_ms).moment.timestamp);
+    let found = |time_ms| physical_ms(source.plan(Latest, time_ms).restore_point.timestamp);
     let end_ms = source.now_ms - 20;
     assert_eq!([START_MS + 99, end_ms - 99, end_ms + 99].map(found), [end_ms, end_ms - 99, end_ms]);
 }

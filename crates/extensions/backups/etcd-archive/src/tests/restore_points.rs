@@ -14,7 +14,7 @@ fn offers(world: &World) -> Vec<Offer> {
 
 fn planned(world: &World, time_ms: u64) -> Result<i64, Error> {
     let catalog = world.catalog();
-    Ok(Restore::plan(&*world.target, None, &catalog, Goal::Time(time_ms))?.moment().revision)
+    Ok(Restore::plan(&*world.target, None, &catalog, Goal::Time(time_ms))?.restore_point().revision)
 }
 
 /// All members crash, and apply their log again after `down_ms`.
@@ -47,7 +47,7 @@ fn changes_that_are_applied_again_have_no_time() {
     assert!(offers(&world).iter().all(|it| !it.times.contains(&(after_ms - 1))));
     let catalog = world.catalog();
     let plan = |it| Restore::plan(&*world.target, None, &catalog, Goal::Revision(it)).unwrap();
-    assert_eq!((plan(2).moment().time_ms, plan(2).undated()), (archived_ms, None));
+    assert_eq!((plan(2).restore_point().time_ms, plan(2).undated()), (archived_ms, None));
     assert!(plan(3).undated().unwrap().contains(&between_ms));
     assert_eq!(world.restore(Goal::Revision(3)).unwrap().time_ms, archived_ms);
 
