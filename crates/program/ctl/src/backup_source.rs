@@ -61,7 +61,7 @@ pub struct SourceArgs {
 
 /// The value of a flag that takes `REVISION|TIME`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum PointInTime {
     /// A revision.
     Revision(i64),
     /// A time, in Unix milliseconds.
@@ -70,7 +70,7 @@ pub enum Moment {
 
 /// The part of a backup that is restored.
 #[derive(Clone, Copy, Debug)]
-pub enum Reach<At = Moment> {
+pub enum Reach<At = PointInTime> {
     /// The state at a moment, or else the backup's only one.
     State(Option<At>),
     /// All changes, or at least those after a moment.
@@ -122,7 +122,7 @@ impl SourceArgs {
     /// `since`, the oldest state first.
     pub(crate) async fn replay<T: Send + 'static>(
         &self,
-        since: Option<Moment>,
+        since: Option<PointInTime>,
         collected: T,
         visit: fn(&mut T, &Reader) -> anyhow::Result<()>,
     ) -> Result<(T, Option<OpenBackup>), CliError> {

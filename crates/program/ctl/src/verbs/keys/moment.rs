@@ -11,7 +11,7 @@ use quorate_etcd_proto::inspect::{
 use quorate_host::wall_clock;
 
 use super::command::flag;
-pub(super) use crate::backup_source::Moment;
+pub(super) use crate::backup_source::PointInTime;
 use crate::{
     args::coded,
     backup_source::{ClusterArchive, FIND_ARCHIVE},
@@ -24,7 +24,7 @@ const DATING_ERROR_MS_MAX: u64 = 1_000;
 /// A time may be ahead of this host's clock by as much as a member's clock may be.
 const FUTURE_MAX: Duration = Duration::from_mins(1);
 
-impl Moment {
+impl PointInTime {
     /// Digits alone are a revision.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         match text.parse() {
@@ -35,8 +35,8 @@ impl Moment {
     }
 }
 
-/// As `Moment::parse` reads it.
-impl fmt::Display for Moment {
+/// As `PointInTime::parse` reads it.
+impl fmt::Display for PointInTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Revision(revision) => write!(f, "{revision}"),
@@ -235,12 +235,12 @@ mod tests {
 
     #[test]
     fn number_is_a_revision_and_a_time_needs_its_zone() {
-        assert_eq!(Moment::parse("17"), Ok(Moment::Revision(17)));
-        assert_eq!(Moment::parse("@17"), Ok(Moment::Time(17_000)));
+        assert_eq!(PointInTime::parse("17"), Ok(PointInTime::Revision(17)));
+        assert_eq!(PointInTime::parse("@17"), Ok(PointInTime::Time(17_000)));
         assert!(time_ms("9999-01-01T00:00:00Z").unwrap_err().contains("future"));
         assert!(time_ms("1d ago").unwrap() < time_ms("1h ago").unwrap());
         for (text, named) in [("0", "is 1"), ("2026-12-30 10:00", "no zone"), ("10m", "10m ago")] {
-            assert!(Moment::parse(text).unwrap_err().contains(named), "{text}");
+            assert!(PointInTime::parse(text).unwrap_err().contains(named), "{text}");
         }
     }
 }

@@ -7,7 +7,7 @@ use quorate_archive_target::Target;
 use quorate_cli_common::logging::{self, LogConfig, LogFormat};
 use quorate_ctl::{
     backup_scratch::{check_room, scratch_engine},
-    backup_source::{BeforeCompaction, Moment, Origin, Reach, RestoredKeys, SourceArgs},
+    backup_source::{BeforeCompaction, Origin, PointInTime, Reach, RestoredKeys, SourceArgs},
     offline::restore::open_keys,
 };
 use quorate_etcd_archive::{Catalog, Goal, Restore, Stretch};
@@ -34,9 +34,9 @@ pub(crate) fn restore_keys(
     if !tracing::dispatcher::has_been_set() {
         logging::start(&LogConfig { format: LogFormat::Console, ..LogConfig::default() })?;
     }
-    let goal_at = |moment| match moment {
-        Moment::Revision(revision) => Goal::Revision(revision),
-        Moment::Time(time_ms) => Goal::Time(time_ms),
+    let goal_at = |point| match point {
+        PointInTime::Revision(revision) => Goal::Revision(revision),
+        PointInTime::Time(time_ms) => Goal::Time(time_ms),
     };
     let reach = match reach {
         Reach::State(at) => Reach::State(at.map(goal_at)),

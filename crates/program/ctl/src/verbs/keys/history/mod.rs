@@ -22,7 +22,7 @@ use self::{
 use super::{
     command::{self, flag, operand},
     kv::is_serializable,
-    moment::{Dating, HistoryReach, Moment},
+    moment::{Dating, HistoryReach, PointInTime},
 };
 use crate::{
     args::{bytes, prefix_range},
@@ -42,8 +42,8 @@ pub(crate) struct HistoryArgs {
     #[arg(long)]
     prefix: bool,
     /// Show only changes after this revision or time, such as "10m ago"
-    #[arg(long, value_name = "REVISION|TIME", value_parser = Moment::parse)]
-    since: Option<Moment>,
+    #[arg(long, value_name = "REVISION|TIME", value_parser = PointInTime::parse)]
+    since: Option<PointInTime>,
     /// Maximum number of changes, the latest first; 0 is all
     #[arg(long, default_value_t = 0)]
     limit: u32,
@@ -113,9 +113,9 @@ impl HistoryArgs {
         // Without the time's revision, the changes are chosen by their own times.
         let (since, after_ms) = match self.since {
             None => (0, None),
-            Some(Moment::Revision(revision)) => (revision, None),
-            Some(Moment::Time(time_ms)) if self.source.from.is_some() => (0, Some(time_ms)),
-            Some(Moment::Time(time_ms)) => {
+            Some(PointInTime::Revision(revision)) => (revision, None),
+            Some(PointInTime::Time(time_ms)) if self.source.from.is_some() => (0, Some(time_ms)),
+            Some(PointInTime::Time(time_ms)) => {
                 let channel = session.connect().await?;
                 let response = channel.unary(&RevisionAtRequest { time_ms, serializable }).await;
                 let tag = response.as_ref().err().and_then(CallError::tag);

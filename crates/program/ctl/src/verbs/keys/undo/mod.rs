@@ -40,7 +40,7 @@ use tempfile::NamedTempFile;
 use self::{plan::Plan, scope::Scope};
 use super::{
     command::{self, flag},
-    moment::{HistoryReach, Moment},
+    moment::{HistoryReach, PointInTime},
 };
 use crate::{
     args::coded,
@@ -103,8 +103,8 @@ pub(crate) struct UndoArgs {
     #[arg(long)]
     all_keys: bool,
     /// Go back to this revision or time, such as "10m ago"; a single backup needs none
-    #[arg(long, value_name = "REVISION|TIME", value_parser = Moment::parse)]
-    to: Option<Moment>,
+    #[arg(long, value_name = "REVISION|TIME", value_parser = PointInTime::parse)]
+    to: Option<PointInTime>,
     /// Only bring back deleted keys; change and delete none
     #[arg(long)]
     only_deleted: bool,

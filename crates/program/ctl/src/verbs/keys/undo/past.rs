@@ -22,7 +22,7 @@ use crate::{
     backup_source::{OpenBackup, Origin, Reach},
     client::{channel::Channel, session::Session},
     print::shown_text,
-    verbs::keys::moment::{Dating, Moment},
+    verbs::keys::moment::{Dating, PointInTime},
 };
 
 const ENCRYPTED_NAMESPACE: &str = "the namespace is encrypted, so nothing shows whether it is \
@@ -65,7 +65,9 @@ impl Past {
         let then = loop {
             let mut then = match past.get(&key, past.revision).await? {
                 Lookup::Found(then) => then,
-                Lookup::Compacted => return Err(Compacted(Moment::Revision(past.revision)).into()),
+                Lookup::Compacted => {
+                    return Err(Compacted(PointInTime::Revision(past.revision)).into());
+                }
                 Lookup::Absent => {
                     let text = format!(
                         "{} did not exist at revision {}: `ctl history` of that key shows when it \
@@ -82,7 +84,7 @@ impl Past {
             }
             // An archive also has the revisions that were compacted by then.
             drop(past);
-            let earlier = Moment::Revision(then.mod_revision - 1);
+            let earlier = PointInTime::Revision(then.mod_revision - 1);
             past = Self::open(session, scope, args, Some(earlier)).await.inspect_err(|_| {
                 let revision = then.mod_revision;
                 output::complain(format_args!(
@@ -116,7 +118,7 @@ impl Past {
         session: &Session,
         scope: &Scope,
         args: &UndoArgs,
-        to: Option<Moment>,
+        to: Option<PointInTime>,
     ) -> Result<Self, CliError> {
         let range = scope.range();
         let has_backup = args.source.from.is_some();
@@ -225,16 +227,16 @@ async fn connect(
 async fn revision_in_cluster(
     channel: &Channel,
     range: RangeRequest,
-    to: Option<Moment>,
+    to: Option<PointInTime>,
     newest: i64,
 ) -> Result<i64, CliError> {
     match to {
         None => Err(bad_arguments("give --to REVISION|TIME, or --from BACKUP")),
-        Some(Moment::Revision(revision)) if revision > newest => {
+        Some(PointInTime::Revision(revision)) if revision > newest => {
             Err(coded(1, format!("the cluster is only at revision {newest}: give an earlier one")))
         }
-        Some(Moment::Revision(revision)) => Ok(revision),
-        Some(Moment::Time(time_ms)) => {
+        Some(PointInTime::Revision(revision)) => Ok(revision),
+        Some(PointInTime::Time(time_ms)) => {
             let revision = revision_at(channel, time_ms).await?;
             let keys = (range.key, range.range_end);
             Dating::new(time_ms, revision).check(channel, keys, false).await?;
@@ -244,11 +246,11 @@ async fn revision_in_cluster(
 }
 
 /// A backup's own revision, or an earlier one that it still has.
-fn revision_in_backup(backup: &OpenBackup, to: Option<Moment>) -> Result<i64, CliError> {
+fn revision_in_backup(backup: &OpenBackup, to: Option<PointInTime>) -> Result<i64, CliError> {
     let reader = backup.keys.store.reader();
     let first = reader.compact_revision().max(1);
     let last = reader.revision();
-    let revision = if let Some(Moment::Revision(revision)) = to { revision } else { last };
+    let revision = if let Some(PointInTime::Revision(revision)) = to { revision } else { last };
     if !(first..=last).contains(&revision) {
         let text = format!(
             "{} has the revisions {first} to {last}: give one of them, or leave out --to",
@@ -266,7 +268,7 @@ async fn revision_at(channel: &Channel, time_ms: u64) -> Result<i64, CliError> {
             Err(coded(1, "this server does not record times: give --to a revision"))
         }
         Err(error) if matches!(error.tag(), Some(CauseTag::TimeCompacted { .. })) => {
-            Err(Compacted(Moment::Time(time_ms)).into())
+            Err(Compacted(PointInTime::Time(time_ms)).into())
         }
         Err(error) if error.cause == Cause::Other && !error.is_transient => {
             Err(coded(1, format!("{} with --from BACKUP", error.text)))

@@ -18,7 +18,7 @@ use tonic::Code;
 use crate::{
     args::coded,
     client::{channel::Channel, rpc::Call},
-    verbs::keys::moment::Moment,
+    verbs::keys::moment::PointInTime,
 };
 
 /// etcd's API limits a page only by its keys, so their number starts low, and follows their sizes.
@@ -31,13 +31,13 @@ const UNDO_PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// The refusal of a moment that the cluster no longer has.
 #[derive(Debug)]
-pub(super) struct Compacted(pub(super) Moment);
+pub(super) struct Compacted(pub(super) PointInTime);
 
 impl fmt::Display for Compacted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Moment::Revision(revision) => write!(f, "revision {revision}")?,
-            Moment::Time(_) => f.write_str("that time")?,
+            PointInTime::Revision(revision) => write!(f, "revision {revision}")?,
+            PointInTime::Time(_) => f.write_str("that time")?,
         }
         f.write_str(" is compacted, and nothing was written")
     }
@@ -153,7 +153,7 @@ impl ClusterPages {
             let is_large = error.cause == Cause::Other
                 && error.status.as_ref().is_some_and(|it| it.code() == Code::OutOfRange);
             if is_compacted && *is_past {
-                return Err(Compacted(Moment::Revision(request.revision)).into());
+                return Err(Compacted(PointInTime::Revision(request.revision)).into());
             } else if is_compacted && request.revision > 0 {
                 request.revision = 0;
             } else if is_large && request.limit > 1 {
