@@ -65,8 +65,9 @@ impl Extension for Backups {
             let keeper = timeline::begin(process, &cluster, &early, attachments);
             process.observers.push(keeper.context("use --backup-dir")?);
         }
-        let promise = archive::keep_promise(process, handle, archive.as_ref())?;
-        process.observers.extend(promise);
+        let retention_record =
+            archive::maintain_retention_record(process, handle, archive.as_ref())?;
+        process.observers.extend(retention_record);
         member.add_part(Box::new(ArchivePart { archive, cluster, early, runtime }));
         Ok(())
     }

@@ -15,7 +15,7 @@
 //! | `base` | writes and reads a base, in parts |
 //! | `restore` | finds a restore point, and replays up to it |
 //! | `retention` | removes what no promised restore point needs |
-//! | `promise` | the cluster's record of what it has promised, and its comparison with the target |
+//! | `retention_record` | the cluster's record of what it has promised, and its comparison with the target |
 //! | `catalog` | ranges and gaps, from the names alone |
 //! | [`copies`] | full copies without changes after them, in every mode |
 //! | [`copy_expiry`], [`removal`] | removes old copies; removes a history or a copy by its name |
@@ -43,11 +43,11 @@ mod label;
 pub mod lineage;
 mod names;
 mod object;
-pub mod promise;
 mod raise;
 pub mod removal;
 mod restore;
 mod retention;
+pub mod retention_record;
 #[cfg(test)]
 mod tests;
 mod times;

@@ -1,4 +1,4 @@
-//! `archive status` and `archive accept-loss`: the cluster's promise about its archive.
+//! `archive status` and `archive accept-loss`: the cluster's retention record about its archive.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -14,11 +14,13 @@ use quorate_ctl::{
     },
     print::{Answer, Done, Lines, shown_time},
 };
-use quorate_etcd_archive::promise::{PROMISE_SETTING, Promise, Range, Terms};
+use quorate_etcd_archive::retention_record::{
+    RETENTION_RECORD_SETTING, Range, RetentionRecord, Terms,
+};
 use quorate_etcd_kv::{Setting, SettingRequest};
 use serde::Serialize;
 
-/// The attempts to accept a loss, if the leader changes the promise meanwhile.
+/// The attempts to accept a loss, if the leader changes the retention record meanwhile.
 const ACCEPT_ATTEMPTS: usize = 5;
 
 /// `archive`
@@ -41,20 +43,21 @@ pub(crate) async fn run(session: &Session, verb: ArchiveVerb) -> Result<(), CliE
         return Box::pin(super::claim::run(session, repository)).await;
     }
     let client = session.connect().await?;
-    let request = |replace| SettingRequest { name: PROMISE_SETTING.to_owned(), replace };
+    let request = |replace| SettingRequest { name: RETENTION_RECORD_SETTING.to_owned(), replace };
     let mut setting = client.unary(&request(None)).await?;
     if matches!(verb, ArchiveVerb::Status) {
-        return session.show(&Status::of(&Promise::parse(&setting.value)));
+        return session.show(&Status::of(&RetentionRecord::parse(&setting.value)));
     }
     for _ in 0..ACCEPT_ATTEMPTS {
-        let mut promise = Promise::parse(&setting.value);
-        let losses = Status::of(&promise).losses();
+        let mut retention_record = RetentionRecord::parse(&setting.value);
+        let losses = Status::of(&retention_record).losses();
         if losses.is_empty() {
             let text = "The leader has found no loss and no damage.".to_owned();
             return session.show(&Done { text, header: None });
         }
-        promise.accept_losses();
-        let accepted = Setting { version: setting.version, value: promise.encode_to_vec().into() };
+        retention_record.accept_losses();
+        let accepted =
+            Setting { version: setting.version, value: retention_record.encode_to_vec().into() };
         setting = client.unary(&request(Some(accepted.clone()))).await?;
         if setting.value == accepted.value {
             let text = format!("Accepted:\n{}", losses.join("\n"));
@@ -68,10 +71,10 @@ pub(crate) async fn run(session: &Session, verb: ArchiveVerb) -> Result<(), CliE
 /// See [`FindArchive`](quorate_ctl::backup_source::FindArchive).
 pub(crate) fn find(channel: &Channel) -> Pending<'_, Option<ClusterArchive>> {
     Box::pin(async move {
-        let request = SettingRequest { name: PROMISE_SETTING.to_owned(), replace: None };
-        let promise = Promise::parse(&channel.unary(&request).await.ok()?.value);
-        let history = promise.history().map(str::to_owned);
-        let Terms { target, recipients, .. } = promise.terms.filter(Terms::has_target)?;
+        let request = SettingRequest { name: RETENTION_RECORD_SETTING.to_owned(), replace: None };
+        let retention_record = RetentionRecord::parse(&channel.unary(&request).await.ok()?.value);
+        let history = retention_record.history().map(str::to_owned);
+        let Terms { target, recipients, .. } = retention_record.terms.filter(Terms::has_target)?;
         Some(ClusterArchive { target, history, is_encrypted: !recipients.is_empty() })
     })
 }
@@ -149,17 +152,20 @@ impl RangeRow {
 }
 
 impl Status {
-    fn of(promise: &Promise) -> Self {
-        let members = promise.flags.iter();
+    fn of(retention_record: &RetentionRecord) -> Self {
+        let members = retention_record.flags.iter();
         let members =
             members.map(|it| MemberRow { id: it.member, terms: ShownTerms::of(&it.terms) });
         Self {
-            terms: promise.terms.as_ref().and_then(ShownTerms::of),
+            terms: retention_record.terms.as_ref().and_then(ShownTerms::of),
             members: members.collect(),
-            history: promise.history().map(str::to_owned),
-            promised: RangeRow::all(&promise.keys.promised, &promise.regions.promised),
-            lost: RangeRow::all(&promise.keys.lost, &promise.regions.lost),
-            damaged: promise.unaccepted_damage().map(str::to_owned).collect(),
+            history: retention_record.history().map(str::to_owned),
+            promised: RangeRow::all(
+                &retention_record.keys.promised,
+                &retention_record.regions.promised,
+            ),
+            lost: RangeRow::all(&retention_record.keys.lost, &retention_record.regions.lost),
+            damaged: retention_record.unaccepted_damage().map(str::to_owned).collect(),
         }
     }
 

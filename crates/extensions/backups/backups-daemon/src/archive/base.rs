@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context, ensure};
 use quorate_archive_target::Target;
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_archive::{Archiver, BaseName, promise::Mark, write_base};
+use quorate_etcd_archive::{Archiver, BaseName, retention_record::Mark, write_base};
 use quorate_etcd_kv::{Reader, feed::FeedPosition};
 use quorate_host::milliseconds;
 use quorate_tasks::{Job, Moment};
@@ -28,7 +28,8 @@ pub(super) struct Bases {
     not_before: Moment,
     /// The last retention that followed a failed round.
     made_room: Option<Moment>,
-    /// The promise's demand for a full copy when the running one began, and when the last one did.
+    /// The retention record's demand for a full copy when the running one began, and when the last
+    /// one did.
     demands: [Option<Mark>; 2],
 }
 
@@ -49,7 +50,7 @@ impl Bases {
     pub(super) fn make_room(&mut self) {
         if self.made_room.is_none_or(|at| self.shared.runtime.elapsed(at) >= RETRY) {
             self.made_room = Some(self.shared.runtime.now());
-            self.shared.promise.ask_for_expiry();
+            self.shared.retention_record.ask_for_expiry();
         }
     }
 
@@ -69,7 +70,7 @@ impl Bases {
         }
         let interval_ms = milliseconds(self.shared.settings.base_interval);
         // One copy serves a demand, even if the clock was set back.
-        let demand = self.shared.promise.keys_copy_after();
+        let demand = self.shared.retention_record.keys_copy_after();
         let open = demand.filter(|_| demand != self.demands[1]);
         // A time far in the future says nothing of a base's age.
         let is_due = archiver.base().is_none_or(|it| {
@@ -84,7 +85,7 @@ impl Bases {
         // beginning.
         let state = (self.shared.handle.reader(), self.shared.runtime.wall_ms());
         archiver.flush(member)?;
-        self.shared.promise.note_own_copy(self.shared.handle.status().raft_term, state.1);
+        self.shared.retention_record.note_own_copy(self.shared.handle.status().raft_term, state.1);
         self.demands[0] = demand;
         let shared = Arc::clone(&self.shared);
         let target = Arc::clone(&self.target);
@@ -102,7 +103,7 @@ fn run(
     state: (Reader, u64),
 ) -> Option<BaseName> {
     let base = write(shared, target, history, state).context("write a full copy");
-    shared.promise.ask_for_expiry();
+    shared.retention_record.ask_for_expiry();
     let written = base.as_ref().ok().copied();
     let failure = base.err().map(|error| format!("{error:#}"));
     if let Some(error) = &failure {

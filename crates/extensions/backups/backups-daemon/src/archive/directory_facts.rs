@@ -7,7 +7,8 @@ use quorate_cli_common::datadir::RESTORED_FROM;
 use quorate_daemon::flags::EffectiveSetting;
 use quorate_etcd_api::backend::{Backend, Status};
 use quorate_etcd_archive::{
-    Census, ClusterLabel, DirectoryIncarnation, RestoreNote, Writer, promise::Promise,
+    Census, ClusterLabel, DirectoryIncarnation, RestoreNote, Writer,
+    retention_record::RetentionRecord,
 };
 use quorate_etcd_server::{ExtensionConfig, Handle, ServerConfig};
 use quorate_host::RecoveredIdentity;
@@ -61,8 +62,8 @@ impl DirectoryFacts {
         let Status { leader, raft_term, .. } = handle.status();
         let leads = leader == Some(handle.identity().member_id);
         // A state that cannot be read stops the member.
-        let promise = Promise::read(&handle.reader()).unwrap_or_default();
-        let promised = promise.history().map(str::to_owned);
+        let retention_record = RetentionRecord::read(&handle.reader()).unwrap_or_default();
+        let promised = retention_record.history().map(str::to_owned);
         let directory = self.incarnation(handle);
         Writer { leading_term: leads.then_some(raft_term), directory, promised }
     }

@@ -8,8 +8,8 @@ mod directory_facts;
 mod health;
 mod member;
 mod own_cluster;
-mod promise;
 mod regions;
+mod retention_record;
 mod stop;
 
 use std::{sync::Arc, time::Duration};
@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 use self::{audit::Audit, base::Bases, health::ArchiveHealth, member::Member, stop::Stop};
 pub(super) use self::{
     directory_facts::{DirectoryFacts, PeerAddress},
-    promise::keep_promise,
+    retention_record::maintain_retention_record,
 };
 pub(crate) use self::{
     health::ArchiveMetrics, own_cluster::OwnCluster, regions::RegionArchiveMetrics,
@@ -68,7 +68,7 @@ struct Archiving {
     health: Arc<ArchiveHealth>,
     history: Mutex<Option<String>>,
     stop: Stop,
-    promise: promise::Exchange,
+    retention_record: retention_record::Exchange,
 }
 
 impl Archiving {
@@ -157,7 +157,7 @@ pub(super) fn begin(
         health,
         history: Mutex::default(),
         stop: Stop::default(),
-        promise: promise::Exchange::default(),
+        retention_record: retention_record::Exchange::default(),
     });
     let cluster = regions::begin(config, &shared, metrics)?;
     let segments = Segments {
@@ -298,7 +298,7 @@ impl Segments {
     }
 
     async fn fill(&mut self) {
-        if self.shared.is_standby() || promise::check_encryption(&self.shared).is_err() {
+        if self.shared.is_standby() || retention_record::check_encryption(&self.shared).is_err() {
             return;
         }
         if self.shared.handle.check_feature(quorate_duties::Feature::Archive).is_err() {
@@ -317,7 +317,7 @@ impl Segments {
         let before = self.archiver.progress();
         leading.round = Some(begun);
         let outcome = self.round(leading).await;
-        self.shared.promise.note_round(&self.archiver);
+        self.shared.retention_record.note_round(&self.archiver);
         self.shared.metrics.count(before, self.archiver.progress());
         *self.shared.history.lock() = self.archiver.history().map(str::to_owned);
         let failure = outcome.err().map(|error| format!("{error:#}"));
@@ -337,7 +337,7 @@ impl Segments {
 
     async fn round(&mut self, leading: &mut Leading) -> anyhow::Result<()> {
         self.shared.handle.check_feature(quorate_duties::Feature::Archive)?;
-        promise::check_encryption(&self.shared).inspect_err(|_| self.archiver.forget())?;
+        retention_record::check_encryption(&self.shared).inspect_err(|_| self.archiver.forget())?;
         self.member.cluster.for_backup().await?;
         let pause = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
         if self.shared.runtime.elapsed(leading.inspected) >= pause.min(INSPECT_PAUSE_MAX) {

@@ -178,7 +178,7 @@ impl Regions {
                     pause = pause.max(ROUND_RETRY);
                     // A full target takes no base, after which the retention would run.
                     if expired.is_none_or(|at| self.shared.runtime.elapsed(at) >= EXPIRE_PAUSE) {
-                        self.shared.promise.ask_for_expiry();
+                        self.shared.retention_record.ask_for_expiry();
                         expired = Some(self.shared.runtime.now());
                     }
                 }
@@ -218,7 +218,7 @@ impl Regions {
             tracing::warn!("the target has lost objects of the regions' archive");
         }
         session.rounds += 1;
-        let current = usable.filter(|base| !self.shared.promise.replaces_regions(*base));
+        let current = usable.filter(|base| !self.shared.retention_record.replaces_regions(*base));
         let age_ms = current.map(|base| physical_ms(timestamp.saturating_sub(base)));
         if age_ms.is_none_or(|age_ms| age_ms >= milliseconds(self.shared.settings.base_interval)) {
             bases.begin(self, history)?;
@@ -254,7 +254,7 @@ impl Regions {
             anyhow::Ok(())
         };
         let failure = write().err().map(|error| format!("{error:#}"));
-        self.shared.promise.ask_for_expiry();
+        self.shared.retention_record.ask_for_expiry();
         let was_failing = self.is_base_failing.swap(failure.is_some(), Relaxed);
         self.shared.metrics.failures.add(failure.is_some().into());
         if let Some(error) = failure.as_ref().filter(|_| !was_failing) {

@@ -15,7 +15,7 @@ use crate::{
     copies::{self, CopyWriter, FullCopy},
     histories,
     lineage::timeline_of,
-    promise::{Mark, Promise, Scan},
+    retention_record::{Mark, RetentionRecord, Scan},
 };
 
 /// A cluster at the same position as the original, which has revision 3.
@@ -118,29 +118,32 @@ fn copied_files_begin_a_child_while_the_original_is_down() {
 
 #[test]
 fn later_changes_of_the_original_hide_no_loss_of_its_copy() {
-    let scan = |promise: &mut Promise, world: &World| {
-        let (present, former) = promise.histories.split_last().unwrap();
+    let scan = |retention_record: &mut RetentionRecord, world: &World| {
+        let (present, former) = retention_record.histories.split_last().unwrap();
         let histories = (present.name.as_str(), former);
         let forever = (u64::MAX, IDLE_MS);
         let (keys, _) = Scan::of_keys(&*world.target, histories, &[], forever, false).unwrap();
-        promise.compare(&keys, &Scan::default());
-        (promise.keys.promised.last().unwrap().to.revision, promise.keys.lost.len())
+        retention_record.compare(&keys, &Scan::default());
+        (
+            retention_record.keys.promised.last().unwrap().to.revision,
+            retention_record.keys.lost.len(),
+        )
     };
     let mut original = original();
-    let mut promise = Promise::default();
-    promise.enter(&history(&original), Mark::default());
-    assert_eq!(scan(&mut promise, &original), (3, 0));
+    let mut retention_record = RetentionRecord::default();
+    retention_record.enter(&history(&original), Mark::default());
+    assert_eq!(scan(&mut retention_record, &original), (3, 0));
     let mut copy = copy_of(&original);
     set_creation_stamp(&mut copy, 1);
     copy.elect(0);
     copy.base().unwrap();
     copy.archive_puts(2);
     original.archive_puts(9);
-    promise.enter(&history(&copy), Mark::default());
-    assert_eq!(scan(&mut promise, &copy), (5, 0));
+    retention_record.enter(&history(&copy), Mark::default());
+    assert_eq!(scan(&mut retention_record, &copy), (5, 0));
     let bases = format!("{}/bases/", history(&copy));
     copy.target.objects().by_name.retain(|name, _| !name.starts_with(&bases));
-    assert_eq!(scan(&mut promise, &copy), (5, 1));
+    assert_eq!(scan(&mut retention_record, &copy), (5, 1));
 }
 
 #[test]

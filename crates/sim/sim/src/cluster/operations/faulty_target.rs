@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::network::BucketFault;
 use anyhow::{Context, Result, ensure};
 use quorate_etcd_api::backend::Backend;
-use quorate_etcd_archive::{Catalog, promise::Promise};
+use quorate_etcd_archive::{Catalog, retention_record::RetentionRecord};
 
 use super::{Act, Deployment, flags::ARCHIVE, invariants::Counter};
 use crate::{cluster::plan::SECOND, core::world::Judge, rng::Rng};
@@ -128,25 +128,29 @@ impl Deployment {
             target.delete(name)?;
             self.told.harm = Some(format!("{name} was removed"));
         }
-        // An idle cluster does not extend its promise, and the object may be beyond its end.
+        // An idle cluster does not extend its retention record, and the object may be beyond its
+        // end.
         self.write()?;
         self.await_report_of_harm()
     }
 
     /// The cluster's history, once it has promised the last write and all ranges that it keeps.
     fn promised(&mut self) -> Result<String> {
-        let promise = Promise::read(&self.any_process()?.handle().reader())?;
-        let history = promise.history().context("it names no history")?;
+        let retention_record = RetentionRecord::read(&self.any_process()?.handle().reader())?;
+        let history = retention_record.history().context("it names no history")?;
         let covers = |index: u64, revision: i64| {
-            let mut promised = promise.keys.promised.iter();
+            let mut promised = retention_record.keys.promised.iter();
             promised.any(|it| it.from.position <= index && it.to.revision >= revision)
         };
         let revision = self.expected.floor(Counter::Revision).cast_signed();
-        ensure!(covers(u64::MAX, revision), "{promise:?} lacks revision {revision}");
+        ensure!(covers(u64::MAX, revision), "{retention_record:?} lacks revision {revision}");
         if self.flags.retention_ns().is_none() {
             let catalog = Catalog::read(&*self.datacenter.network.archive(ARCHIVE), history)?;
             for range in catalog.stretches().iter().filter(|it| it.is_restorable) {
-                ensure!(covers(range.from.index, range.to.revision), "{promise:?} lacks {range:?}");
+                ensure!(
+                    covers(range.from.index, range.to.revision),
+                    "{retention_record:?} lacks {range:?}"
+                );
             }
         }
         Ok(history.to_owned())

@@ -1,6 +1,6 @@
 //! Each feature runs through the assembly with no thread, socket or real clock.
 
-mod promise;
+mod retention_record;
 mod world;
 
 use std::{

@@ -44,7 +44,7 @@ impl Range {
     }
 }
 
-/// The promise for etcd's keys, or for the regions.
+/// The retention record for etcd's keys, or for the regions.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Part {
     /// Ascending, with a gap between any two.

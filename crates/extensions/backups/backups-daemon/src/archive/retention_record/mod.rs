@@ -1,13 +1,13 @@
-//! The task that keeps the cluster's [`Promise`]. Every member with data publishes its flags there,
-//! even one without `--archive-to`. The leader settles the terms, compares the promise with the
-//! target, and applies the retention.
+//! The task that keeps the cluster's [`RetentionRecord`]. Every member with data publishes its
+//! flags there, even one without `--archive-to`. The leader settles the terms, compares the
+//! retention record with the target, and applies the retention.
 //!
 //! | Module | Topic |
 //! |---|---|
-//! | `record` | reads and changes the promise |
+//! | `record` | reads and changes the retention record |
 //! | `upkeep` | the leader's scans of the target, and the retention |
 //! | `scrub` | reads every object back, slowly |
-//! | `findings` | what the doctor says of the promise |
+//! | `findings` | what the doctor says of the retention record |
 
 mod findings;
 mod record;
@@ -29,7 +29,7 @@ use quorate_duties::{BackgroundTask, HealthFinding};
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
 use quorate_etcd_archive::{
     Archiver,
-    promise::{Mark, Promise, Range, Terms},
+    retention_record::{Mark, Range, RetentionRecord, Terms},
 };
 use quorate_etcd_server::{Bug, Handle};
 use quorate_host::milliseconds;
@@ -51,7 +51,7 @@ pub(super) struct Exchange {
     written: Mutex<Option<(String, Range)>>,
     /// The term and the time of the last full copy that this member began.
     own_copy: Mutex<Option<(u64, u64)>>,
-    /// The promise's demands for a full copy of the keys, and of the regions.
+    /// The retention record's demands for a full copy of the keys, and of the regions.
     copies_after: Mutex<[Option<Mark>; 2]>,
 }
 
@@ -91,7 +91,7 @@ impl Exchange {
 /// Refuses to write plaintext while the cluster has promised encryption.
 pub(super) fn check_encryption(shared: &Archiving) -> anyhow::Result<()> {
     if shared.recipients.is_none() {
-        let terms = Promise::read(&shared.handle.reader())?.terms;
+        let terms = RetentionRecord::read(&shared.handle.reader())?.terms;
         ensure!(
             terms.is_none_or(|it| it.recipients.is_empty()),
             "the archive is encrypted: give this member --backup-encrypt-to, or restart all \
@@ -102,7 +102,7 @@ pub(super) fn check_encryption(shared: &Archiving) -> anyhow::Result<()> {
 }
 
 /// Starts the task, unless this member is a witness or its mode has no archive.
-pub(crate) fn keep_promise(
+pub(crate) fn maintain_retention_record(
     process: &Process,
     handle: &Handle,
     archive: Option<&ArchiveTask>,
@@ -141,7 +141,7 @@ struct Keeper {
     /// `None` without `--archive-to`.
     shared: Option<Arc<Archiving>>,
     leading: Option<Leading>,
-    /// `None` until the cluster has had a promise, so that no other lists the subsystem.
+    /// `None` until the cluster has had a retention record, so that no other lists the subsystem.
     findings: Option<Arc<Mutex<Vec<HealthFinding>>>>,
     /// An injected bug.
     hides_losses: bool,
@@ -169,8 +169,8 @@ impl Keeper {
             if let Err(error) = turn {
                 tracing::debug!(error = format!("{error:#}"), "the promise was not updated");
             }
-            if let Ok(promise) = self.record.read() {
-                self.show(&promise);
+            if let Ok(retention_record) = self.record.read() {
+                self.show(&retention_record);
             }
         }
     }
@@ -184,15 +184,15 @@ impl Keeper {
             self.leading = term.map(|term| Leading { term, since, upkeep: upkeep(term) });
         }
         let before = self.record.read()?;
-        let is_unconcerned = self.shared.is_none() && before == Promise::default();
+        let is_unconcerned = self.shared.is_none() && before == RetentionRecord::default();
         if is_unconcerned || self.handle.status().leader.is_none() {
             return Ok(());
         }
-        let promise = self.agree().await?;
-        if promise.terms != before.terms {
-            tracing::info!(terms = ?promise.terms, "the terms of the archive have changed");
+        let retention_record = self.agree().await?;
+        if retention_record.terms != before.terms {
+            tracing::info!(terms = ?retention_record.terms, "the terms of the archive have changed");
         }
-        self.show(&promise);
+        self.show(&retention_record);
         match self.leading.as_mut().and_then(|it| it.upkeep.as_mut()) {
             Some(upkeep) => upkeep.tend(&mut self.record, &self.own.recipients).await,
             None => Ok(()),
@@ -200,7 +200,7 @@ impl Keeper {
     }
 
     /// Publishes this member's flags. The leader also settles the terms.
-    async fn agree(&mut self) -> anyhow::Result<Promise> {
+    async fn agree(&mut self) -> anyhow::Result<RetentionRecord> {
         let me = self.handle.identity().member_id;
         let mut members: Vec<_> = self.handle.members().iter().map(|it| it.id).collect();
         let is_replicated = self.record.is_replicated()?;
@@ -209,41 +209,42 @@ impl Keeper {
         let own = &self.own;
         let handle = &self.handle;
         let runtime = &self.runtime;
-        let change = |promise: &mut Promise| {
+        let change = |retention_record: &mut RetentionRecord| {
             if members.contains(&me) {
-                promise.publish(me, own);
+                retention_record.publish(me, own);
             }
             let Some(waited) = waited else { return };
-            let recipients = |it: &Promise| it.terms.as_ref().map(|it| it.recipients.clone());
-            let before = recipients(promise);
-            promise.derive_terms(&members, waited >= SEED_WAIT);
+            let recipients =
+                |it: &RetentionRecord| it.terms.as_ref().map(|it| it.recipients.clone());
+            let before = recipients(retention_record);
+            retention_record.derive_terms(&members, waited >= SEED_WAIT);
             // Until now, a member with the old keys may have added a segment.
-            if before.zip(recipients(promise)).is_some_and(|(old, new)| old != new) {
+            if before.zip(recipients(retention_record)).is_some_and(|(old, new)| old != new) {
                 let now = present_mark(handle, runtime);
                 let position = now.time_ms.saturating_mul(1 << LOGICAL_BITS);
-                let position = position.max(promise.regions.known_until);
-                promise.keys.copy_after = Some(now);
-                promise.regions.copy_after = Some(Mark { position, ..now });
+                let position = position.max(retention_record.regions.known_until);
+                retention_record.keys.copy_after = Some(now);
+                retention_record.regions.copy_after = Some(Mark { position, ..now });
             }
         };
         self.record.update(change).await
     }
 
-    fn show(&mut self, promise: &Promise) {
+    fn show(&mut self, retention_record: &RetentionRecord) {
         if let Some(shared) = &self.shared {
-            *shared.promise.copies_after.lock() =
-                [promise.keys.copy_after, promise.regions.copy_after];
+            *shared.retention_record.copies_after.lock() =
+                [retention_record.keys.copy_after, retention_record.regions.copy_after];
         }
-        if self.findings.is_none() && promise.terms.is_some() {
+        if self.findings.is_none() && retention_record.terms.is_some() {
             let findings = Arc::clone(self.findings.insert(Arc::default()));
             self.metrics.subsystems.register(BackgroundTask::new("archive-promise", move |it| {
                 it.check("the archive's promise", findings.lock().clone());
             }));
         }
         if let Some(findings) = &self.findings {
-            let mut found = Vec::from_iter(findings::of_flags(promise, &self.own));
+            let mut found = Vec::from_iter(findings::of_flags(retention_record, &self.own));
             if self.leading.is_some() && !self.hides_losses {
-                found.extend(findings::of_target(promise));
+                found.extend(findings::of_target(retention_record));
             }
             *findings.lock() = found;
         }

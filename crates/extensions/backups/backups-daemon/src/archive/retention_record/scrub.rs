@@ -14,7 +14,7 @@ use bytes::Bytes;
 use quorate_archive_target::{self as target, Page, Target};
 use quorate_etcd_archive::{
     Error,
-    promise::{Promise, read_back},
+    retention_record::{RetentionRecord, read_back},
 };
 use quorate_sorted::SharedSort;
 use quorate_tasks::{Moment, Runtime};
@@ -38,7 +38,7 @@ pub(super) struct Scrub {
     target: Arc<Metered>,
     interval: Duration,
     not_before: Moment,
-    /// The last object that was read. `None` until the promise has told where to go on.
+    /// The last object that was read. `None` until the retention record has told where to go on.
     place: Option<String>,
     /// The positions of the keys and of the regions at which this pass ends.
     ends: Option<[u64; 2]>,
@@ -80,7 +80,7 @@ impl Scrub {
         self.place.as_deref().unwrap_or_default()
     }
 
-    /// The objects that are not as the promise has them: `true` if they are intact.
+    /// The objects that are not as the retention record has them: `true` if they are intact.
     pub(super) fn verdicts(&self) -> &BTreeMap<String, bool> {
         &self.verdicts
     }
@@ -103,7 +103,7 @@ impl Scrub {
     }
 
     /// Reads a few objects, if that is due.
-    pub(super) fn step(&mut self, promise: &Promise, runtime: &Runtime) {
+    pub(super) fn step(&mut self, retention_record: &RetentionRecord, runtime: &Runtime) {
         if self.next_step().is_none_or(|due| runtime.now() < due) {
             return;
         }
@@ -112,8 +112,8 @@ impl Scrub {
             if self.is_halted || self.target.bytes.load(Relaxed) >= SCRUB_BYTES_PER_SECOND {
                 break;
             }
-            match self.next(promise) {
-                Ok(Some(name)) => self.read(name, promise),
+            match self.next(retention_record) {
+                Ok(Some(name)) => self.read(name, retention_record),
                 Ok(None) => {
                     (self.place, self.ends) = (Some(String::new()), None);
                     pause = self.interval.saturating_mul(PASS_INTERVALS).min(PASS_PAUSE_MAX);
@@ -129,16 +129,21 @@ impl Scrub {
     }
 
     /// The object to read; `None` at the end of a pass.
-    fn next(&mut self, promise: &Promise) -> Result<Option<String>, target::Error> {
+    fn next(
+        &mut self,
+        retention_record: &RetentionRecord,
+    ) -> Result<Option<String>, target::Error> {
         if let Some(name) = self.names.front() {
             return Ok(Some(name.clone()));
         }
-        let place = self.place.get_or_insert_with(|| promise.read_back.clone());
+        let place = self.place.get_or_insert_with(|| retention_record.read_back.clone());
         // A busy cluster writes faster than this reads.
-        let [keys_end, regions_end] =
-            *self.ends.get_or_insert([promise.keys.known_until, promise.regions.known_until]);
-        let keys = (promise.keys.oldest().map_or(0, |it| it.position), keys_end);
-        let mut histories: Vec<_> = promise.histories.iter().map(|it| &it.name).collect();
+        let [keys_end, regions_end] = *self.ends.get_or_insert([
+            retention_record.keys.known_until,
+            retention_record.regions.known_until,
+        ]);
+        let keys = (retention_record.keys.oldest().map_or(0, |it| it.position), keys_end);
+        let mut histories: Vec<_> = retention_record.histories.iter().map(|it| &it.name).collect();
         histories.shared_sort();
         for (history, folder) in histories.iter().flat_map(|it| FOLDERS.map(|own| (it, own))) {
             let (first, last) =
@@ -157,8 +162,8 @@ impl Scrub {
         Ok(self.names.front().cloned())
     }
 
-    fn read(&mut self, name: String, promise: &Promise) {
-        let is_known = promise.damaged.iter().any(|it| it.object == name);
+    fn read(&mut self, name: String, retention_record: &RetentionRecord) {
+        let is_known = retention_record.damaged.iter().any(|it| it.object == name);
         let damage = match self.read_piece(&name) {
             Ok(true) => {
                 (self.piece, self.failed_reads) = (self.piece + 1, 0);
@@ -230,7 +235,7 @@ impl Target for Metered {
 #[cfg(test)]
 mod tests {
     use quorate_archive_target::Directory;
-    use quorate_etcd_archive::promise::Mark;
+    use quorate_etcd_archive::retention_record::Mark;
     use quorate_tasks::SteppedTasks;
 
     use super::*;
@@ -241,9 +246,9 @@ mod tests {
         let runtime = SteppedTasks::default().runtime(Arc::clone(&clock), 0, 0);
         let home = tempfile::tempdir().unwrap();
         let target: Arc<dyn Target> = Arc::new(Directory::new(home.path().into()));
-        let mut promise = Promise::default();
-        promise.enter("h", Mark::default());
-        promise.keys.known_until = 100;
+        let mut retention_record = RetentionRecord::default();
+        retention_record.enter("h", Mark::default());
+        retention_record.keys.known_until = 100;
         for index in 0..200 {
             let size = if index == 4 { 3 << 20 } else { 1 };
             target.put(&format!("h/changes/{index:020}-"), vec![0; size].into()).unwrap();
@@ -251,7 +256,7 @@ mod tests {
         let mut scrub = Scrub::new(target, Duration::from_secs(2));
         let at = |scrub: &mut Scrub, second: u64| {
             clock.store(second * 1_000_000_000, Relaxed);
-            scrub.step(&promise, &runtime);
+            scrub.step(&retention_record, &runtime);
             scrub.verdicts().len()
         };
         scrub.resume();

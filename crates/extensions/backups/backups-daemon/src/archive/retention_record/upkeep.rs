@@ -1,7 +1,8 @@
 //! The leader's scans of its target, and the retention.
 //!
-//! A scan gives up the expired restore points in the promise before their objects are removed. So
-//! no removal looks like a loss, and a target that refuses removals needs no other treatment.
+//! A scan gives up the expired restore points in the retention record before their objects are
+//! removed. So no removal looks like a loss, and a target that refuses removals needs no other
+//! treatment.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -13,7 +14,7 @@ use quorate_archive_target::{Error::Denied, Target};
 use quorate_etcd_api::backend::Backend;
 use quorate_etcd_archive::{
     Error, Expiry,
-    promise::{Mark, Promise, PromisedHistory, Range, Scan},
+    retention_record::{Mark, PromisedHistory, Range, RetentionRecord, Scan},
 };
 use quorate_host::milliseconds;
 use quorate_tasks::Moment;
@@ -78,75 +79,79 @@ impl Upkeep {
     ) -> anyhow::Result<()> {
         let Some(history) = self.shared.history() else { return Ok(()) };
         let runtime = self.shared.runtime.clone();
-        let mut promise = record.read()?;
+        let mut retention_record = record.read()?;
         let period = self.shared.settings.interval.saturating_mul(INSPECT_INTERVALS);
         let period = period.min(INSPECT_PAUSE_MAX);
-        let is_new = promise.history() != Some(history.as_str());
+        let is_new = retention_record.history() != Some(history.as_str());
         if is_new || runtime.elapsed(self.extended) >= period {
-            let written = self.shared.promise.written.lock().clone();
+            let written = self.shared.retention_record.written.lock().clone();
             let written = written.filter(|(own, _)| *own == history).map(|(_, range)| range);
             let now = present_mark(&self.shared.handle, &runtime);
-            let change = |promise: &mut Promise| {
-                promise.enter(&history, now);
+            let change = |retention_record: &mut RetentionRecord| {
+                retention_record.enter(&history, now);
                 if let Some(written) = written {
-                    promise.keys.extend(written);
+                    retention_record.keys.extend(written);
                 }
             };
-            promise = record.update(change).await?;
+            retention_record = record.update(change).await?;
             self.extended = runtime.now();
         }
-        let retention_ms = promise.terms.as_ref().map(|it| it.retention_ms);
+        let retention_ms = retention_record.terms.as_ref().map(|it| it.retention_ms);
         let before_ms = std::mem::replace(&mut self.retention_ms, retention_ms);
-        let is_asked = self.shared.promise.wants_expiry.swap(false, Relaxed);
+        let is_asked = self.shared.retention_record.wants_expiry.swap(false, Relaxed);
         self.is_expiry_due |= is_asked || retention_ms < before_ms;
         let is_due = self.scanned.is_none_or(|(ended, least)| {
             let is_urgent = !self.scrub.verdicts().is_empty() && self.failures == [None, None];
             runtime.elapsed(ended) >= if is_urgent { least } else { least.max(period) }
         });
         if is_new || retention_ms != before_ms || is_asked || is_due {
-            let outcome = Box::pin(self.scan(record, &promise, &history, recipients)).await;
+            let outcome =
+                Box::pin(self.scan(record, &retention_record, &history, recipients)).await;
             let objects = outcome.as_ref().map_or(0, |it| u32::try_from(*it).unwrap_or(u32::MAX));
             self.scanned = Some((runtime.now(), SCAN_PAUSE_PER_OBJECT.saturating_mul(objects)));
             let [scanning, expiring] = &mut self.failures;
             *scanning = outcome.err().map(|error| format!("{error:#}"));
             self.shared.health.note_upkeep(scanning.as_ref().or(expiring.as_ref()).cloned());
         } else {
-            self.scrub.step(&promise, &runtime);
+            self.scrub.step(&retention_record, &runtime);
         }
         Ok(())
     }
 
-    /// Compares the promise with the target, and applies the retention if that is due. Returns the
-    /// number of listed objects.
+    /// Compares the retention record with the target, and applies the retention if that is due.
+    /// Returns the number of listed objects.
     async fn scan(
         &mut self,
         record: &mut Record,
-        promise: &Promise,
+        retention_record: &RetentionRecord,
         history: &str,
         recipients: &str,
     ) -> anyhow::Result<usize> {
         let (keys, regions, expiry) =
-            self.list(promise, history).context("compare its target with its promise")?;
+            self.list(retention_record, history).context("compare its target with its promise")?;
         let shared = &self.shared;
         let term = self.term;
-        let own_copy = *shared.promise.own_copy.lock();
+        let own_copy = *shared.retention_record.own_copy.lock();
         let foreign_copy = keys.newest_copy.filter(|it| own_copy != Some((term, it.time_ms)));
         let place =
             (shared.runtime.elapsed(self.placed) >= PLACE_PAUSE).then(|| self.scrub.place());
         // Another leader may have promised more than this listing has.
         let leads = || leading_term(&shared.handle) == Some(term);
-        let change = |promise: &mut Promise| {
+        let change = |retention_record: &mut RetentionRecord| {
             if !leads() {
                 return;
             }
-            promise.compare(&keys, &regions);
-            let former = std::mem::replace(&mut promise.leader_recipients, recipients.to_owned());
+            retention_record.compare(&keys, &regions);
+            let former =
+                std::mem::replace(&mut retention_record.leader_recipients, recipients.to_owned());
             if former != recipients && foreign_copy.is_some() {
-                promise.keys.copy_after = promise.keys.copy_after.max(foreign_copy);
-                promise.regions.copy_after = promise.regions.copy_after.max(regions.newest_copy);
+                retention_record.keys.copy_after =
+                    retention_record.keys.copy_after.max(foreign_copy);
+                retention_record.regions.copy_after =
+                    retention_record.regions.copy_after.max(regions.newest_copy);
             }
             if let Some(place) = place {
-                place.clone_into(&mut promise.read_back);
+                place.clone_into(&mut retention_record.read_back);
             }
         };
         let recorded = record.update(change).await.context("record its promise")?;
@@ -155,7 +160,7 @@ impl Upkeep {
             self.placed = shared.runtime.now();
         }
         self.scrub.resume();
-        let is_same = recorded.terms == promise.terms && recorded.terms.is_some();
+        let is_same = recorded.terms == retention_record.terms && recorded.terms.is_some();
         let may_expire = is_same && shared.history().as_deref() == Some(history);
         if let Some(expiry) = expiry.filter(|_| may_expire) {
             self.is_expiry_due = false;
@@ -174,16 +179,16 @@ impl Upkeep {
     /// The scans of the keys and of the regions, and the keys' expired objects if they are due.
     fn list(
         &self,
-        promise: &Promise,
+        retention_record: &RetentionRecord,
         history: &str,
     ) -> anyhow::Result<(Scan, Scan, Option<Expiry>)> {
         let verdicts = self.scrub.verdicts();
-        let known = promise.damaged.iter().map(|it| &it.object);
+        let known = retention_record.damaged.iter().map(|it| &it.object);
         let found = verdicts.iter().filter(|(_, is_intact)| !**is_intact).map(|(name, _)| name);
         let damaged: Vec<_> =
             known.filter(|it| !verdicts.contains_key(*it)).chain(found).cloned().collect();
         let former: Vec<_> =
-            promise.histories.iter().filter(|it| it.name != history).cloned().collect();
+            retention_record.histories.iter().filter(|it| it.name != history).cloned().collect();
         let step_max = self.shared.idle.saturating_mul(2).saturating_add(CALL_TIME_MAX);
         let retention = (self.retention_ms.unwrap_or(u64::MAX), milliseconds(step_max));
         let target = &*self.target;
@@ -191,7 +196,7 @@ impl Upkeep {
         let (keys, expiry) =
             Scan::of_keys(target, histories, &damaged, retention, self.is_expiry_due)?;
         let has_stores = self.shared.handle.reader().store_table()?.is_some();
-        let regions = if has_stores || !promise.regions.promised.is_empty() {
+        let regions = if has_stores || !retention_record.regions.promised.is_empty() {
             self.list_regions(history, &former, &damaged)?
         } else {
             Scan::default()

@@ -1,4 +1,4 @@
-//! The promise of one member's archive, against a target that loses and damages objects.
+//! The retention record of one member's archive, against a target that loses and damages objects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use quorate_archive_target::{Target, list_all};
 use quorate_etcd_api::{Front, backend::Backend, handle::settings};
 use quorate_etcd_archive::{
     Catalog, histories,
-    promise::{PROMISE_SETTING, Promise},
+    retention_record::{RETENTION_RECORD_SETTING, RetentionRecord},
 };
 use quorate_etcd_kv::{FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY, Setting, SettingRequest};
 
@@ -62,19 +62,19 @@ impl Scene {
         });
     }
 
-    fn await_promise(&mut self, holds: impl Fn(&Promise) -> bool) {
-        self.world.until(|| holds(&Promise::read(&self.member.handle.reader()).unwrap()));
+    fn await_retention_record(&mut self, holds: impl Fn(&RetentionRecord) -> bool) {
+        self.world.until(|| holds(&RetentionRecord::read(&self.member.handle.reader()).unwrap()));
     }
 
     fn accept(&mut self) {
         let Setting { version, value } =
-            self.member.handle.reader().setting(PROMISE_SETTING).unwrap();
-        let mut promise = Promise::parse(&value);
-        promise.accept_losses();
-        let replace = Some(Setting { version, value: promise.encode_to_vec().into() });
-        let request = SettingRequest { name: PROMISE_SETTING.into(), replace };
+            self.member.handle.reader().setting(RETENTION_RECORD_SETTING).unwrap();
+        let mut retention_record = RetentionRecord::parse(&value);
+        retention_record.accept_losses();
+        let replace = Some(Setting { version, value: retention_record.encode_to_vec().into() });
+        let request = SettingRequest { name: RETENTION_RECORD_SETTING.into(), replace };
         let after = self.world.run(settings::call(&self.front, request)).unwrap();
-        assert_eq!(Promise::parse(&after.value), promise);
+        assert_eq!(RetentionRecord::parse(&after.value), retention_record);
     }
 }
 
@@ -94,10 +94,10 @@ fn emptied_target_is_a_finding_until_it_is_accepted() {
             scene.accept();
             scene.await_findings(&[]);
             let revision = put(&mut scene.world, &scene.front);
-            scene.await_promise(|it| {
+            scene.await_retention_record(|it| {
                 it.keys.promised.last().is_some_and(|it| it.to.revision == revision)
             });
-            scene.await_promise(|it| it.keys.lost.is_empty());
+            scene.await_retention_record(|it| it.keys.lost.is_empty());
         }
     }
 }
@@ -107,7 +107,8 @@ fn damaged_segment_is_a_finding_and_a_full_copy_follows() {
     let mut scene = Scene::new(FEATURE_LEVEL_PROMISES, HOUR, HOUR);
     let segment = scene.names("/changes/").into_iter().find(|it| it.ends_with("-3")).unwrap();
     let content = scene.target.get(&segment).unwrap().unwrap();
-    scene.await_promise(|it| it.keys.promised.last().is_some_and(|it| it.to.revision == 3));
+    scene
+        .await_retention_record(|it| it.keys.promised.last().is_some_and(|it| it.to.revision == 3));
     scene.target.put(&segment, content.slice(1..)).unwrap();
     scene.await_findings(&["archive-lost", "archive-damaged"]);
     let bases = format!("{}/bases/", segment.split_once('/').unwrap().0);

@@ -1,4 +1,4 @@
-//! The terms of the promise, and how the members' flags seed and change them.
+//! The terms of the retention record, and how the members' flags seed and change them.
 //!
 //! Any member lengthens the retention. All else changes only when every member has been started
 //! with it, so a rolling restart changes the terms and a single wrong flag does not.
@@ -6,7 +6,7 @@
 use prost::Message;
 use quorate_sorted::SharedSort;
 
-use super::Promise;
+use super::RetentionRecord;
 
 /// The most characters of a target that are recorded and compared.
 pub(super) const TARGET_CHARS_MAX: usize = 256;
@@ -51,7 +51,7 @@ impl Terms {
     }
 }
 
-impl Promise {
+impl RetentionRecord {
     /// Records a member's flags. A cluster without an archive gets no record.
     pub fn publish(&mut self, member: u64, terms: &Terms) {
         if terms.has_target() || !self.flags.is_empty() || self.terms.is_some() {
@@ -62,7 +62,7 @@ impl Promise {
     }
 
     /// Derives the terms from the flags of `members`. Unless it `is_impatient`, it seeds them only
-    /// once all have published theirs. If none has a target, the whole promise ends.
+    /// once all have published theirs. If none has a target, the whole retention record ends.
     pub fn derive_terms(&mut self, members: &[u64], is_impatient: bool) {
         self.flags.retain(|it| members.contains(&it.member));
         let asked: Vec<_> =
@@ -109,37 +109,47 @@ mod tests {
         Terms::new(target, retention_ms, recipients.to_owned())
     }
 
-    fn restart(promise: &mut Promise, member: u64, terms: &Terms) -> Option<Terms> {
-        promise.publish(member, terms);
-        promise.derive_terms(&MEMBERS, false);
-        promise.terms.clone()
+    fn restart(
+        retention_record: &mut RetentionRecord,
+        member: u64,
+        terms: &Terms,
+    ) -> Option<Terms> {
+        retention_record.publish(member, terms);
+        retention_record.derive_terms(&MEMBERS, false);
+        retention_record.terms.clone()
     }
 
     #[test]
     fn terms_change_with_the_last_restart() {
         let first = terms("a", 720, "key");
         let second = terms("b", 2, "");
-        let mut promise = Promise::default();
-        let mut roll = |terms: &Terms| MEMBERS.map(|it| restart(&mut promise, it, terms));
+        let mut retention_record = RetentionRecord::default();
+        let mut roll = |terms: &Terms| MEMBERS.map(|it| restart(&mut retention_record, it, terms));
         let old = Some(first.clone());
         let new = Some(second.clone());
         assert_eq!(roll(&Terms::default()), [None, None, None]);
         assert_eq!(roll(&first), [None, None, old.clone()]);
         assert_eq!(roll(&second), [old.clone(), old, new.clone()]);
         assert_eq!(roll(&Terms::default()), [new.clone(), new, None]);
-        assert_eq!(promise, Promise::default());
+        assert_eq!(retention_record, RetentionRecord::default());
     }
 
     #[test]
     fn one_member_lengthens_the_retention_but_never_shortens_it() {
-        let mut promise = Promise::default();
-        promise.publish(1, &terms("a", 2, ""));
-        promise.publish(2, &terms("a", 720, "key"));
-        promise.derive_terms(&MEMBERS, true);
-        assert_eq!(promise.terms, Some(terms("a", 720, "key")));
-        restart(&mut promise, 3, &Terms::default());
-        assert_eq!(restart(&mut promise, 2, &Terms::default()), Some(terms("a", 720, "key")));
-        assert_eq!(restart(&mut promise, 2, &terms("a", 900, "")), Some(terms("a", 900, "key")));
+        let mut retention_record = RetentionRecord::default();
+        retention_record.publish(1, &terms("a", 2, ""));
+        retention_record.publish(2, &terms("a", 720, "key"));
+        retention_record.derive_terms(&MEMBERS, true);
+        assert_eq!(retention_record.terms, Some(terms("a", 720, "key")));
+        restart(&mut retention_record, 3, &Terms::default());
+        assert_eq!(
+            restart(&mut retention_record, 2, &Terms::default()),
+            Some(terms("a", 720, "key"))
+        );
+        assert_eq!(
+            restart(&mut retention_record, 2, &terms("a", 900, "")),
+            Some(terms("a", 900, "key"))
+        );
     }
 
     #[test]

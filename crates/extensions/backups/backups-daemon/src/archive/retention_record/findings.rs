@@ -1,4 +1,4 @@
-//! What the doctor says of the promise.
+//! What the doctor says of the retention record.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use quorate_cli_common::go;
 use quorate_duties::{HealthFinding, Severity};
 use quorate_etcd_archive::{
     codes::{ARCHIVE_DAMAGED, ARCHIVE_FLAGS_DIFFER, ARCHIVE_LOST},
-    promise::{Promise, Terms},
+    retention_record::{RetentionRecord, Terms},
 };
 
 /// The difference between a member's flags and the terms in force.
-pub(super) fn of_flags(promise: &Promise, own: &Terms) -> Option<HealthFinding> {
-    let terms = promise.terms.as_ref().filter(|terms| *terms != own)?;
+pub(super) fn of_flags(retention_record: &RetentionRecord, own: &Terms) -> Option<HealthFinding> {
+    let terms = retention_record.terms.as_ref().filter(|terms| *terms != own)?;
     let flags = |terms: &Terms| {
         let retention = match terms.retention_ms {
             u64::MAX => "forever".to_owned(),
@@ -39,9 +39,11 @@ pub(super) fn of_flags(promise: &Promise, own: &Terms) -> Option<HealthFinding> 
 }
 
 /// The losses and the damage, which only the leader reports.
-pub(super) fn of_target(promise: &Promise) -> impl Iterator<Item = HealthFinding> + use<> {
-    let keys = &promise.keys.lost;
-    let regions = &promise.regions.lost;
+pub(super) fn of_target(
+    retention_record: &RetentionRecord,
+) -> impl Iterator<Item = HealthFinding> + use<> {
+    let keys = &retention_record.keys.lost;
+    let regions = &retention_record.regions.lost;
     let of_keys = keys.first().zip(keys.last()).map(|(first, last)| {
         let from = first.from.revision;
         let to = last.to.revision;
@@ -56,8 +58,8 @@ pub(super) fn of_target(promise: &Promise) -> impl Iterator<Item = HealthFinding
         );
         ARCHIVE_LOST.finding(Severity::Warning, what)
     });
-    let damaged = promise.unaccepted_damage().next().map(|first| {
-        let what = match promise.unaccepted_damage().count() {
+    let damaged = retention_record.unaccepted_damage().next().map(|first| {
+        let what = match retention_record.unaccepted_damage().count() {
             1 => format!("The archive's object {first} is damaged or incomplete."),
             count => format!("{count} objects of the archive are damaged, such as {first}."),
         };
@@ -73,8 +75,9 @@ mod tests {
     #[test]
     fn finding_names_only_the_flags_that_differ() {
         let terms = |retention_ms| Terms::new("archive", retention_ms, String::new());
-        let promise = Promise { terms: Some(terms(u64::MAX)), ..Promise::default() };
-        let what = |own: &Terms| of_flags(&promise, own).map(|it| it.what);
+        let retention_record =
+            RetentionRecord { terms: Some(terms(u64::MAX)), ..RetentionRecord::default() };
+        let what = |own: &Terms| of_flags(&retention_record, own).map(|it| it.what);
         assert_eq!(what(&terms(u64::MAX)), None);
         assert_eq!(
             what(&terms(2000)).unwrap(),

@@ -4,7 +4,7 @@
 //! | Module | Topic |
 //! |---|---|
 //! | `terms` | how the members' flags seed and change the terms |
-//! | `ranges` | promised restore points less offered ones |
+//! | `ranges` | the promised restore points that the target does not offer |
 //! | `scan` | the restore points that a target offers, and the check of one object |
 //!
 //! Format: `docs/formats/archive-promise.md`.
@@ -25,7 +25,7 @@ pub use self::{
 use crate::Error;
 
 /// The name of the [setting](Reader::setting) that holds the record.
-pub const PROMISE_SETTING: &str = "archive";
+pub const RETENTION_RECORD_SETTING: &str = "archive";
 /// The most histories in the record. The restore points of a forgotten one count as lost.
 const PROMISED_HISTORIES_MAX: usize = 16;
 /// The most damaged objects in the record. The newest finds stay.
@@ -33,7 +33,7 @@ const DAMAGED_OBJECTS_MAX: usize = 64;
 
 /// The record. It is empty in a cluster that does not archive.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Promise {
+pub struct RetentionRecord {
     /// The terms in force. `None` until the flags have seeded them.
     #[prost(message, optional, tag = "1")]
     pub terms: Option<Terms>,
@@ -89,10 +89,10 @@ pub struct Damage {
     pub is_accepted: bool,
 }
 
-impl Promise {
+impl RetentionRecord {
     /// The record in a state.
     pub fn read(reader: &Reader) -> Result<Self, Error> {
-        Ok(Self::parse(&reader.setting(PROMISE_SETTING)?.value))
+        Ok(Self::parse(&reader.setting(RETENTION_RECORD_SETTING)?.value))
     }
 
     /// The record in a setting's value. Any other value counts as empty, and so is seeded again.
@@ -123,8 +123,8 @@ impl Promise {
         (self.keys.copy_after, self.regions.copy_after) = (None, None);
     }
 
-    /// Compares the promise with the target. The scans were given the names of `self.damaged`,
-    /// less those that were read back intact and with the new finds.
+    /// Compares the retention record with the target. The scans were given the names of
+    /// `self.damaged`, less those that were read back intact and with the new finds.
     pub fn compare(&mut self, keys: &Scan, regions: &Scan) {
         self.keys.compare(keys);
         self.regions.compare(regions);
@@ -188,38 +188,48 @@ mod tests {
     }
 
     #[test]
-    fn promise_is_bounded_and_fits_its_setting() {
-        let mut promise = Promise::default();
+    fn retention_record_is_bounded_and_fits_its_setting() {
+        let mut retention_record = RetentionRecord::default();
         let far = u64::MAX >> 4;
         let terms = Terms::new(&"t".repeat(2 * TARGET_CHARS_MAX), u64::MAX, "r".repeat(16));
         for number in 0..100 {
-            promise.enter(&format!("{number:036}"), range(far, far, 1).to);
-            promise.publish(number % 16, &terms);
+            retention_record.enter(&format!("{number:036}"), range(far, far, 1).to);
+            retention_record.publish(number % 16, &terms);
         }
         let ranges = |from| (0..100).map(move |it| range(from + 4 * it, from + 4 * it, i64::MAX));
         for from in [far, far + 2] {
             let damaged = (0..100).map(|it| format!("{it:0120}")).collect();
             let scan = Scan { offered: ranges(from).collect(), damaged, ..Scan::default() };
-            promise.compare(&scan, &scan);
+            retention_record.compare(&scan, &scan);
         }
-        let sizes = [promise.histories.len(), promise.damaged.len(), promise.keys.promised.len()];
+        let sizes = [
+            retention_record.histories.len(),
+            retention_record.damaged.len(),
+            retention_record.keys.promised.len(),
+        ];
         assert_eq!(sizes, [PROMISED_HISTORIES_MAX, DAMAGED_OBJECTS_MAX, PROMISED_RANGES_MAX]);
-        assert!(!promise.keys.lost.is_empty() && promise.encoded_len() < SETTING_BYTES_MAX);
-        assert_eq!(Promise::parse(&promise.encode_to_vec()), promise);
+        assert!(
+            !retention_record.keys.lost.is_empty()
+                && retention_record.encoded_len() < SETTING_BYTES_MAX
+        );
+        assert_eq!(RetentionRecord::parse(&retention_record.encode_to_vec()), retention_record);
     }
 
     #[test]
     fn former_history_counts_until_it_was_left() {
-        let mut promise = Promise::default();
-        promise.enter("former", Mark::default());
-        promise.keys.extend(range(5, 9, 3));
-        promise.enter("present", range(12, 12, 3).to);
-        assert_eq!(range(5, 20, 3).until(promise.histories[0].keys_end), Some(range(5, 12, 3)));
+        let mut retention_record = RetentionRecord::default();
+        retention_record.enter("former", Mark::default());
+        retention_record.keys.extend(range(5, 9, 3));
+        retention_record.enter("present", range(12, 12, 3).to);
+        assert_eq!(
+            range(5, 20, 3).until(retention_record.histories[0].keys_end),
+            Some(range(5, 12, 3))
+        );
     }
 
     #[test]
-    fn idle_cluster_does_not_rewrite_its_promise() {
-        let mut before = Promise::default();
+    fn idle_cluster_does_not_rewrite_its_retention_record() {
+        let mut before = RetentionRecord::default();
         before.keys.extend(range(5, 9, 3));
         for (revision, is_news) in [(3, false), (4, true)] {
             let mut after = before.clone();
