@@ -98,10 +98,10 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     // From here on an error drops the member, which stops the threads started so far.
     let member = Member::new(Arc::clone(&process), state, Some(Arc::clone(&threads)));
     let raft = RaftThreads::new(raft, log, config.heartbeat_interval);
-    let standby = Arc::clone(&raft);
+    let fallback = Arc::clone(&raft);
     let link = Arc::clone(&threads.link);
     threads.spawn("raft", move || raft.drive())?;
-    threads.spawn("raft-standby", move || standby.stand_by())?;
+    threads.spawn("raft-standby", move || fallback.stand_by())?;
     threads.spawn_apply(apply)?;
     startup::end_bootstrap(config)?;
     link.connect(&process)?;

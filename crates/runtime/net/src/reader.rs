@@ -72,7 +72,7 @@ impl LentReaders {
 }
 
 /// Starts a replacement for each thread that has been lent for `patience` or longer. The Raft
-/// loop's standby thread calls this periodically.
+/// loop's fallback thread calls this periodically.
 pub(crate) fn relieve(shared: &Arc<Shared>, patience: Duration) {
     let lent = shared.lent_readers.0.lock();
     let late = lent.iter().filter(|(since, _)| since.elapsed() >= patience);

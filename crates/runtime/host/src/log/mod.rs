@@ -77,7 +77,7 @@ impl LogLoop {
     /// the outcome to the Raft loop, which has no log until then.
     pub(crate) fn run(&self, mut job: LogJob, begun: Mono) -> CompletedJob {
         let Self { queue, clock, idleness, observer, stopwatches, .. } = self;
-        // The standby thread watches this mark to release proposals that wait behind a slow disk.
+        // The fallback thread watches this mark to release proposals that wait behind a slow disk.
         debug_assert!(queue.busy_for(begun.0).is_some(), "a job runs that was not taken");
         idleness.note_work();
         let timed = stopwatches.among(job.work.entries());

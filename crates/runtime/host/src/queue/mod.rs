@@ -3,8 +3,8 @@
 //!
 //! The consumer is woken only if it sleeps, so a busy consumer costs a producer a lock and a push.
 //!
-//! While the consumer is away on the disk, a standby consumer is woken in its place. During a write
-//! the queue can also hold back the items that only the next write needs.
+//! While the consumer is away on the disk, a fallback consumer is woken in its place. During a
+//! write the queue can also hold back the items that only the next write needs.
 //!
 //! Input from outside is bounded by count and by bytes, and refused beyond that. Clients may fill
 //! half of the queue, which leaves room for peers. The process's own input is small and never
@@ -45,7 +45,7 @@ pub(crate) fn without_wake<R>(put: impl FnOnce() -> R) -> R {
 pub(crate) struct Queue<T> {
     state: Mutex<State<T>>,
     filled: Condvar,
-    filled_for_standby: Condvar,
+    filled_for_fallback: Condvar,
     limits: (usize, u64),
     listener: OnceLock<Listener>,
 }
@@ -69,11 +69,11 @@ struct State<T> {
     /// The payload of the items offered since the queue was last empty.
     bytes: u64,
     consumer: Consumer,
-    is_standby_asleep: bool,
+    is_fallback_asleep: bool,
     /// The consumer's next wait returns at once.
     is_called: bool,
-    /// So does the standby's.
-    is_standby_called: bool,
+    /// So does the fallback consumer's.
+    is_fallback_called: bool,
     /// The consumer has ended.
     closed: bool,
 }
@@ -83,7 +83,7 @@ enum Consumer {
     /// It looks at the queue before it sleeps or leaves.
     Awake,
     Asleep,
-    /// It is blocked on other work, and the standby stands in.
+    /// It is blocked on other work, and the fallback consumer stands in.
     Away,
 }
 
@@ -123,15 +123,15 @@ impl<T> Queue<T> {
             holds: None,
             bytes: 0,
             consumer: Consumer::Awake,
-            is_standby_asleep: false,
+            is_fallback_asleep: false,
             is_called: false,
-            is_standby_called: false,
+            is_fallback_called: false,
             closed: false,
         };
         Self {
             state: Mutex::new(state),
             filled: Condvar::new(),
-            filled_for_standby: Condvar::new(),
+            filled_for_fallback: Condvar::new(),
             limits: (items_max, bytes_max),
             listener: OnceLock::new(),
         }
@@ -206,7 +206,7 @@ impl<T> Queue<T> {
         state.consumer != Consumer::Awake && !state.items.is_empty()
     }
 
-    /// Wakes the consumer, or its standby, if items are queued.
+    /// Wakes the consumer, or its fallback, if items are queued.
     pub(crate) fn wake(&self) {
         self.notify(self.state.lock());
     }
@@ -220,9 +220,9 @@ impl<T> Queue<T> {
                 state.consumer = Consumer::Awake;
                 &self.filled
             }
-            Consumer::Away if state.is_standby_asleep => {
-                state.is_standby_asleep = false;
-                &self.filled_for_standby
+            Consumer::Away if state.is_fallback_asleep => {
+                state.is_fallback_asleep = false;
+                &self.filled_for_fallback
             }
             Consumer::Away | Consumer::Awake => return,
         };
@@ -254,29 +254,29 @@ impl<T> Queue<T> {
         (state.consumer, state.is_called) = (Consumer::Awake, false);
     }
 
-    /// Ends the standby's current or next wait.
-    pub(crate) fn call_standby(&self) {
-        self.state.lock().is_standby_called = true;
-        self.filled_for_standby.notify_one();
+    /// Ends the fallback consumer's current or next wait.
+    pub(crate) fn call_fallback(&self) {
+        self.state.lock().is_fallback_called = true;
+        self.filled_for_fallback.notify_one();
     }
 
-    /// Blocks until there is an item while the consumer is away or a [call](Queue::call_standby),
+    /// Blocks until there is an item while the consumer is away or a [call](Queue::call_fallback),
     /// the queue is closed, or `until` has passed (`None`: no deadline).
-    pub(crate) fn wait_as_standby(&self, until: Option<Instant>) {
+    pub(crate) fn wait_as_fallback(&self, until: Option<Instant>) {
         let mut state = self.state.lock();
         while (state.consumer != Consumer::Away || state.items.is_empty())
-            && !state.is_standby_called
+            && !state.is_fallback_called
             && !state.closed
         {
-            state.is_standby_asleep = true;
-            if sleep(&self.filled_for_standby, &mut state, until) {
+            state.is_fallback_asleep = true;
+            if sleep(&self.filled_for_fallback, &mut state, until) {
                 break;
             }
         }
-        (state.is_standby_asleep, state.is_standby_called) = (false, false);
+        (state.is_fallback_asleep, state.is_fallback_called) = (false, false);
     }
 
-    /// The consumer leaves the queue to the standby until [`Queue::resume`]. It must call
+    /// The consumer leaves the queue to the fallback consumer until [`Queue::resume`]. It must call
     /// [`Queue::wake`] for the items that are queued already.
     pub(crate) fn leave(&self) {
         self.state.lock().consumer = Consumer::Away;
@@ -292,8 +292,8 @@ impl<T> Queue<T> {
     }
 
     #[cfg(test)]
-    pub(crate) fn is_standby_asleep(&self) -> bool {
-        self.state.lock().is_standby_asleep
+    pub(crate) fn is_fallback_asleep(&self) -> bool {
+        self.state.lock().is_fallback_asleep
     }
 
     /// Holds back the queued and future items that `holds` selects. They wake no thread and are not
@@ -339,7 +339,7 @@ impl<T> Queue<T> {
         state.closed = true;
         state.release();
         self.filled.notify_one();
-        self.filled_for_standby.notify_one();
+        self.filled_for_fallback.notify_one();
         std::mem::take(&mut state.items)
     }
 

@@ -12,12 +12,12 @@
 //! | Thread | Runs rounds | Writes the log | Applies |
 //! |---|---|---|---|
 //! | main | when woken, and after a write | yes | no |
-//! | standby | while the main thread writes | no | no |
+//! | fallback | while the main thread writes | no | no |
 //! | one that [runs the round](crate::RaftWaker::run_inline) | for its input | no | no |
 //! | one that [runs I/O inline](crate::RaftWaker::run_inline_with) | for its input, and after a write | a quick write | a small run |
 //!
 //! So one of the first two is always free for Raft, whatever the disk or a state machine does. The
-//! standby thread, which is unrelated to a standby cluster, is also the watchdog: it has the
+//! fallback thread is also the watchdog: it has the
 //! transport replace a peer's reader that runs inline for too long. It ticks only around the work
 //! that can block, which is a job of the log or an inline apply.
 //!
@@ -54,9 +54,9 @@ use crate::{
     raft::{Echoes, RaftLoop},
 };
 
-/// The standby thread ticks this many times in a heartbeat interval.
+/// The fallback thread ticks this many times in a heartbeat interval.
 const TICKS_PER_HEARTBEAT: u32 = 4;
-/// The standby thread stops ticking when no blocking work has begun for this many times the period
+/// The fallback thread stops ticking when no blocking work has begun for this many times the period
 /// after which it replaces a reader.
 const PATIENCES_UNTIL_REST: u32 = 8;
 /// The most consecutive inline rounds: one for the thread's input, and one for what that round
@@ -74,7 +74,7 @@ pub struct RaftThreads {
     host: Arc<Host>,
     driver: Mutex<Driver>,
     log: LogLoop,
-    /// The period of the standby thread's checks.
+    /// The period of the fallback thread's checks.
     tick: Duration,
     /// Idle while no thread begins work that can block.
     blocking_work: Idleness,
@@ -94,7 +94,7 @@ struct Driver {
     /// The time at which the main thread wakes by itself: `None` for never, and [`AWAKE`] unless it
     /// sleeps.
     alarm: Option<Mono>,
-    /// The result of the inline round that ended the loop, for the main or the standby thread to
+    /// The result of the inline round that ended the loop, for the main or the fallback thread to
     /// report.
     ended: Option<thread::Result<anyhow::Result<()>>>,
 }
@@ -162,18 +162,19 @@ impl RaftThreads {
         }
     }
 
-    /// Leaves the Raft loop to the standby thread, and runs `job`.
+    /// Leaves the Raft loop to the fallback thread, and runs `job`.
     fn write_on_main_thread(&self, job: LogJob) -> anyhow::Result<()> {
         let queue = &self.host.raft;
         queue.hold(RaftInput::is_proposal);
         queue.leave();
         let mut driver = self.driver.lock();
-        // This input came during the last round, and a round is cheaper than waking the standby.
+        // This input came during the last round, and a round is cheaper than waking the fallback
+        // thread.
         if !queue.is_empty() {
             driver.round()?;
         }
         self.schedule_next_round(driver, self.host.clock.now());
-        // The standby thread takes the input that is still queued, which would otherwise wait for
+        // The fallback thread takes the input that is still queued, which would otherwise wait for
         // the disk.
         queue.wake();
         self.write(job);
@@ -193,16 +194,17 @@ impl RaftThreads {
         self.host.raft.resume(RaftInput::LogDone(Box::new(done)));
     }
 
-    /// Restarts the standby thread's ticks if they have stopped. Call it before work that can
+    /// Restarts the fallback thread's ticks if they have stopped. Call it before work that can
     /// block.
     fn alert_standby(&self) {
         if self.blocking_work.note_work() {
-            self.host.raft.call_standby();
+            self.host.raft.call_fallback();
         }
     }
 
-    /// The standby thread: drives the Raft loop while the main thread writes, until that loop ends.
-    /// It learns of a write only from input or at its next tick, so a timer may be a tick late.
+    /// The fallback thread: drives the Raft loop while the main thread writes, until that loop
+    /// ends. It learns of a write only from input or at its next tick, so a timer may be a tick
+    /// late.
     ///
     /// # Errors
     /// The Raft loop failed.
@@ -225,7 +227,7 @@ impl RaftThreads {
             drop(driver);
             let due = due.and_then(|due| self.host.clock.instant(due));
             let tick_at = (!self.blocking_work.is_idle()).then_some(tick_at);
-            queue.wait_as_standby(due.into_iter().chain(tick_at).min());
+            queue.wait_as_fallback(due.into_iter().chain(tick_at).min());
         }
     }
 
@@ -256,7 +258,7 @@ impl RaftThreads {
         let Some(due) = driver.raft.as_ref().and_then(|raft| raft.sleep_deadline()) else { return };
         if due <= now {
             drop(driver);
-            // An empty input wakes the main thread, or the standby thread during a write.
+            // An empty input wakes the main thread, or the fallback thread during a write.
             self.host.raft.put(RaftInput::Applied);
         } else if driver.alarm.is_none_or(|alarm| due < alarm) {
             driver.alarm = Some(due);

@@ -1,5 +1,5 @@
-//! The hand-overs between real threads. The clock is stopped and the standby thread's tick is long,
-//! so a thread runs only when it is woken, and a lost wake-up fails the test.
+//! The hand-overs between real threads. The clock is stopped and the fallback thread's tick is
+//! long, so a thread runs only when it is woken, and a lost wake-up fails the test.
 
 use std::{
     sync::mpsc::{self, Receiver},
@@ -56,7 +56,7 @@ struct Leader {
     base: u64,
     sync: Arc<Gate>,
     apply: Arc<Gate>,
-    /// The main, the standby and the apply thread.
+    /// The main, the fallback and the apply thread.
     threads: [JoinHandle<anyhow::Result<()>>; 3],
 }
 
@@ -75,10 +75,10 @@ impl Leader {
         let applier = ApplyThread::new(ApplyLoop::new(Arc::clone(&group.replica), machine));
         let main = RaftThreads::new(raft, log, heartbeat_interval);
         main.apply_inline(Arc::clone(&applier));
-        let [driver, standby] = [&main; 2].map(Arc::clone);
+        let [driver, fallback] = [&main; 2].map(Arc::clone);
         let threads = [
             thread::spawn(move || driver.drive()),
-            thread::spawn(move || standby.stand_by()),
+            thread::spawn(move || fallback.stand_by()),
             thread::spawn(move || applier.drive()),
         ];
         let base = group.replica.status.commit() + 1;
@@ -100,12 +100,12 @@ impl Leader {
         let raft = &self.host.raft;
         let apply = &self.group.replica.apply;
         let sleep =
-            || raft.is_consumer_asleep() && raft.is_standby_asleep() && apply.is_consumer_asleep();
+            || raft.is_consumer_asleep() && raft.is_fallback_asleep() && apply.is_consumer_asleep();
         wait_until("the threads sleep", sleep);
     }
 
-    /// Lets time pass until the standby thread has stopped ticking.
-    fn let_standby_rest(&self) {
+    /// Lets time pass until the fallback thread has stopped ticking.
+    fn let_fallback_rest(&self) {
         wait_until("the standby thread rests", || {
             self.env.pass(Duration::from_millis(1));
             self.main.blocking_work.is_idle()
@@ -113,7 +113,7 @@ impl Leader {
         self.wait_until_asleep();
     }
 
-    /// Waits for `count` more ticks of the standby thread, with a millisecond for each.
+    /// Waits for `count` more ticks of the fallback thread, with a millisecond for each.
     fn await_ticks(&self, count: u32) {
         for _ in 0..count {
             let before = *self.env.wire.reliefs.lock();
@@ -214,13 +214,13 @@ fn failed_inline_round_ends_the_threads() {
 #[test]
 fn reads_are_served_during_a_sync_and_proposals_form_one_batch() {
     let leader = Leader::start(NEVER);
-    let [main, standby, _] = leader.ids();
+    let [main, fallback, _] = leader.ids();
     let bar = leader.sync.bar.lock();
     leader.group.propose();
     assert_eq!(leader.sync.next_caller(), main);
     for waiting in 1..=3 {
         leader.group.propose();
-        assert_eq!(leader.read().recv_timeout(PATIENCE), Ok(standby));
+        assert_eq!(leader.read().recv_timeout(PATIENCE), Ok(fallback));
         assert_eq!(leader.host.inputs(), waiting);
     }
     drop(bar);
@@ -244,22 +244,22 @@ fn slow_sync_holds_proposals_only_for_a_tick() {
 }
 
 #[test]
-fn resting_standby_watches_a_sync_for_as_long_as_it_lasts() {
+fn resting_fallback_watches_a_sync_for_as_long_as_it_lasts() {
     let leader = Leader::start(Duration::from_millis(4));
-    leader.let_standby_rest();
+    leader.let_fallback_rest();
     let bar = leader.sync.bar.lock();
     leader.group.propose();
     leader.sync.next_caller();
     leader.await_ticks(100);
     drop(bar);
-    leader.let_standby_rest();
+    leader.let_fallback_rest();
     assert_eq!(leader.stop(), [""; 0]);
 }
 
 #[test]
-fn resting_standby_watches_an_inline_apply() {
+fn resting_fallback_watches_an_inline_apply() {
     let leader = Leader::start(Duration::from_millis(4));
-    leader.let_standby_rest();
+    leader.let_fallback_rest();
     leader.main.run_inline_with(InlineWork::Apply);
     assert!(leader.main.blocking_work.is_idle(), "there was nothing to apply");
     leader.group.replica.apply.put_without_wake(ApplyInput::Look);
