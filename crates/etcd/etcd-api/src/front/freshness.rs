@@ -26,7 +26,7 @@ impl Freshness {
 
     /// Waits until the local state is fresh enough. `confirm` resolves once the state is confirmed
     /// as of a time after the call began.
-    pub(crate) async fn settle(
+    pub(crate) async fn wait_until_fresh(
         &self,
         is_serializable: bool,
         confirm: impl Future<Output = Result<(), ServerError>>,
@@ -54,27 +54,27 @@ mod tests {
         let freshness = Freshness::new(Duration::from_secs(10));
         let asked = Cell::new(0);
         let reachable = Cell::new(true);
-        let settle = |is_serializable| {
-            freshness.settle(is_serializable, async {
+        let read = |is_serializable| {
+            freshness.wait_until_fresh(is_serializable, async {
                 asked.set(asked.get() + 1);
                 tokio::time::advance(Duration::from_secs(2)).await;
                 if reachable.get() { Ok(()) } else { Err(ServerError::NoLeader) }
             })
         };
-        settle(true).await.unwrap();
-        settle(true).await.unwrap();
+        read(true).await.unwrap();
+        read(true).await.unwrap();
         assert_eq!(asked.get(), 1);
         // Freshness counts from the time of the request, not from that of the answer.
         tokio::time::advance(Duration::from_secs(9)).await;
-        settle(true).await.unwrap();
+        read(true).await.unwrap();
         assert_eq!(asked.get(), 2);
         tokio::time::advance(Duration::from_secs(5)).await;
-        settle(false).await.unwrap();
+        read(false).await.unwrap();
         reachable.set(false);
         tokio::time::advance(Duration::from_secs(7)).await;
-        settle(true).await.unwrap();
+        read(true).await.unwrap();
         assert_eq!(asked.get(), 3, "linearizable reads confirm it as well");
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(settle(true).await.is_err());
+        assert!(read(true).await.is_err());
     }
 }

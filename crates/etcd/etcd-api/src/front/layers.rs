@@ -22,7 +22,7 @@ impl Front {
 
     /// Waits until the local state may serve a read of keys: as [`Front::wait_until_readable`]
     /// does, unless the call asks for a level or sites are involved.
-    pub(crate) async fn settle_keys(
+    pub(crate) async fn wait_until_keys_readable(
         &self,
         serializable: bool,
         read: KeyRead<'_>,
@@ -31,7 +31,7 @@ impl Front {
         if self.levels.is_none() {
             self.wait_until_readable(serializable).await?;
         }
-        // Only a settled member knows which features its state has.
+        // Only a member that has caught up knows which features its state has.
         if let Some(layers) = self.backend.layers().filter(|_| !self.is_for_probe) {
             layers.admit_read(serializable)?;
         }

@@ -426,7 +426,7 @@ impl Front {
         match &self.freshness {
             Some(freshness) => {
                 let barrier = async { self.backend.read_barrier().await };
-                Box::pin(freshness.settle(serializable, barrier)).await
+                Box::pin(freshness.wait_until_fresh(serializable, barrier)).await
             }
             None if serializable => Ok(()),
             None => self.backend.read_barrier().await,

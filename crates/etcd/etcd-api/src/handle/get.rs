@@ -26,8 +26,10 @@ pub(crate) async fn get(
     check::range(request)?;
     let timer = front.metrics.time_request("Range");
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &[]);
-    let ticket = front.settle_keys(request.serializable, KeyRead::Range(request), wanted).await?;
-    let settled = Instant::now();
+    let ticket = front
+        .wait_until_keys_readable(request.serializable, KeyRead::Range(request), wanted)
+        .await?;
+    let readable_at = Instant::now();
     let _span = front.span("kv.read");
     let at_once = |reader: Reader| front.in_memory(|| reader.get(request)).unwrap_or(Ok(None));
     let found = 'found: {
@@ -47,7 +49,7 @@ pub(crate) async fn get(
             PermittedResponse { response, permit }
         })
     };
-    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(settled.elapsed()));
+    front.metrics.range_seconds.feed([success(&found)], |it| it.observe(readable_at.elapsed()));
     let mut found = timer.end(found)?;
     layers::confirm(ticket).await?;
     front.complete(&mut found.response.header);

@@ -52,7 +52,9 @@ pub(crate) async fn range_into<P: Pairs>(
     check::range(&request)?;
     let timer = front.metrics.time_request("Range");
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
-    let ticket = front.settle_keys(request.serializable, KeyRead::Range(&request), wanted).await?;
+    let ticket = front
+        .wait_until_keys_readable(request.serializable, KeyRead::Range(&request), wanted)
+        .await?;
     let read_begun = Instant::now();
     let _span = front.span("kv.read");
     let begin = || {
@@ -117,7 +119,11 @@ pub(crate) async fn txn_with_permit(
         let timer = front.metrics.time_request("ReadonlyTxn");
         let wanted = |access: Access<'_>| access.txn(&request);
         let ticket = front
-            .settle_keys(check::is_serializable(&request), KeyRead::Txn(&request), wanted)
+            .wait_until_keys_readable(
+                check::is_serializable(&request),
+                KeyRead::Txn(&request),
+                wanted,
+            )
             .await?;
         let _span = front.span("kv.read");
         let begin = || front.permitted(wanted)?.long_txn(&request);

@@ -29,7 +29,9 @@ pub(crate) async fn history(
     let range_end = request.range_end.clone();
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
     let wanted = |access: Access<'_>| access.keys(Right::Read, &range.key, &range.range_end);
-    let ticket = front.settle_keys(request.serializable, KeyRead::Range(&range), wanted).await?;
+    let ticket = front
+        .wait_until_keys_readable(request.serializable, KeyRead::Range(&range), wanted)
+        .await?;
     let mut page = front.short_or_long(|| front.permitted(wanted)?.long_history(&request)).await?;
     layers::confirm(ticket).await?;
     front.complete(&mut page.response.header);
@@ -71,7 +73,7 @@ pub(crate) async fn usage(
     let (key, range_end): (Bytes, Bytes) = KeyRange::of_prefix(&request.prefix);
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
     let wanted = |access: Access<'_>| access.keys(Right::Read, &range.key, &range.range_end);
-    let ticket = front.settle_keys(true, KeyRead::Range(&range), wanted).await?;
+    let ticket = front.wait_until_keys_readable(true, KeyRead::Range(&range), wanted).await?;
     let mut usage =
         front.short_or_long(|| Ok(front.permitted(wanted)?.long_usage(&request))).await?;
     layers::confirm(ticket).await?;

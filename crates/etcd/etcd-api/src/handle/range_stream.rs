@@ -41,7 +41,9 @@ pub async fn range_stream(
     refuse_unsupported(&request)?;
     let open = front.admission.range_streams.acquire(front.client, 1)?.await;
     let wanted = |access: Access<'_>| access.keys(Right::Read, &request.key, &request.range_end);
-    let ticket = front.settle_keys(request.serializable, KeyRead::Range(&request), wanted).await?;
+    let ticket = front
+        .wait_until_keys_readable(request.serializable, KeyRead::Range(&request), wanted)
+        .await?;
     front.check_token()?;
     let file_bytes = front.backend.status().view_bytes;
     let reader = front.permitted(wanted)?;
