@@ -145,7 +145,7 @@ impl Process {
         self.first.replica.read_surely(Waiter::Call(Box::new(done)));
     }
 
-    /// Takes a peer's word that each of these groups is in this timeline.
+    /// Takes a peer's word that each of these groups has begun the given timeline.
     /// It counts at once, while the records here may lag far behind.
     pub(super) fn take_timelines(&self, firsts: BTreeMap<u64, u64>) {
         let ends_own = |(id, first): &(u64, u64)| {

@@ -111,8 +111,8 @@ impl Records {
         self.lineage(group).timeline > 0
     }
 
-    /// The last timeline that has served. An interrupted call of release
-    /// 0.4.0 has overwritten that number, so any earlier incarnation may belong to it.
+    /// The last timeline that has served. An interrupted call of release 0.4.0 has overwritten that
+    /// number, so any earlier incarnation may belong to it.
     fn served_since(&self, group: u64) -> u64 {
         let is_known = !self.is_lost(group) || self.origins.contains_key(&group);
         if is_known { self.lineage(group).timeline } else { 0 }

@@ -86,7 +86,7 @@ pub struct ArchiveSettings {
     pub interval: Duration,
     /// The time between two full copies.
     pub base_interval: Duration,
-    /// How far back every restore point stays restorable. [`Duration::MAX`]: forever.
+    /// How far back the archive keeps every restore point. [`Duration::MAX`]: forever.
     pub retention: Duration,
     /// Whether the regions are archived too, if the cluster has any.
     pub has_regions: bool,

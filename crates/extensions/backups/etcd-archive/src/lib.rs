@@ -1,8 +1,8 @@
 //! The continuous backup of etcd's key space.
 //!
 //! A target holds one *history* for each cluster that wrote to it. A history has *bases*, which are
-//! full backups at a known log index, and *segments* of the [feed](quorate_etcd_kv::feed). A
-//! restore point is restorable if segments lead to it from a base without a hole.
+//! full backups at a known log index, and *segments* of the [feed](quorate_etcd_kv::feed). A log
+//! index is a restore point if segments lead to it from a base without a hole.
 //!
 //! | Module | Topic |
 //! |---|---|

@@ -10,7 +10,7 @@ use quorate_sorted::SharedSort;
 
 use crate::{Catalog, Error, Point, catalog::Step, clock, dating::Undated};
 
-/// Restore points that can all be restored.
+/// A range of restore points without a gap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     /// In Unix milliseconds.

@@ -1,4 +1,4 @@
-//! `archive status` and `archive accept-loss`: the cluster's retention record about its archive.
+//! `archive status` and `archive accept-loss`: the cluster's retention record.
 
 use std::{path::PathBuf, time::Duration};
 

@@ -1,5 +1,5 @@
 //! The cluster's replicated record of its archive: the terms that its members' flags agree on, the
-//! restore points that were restorable, and those of them that the target has lost.
+//! restore points that the target has offered, and those of them that the target has lost.
 //!
 //! | Module | Topic |
 //! |---|---|

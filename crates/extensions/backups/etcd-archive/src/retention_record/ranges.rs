@@ -1,7 +1,7 @@
 //! The promised restore points of one API, and their difference from those that the target offers.
 //!
-//! A restore point is promised once it has been restorable. So a gap that was never archived is no
-//! loss, and the past that an earlier release has archived is promised by the first scan.
+//! A restore point is promised once the target has offered it. So a gap that was never archived is
+//! no loss, and the past that an earlier release has archived is promised by the first scan.
 
 use prost::Message;
 use quorate_sorted::SharedSort;

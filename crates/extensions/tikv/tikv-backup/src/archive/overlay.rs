@@ -32,7 +32,7 @@ pub(super) struct Overlay {
     /// The ranges in which the backup's keys are dropped, by their starts. An empty end is no bound.
     replaced: Vec<(Key, Bytes)>,
     keyspaces: BTreeMap<u32, KeyspaceMeta>,
-    /// Those that were listed after the restored restore point. They count only if they are new.
+    /// Those that were listed after the restore point. They count only if they are new.
     later_keyspaces: BTreeMap<u32, KeyspaceMeta>,
     /// An upper bound of its memory.
     pub(super) bytes: usize,

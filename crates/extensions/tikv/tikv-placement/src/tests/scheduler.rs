@@ -154,7 +154,7 @@ fn replicas_spread_over_zones_and_racks_and_balancing_keeps_them_so() {
         let count = random.u32(7..=10);
         let mut world = World::new(3, random.u16(1..30), None);
         world.draw_limits(seed);
-        // The initial members share a zone, and no two stores a rack.
+        // The initial stores share a zone, and no two stores a rack.
         let zone = |store: u32| store.saturating_sub(3) % zones;
         for store in 1..=count {
             world.set(store, true);

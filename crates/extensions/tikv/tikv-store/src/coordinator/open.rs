@@ -48,7 +48,7 @@ type Logs = BTreeMap<GroupId, GroupLog<EntryMeta>>;
 
 impl RegionStore {
     /// Opens the store in `dir`, or makes it. A new store gets a replica of each of the
-    /// `initial_regions` regions that names it; an existing one ignores them. `seed` must differ at
+    /// `initial_regions` that names it; an existing one ignores them. `seed` must differ at
     /// each start.
     ///
     /// A store whose whole directory is lost can't be distinguished from a new one here, and must

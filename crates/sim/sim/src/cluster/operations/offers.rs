@@ -1,5 +1,5 @@
-//! The archive's invariant: every moment that a listing offers restores to what clients had been
-//! told by then, and a promised moment that is not offered is a finding.
+//! The archive's invariant: every restore point that a listing offers holds what clients had been
+//! told by then, and a promised restore point that is not offered is a finding.
 //!
 //! Only a harmed object excuses a restore that fails. Nothing excuses one that gives other data.
 
@@ -137,7 +137,7 @@ impl Deployment {
         })
     }
 
-    /// Waits until the harm is a finding, or has expired. It may also concern no moment.
+    /// Waits until the harm is a finding, or has expired. It may also concern no restore point.
     pub(super) fn await_report_of_harm(&mut self) -> Result<()> {
         let deadline = self.datacenter.now() + READ_BACK_NS;
         while let Err(error) = self.examine_offers(1_000_000) {
@@ -166,7 +166,7 @@ impl Deployment {
         reports.flat_map(|report| report.findings).any(|it| LOSS_CODES.contains(&it.code.as_str()))
     }
 
-    /// A wrong state is a [`Violation`]. Any other error is a moment that cannot be restored.
+    /// A wrong state is a [`Violation`]. Any other error is a restore that failed.
     fn examine_offers(&mut self, restored_share: u32) -> Result<()> {
         let target = self.datacenter.network.archive(ARCHIVE);
         let mut ranges = Vec::new();

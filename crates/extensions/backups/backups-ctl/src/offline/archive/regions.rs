@@ -55,7 +55,7 @@ fn stretches_of(catalog: &RegionCatalog) -> Vec<RegionStretch> {
     stretches
 }
 
-/// The restore points of a history that can be restored for both APIs.
+/// The restore points of a history that cover both APIs.
 pub(in crate::offline) fn offers(
     target: &Arc<dyn Target>,
     keys: &Catalog,

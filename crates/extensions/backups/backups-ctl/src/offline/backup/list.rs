@@ -47,7 +47,7 @@ struct History {
     lineage: Option<LineageRow>,
     is_forked: bool,
     has_regions: bool,
-    /// The restore points that restore for all of the cluster's APIs.
+    /// The restore points that cover all of the cluster's APIs.
     moments: Vec<Range>,
     /// The revisions to which etcd's keys restore, even if no time or regions go with them.
     keys: Vec<Range>,

@@ -1,7 +1,7 @@
 //! Recognizes a source by its content, and lists what it holds.
 //!
-//! Every format is reduced to two things: histories, which restore to any restore point of a range,
-//! and [full copies](SavedCopy), which restore to one.
+//! Every format is reduced to two things: histories, which offer a range of restore points,
+//! and [full copies](SavedCopy), which offer one.
 
 use std::{
     collections::BTreeMap,

@@ -199,7 +199,7 @@ impl Verifier<'_> {
         Ok(details.join("; "))
     }
 
-    /// Restores one restore point of a history, as `backup restore` would.
+    /// Restores a history to one point, as `backup restore` would.
     fn restore_point(
         &self,
         target: &Arc<dyn Target>,
@@ -283,7 +283,7 @@ impl Verifier<'_> {
         }
     }
 
-    /// Reads all full copies and increments of the regions, and restores the newest restore point.
+    /// Reads all full copies and increments of the regions, and restores to the newest point.
     fn regions_of(
         &self,
         target: &Arc<dyn Target>,

@@ -1,5 +1,5 @@
 //! The task that keeps the cluster's [`RetentionRecord`]. Every member with data publishes its
-//! flags there, even one without `--archive-to`. The leader settles the terms, compares the
+//! flags there, even one without `--archive-to`. The leader derives the terms, compares the
 //! retention record with the target, and applies the retention.
 //!
 //! | Module | Topic |
