@@ -5,13 +5,13 @@
 //!
 //! | File | Job |
 //! |---|---|
-//! | `home` | its directory |
+//! | `joined_dir` | its directory |
 //! | `follower` | its polling of the members |
 //! | `front` | probes, metrics, and the refusal of etcd's API |
 
 mod follower;
 mod front;
-mod home;
+mod joined_dir;
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use quorate_tasks::Task;
 use quorate_tikv_lifecycle::{FoundStore, JoinedStart, USE_ANYWAY_FILE, joined_start};
 
 pub use self::follower::Retired;
-use self::{follower::Follower, front::StoreFront, home::Home};
+use self::{follower::Follower, front::StoreFront, joined_dir::JoinedDir};
 use super::{
     Regions,
     directory::{Claim, StoreDirectory},
@@ -43,7 +43,7 @@ use quorate_assembly::{Directories, Process, StoreInbox, peer_hints::PeerHints, 
 #[derive(Debug)]
 pub struct JoinedStore {
     process: Process,
-    home: Home,
+    joined_dir: JoinedDir,
     regions: Regions,
     follower: Arc<Follower>,
     store: Option<Task>,
@@ -57,18 +57,18 @@ impl JoinedStore {
     /// [`Retired`], or the directory is unusable.
     pub fn open(process: Process, seeds: Vec<String>, on_open: fn()) -> anyhow::Result<Self> {
         let Process { config, metrics, ports, .. } = &process;
-        let home = Home::open(&ports.volumes, &config.data_dir)?;
-        if home.is_retired() {
+        let joined_dir = JoinedDir::open(&ports.volumes, &config.data_dir)?;
+        if joined_dir.is_retired() {
             return Err(Retired.into());
         }
-        let found = StoreDirectory::of(&ports.volumes, &home.path).contents()?;
-        let question = first_question(config, home.id, found)?;
+        let found = StoreDirectory::of(&ports.volumes, &joined_dir.path).contents()?;
+        let question = first_question(config, joined_dir.id, found)?;
         let tls = config.peer_tls.clone();
         let follower = Arc::new(Follower::new(ports.clone(), seeds, tls, question, on_open));
-        let regions = Regions::register(&process, Arc::clone(&follower) as _, &home.path);
+        let regions = Regions::register(&process, Arc::clone(&follower) as _, &joined_dir.path);
         space::register(config, metrics);
-        Directories::register(&ports.volumes, &home.path, &metrics.subsystems);
-        Ok(Self { process, home, regions, follower, store: None })
+        Directories::register(&ports.volumes, &joined_dir.path, &metrics.subsystems);
+        Ok(Self { process, joined_dir, regions, follower, store: None })
     }
 
     /// Joins the cluster. Once the store has its id, `connect` opens its peer connections.
@@ -77,11 +77,11 @@ impl JoinedStore {
         connect: impl FnOnce(JoinedPeer) -> anyhow::Result<()> + Send + 'static,
     ) -> anyhow::Result<()> {
         let ports = &self.process.ports;
-        let hints = PeerHints::open(Arc::clone(&ports.data_vfs), &self.home.path);
+        let hints = PeerHints::open(Arc::clone(&ports.data_vfs), &self.joined_dir.path);
         let store = Joined {
             driver: Arc::clone(&self.regions.0),
             follower: Arc::clone(&self.follower),
-            directory: self.home.id,
+            directory: self.joined_dir.id,
         };
         let asking = store.clone();
         let ask = async move { asking.follower.run(hints, &asking.driver.gate).await };
@@ -121,7 +121,7 @@ impl JoinedStore {
 
     /// Records a failure with [`Retired`], so that the next start need not ask.
     pub fn mark_retired(&self) -> anyhow::Result<()> {
-        self.home.mark_retired()
+        self.joined_dir.mark_retired()
     }
 
     /// Closes the store. Returns `false` if its task has panicked.

@@ -20,7 +20,7 @@ const ID_HEAD: &str = "quorate joined store 1\ndirectory ";
 
 /// The directory, locked for this process.
 #[derive(Debug)]
-pub(super) struct Home {
+pub(super) struct JoinedDir {
     volumes: Arc<dyn Volumes>,
     pub(super) path: PathBuf,
     /// Generated and made durable before the first request, so a repeated join finds the same
@@ -29,7 +29,7 @@ pub(super) struct Home {
     _lock: Box<dyn VfsLock>,
 }
 
-impl Home {
+impl JoinedDir {
     /// Opens the directory, creating it if needed.
     pub(super) fn open(volumes: &Arc<dyn Volumes>, data_dir: &Path) -> anyhow::Result<Self> {
         let path = data_dir.join(JOINED_STORE_DIR);
@@ -73,13 +73,17 @@ fn parse(text: &str) -> Option<DirectoryId> {
     id.map(DirectoryId)
 }
 
-fn draw_id(volumes: &Arc<dyn Volumes>, home: &Path) -> anyhow::Result<DirectoryId> {
+fn draw_id(volumes: &Arc<dyn Volumes>, joined_dir: &Path) -> anyhow::Result<DirectoryId> {
     ensure!(
-        !StoreDirectory::of(volumes, home).is_used()?,
+        !StoreDirectory::of(volumes, joined_dir).is_used()?,
         "it is missing, although the store has files"
     );
     let id = DirectoryId::drawn(volumes.random()?);
-    checked_file::write(&**volumes, &home.join(ID_FILE), &format!("{ID_HEAD}{:016x}\n", id.0))?;
+    checked_file::write(
+        &**volumes,
+        &joined_dir.join(ID_FILE),
+        &format!("{ID_HEAD}{:016x}\n", id.0),
+    )?;
     Ok(id)
 }
 
@@ -91,13 +95,14 @@ mod tests {
     fn directory_keeps_its_id_and_has_one_process() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = Arc::new(quorate_vfs::RealVfs) as _;
-        let refusal = || format!("{:#}", Home::open(&volumes, dir.path()).map(drop).unwrap_err());
-        let home = Home::open(&volumes, dir.path()).unwrap();
+        let refusal =
+            || format!("{:#}", JoinedDir::open(&volumes, dir.path()).map(drop).unwrap_err());
+        let joined_dir = JoinedDir::open(&volumes, dir.path()).unwrap();
         assert!(refusal().contains("in use"));
-        let id = home.id;
-        let file = home.path.join(ID_FILE);
-        drop(home);
-        assert_eq!(Home::open(&volumes, dir.path()).unwrap().id, id);
+        let id = joined_dir.id;
+        let file = joined_dir.path.join(ID_FILE);
+        drop(joined_dir);
+        assert_eq!(JoinedDir::open(&volumes, dir.path()).unwrap().id, id);
         std::fs::write(file, "quorate joined store 2\n").unwrap();
         assert!(refusal().contains("later version"));
     }
