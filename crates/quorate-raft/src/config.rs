@@ -1,4 +1,12 @@
-//! Configuration and hard limits.
+//! A member's settings, and the hard limits on terms, indices and voters.
+//!
+//! The settings are local and fixed at start; [`tuning`](crate::tuning) can lower some at run time.
+//! The set of members, which the paper calls the configuration, is a
+//! [`Membership`](crate::Membership) and lives in the log.
+//!
+//! Safety holds for any valid settings. Availability needs a round trip and a disk write to take
+//! much less time than the election timeout (paper 5.6). The hard limits keep all arithmetic on
+//! terms and indices from overflowing, whatever a peer sends.
 
 /// The greatest term this core accepts or reaches. Far beyond any real election count; keeps all
 /// arithmetic exact.
@@ -76,11 +84,6 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Whether this mutant is enabled.
-    pub(crate) fn has(&self, mutant: crate::Mutant) -> bool {
-        quorate_probe::injected!(gated self.mutant, mutant)
-    }
-
     /// The first invalid setting, if any.
     pub(crate) fn problem(&self) -> Option<&'static str> {
         let rules = [

@@ -1,8 +1,9 @@
-//! The memberships in the log (Raft paper 6). A member uses the newest one in its log, committed or
-//! not.
+//! The memberships in the log, and which of them is in effect (paper 6, thesis 4.1).
 //!
-//! They follow the log: truncation reverts the changes in the dropped tail, and compaction folds
-//! them into the base membership.
+//! A member uses the newest membership in its log, committed or not;
+//! [`reconfigure`](crate::reconfigure) says why. An uncommitted entry can be overwritten, so the
+//! earlier memberships are kept to fall back on. They follow the log: truncation reverts the
+//! changes in the dropped tail, and compaction folds changes into the base membership.
 
 use std::collections::VecDeque;
 
@@ -11,6 +12,7 @@ use crate::{Index, Membership};
 /// One membership at the start of the log, and one for each entry that changes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Configurations {
+    /// The membership at the start of the log.
     pub(crate) base: Membership,
     /// The changes, each with the index of its entry, in ascending order.
     pub(crate) changes: VecDeque<(Index, Membership)>,
@@ -44,8 +46,8 @@ impl Configurations {
     /// the maximum over the membership at `commit` and all later ones. The leader that committed
     /// that membership had waited out earlier leases, and uses it itself.
     pub(crate) fn lease_ns(&self, commit: Index) -> u64 {
-        let open = self.changes.iter().rev().take_while(|(at, _)| *at > commit);
-        let all = open.map(|(_, membership)| membership).chain([self.at(commit)]);
+        let uncommitted = self.changes.iter().rev().take_while(|(at, _)| *at > commit);
+        let all = uncommitted.map(|(_, membership)| membership).chain([self.at(commit)]);
         all.map(Membership::lease_ns).max().unwrap_or(0)
     }
 
@@ -87,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_tells_who_is_a_member_at_each_of_its_entries() {
+    fn membership_follows_truncation_and_compaction() {
         let mut configurations = Configurations::new(of(1));
         assert_eq!((configurations.newest(), configurations.changed_at()), (&of(1), None));
         for voters in 2..6 {

@@ -1,4 +1,8 @@
 //! The core's outputs: the work that the driver must do.
+//!
+//! Where a server in figure 2 writes, sends or applies, the core describes that action and returns.
+//! The driver can then combine the effects of many steps in one write and one sync. Raft's safety
+//! depends on the driver keeping the order that [`Effects`] states.
 
 use crate::{
     EntryId, EntryRange, HardState, Index, IoToken, Message, NodeId, ReadContext, SnapshotMeta,

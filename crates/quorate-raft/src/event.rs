@@ -1,4 +1,8 @@
 //! The core's inputs, and its verdicts on them.
+//!
+//! Everything that a server in the paper observes by itself arrives as an event: messages, client
+//! requests, the passing of time and completed writes. The core has no other input, which is why a
+//! run can be simulated and replayed.
 
 use crate::{
     EntryMeta, EntryRange, Index, IoToken, Membership, Message, NodeId, ReadContext, SnapshotMeta,

@@ -22,7 +22,7 @@ use crate::log::Log;
 use crate::machine::Core;
 use crate::progress::{Progress, ProgressState};
 use crate::random::Random;
-use crate::read::{Reads, give_up_ns};
+use crate::read::{Reads, read_timeout_ns};
 use crate::{Fault, IoToken, Membership, Mono, NodeId};
 
 /// The fixed time of every step in an exploration.
@@ -58,9 +58,9 @@ impl Core {
     pub fn explore_normalize(&mut self) -> u64 {
         self.random = Random::new(0);
         self.leader_seen = NOW;
-        self.armed = NOW;
+        self.wait_start = NOW;
         self.wait_ns = self.config.election_timeout_ns;
-        self.held_until = Mono(0);
+        self.commit_blocked_until = Mono(0);
         if let State::Leader(lead) = &mut self.state {
             lead.heartbeat_due = NOW.after(self.config.heartbeat_interval_ns);
             lead.quorum_due = NOW.after(self.config.election_timeout_ns);
@@ -76,7 +76,7 @@ impl Core {
     pub fn explore_due(&mut self, timer: Timer) {
         let past = Mono(NOW.0 - self.config.election_timeout_ns);
         match (timer, &mut self.state) {
-            (Timer::Election, _) => self.armed = past,
+            (Timer::Election, _) => self.wait_start = past,
             (Timer::Silence, _) => self.leader_seen = past,
             (Timer::Heartbeat, State::Leader(lead)) => lead.heartbeat_due = NOW,
             (Timer::Quorum, State::Leader(lead)) => lead.quorum_due = NOW,
@@ -84,7 +84,7 @@ impl Core {
                 self.durability.set_since(past);
             }
             (Timer::Reads, _) => {
-                let timeout_ns = give_up_ns(self.config.election_timeout_ns);
+                let timeout_ns = read_timeout_ns(self.config.election_timeout_ns);
                 self.reads.set_since(Mono(NOW.0 - timeout_ns));
             }
             (Timer::Heartbeat | Timer::Quorum, _) => {}
@@ -136,7 +136,7 @@ fn leader_words(lead: &Leadership, rename: Rename<'_>, out: &mut Vec<u64>) {
     out.extend([3, lead.term_start.0, lead.uncommitted_bytes, transfer]);
     // Whether a peer keeps up affects only what is sent to witnesses.
     let has_witnesses = lead.has_witnesses();
-    out.extend(lead.ends.iter().filter(|_| has_witnesses).map(|end| end.0));
+    out.extend(lead.recent_last_indices.iter().filter(|_| has_witnesses).map(|end| end.0));
     let mut peers: Vec<&Progress> = lead.peers.iter().collect();
     peers.sort_unstable_by_key(|peer| rename(peer.node));
     for peer in peers {
@@ -150,7 +150,7 @@ fn leader_words(lead: &Leadership, rename: Rename<'_>, out: &mut Vec<u64>) {
         out.extend([rename(peer.node).0, flags, peer.match_index.0, peer.next_index.0]);
         out.extend([peer.commit_sent.0, peer.round_acked]);
         if has_witnesses {
-            out.extend([u64::from(peer.has_answered), u64::from(peer.missed)]);
+            out.extend([u64::from(peer.has_replied), u64::from(peer.missed)]);
         }
         peer.inflights.words(out);
     }

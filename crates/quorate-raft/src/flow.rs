@@ -1,5 +1,8 @@
 //! Flow control: limits on the data in flight to each peer, and on uncommitted entries.
 //!
+//! Thesis 10.2.2 describes batching and pipelining; this module decides how much of each. Without
+//! limits, a slow peer or a lost quorum would make the leader's queues grow without bound.
+//!
 //! Sending more than the bandwidth-delay product adds no throughput: the excess sits in queues,
 //! where it takes memory and delays later messages. So each peer has a [`Window`], estimated from
 //! its acknowledgements: the highest delivery rate, times the unloaded round-trip time, doubled so
@@ -36,7 +39,7 @@ pub(crate) struct InFlight {
     pub(crate) bytes: u64,
     pub(crate) sent_at: Mono,
     /// The total bytes that the peer had acknowledged when it was sent.
-    pub(crate) answered_bytes: u64,
+    pub(crate) acked_bytes: u64,
     /// No other append was in flight when it was sent.
     pub(crate) is_alone: bool,
 }
@@ -53,11 +56,11 @@ pub(crate) struct Inflights {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Window {
     /// The total bytes that the peer has acknowledged.
-    pub(crate) answered_bytes: u64,
+    pub(crate) acked_bytes: u64,
     /// The highest delivery rates of the previous and the current epoch, in bytes per second.
     pub(crate) rates: [u64; 2],
     /// The unloaded round-trip time, in nanoseconds. Zero if unknown.
-    pub(crate) answer_ns: u64,
+    pub(crate) rtt_ns: u64,
     pub(crate) epoch_end: Mono,
     /// The window blocked an append in this epoch.
     pub(crate) was_full: bool,
@@ -67,17 +70,18 @@ pub(crate) struct Window {
 
 impl Window {
     /// The unloaded round-trip time, in nanoseconds, if known.
-    pub(crate) fn answer_ns(&self) -> Option<u64> {
-        (self.answer_ns > 0).then_some(self.answer_ns)
+    pub(crate) fn rtt_ns(&self) -> Option<u64> {
+        (self.rtt_ns > 0).then_some(self.rtt_ns)
     }
 
     /// The limit on bytes in flight, capped at `bytes_max`.
     pub(crate) fn limit_bytes(&self, bytes_max: u64) -> u64 {
         if self.drains {
+            // One byte admits an append only when no other payload is in flight.
             return 1;
         }
         let [last, this] = self.rates;
-        let pipe = u128::from(last.max(this)) * u128::from(self.answer_ns) / u128::from(SECOND_NS);
+        let pipe = u128::from(last.max(this)) * u128::from(self.rtt_ns) / u128::from(SECOND_NS);
         let limit = u64::try_from(2 * pipe).unwrap_or(u64::MAX);
         limit.max(WINDOW_BYTES_MIN).min(bytes_max)
     }
@@ -94,17 +98,20 @@ impl Window {
     }
 
     /// Records the acknowledgement of `append` and all earlier ones.
-    fn answered(&mut self, append: InFlight, now: Mono) {
+    fn on_ack(&mut self, append: InFlight, now: Mono) {
         let took_ns = now.since(append.sent_at);
         if took_ns == 0 {
             return;
         }
+        // Any other append also waited in the queue. Its time would enlarge the window, and so the
+        // queue, without end.
         if append.is_alone {
-            let before_ns = self.answer_ns().unwrap_or(took_ns);
-            self.answer_ns = before_ns / 2 + took_ns / 2 + 1;
+            let before_ns = self.rtt_ns().unwrap_or(took_ns);
+            self.rtt_ns = before_ns / 2 + took_ns / 2 + 1;
             self.drains = false;
         }
-        let bytes = self.answered_bytes.saturating_sub(append.answered_bytes);
+        let bytes = self.acked_bytes.saturating_sub(append.acked_bytes);
+        // The delivery rate is all that was acknowledged while this append was in flight.
         if bytes >= SAMPLE_BYTES_MIN {
             let rate = u128::from(bytes) * u128::from(SECOND_NS) / u128::from(took_ns);
             let [_, best] = &mut self.rates;
@@ -128,9 +135,9 @@ impl Window {
 impl Inflights {
     /// Records an append that ends at `last` and has `bytes` of content.
     pub(crate) fn add(&mut self, last: Index, bytes: u64, now: Mono) {
-        let answered_bytes = self.window.answered_bytes;
+        let acked_bytes = self.window.acked_bytes;
         let is_alone = self.appends.is_empty();
-        self.appends.push_back(InFlight { last, bytes, sent_at: now, answered_bytes, is_alone });
+        self.appends.push_back(InFlight { last, bytes, sent_at: now, acked_bytes, is_alone });
         self.bytes += bytes;
     }
 
@@ -141,11 +148,11 @@ impl Inflights {
         {
             self.appends.pop_front();
             self.bytes -= append.bytes;
-            self.window.answered_bytes += append.bytes;
+            self.window.acked_bytes += append.bytes;
             newest = Some(append);
         }
         if let Some(append) = newest {
-            self.window.answered(append, now);
+            self.window.on_ack(append, now);
         }
     }
 
@@ -181,8 +188,8 @@ impl Inflights {
 }
 
 impl Core {
-    /// Checks whether a leader may append `sizes` now. One proposal is always accepted when nothing
-    /// is uncommitted, however large.
+    /// Checks whether a leader may append `sizes`, and returns their sum. One proposal is always
+    /// accepted when nothing is uncommitted, however large, since waiting could not help it.
     pub(crate) fn check_window(
         &self,
         sizes: &[u32],
@@ -219,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn one_answer_frees_all_that_it_covers() {
+    fn one_ack_frees_all_that_it_covers() {
         let now = Mono(0);
         let mut inflights = Inflights::default();
         for index in 1..=5 {
@@ -280,7 +287,7 @@ mod tests {
         /// Sends as much as the window allows, from `from` to `until`, in steps of a tenth of a
         /// millisecond. Returns the bytes acknowledged.
         fn run(&mut self, inflights: &mut Inflights, from: u64, until: u64) -> u64 {
-            let before = inflights.window.answered_bytes;
+            let before = inflights.window.acked_bytes;
             for now in (from..until).step_by(100_000) {
                 let at = Mono(now);
                 if let Some(index) = self.answered(now) {
@@ -296,7 +303,7 @@ mod tests {
                 inflights.window.note_full();
                 self.in_flight_max = self.in_flight_max.max(inflights.bytes);
             }
-            inflights.window.answered_bytes - before
+            inflights.window.acked_bytes - before
         }
     }
 

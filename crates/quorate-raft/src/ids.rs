@@ -1,4 +1,8 @@
-//! Newtypes for the protocol's ids and numbers.
+//! The protocol's ids and numbers (paper 5.1, 5.3).
+//!
+//! Most are a `u64` underneath. Each has its own type, so that a term cannot be passed as an index.
+//! The derived order of [`EntryId`] is the election restriction of paper 5.4.1, so the order of its
+//! fields matters.
 
 use std::fmt;
 

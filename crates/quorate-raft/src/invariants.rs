@@ -23,6 +23,7 @@ use crate::{EntryId, Index, NodeId, Role, Term};
 #[error("broken invariant: {0}")]
 pub struct Broken(pub &'static str);
 
+/// Returns the first rule that does not hold.
 fn all(rules: &[(bool, &'static str)]) -> Result<(), Broken> {
     match rules.iter().find(|(holds, _)| !holds) {
         Some((_, what)) => Err(Broken(what)),
@@ -71,19 +72,20 @@ impl Core {
 
     fn check_role(&self) -> Result<(), Broken> {
         let role = self.state.role();
-        let stands = matches!(role, Role::Candidate | Role::Leader);
+        // A pre-candidate has not voted: its term has not begun.
+        let has_campaigned = matches!(role, Role::Candidate | Role::Leader);
         let own = Some(self.config.id);
         all(&[
             (
                 (role == Role::Leader) == (self.leader == own),
                 "the leader is itself exactly when it leads",
             ),
-            (!stands || self.vote == own, "a candidate or leader voted for itself"),
+            (!has_campaigned || self.vote == own, "a candidate or leader voted for itself"),
             (role == Role::Follower || self.fault.is_none(), "a faulted member only follows"),
-            (role == Role::Follower || self.may_be_needed(), "only voters campaign or lead"),
+            (role == Role::Follower || self.is_voter_or_leaving(), "only voters campaign or lead"),
             (self.vote.is_none() || self.term > Term(0), "no member votes in term 0"),
             (
-                !self.is_quiet || (self.is_at_rest() && self.leader.is_some()),
+                !self.is_quiet || (self.is_idle() && self.leader.is_some()),
                 "a quiet member has a leader and no pending work",
             ),
         ])
@@ -108,11 +110,11 @@ impl Core {
 
     fn check_peer(&self, peer: &Progress) -> Result<(), Broken> {
         let end = self.log.last().index;
-        let streams = peer.state == ProgressState::Replicate;
+        let is_replicating = peer.state == ProgressState::Replicate;
         all(&[
             (peer.match_index < peer.next_index, "the next index is above the match index"),
             (peer.next_index <= end.next(), "the next index is within the log or just after it"),
-            (streams || peer.inflights.is_empty(), "the window is empty outside Replicate"),
+            (is_replicating || peer.inflights.is_empty(), "the window is empty outside Replicate"),
             (
                 peer.inflights.is_consistent(self.config.inflight_appends_max),
                 "the window is in order",

@@ -1,5 +1,8 @@
-//! Read leases: a leader serves reads without a quorum, and the log is the lease (`LeaseGuard`,
-//! arXiv 2512.15659).
+//! Read leases: when a leader may serve reads without a quorum, and how long its successor must
+//! wait before it commits.
+//!
+//! The lease of thesis 6.4.1 rests on heartbeats, and on followers that refuse to vote. Here the
+//! log is the lease (`LeaseGuard`, arXiv 2512.15659), so elections may happen at any time.
 //!
 //! If the membership sets a [lease](crate::Membership::lease_ms), a new leader commits nothing
 //! until one lease duration after it last received an entry from another member. It holds every
@@ -14,7 +17,7 @@
 //! - Only clock rates matter. A leader relies on seven eighths of a lease, so one clock may run an
 //!   eighth faster than another. No clock may stop or jump.
 //! - If reads keep arriving but nothing is written, a no-op entry renews the lease.
-//! - A leader that transfers leadership gives up its lease for the rest of its term. If it has
+//! - A leader that transfers leadership revokes its lease for the rest of its term. If it has
 //!   committed an entry in that term, no earlier lease remains, and its successor commits at once.
 //! - During a membership change, reads use [`ReadIndex`](crate::read).
 //!
@@ -32,18 +35,19 @@ use std::collections::VecDeque;
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
-use crate::{Index, Membership, Mono, Mutant, Origin};
+use crate::{Index, Membership, Mono, Origin, injected};
 
 /// A leader's lease state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lease {
     /// The leader's entries that no quorum holds yet, with their creation times. At most one is
     /// sampled per eighth of a lease.
-    pub(crate) made: VecDeque<(Index, Mono)>,
+    pub(crate) samples: VecDeque<(Index, Mono)>,
     /// The creation time of the newest sampled entry that a quorum holds.
     pub(crate) since: Option<Mono>,
-    /// The leader has sent `TimeoutNow` to a successor.
-    pub(crate) is_given_up: bool,
+    /// The leader has sent `TimeoutNow` to a successor, which may commit without waiting. That
+    /// message may arrive at any time, so aborting the transfer does not restore the lease.
+    pub(crate) is_revoked: bool,
     /// The arrival time of the last read.
     pub(crate) read_at: Option<Mono>,
 }
@@ -52,15 +56,17 @@ impl Lease {
     /// Records the creation of an entry.
     fn note(&mut self, index: Index, now: Mono, lease_ns: u64) {
         // Older entries would give a lease that has already expired.
-        while self.made.pop_front_if(|(_, at)| at.after(lease_ns) <= now).is_some() {}
-        if self.made.back().is_none_or(|(_, at)| at.after(lease_ns / 8) <= now) {
-            self.made.push_back((index, now));
+        while self.samples.pop_front_if(|(_, at)| at.after(lease_ns) <= now).is_some() {}
+        if self.samples.back().is_none_or(|(_, at)| at.after(lease_ns / 8) <= now) {
+            self.samples.push_back((index, now));
         }
     }
 
     /// Records that the leader's log is durable on a quorum up to `reached`.
-    pub(crate) fn follow_quorum(&mut self, reached: Index) {
-        while let Some((_, at)) = self.made.pop_front_if(|(index, _)| *index <= reached) {
+    pub(crate) fn extend_to(&mut self, reached: Index) {
+        while let Some((_, at)) = self.samples.pop_front_if(|(index, _)| *index <= reached) {
+            // The lease counts from the entry's creation. A follower's wait starts when it receives
+            // the entry, which may be long before its acknowledgement arrives.
             self.since = Some(at);
         }
     }
@@ -79,15 +85,16 @@ impl Core {
         let State::Leader(lead) = &self.state else { return false };
         let lease_ns = self.configurations.newest().lease_ns();
         let is_changing = self.configurations.changed_at() > Some(self.commit);
+        // The last eighth is the margin for clock drift.
         let lasts = |since: Mono| now.since(since) < lease_ns - lease_ns / 8;
+        let is_usable = !lead.lease.is_revoked && lead.is_commit_current(self.commit);
         !is_changing
-            && (!lead.lease.is_given_up || self.config.has(Mutant::LeaseOutlivesTransfer))
-            && (lead.knows_all(self.commit) || self.config.has(Mutant::InheritedLeaseIgnoresOpen))
+            && injected::lease_rule(self, lead, is_usable)
             && lead.lease.since.is_some_and(lasts)
     }
 
     /// Records that this leader created entries up to `index`.
-    pub(crate) fn note_made(&mut self, index: Index, now: Mono) {
+    pub(crate) fn note_lease_entry(&mut self, index: Index, now: Mono) {
         let lease_ns = self.configurations.newest().lease_ns();
         if let State::Leader(lead) = &mut self.state
             && lease_ns > 0
@@ -103,9 +110,10 @@ impl Core {
         let State::Leader(lead) = &mut self.state else { return };
         let before = lead.lease.read_at.replace(ctx.now);
         let is_wanted = before.is_some_and(|before| ctx.now.since(before) < lease_ns);
-        let is_quiet = self.log.last().index == self.commit && !lead.lease.is_given_up;
+        // An uncommitted entry will extend the lease by itself, and a revoked lease is not renewed.
+        let may_renew = self.log.last().index == self.commit && !lead.lease.is_revoked;
         let is_due = lead.lease.since.is_none_or(|since| ctx.now.since(since) >= lease_ns / 2);
-        if is_wanted && is_due && is_quiet {
+        if is_wanted && is_due && may_renew {
             let range = self.log.append(self.term, [0]);
             self.stage_append(range, Origin::Noop { term: self.term }, ctx);
             self.replicate_all(ctx);
@@ -115,38 +123,40 @@ impl Core {
     /// Delays commits after receiving entries from another member, which may hold a lease. The
     /// lease comes from a membership now in the log, or from an earlier one with a lease of
     /// `before_ns`.
-    pub(crate) fn respect_lease(&mut self, before_ns: u64, now: Mono) {
-        let mut lease_ns = self.configurations.lease_ns(self.commit).max(before_ns);
-        if self.config.has(Mutant::OnlyNewestLeaseCounts) {
-            lease_ns = self.configurations.newest().lease_ns();
-        }
+    pub(crate) fn wait_out_lease(&mut self, before_ns: u64, now: Mono) {
+        // The newest membership alone is not enough: one append may shorten or disable a lease that
+        // the leader still holds.
+        let lease_ns = injected::inherited_lease(
+            self,
+            self.configurations.lease_ns(self.commit).max(before_ns),
+        );
         if lease_ns > 0 {
-            self.held_until = self.held_until.max(now.after(lease_ns));
+            self.commit_blocked_until = self.commit_blocked_until.max(now.after(lease_ns));
         }
     }
 
     /// Whether another member may still serve lease reads that would miss this member's commits.
-    pub(crate) fn is_held(&self, now: Mono) -> bool {
-        self.held_until > now && !self.config.has(Mutant::CommitsDuringLease)
+    pub(crate) fn is_commit_blocked(&self, now: Mono) -> bool {
+        injected::lease_wait(self, self.commit_blocked_until > now)
     }
 
-    /// Handles a transfer, in which the old leader gave up its lease. If that leader had committed
-    /// an entry in its term, no other lease remains.
-    pub(crate) fn take_over_lease(&mut self) {
+    /// Handles a transfer, in which the old leader stopped using its lease. If that leader had
+    /// committed an entry in its term, it had waited out all earlier leases, so none remains.
+    pub(crate) fn clear_inherited_lease(&mut self) {
         if self.log.term_at(self.commit) == Some(self.term) {
-            self.held_until = Mono(0);
+            self.commit_blocked_until = Mono(0);
         }
     }
 
     /// The time at which a waiting leader may commit again.
-    pub(crate) fn held_due(&self) -> Option<Mono> {
-        (self.held_until > Mono(0)).then_some(self.held_until)
+    pub(crate) fn commit_resume_due(&self) -> Option<Mono> {
+        (self.commit_blocked_until > Mono(0)).then_some(self.commit_blocked_until)
     }
 
     /// Resumes committing if the inherited lease has expired.
-    pub(crate) fn end_hold(&mut self, ctx: &mut StepContext<'_>) {
-        if self.held_due().is_some_and(|due| due <= ctx.now) {
-            self.held_until = Mono(0);
+    pub(crate) fn resume_commits(&mut self, ctx: &mut StepContext<'_>) {
+        if self.commit_resume_due().is_some_and(|due| due <= ctx.now) {
+            self.commit_blocked_until = Mono(0);
             self.maybe_commit(ctx);
         }
     }

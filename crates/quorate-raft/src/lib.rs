@@ -44,27 +44,54 @@
 //! # Ok::<(), RecoverError>(())
 //! ```
 //!
-//! # Module map
+//! # Reading the source
 //!
-//! | Topic | File | Source |
+//! The source assumes that the reader knows the Raft paper. "Paper" and the figures refer to Ongaro
+//! and Ousterhout, "In search of an understandable consensus algorithm", extended version, 2014;
+//! "thesis" is Ongaro, "Consensus: bridging theory and practice", 2014. A *member* is the paper's
+//! server, a *group* its cluster, and a *membership* its configuration.
+//!
+//! Each module begins with what it decides and why. Read them in this order; the first six rows are
+//! the paper's algorithm.
+//!
+//! | | Topic | Modules | Source |
+//! |---|---|---|---|
+//! | 1 | the state, a step, and when a write counts | `machine`, `durability`, `validate` | figure 2; paper 5.1 |
+//! | 2 | leader election | `election`, `timing` | paper 5.2, 5.4.1; thesis 6.2, 9.6 |
+//! | 3 | log replication and repair | `replication`, `append`, `progress`, `log` | paper 5.3; thesis 10.2 |
+//! | 4 | the commit rule | `commit`, `quorum` | paper 5.4.2 |
+//! | 5 | membership changes | `reconfigure`, `configurations`, `membership` | paper 6; thesis 4 |
+//! | 6 | snapshots, restart | `snapshot`, `recover` | paper 7; thesis 3.8 |
+//! | 7 | linearizable reads | `read`, `lease` | paper 8; thesis 6.4 |
+//! | 8 | leadership transfer, disk faults, witnesses | `transfer`, `fault`, `witness` | thesis 3.10 |
+//! | 9 | performance | `flow`, `adaptive_timeout`, `tuning`, `quiesce` | |
+//! | 10 | checking and replay | `invariants`, `explore`, `record`, `mutant`, `injected` | figure 3 |
+//!
+//! `event`, `effects`, `message`, `config`, `view` and `ids` define the public types. The scripts
+//! in `testdata/` show each topic message by message.
+//!
+//! Calls to `injected::` can be skipped. They let the simulator switch on known bugs, to test its
+//! checkers, and compile to nothing without the feature `mutants`. Read `injected::rule(.., x)` as
+//! `x`, `injected::skips_*` and `injected::is_on` as `false`, and `injected::before_*` and
+//! `injected::after_*` as absent.
+//!
+//! # Differences from the paper
+//!
+//! | In the paper | Here | Module |
 //! |---|---|---|
-//! | message validation | `validate` | figure 2, figure 3 |
-//! | leader election | `election`, `timing`, `adaptive_timeout` | paper 5.2, 5.4.1; thesis 4.2.3, 6.2, 9.6 |
-//! | log replication | `replication`, `progress`, `flow`; `append`, `log` | paper 5.3; thesis 10.2.1 |
-//! | settings that change at run time | `tuning` | |
-//! | hibernation of idle groups | `quiesce` | |
-//! | commit index, quorums | `commit`, `quorum` | paper 5.4.2, 6 |
-//! | pending and durable writes | `durability` | figure 2 |
-//! | membership changes | `reconfigure`, `configurations`, `membership` | paper 6; thesis 4 |
-//! | linearizable reads | `read` | thesis 6.4 |
-//! | snapshots, restart | `snapshot`, `recover` | paper 7 |
-//! | leadership transfer, disk faults | `transfer`, `fault` | thesis 3.10 |
-//! | serialisation for the flight recorder (feature `record`) | `record` | |
-//! | invariants | `invariants` | figure 3 |
-//! | known bugs, injected to test the checkers (feature `mutants`) | `mutant` | |
+//! | A server writes to disk before it replies. | Writes are asynchronous, and a message names the [`IoToken`] that it waits for. | `durability` |
+//! | The leader's log counts as one copy. | It counts once it is durable; the leader writes while it replicates. | `commit` |
+//! | A committed entry is applied. | It must also be locally durable. | `commit` |
+//! | A timeout starts an election. | It starts a pre-vote. A leader without a quorum steps down. | `election` |
+//! | A heartbeat is an empty append. | It is a message of its own, with a capped commit index. | `append` |
+//! | A rejection steps back by one entry. | Both sides skip whole terms. Appends are pipelined. | `replication` |
+//! | Every voter stores the entries. | A witness stores only their metadata, and never leads. | `witness` |
+//! | The leader confirms each read with a quorum. | Followers serve reads too, and an optional lease saves the round trip. | `read`, `lease` |
+//! | Disks and messages are correct. | Disk faults are events, and impossible messages are rejected. | `fault`, `validate` |
+//! | Timeouts are random, and heartbeats never stop. | Optionally, timeouts adapt and idle groups hibernate. | `adaptive_timeout`, `quiesce` |
 //!
-//! "Paper" is Ongaro and Ousterhout, "In search of an understandable consensus algorithm", extended
-//! version, 2014; "thesis" is Ongaro, "Consensus: bridging theory and practice", 2014.
+//! Membership changes follow the paper: they use joint consensus, and a membership takes effect
+//! when its entry is appended, not when it is committed.
 //!
 //! # Left out
 //!
@@ -84,6 +111,7 @@ mod explore;
 mod fault;
 mod flow;
 mod ids;
+mod injected;
 mod invariants;
 mod lease;
 mod log;
@@ -107,6 +135,7 @@ mod transfer;
 mod tuning;
 mod validate;
 mod view;
+mod witness;
 
 pub use config::{
     Config, ELECTION_TIMEOUT_NS_MAX, INDEX_MAX, LEASE_MS_MAX, TERM_JUMP_MAX, TERM_MAX, VOTERS_MAX,

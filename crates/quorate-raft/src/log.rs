@@ -1,9 +1,13 @@
-//! The log's metadata: its start, and the term and size of each entry.
+//! The log's metadata: its start, and the term and size of each entry (paper 5.3, 7).
 //!
-//! It holds no content. Terms are kept as runs, since a term rarely changes; a log of a million
+//! Raft's rules compare only indices and terms, and flow control needs only sizes, so the content
+//! stays with the driver. Terms are kept as runs, since a term rarely changes; a log of a million
 //! entries of one term costs one run and four bytes an entry.
 //!
-//! Invariants
+//! Compaction keeps the id of the last entry that it drops, as `compacted`. The consistency check
+//! needs it for the first entry after a snapshot, and an election needs it when the log is empty.
+//!
+//! Invariants:
 //! - `sizes` has exactly one element for each index in `(compacted.index, last.index]`.
 //! - `runs` is empty exactly when the log is; its first run starts at `compacted.index + 1`; starts
 //!   and terms both rise strictly; no run's term is below that of `compacted`.
@@ -54,6 +58,7 @@ impl Log {
             return None;
         }
         let newest = self.runs.back()?;
+        // Nearly all lookups are of the newest term, and need no search.
         if newest.first <= index {
             return Some(newest.term);
         }
@@ -134,9 +139,14 @@ impl Log {
         self.last = compacted;
     }
 
-    /// The longest range from `first` on within both bounds, but at least one entry if there is
-    /// any; and its size in bytes.
-    pub(crate) fn cut(&self, first: Index, entries_max: u64, bytes_max: u64) -> (EntryRange, u64) {
+    /// The longest range from `first` on within both bounds, and its size in bytes. It has at least
+    /// one entry if there is any, or an entry above `bytes_max` could never be sent.
+    pub(crate) fn batch_from(
+        &self,
+        first: Index,
+        entries_max: u64,
+        bytes_max: u64,
+    ) -> (EntryRange, u64) {
         let mut range = EntryRange::empty_at(first);
         let mut bytes = 0_u64;
         if first <= self.compacted.index || first > self.last.index {
@@ -164,13 +174,13 @@ impl Log {
         self.sizes.range(span).map(|size| u64::from(*size)).sum()
     }
 
-    /// The greatest id held that is no later than `limit` in index and in term; `None` if even
-    /// `compacted` is later.
+    /// The last entry that may also be in another log, given that the other log holds `limit` and
+    /// cannot match after it. Terms never fall along a log, so that is the last entry that is no
+    /// later than `limit` in index and in term. `None` if even `compacted` is later.
     ///
-    /// Both sides of log repair use it: the follower to compute its conflict hint, the leader to
-    /// find where to resume. Each exchange skips a whole term that the other side lacks (Raft paper
-    /// 5.3, end).
-    pub(crate) fn floor(&self, limit: EntryId) -> Option<EntryId> {
+    /// Both sides of [log repair](crate::replication) use it: the follower to compute its hint, and
+    /// the leader to find where to resume (paper 5.3, end).
+    pub(crate) fn last_possible_match(&self, limit: EntryId) -> Option<EntryId> {
         let end = limit.index.min(self.last.index);
         let mut index = end;
         for run in self.runs.iter().rev().skip_while(|run| run.first > end) {
@@ -204,6 +214,7 @@ impl Log {
     /// The position of `index` in `sizes`. The entries fit in memory, so the conversion is
     /// lossless.
     fn offset(&self, index: Index) -> usize {
+        debug_assert!(index > self.compacted.index, "a compacted entry has no size");
         usize::try_from(index.0.saturating_sub(self.compacted.index.0 + 1)).unwrap_or(usize::MAX)
     }
 }
@@ -247,7 +258,7 @@ mod tests {
             self.entries.retain(|(id, _)| id.index > upto);
         }
 
-        fn cut(&self, first: Index, entries_max: u64, bytes_max: u64) -> (u64, u64) {
+        fn batch_from(&self, first: Index, entries_max: u64, bytes_max: u64) -> (u64, u64) {
             let mut count = 0;
             let mut bytes = 0;
             if first <= self.compacted.index {
@@ -319,13 +330,13 @@ mod tests {
         for index in (naive.compacted.index.0.saturating_sub(2)..=end).map(Index) {
             assert_eq!(log.id_at(index), naive.ids().find(|id| id.index == index));
             if index > Index(0) {
-                let (range, bytes) = log.cut(index, 3, 60);
-                assert_eq!((range.len(), bytes), naive.cut(index, 3, 60));
+                let (range, bytes) = log.batch_from(index, 3, 60);
+                assert_eq!((range.len(), bytes), naive.batch_from(index, 3, 60));
             }
             for term in (0..=total_term).map(Term) {
                 let limit = EntryId { term, index };
                 let expected = naive.ids().rfind(|id| id.index <= index && id.term <= term);
-                assert_eq!(log.floor(limit), expected, "floor of {limit}");
+                assert_eq!(log.last_possible_match(limit), expected, "floor of {limit}");
             }
             let bytes: u64 = naive
                 .entries

@@ -1,22 +1,30 @@
-//! The core: its fields, `step`, and the work that ends every step.
+//! The state of one member, and [`Core::step`], the only way in which an event changes it.
+//!
+//! Figure 2 of the paper has a server write to stable storage "before responding to RPCs". A step
+//! cannot wait for a disk, so it changes the state in memory at once, requests one write, and marks
+//! each message with the write that it must wait for.
 //!
 //! A step has four phases:
 //! 1. an event that contradicts the protocol, or itself, is rejected before anything changes
 //!    ([`validate`](crate::validate));
-//! 2. the event's module handles it: election, append, replication, read, snapshot, transfer or
-//!    fault;
+//! 2. the event's module handles it, and stages any change to the term, the vote or the log;
 //! 3. entries that are both committed *and* locally durable are emitted
 //!    ([`commit`](crate::commit));
-//! 4. the step's changes to term, vote and log become one atomic write with one token
+//! 4. the staged changes become one atomic write with one token
 //!    ([`durability`](crate::durability)).
 //!
-//! Fields and invariants (all checked in [`invariants`](crate::invariants)):
-//! - `emitted <= commit <= log.last`; neither ever decreases.
-//! - `vote` belongs to `term`; both are staged for writing in the step that changes them.
-//! - `leader`, if known, leads `term`; it is this member exactly when the state is `Leader`.
-//! - a faulted member neither campaigns nor leads.
+//! | Figure 2 | Here |
+//! |---|---|
+//! | `currentTerm`, `votedFor`, `log[]` | `term`, `vote`, `log` |
+//! | `commitIndex` | `commit` |
+//! | `lastApplied` | `emitted`, since the driver does the applying |
+//! | `nextIndex[]`, `matchIndex[]` | one [`Progress`](crate::progress::Progress) for each peer |
 //!
-//! Left out: the content of entries except for memberships.
+//! Between steps, these hold ([`invariants`](crate::invariants) checks them):
+//! - `emitted <= commit <= log.last`, and neither `emitted` nor `commit` ever decreases;
+//! - `vote` belongs to `term`, and both are written by the step that changes them;
+//! - `leader`, if known, leads `term`; it is this member exactly when the state is `Leader`;
+//! - a faulted member neither campaigns nor leads.
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::configurations::Configurations;
@@ -37,33 +45,41 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Core {
     pub(crate) config: Config,
+    /// The memberships in the log. The newest is in effect.
     pub(crate) configurations: Configurations,
     /// The voters of the newest membership, prepared for counting.
     pub(crate) quorum: Quorum,
+    /// The latest term that this member has seen. It may not be durable yet.
     pub(crate) term: Term,
+    /// The candidate that this member voted for in `term`.
     pub(crate) vote: Option<NodeId>,
+    /// The log as it will be once all pending writes are durable.
     pub(crate) log: Log,
     pub(crate) durability: Durability,
+    /// The greatest index known to be committed. It may be ahead of the local disk.
     pub(crate) commit: Index,
     /// The last committed index emitted to the driver.
     pub(crate) emitted: Index,
     pub(crate) state: State,
+    /// The leader of `term`, if known.
     pub(crate) leader: Option<NodeId>,
     /// The time at which the leader was last heard. Meaningless without a leader.
     pub(crate) leader_seen: Mono,
-    /// The election is due `wait_ns` after this, unless it is postponed.
-    pub(crate) armed: Mono,
+    /// The start of the current election wait.
+    pub(crate) wait_start: Mono,
+    /// The length of that wait. The election is due at its end, unless it is postponed.
     pub(crate) wait_ns: u64,
     pub(crate) adaptive: AdaptiveTimeout,
     /// `None` unless a [tuning](crate::tuning) is in force.
     pub(crate) tuned: Option<Box<Tuned>>,
+    /// The disk's [fault](crate::fault), until it is repaired.
     pub(crate) fault: Option<Fault>,
     /// The group is hibernating, so this member has no deadline.
     pub(crate) is_quiet: bool,
     pub(crate) reads: Reads,
     /// As leader, this member commits nothing before this time, because another member may hold a
     /// lease. Zero if no lease is outstanding.
-    pub(crate) held_until: Mono,
+    pub(crate) commit_blocked_until: Mono,
     pub(crate) random: Random,
     pub(crate) staged: Staged,
 }
@@ -105,12 +121,12 @@ impl Core {
     /// state is unchanged. The caller must perform the duties listed at [`Effects`], in order, and
     /// deliver the next [`Event::Wake`] at [`Core::next_deadline`].
     pub fn step(&mut self, now: Mono, event: Event<'_>, out: &mut Effects) -> Verdict {
-        let before = self.standing();
+        let before = self.soft_state();
         let mut ctx = StepContext { now, out };
         let verdict = self.dispatch(event, &mut ctx).unwrap_or_else(Verdict::Rejected);
         self.emit_commits(&mut ctx);
         self.flush(&mut ctx);
-        let (role, term, leader) = self.standing();
+        let (role, term, leader) = self.soft_state();
         if before != (role, term, leader) {
             ctx.notice(Notice::RoleChanged { role, term, leader });
         }
@@ -142,14 +158,20 @@ impl Core {
     }
 
     /// The values that [`Notice::RoleChanged`] reports.
-    fn standing(&self) -> (Role, Term, Option<NodeId>) {
+    fn soft_state(&self) -> (Role, Term, Option<NodeId>) {
         (self.state.role(), self.term, self.leader)
     }
 
-    /// Combines the step's changes into one write.
+    /// Combines the step's changes into one write. A follower may adopt a term and append entries
+    /// of that term in one step; separate writes could let a crash leave a log that is ahead of the
+    /// saved term.
     fn flush(&mut self, ctx: &mut StepContext<'_>) {
         let Some(token) = self.durability.take_staged() else { return };
         let Staged { hard_state, append, install } = std::mem::take(&mut self.staged);
+        debug_assert!(
+            install.is_none() || append.is_none(),
+            "an installation has no room for entries"
+        );
         let state = HardState { term: self.term, vote: self.vote, commit: self.commit };
         ctx.out.io.push(match install {
             Some(snapshot) => Io::Install { token, hard_state: state, snapshot },
@@ -163,20 +185,23 @@ impl Core {
         self.durability.stage_hard_state(ctx.now);
     }
 
-    /// Stages the appended `range` for this step's write.
+    /// Stages `range`, which was just appended to the log, for this step's write.
     pub(crate) fn stage_append(
         &mut self,
         range: EntryRange,
         origin: Origin,
         ctx: &StepContext<'_>,
     ) {
-        self.rouse(ctx.now);
-        self.note_made(range.last, ctx.now);
+        debug_assert!(self.staged.append.is_none(), "a second append would displace the first");
+        debug_assert!(range.last == self.log.last().index, "the write reaches the end of the log");
+        self.unquiesce(ctx.now);
+        self.note_lease_entry(range.last, ctx.now);
         self.staged.append = Some(Append { range, origin });
         self.durability.stage_entries(ctx.now, range.last);
     }
 
-    /// Sends a message of the current term once that term is durable.
+    /// Sends a message once the current term and vote are durable. If it left earlier, a crash
+    /// could make this member forget a term or a vote that a peer relies on.
     pub(crate) fn send(&self, to: NodeId, message: Message<EntryRange>, ctx: &mut StepContext<'_>) {
         ctx.send(to, self.durability.after_hard_state(), message);
     }
@@ -204,20 +229,23 @@ impl Core {
         Some((lead, replicator))
     }
 
+    /// Records that the writes up to `token` are durable.
     fn on_io_done(&mut self, token: IoToken, ctx: &mut StepContext<'_>) -> Result<Verdict, Reject> {
         match self.durability.complete(token) {
             None => Err(Reject::Malformed("this io token was never issued")),
             Some(false) => Ok(Verdict::Stale),
             Some(true) => {
-                self.ask_witnesses(ctx);
+                // A leader's own copy counts from here on, and may complete a quorum.
+                self.replicate_to_witnesses(ctx);
                 self.maybe_commit(ctx);
                 Ok(Verdict::Ok)
             }
         }
     }
 
-    /// Handles the driver's compaction of the log.
+    /// Handles the driver's compaction of the log (paper 7).
     fn on_compacted(&mut self, upto: Index) -> Result<Verdict, Reject> {
+        // An entry that was not emitted is in no state machine, so dropping it would lose it.
         if upto > self.emitted.min(self.durability.durable()) {
             return Err(Reject::Malformed("compaction beyond what was committed and is durable"));
         }

@@ -1,7 +1,11 @@
-//! The membership of a group.
+//! The membership of a group, which the paper calls its configuration (paper 6).
+//!
+//! With `voters_outgoing` empty it is a plain configuration. Otherwise it is the joint
+//! configuration `C_old,new`, with `C_old` in `voters_outgoing` and `C_new` in `voters`. Learners
+//! are the paper's non-voting members (thesis 4.2.1).
 //!
 //! It is the only entry content that the core interprets. A membership entry holds the whole new
-//! membership, in the encoding defined here.
+//! membership, not a difference, so its meaning depends on no earlier entry.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +17,7 @@ use crate::{EntryId, NodeId};
 pub struct Membership {
     /// The members whose majority is a quorum.
     pub voters: BTreeSet<NodeId>,
-    /// The previous voters during joint consensus (6), whose majority is also required. Empty
+    /// The previous voters during joint consensus, whose majority is also required. Empty
     /// outside a change.
     pub voters_outgoing: BTreeSet<NodeId>,
     /// The members that receive the log but do not count towards a quorum.
@@ -73,6 +77,7 @@ impl Membership {
         let learners = part()?;
         let lease_ms = u32::try_from(words.next().unwrap_or(0)).ok()?;
         let read = Self { voters, voters_outgoing, learners, lease_ms };
+        // Encoding again rejects trailing words, unsorted ids and an explicit zero lease.
         (read.to_bytes() == content).then_some(read)
     }
 

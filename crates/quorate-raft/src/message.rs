@@ -1,4 +1,10 @@
-//! The messages between members, named as in the Raft paper.
+//! The messages between members (figure 2, figure 13), and the state that must be durable before
+//! they are sent.
+//!
+//! The paper's RPCs are one-way messages here, which may be lost, repeated or reordered. A reply
+//! therefore carries all that is needed to interpret it without its request. Beyond the paper there
+//! are separate heartbeats, pre-votes (thesis 9.6), `ReadIndex` (thesis 6.4) and `TimeoutNow`
+//! (thesis 3.10). Section numbers without a source are the paper's.
 
 use crate::{EntryId, Index, NodeId, ReadContext, SnapshotMeta, Term};
 

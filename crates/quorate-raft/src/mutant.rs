@@ -1,8 +1,9 @@
-//! Known Raft bugs, injected one at a time to test that the simulator's checkers detect them.
+//! The catalogue of known Raft bugs, which are injected one at a time to test that the simulator's
+//! checkers detect them.
 //!
-//! Each is a one-line switch beside the correct code, selected by `Config::mutant`, which exists
-//! only with the feature `mutants`. The ids are those of `quorate-sim mutants`, and never change
-//! their meaning.
+//! [`injected`](crate::injected) holds the wrong behaviour of each. `Config::mutant` selects one,
+//! and exists only with the feature `mutants`. The ids are those of `quorate-sim mutants`, and
+//! never change their meaning.
 
 /// Declares [`Mutant`]: each bug's name, id, description, and the project that had it or the rule
 /// that it breaks.

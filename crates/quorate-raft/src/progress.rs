@@ -1,8 +1,21 @@
-//! A leader's replication progress for one peer (names as in etcd raft's `tracker`).
+//! A leader's knowledge of one peer's log: `matchIndex` and `nextIndex` of figure 2, and which
+//! replies may move them (paper 5.3).
 //!
-//! - *Probe*: the match point is unknown; one append at a time, from `next_index`.
-//! - *Replicate*: the match point is known; appends are pipelined, within the window.
-//! - *Snapshot*: the entries that the peer lacks were compacted; only heartbeats are sent.
+//! The paper pairs each reply with its request. Here appends are pipelined (thesis 10.2.2), and
+//! replies may be lost, repeated or reordered, so each reply is judged by the index that it names.
+//! The states are named as in etcd's raft:
+//!
+//! | State | The leader sends | Until |
+//! |---|---|---|
+//! | *Probe* | one append at a time, to find where the logs match | a match: *Replicate* |
+//! | *Replicate* | appends without waiting, within the window | a rejection or a loss: *Probe* |
+//! | *Snapshot* | only heartbeats; the driver sends a snapshot | the driver's report: *Probe* |
+//!
+//! A peer enters *Snapshot* when the entry before `next_index` was compacted. It also leaves that
+//! state, for *Replicate*, by acknowledging the start of the leader's log.
+//!
+//! Only `match_index` counts towards a commit, and only an acknowledgement raises it. `next_index`
+//! is a guess, and a wrong one merely costs a round trip.
 //!
 //! Invariants: `match_index < next_index`; `match_index` never decreases in a term, unless the peer
 //! reports that it lost acknowledged entries; the window is empty outside *Replicate*.
@@ -26,7 +39,8 @@ pub enum ProgressState {
 pub(crate) struct Progress {
     pub(crate) node: NodeId,
     pub(crate) state: ProgressState,
-    /// The greatest index known to be durable at the peer and equal to ours.
+    /// The greatest index up to which the peer's log is known to be durable and equal to the
+    /// leader's.
     pub(crate) match_index: Index,
     /// The next index to send.
     pub(crate) next_index: Index,
@@ -35,6 +49,7 @@ pub(crate) struct Progress {
     /// An append was in flight when the last heartbeat was sent, and none has been acknowledged
     /// since. The next heartbeat reply triggers a retry.
     pub(crate) retry_due: bool,
+    /// *Replicate* only: the appends that are not acknowledged yet.
     pub(crate) inflights: Inflights,
     /// Heard from since the last quorum check.
     pub(crate) recent_active: bool,
@@ -45,8 +60,9 @@ pub(crate) struct Progress {
     /// The number of members that campaign before this peer.
     pub(crate) turn: u8,
     /// The peer has replied since the last heartbeat.
-    pub(crate) has_answered: bool,
-    /// The number of consecutive heartbeats at which the peer had not replied or was lagging.
+    pub(crate) has_replied: bool,
+    /// The number of consecutive heartbeats at which the peer had not replied or was lagging. It is
+    /// set to `u8::MAX` when the peer's process has ended.
     pub(crate) missed: u8,
 }
 
@@ -55,7 +71,7 @@ pub(crate) struct Progress {
 const MISSED_MAX: u8 = 3;
 
 /// The number of recent heartbeats for which a leader remembers its last log index.
-pub(crate) const BEATS: usize = 8;
+pub(crate) const HEARTBEAT_HISTORY: usize = 8;
 
 impl Progress {
     /// A new leader's initial progress for a peer. The leader's log ends just before `next_index`.
@@ -72,7 +88,7 @@ impl Progress {
             commit_sent: Index(0),
             round_acked: 0,
             turn: 0,
-            has_answered: false,
+            has_replied: false,
             // The peer has not been heard yet, so one missed heartbeat suffices.
             missed: MISSED_MAX - 1,
         }
@@ -90,28 +106,33 @@ impl Progress {
         self.keeps_up() || (self.recent_active && self.missed < u8::MAX)
     }
 
-    /// Updates `missed` at a heartbeat. `ends` holds the last log index at recent heartbeats. The
+    /// Updates `missed` at a heartbeat. `history` is the last log index at recent heartbeats. The
     /// peer is compared with the log of one round trip ago, or a little earlier, so a slow link
     /// does not count as lag.
-    pub(crate) fn count_beat(&mut self, ends: &[Index; BEATS], interval_ns: u64) {
-        let answer_ns = self.inflights.window.answer_ns().unwrap_or(0);
-        let beats = usize::try_from(answer_ns / interval_ns.max(1)).unwrap_or(BEATS);
-        let recent = ends.get(beats + 1).or(ends.last()).copied().unwrap_or_default();
+    pub(crate) fn count_heartbeat(
+        &mut self,
+        history: &[Index; HEARTBEAT_HISTORY],
+        interval_ns: u64,
+    ) {
+        let rtt_ns = self.inflights.window.rtt_ns().unwrap_or(0);
+        let age = usize::try_from(rtt_ns / interval_ns.max(1)).unwrap_or(HEARTBEAT_HISTORY);
+        let recent = history.get(age + 1).or(history.last()).copied().unwrap_or_default();
         let has_enough = self.node.is_witness() || self.match_index >= recent;
-        let is_well = std::mem::take(&mut self.has_answered) && has_enough;
-        self.missed = if is_well { 0 } else { self.missed.saturating_add(1) };
+        let is_current = std::mem::take(&mut self.has_replied) && has_enough;
+        self.missed = if is_current { 0 } else { self.missed.saturating_add(1) };
     }
 
     /// Records a reply to a message sent in this read round or later.
     pub(crate) fn heard(&mut self, round: u64) {
         self.recent_active = true;
-        self.has_answered = true;
+        self.has_replied = true;
         self.round_acked = self.round_acked.max(round);
     }
 
     /// Handles an acknowledgement that the peer's log matches and is durable up to `index`.
     /// `compacted` is the last index compacted from the leader's log.
     pub(crate) fn matched(&mut self, index: Index, compacted: Index, now: Mono) {
+        // A later reply has overtaken this one.
         if index < self.match_index {
             return;
         }
@@ -138,15 +159,23 @@ impl Progress {
     /// Handles a rejected append at `prev`. `resume` finds the index to continue from. Returns
     /// `false` if the rejection is stale.
     pub(crate) fn rejected(&mut self, prev: Index, resume: impl FnOnce() -> Index) -> bool {
+        // Acting on a stale rejection would discard the window and resend entries for nothing. A
+        // rejection at or below the match index is always stale: the peer has acknowledged that
+        // entry since.
         let stale = match self.state {
             ProgressState::Snapshot => true,
+            // Only the reply to the current probe counts. When one pipelined append is lost, all
+            // later ones are rejected, and each would otherwise restart the search.
             ProgressState::Probe => prev.next() != self.next_index || prev <= self.match_index,
+            // An append at or after `next_index` was sent before the last rewind.
             ProgressState::Replicate => prev <= self.match_index || prev >= self.next_index,
         };
         if stale {
             return false;
         }
         self.become_probe();
+        // Whatever the hint says, step back by at least one entry, so that the search ends, and
+        // never into the part that is known to match.
         self.next_index = resume().min(prev).max(self.match_index.next());
         true
     }
@@ -159,6 +188,8 @@ impl Progress {
         if last >= acknowledged {
             return None;
         }
+        // The earlier acknowledgements are void, and must not count towards another commit. The
+        // commit index itself stays.
         self.match_index = Index(0);
         self.become_probe();
         self.next_index = resume().max(Index(1));
@@ -168,6 +199,7 @@ impl Progress {
     /// Restarts probing after the match index, because messages may have been lost.
     pub(crate) fn become_probe(&mut self) {
         self.state = ProgressState::Probe;
+        // A commit index that was sent with a lost append must be sent again.
         self.commit_sent = self.commit_sent.min(self.match_index);
         self.inflights.clear();
         self.paused = false;
@@ -178,7 +210,7 @@ impl Progress {
     /// Pauses after messages to the peer, and perhaps its replies, were lost; its next reply
     /// triggers a probe. `compacted` is the last index compacted from the leader's log. The peer
     /// may hold that entry without the leader knowing, and needs a snapshot only if it does not.
-    pub(crate) fn ask_again(&mut self, compacted: Index) {
+    pub(crate) fn pause_until_reply(&mut self, compacted: Index) {
         self.become_probe();
         self.paused = true;
         self.next_index = self.next_index.max(compacted.next());
@@ -187,7 +219,7 @@ impl Progress {
     /// Records that a snapshot ending at `last` was sent (`None` if sending failed). Replication
     /// resumes at the reply to it or to a heartbeat.
     pub(crate) fn snapshot_sent(&mut self, last: Option<EntryId>, compacted: Index) {
-        self.ask_again(compacted);
+        self.pause_until_reply(compacted);
         if let Some(last) = last {
             self.next_index = self.next_index.max(last.index.next());
         }
@@ -199,6 +231,7 @@ impl Progress {
         self.state = ProgressState::Snapshot;
     }
 
+    /// Enters *Replicate*: the logs match up to `match_index`, so sending continues from there.
     fn become_replicate(&mut self) {
         self.state = ProgressState::Replicate;
         self.inflights.clear();
@@ -224,7 +257,7 @@ mod tests {
 
     /// etcd-io/raft#149: a stale rejection must not rewind below the match index.
     #[test]
-    fn stale_refusal_does_not_rewind() {
+    fn stale_rejection_does_not_rewind() {
         let mut progress = replicating(5, 9);
         assert!(!progress.rejected(Index(5), || Index(1)));
         assert!(!progress.rejected(Index(9), || Index(1)));
@@ -232,21 +265,21 @@ mod tests {
     }
 
     #[test]
-    fn refusal_never_goes_back_to_what_matches() {
+    fn rejection_never_rewinds_below_the_match() {
         let mut progress = replicating(5, 9);
         assert!(progress.rejected(Index(8), || Index(2)));
         assert_eq!((progress.state, progress.next_index), (ProgressState::Probe, Index(6)));
     }
 
     #[test]
-    fn refusal_always_goes_back() {
+    fn rejection_always_lowers_next_index() {
         let mut progress = Progress::new(NodeId(2), Index(9));
         assert!(progress.rejected(Index(8), || Index(100)));
         assert_eq!(progress.next_index, Index(8));
     }
 
     #[test]
-    fn old_answer_does_not_lower_match() {
+    fn late_reply_does_not_lower_match() {
         let mut progress = replicating(5, 9);
         progress.matched(Index(7), Index(0), Mono(0));
         progress.matched(Index(6), Index(0), Mono(0));
@@ -255,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_lost_counts_no_more_and_is_told_once() {
+    fn lost_entries_reset_the_match_index_once() {
         let mut progress = replicating(5, 9);
         assert_eq!(progress.lost(Index(5), || Index(6)), None);
         assert_eq!(progress.lost(Index(3), || Index(4)), Some(Index(5)));
@@ -266,9 +299,9 @@ mod tests {
     /// The peer's replies were lost and the log was compacted past its match index. It must be
     /// probed before it is sent a snapshot.
     #[test]
-    fn whoever_may_hold_the_logs_start_is_asked() {
+    fn peer_is_probed_before_it_gets_a_snapshot() {
         let mut progress = replicating(5, 30);
-        progress.ask_again(Index(20));
+        progress.pause_until_reply(Index(20));
         assert_eq!((progress.state, progress.next_index), (ProgressState::Probe, Index(21)));
         progress.matched(Index(29), Index(20), Mono(0));
         assert_eq!(progress.state, ProgressState::Replicate);
@@ -276,9 +309,9 @@ mod tests {
 
     /// Late replies to earlier appends must not each resend the same megabyte.
     #[test]
-    fn older_answers_do_not_repeat_the_question() {
+    fn late_replies_do_not_repeat_the_probe() {
         let mut progress = replicating(5, 30);
-        progress.ask_again(Index(20));
+        progress.pause_until_reply(Index(20));
         for index in 6..20 {
             progress.matched(Index(index), Index(20), Mono(0));
             assert!(progress.paused);

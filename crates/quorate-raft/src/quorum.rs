@@ -1,8 +1,10 @@
-//! Majorities, alone and joint (Raft paper 6). Arithmetic only: it knows no log, no role and no
-//! message.
+//! Quorums: whether a set of voters may elect a leader or commit an entry (paper 5.2, 5.3, 6). This
+//! is arithmetic only, without logs, roles or messages.
 //!
-//! In a joint configuration every decision needs a majority of each half, never of their union. An
-//! empty half is ignored.
+//! Raft's safety rests on any two quorums sharing a voter. In a joint configuration a quorum is a
+//! majority of each half, so it overlaps every majority of the old voters and every majority of the
+//! new. A majority of their union would not: in a change from {1, 2, 3} to {4, 5, 6}, the set {3,
+//! 4, 5, 6} misses the old majority {1, 2}. An empty half is ignored.
 
 use crate::config::VOTERS_MAX;
 use crate::{Index, Membership, NodeId};
@@ -21,7 +23,9 @@ pub(crate) enum Tally {
 /// The voters of a configuration, as sorted lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Quorum {
+    /// The voters; `C_new` in a joint configuration.
     incoming: Vec<NodeId>,
+    /// `C_old` in a joint configuration, and otherwise empty.
     outgoing: Vec<NodeId>,
 }
 
@@ -40,7 +44,7 @@ impl Quorum {
     }
 
     /// Whether `node` alone is a quorum.
-    pub(crate) fn is_lone(&self, node: NodeId) -> bool {
+    pub(crate) fn is_sole_voter(&self, node: NodeId) -> bool {
         self.is_met(|voter| voter == node)
     }
 
@@ -97,17 +101,21 @@ fn tally_half(voters: &[NodeId], vote: &impl Fn(NodeId) -> Option<bool>) -> Tall
     }
 }
 
-/// Sorts on the stack; recovery and snapshot install admit no more than `VOTERS_MAX` voters.
+/// The greatest index that a majority of `voters` holds; `None` if there are no voters.
 fn reached_half(voters: &[NodeId], held: &impl Fn(NodeId) -> Index) -> Option<Index> {
     if voters.is_empty() {
         return None;
     }
+    debug_assert!(voters.len() <= VOTERS_MAX, "every membership is validated before it is used");
+    // This runs for every acknowledgement, so it sorts on the stack.
     let mut buffer = [Index(0); VOTERS_MAX];
     for (slot, voter) in buffer.iter_mut().zip(voters) {
         *slot = held(*voter);
     }
     let indices = buffer.get_mut(..voters.len())?;
     indices.sort_unstable();
+    // In ascending order, the voters from this position on are a majority. Of 3, 5, 7, 8, 9, three
+    // voters hold index 7.
     indices.get(voters.len() - majority(voters.len())).copied()
 }
 

@@ -1,6 +1,7 @@
-//! The core's random numbers.
+//! The core's random numbers, for election timeouts (paper 5.2) and the ids of read requests.
 //!
-//! A member only has to choose differently from its peers, and identically from the same seed.
+//! A member only has to choose differently from its peers. The generator is seeded by the driver,
+//! so that the same seed repeats a run.
 
 use quorate_random::SplitMix64;
 

@@ -1,17 +1,26 @@
-//! Linearizable reads without a log entry (thesis 6.4): `ReadIndex`, at the leader and, through it,
-//! at followers.
+//! Linearizable reads without a log entry: the index at which a read may be served (`ReadIndex`;
+//! paper 8, thesis 6.4).
 //!
-//! The leader records its commit index and then confirms that it still leads: a quorum must reply
-//! to a message sent after the read arrived. One such *round* serves all reads that wait for it. A
-//! few rounds may be in flight; reads that arrive meanwhile are batched into the next. A new
-//! leader's commit index may lag behind its predecessor's, so it starts no round until it has
-//! committed an entry of its own term. The exception is a leader whose earlier entries are all
-//! known to be committed. Then no other entry can have been committed (leader completeness), and
-//! reads proceed even while writes wait, as they do for a [lease](crate::lease). Every later
-//! heartbeat and append carries the round number, which repairs a lost round.
+//! A read must see every write that completed before it began. A leader's commit index is not
+//! enough for that, for two reasons.
 //!
-//! A follower or learner batches reads in the same way, into a few requests to its leader. Request
-//! ids are the core's own, start at a random value and are never reused. So a late reply to an
+//! - *The leader may have been deposed without knowing it.* So it records its commit index and then
+//!   confirms that it still leads: a quorum must reply to a message sent after the read arrived.
+//!   One such *round* serves all reads that wait for it. A few rounds may be in flight; reads that
+//!   arrive meanwhile are batched into the next. Every later heartbeat and append carries the round
+//!   number, which repairs a lost round.
+//! - *A new leader's commit index may lag behind its predecessor's.* So it starts no round until it
+//!   has committed an entry of its own term. Unlike in the thesis, a leader need not wait if it
+//!   knows all its earlier entries to be committed. No other entry can then have been committed
+//!   (leader completeness), and reads proceed even while writes wait for a [lease](crate::lease) to
+//!   expire.
+//!
+//! A leader that holds a lease needs no round, and serves reads at once.
+//!
+//! # Reads at followers
+//!
+//! A follower or learner asks its leader for the index, and batches reads in the same way, into a
+//! few requests. Request ids start at a random value and are never reused. So a late reply to an
 //! older request, even from before a restart, never serves a newer read with an older index
 //! (etcd-io/raft#397).
 //!
@@ -23,14 +32,14 @@
 //! A read that cannot be served is reported as dropped: when the leader changes or steps down, and
 //! after [`READ_ELECTIONS_MAX`] election timeouts.
 //!
-//! Invariants: rounds in the queue never decrease, and none is above `asked + 1`;
-//! `answered <= asked`. A leader that holds a [lease](crate::lease) serves reads at once.
+//! Invariants: rounds in the queue never decrease, and none is above `asked + 1`; `answered <=
+//! asked`.
 
 use std::collections::VecDeque;
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
-use crate::{Index, Message, Mono, Mutant, NodeId, ReadContext, ReadGrant, Role, Verdict};
+use crate::{Index, Message, Mono, NodeId, ReadContext, ReadGrant, Role, Verdict, injected};
 
 /// The maximum number of rounds, or requests to a leader, in flight. With one, a read under load
 /// would wait nearly two rounds; each further round costs a message per peer.
@@ -40,14 +49,17 @@ pub(crate) const ROUNDS_MAX: u64 = 4;
 /// trips; settings under which that is longer cannot keep a leader.
 pub(crate) const READ_ELECTIONS_MAX: u64 = 4;
 
+/// A read that waits for its round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Read {
     pub(crate) context: ReadContext,
     /// The member that forwarded the read, if it is not local.
     pub(crate) from: Option<NodeId>,
+    /// The first round, or at a follower the first request, that begins after the read arrived.
     pub(crate) round: u64,
-    /// Leader only: known once the round has begun.
+    /// Leader only: the commit index when the round began.
     pub(crate) index: Index,
+    /// The time at which the read arrived.
     pub(crate) since: Mono,
 }
 
@@ -60,6 +72,7 @@ pub(crate) struct Reads {
     /// No round up to this one is in flight: each was answered, dropped or, at a follower, presumed
     /// lost.
     pub(crate) answered: u64,
+    /// The random offset between a request's number and its id on the wire.
     pub(crate) salt: u64,
 }
 
@@ -75,6 +88,7 @@ impl Reads {
 
     /// Advances the round number while no read is waiting.
     pub(crate) fn skip_round(&mut self) {
+        debug_assert!(self.queue.is_empty(), "a waiting read would lose its round");
         self.asked += 1;
         self.answered = self.asked;
     }
@@ -88,14 +102,14 @@ impl Reads {
     /// is presumed lost.
     pub(crate) fn due(&self, timeout_ns: u64, follows: bool) -> Option<Mono> {
         let oldest = self.queue.front()?;
-        let given_up = oldest.since.after(give_up_ns(timeout_ns));
-        let request = self.oldest_under_way().filter(|_| follows);
+        let dropped = oldest.since.after(read_timeout_ns(timeout_ns));
+        let request = self.oldest_in_flight().filter(|_| follows);
         let lost = request.map(|read| read.since.after(timeout_ns));
-        Some(lost.map_or(given_up, |lost| lost.min(given_up)))
+        Some(lost.map_or(dropped, |lost| lost.min(dropped)))
     }
 
     /// The oldest read of the oldest round in flight.
-    fn oldest_under_way(&self) -> Option<&Read> {
+    fn oldest_in_flight(&self) -> Option<&Read> {
         let first = self.queue.partition_point(|read| read.round <= self.answered);
         self.queue.get(first).filter(|read| read.round <= self.asked)
     }
@@ -103,10 +117,10 @@ impl Reads {
     /// Presumes requests older than `age_ns` lost, to make room for others. Their reads stay
     /// queued, since a reply may still come. Returns whether to send a new request, because none
     /// that would serve those reads is in flight or about to be sent.
-    fn take_for_lost(&mut self, now: Mono, age_ns: u64) -> bool {
+    fn presume_lost(&mut self, now: Mono, age_ns: u64) -> bool {
         let answered = self.answered;
         while let Some(read) =
-            self.oldest_under_way().filter(|read| read.since.after(age_ns) <= now)
+            self.oldest_in_flight().filter(|read| read.since.after(age_ns) <= now)
         {
             self.answered = read.round;
         }
@@ -116,13 +130,15 @@ impl Reads {
 
     /// The id of a retry for reads whose requests were lost. The retry does not count as in flight,
     /// so its own loss is not tracked.
-    fn ask_again(&mut self) -> ReadContext {
+    fn next_retry_id(&mut self) -> ReadContext {
         self.asked += 1;
         self.answered = self.asked;
-        self.number()
+        self.request_id()
     }
 
     fn push(&mut self, context: ReadContext, from: Option<NodeId>, since: Mono) {
+        // A round in flight cannot serve this read. Its replies may have left before a new leader
+        // committed a write that the read must see.
         let round = self.asked + 1;
         self.queue.push_back(Read { context, from, round, index: Index(0), since });
     }
@@ -160,7 +176,7 @@ impl Reads {
     }
 
     /// The newest request's id on the wire.
-    fn number(&self) -> ReadContext {
+    fn request_id(&self) -> ReadContext {
         ReadContext(self.salt.wrapping_add(self.asked))
     }
 
@@ -187,17 +203,24 @@ impl Core {
             ctx.out.reads_dropped.push(context);
             return Verdict::Ok;
         }
-        self.take_read(context, None, ctx);
+        self.start_read(context, None, ctx);
         Verdict::Ok
     }
 
-    fn take_read(&mut self, context: ReadContext, from: Option<NodeId>, ctx: &mut StepContext<'_>) {
+    /// Serves a read under the lease, or queues it for a round. `from` is the member that forwarded
+    /// it, if any.
+    fn start_read(
+        &mut self,
+        context: ReadContext,
+        from: Option<NodeId>,
+        ctx: &mut StepContext<'_>,
+    ) {
         if self.holds_lease(ctx.now) {
             let round = 0;
             let index = self.commit;
             self.answer(Read { context, from, round, index, since: ctx.now }, Some(index), ctx);
         } else {
-            self.rouse(ctx.now);
+            self.unquiesce(ctx.now);
             self.reads.push(context, from, ctx.now);
             self.ask_round(ctx);
         }
@@ -215,23 +238,24 @@ impl Core {
             self.send(from, Message::ReadIndexReply { term: self.term, context, index: None }, ctx);
             return Verdict::Ok;
         }
-        self.take_read(context, Some(from), ctx);
+        self.start_read(context, Some(from), ctx);
         Verdict::Ok
     }
 
+    /// Handles the leader's reply to a `ReadIndex` request. It serves the reads of that request and
+    /// of all earlier ones.
     pub(crate) fn on_read_index_reply(
         &mut self,
         context: ReadContext,
         index: Option<Index>,
         ctx: &mut StepContext<'_>,
     ) -> Verdict {
-        let late = self.config.has(Mutant::LateReadIndexCounts).then_some(self.reads.asked);
-        let Some(request) = late.or_else(|| self.reads.request_of(context)) else {
+        let Some(request) = injected::answered_request(self, self.reads.request_of(context)) else {
             return Verdict::Stale;
         };
-        let is_news = request > self.reads.answered;
+        let is_new = request > self.reads.answered;
         self.reads.answered = self.reads.answered.max(request);
-        let mut verdict = if is_news { Verdict::Ok } else { Verdict::Stale };
+        let mut verdict = if is_new { Verdict::Ok } else { Verdict::Stale };
         while let Some(read) = self.reads.pop_upto(request) {
             self.answer(read, index, ctx);
             verdict = Verdict::Ok;
@@ -245,16 +269,18 @@ impl Core {
     pub(crate) fn ask_round(&mut self, ctx: &mut StepContext<'_>) {
         match (&self.state, self.leader) {
             (State::Leader(lead), _) => {
-                let knows_all = lead.knows_all(self.commit);
-                let may_ask = knows_all || self.config.has(Mutant::ReadBeforeTermCommit);
+                // A lagging commit index would miss writes that the previous leader has
+                // acknowledged. The reads wait, and the next commit calls this again.
+                let may_ask = injected::read_index_rule(self, lead.is_commit_current(self.commit));
                 if may_ask && self.reads.begin(self.commit) {
                     self.send_round(ctx);
+                    // A sole voter is its own quorum, and gets no reply to trigger this.
                     self.confirm_reads(ctx);
                 }
             }
             (_, Some(leader)) => {
                 if self.reads.begin(Index(0)) {
-                    let context = self.reads.number();
+                    let context = self.reads.request_id();
                     self.send(leader, Message::ReadIndex { term: self.term, context }, ctx);
                 }
             }
@@ -262,8 +288,9 @@ impl Core {
         }
     }
 
+    /// Sends the newest round to the voters, in a heartbeat. A learner's reply would not count.
     fn send_round(&mut self, ctx: &mut StepContext<'_>) {
-        if self.quorum.is_lone(self.config.id) {
+        if self.quorum.is_sole_voter(self.config.id) {
             return;
         }
         let voters = self.quorum.clone();
@@ -284,10 +311,14 @@ impl Core {
         let acked = |node| {
             if node == id { asked } else { lead.peer(node).map_or(0, |peer| peer.round_acked) }
         };
-        let mut confirmed = self.quorum.reached(|node| Index(acked(node))).0;
-        if self.config.has(Mutant::ReadWithoutQuorum) {
-            confirmed = asked;
-        }
+        // As in the commit rule, with rounds in place of indices. A voter that replied in this term
+        // had not yet voted in a later one, so no later leader existed when the round began.
+        let confirmed =
+            injected::confirmed_round(self, self.quorum.reached(|node| Index(acked(node))).0);
+        debug_assert!(
+            confirmed <= asked || injected::is_on(&self.config),
+            "validation rejects replies to rounds that have not begun"
+        );
         if confirmed <= self.reads.answered {
             return;
         }
@@ -300,23 +331,19 @@ impl Core {
 
     /// Drops reads that timed out, and retries a follower's requests that are presumed lost.
     pub(crate) fn expire_reads(&mut self, ctx: &mut StepContext<'_>) {
-        if self.config.has(Mutant::ReadsNotExpired) {
+        if injected::skips_read_expiry(self) {
             return;
         }
         let timeout_ns = self.config.election_timeout_ns;
-        let expiry_ns = if self.config.has(Mutant::ReadsExpireEarly) {
-            timeout_ns
-        } else {
-            give_up_ns(timeout_ns)
-        };
+        let expiry_ns = injected::read_timeout(self, read_timeout_ns(timeout_ns));
         while let Some(read) = self.reads.pop_older(ctx.now, expiry_ns) {
             self.answer(read, None, ctx);
         }
         let leader = self.leader.filter(|leader| *leader != self.config.id);
         if let Some(leader) = leader
-            && self.reads.take_for_lost(ctx.now, timeout_ns)
+            && self.reads.presume_lost(ctx.now, timeout_ns)
         {
-            let context = self.reads.ask_again();
+            let context = self.reads.next_retry_id();
             self.send(leader, Message::ReadIndex { term: self.term, context }, ctx);
         }
         self.ask_round(ctx);
@@ -325,12 +352,14 @@ impl Core {
     /// Drops all reads after a leader change. Forwarded reads get no reply: their members detect
     /// the change themselves.
     pub(crate) fn drop_reads(&mut self, ctx: &mut StepContext<'_>) {
-        let told = !self.config.has(Mutant::ReadsNotDropped);
-        let own = self.reads.queue.drain(..).filter(|read| read.from.is_none() && told);
-        ctx.out.reads_dropped.extend(own.map(|read| read.context));
+        let own = self.reads.queue.drain(..).filter(|read| read.from.is_none());
+        if !injected::skips_dropped_reads(&self.config) {
+            ctx.out.reads_dropped.extend(own.map(|read| read.context));
+        }
         self.reads.answered = self.reads.asked;
     }
 
+    /// Grants a read at `index`, or drops it if there is none.
     fn answer(&self, read: Read, index: Option<Index>, ctx: &mut StepContext<'_>) {
         let context = read.context;
         match (read.from, index) {
@@ -344,6 +373,6 @@ impl Core {
 }
 
 /// The read timeout for a given election timeout, both in nanoseconds.
-pub(crate) fn give_up_ns(timeout_ns: u64) -> u64 {
+pub(crate) fn read_timeout_ns(timeout_ns: u64) -> u64 {
     timeout_ns.saturating_mul(READ_ELECTIONS_MAX)
 }

@@ -196,7 +196,7 @@ impl Reader<'_> {
         self.word().map(IoToken)
     }
 
-    pub(crate) fn moment(&mut self) -> Result<Mono, RecordError> {
+    pub(crate) fn time(&mut self) -> Result<Mono, RecordError> {
         self.word().map(Mono)
     }
 

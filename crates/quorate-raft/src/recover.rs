@@ -1,9 +1,14 @@
-//! Restart: builds a follower from the state on disk, or returns an error that names the violated
-//! invariant.
+//! Restart: whether the state on disk is one that Raft can have written, and the follower that
+//! results from it (figure 2, "persistent state"; thesis 3.8).
 //!
-//! A member persists its term, its vote and its log (Raft paper figure 2, "persistent state"). Its
-//! role, its leader and its peers' progress are volatile and are learnt again. The driver must
-//! verify the *content* of entries before recovery.
+//! A member persists its term, its vote and its log. Its role, its leader and its peers' progress
+//! are volatile and are learnt again, so even a leader restarts as a follower. Unlike in figure 2,
+//! the commit index does not restart at zero: the saved hint and the state machine's applied index
+//! are both known to be committed.
+//!
+//! A state that breaks an invariant is refused, not repaired: the member may have lost a vote or an
+//! acknowledged entry that others rely on. The driver must verify the *content* of entries before
+//! recovery.
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::config::{INDEX_MAX, LEASE_MS_MAX, TERM_MAX, VOTERS_MAX};
@@ -122,7 +127,7 @@ impl Core {
     /// membership.
     ///
     /// `seed` drives all its random choices. It should differ between members and between starts,
-    /// or votes may split repeatedly. A lone voter is due at once. Any other member first waits for
+    /// or votes may split repeatedly. A sole voter is due at once. Any other member first waits for
     /// a leader, for two heartbeats plus the random part of an election wait. If a leader is alive,
     /// its followers refuse even this member's pre-vote.
     ///
@@ -152,6 +157,7 @@ impl Core {
         Ok(Self::start(config, hard_state, applied, log, configurations, now, Random::new(seed)))
     }
 
+    /// Builds a follower from validated state.
     fn start(
         config: Config,
         hard_state: HardState,
@@ -163,10 +169,12 @@ impl Core {
     ) -> Self {
         let HardState { term, vote, commit } = hard_state;
         let quorum = Quorum::of(configurations.newest());
+        // The saved commit index is only a hint, and may lag. Whatever was applied was committed.
         let commit = commit.max(applied.index);
+        debug_assert!(commit <= log.last().index, "both indices were checked against the log");
         let lease_ns = configurations.lease_ns(commit);
         let wait_ns =
-            if quorum.is_lone(config.id) { 0 } else { first_wait_ns(&config, &mut random) };
+            if quorum.is_sole_voter(config.id) { 0 } else { first_wait_ns(&config, &mut random) };
         let reads = Reads::new(random.next());
         Self {
             term,
@@ -175,7 +183,7 @@ impl Core {
             emitted: applied.index,
             leader: None,
             leader_seen: now,
-            armed: now,
+            wait_start: now,
             wait_ns,
             adaptive: AdaptiveTimeout::default(),
             tuned: None,
@@ -185,7 +193,8 @@ impl Core {
             fault: None,
             is_quiet: false,
             reads,
-            held_until: if lease_ns > 0 { now.after(lease_ns) } else { Mono(0) },
+            // The time at which the last entry arrived is not saved, so a whole lease may remain.
+            commit_blocked_until: if lease_ns > 0 { now.after(lease_ns) } else { Mono(0) },
             random,
             config,
             log,
@@ -202,6 +211,7 @@ pub(crate) fn membership_problem(membership: &Membership) -> Option<&'static str
     let rules = [
         (!voters.is_empty(), "there is no voter"),
         (voters.len().max(voters_outgoing.len()) <= VOTERS_MAX, "there are too many voters"),
+        // Every majority must include a member that has the content of the entries.
         (2 * witnesses <= voters.len(), "too few of the voters have data"),
         // An outgoing voter may be a learner: it is being demoted.
         (learners.is_disjoint(voters), "a voter is a learner too"),
@@ -255,6 +265,7 @@ fn read_memberships(recovered: Recovered) -> Result<Configurations, RecoverError
     Ok(configurations)
 }
 
+/// Checks the saved term, the commit index and the applied entry against the log.
 fn check_positions(log: &Log, recovered: &Recovered) -> Result<(), RecoverError> {
     let compacted = log.compacted();
     let last = log.last();

@@ -1,19 +1,22 @@
-//! The core's part in snapshots (Raft paper 7). The driver creates, sends, verifies and stores
-//! them.
+//! Snapshots: whether a follower needs one, and what becomes of its log (paper 7, figure 13).
 //!
-//! A leader reports a peer whose next entry was compacted. The driver streams a snapshot to it,
-//! announced by `InstallSnapshot`, and reports the result. The receiver's driver passes the
-//! announcement to its core; the verdict `Stale` means that the snapshot is not needed. Once the
-//! snapshot has arrived, the core decides whether to install it.
+//! A peer whose next entry the leader has compacted cannot be repaired by appends. In the paper the
+//! leader then sends chunks by `InstallSnapshot`. Here the driver creates, streams, verifies and
+//! stores snapshots, and the core only decides:
 //!
-//! Order of durability: the snapshot is durable beside the state before the core learns of it. The
-//! installation, with term and vote, is one atomic write. The acknowledgement is sent only after
-//! that write.
+//! 1. The leader lists the peer in [`Effects::snapshots`](crate::Effects::snapshots).
+//! 2. Its driver announces the snapshot with `InstallSnapshot`. The receiver's core returns `Stale`
+//!    if it does not need the snapshot.
+//! 3. Once the snapshot has arrived and is durable beside the old state, the receiver's core
+//!    decides again, since its term and log may have changed meanwhile.
+//! 4. The installation, with term and vote, is one atomic write. The acknowledgement waits for it,
+//!    because the leader counts it like that of an append.
+//! 5. The leader's driver reports the result, and replication resumes.
 
 use crate::configurations::Configurations;
 use crate::machine::{Core, StepContext};
 use crate::progress::ProgressState;
-use crate::{Index, Mutant, NodeId, Reject, SnapshotMeta, Term, Verdict};
+use crate::{Index, NodeId, Reject, SnapshotMeta, Term, Verdict, injected};
 
 impl Core {
     /// Handles the announcement, which counts as a heartbeat. Returns `Stale` if the snapshot is
@@ -25,9 +28,12 @@ impl Core {
         ctx: &mut StepContext<'_>,
     ) -> Verdict {
         self.follow(from, ctx);
-        if snapshot.last.index > self.commit || self.config.has(Mutant::OldSnapshotInstalled) {
+        // A snapshot that ends at or before the commit index holds nothing new, and installing it
+        // could roll the state machine back.
+        if injected::snapshot_need(self, snapshot.last.index > self.commit) {
             return Verdict::Ok;
         }
+        // The acknowledgement lets the leader return to appends.
         self.send_matched(from, self.emitted, 0, ctx);
         Verdict::Stale
     }
@@ -44,7 +50,7 @@ impl Core {
         if term < self.term {
             return Ok(Verdict::Stale);
         }
-        self.rouse(ctx.now);
+        self.unquiesce(ctx.now);
         if term > self.term && !self.follow_term(from, term, Some(from), ctx) {
             return Ok(Verdict::Ok);
         }
@@ -52,24 +58,19 @@ impl Core {
         if verdict == Verdict::Stale {
             return Ok(verdict);
         }
-        let own = self.log.term_at(snapshot.last.index);
-        if own == Some(snapshot.last.term)
-            || (own.is_some() && self.config.has(Mutant::SnapshotMatchedByIndex))
-        {
-            self.follow_commit(snapshot.last.index);
+        let last = snapshot.last;
+        let matches = self.log.term_at(last.index) == Some(last.term);
+        if injected::snapshot_match(self, last, matches) {
+            // The log holds all that the snapshot covers (log matching), so only the commit index
+            // is new. The log must stay: it may have later entries that were acknowledged.
+            self.follow_commit(last.index);
         } else {
+            // The log is too short, or conflicts with a committed entry. In that case all entries
+            // after the conflict are wrong too.
             self.install(snapshot, ctx);
         }
-        if self.config.has(Mutant::SnapshotAckBeforeDurable) {
-            let outcome = crate::AppendOutcome::Matched(snapshot.last.index);
-            ctx.send(
-                from,
-                None,
-                crate::Message::AppendEntriesReply { term: self.term, round: 0, outcome },
-            );
-            return Ok(Verdict::Ok);
-        }
-        self.send_matched(from, snapshot.last.index, 0, ctx);
+        self.send_matched(from, last.index, 0, ctx);
+        injected::after_snapshot_ack(self, last, ctx);
         Ok(Verdict::Ok)
     }
 
@@ -80,15 +81,21 @@ impl Core {
     /// may take longer than an election timeout.
     fn install(&mut self, snapshot: &SnapshotMeta, ctx: &mut StepContext<'_>) {
         let last = snapshot.last;
+        debug_assert!(
+            last.index > self.commit || injected::is_on(&self.config),
+            "a snapshot never lowers the commit index"
+        );
         let lease_ns = self.configurations.lease_ns(self.commit);
         self.log.restore(last);
+        // No earlier write says anything about the new log.
         self.durability.forget_from(Index(1));
         self.durability.stage_entries(ctx.now, last.index);
         self.commit = last.index;
+        // The snapshot replaces the state machine, so its entries are never emitted.
         self.emitted = last.index;
         self.configurations = Configurations::new(snapshot.membership.clone());
-        self.go_by_newest();
-        self.respect_lease(lease_ns, ctx.now);
+        self.adopt_newest_membership();
+        self.wait_out_lease(lease_ns, ctx.now);
         self.staged.install = Some(snapshot.clone());
     }
 
@@ -104,8 +111,11 @@ impl Core {
         }
         let Some((lead, replicator)) = self.leading() else { return Ok(Verdict::Stale) };
         let peer = lead.peer_mut(to).ok_or(Reject::UnknownPeer(to))?;
-        let lost = snapshot.is_none() && replicator.config.has(Mutant::FailedSnapshotAwaited);
-        if peer.state != ProgressState::Snapshot || lost {
+        // A failure ends the wait too. Otherwise the peer would get neither appends nor another
+        // snapshot.
+        if peer.state != ProgressState::Snapshot
+            || injected::skips_snapshot_result(replicator.config, snapshot)
+        {
             return Ok(Verdict::Stale);
         }
         let compacted = replicator.log.compacted().index;

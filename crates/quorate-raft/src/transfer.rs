@@ -1,14 +1,16 @@
-//! Leadership transfer (thesis 3.10): the leader brings the target up to date, then sends it
-//! `TimeoutNow`.
+//! Leadership transfer: how a leader hands over without an election timeout (thesis 3.10).
 //!
-//! Proposals are rejected meanwhile, or the target might never catch up. A transfer is aborted
-//! after an election timeout. The target skips the pre-vote, and its vote requests override leader
-//! stickiness. Safety does not depend on any of this: the target wins or loses like any candidate.
+//! The leader brings the target up to date, then sends it `TimeoutNow`. The target campaigns at
+//! once: it skips the pre-vote, and its vote requests override leader stickiness. Election safety
+//! does not depend on any of this, since the target wins or loses like any candidate.
+//!
+//! Proposals are rejected meanwhile, or the target might never catch up. A transfer is therefore
+//! aborted after an election timeout, so that a failed target cannot block writes.
 
 use crate::election::State;
 use crate::machine::{Core, StepContext};
 use crate::progress::Progress;
-use crate::{Message, Mono, Mutant, NodeId, PeerView, Reject, Role, Verdict};
+use crate::{Message, Mono, NodeId, PeerView, Reject, Role, Verdict, injected};
 
 /// A transfer in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,16 +38,17 @@ impl Core {
         if own || lead.transfer.is_some_and(|transfer| transfer.to == to) {
             return Ok(Verdict::Stale);
         }
-        self.rouse(ctx.now);
+        self.unquiesce(ctx.now);
         let Some((lead, _)) = self.leading() else { return Ok(Verdict::Stale) };
         lead.transfer = Some(Transfer { to, due });
         self.send_timeout_now(to, ctx);
         Ok(Verdict::Ok)
     }
 
+    /// Aborts a transfer that has taken an election timeout, so that proposals are accepted again.
     pub(crate) fn expire_transfer(&mut self, now: Mono) {
-        if let Some((lead, replicator)) = self.leading()
-            && !replicator.config.has(Mutant::TransferNotExpired)
+        if !injected::skips_transfer_timeout(self)
+            && let State::Leader(lead) = &mut self.state
         {
             lead.transfer = lead.transfer.filter(|transfer| transfer.due > now);
         }
@@ -58,8 +61,9 @@ impl Core {
         let term = self.term;
         let Some((lead, _)) = self.leading() else { return };
         let chosen = lead.transfer.is_some_and(|transfer| transfer.to == peer);
+        // With a shorter log the target could depose this leader and still lose the election.
         if chosen && lead.match_of(peer) == last {
-            lead.lease.is_given_up = true;
+            lead.lease.is_revoked = true;
             self.send(peer, Message::TimeoutNow { term }, ctx);
         }
     }
@@ -78,11 +82,12 @@ impl Core {
 
     /// Handles `TimeoutNow` by campaigning at once.
     pub(crate) fn on_timeout_now(&mut self, from: NodeId, ctx: &mut StepContext<'_>) -> Verdict {
+        // A member with a stalled disk could not make its own vote durable in time.
         if !self.may_campaign() || self.is_stalled(ctx.now) || self.state.role() == Role::Leader {
             return Verdict::Stale;
         }
         self.follow(from, ctx);
-        self.take_over_lease();
+        self.clear_inherited_lease();
         self.campaign(true, ctx);
         Verdict::Ok
     }

@@ -1,4 +1,5 @@
-//! Settings that may change while a member runs ([`Core::tune`]).
+//! Settings that may change while a member runs ([`Core::tune`]), so that a driver can fit the
+//! timing (paper 5.6) and the batching (thesis 10.2.2) to the network that it observes.
 //!
 //! They decide when messages are sent, how large they are, and when a follower times out. They
 //! never decide a vote, a quorum or a commit, and read leases do not depend on them. Every value is
@@ -14,7 +15,7 @@ use crate::machine::{Core, StepContext};
 use crate::{Config, Mono};
 
 /// The shortest heartbeat interval is the configured one divided by this.
-const BEATS_PER_INTERVAL: u64 = 10;
+const HEARTBEATS_PER_INTERVAL: u64 = 10;
 /// The shortest timeout with a margin, in configured heartbeat intervals.
 const TIMEOUT_INTERVALS: u64 = 2;
 /// The range of the timeout margin, in percent.
@@ -53,7 +54,7 @@ impl Tuning {
             value.map(|value| value.max(least).min(most))
         };
         let interval_ns = config.heartbeat_interval_ns;
-        let least_ns = (interval_ns / BEATS_PER_INTERVAL).max(1);
+        let least_ns = (interval_ns / HEARTBEATS_PER_INTERVAL).max(1);
         let margin = self.timeout_margin_percent.filter(|_| config.adaptive_timeout);
         let Config { append_bytes_max, inflight_bytes_max, inflight_appends_max, .. } = *config;
         Self {
@@ -76,7 +77,7 @@ impl Tuning {
 pub(crate) struct Tuned {
     pub(crate) tuning: Tuning,
     /// When this member last sent heartbeats to all peers.
-    pub(crate) beat_at: Mono,
+    pub(crate) heartbeat_at: Mono,
     /// The smoothed time between two messages of the leader, in nanoseconds.
     pub(crate) cadence_ns: u64,
 }
@@ -90,7 +91,8 @@ impl Core {
             return false;
         }
         let before_ns = self.timeout_ns();
-        let fresh = Tuned { tuning, beat_at: now, cadence_ns: self.config.heartbeat_interval_ns };
+        let fresh =
+            Tuned { tuning, heartbeat_at: now, cadence_ns: self.config.heartbeat_interval_ns };
         let kept = self.tuned.take().map_or(fresh, |tuned| Tuned { tuning, ..*tuned });
         self.tuned = (tuning != Tuning::default()).then(|| Box::new(kept));
         // The wait keeps its start, or frequent changes would postpone an election indefinitely.
@@ -129,27 +131,27 @@ impl Core {
     }
 
     /// When a leader's next additional heartbeat is due.
-    pub(crate) fn extra_beat_due(&self) -> Option<Mono> {
+    pub(crate) fn extra_heartbeat_due(&self) -> Option<Mono> {
         let tuned = self.tuned.as_ref()?;
         let interval_ns = tuned.tuning.heartbeat_interval_ns?;
         let has_peers = matches!(&self.state, State::Leader(lead) if !lead.peers.is_empty());
         (has_peers && !self.is_quiet && interval_ns < self.config.heartbeat_interval_ns)
-            .then(|| tuned.beat_at.after(interval_ns))
+            .then(|| tuned.heartbeat_at.after(interval_ns))
     }
 
     /// Records that all peers were sent a heartbeat.
-    pub(crate) fn note_beat(&mut self, now: Mono) {
+    pub(crate) fn note_heartbeat(&mut self, now: Mono) {
         if let Some(tuned) = &mut self.tuned {
-            tuned.beat_at = now;
+            tuned.heartbeat_at = now;
         }
     }
 
     /// Sends the additional heartbeat, if one is due.
-    pub(crate) fn send_extra_beat(&mut self, ctx: &mut StepContext<'_>) {
-        if self.extra_beat_due().is_none_or(|due| due > ctx.now) {
+    pub(crate) fn send_extra_heartbeat(&mut self, ctx: &mut StepContext<'_>) {
+        if self.extra_heartbeat_due().is_none_or(|due| due > ctx.now) {
             return;
         }
-        self.note_beat(ctx.now);
+        self.note_heartbeat(ctx.now);
         let Some((lead, replicator)) = self.leading() else { return };
         for peer in &mut lead.peers {
             replicator.heartbeat(peer, false, ctx);

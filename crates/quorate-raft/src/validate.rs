@@ -1,25 +1,36 @@
-//! Message validation: checks the sender, the message's consistency with itself and with this
-//! member's state, and its term.
+//! The path of every message: validation, the rules for terms, and dispatch (paper 5.1; figure 2,
+//! "All Servers").
 //!
-//! No state changes before a message has passed. Peers may be faulty, so every message is either
-//! processed or rejected with a reason. A message of a lower term is stale; if a leader sent it,
-//! the reply informs that leader that it was deposed (figure 2). A message of a higher term first
-//! makes this member a follower in that term. A term that is too far ahead raises this member's
-//! term only by the limit for one message.
+//! The paper trusts every message. Here a peer may be buggy, misconfigured or restored from an old
+//! disk, so a message that no correct peer could send is rejected with a reason, before any state
+//! changes. The handlers in the other modules rely on these checks. They catch accidents, and are
+//! no defence against a peer that lies consistently.
+//!
+//! A message passes these stages in order:
+//! 1. Its sender and its own consistency are checked.
+//! 2. Vote requests and replies go to [`election`](crate::election), since pre-vote and leader
+//!    stickiness are exceptions to the rules for terms.
+//! 3. A message of a lower term is stale. If a leader sent it, the reply tells that leader that it
+//!    was deposed.
+//! 4. The message is checked against this member's state, by the properties of figure 3.
+//! 5. A higher term makes this member a follower in that term. A term that is too far ahead raises
+//!    this member's only by the limit for one message, and the message is dropped.
+//! 6. The message, which is of the current term by now, goes to its handler.
 
 use crate::append::Batch;
 use crate::config::{INDEX_MAX, TERM_MAX};
-use crate::election::{Answer, Request, State};
+use crate::election::{State, VoteReply, VoteRequest};
 use crate::machine::{Core, StepContext};
 use crate::recover::membership_problem;
 use crate::{
-    AppendOutcome, EntryId, EntryKind, EntryMeta, Membership, Message, Mutant, NodeId, Reject,
-    SnapshotMeta, Term, Verdict,
+    AppendOutcome, EntryId, EntryKind, EntryMeta, Membership, Message, NodeId, Reject,
+    SnapshotMeta, Term, Verdict, injected,
 };
 
 type Incoming<'a> = Message<&'a [EntryMeta]>;
 
 impl Core {
+    /// Takes a message through the stages that the module's documentation lists.
     pub(crate) fn on_message(
         &mut self,
         from: NodeId,
@@ -30,45 +41,46 @@ impl Core {
         self.check_sender(from)?;
         check_shape(message, memberships)?;
         if let Message::RequestVote { term, pre_vote, last, transfer } = *message {
-            return self.on_request_vote(from, Request { term, pre_vote, last, transfer }, ctx);
+            return self.on_request_vote(from, VoteRequest { term, pre_vote, last, transfer }, ctx);
         }
         if let Message::RequestVoteReply { term, pre_vote, granted } = *message {
-            return Ok(self.on_vote(from, Answer { term, pre_vote, granted }, ctx));
+            return Ok(self.on_vote_reply(from, VoteReply { term, pre_vote, granted }, ctx));
         }
-        let late_answer = matches!(message, Message::AppendEntriesReply { .. })
-            && self.config.has(Mutant::OldAckCounts);
-        if message.term() < self.term && !self.config.has(Mutant::OldMessagesTaken) && !late_answer
-        {
-            if is_of_leader(message) {
-                self.note_outlived(from, message.term(), ctx.now);
+        // An old message says nothing about the current logs. For example, an acknowledgement from
+        // an earlier term may be of entries that have been replaced since.
+        if injected::older_term(self, message, message.term() < self.term) {
+            if is_from_leader(message) {
+                self.note_old_leader_alive(from, message.term(), ctx.now);
             }
-            self.answer_outdated(from, message, ctx);
+            self.reply_to_deposed_leader(from, message, ctx);
             return Ok(Verdict::Stale);
         }
-        self.check_knowledge(from, message)?;
-        if self.is_late(from, message) {
+        self.check_against_state(from, message)?;
+        if self.is_reply_from_before_quiesce(from, message) {
             return Ok(Verdict::Stale);
         }
-        self.rouse(ctx.now);
-        let deaf =
-            matches!(self.state, State::Leader(_)) && self.config.has(Mutant::LeaderIgnoresTerms);
-        if message.term() > self.term && !deaf {
-            let leader = is_of_leader(message).then_some(from);
+        self.unquiesce(ctx.now);
+        if injected::newer_term(self, message.term() > self.term) {
+            let leader = is_from_leader(message).then_some(from);
             if !self.follow_term(from, message.term(), leader, ctx) {
                 return Ok(Verdict::Ok);
             }
         }
-        Ok(self.take_message(from, message, memberships, ctx))
+        Ok(self.dispatch_message(from, message, memberships, ctx))
     }
 
     /// Handles a message of the current term.
-    fn take_message(
+    fn dispatch_message(
         &mut self,
         from: NodeId,
         message: &Incoming<'_>,
         memberships: &[Membership],
         ctx: &mut StepContext<'_>,
     ) -> Verdict {
+        debug_assert!(
+            message.term() == self.term || injected::is_on(&self.config),
+            "the handlers do not compare terms"
+        );
         match *message {
             Message::AppendEntries { prev, entries, commit, round, .. } => {
                 let batch = Batch { prev, entries, memberships, commit, round };
@@ -95,8 +107,13 @@ impl Core {
     }
 
     /// Replies to a leader of a lower term, so that it steps down.
-    fn answer_outdated(&self, from: NodeId, message: &Incoming<'_>, ctx: &mut StepContext<'_>) {
-        if is_of_leader(message) {
+    fn reply_to_deposed_leader(
+        &self,
+        from: NodeId,
+        message: &Incoming<'_>,
+        ctx: &mut StepContext<'_>,
+    ) {
+        if is_from_leader(message) {
             self.send(from, Message::HeartbeatReply { term: self.term, round: 0 }, ctx);
         }
     }
@@ -104,13 +121,13 @@ impl Core {
     /// Accepts senders outside the known membership: they may belong to a newer one than this
     /// member's log holds (thesis 4.1).
     fn check_sender(&self, from: NodeId) -> Result<(), Reject> {
-        let may_speak = from != NodeId(0) && from != self.config.id;
-        if may_speak { Ok(()) } else { Err(Reject::UnknownPeer(from)) }
+        let is_valid = from != NodeId(0) && from != self.config.id;
+        if is_valid { Ok(()) } else { Err(Reject::UnknownPeer(from)) }
     }
 
     /// Rejects a message of the current or a later term that contradicts this member's state.
-    fn check_knowledge(&self, from: NodeId, message: &Incoming<'_>) -> Result<(), Reject> {
-        if is_of_leader(message) {
+    fn check_against_state(&self, from: NodeId, message: &Incoming<'_>) -> Result<(), Reject> {
+        if is_from_leader(message) {
             self.check_leader(from, message.term())?;
         }
         if let Message::AppendEntries { prev, entries, .. } = *message {
@@ -120,10 +137,10 @@ impl Core {
             return Err(Reject::Faulted);
         }
         if let Message::AppendEntriesReply { round, outcome, .. } = *message {
-            self.check_answer(message.term(), round, Some(outcome))?;
+            self.check_reply(message.term(), round, Some(outcome))?;
         }
         if let Message::HeartbeatReply { round, .. } = *message {
-            self.check_answer(message.term(), round, None)?;
+            self.check_reply(message.term(), round, None)?;
         }
         Ok(())
     }
@@ -137,7 +154,8 @@ impl Core {
         Ok(())
     }
 
-    /// Leader completeness: every leader's log holds what is committed here.
+    /// Leader completeness: every leader's log holds what is committed here. This check is why
+    /// [`append`](crate::append) may skip committed entries without comparing them.
     fn check_append(&self, prev: EntryId, entries: &[EntryMeta]) -> Result<(), Reject> {
         if self.refuses_entries() {
             return Err(Reject::Faulted);
@@ -152,7 +170,7 @@ impl Core {
     }
 
     /// Rejects a reply that refers to something this leader never sent.
-    fn check_answer(
+    fn check_reply(
         &self,
         term: Term,
         round: u64,
@@ -189,8 +207,8 @@ impl Core {
     }
 }
 
-/// Whether only the leader of its term sends it.
-fn is_of_leader<E>(message: &Message<E>) -> bool {
+/// Whether this kind of message is sent only by the leader of its term.
+fn is_from_leader<E>(message: &Message<E>) -> bool {
     match message {
         Message::AppendEntries { .. }
         | Message::Heartbeat { .. }
@@ -208,6 +226,7 @@ fn is_of_leader<E>(message: &Message<E>) -> bool {
 
 /// Rejects a message that contradicts itself.
 fn check_shape(message: &Incoming<'_>, memberships: &[Membership]) -> Result<(), Reject> {
+    // Term 0 is valid only in a refusal, which a member may send before it has seen any term.
     if !matches!(message, Message::RequestVoteReply { granted: false, .. })
         || message.term().0 > TERM_MAX
     {
@@ -236,6 +255,7 @@ fn check_term(term: Term) -> Result<(), Reject> {
     }
 }
 
+/// Checks that the terms of an append never fall, and do not exceed its leader's.
 fn check_entries(term: Term, prev: EntryId, entries: &[EntryMeta]) -> Result<(), Reject> {
     if prev.index.0.saturating_add(entries.len() as u64) > INDEX_MAX {
         return Err(Reject::Malformed("an append beyond the greatest index"));
@@ -254,6 +274,7 @@ fn check_entries(term: Term, prev: EntryId, entries: &[EntryMeta]) -> Result<(),
     }
 }
 
+/// Checks that each membership entry comes with a valid membership.
 fn check_memberships(entries: &[EntryMeta], memberships: &[Membership]) -> Result<(), Reject> {
     let changes = entries.iter().filter(|entry| entry.kind == EntryKind::Membership);
     if changes.count() != memberships.len() {

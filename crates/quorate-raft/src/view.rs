@@ -1,4 +1,9 @@
 //! A read-only view of a member, for status, metrics, tests and the driver's decisions.
+//!
+//! It shows the state of figure 2 as it is in memory, which may be ahead of the disk. In
+//! particular, the role `Leader` does not prove that no later leader exists, so a linearizable read
+//! must go through [`read`](crate::read). The module also ranks the targets of a leadership
+//! transfer (thesis 3.10).
 
 use crate::election::State;
 use crate::machine::Core;
@@ -71,7 +76,8 @@ impl PeerView {
     }
 
     /// Whether entries are streamed to the peer. That ends when it is reported unreachable, while
-    /// [`Self::recent_active`] stays set until the next quorum check, which clears it for all peers.
+    /// [`Self::recent_active`] stays set until the next quorum check, which clears it for all
+    /// peers.
     pub fn is_replicating(&self) -> bool {
         self.state == ProgressState::Replicate
     }

@@ -1,4 +1,7 @@
 //! Encoding and decoding of events as words.
+//!
+//! An [`Event`] borrows from the driver's buffers, so it decodes to an owned [`RecordedEvent`]. The
+//! numbers of the kinds are part of the recording format, and never change their meaning.
 
 use super::{
     EVENT_ENTRIES_MAX, Reader, RecordError, Sink, put_fault, put_id, put_membership, put_runs,

@@ -13,7 +13,7 @@ use crate::flow::Inflights;
 use crate::lease::Lease;
 use crate::log::Log;
 use crate::machine::{Core, Staged};
-use crate::progress::{BEATS, Progress, ProgressState};
+use crate::progress::{HEARTBEAT_HISTORY, Progress, ProgressState};
 use crate::quorum::Quorum;
 use crate::random::Random;
 use crate::read::Reads;
@@ -54,7 +54,12 @@ impl Core {
         out.put_all([self.term.0, self.commit.0, self.emitted.0]);
         out.put_option(self.vote.map(|node| node.0));
         out.put_option(self.leader.map(|node| node.0));
-        out.put_all([self.leader_seen.0, self.armed.0, self.wait_ns, self.held_until.0]);
+        out.put_all([
+            self.leader_seen.0,
+            self.wait_start.0,
+            self.wait_ns,
+            self.commit_blocked_until.0,
+        ]);
         out.put_all([u64::from(self.is_quiet), u64::from(self.fault.is_some())]);
         if let Some(fault) = self.fault {
             put_fault(fault, out);
@@ -115,10 +120,10 @@ fn read_core(
         emitted: reader.index()?,
         vote: reader.some_node()?,
         leader: reader.some_node()?,
-        leader_seen: reader.moment()?,
-        armed: reader.moment()?,
+        leader_seen: reader.time()?,
+        wait_start: reader.time()?,
         wait_ns: reader.word()?,
-        held_until: reader.moment()?,
+        commit_blocked_until: reader.time()?,
         is_quiet: reader.flag()?,
         fault: if reader.flag()? { Some(reader.fault()?) } else { None },
         adaptive: AdaptiveTimeout::from_image(reader)?,
@@ -133,7 +138,7 @@ fn read_core(
     })
 }
 
-fn put_tuned(Tuned { tuning, beat_at, cadence_ns }: &Tuned, out: &mut impl Sink) {
+fn put_tuned(Tuned { tuning, heartbeat_at, cadence_ns }: &Tuned, out: &mut impl Sink) {
     let margin = tuning.timeout_margin_percent.unwrap_or_default();
     // No clamped value is zero.
     let values = [
@@ -144,7 +149,7 @@ fn put_tuned(Tuned { tuning, beat_at, cadence_ns }: &Tuned, out: &mut impl Sink)
         tuning.inflight_bytes_max,
     ];
     out.put_all(values.map(Option::unwrap_or_default));
-    out.put_all([beat_at.0, *cadence_ns]);
+    out.put_all([heartbeat_at.0, *cadence_ns]);
 }
 
 fn read_tuned(config: &Config, reader: &mut Reader<'_>) -> Result<Tuned, RecordError> {
@@ -159,9 +164,9 @@ fn read_tuned(config: &Config, reader: &mut Reader<'_>) -> Result<Tuned, RecordE
         inflight_appends_max: value()?,
         inflight_bytes_max: value()?,
     };
-    let beat_at = reader.moment()?;
+    let heartbeat_at = reader.time()?;
     let cadence_ns = reader.up_to("cadence", 1 << 62)?;
-    Ok(Tuned { tuning: tuning.clamped(config), beat_at, cadence_ns })
+    Ok(Tuned { tuning: tuning.clamped(config), heartbeat_at, cadence_ns })
 }
 
 fn put_config(config: &Config, is_tuned: bool, out: &mut impl Sink) {
@@ -241,7 +246,7 @@ fn put_leadership(lead: &Leadership, out: &mut impl Sink) {
         out.put_all([to.0, due.0]);
     }
     put_lease(&lead.lease, out);
-    out.put_all(lead.ends.map(|end| end.0));
+    out.put_all(lead.recent_last_indices.map(|end| end.0));
     out.put(lead.peers.len() as u64);
     for peer in &lead.peers {
         put_progress(peer, out);
@@ -251,16 +256,16 @@ fn put_leadership(lead: &Leadership, out: &mut impl Sink) {
 fn read_leadership(reader: &mut Reader<'_>) -> Result<Leadership, RecordError> {
     let term_start = reader.index()?;
     let uncommitted_bytes = reader.word()?;
-    let heartbeat_due = reader.moment()?;
-    let quorum_due = reader.moment()?;
+    let heartbeat_due = reader.time()?;
+    let quorum_due = reader.time()?;
     let transfer = if reader.flag()? {
-        Some(Transfer { to: reader.node()?, due: reader.moment()? })
+        Some(Transfer { to: reader.node()?, due: reader.time()? })
     } else {
         None
     };
     let lease = read_lease(reader)?;
-    let mut ends = [Index(0); BEATS];
-    for end in &mut ends {
+    let mut recent_last_indices = [Index(0); HEARTBEAT_HISTORY];
+    for end in &mut recent_last_indices {
         *end = reader.index()?;
     }
     let count = reader.count("number of peers")?;
@@ -273,15 +278,15 @@ fn read_leadership(reader: &mut Reader<'_>) -> Result<Leadership, RecordError> {
         quorum_due,
         transfer,
         lease,
-        ends,
+        recent_last_indices,
     })
 }
 
 fn put_lease(lease: &Lease, out: &mut impl Sink) {
     out.put_option(lease.since.map(|since| since.0));
     out.put_option(lease.read_at.map(|read_at| read_at.0));
-    out.put_all([u64::from(lease.is_given_up), lease.made.len() as u64]);
-    for (index, at) in &lease.made {
+    out.put_all([u64::from(lease.is_revoked), lease.samples.len() as u64]);
+    for (index, at) in &lease.samples {
         out.put_all([index.0, at.0]);
     }
 }
@@ -289,10 +294,10 @@ fn put_lease(lease: &Lease, out: &mut impl Sink) {
 fn read_lease(reader: &mut Reader<'_>) -> Result<Lease, RecordError> {
     let since = reader.option()?.map(Mono);
     let read_at = reader.option()?.map(Mono);
-    let is_given_up = reader.flag()?;
+    let is_revoked = reader.flag()?;
     let count = reader.count("number of entries")?;
-    let made = reader.list(count, |reader| Ok((reader.index()?, reader.moment()?)))?;
-    Ok(Lease { made, since, is_given_up, read_at })
+    let samples = reader.list(count, |reader| Ok((reader.index()?, reader.time()?)))?;
+    Ok(Lease { samples, since, is_revoked, read_at })
 }
 
 fn put_progress(peer: &Progress, out: &mut impl Sink) {
@@ -305,7 +310,7 @@ fn put_progress(peer: &Progress, out: &mut impl Sink) {
     out.put_all([peer.node.0, state, peer.match_index.0, peer.next_index.0]);
     out.put_all(flags.map(u64::from));
     out.put_all([peer.commit_sent.0, peer.round_acked, u64::from(peer.turn)]);
-    out.put_all([u64::from(peer.has_answered), u64::from(peer.missed)]);
+    out.put_all([u64::from(peer.has_replied), u64::from(peer.missed)]);
     peer.inflights.image(out);
 }
 
@@ -327,7 +332,7 @@ fn read_progress(reader: &mut Reader<'_>) -> Result<Progress, RecordError> {
         commit_sent: reader.index()?,
         round_acked: reader.word()?,
         turn: reader.turn()?,
-        has_answered: reader.flag()?,
+        has_replied: reader.flag()?,
         missed: reader.turn()?,
         inflights: Inflights::from_image(reader)?,
     })

@@ -1,9 +1,12 @@
-//! Encoding and decoding of the parts of a core's image.
+//! Encoding and decoding of the parts of a core's [image](super::image).
+//!
+//! Each decoder bounds the lengths of its lists, so that a damaged recording cannot demand
+//! unbounded memory. The relations between the parts are checked once the whole core is decoded.
 
 use std::collections::VecDeque;
 
 use super::{IMAGE_ENTRIES_MAX, Reader, RecordError, Sink, put_id, put_membership, put_runs};
-use crate::adaptive_timeout::{AdaptiveTimeout, FORGOTTEN};
+use crate::adaptive_timeout::{AdaptiveTimeout, DECAY_EPOCHS};
 use crate::configurations::Configurations;
 use crate::durability::{Durability, Pending};
 use crate::election::Ballot;
@@ -101,7 +104,7 @@ impl Durability {
         let pending = reader.list(count, |reader| {
             let token = reader.token()?;
             let upto = reader.index()?;
-            Ok(Pending { token, upto, since: reader.moment()? })
+            Ok(Pending { token, upto, since: reader.time()? })
         })?;
         Ok(Self { issued, done, durable, hard_state, staged: false, pending })
     }
@@ -127,7 +130,7 @@ impl Reads {
             let context = ReadContext(reader.word()?);
             let round = reader.word()?;
             let index = reader.index()?;
-            let since = reader.moment()?;
+            let since = reader.time()?;
             Ok(Read { context, from: reader.some_node()?, round, index, since })
         })?;
         Ok(Self { queue, asked, answered, salt })
@@ -139,13 +142,13 @@ impl Inflights {
     pub(crate) fn image(&self, out: &mut impl Sink) {
         out.put(self.appends.len() as u64);
         for append in &self.appends {
-            let InFlight { last, bytes, sent_at, answered_bytes, is_alone } = *append;
-            out.put_all([last.0, bytes, sent_at.0, answered_bytes, u64::from(is_alone)]);
+            let InFlight { last, bytes, sent_at, acked_bytes, is_alone } = *append;
+            out.put_all([last.0, bytes, sent_at.0, acked_bytes, u64::from(is_alone)]);
         }
-        let Window { answered_bytes, rates, answer_ns, epoch_end, was_full, drains } = self.window;
-        out.put(answered_bytes);
+        let Window { acked_bytes, rates, rtt_ns, epoch_end, was_full, drains } = self.window;
+        out.put(acked_bytes);
         out.put_all(rates);
-        out.put_all([answer_ns, epoch_end.0, u64::from(was_full), u64::from(drains)]);
+        out.put_all([rtt_ns, epoch_end.0, u64::from(was_full), u64::from(drains)]);
     }
 
     /// Restores the appends in flight and the window.
@@ -155,17 +158,17 @@ impl Inflights {
             Ok(InFlight {
                 last: reader.index()?,
                 bytes: reader.up_to("size of an append", 1 << 43)?,
-                sent_at: reader.moment()?,
-                answered_bytes: reader.word()?,
+                sent_at: reader.time()?,
+                acked_bytes: reader.word()?,
                 is_alone: reader.flag()?,
             })
         })?;
         let bytes = appends.iter().map(|append| append.bytes).sum();
         let window = Window {
-            answered_bytes: reader.up_to("number of bytes", 1 << 62)?,
+            acked_bytes: reader.up_to("number of bytes", 1 << 62)?,
             rates: [reader.word()?, reader.word()?],
-            answer_ns: reader.word()?,
-            epoch_end: reader.moment()?,
+            rtt_ns: reader.word()?,
+            epoch_end: reader.time()?,
             was_full: reader.flag()?,
             drains: reader.flag()?,
         };
@@ -176,32 +179,43 @@ impl Inflights {
 impl AdaptiveTimeout {
     /// Writes out the state that determines the election timeout.
     pub(crate) fn image(&self, out: &mut impl Sink) {
-        let Self { silence_ns, newest_ns, epoch_end, epochs, turn, asked, slept, .. } = *self;
-        out.put_all([silence_ns, newest_ns, epoch_end.0, epochs]);
-        out.put_all([u64::from(turn), u64::from(asked), u64::from(slept)]);
-        out.put_option(self.given_up.map(|node| node.0));
+        let Self {
+            silence_ns,
+            epoch_silence_ns,
+            epoch_end,
+            epochs,
+            turn,
+            failed_campaigns,
+            was_paused,
+            ..
+        } = *self;
+        out.put_all([silence_ns, epoch_silence_ns, epoch_end.0, epochs]);
+        out.put_all([u64::from(turn), u64::from(failed_campaigns), u64::from(was_paused)]);
+        out.put_option(self.suspected.map(|node| node.0));
         out.put_option(self.gone.map(|(node, _)| node.0));
-        out.put_all([self.gone.map_or(0, |(_, term)| term.0), self.doubts_until.0]);
+        out.put_all([self.gone.map_or(0, |(_, term)| term.0), self.ignore_gone_until.0]);
     }
 
     /// Restores that state.
     pub(crate) fn from_image(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         Ok(Self {
             silence_ns: reader.word()?,
-            newest_ns: reader.word()?,
-            epoch_end: reader.moment()?,
-            epochs: reader.up_to("number of epochs", FORGOTTEN)?,
+            epoch_silence_ns: reader.word()?,
+            epoch_end: reader.time()?,
+            epochs: reader.up_to("number of epochs", DECAY_EPOCHS)?,
             turn: reader.turn()?,
-            asked: u32::try_from(reader.up_to("number of campaigns", u64::from(u32::MAX))?)
-                .unwrap_or(u32::MAX),
-            slept: reader.flag()?,
-            given_up: reader.some_node()?,
+            failed_campaigns: u32::try_from(
+                reader.up_to("number of campaigns", u64::from(u32::MAX))?,
+            )
+            .unwrap_or(u32::MAX),
+            was_paused: reader.flag()?,
+            suspected: reader.some_node()?,
             gone: {
                 let node = reader.some_node()?;
                 let term: Term = reader.term()?;
                 node.map(|node| (node, term))
             },
-            doubts_until: reader.moment()?,
+            ignore_gone_until: reader.time()?,
         })
     }
 }

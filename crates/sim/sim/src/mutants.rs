@@ -1,9 +1,9 @@
 //! Known bugs, injected one at a time to test the checkers: a checker that never fails proves
 //! nothing.
 //!
-//! The core's bugs are the [`Mutant`]s of `quorate-raft`: one-line switches that are compiled only
-//! with the feature `mutants` and selected by `Config::mutant`. A driver's bugs, numbered from 100,
-//! are switches in [`world`](crate::core::world). The bugs between the core and the clients,
+//! The core's bugs are the [`Mutant`]s of `quorate-raft`: hooks in its `injected` module, compiled
+//! only with the feature `mutants` and selected by `Config::mutant`. A driver's bugs, numbered from
+//! 100, are switches in [`world`](crate::core::world). The bugs between the core and the clients,
 //! numbered from 200, are switches in `quorate-etcd-server` under the same feature; they need a
 //! [world of whole servers](crate::cluster).
 

@@ -1,0 +1,160 @@
+//! Injected bugs in log replication, the commit rule and snapshots.
+
+use super::{has, send_early};
+use crate::election::Leadership;
+use crate::machine::{Core, StepContext};
+use crate::progress::Progress;
+use crate::replication::Replicator;
+use crate::{AppendOutcome, Config, EntryId, Index, Message, Mutant, SnapshotMeta};
+
+/// Sends a witness the whole log.
+#[inline]
+pub(crate) fn witness_limit(replicator: &Replicator<'_>, end: Index) -> Index {
+    if has(replicator.config, Mutant::WitnessKnowsMost) { replicator.log.last().index } else { end }
+}
+
+/// Puts the uncapped commit index in a heartbeat, or none.
+#[inline]
+pub(crate) fn heartbeat_commit(replicator: &Replicator<'_>, commit: Index) -> Index {
+    if has(replicator.config, Mutant::HeartbeatCommitsUnmatched) {
+        replicator.commit
+    } else if has(replicator.config, Mutant::HeartbeatWithoutCommit) {
+        Index(0)
+    } else {
+        commit
+    }
+}
+
+/// Never retries a lost append.
+#[inline]
+pub(crate) fn skips_retry(config: &Config) -> bool {
+    has(config, Mutant::LostAppendsNotRetried)
+}
+
+/// Never retries a lost probe.
+#[inline]
+pub(crate) fn probe_retry(config: &Config, is_due: bool) -> bool {
+    is_due && !has(config, Mutant::ProbeNotRetried)
+}
+
+/// Misreads a follower's reply: counts all that was sent, counts a rejection as a match, or rewinds
+/// on any rejection, even a stale one.
+#[inline]
+pub(crate) fn append_outcome(
+    config: &Config,
+    peer: &mut Progress,
+    outcome: AppendOutcome,
+) -> AppendOutcome {
+    match outcome {
+        AppendOutcome::Matched(_) if has(config, Mutant::SentCountsAsMatched) => {
+            AppendOutcome::Matched(peer.next_index.previous())
+        }
+        AppendOutcome::Rejected { hint, .. } if has(config, Mutant::RefusalCountsAsMatch) => {
+            AppendOutcome::Matched(hint.index)
+        }
+        AppendOutcome::Rejected { prev, hint } if has(config, Mutant::OldRefusalRewinds) => {
+            peer.become_probe();
+            peer.next_index = prev;
+            // A rejection at index 0 is always stale, so the real rule leaves the rewind in place.
+            AppendOutcome::Rejected { prev: Index(0), hint }
+        }
+        AppendOutcome::Matched(_) | AppendOutcome::Rejected { .. } | AppendOutcome::Lost { .. } => {
+            outcome
+        }
+    }
+}
+
+/// Drops the log when an append starts before it.
+#[inline]
+pub(crate) fn before_append(core: &mut Core, prev: EntryId) {
+    if has(&core.config, Mutant::CompactedAppendDropsLog) && prev.index < core.log.compacted().index
+    {
+        core.log.restore(core.log.compacted());
+    }
+}
+
+/// Accepts an append whatever the term of the entry before it.
+#[inline]
+pub(crate) fn consistency_check(core: &Core, prev: EntryId, matches: bool) -> bool {
+    matches
+        || (has(&core.config, Mutant::PreviousNotCompared) && prev.index <= core.log.last().index)
+}
+
+/// Replaces entries that match, and so truncates all later ones.
+#[inline]
+pub(crate) fn already_held(core: &Core, count: usize) -> usize {
+    if has(&core.config, Mutant::OldAppendTruncates) { 0 } else { count }
+}
+
+/// Lets the writes of truncated entries count for their replacements.
+#[inline]
+pub(crate) fn skips_durability_rollback(core: &Core) -> bool {
+    has(&core.config, Mutant::ReplacedEntriesDurable)
+}
+
+/// Acknowledges entries before they are durable.
+#[inline]
+pub(crate) fn after_ack(core: &Core, ctx: &mut StepContext<'_>) {
+    if has(&core.config, Mutant::AckBeforeDurable) {
+        send_early(ctx);
+    }
+}
+
+/// Counts the leader's copy before it is durable, or takes any two copies for a quorum.
+#[inline]
+pub(crate) fn quorum_index(core: &Core, lead: &Leadership, reached: Index) -> Index {
+    if has(&core.config, Mutant::OwnCopyBeforeDurable) {
+        let last = core.log.last().index;
+        core.quorum.reached(|node| if node == core.config.id { last } else { lead.match_of(node) })
+    } else if has(&core.config, Mutant::TwoCopiesCommit) {
+        let durable = core.durability.durable();
+        let best = lead.peers.iter().map(|peer| peer.match_index).max();
+        best.unwrap_or(durable).min(durable)
+    } else {
+        reached
+    }
+}
+
+/// Commits an entry of an earlier term by counting its copies.
+#[inline]
+pub(crate) fn commit_rule(core: &Core, is_own_term: bool) -> bool {
+    is_own_term || has(&core.config, Mutant::EarlierTermCounted)
+}
+
+/// Emits committed entries before they are locally durable.
+#[inline]
+pub(crate) fn emit_limit(core: &Core, upto: Index) -> Index {
+    if has(&core.config, Mutant::EmittedBeforeDurable) { core.commit } else { upto }
+}
+
+/// Accepts a snapshot that ends at or before the commit index.
+#[inline]
+pub(crate) fn snapshot_need(core: &Core, is_needed: bool) -> bool {
+    is_needed || has(&core.config, Mutant::OldSnapshotInstalled)
+}
+
+/// Keeps the log if it has an entry of any term at the snapshot's last index.
+#[inline]
+pub(crate) fn snapshot_match(core: &Core, last: EntryId, matches: bool) -> bool {
+    matches
+        || (has(&core.config, Mutant::SnapshotMatchedByIndex)
+            && core.log.term_at(last.index).is_some())
+}
+
+/// Acknowledges a snapshot before its installation is durable.
+#[inline]
+pub(crate) fn after_snapshot_ack(core: &Core, last: EntryId, ctx: &mut StepContext<'_>) {
+    if has(&core.config, Mutant::SnapshotAckBeforeDurable)
+        && let Some(send) = ctx.out.send.last_mut()
+    {
+        let outcome = AppendOutcome::Matched(last.index);
+        send.message = Message::AppendEntriesReply { term: core.term, round: 0, outcome };
+        send.after = None;
+    }
+}
+
+/// Ignores the report that sending a snapshot failed.
+#[inline]
+pub(crate) fn skips_snapshot_result(config: &Config, sent: Option<&SnapshotMeta>) -> bool {
+    has(config, Mutant::FailedSnapshotAwaited) && sent.is_none()
+}
