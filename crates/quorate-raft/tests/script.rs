@@ -139,9 +139,9 @@ fn act(
         }
         "elect" => {
             wake(cluster, node(args)?, &mut String::new())?;
-            settle(cluster, text);
+            run_until_idle(cluster, text);
         }
-        "settle" => settle(cluster, text),
+        "settle" => run_until_idle(cluster, text),
         "deliver" => deliver(cluster, args, text)?,
         "drop" => {
             let pair = pair(args)?;
@@ -405,7 +405,7 @@ fn number_of(packet: &Packet) -> u64 {
 
 /// Completes everything in flight, member by member and writes before messages, until nothing is
 /// left.
-fn settle(cluster: &mut Cluster, text: &mut String) {
+fn run_until_idle(cluster: &mut Cluster, text: &mut String) {
     for _ in 0..1000 {
         for id in cluster.running() {
             while let Some(outcome) = cluster.sync_one(id) {
@@ -423,7 +423,7 @@ fn settle(cluster: &mut Cluster, text: &mut String) {
             }
         }
     }
-    panic!("the cluster does not settle");
+    panic!("the cluster never becomes idle");
 }
 
 /// Gives a member a forged log with the given terms.

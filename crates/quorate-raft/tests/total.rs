@@ -88,7 +88,13 @@ fn message<'a>(
             let outcome = AppendOutcome::Rejected { prev: index, hint: entry_id(dice) };
             Message::AppendEntriesReply { term, round, outcome }
         }
-        6 => Message::Heartbeat { term, commit: index, round, turn: 1, quiesce: round % 2 == 0 },
+        6 => Message::Heartbeat {
+            term,
+            commit: index,
+            round,
+            turn: 1,
+            quiesce: round.is_multiple_of(2),
+        },
         7 => Message::HeartbeatReply { term, round },
         8 => {
             let snapshot = snapshot(dice, view);

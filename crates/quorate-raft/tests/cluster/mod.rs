@@ -177,7 +177,7 @@ impl Cluster {
         let member = self.members.get_mut(&id).unwrap();
         let outcome = member.step(self.now, input, io_due);
         if self.is_timeless {
-            member.settle();
+            member.normalize_timers_and_tokens();
         }
         if self.is_judged {
             self.judge.after_step(&self.members, id, &outcome);
@@ -217,7 +217,7 @@ impl Cluster {
         let seed = if self.is_timeless { member.starts } else { chance };
         member.start(now, seed).unwrap();
         if self.is_timeless {
-            member.settle();
+            member.normalize_timers_and_tokens();
         }
     }
 
@@ -361,8 +361,8 @@ impl Cluster {
         let view = self.view(leader);
         let is_there =
             |id: &NodeId| !self.is_running(*id) || self.view(*id).emitted == view.last.index;
-        let is_settled = view.transferee.is_none() && view.membership.voters_outgoing.is_empty();
-        is_settled && view.membership.members().iter().all(is_there)
+        let is_stable = view.transferee.is_none() && view.membership.voters_outgoing.is_empty();
+        is_stable && view.membership.members().iter().all(is_there)
     }
 
     /// Heals all nodes, links and disks, then expects one leader and every proposal to be applied

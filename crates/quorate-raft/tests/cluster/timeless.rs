@@ -47,7 +47,7 @@ impl Cluster {
 
 impl Member {
     /// Postpones all timers, and lowers all tokens by the newest durable one.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn normalize_timers_and_tokens(&mut self) {
         let Some(core) = &mut self.core else { return };
         let shift = core.explore_normalize();
         let lower = |token: &mut IoToken| token.0 = token.0.saturating_sub(shift);
