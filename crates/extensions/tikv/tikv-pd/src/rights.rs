@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_rpc::{ClientInfo, Status};
 use quorate_sorted::SharedSort;
+use quorate_tikv_proto::PERMISSION_DENIED;
 use quorate_tikv_txn::memcomparable;
 
 /// The most bytes of a key that a refusal or an audit line shows.
@@ -126,8 +127,8 @@ impl ClientRights {
             return Ok(());
         }
         Err(format!(
-            "permission denied: this concerns all tenants, so the user that the certificate names \
-             needs `quorate ctl user grant-role USER {role}`"
+            "{PERMISSION_DENIED}: this concerns all tenants, so the user that the certificate \
+             names needs `quorate ctl user grant-role USER {role}`"
         ))
     }
 
@@ -190,7 +191,7 @@ pub fn shown_key(key: &[u8]) -> String {
 pub fn key_refusal(right: KeyRight, keys: &str) -> String {
     let verb = if right == KeyRight::Read { "read" } else { "write" };
     format!(
-        "permission denied: this user may not {verb} {keys}: stay within its grants, or run \
+        "{PERMISSION_DENIED}: this user may not {verb} {keys}: stay within its grants, or run \
          `quorate ctl role grant-permission --tikv ROLE {verb} KEY END`"
     )
 }

@@ -28,6 +28,10 @@ pub const EXACT_BOUNDS_SENDER: u64 = u64::from_be_bytes(*b"\0quorate");
 /// The raw key of API V1 that marks an unfinished restore of regions.
 pub const RESTORE_MARKER_KEY: &[u8] = b"!quorate/unfinished-restore";
 
+/// Begins the message of a region error that refuses a client's permissions. TiKV's protocol has no
+/// field for that cause, so these words are part of the protocol and must never change.
+pub const PERMISSION_DENIED: &str = "permission denied";
+
 /// Modules of generated code, which is exempt from lints.
 macro_rules! generated {
     ($($(#[$about:meta])* $name:ident = $file:literal;)*) => {$(

@@ -9,7 +9,7 @@ use quorate_tikv_pd::{
     KeyRight::{self, Read, Write},
     key_refusal, shown_key,
 };
-use quorate_tikv_proto::{RESTORE_MARKER_KEY, kvrpcpb::Mutation};
+use quorate_tikv_proto::{PERMISSION_DENIED, RESTORE_MARKER_KEY, kvrpcpb::Mutation};
 use quorate_tikv_txn::{KvMethod, KvRequest};
 
 /// The service applies them to each request, also within a batch. The requests that end a
@@ -143,9 +143,10 @@ impl Client<'_> {
     fn raw_writes<'k>(self, keys: impl IntoIterator<Item = &'k Bytes>) -> Permitted {
         keys.into_iter().try_for_each(|key| {
             if key == RESTORE_MARKER_KEY {
-                return Err("permission denied: this key marks an unfinished restore: restore \
-                            with the certificate of a user that has the role root"
-                    .to_owned());
+                return Err(format!(
+                    "{PERMISSION_DENIED}: this key marks an unfinished restore: restore with the \
+                     certificate of a user that has the role root"
+                ));
             }
             self.keys(Write, [key])
         })

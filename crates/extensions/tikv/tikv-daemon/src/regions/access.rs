@@ -347,4 +347,11 @@ mod tests {
         let methods = quorate_tikv_api::tikv_service_spec().methods;
         assert!(!methods.iter().any(|it| is_served(it.rules.permission)));
     }
+
+    #[test]
+    fn refusals_begin_with_the_words_that_clients_read() {
+        for refusal in [RETIRED, NO_USER, NEEDS_ROOT] {
+            assert!(refusal.starts_with(quorate_tikv_proto::PERMISSION_DENIED), "{refusal}");
+        }
+    }
 }
