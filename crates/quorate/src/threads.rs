@@ -101,7 +101,7 @@ pub(crate) fn start<M: StateMachine>(config: &Config, machine: M) -> anyhow::Res
     let fallback = Arc::clone(&raft);
     let link = Arc::clone(&threads.link);
     threads.spawn("raft", move || raft.drive())?;
-    threads.spawn("raft-standby", move || fallback.stand_by())?;
+    threads.spawn("raft-standby", move || fallback.run_fallback())?;
     threads.spawn_apply(apply)?;
     startup::end_bootstrap(config)?;
     link.connect(&process)?;

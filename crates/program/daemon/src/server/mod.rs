@@ -228,7 +228,7 @@ impl Server {
         let second = Arc::clone(&threads);
         let raft = [
             spawn(exit, "raft", move || threads.drive())?,
-            spawn(exit, "raft-standby", move || second.stand_by())?,
+            spawn(exit, "raft-standby", move || second.run_fallback())?,
         ];
         let mut member = Member::start(process, &handle, rebuild::hook(config, exit.clone()))?;
         for part in parts {

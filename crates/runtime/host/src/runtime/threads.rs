@@ -185,7 +185,7 @@ impl RaftThreads {
     /// that one round takes both. It wakes no thread for them: the caller runs that round or passes
     /// it on.
     fn write(&self, job: LogJob) {
-        self.alert_standby();
+        self.alert_fallback();
         let begun = self.host.clock.now();
         let is_small = job.work.entries().nth(INLINE_ENTRIES_MAX).is_none();
         let done = self.log.run(job, begun);
@@ -196,7 +196,7 @@ impl RaftThreads {
 
     /// Restarts the fallback thread's ticks if they have stopped. Call it before work that can
     /// block.
-    fn alert_standby(&self) {
+    fn alert_fallback(&self) {
         if self.blocking_work.note_work() {
             self.host.raft.call_fallback();
         }
@@ -208,7 +208,7 @@ impl RaftThreads {
     ///
     /// # Errors
     /// The Raft loop failed.
-    pub fn stand_by(&self) -> anyhow::Result<()> {
+    pub fn run_fallback(&self) -> anyhow::Result<()> {
         let queue = &self.host.raft;
         let mut tick_at = Instant::now();
         loop {
@@ -340,7 +340,7 @@ impl InlineDriver for RaftThreads {
         self.host.raft.wake();
         // Applying comes last, when all other work is passed on, because it can block.
         if let Some(apply) = apply {
-            apply.apply_or_wake(&|| self.alert_standby());
+            apply.apply_or_wake(&|| self.alert_fallback());
         }
     }
 }

@@ -78,7 +78,7 @@ impl Leader {
         let [driver, fallback] = [&main; 2].map(Arc::clone);
         let threads = [
             thread::spawn(move || driver.drive()),
-            thread::spawn(move || fallback.stand_by()),
+            thread::spawn(move || fallback.run_fallback()),
             thread::spawn(move || applier.drive()),
         ];
         let base = group.replica.status.commit() + 1;
