@@ -1,5 +1,5 @@
-//! Checks for recurring review comments: long files, skipped tests, tests that wait, notes left
-//! behind.
+//! Checks for recurring review comments: long files, skipped tests, tests that wait, decisions by
+//! an error's text, notes left behind.
 
 use anyhow::{Result, bail};
 
@@ -29,6 +29,28 @@ const NOT_IN_TESTS: [(&str, &str); 4] = [
 ];
 const USE_WAIT: &str = "use simulated time, or wait for a condition with quorate_test_support";
 
+/// Expressions for the text of an error, and what may not follow them in shipped code.
+const ERROR_TEXTS: [&str; 6] = [
+    ".message()",
+    "error.to_string()",
+    "status.to_string()",
+    "refusal.text",
+    ".cancel_reason",
+    ".fault_text",
+];
+const TEXT_TESTS: [&str; 8] = [
+    ".contains(",
+    ".starts_with(",
+    ".ends_with(",
+    ".strip_prefix(",
+    ".split_once(",
+    ".find(",
+    " == ",
+    " != ",
+];
+/// The file with the texts of etcd and of earlier releases.
+const CAUSES: &str = "crates/etcd/etcd-client/src/cause.rs";
+
 /// Examples that measure in real time, and that no test runs.
 const REAL_TIME_BENCHMARKS: [&str; 1] = ["crates/extensions/tikv/tikv-pd/examples/failover.rs"];
 
@@ -52,6 +74,7 @@ fn problems(source: &Source) -> Vec<String> {
     if !REAL_TIME_BENCHMARKS.contains(&source.path.as_str()) {
         problems.extend(words(&source.path, &source.tests(), &NOT_IN_TESTS));
     }
+    problems.extend(text_decisions(source));
     problems.extend(marks(source));
     problems
 }
@@ -81,6 +104,17 @@ fn words(path: &str, lines: &[(usize, &str)], banned: &[(&str, &str)]) -> Vec<St
     problems
 }
 
+fn text_decisions(source: &Source) -> Vec<String> {
+    if source.path == CAUSES || !source.path.starts_with("crates/") {
+        return Vec::new();
+    }
+    let is_test = |rest: &str| TEXT_TESTS.iter().any(|test| rest.starts_with(test));
+    let decides = |line: &str| ERROR_TEXTS.iter().any(|text| line.split(text).skip(1).any(is_test));
+    let advice = format!("decide by an enum or a `CauseTag`, or move the text to {CAUSES}");
+    let lines = source.shipped().into_iter().filter(|(_, line)| decides(line));
+    lines.map(|(number, _)| format!("{}:{number}: {advice}", source.path)).collect()
+}
+
 fn marks(source: &Source) -> Vec<String> {
     let is_word = |line: &str, mark: &str| {
         line.split(|c: char| !c.is_alphanumeric()).any(|word| word == mark)
@@ -106,6 +140,15 @@ mod tests {
         assert_eq!(found("crates/a/tests/a.rs", waits), 1);
         assert_eq!(found("crates/a/src/a.rs", waits), 0);
         assert_eq!(found("crates/a/src/a.rs", "//! A.\n#[ignore]\n"), 1);
+    }
+
+    #[test]
+    fn only_tests_and_one_file_decide_by_the_text_of_an_error() {
+        let decides = "//! A.\nif status.message().contains(\"full\") {}\n";
+        assert_eq!(found("crates/a/src/a.rs", decides), 1);
+        assert_eq!(found("crates/a/tests/a.rs", decides), 0);
+        assert_eq!(found(CAUSES, decides), 0);
+        assert_eq!(found("crates/a/src/a.rs", "//! A.\nlog(status.message());\n"), 0);
     }
 
     #[test]
