@@ -20,8 +20,10 @@
 //!   place the leader caps the commit index at what this follower has acknowledged.
 //! - The paper assumes that a disk never loses what it has synced. If the log ends before a
 //!   heartbeat's commit index, this one has. The follower reports the loss, and the leader resends
-//!   the entries; etcd's raft panics in this case. Two losses go undetected: a lost vote, and lost
-//!   entries that only an earlier leader saw acknowledged.
+//!   the entries; etcd's raft panics in this case. This repair is a best effort, and Raft's
+//!   guarantees do not hold after such a loss. A lost vote goes undetected, as do lost entries that
+//!   only an earlier leader saw acknowledged. So does a disk that returns to a conflicting tail
+//!   which reaches the heartbeat's commit index: the follower then commits that tail.
 
 use crate::machine::{Core, StepContext};
 use crate::{
@@ -65,7 +67,7 @@ impl Core {
         let matches = prev.index <= self.commit || self.log.term_at(prev.index) == Some(prev.term);
         if !injected::consistency_check(self, prev, matches) {
             // The log stays as it is. Only an append that passes the check shows where the conflict
-            // begins.
+            // begins. If no entry can match, the hint is the start of the log.
             let hint = self.log.last_possible_match(prev).unwrap_or(self.log.compacted());
             let outcome = AppendOutcome::Rejected { prev: prev.index, hint };
             self.send(
@@ -111,12 +113,13 @@ impl Core {
             let outcome = AppendOutcome::Lost { last };
             self.send(from, Message::AppendEntriesReply { term: self.term, round, outcome }, ctx);
         }
+        // The reply confirms the leader's read round, which a loss does not affect.
         self.send(from, Message::HeartbeatReply { term: self.term, round }, ctx);
         Verdict::Ok
     }
 
-    /// Acknowledges that the log matches and is durable up to `index`, or further: entries
-    /// committed here match every later leader's log.
+    /// Acknowledges that the log matches and is durable up to `index`, or further: the entries that
+    /// this member has emitted are durable and committed, so they match every later leader's log.
     pub(crate) fn send_matched(
         &self,
         to: NodeId,

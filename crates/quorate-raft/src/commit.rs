@@ -12,9 +12,9 @@
 //! A copy on a majority does not make an older entry safe (figure 8). Of five members, S1 creates
 //! entry 2 in term 2 and reaches only S2. S5 wins term 3, creates another entry 2, and crashes. S1
 //! wins term 4 and copies its entry 2 to S3, which makes a majority. Yet S5 can still be elected,
-//! because its last term, 3, beats their 2, and it would then overwrite that entry. Once a majority
-//! holds an entry of term 4, S5 cannot win. A new leader appends a no-op, so that it has such an
-//! entry without waiting for a client.
+//! because its last term, 3, beats those of S2, S3 and S4, and it would then overwrite that entry.
+//! Once a majority holds an entry of term 4, S5 cannot win. A new leader appends a no-op, so that
+//! it has such an entry without waiting for a client.
 //!
 //! # Differences from the paper
 //!
@@ -46,12 +46,13 @@ impl Core {
         let on_disk = |node| if node == self.config.id { durable } else { lead.match_of(node) };
         // The quorum asks only about voters, so neither a learner nor a leader that is being
         // removed counts.
-        let reached = injected::quorum_index(self, lead, self.quorum.reached(on_disk));
+        let reached = self.quorum.reached(on_disk);
+        let reached = injected::quorum_index(self, lead, reached);
         if reached <= self.commit {
             return None;
         }
-        // Figure 8. Terms never fall along the log, so if this entry is of an earlier term, all
-        // entries before it are too, and no lower index needs to be tried.
+        // Commit only an entry of the leader's own term (figure 8). Terms never fall along the log,
+        // so if this entry is of an earlier term, no lower index needs to be tried.
         let is_own_term = self.log.term_at(reached) == Some(self.term);
         injected::commit_rule(self, is_own_term).then_some(reached)
     }

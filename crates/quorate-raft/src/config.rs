@@ -15,7 +15,7 @@ pub const TERM_MAX: u64 = 1 << 62;
 /// this much per message. A member thus catches up after any number of elections, and no single
 /// frame can exhaust the terms: at a million messages a second that takes 50 days.
 pub const TERM_JUMP_MAX: u64 = 1 << 20;
-/// The greatest log index this core accepts or reaches.
+/// The greatest log index that this core accepts from a peer or gives to a proposal.
 pub const INDEX_MAX: u64 = 1 << 62;
 /// The most voters in one configuration.
 pub const VOTERS_MAX: usize = 31;

@@ -118,10 +118,7 @@ impl Durability {
     /// Marks all writes up to `token` as durable. Returns whether that changed anything, or `None`
     /// if the token was never issued.
     pub(crate) fn complete(&mut self, token: IoToken) -> Option<bool> {
-        debug_assert!(
-            !self.staged,
-            "the driver cannot complete a write that it has not been given"
-        );
+        debug_assert!(!self.staged, "no write is staged when a step begins");
         if token > self.issued {
             return None;
         }

@@ -181,7 +181,8 @@ impl Core {
 
     /// Adopts the higher term claimed by `from`. If that term is too far ahead, advances only part
     /// of the way, to a term without a leader. Returns whether the claimed term was reached, so
-    /// that the message may be processed. Raising the term is always safe (Raft paper 5.1).
+    /// that the message may be processed. Raising the term is always safe: it equals elections that
+    /// no member won.
     pub(crate) fn follow_term(
         &mut self,
         from: NodeId,

@@ -33,9 +33,11 @@ pub enum Event<'a> {
     },
     /// Changes the voters and learners to those of `membership`. A leader returns
     /// [`Verdict::Proposed`] with the first entry of the change. The change is complete when
-    /// [`View::membership`](crate::View::membership) equals the target and is committed.
+    /// [`View::membership`](crate::View::membership) has the target's voters and learners, is not
+    /// joint, and is committed.
     ChangeMembership {
-        /// The complete target membership, without `voters_outgoing`.
+        /// The complete target membership. To demote a voter to a learner, set `voters_outgoing` to
+        /// the current voters; otherwise leave it empty.
         membership: &'a Membership,
     },
     /// A linearizable read. It is granted or dropped in the effects of this or a later step.
@@ -126,7 +128,8 @@ pub enum Fault {
 pub enum Verdict {
     /// The event was processed.
     Ok,
-    /// The event was out of date and had no effect.
+    /// The event's content was out of date, or not needed. A message may still have updated the
+    /// term or a timer, or caused a reply.
     Stale,
     /// The proposed entries were appended.
     Proposed {
@@ -162,7 +165,7 @@ pub enum Reject {
     /// A membership change is in progress; retry later.
     #[error("another change of the membership is under way")]
     Changing,
-    /// The sender or the target is in no configuration this node knows, or is not eligible for this
+    /// The sender is 0 or this member itself, or the target is not a peer that is eligible for this
     /// role.
     #[error("node {0} is not a member that can do this")]
     UnknownPeer(NodeId),
@@ -182,8 +185,8 @@ pub enum Reject {
         /// The term of the sender's entry at `index`.
         offered: Term,
     },
-    /// The disk of this member is faulted ([`Event::Fault`]): it accepts no entries and grants no
-    /// vote.
+    /// The disk of this member is faulted ([`Event::Fault`]): it grants no vote and, unless the
+    /// disk is merely slow, accepts no entries.
     #[error("the disk of this member is faulted")]
     Faulted,
 }

@@ -162,7 +162,7 @@ impl fmt::Display for EntryRange {
 pub enum EntryKind {
     /// A command of the state machine.
     Normal,
-    /// A leader's first entry of its term, without content (Raft paper 8).
+    /// An entry without content, which begins a leader's term (Raft paper 8) or renews its lease.
     Noop,
     /// A change of membership.
     Membership,

@@ -6,9 +6,9 @@
 //! socket, thread or randomness of its own, so the same seed and the same events give the same
 //! effects, in a server, in a test and in a simulation.
 //!
-//! It never sees the content of entries. It knows indices, terms and sizes, and refers to entries
-//! by range ([`EntryRange`]); the driver keeps the bytes, and uses the same buffers for the disk,
-//! the wire and the state machine.
+//! It sees the content of no entry except a membership. It knows indices, terms and sizes, and
+//! refers to entries by range ([`EntryRange`]); the driver keeps the bytes, and uses the same
+//! buffers for the disk, the wire and the state machine.
 //!
 //! # The driver's loop
 //!
@@ -71,9 +71,9 @@
 //! in `testdata/` show each topic message by message.
 //!
 //! Calls to `injected::` can be skipped. They let the simulator switch on known bugs, to test its
-//! checkers, and compile to nothing without the feature `mutants`. Read `injected::rule(.., x)` as
-//! `x`, `injected::skips_*` and `injected::is_on` as `false`, and `injected::before_*` and
-//! `injected::after_*` as absent.
+//! checkers, and compile to nothing without the feature `mutants`. Read `injected::skips_*` and
+//! `injected::is_on` as `false`, so a step behind `!injected::skips_*` is always taken. Read
+//! `injected::before_*` and `injected::after_*` as absent, and any other call as its last argument.
 //!
 //! # Differences from the paper
 //!

@@ -179,7 +179,8 @@ impl Log {
     /// later than `limit` in index and in term. `None` if even `compacted` is later.
     ///
     /// Both sides of [log repair](crate::replication) use it: the follower to compute its hint, and
-    /// the leader to find where to resume (paper 5.3, end).
+    /// the leader to find where to resume. It is a variant of the optimisation at the end of
+    /// paper 5.3.
     pub(crate) fn last_possible_match(&self, limit: EntryId) -> Option<EntryId> {
         let end = limit.index.min(self.last.index);
         let mut index = end;

@@ -17,7 +17,7 @@ pub enum Message<E> {
     RequestVote {
         /// The candidate's term; in a pre-vote, the term it would have.
         term: Term,
-        /// A pre-vote: changes no state at the receiver.
+        /// A pre-vote: changes neither the term nor the vote of the receiver.
         pre_vote: bool,
         /// The end of the candidate's log.
         last: EntryId,

@@ -44,7 +44,7 @@ pub(crate) struct Progress {
     pub(crate) match_index: Index,
     /// The next index to send.
     pub(crate) next_index: Index,
-    /// *Probe* only: an append is in flight, and the next waits for its reply or a heartbeat reply.
+    /// *Probe* only: no probe is sent until a reply allows it, usually that to the last probe.
     pub(crate) paused: bool,
     /// An append was in flight when the last heartbeat was sent, and none has been acknowledged
     /// since. The next heartbeat reply triggers a retry.
@@ -57,7 +57,7 @@ pub(crate) struct Progress {
     pub(crate) commit_sent: Index,
     /// The greatest read round the peer acknowledged.
     pub(crate) round_acked: u64,
-    /// The number of members that campaign before this peer.
+    /// The number of members that campaign before this peer; see `adaptive_timeout`.
     pub(crate) turn: u8,
     /// The peer has replied since the last heartbeat.
     pub(crate) has_replied: bool,
@@ -160,8 +160,9 @@ impl Progress {
     /// `false` if the rejection is stale.
     pub(crate) fn rejected(&mut self, prev: Index, resume: impl FnOnce() -> Index) -> bool {
         // Acting on a stale rejection would discard the window and resend entries for nothing. A
-        // rejection at or below the match index is always stale: the peer has acknowledged that
-        // entry since.
+        // rejection at or below the match index counts as stale, since the peer has acknowledged
+        // that entry. If the peer's disk has lost it, a heartbeat reveals that, but only once the
+        // commit index has passed the end of the peer's log.
         let stale = match self.state {
             ProgressState::Snapshot => true,
             // Only the reply to the current probe counts. When one pipelined append is lost, all
@@ -188,8 +189,8 @@ impl Progress {
         if last >= acknowledged {
             return None;
         }
-        // The earlier acknowledgements are void, and must not count towards another commit. The
-        // commit index itself stays.
+        // The earlier acknowledgements are void, so they are forgotten; one that is still in flight
+        // can count again. The commit index itself stays.
         self.match_index = Index(0);
         self.become_probe();
         self.next_index = resume().max(Index(1));
@@ -207,8 +208,10 @@ impl Progress {
         self.next_index = self.match_index.next();
     }
 
-    /// Pauses after messages to the peer, and perhaps its replies, were lost; its next reply
-    /// triggers a probe. `compacted` is the last index compacted from the leader's log. The peer
+    /// Pauses after messages to the peer, and perhaps its replies, were lost. A usable reply to an
+    /// append ends the pause, and so does the reply to the next periodic heartbeat.
+    ///
+    /// `compacted` is the last index compacted from the leader's log. The peer
     /// may hold that entry without the leader knowing, and needs a snapshot only if it does not.
     pub(crate) fn pause_until_reply(&mut self, compacted: Index) {
         self.become_probe();

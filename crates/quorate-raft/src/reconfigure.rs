@@ -26,11 +26,13 @@
 //! - Every change of voters is joint, even of a single one. The single-server changes of thesis 4.1
 //!   are not used. A change of only the learners or the lease alters no quorum, and takes one
 //!   entry.
-//! - A new leader may begin a change before it has committed anything. The 2015 erratum of the
-//!   thesis forbids that for single-server changes, where the changes of two leaders can have
-//!   disjoint quorums. Here both need a majority of the same old voters.
-//! - The leader keeps replicating to a removed member until it falls silent, so that it learns of
-//!   its removal and can send its outstanding replies.
+//! - A new leader may begin a change before it has committed anything. That is unsafe for
+//!   single-server changes, where the changes of two leaders can have disjoint quorums (Ongaro,
+//!   "bug in single-server membership changes", raft-dev, July 2015). Here both need a majority of
+//!   the same old voters.
+//! - The leader keeps replicating to a removed member, so that it learns of its removal and can
+//!   send its outstanding replies. That ends when the member falls silent or needs a snapshot, or
+//!   when the leader changes.
 //!
 //! Left out: whether a change is safe for availability. The driver first catches new members up as
 //! learners (thesis 4.2.1), and checks which members are alive. `testdata/membership/joint.txt`
@@ -49,8 +51,9 @@ impl Core {
     /// Begins changing the membership to `target`, at the leader.
     ///
     /// `target` normally has no outgoing voters, and the joint configuration is derived here. To
-    /// demote a voter to a learner, the caller must pass the joint configuration itself. Earlier
-    /// releases cannot read that entry, so it must not be written by accident.
+    /// demote a voter to a learner, the caller must pass the joint configuration itself. A member
+    /// that runs a release without demotion cannot read that entry, so it must not be written by
+    /// accident.
     pub(crate) fn on_change_membership(
         &mut self,
         target: &Membership,
@@ -79,7 +82,9 @@ impl Core {
             return Ok(Verdict::Stale);
         }
         let mut next = target.clone();
-        if injected::joint_consensus(self, next.voters != current.voters) {
+        // Any change of voters passes through a joint configuration.
+        let needs_joint = next.voters != current.voters;
+        if injected::joint_consensus(self, needs_joint) {
             next.voters_outgoing.clone_from(&current.voters);
         }
         Ok(self.append_membership(next, ctx))
@@ -153,7 +158,8 @@ impl Core {
                 self.append_membership(next, ctx);
             }
         } else if changed_at > before {
-            // The last entry of the change has just been committed.
+            // The last entry of the change has just been committed. It has been in effect since it
+            // was appended, so the quorum stays as it is.
             self.adopt_newest_membership();
             if !self.quorum.contains(self.config.id) {
                 // The new voters can elect a leader without this member from here on. Had it

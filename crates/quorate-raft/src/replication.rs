@@ -375,8 +375,8 @@ impl Core {
         self.is_quiet = quiesce;
     }
 
-    /// Handles an unreachable peer: forgets the appends in flight, and resumes at its next reply of
-    /// any kind.
+    /// Handles an unreachable peer: forgets the appends in flight, and pauses until the peer
+    /// replies to an append or to the next periodic heartbeat.
     pub(crate) fn on_unreachable(
         &mut self,
         node: NodeId,

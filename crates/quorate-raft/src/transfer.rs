@@ -68,8 +68,8 @@ impl Core {
         }
     }
 
-    /// Asks the most up-to-date voter to take over from a leader that must step down, which saves
-    /// an election timeout.
+    /// Asks the voter that is likeliest to win to take over from a leader that must step down,
+    /// which saves an election timeout.
     pub(crate) fn hand_over(&mut self, ctx: &mut StepContext<'_>) {
         let State::Leader(lead) = &self.state else { return };
         let may_lead =

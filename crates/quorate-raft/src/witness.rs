@@ -12,7 +12,8 @@
 //! So a witness receives only entries that are durable at the leader and at all data voters that
 //! [keep up](Progress::keeps_up), and any of those can get its vote. The leader stops waiting for a
 //! data voter that lags or is silent for a few heartbeats. If a quorum then needs the witness,
-//! entries are sent to it as soon as they qualify.
+//! entries are sent to it as soon as they qualify. While no quorum keeps up, it receives only
+//! committed entries.
 
 use crate::election::{Leadership, State};
 use crate::machine::{Core, StepContext};

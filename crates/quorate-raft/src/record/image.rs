@@ -84,7 +84,8 @@ impl Core {
         Ok(Self { tuned: tuned.map(Box::new), ..Self::from_image_apart(config, words)? })
     }
 
-    /// Restores the member that [`image_apart`](Self::image_apart) wrote out, with these settings.
+    /// Restores the member that [`image_apart`](Self::image_apart) wrote out, with these settings,
+    /// which must be ones that a core accepts.
     ///
     /// # Errors
     /// As [`from_image`](Self::from_image).

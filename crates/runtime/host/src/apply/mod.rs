@@ -12,7 +12,7 @@
 //!
 //! A *run* is a sequence of entries that is applied as one atomic write. That write includes the
 //! applied index, so after a crash the state says exactly where to resume, and no entry is applied
-//! twice (Raft thesis, section 3.8). Nothing else happens until all results of a run are visible.
+//! twice (Raft thesis, section 3.8). No run begins until all results of the last one are visible.
 //!
 //! # Checkpoints
 //!
@@ -50,7 +50,7 @@ use crate::{
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 /// The most runs without a checkpoint.
 const CHECKPOINT_RUNS_MAX: u64 = 50_000;
-/// The most payload in one run, in bytes.
+/// A run ends once its payload reaches this many bytes.
 const RUN_BYTES_MAX: usize = 4 << 20;
 /// The most replaced states that stay open for their readers.
 const REPLACED_MAX: usize = 2;
@@ -146,8 +146,7 @@ impl<M: StateMachine> ApplyLoop<M> {
         has_work || !self.is_drained()
     }
 
-    /// Whether all taken inputs are applied. Their results may still be unpublished: a round
-    /// publishes first.
+    /// Whether all taken inputs are applied. Their results may still be unpublished.
     fn is_drained(&self) -> bool {
         self.entries.is_empty() && self.inputs.is_empty()
     }

@@ -4,7 +4,8 @@
 //! 2. Messages go to the peers. So a leader's followers write its new entries while it writes them
 //!    itself (Raft thesis, section 10.2.1).
 //! 3. Role changes, and then committed entries, go to the apply loops.
-//! 4. Failed proposals, reads and membership changes are answered.
+//! 4. Failed proposals, and finished reads and membership changes, are answered. Transfers of
+//!    snapshots begin.
 //! 5. The records to make durable go to the log loop.
 //!
 //! Sending before writing is safe, because a message that depends on a write is not among the

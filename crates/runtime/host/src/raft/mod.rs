@@ -12,10 +12,10 @@
 //! 3. Let the node finish the round: each group turns its queued proposals into one append.
 //! 4. Execute the effects: send messages, dispatch committed entries, queue a write of the log.
 //!
-//! A batch needs no timer, because the proposals that arrive during one write of the log form the
-//! next. So batches grow with the load, and a lone write does not wait (Raft thesis, section
-//! 10.2.2). The node may space a leader's batches further, and a [tuning](crate::HostTuning) the
-//! log's writes.
+//! A batch needs no timer, because the entries that are appended during one write of the log form
+//! the next write. So batches grow with the load, and a lone write does not wait (Raft thesis,
+//! section 10.2.2). The node may space a leader's batches further, and a
+//! [tuning](crate::HostTuning) the log's writes.
 //!
 //! # Threads
 //!
@@ -260,8 +260,6 @@ impl RaftLoop {
     }
 
     fn run_round(&mut self) -> anyhow::Result<bool> {
-        // The queue swaps its buffer with this one, so a leftover input would be queued again.
-        debug_assert!(self.inputs.is_empty(), "the last round has left an input unhandled");
         let mut inputs = std::mem::take(&mut self.inputs);
         self.host.raft.take(&mut inputs);
         self.inputs = inputs;

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | save state and entries | caches the entries, and makes a record for the log loop |
 //! | send a message | attaches the entries, and holds it until the write it needs is durable |
-//! | commit a range | dispatches the entries to the apply loop, once and in order |
+//! | commit a range | dispatches the entries to the apply loop in order, and again only after a rewind |
 //!
 //! Holding messages is Raft's rule that term, vote and log are on stable storage before a member
 //! responds (Raft paper, figure 2; thesis, section 3.8). A member that acknowledged an entry and

@@ -11,7 +11,7 @@
 //!   section 6.2).
 //! - Without a known leader they wait, until one is elected or they time out.
 //!
-//! # A proposal is appended at most once
+//! # A proposal is committed at most once
 //!
 //! A forward can be lost, so a follower resends it. If the leader appended both copies, the command
 //! would be applied twice. Three rules prevent that:
