@@ -69,7 +69,7 @@ pub(crate) fn by_timeline(copies: &[FullCopy]) -> Vec<Vec<&FullCopy>> {
         let timeline = timeline_id(copy).or_else(|| alike.find_map(timeline_id));
         groups.entry(timeline.ok_or_else(|| members(copy))).or_default().push(copy);
     }
-    groups.into_iter().map(|(_, group)| group).collect()
+    groups.into_values().collect()
 }
 
 /// Turns the outcome of reading objects back into whether they are intact.

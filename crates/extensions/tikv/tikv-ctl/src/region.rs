@@ -89,7 +89,7 @@ pub(crate) async fn run(session: &Session, verb: RegionVerb) -> Result<(), CliEr
             if keys.iter().any(|key| key.is_empty()) {
                 return Err(bad_arguments("a region cannot be split at the empty key"));
             }
-            let form = if raw { hex } else { boundary };
+            let form = if raw { hex::encode } else { boundary };
             let keys: Vec<_> = keys.into_iter().map(|key| form(&bytes(key))).collect();
             json!({ "name": "split-region", "keys": keys })
         }

@@ -1,6 +1,6 @@
 //! Compares the retention in force with the history that is left. Any client may compact.
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
 
 use quorate_cli_common::flags::storage::CompactionMode;
 use quorate_duties::{
@@ -128,6 +128,8 @@ impl RetentionMonitor {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const MINUTE_MS: u64 = 60_000;

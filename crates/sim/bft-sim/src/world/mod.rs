@@ -211,10 +211,10 @@ impl World {
                     self.deliver(host, from, bytes)?;
                 }
                 Event::Tick { host, incarnation } if self.is_running(host, incarnation) => {
-                    self.tick(host)?
+                    self.tick(host)?;
                 }
                 Event::Sync { host, incarnation } if self.is_running(host, incarnation) => {
-                    self.sync(host)?
+                    self.sync(host)?;
                 }
                 Event::Hash { host, incarnation, height } if self.is_running(host, incarnation) => {
                     let kept = self.process(host).and_then(|at| at.checkpoints.get(&height));

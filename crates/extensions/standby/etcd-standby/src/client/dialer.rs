@@ -47,7 +47,7 @@ pub trait SourceChannel: Debug + Send + Sync {
 /// A snapshot that is being received.
 pub trait SourceCall: Send {
     /// The next bytes, or [`CallError::Incomplete`] at the end.
-    fn next_piece(&mut self) -> futures_util::future::BoxFuture<'_, Result<Bytes, CallError>>;
+    fn next_piece(&mut self) -> BoxFuture<'_, Result<Bytes, CallError>>;
 }
 
 /// Dials sockets, with these certificates for secure URLs.
@@ -92,7 +92,7 @@ impl SourceChannel for Channel {
 }
 
 impl SourceCall for Call {
-    fn next_piece(&mut self) -> futures_util::future::BoxFuture<'_, Result<Bytes, CallError>> {
+    fn next_piece(&mut self) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(async { Ok(self.next::<SnapshotResponse>().await?.blob) })
     }
 }

@@ -64,7 +64,7 @@ async fn locate(
 /// Divides the keys of `scopes` at each of their bounds.
 fn disjoint(scopes: Vec<ChangeScope>) -> Vec<ChangeScope> {
     // For each bound, the scopes that begin there less those that end there.
-    let mut steps = std::collections::BTreeMap::<Bytes, i64>::new();
+    let mut steps = BTreeMap::<Bytes, i64>::new();
     for ChangeScope { start, end, .. } in scopes {
         *steps.entry(start).or_default() += 1;
         if !end.is_empty() {

@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::{ConsoleStore, RegionQuery, from_hex, to_hex};
+use super::{ConsoleStore, RegionQuery, from_hex};
 
 /// The most regions that one call searches.
 pub(super) const SEARCHED_REGIONS_MAX: usize = 256;
@@ -42,7 +42,7 @@ impl LockSearch {
     fn take(&mut self, found: &RegionOverview, locks: Option<Vec<Value>>) -> ControlFlow<()> {
         let is_full = |locks: &[Value]| locks.len() >= LISTED_LOCKS_MAX as usize;
         if is_full(&self.locks) {
-            self.next = Some(to_hex(&found.region.start));
+            self.next = Some(quorate_tikv_proto::hex::encode(&found.region.start));
             return ControlFlow::Break(());
         }
         self.searched += 1;
