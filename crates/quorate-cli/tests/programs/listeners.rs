@@ -9,6 +9,7 @@ use std::{
     path::PathBuf,
 };
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use quorate_test_support::{PATIENCE, Wait};
 use quorate_tls::{CertificateFiles, Policy, Tls, TlsConfig, TlsVersion};
 use rcgen::{
@@ -150,6 +151,16 @@ pub(crate) fn exchange(mut stream: impl Read + Write, request: &str, body: &str)
     let _ =
         stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut response));
     response
+}
+
+/// Gives these keys the value `v` in one transaction. The JSON gateway takes many keys at a far
+/// lower cost than `ctl txn`, which parses each of its lines as a command.
+pub(crate) fn put_keys(url: &str, keys: impl Iterator<Item = String>) {
+    let put =
+        |key| format!(r#"{{"requestPut":{{"key":"{}","value":"dg=="}}}}"#, STANDARD.encode(key));
+    let body = format!(r#"{{"success":[{}]}}"#, keys.map(put).collect::<Vec<_>>().join(","));
+    let response = exchange(connect(url.trim_start_matches("http://")), "POST /v3/kv/txn", &body);
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
 #[test]

@@ -273,10 +273,12 @@ fn a_log_is_summed_up_and_printed_up_to_its_damage() {
     assert_eq!(told.matches(r#""put""#).count(), 3, "{told}");
 
     let segment = home.path().join("member/quorate/wal/0000000000000001.wal");
-    let mut bytes = std::fs::read(&segment).unwrap();
+    // The segment is preallocated, and its few entries lie at its beginning.
+    let segment = std::fs::File::options().read(true).write(true).open(segment).unwrap();
+    let mut bytes = vec![0; 1 << 20];
+    segment.read_exact_at(&mut bytes, 0).unwrap();
     let at = bytes.windows(6).position(|window| window == b"needle").unwrap();
-    bytes[at] ^= 1;
-    std::fs::write(&segment, bytes).unwrap();
+    segment.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
     let (code, told) = log(&["verify"]);
     assert!(code == Some(1) && told.contains("0000000000000001.wal: offset"), "{told}");
     let (code, told) = log(&["print"]);

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::{
     command_line::called,
+    listeners::put_keys,
     process::{Program, cluster, cluster_flag, ctl_at_last, free_ports, lines_until, quorate},
 };
 
@@ -508,17 +509,16 @@ fn undo_attaches_living_leases_and_obeys_permissions() {
 #[test]
 fn undo_keeps_within_its_limits_and_the_servers() {
     let member = Member::start("--max-txn-ops=2000");
-    let puts: Vec<_> = (0..2000).map(|number| format!("put /p/{number:04} v")).collect();
-    member.ctl_with("txn", &format!("\n{}\n\n\n", puts.join("\n")));
+    put_keys(&member.endpoint, (0..2000).map(|number| format!("/p/{number:04}")));
     for number in 0..9 {
         member.ctl_with(&format!("put /p/large{number}"), &"v".repeat(1 << 20));
     }
-    let before = member.pairs("/p/");
+    let before = member.ctl("get /p/ --prefix");
     member.ctl("del /p/ --prefix");
     let shown = member.ctl("undo --prefix /p/ --to 11");
     assert_has(&shown, &["Not listed: 1989;", "Bring back: 2009\n"]);
     member.ctl(command_of(&shown));
-    assert!(member.pairs("/p/") == before);
+    assert!(member.ctl("get /p/ --prefix") == before);
     assert_eq!(member.revision(), 12 + 32 + 9, "batches of 64 keys, and large keys alone");
 
     let strict = Member::start("--max-txn-ops=5 --max-request-bytes=2000");

@@ -4,7 +4,10 @@ use std::{fs, path::Path};
 
 use quorate_test_support::Wait;
 
-use crate::process::{Program, cluster, ctl, ctl_at_last, quorate};
+use crate::{
+    listeners::put_keys,
+    process::{Program, cluster, ctl, ctl_at_last, quorate},
+};
 
 /// A member, and its endpoint.
 fn member(home: &Path, name: &str, flags: &str) -> (Vec<Program>, String) {
@@ -53,9 +56,7 @@ fn site_refuses_what_would_not_fit_its_link() {
     let (_site, shop) = member(home, "shop", &flags);
     at_last(&hq, "site add shop --insecure");
     for first in (0..10_000).step_by(500) {
-        let puts: Vec<_> = (first..first + 500).map(|nth| format!("put /c/{nth} v\n")).collect();
-        let script = format!("\n{}\n\n", puts.concat());
-        assert_eq!(fed(home, &hq, "txn", script.as_bytes()), None);
+        put_keys(&hq, (first..first + 500).map(|nth| format!("/c/{nth}")));
     }
     at_last(&hq, "put /c/last v");
     at_last(&hq, "site share /c/ shop");
