@@ -11,11 +11,10 @@ use std::{
     thread,
 };
 
-use quorate_test_support::{PATIENCE, wait_for, wait_until};
+use quorate_test_support::{PATIENCE, cases, wait_for, wait_until};
 
 use super::examples::{Process, example};
 
-const SHARDS: u64 = 16;
 const WRITERS: u64 = 4;
 /// The writes of each round. The kill comes after a quarter of them.
 const WRITES: u64 = 60;
@@ -50,9 +49,11 @@ fn ask(line: &str) -> String {
 
 #[test]
 fn sharded_store_keeps_acknowledged_writes_under_kill_9_moves_and_recovery() {
+    // The placements repeat after four shards.
+    let shards: u64 = cases(4, 16);
     let directory = tempfile::tempdir().unwrap();
     let start = |id: u64, found: Option<&str>| {
-        let arguments = [host(), SHARDS.to_string(), id.to_string()];
+        let arguments = [host(), shards.to_string(), id.to_string()];
         Process::serving(example("sharded").arg(directory.path()).args(arguments).args(found))
     };
     let mut members = [1, 2, 3, 4].map(|id| start(id, Some("found")));
@@ -72,7 +73,7 @@ fn sharded_store_keeps_acknowledged_writes_under_kill_9_moves_and_recovery() {
             }
             wait_until("writes are acknowledged", || count() >= (id - 1) * WRITES + WRITES / 4);
             // The killed member gains some of these shards, and loses others.
-            for shard in (id % 2 + 1..=SHARDS).step_by(2) {
+            for shard in (id % 2 + 1..=shards).step_by(2) {
                 let [one, two, three] = [0, 1, 2].map(|place| (shard + id + place) % 4 + 1);
                 ask(&format!("move {shard} {one} {two} {three}"));
             }
@@ -84,7 +85,7 @@ fn sharded_store_keeps_acknowledged_writes_under_kill_9_moves_and_recovery() {
     }
     drop(members);
     let mut members = [1, 2, 3, 4].map(|id| start(id, None));
-    for shard in 1..=SHARDS {
+    for shard in 1..=shards {
         ask(&format!("moved {shard}"));
     }
 
@@ -116,5 +117,5 @@ fn sharded_store_keeps_acknowledged_writes_under_kill_9_moves_and_recovery() {
         assert_eq!(ask(&format!("get {key}")), format!("{:?}", Some(key)));
     }
     let written: BTreeSet<_> = acknowledged.iter().map(|(_, shard)| shard).collect();
-    assert_eq!(written.len() as u64, SHARDS);
+    assert_eq!(written.len() as u64, shards);
 }
