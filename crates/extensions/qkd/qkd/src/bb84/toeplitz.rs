@@ -23,9 +23,23 @@ pub(crate) fn hash(diagonals: &[u64], bits: &[bool], bytes: usize) -> Vec<u8> {
         for (byte, window) in
             out.iter_mut().skip(shift / 8).step_by(8).zip(shifted.windows(reversed.len()))
         {
-            let sum = window.iter().zip(&reversed).fold(0, |sum, (row, bits)| sum ^ (row & bits));
-            *byte |= u8::from(sum.count_ones() % 2 == 1) << (shift % 8);
+            *byte |= u8::from(inner_product(window, &reversed)) << (shift % 8);
         }
     }
     out
+}
+
+/// The inner product over GF(2) of two vectors of one length. The loop calls no function, since
+/// an unoptimised build would spend most of a key's time in the calls of an iterator.
+#[expect(clippy::indexing_slicing, reason = "a window is as long as the input")]
+fn inner_product(row: &[u64], bits: &[u64]) -> bool {
+    let words = bits.len();
+    let row = &row[..words];
+    let mut sum = 0;
+    let mut at = 0;
+    while at < words {
+        sum ^= row[at] & bits[at];
+        at += 1;
+    }
+    sum.count_ones() % 2 == 1
 }
