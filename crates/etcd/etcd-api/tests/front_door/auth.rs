@@ -1,7 +1,7 @@
 //! Every method, by every kind of caller, with authentication on and off; and the cases that only
 //! streams have.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -53,10 +53,12 @@ fn put() -> Command {
 }
 
 pub(crate) fn home() -> Home {
+    static HASHES: LazyLock<[String; 5]> =
+        LazyLock::new(|| USERS.map(|(name, ..)| bcrypt::hash(name, 4).unwrap()));
     let auth = AuthSettings { bcrypt_cost: 4, ..AuthSettings::default() };
     let home = Home::with(Settings { auth, ..Settings::default() }, WatchLimits::default());
-    for (name, kind, key, end) in USERS {
-        let password = bcrypt::hash(name, 4).unwrap().into();
+    for ((name, kind, key, end), hash) in USERS.into_iter().zip(&*HASHES) {
+        let password = hash.clone().into();
         let perm =
             Some(Permission { perm_type: kind.into(), key: key.into(), range_end: end.into() });
         for change in [
@@ -148,6 +150,24 @@ pub(crate) async fn refusal(
     }
 }
 
+/// A new server with authentication on or off, and the token that `caller` shows to it.
+async fn home_for(caller: &str, is_on: bool) -> (Home, Option<String>) {
+    let home = home();
+    let token = match caller {
+        "nobody" => None,
+        "forger" => Some("root.1".to_owned()),
+        "deleted" => log_in(&home, "owner", "owner").await.ok(),
+        user => log_in(&home, user, user).await.ok(),
+    };
+    let last = if caller == "deleted" {
+        AuthChange::UserDelete("owner".into())
+    } else {
+        AuthChange::Enable(is_on)
+    };
+    as_root(&home.server, last);
+    (home, token)
+}
+
 #[tokio::test]
 async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
     const REFUSALS: [&str; 3] = ["user name is empty", "invalid auth token", "permission denied"];
@@ -156,6 +176,8 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
         .map(|caller| (caller, true))
         .into_iter()
         .chain([("nobody", false), ("stranger", false)]);
+    // A refused call changes nothing, so its server takes the same caller's next call.
+    let mut cases: Vec<_> = cases.map(|case| (case, None)).collect();
     for method in Method::ALL {
         let path = method.path().to_owned();
         let name = path.rsplit('/').next().unwrap();
@@ -175,21 +197,17 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
             | Needed::StoreLookup => (Vec::new(), ""),
             Needed::ByRequest => by_request(name),
         };
-        for (caller, is_on) in cases.clone() {
-            let home = home();
-            let (token, expected) = match caller {
-                "nobody" => (None, REFUSALS[0]),
-                "forger" => (Some("root.1".to_owned()), REFUSALS[1]),
-                "deleted" => (log_in(&home, "owner", "owner").await.ok(), REFUSALS[1]),
-                user => (log_in(&home, user, user).await.ok(), REFUSALS[2]),
+        for &mut ((caller, is_on), ref mut unchanged) in &mut cases {
+            let (home, token) = match unchanged.take() {
+                Some(kept) => kept,
+                None => home_for(caller, is_on).await,
             };
-            let last = if caller == "deleted" {
-                AuthChange::UserDelete("owner".into())
-            } else {
-                AuthChange::Enable(is_on)
+            let expected = match caller {
+                "nobody" => REFUSALS[0],
+                "forger" | "deleted" => REFUSALS[1],
+                _ => REFUSALS[2],
             };
-            as_root(&home.server, last);
-            let said = refusal(&home, &path, message.clone(), token).await;
+            let said = refusal(&home, &path, message.clone(), token.clone()).await;
             let may = !is_on || caller == ROOT || allowed.contains(caller);
             let found = REFUSALS.into_iter().find(|refusal| said.ends_with(refusal));
             assert_eq!(
@@ -198,6 +216,7 @@ async fn cve_2026_33413_every_method_holds_every_caller_to_its_policy() {
                 "{path} by {caller}, on: {is_on}: {said}"
             );
             assert!(may || home.server.reader().revision() == 2, "{path} by {caller} wrote");
+            *unchanged = (!may).then_some((home, token));
         }
     }
 }

@@ -112,9 +112,12 @@ async fn without_a_leader_only_serializable_reads_are_served() {
 
 #[tokio::test]
 async fn a_range_of_any_size_is_the_same_whole_in_pieces_and_streamed() {
-    let (_home, mut client) = open().await;
+    let (home, mut client) = open().await;
     let value = "v".repeat(700);
-    fill(&mut client, 1500, &value).await;
+    for number in 0..1500 {
+        let put = put(&format!("k{number:04}"), &value);
+        home.server.apply(&quorate_etcd_kv::Command::Put(put)).unwrap();
+    }
     let whole = client.range(everything()).await.unwrap().into_inner();
     assert_eq!((whole.kvs.len(), whole.count, whole.more), (1500, 1500, false));
     assert!(whole.kvs.is_sorted_by(|a, b| a.key < b.key));
