@@ -283,6 +283,16 @@ impl Cluster {
         (0..seconds * 1_000 / STEP_MS).for_each(|_| self.step());
     }
 
+    /// Lets a long time pass. Except in a campaign, the stores run for only the first 65 and the
+    /// last 10 seconds, and the clocks leap over the rest.
+    pub(super) fn pass_with_leap(&mut self, seconds: u64) {
+        let leap = quorate_test_support::cases(seconds.saturating_sub(75), 0);
+        let first = seconds.min(65);
+        self.pass(first);
+        self.time_ms.fetch_add(leap * 1_000, Relaxed);
+        self.pass(seconds - first - leap);
+    }
+
     #[track_caller]
     pub(super) fn until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let deadline = self.now() + Duration::from_mins(1);

@@ -273,7 +273,7 @@ fn shared_address_missing_replicas_and_stuck_work_are_reported() {
     assert!(text.starts_with("Stores 1, 2, 3, 4 all advertise http://balancer:1."), "{text}");
     assert_eq!(http(&mut cluster, "POST", "v1/quorate/stores/1/drain", &Value::Null).0, 200);
     assert_eq!(set(&mut cluster, "tikv-replicas", 4).0, 200);
-    cluster.pass(370);
+    cluster.pass_with_leap(370);
     let expected =
         ["stores-share-address", "drain-stuck", "gc-stalled", "region-short-of-replicas"];
     assert_eq!(examine(&cluster, 1).0, expected);
@@ -288,7 +288,7 @@ fn eviction_is_reported_once_it_lasts() {
     {
         let path = format!("v1/quorate/stores/3/{verb}");
         assert_eq!(http(&mut cluster, "POST", &path, &Value::Null).0, 200);
-        cluster.pass(seconds);
+        cluster.pass_with_leap(seconds);
         let (codes, text) = examine(&cluster, 1);
         assert_eq!(codes.iter().any(|code| code == "store-evicted"), is_reported, "{text}");
     }
