@@ -183,7 +183,13 @@ async fn survivors_data_bootstraps_a_new_cluster_in_which_its_leases_end() {
     let members = [0, 1, 2].map(|at| start(at, &new[at], &network));
     let member = &members[0].0;
     member.ready().await.unwrap();
-    while member.reader().lease(7).unwrap().is_some() || member.report().certified_height == 0 {
+    while member.report().certified_height == 0 {
+        member.read_barrier().await.unwrap();
+    }
+    // Each barrier is a block, and more blocks do not end the lease sooner.
+    let mut polls = tokio::time::interval(std::time::Duration::from_millis(100));
+    while member.reader().lease(7).unwrap().is_some() {
+        polls.tick().await;
         member.read_barrier().await.unwrap();
     }
     assert_eq!((member.key_count(), member.reader().revision()), (Some(1), revision + 101));
