@@ -67,21 +67,22 @@ fn ghsa_xg4h_a_range_is_permitted_exactly_if_each_of_its_keys_is() {
         .into_iter()
         .flat_map(|start| bounds.into_iter().chain([""]).map(move |end| (start, end)));
     let ranges: Vec<_> = all.filter(|range| holds(*range, range.0)).collect();
+    // A set of keys has one bit for each.
+    let keys_of = |range| keys.iter().fold(0, |set, key| set << 1 | u32::from(holds(range, key)));
+    let questions: Vec<_> = ranges.iter().map(|range| (*range, keys_of(*range))).collect();
     for (one, two) in ranges.iter().flat_map(|one| ranges.iter().map(move |two| (*one, *two))) {
+        let writable = keys_of(two);
+        let readable = keys_of(one) | writable;
         // Five roles are merged.
         for roles in [1, 2, 5] {
             let reader =
                 guarded(&[(Type::Read, one.0, one.1), (Type::Readwrite, two.0, two.1)], roles)
                     .reader();
             let access = reader.access(Some(&Caller::certified("ann"))).unwrap();
-            for asked in &ranges {
-                let named = || keys.iter().filter(|key| holds(*asked, key));
+            for (asked, named) in &questions {
                 let may =
                     |right| access.keys(right, asked.0.as_bytes(), asked.1.as_bytes()).is_ok();
-                let expected = (
-                    named().all(|key| holds(one, key) || holds(two, key)),
-                    named().all(|key| holds(two, key)),
-                );
+                let expected = (named & !readable == 0, named & !writable == 0);
                 assert_eq!(
                     (may(Right::Read), may(Right::Write)),
                     expected,
