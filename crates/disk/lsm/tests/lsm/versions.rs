@@ -9,6 +9,7 @@ use std::{
 
 use quorate_engine::{ALL_KEYS, Advance, Batch, Direction, Durability, Engine, Staged, View};
 use quorate_lsm::{IngestFiles, Lsm, LsmConfig, LsmMonitor, Scrub, TableRange};
+use quorate_test_support::cases;
 use quorate_vfs::{CrashStyle, MemoryVfs, Vfs};
 
 use crate::workload::{DATA, compact_until_idle, dir, number, table_files};
@@ -42,6 +43,7 @@ fn scans_of_versions_and_gets_match_the_model() {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut model = std::collections::BTreeSet::new();
     let mut engine = open(&MemoryVfs::new(), LsmConfig::tiny());
+    let stride = cases(3, 1);
     for round in 0..60 {
         let mut batch = Batch::new();
         for _ in 0..50 {
@@ -61,7 +63,8 @@ fn scans_of_versions_and_gets_match_the_model() {
             compact_until_idle(&mut engine);
         }
         let view = engine.view().unwrap();
-        for (stem, first) in (0..200).map(|stem| (stem, rng.u64(..3))).chain([(100, 1_000)]) {
+        let stems = (0..200).skip(round % stride).step_by(stride);
+        for (stem, first) in stems.map(|stem| (stem, rng.u64(..3))).chain([(100, 1_000)]) {
             let expected = model.range(key(stem, first)..number(stem + 1));
             assert!(versions(&*view, stem, first).iter().eq(expected), "{round} {stem}");
             let one = key(stem, first);
@@ -105,7 +108,8 @@ fn newest(view: &dyn View, version: u64, is_exact: bool) -> (Vec<(Vec<u8>, bool)
 #[test]
 fn scan_of_the_newest_entries_finds_what_a_full_scan_finds() {
     let mut saved = 0;
-    for seed in 0..6 {
+    let seeds = cases(2_u8, 6);
+    for seed in 0..u64::from(seeds) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut engine = open(&MemoryVfs::new(), LsmConfig::tiny());
         for round in 0..40 {
@@ -140,7 +144,7 @@ fn scan_of_the_newest_entries_finds_what_a_full_scan_finds() {
             }
         }
     }
-    assert!(saved > 10_000, "{saved}");
+    assert!(saved > 10_000 * usize::from(seeds) / 6, "{saved}");
 }
 
 fn with_versions(versions: u64, stem_bytes: usize) -> (MemoryVfs, Lsm) {

@@ -85,7 +85,7 @@ fn read_in_slices(reader: &Reader, range: &pb::RangeRequest, steps: usize) -> pb
 
 #[test]
 fn answers_are_the_models_through_deletions_compactions_flushes_and_restarts() {
-    for seed in 0..cases(12, 400) {
+    for seed in 0..cases(4, 400) {
         let rng = &mut Rng::with_seed(seed);
         let limits = StoreLimits {
             count_span_steps: rng.usize(1..12),

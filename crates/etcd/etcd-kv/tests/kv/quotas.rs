@@ -124,7 +124,7 @@ fn any_command(rng: &mut fastrand::Rng, revision: i64) -> Command {
 #[test]
 fn usage_equals_a_recount_whenever_a_member_counts() {
     let mut refused = 0;
-    for seed in 0..cases(60, 600) {
+    for seed in 0..cases(20, 600) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut eager = at_level(FEATURE_LEVEL_TENANTS);
         let mut lazy = at_level(FEATURE_LEVEL_TENANTS);

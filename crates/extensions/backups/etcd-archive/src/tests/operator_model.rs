@@ -498,7 +498,7 @@ fn live(seed: u64) {
 
 #[test]
 fn plain_restore_gives_the_newest_backup_of_production_or_a_doctor_has_objected() {
-    for seed in 0..cases(1000, 20_000) {
+    for seed in 0..cases(300, 20_000) {
         live(seed);
     }
 }

@@ -100,7 +100,7 @@ fn mutated_requests_neither_stop_nor_split_members() {
         announce(100, "u"),
     ];
     let mut random = SplitMix64::new(1);
-    for round in 0..150 {
+    for round in 0..quorate_test_support::cases(50, 150) {
         let mut input = Vec::new();
         for request in &honest {
             let mut bytes = request.encode(1).to_vec();

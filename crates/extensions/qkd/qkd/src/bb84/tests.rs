@@ -35,7 +35,7 @@ fn eavesdropper_on_every_photon_aborts_every_run() {
 
 #[test]
 fn cascade_is_within_a_quarter_of_the_shannon_limit() {
-    for percent in 1..=10_u8 {
+    for percent in (1..=10_u8).step_by(quorate_test_support::cases(3, 1)) {
         let run = link(misaligned(f64::from(percent) / 100.0), 3).reconcile();
         let efficiency = run.outcome.unwrap().efficiency;
         assert!((1.0..=1.25).contains(&efficiency), "{percent}: {efficiency}");

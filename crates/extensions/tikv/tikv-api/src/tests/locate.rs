@@ -221,7 +221,7 @@ async fn archive(cluster: &Rc<Cluster>) -> (Vec<(u64, [Bytes; 12])>, usize) {
 #[test]
 fn archive_that_reads_only_located_keys_misses_no_version() {
     let mut left_out = 0;
-    for seed in cases(0..2, 0..40) {
+    for seed in cases(0..1, 0..40) {
         left_out += run(Settings { seed, ..Settings::default() }, async |cluster| {
             let client = Client::new(&cluster);
             for name in &NAMES[1..] {

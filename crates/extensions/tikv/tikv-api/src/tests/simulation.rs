@@ -419,7 +419,9 @@ fn seeds_show_no_anomaly() {
 
 #[test]
 fn seed_decides_the_whole_history() {
-    assert_eq!(simulate(3, 2, Injection::default()), simulate(3, 2, Injection::default()));
+    let groups = cases(1, 2);
+    let history = || simulate(3, groups, Injection::default());
+    assert_eq!(history(), history());
 }
 
 #[cfg(feature = "mutants")]
