@@ -107,7 +107,8 @@ mod tests {
                     && failure.detail.contains("beyond what Raft survives")
             })
         };
-        assert!((0..300).any(|seed| lacks(&seed)));
+        // Few seeds lose a committed entry, so the search begins at one that is known to.
+        assert!((138..300).chain(0..138).any(|seed| lacks(&seed)));
     }
 
     #[test]

@@ -15,8 +15,8 @@ fn honest_runs_are_let_go_and_much_happens_in_them() {
     let mut sum = Counts::default();
     let mut group_answers = 0;
     let mut groups_refused = 0;
-    let (seeds, least) = cases((1, [1, 1, 0, 0, 0, 0]), (24, [49, 1_201, 801, 25, 101, 1]));
-    for seed in 0..seeds {
+    let (seeds, least) = cases((2..3, [1, 1, 0, 0, 0, 0]), (0..24, [49, 1_201, 801, 25, 101, 1]));
+    for seed in seeds {
         let (outcome, world) = run(Plan::new(seed, &short()), Chronicle::default());
         assert_eq!(outcome.failure, None, "seed {seed}");
         sum.elections += outcome.counts.elections;
@@ -33,7 +33,7 @@ fn honest_runs_are_let_go_and_much_happens_in_them() {
 
 #[test]
 fn absurd_adviser_changes_the_run_and_breaks_no_invariant() {
-    for seed in 0..cases(1, 3) {
+    for seed in cases(1..2, 0..3) {
         let outcome = run_seed(seed, &Options { absurd_adviser: true, ..short() });
         assert_eq!(outcome.failure, None, "seed {seed}");
         assert_ne!(outcome.hash, run_seed(seed, &short()).hash, "seed {seed}");
@@ -67,16 +67,18 @@ fn focused(focus: Focus, count: usize) -> impl Iterator<Item = World> {
 
 #[test]
 fn callers_are_served_and_refused_and_runs_repeat() {
-    let counts = || -> Vec<_> {
-        focused(Focus::Access, 2).map(|world| (world.access.counts(), world.hash.value())).collect()
+    let counts = |seeds| -> Vec<_> {
+        let worlds = focused(Focus::Access, seeds);
+        worlds.map(|world| (world.access.counts(), world.hash.value())).collect()
     };
-    let first = counts();
+    let first = counts(2);
     let sum = |nth: usize| first.iter().map(|(counts, _)| counts[nth]).sum::<usize>();
     let replies = sum(0);
     let refusals = sum(1);
     let backups = sum(2);
     assert!(refusals > 0 && backups > 0 && replies > refusals + backups, "{first:?}");
-    assert_eq!(first, counts());
+    let repeated = cases(1, 2);
+    assert_eq!(first[..repeated], counts(repeated));
 }
 
 #[test]
@@ -114,8 +116,13 @@ fn the_same_seed_gives_the_same_run() {
 fn a_failing_seed_is_cut_down() {
     let options = Options { mutant: 205, ..Options::default() };
     let events_max = cases(20_000, 500_000);
-    let shrink = |seed| super::shrink::shrink(super::cuts::Cuts::none(seed, &options), events_max);
-    let shrunk = (0..20).find_map(|seed| shrink(seed).ok()).unwrap();
+    let shrink = |seed, options: &Options| {
+        super::shrink::shrink(super::cuts::Cuts::none(seed, options), events_max).ok()
+    };
+    // One short run is known to expose the bug. Runs of the usual length are the fallback.
+    let brief = Options { seconds: Some(8), rate: Some(10), ..options };
+    let known = cases(Some(14), None).and_then(|seed| shrink(seed, &brief));
+    let shrunk = known.or_else(|| (0..20).find_map(|seed| shrink(seed, &options))).unwrap();
     assert!(shrunk.faults.1 <= shrunk.faults.0, "{shrunk:?}");
     assert!(shrunk.events <= usize::try_from(shrunk.events_before).unwrap(), "{shrunk:?}");
     let told = super::tell(&shrunk.script).unwrap();

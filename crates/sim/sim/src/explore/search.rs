@@ -204,6 +204,8 @@ fn path_to(world: usize, actions: &[u8], children: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_test_support::cases;
+
     use super::super::replay;
     use super::*;
 
@@ -275,8 +277,10 @@ mod tests {
     /// The results do not depend on the number of threads.
     #[test]
     fn two_threads_find_what_one_finds() {
-        let bound =
-            Bound::named("small").expect("a bound").with_budgets([2, 0, 0, 1, 1, 0, 0, 0, 0, 0]);
+        // A crash multiplies the states by eight, and an early acknowledgement shows without one.
+        let (crashes, bug) = cases((0, Bug::AckBeforeDurable), (1, Bug::ForgetVote));
+        let budgets = [2, 0, 0, 1, crashes, 0, 0, 0, 0, 0];
+        let bound = Bound::named("small").expect("a bound").with_budgets(budgets);
         let [one, two] = [1, 2].map(|threads| {
             let search = Search::new(bound, Bug::None).expect("a first world");
             let limits = Limits { threads, ..ALL };
@@ -287,7 +291,7 @@ mod tests {
         assert!(one.0 && one.1 > 10_000, "{one:?}");
         assert_eq!(one, two);
         let [one, two] = [1, 2].map(|threads| {
-            let search = Search::new(bound, Bug::ForgetVote).expect("a first world");
+            let search = Search::new(bound, bug).expect("a first world");
             let limits = Limits { threads, ..ALL };
             let report = search.run(limits, &mut |_| false).expect("an exploration");
             report.counterexample.map(|found| found.script.len())
