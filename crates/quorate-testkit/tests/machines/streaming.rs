@@ -122,6 +122,8 @@ fn an_honest_machine_on_disk_passes() {
 
 #[test]
 fn planted_bugs_of_streams_disks_and_codecs_are_found() {
+    // Shrinking a failure takes most of the time, and needs fewer runs for fewer operations.
+    let plan = Plan { operations: cases(10, 100), ..Plan::default() };
     for (bug, promise, evidence) in [
         (Bug::NotFrozen, Promise::RoundTrip, "A frozen state changes"),
         (Bug::ShortRead, Promise::RoundTrip, "Not the same bytes"),
@@ -129,7 +131,7 @@ fn planted_bugs_of_streams_disks_and_codecs_are_found() {
         (Bug::NoSync, Promise::Survives, "but had synced index"),
         (Bug::LossyCodec, Promise::Linearizable, "the client's reply"),
     ] {
-        let failure = judge(&Plan::default(), &Adding(bug)).expect_err("the bug is not found");
+        let failure = judge(&plan, &Adding(bug)).expect_err("the bug is not found");
         assert!(
             failure.promise == promise && failure.evidence.contains(evidence),
             "{bug:?}: {failure}"
