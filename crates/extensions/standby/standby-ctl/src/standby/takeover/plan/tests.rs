@@ -1,6 +1,6 @@
 //! Explores every interleaving of two commands, with kills, failures, lost replies and writes.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::*;
 
@@ -18,14 +18,15 @@ struct Command {
     fence: u8,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct World {
     phase: Phase,
     fence: u8,
     is_written: bool,
-    /// The alarms in the source, and those that the standby has applied.
-    alarms: BTreeSet<u8>,
-    applied_alarms: BTreeSet<u8>,
+    /// The alarms in the source, and those that the standby has applied, with one bit for each
+    /// attempt.
+    alarms: u8,
+    applied_alarms: u8,
     /// Whether the source has acknowledged a write that the standby lacks.
     lags: bool,
     /// The same for a change of users, which the fence lets through.
@@ -42,8 +43,8 @@ impl World {
             phase: Phase::Following,
             fence: 0,
             is_written: false,
-            alarms: BTreeSet::new(),
-            applied_alarms: BTreeSet::new(),
+            alarms: 0,
+            applied_alarms: 0,
             lags: false,
             lacks_user: false,
             is_up: [true; 2],
@@ -53,12 +54,37 @@ impl World {
     }
 
     fn source_accepts_writes(&self) -> bool {
-        self.is_up == [true; 2] && self.alarms.is_empty()
+        self.is_up == [true; 2] && self.alarms == 0
+    }
+
+    fn has_applied(&self, fence: u8) -> bool {
+        self.applied_alarms & (1 << fence) != 0
+    }
+
+    /// A number that few worlds share, and that is much cheaper to compare than a world.
+    fn digest(&self) -> u128 {
+        let command = |slot: usize| match &self.commands[slot] {
+            Some(Command { plan, phase, fence }) => {
+                (plan.steps.len() << 8) | ((*phase as usize) << 4) | usize::from(*fence)
+            }
+            None => 0,
+        };
+        let own = u64::from_le_bytes([
+            self.phase as u8,
+            self.fence,
+            self.alarms,
+            self.applied_alarms,
+            self.started,
+            u8::from(self.is_written),
+            (u8::from(self.lags) << 1) | u8::from(self.lacks_user),
+            (u8::from(self.is_up[0]) << 1) | u8::from(self.is_up[1]),
+        ]);
+        (u128::from(own) << 64) | ((command(0) as u128) << 32) | command(1) as u128
     }
 
     fn command(&self, goal: Goal) -> Result<Command, Refusal> {
         let Self { phase, fence, is_written, .. } = *self;
-        let holds_fence = self.applied_alarms.contains(&fence);
+        let holds_fence = self.has_applied(fence);
         Ok(Command {
             plan: Plan::new(goal, Standby { phase, holds_fence, is_written })?,
             phase,
@@ -68,7 +94,7 @@ impl World {
 
     fn replicate(&mut self) {
         if self.phase != Phase::Serving && self.is_up[0] {
-            (self.applied_alarms, self.lags, self.lacks_user) = (self.alarms.clone(), false, false);
+            (self.applied_alarms, self.lags, self.lacks_user) = (self.alarms, false, false);
         }
     }
 
@@ -83,9 +109,9 @@ impl World {
             Step::DrainLeader => return self.is_up[0] && !self.lacks_user,
             Step::CheckLost => return !is_up,
             Step::Fence | Step::Unfence if !is_up => return false,
-            Step::Fence => drop(self.alarms.insert(command.fence)),
-            Step::Unfence => drop(self.alarms.remove(&command.fence)),
-            Step::Drain => return self.applied_alarms.contains(&command.fence),
+            Step::Fence => self.alarms |= 1 << command.fence,
+            Step::Unfence => self.alarms &= !(1 << command.fence),
+            Step::Drain => return self.has_applied(command.fence),
             Step::Stop | Step::TryStop => self.is_up = [false; 2],
             Step::Start => self.is_up = [true; 2],
             Step::AwaitDown | Step::AwaitSilent => return self.is_up == [false; 2],
@@ -97,7 +123,7 @@ impl World {
                 return false;
             }
             Step::Enter(Phase::Returning) if self.is_written => return false,
-            Step::Enter(Phase::Serving) if !self.applied_alarms.contains(&self.fence) => {
+            Step::Enter(Phase::Serving) if !self.has_applied(self.fence) => {
                 return false;
             }
             Step::Enter(phase) => {
@@ -114,7 +140,9 @@ impl World {
         let mut branch = |change: &dyn Fn(&mut Self)| {
             let mut world = self.clone();
             change(&mut world);
-            all.push(world);
+            if world != *self {
+                all.push(world);
+            }
         };
         branch(&Self::replicate);
         branch(&|world| world.lags |= world.source_accepts_writes());
@@ -177,15 +205,22 @@ impl World {
     }
 }
 
-fn reachable(slots: usize, mutate: Mutation) -> BTreeSet<World> {
-    let mut seen = BTreeSet::new();
+/// Every reachable world. The slots are interchangeable, so of two worlds that differ only in the
+/// order of their commands, one stands for both.
+fn reachable(slots: usize, mutate: Mutation) -> Vec<World> {
+    let mut seen = BTreeMap::<u128, Vec<World>>::new();
     let mut open = vec![World::new()];
-    while let Some(world) = open.pop() {
-        if seen.insert(world.clone()) {
-            open.extend(world.successors(slots, mutate));
+    while let Some(mut world) = open.pop() {
+        if world.commands[0] < world.commands[1] {
+            world.commands.swap(0, 1);
+        }
+        let alike = seen.entry(world.digest()).or_default();
+        if !alike.contains(&world) {
+            open.append(&mut world.successors(slots, mutate));
+            alike.push(world);
         }
     }
-    seen
+    seen.into_values().flatten().collect()
 }
 
 fn breaks_safety(world: &World) -> bool {
