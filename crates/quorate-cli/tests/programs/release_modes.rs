@@ -122,8 +122,7 @@ impl ModeFixture {
     /// Both keys are there, and the cluster takes a write.
     fn assert_keys(&self, servers: &[&str]) {
         for server in servers {
-            self.ctl(server, "get /early", "/early\n1\n");
-            self.ctl(server, "get /late", "/late\n2\n");
+            self.ctl(server, "get /early /m", "/early\n1\n/late\n2\n");
             self.ctl(server, "put /new 3", "OK");
         }
     }
