@@ -555,9 +555,11 @@ HEAVY = {"suite", "crowds", "load", "tikv", "upgrade", "kill", "quake", "broken"
 # Continuous integration runs these at every commit, and those of one turn, which .ci/turns chooses. The jobs of a turn share their builds.
 EVERY_TURN = ["suite", "kill"]
 TURNS = {
-    "clients": ["clients", "secured", "restarts", "differential", "quake", "post-quantum"],
+    "clients": ["clients", "secured", "restarts", "differential"],
+    "quake": ["quake", "broken"],
+    "modes": ["bft", "sites", "post-quantum"],
     "tools": ["ctl", "gateway", "h2spec", "crowds", "proxy", "load", "book", "syscalls"],
-    "failures": ["mishaps", "bft", "sites", "members", "damage", "recovery", "broken", "sharded"],
+    "failures": ["mishaps", "members", "damage", "recovery", "sharded"],
     "tikv": ["tikv", "tikv-rust", "tikv-go", "tikv-python", "tikv-java", "ycsb", "quake-tikv", "balance"],
     "upgrade": ["upgrade", "standby"],
     "migration": ["moving", "takeover", "migrate"],
