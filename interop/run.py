@@ -185,7 +185,7 @@ def rust_program(name):
         sh(*cargo, "--package", "quake-clock", cwd=HERE / "rust")
         return TARGET / "ci" / name
     protoc = program_in_crate("rust", "protoc-bin-vendored-linux", "protoc")
-    sh(*cargo, "--workspace", cwd=HERE / "rust", env={**os.environ, "PROTOC": str(protoc)})
+    sh(*cargo, "--workspace", "--lib", "--bin", name, cwd=HERE / "rust", env={**os.environ, "PROTOC": str(protoc)})
     return TARGET / "ci" / name
 
 
