@@ -94,6 +94,11 @@ fn main() -> ExitCode {
 
 fn dispatch(arguments: &[String]) -> Result<()> {
     let (task, rest) = arguments.split_first().map_or(("", arguments), |(task, rest)| (task, rest));
+    // The test programs would take it for their own option, after a build of all of them.
+    if rest.iter().any(|argument| argument == "--help" || argument == "-h") && task != "publish" {
+        println!("{USAGE}");
+        return Ok(());
+    }
     match task {
         "check" => check(rest),
         "folders" => folders::show(rest),
