@@ -273,4 +273,57 @@ mod tests {
         }
         assert_eq!(tag(&Status::failed_precondition("reworded")), None);
     }
+
+    #[test]
+    fn code_decides_where_no_text_names_a_cause() {
+        assert_eq!(Cause::of(&Status::cancelled("")), Cause::Deadline);
+        assert_eq!(Cause::of(&Status::unimplemented("")), Cause::Unimplemented);
+        assert_eq!(Cause::of(&Status::internal("")), Cause::Other);
+    }
+
+    #[test]
+    fn only_some_denials_call_for_a_new_token() {
+        let decisions = |cause: Cause| (cause.needs_new_token(), cause.is_access_denied());
+        assert_eq!(decisions(Cause::Etcd(EtcdError::AuthOldRevision)), (true, false));
+        assert_eq!(decisions(Cause::Etcd(EtcdError::PermissionDenied)), (false, true));
+    }
+
+    #[test]
+    fn statuses_of_etcd_and_grpc_are_told_apart() {
+        let no_leader = Status::unavailable(EtcdError::NoLeader.text());
+        let unknown = Status::unimplemented("unknown service quorate.Health");
+        assert!(has_etcd_prefix(&no_leader) && !has_etcd_prefix(&unknown));
+        assert!(is_etcd_error(&no_leader, EtcdError::NoLeader));
+        assert!(!is_etcd_error(&no_leader, EtcdError::AuthFailed));
+        assert!(is_unknown_quorate_service(&unknown) && !is_unknown_quorate_service(&no_leader));
+        let too_large = "grpc: received message larger than max (5 vs. 4)";
+        assert!(is_message_too_large(&Status::resource_exhausted(too_large)));
+        assert!(!is_message_too_large(&Status::resource_exhausted("too many requests")));
+        assert!(!is_message_too_large(&Status::internal(too_large)));
+    }
+
+    #[test]
+    fn each_text_is_recognized_by_its_own_predicate_alone() {
+        let predicates = [
+            is_no_space_alarm,
+            is_unknown_route,
+            is_tls_alert,
+            is_oversized_watch,
+            is_tuning_reverted,
+            is_promoted_standby,
+            |text: &str| Cause::of_transport(text) == Cause::CertificateExpired,
+        ];
+        let texts = [
+            "memberID:1 alarm:NOSPACE ",
+            "404 page not found",
+            "received fatal alert: BadCertificate",
+            "a watch response exceeds the proxy's --max-recv-bytes",
+            "the run is reverted: it was reset, or the leader has changed",
+            "etcd promoted the standby, which is no full member",
+            "invalid peer certificate: Expired",
+        ];
+        for (predicate, own) in predicates.into_iter().zip(texts) {
+            assert_eq!(texts.map(predicate), texts.map(|text| text == own), "{own}");
+        }
+    }
 }
