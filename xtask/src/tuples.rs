@@ -85,6 +85,7 @@ mod tests {
             "let (a, mut b): (u8, Vec<u8>) =\n    (f(1, 2), vec![]);",
             "let ((a, b), c) = (pair(), Point { x, y });",
             r#"let (a, b) = ("\")", ')');"#,
+            "let (a, b): (&'t str, u8) = (x, y);",
         ];
         for statement in statements {
             assert_eq!(tuple_lets(&format!("fn é() {{\n    {statement}\n}}")), [2], "{statement}");

@@ -80,6 +80,11 @@ mod tests {
     }
 
     #[test]
+    fn option_with_its_value_leaves_the_next_word_a_name() {
+        assert_eq!(parse("--skip=slow lease").unwrap().names, ["lease"]);
+    }
+
+    #[test]
     fn optional_values_have_defaults() {
         assert_eq!(parse("--changed").unwrap().changed_since.unwrap(), "HEAD");
         assert_eq!(parse("--changed=main").unwrap().changed_since.unwrap(), "main");
