@@ -1,4 +1,5 @@
-"""A cluster's life on machines with systemd and sshd: docs/book/setup.md, and then the acts of changes.md in an order that a seed draws.
+"""A cluster's life on machines with systemd and sshd: docs/book/setup.md, and then the acts of changes.md, backup.md and restore.md
+in an order that a seed draws.
 
 An odd seed begins with release 0.3.0. The network has only IPv6, and the share is a FUSE mount on each machine.
 """
@@ -64,8 +65,9 @@ class Life(setup.Site):
         self.written: dict[str, float] = {}
         self.handing_out = threading.Lock()
         self.first_day, self.doctor = blocks_of_job("setup.md", "life")
-        self.apply_block, self.replace_block, self.upgrade_block, self.save_block, self.verify_block, self.restore_block = blocks_of_job("changes.md", "life")
-        self.drill_block, self.drill_check_block, self.drill_end_block = blocks_of_job("drill.md", "life")
+        self.apply_block, self.replace_block, self.upgrade_block = blocks_of_job("changes.md", "life")
+        self.save_block, self.verify_block = blocks_of_job("backup.md", "life")
+        self.restore_block, self.drill_block, self.drill_check_block, self.drill_end_block = blocks_of_job("restore.md", "life")
 
     def prepare_operator(self) -> None:
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.home / "ssh.key")
