@@ -1,6 +1,6 @@
 """Every mode meets the mishaps that can befall it, on real processes.
 
-Each cell asserts that `ctl doctor` names the trouble, that the remedy of docs/book/remedies.md works, and that every acknowledged write is
+Each cell asserts that `ctl doctor` names the trouble, that the remedy of docs/book/troubleshooting.md works, and that every acknowledged write is
 there afterwards. A cell runs in a mount and a network namespace of its own.
 """
 import os

@@ -1,4 +1,4 @@
-"""The mishaps. Each strikes, waits until the doctor names it, and applies the remedy of docs/book/remedies.md."""
+"""The mishaps. Each strikes, waits until the doctor names it, and applies the remedy of docs/book/troubleshooting.md."""
 import base64
 import contextlib
 import json

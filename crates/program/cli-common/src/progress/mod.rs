@@ -3,7 +3,7 @@
 //!
 //! The task only counts; a separate thread reports, so a hung task is visible. Nothing is printed
 //! for a task that ends before its first report, or under the names of etcd's programs.
-//! `docs/book/terminal.md` has the fields of the lines.
+//! `docs/book/ctl.md` has the fields of the lines.
 
 pub mod files;
 mod report;

@@ -1,4 +1,4 @@
-//! The answers under `/pd/api/v1/quorate/`, which PD does not have. `docs/book/balancing.md` lists
+//! The answers under `/pd/api/v1/quorate/`, which PD does not have. `docs/book/stores.md` lists
 //! the routes.
 
 use std::collections::BTreeMap;
