@@ -423,3 +423,14 @@ fn a_member_that_is_listed_under_tls_is_not_asked_without_it() {
     let refusal = ctl(&endpoint, &["endpoint", "status", "--cluster"]).unwrap_err();
     assert!(refusal.contains("--cacert"), "{refusal}");
 }
+
+/// The checkers of real servers can convict this bug only if the member starts with it.
+#[cfg(feature = "mutants")]
+#[test]
+fn member_starts_on_a_disk_that_ignores_syncs() {
+    let home = tempfile::tempdir().unwrap();
+    let flags = |_: &str| "--break=no-fsync".to_owned();
+    let (_member, endpoint) = crate::process::cluster(home.path(), &["a"], flags);
+    crate::process::ctl_at_last(&endpoint, &["put", "k", "v"]);
+    assert!(ctl(&endpoint, &["get", "k"]).unwrap().contains('v'));
+}

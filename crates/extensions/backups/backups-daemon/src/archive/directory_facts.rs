@@ -1,6 +1,6 @@
 //! The facts about this member that tell its history from those of its copies and ancestors.
 
-use std::{os::unix::fs::MetadataExt, path::Path, sync::Arc, time::UNIX_EPOCH};
+use std::{os::unix::fs::MetadataExt, path::Path, time::UNIX_EPOCH};
 
 use anyhow::Context;
 use quorate_cli_common::datadir::RESTORED_FROM;
@@ -33,7 +33,8 @@ impl DirectoryFacts {
     /// A simulated disk has neither, so its copies are like those of a block device.
     pub(crate) fn read(process: &Process) -> anyhow::Result<Self> {
         let dir = &process.config.data_dir;
-        let own = RecoveredIdentity::find(&(Arc::clone(&process.ports.volumes) as _), dir);
+        // The member has written its identity through this disk, which in tests may delay writes.
+        let own = RecoveredIdentity::find(&process.ports.data_vfs, dir);
         let id = own.context("read the data directory's id")?.directory.0;
         if process.ports.runtime.is_simulated() {
             return Ok(Self { id, ..Self::default() });
