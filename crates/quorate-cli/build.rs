@@ -1,5 +1,4 @@
-//! Has the linker fold identical functions in optimised builds, if it can, and link the tests'
-//! build at a fixed address.
+//! Has the linker fold identical functions in optimised builds, if it can.
 //!
 //! Each crate emits its own copy of a B-tree, a sort or a destructor, and many copies have the same
 //! machine code. Builds with debug information keep them apart, so that profiles name the right one.
@@ -14,12 +13,6 @@ fn main() {
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|it| it == value);
     if is("PROFILE", "release") && is("DEBUG", "false") && linker_folds() == Some(true) {
         println!("cargo::rustc-link-arg-bins={FOLD}");
-    }
-    // The tests start the unoptimised program thousands of times, and the loader would apply half
-    // a million relocations each time. No build for users has the feature `mutants`.
-    let is_for_tests = is("PROFILE", "debug") && is("CARGO_FEATURE_MUTANTS", "1");
-    if is_for_tests && is("TARGET", "x86_64-unknown-linux-gnu") {
-        println!("cargo::rustc-link-arg-bins=-no-pie");
     }
 }
 
