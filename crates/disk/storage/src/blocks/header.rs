@@ -139,13 +139,13 @@ fn checksum(block: &[u8]) -> u32 {
 }
 
 /// The little-endian `u32` at `offset`.
-pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
+pub(super) fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
     let field = bytes.get(offset..)?.first_chunk::<4>()?;
     Some(u32::from_le_bytes(*field))
 }
 
 /// The little-endian `u64` at `offset`.
-pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
+pub(super) fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
     let field = bytes.get(offset..)?.first_chunk::<8>()?;
     Some(u64::from_le_bytes(*field))
 }

@@ -35,6 +35,5 @@ mod tests;
 pub(crate) use self::{
     fault::Report,
     file::{BlockFile, Start},
-    header::{u32_at, u64_at},
     shared::SharedBlocks,
 };

@@ -20,7 +20,6 @@
 use bytes::Bytes;
 
 use super::CHUNK_BYTES_MAX;
-use crate::blocks::{u32_at, u64_at};
 
 const MAGIC: [u8; 4] = *b"QSN2";
 /// Bytes before the payload.
@@ -145,6 +144,16 @@ pub(super) fn decode(bytes: &[u8], framing: Framing) -> Result<Decoded<'_>, Stri
         salt: u64_at(header, 32).unwrap_or_default(),
         payload,
     })
+}
+
+fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
+    let field = bytes.get(offset..)?.first_chunk::<4>()?;
+    Some(u32::from_le_bytes(*field))
+}
+
+fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
+    let field = bytes.get(offset..)?.first_chunk::<8>()?;
+    Some(u64::from_le_bytes(*field))
 }
 
 /// The position in the stream: the next chunk's number, and the checksum that it must follow.
