@@ -6,7 +6,8 @@
 //! [`pages`] for references between pages and code, [`folders`] for import cycles inside a crate,
 //! [`tuples`] for several variables in one `let`, [`targets`] for tests that no program runs,
 //! [`profiles`] for the list of hot crates, [`features`] for the features of selected tests,
-//! [`lean`] for the library's smallest build, [`api`] for the public API. The checks need only Rust.
+//! [`lean`] for the library's smallest build, [`api`] for the public API. The checks need only
+//! Rust.
 
 #![allow(clippy::print_stdout, reason = "a tool for a terminal says what it does")]
 
