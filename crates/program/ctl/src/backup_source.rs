@@ -45,10 +45,10 @@ pub struct SourceArgs {
     /// Read the past from this backup: a repository (a directory or a bucket's URL), or a file
     #[arg(long, value_name = "BACKUP")]
     pub from: Option<PathBuf>,
-    /// This full copy of the repository, by its id or the name that it is kept under
+    /// The full backup to read. Give its id, or the name that it got from `backup save --keep`
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "history")]
     pub copy: Option<String>,
-    /// This history, if the repository has several (see `quorate backup list`)
+    /// The timeline to read, if the repository has several (see `quorate backup list`)
     #[arg(long, value_name = "NAME", requires = "from")]
     pub history: Option<String>,
     /// The key of an encrypted backup.

@@ -15,11 +15,12 @@ use crate::{extension::extensions, flags, server, tls::TlsPlan};
 /// The exit code for a member that would start and serve, but could not write its backups.
 pub const TARGET_FAILS: u8 = 7;
 
-/// Check a server's configuration file, its keys and its backups' target, without starting
+/// Check a server's configuration file, key files and backup target, without starting the server
 #[derive(Debug, Parser)]
 #[command(name = "quorate check-config")]
 struct Arguments {
-    /// The file, as for `quorate server --config-file`. Check it as the server's user
+    /// The file, as for `quorate server --config-file`. Run the check as the user that runs the
+    /// server
     file: PathBuf,
 }
 

@@ -27,14 +27,14 @@ pub(crate) enum AdviceVerb {
         #[arg(long)]
         member: Option<String>,
     },
-    /// Set the mode of a family on all members, until each restarts
+    /// Set the mode of a family of advice on all members, until each member restarts
     Mode {
         /// A family, or all
         family: String,
         /// off, shadow, advise or act
         mode: AdviceMode,
     },
-    /// Send a command to a family on the leader
+    /// Send a command to a family of advice on the leader
     Run {
         /// The family
         family: String,

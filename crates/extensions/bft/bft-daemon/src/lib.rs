@@ -23,7 +23,8 @@ const FLAGS: &[Flag] = &[switch(
     Modes::BFT,
     Protects::Access,
     |draft, value| set_bool(&mut draft.extensions.edit::<RequiresSignatures>().0, value),
-    "Found a bft cluster that takes only changes that a user has signed. All founders need it.",
+    "Bootstrap a bft cluster that accepts only changes that a user has signed. All initial members \
+     need this flag.",
 )
 .per_member()
 .own()];

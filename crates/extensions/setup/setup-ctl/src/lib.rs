@@ -30,7 +30,8 @@ pub static EXTENSION: Extension = Extension {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Give the users the rights that `quorate init` has described, and record that description
+    /// Apply the users and rights of a description.yaml from `quorate init`, and record it in the
+    /// cluster
     Apply {
         /// The description.yaml in the directory of `quorate init`
         file: PathBuf,

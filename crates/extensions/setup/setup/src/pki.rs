@@ -11,7 +11,7 @@ use quorate_cli_common::{CliError, output};
 use quorate_keys::pki::{Applicant, HolderRole, PkiDirectory};
 use quorate_keys::signing::SignatureSuite;
 
-/// Generate a cluster's root key, certificates and signing keys
+/// Generate a cluster's CA, mTLS certificates, root key and signing keys
 #[derive(Debug, Parser)]
 #[command(name = "quorate pki")]
 struct Arguments {
@@ -21,7 +21,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Create a directory with a root key, an X.509 CA, and keys for members and clients
+    /// Create a directory with a root key, a certificate authority (CA), and the mTLS certificates
+    /// and keys of members and clients
     Init(Init),
     /// Issue keys for a member, store, client or proxy, or a member's next signing key
     Issue(Issue),
@@ -75,7 +76,8 @@ struct Issue {
     /// Issue a key with which this user signs requests to a Byzantine-safe cluster
     #[arg(long, group = "holder", value_name = "NAME", conflicts_with_all = ["member_id", "renew"])]
     user: Option<String>,
-    /// The same for an administrator, who acts as root and may change members, users and roles
+    /// Issue a signing key for this administrator, who acts as root and may change members, users
+    /// and roles
     #[arg(long, group = "holder", value_name = "NAME", conflicts_with_all = ["member_id", "renew"])]
     administrator: Option<String>,
     /// Also bind this hexadecimal member id, as printed by `ctl member add` and `member list`

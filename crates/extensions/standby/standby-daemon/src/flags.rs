@@ -80,7 +80,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "FILE",
         "''",
         Modes::RAFT, Protects::Nothing, |draft, text| file(&mut standby(draft).files.cert, text),
-        "The certificate towards the source; for etcd, a peer certificate.",
+        "The certificate that this member presents to the source; for etcd, a peer certificate.",
     )
     .own(),
     text(
@@ -105,7 +105,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "FILE",
         "''",
         Modes::RAFT, Protects::Nothing, |draft, text| file(&mut standby(draft).client_files.cert, text),
-        "The certificate towards --standby-etcd-client-urls; by default --standby-cert-file, unless a CA is given for them.",
+        "The certificate that this member presents at --standby-etcd-client-urls; by default \
+         --standby-cert-file, unless a CA is given for them.",
     )
     .own(),
     text(

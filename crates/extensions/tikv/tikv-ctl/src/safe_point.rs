@@ -23,7 +23,8 @@ pub(crate) struct SafePointArgs {
 enum SafePointVerb {
     /// Release a service's safe point, so that the old versions that it kept are collected
     Release { service: String },
-    /// Collect old versions by tikv-gc-life-time again, after a client has taken that over
+    /// Resume garbage collection by tikv-gc-life-time, after a client has taken control of the safe
+    /// point
     Resume,
 }
 

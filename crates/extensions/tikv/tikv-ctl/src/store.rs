@@ -49,7 +49,8 @@ pub(crate) enum StoreVerb {
         /// The store's id, name or client address
         store: String,
     },
-    /// Hand a store's leaders to other stores, as before a restart, and keep it without any
+    /// Move a store's leaders to other stores, for example before a restart, and keep leaders off
+    /// it
     Evict {
         /// The store's id, name or client address
         store: String,

@@ -80,14 +80,14 @@ pub struct RestoreArgs {
     /// resync; 0 keeps the revisions and history
     #[arg(long, default_value_t = BUMP_REVISIONS_DEFAULT)]
     bump_revision: u64,
-    /// The --consensus of the new cluster; only bft needs a directory of its own kind
+    /// The --consensus of the new cluster; only bft needs a different kind of data directory
     #[arg(long, default_value = "raft", value_parser = ["raft", "accountable", "bft"])]
     consensus: String,
     /// Forget the backup's revoked keys, and that it required signatures or certified commits
     #[arg(long)]
     drop_protections: bool,
-    /// Turn authentication on if the backup has it off, with root known by its certificate. For
-    /// members without --initial-auth
+    /// Turn authentication on if the backup has it off, with root identified by its client
+    /// certificate. Use it for members without --initial-auth
     #[arg(long)]
     enable_auth: bool,
     /// Leave out this user, such as one that was deleted after the backup; may be repeated
@@ -117,11 +117,11 @@ pub struct RestoreArgs {
 /// The flags by which the steps of `quorate init` bring their description into force.
 #[derive(Debug, Args)]
 struct DescriptionArgs {
-    /// Give the users the rights of this description.yaml of `quorate init`, and refuse a backup
-    /// of a later description
+    /// Give the users the rights in this description.yaml, which `quorate init` wrote. Refuse a
+    /// backup that was made under a later description
     #[arg(long, value_name = "FILE")]
     description: Option<PathBuf>,
-    /// Refuse a backup whose cluster wrote to another repository than the description names
+    /// Refuse a backup whose cluster wrote to a repository other than the one in --description
     #[arg(long, requires = "description")]
     check_repository: bool,
 }

@@ -153,7 +153,7 @@ enum Verb {
     /// Show the health, status, hashes and links of endpoints
     #[command(after_help = examples::ENDPOINT)]
     Endpoint(endpoint::EndpointArgs),
-    /// Show who is connected, watching, slow or refused
+    /// Show the connected clients, with their watches and their slow or refused calls
     #[command(after_help = examples::CLIENTS)]
     Clients(clients::ClientsArgs),
     /// Acquire a named lock
@@ -185,19 +185,19 @@ enum Verb {
         /// With -w json, also print the list of checks and each process's report
         #[arg(long)]
         full: bool,
-        /// Also go through the checklist for production, and fail on a warning too
+        /// Also run the production checklist, and fail on warnings too
         #[arg(long)]
         production: bool,
     },
     /// Save the cluster's state, settings and events for a bug report, without secrets or values
     SupportBundle(support_bundle::SupportBundleArgs),
-    /// Enable or disable authentication
+    /// Enable or disable authentication and role-based access control (RBAC)
     #[command(subcommand, alias = "au")]
     Auth(auth::AuthVerb),
-    /// Manage users, their passwords and their roles
+    /// Manage users, their passwords and their roles (RBAC)
     #[command(subcommand)]
     User(user::UserVerb),
-    /// Manage roles and their permissions
+    /// Manage roles and their permissions (RBAC)
     #[command(subcommand, alias = "r")]
     Role(role::RoleVerb),
     /// Limit tenants: the space of a prefix, and the rate of a user

@@ -22,7 +22,7 @@ use quorate_node::Envelope;
 
 use super::{PROOF_BYTES_MAX, read_file, read_up_to};
 
-/// Verify the signing modes' proofs and receipts offline
+/// Verify proofs and receipts of the accountable and bft modes offline
 #[derive(Debug, Parser)]
 enum Task {
     /// Verify a proof or a receipt

@@ -27,7 +27,7 @@ enum Verb {
     /// Save, list, verify and restore backups, in a directory or a bucket
     #[command(subcommand)]
     Backup(backup::BackupVerb),
-    /// List and restore a continuous backup, to a revision or a time
+    /// Point-in-time recovery: list a continuous backup, and restore it to a revision or a time
     #[command(subcommand, hide = true)]
     Archive(archive::ArchiveVerb),
 }

@@ -26,11 +26,13 @@ const ACCEPT_ATTEMPTS: usize = 5;
 /// `archive`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ArchiveVerb {
-    /// Show the promised target, retention and moments, and what the target has lost
+    /// Show the archive's recorded target, retention and restore points, and what the target has
+    /// lost
     Status,
-    /// Give up the lost moments and damaged objects, so that the doctor stops reporting them
+    /// Accept the loss of restore points and damaged objects, so that the doctor stops reporting it
     AcceptLoss,
-    /// Declare this cluster to be production, so that restores pass over its rivals' backups
+    /// Declare this cluster to be production, so that restores skip the backups of conflicting
+    /// clusters
     Claim {
         /// A repository of `quorate backup save` [default: those that the members write to]
         repository: Option<PathBuf>,

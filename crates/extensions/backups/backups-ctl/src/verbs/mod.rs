@@ -18,7 +18,7 @@ pub(crate) enum Verb {
     /// Save a backup of all data: etcd's keys and the regions
     #[command(subcommand)]
     Backup(whole_backup::WholeBackupVerb),
-    /// Show what the cluster has promised of its archive, accept a loss, or settle a conflict
+    /// Show the archive's retention record, accept a loss, or resolve a conflict between clusters
     #[command(subcommand)]
     Archive(archive::ArchiveVerb),
 }

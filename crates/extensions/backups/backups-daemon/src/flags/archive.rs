@@ -24,7 +24,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "TARGET",
         "''",
         Modes::RAFT, Protects::Data, to,
-        "Archive every change to this target, which all members share. Without it, nothing is archived.",
+        "Archive every change for point-in-time recovery, to a bucket or an NFS directory that all \
+         members reach. Without it, nothing is archived.",
     )
     .own(),
     duration(
@@ -39,14 +40,16 @@ pub(crate) const FLAGS: &[Flag] = &[
         "archive-base-interval",
         "'6h'",
         Modes::RAFT, Protects::Nothing, |draft, text| at_least(PERIOD_MIN, text).map(|it| schedule(draft).archive.base_interval = it),
-        "Interval between the archive's full copies, from which a restore replays. At least 1s.",
+        "Interval between the archive's full backups. A restore loads one, and replays the changes \
+         after it. At least 1s.",
     )
     .own(),
     duration(
         "archive-retention",
         "'168h'",
         Modes::RAFT, Protects::Data, retention,
-        "How far back every archived moment stays restorable, not counting outages. At least 1s, or `forever`. It is shortened only once all members have it.",
+        "How far back the archive keeps every restore point, not counting outages. At least 1s, or \
+         `forever`. A shorter value takes effect only once all members have it.",
     )
     .needs(&["archive-to"])
     .retention()

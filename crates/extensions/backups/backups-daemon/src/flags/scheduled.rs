@@ -25,7 +25,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         Modes::MEMBERS,
         Protects::Data,
         dir,
-        "Write verified backups to this directory, or as full copies to the repository at this URL: a bucket, or file:///PATH. Without it, no backups are scheduled.",
+        "Write verified full backups to this directory, or to the repository at this URL: a \
+         bucket, or file:///PATH. Without it, no backups are scheduled.",
     )
     .own(),
     duration(
@@ -47,7 +48,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         keep,
         "Number of this member's backups to keep.",
     )
-    .needs(&["backup-dir"]).retention()
+    .needs(&["backup-dir"])
+    .retention()
     .own(),
     text(
         "backup-regions-keep",
@@ -58,7 +60,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         regions_keep,
         "Number of region backups to keep; by default --backup-keep. 0 disables them.",
     )
-    .needs(&["backup-dir"]).retention()
+    .needs(&["backup-dir"])
+    .retention()
     .own(),
     text(
         "backup-encrypt-to",
@@ -70,7 +73,8 @@ pub(crate) const FLAGS: &[Flag] = &[
         "Encrypt scheduled backups and the archive to the public keys in this file.",
     )
     .needs(&["backup-dir", "archive-to"])
-    .per_member().own(),
+    .per_member()
+    .own(),
 ];
 
 /// Whether a value of `--backup-dir` is anything but a plain path.

@@ -30,7 +30,7 @@ pub(super) struct Flags {
     /// Time for which an endpoint that failed is tried last
     #[arg(long, default_value = "1m", value_parser = values::duration, value_name = "DURATION")]
     retry_delay: Duration,
-    /// Authorities that verify the endpoints of --discovery-srv at the start
+    /// CAs that verify the endpoints of --discovery-srv at startup
     #[arg(long, value_parser = path_or_empty(), value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
 }

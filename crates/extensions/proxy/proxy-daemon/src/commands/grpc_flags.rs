@@ -41,10 +41,10 @@ pub(super) struct Flags {
     /// Interval at which the member list replaces the endpoints; 0 for never
     #[arg(long, default_value = "0", value_parser = duration, value_name = "DURATION", help_heading = MEMBERS)]
     pub(super) endpoints_auto_sync_interval: Duration,
-    /// Authorities of the members' certificates
+    /// CAs that verify the members' certificates
     #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = MEMBERS)]
     pub(super) cacert: Option<PathBuf>,
-    /// Certificate for members, without a common name
+    /// Client certificate that the proxy presents to members; it must have no common name
     #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = MEMBERS)]
     pub(super) cert: Option<PathBuf>,
     /// Key of --cert
@@ -53,10 +53,10 @@ pub(super) struct Flags {
     /// Accept any certificate of a member; for tests only
     #[arg(long, help_heading = MEMBERS)]
     pub(super) insecure_skip_tls_verify: bool,
-    /// Silence after which a member is pinged; 0 for never
+    /// Ping a member after it has been silent for this long; 0 means never
     #[arg(long, default_value = "10s", value_parser = duration, value_name = "DURATION", help_heading = MEMBERS)]
     pub(super) dial_keepalive_time: Duration,
-    /// Time for the answer to a ping
+    /// Timeout for a member's reply to a ping
     #[arg(long, default_value = "20s", value_parser = duration, value_name = "DURATION", help_heading = MEMBERS)]
     pub(super) dial_keepalive_timeout: Duration,
     /// Also ping a member while no call is open
@@ -69,13 +69,13 @@ pub(super) struct Flags {
     #[arg(long, default_value_t = 2_147_483_647, value_name = "BYTES", help_heading = MEMBERS)]
     pub(super) max_recv_bytes: usize,
 
-    /// Certificate for clients
+    /// Server certificate that the proxy presents to clients
     #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) cert_file: Option<PathBuf>,
     /// Key of --cert-file
     #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) key_file: Option<PathBuf>,
-    /// Require a client certificate from these authorities
+    /// Require client certificates that are signed by one of these CAs (mTLS)
     #[arg(long, value_parser = path_or_empty(), value_name = "FILE", help_heading = CLIENTS)]
     pub(super) trusted_ca_file: Option<PathBuf>,
     /// Revoked client certificates
@@ -99,13 +99,13 @@ pub(super) struct Flags {
     /// TLS1.2 or TLS1.3
     #[arg(long, default_value = "", hide_default_value = true, value_name = "VERSION", help_heading = CLIENTS)]
     tls_max_version: String,
-    /// Open calls of one connection; 0 for the most
+    /// Maximum concurrent calls per connection; 0 means the highest possible limit
     #[arg(long, default_value_t = 1 << 20, value_name = "COUNT", help_heading = CLIENTS)]
     pub(super) max_concurrent_streams: u32,
     /// Interval between pings to a client, at least 1s
     #[arg(long, default_value = "2h", value_parser = duration, value_name = "DURATION", help_heading = CLIENTS)]
     pub(super) grpc_keepalive_interval: Duration,
-    /// Time for a client's answer to a ping
+    /// Timeout for a client's reply to a ping
     #[arg(long, default_value = "20s", value_parser = duration, value_name = "DURATION", help_heading = CLIENTS)]
     pub(super) grpc_keepalive_timeout: Duration,
 

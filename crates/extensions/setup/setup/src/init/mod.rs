@@ -67,7 +67,8 @@ struct Arguments {
     /// the next
     #[arg(long, requires = "backup_to", value_delimiter = ',', value_parser = Host::parse)]
     hosts: Vec<Host>,
-    /// A bucket, or the absolute path of a directory that all hosts share
+    /// A bucket, or the absolute path of a directory on a network file system (NFS) that all hosts
+    /// mount
     #[arg(long, value_name = "TARGET")]
     backup_to: Option<String>,
     /// Further names and addresses at which clients reach any member, such as a load balancer's
@@ -79,7 +80,7 @@ struct Arguments {
     /// Also serve TiKV's API
     #[arg(long, requires = "hosts", conflicts_with_all = ["consensus", "from_etcd"])]
     tikv: bool,
-    /// A signing mode, in place of plain Raft
+    /// Use a consensus mode in which members sign their messages, instead of plain Raft
     #[arg(long, requires = "hosts", conflicts_with = "from_etcd", value_parser = ["raft", "accountable", "bft"])]
     consensus: Option<String>,
     /// Validity of the TLS certificates, in days [default: 365]
@@ -95,7 +96,7 @@ struct Arguments {
     /// Put a new, empty machine in the place of this lost host, at the same address
     #[arg(long, group = "act", conflicts_with_all = NEW, value_name = "NAME")]
     replace: Option<String>,
-    /// Make the cluster anew from its backups, or from this source on the hosts
+    /// Restore the cluster from its backups, or from this repository or file, as the hosts see it
     #[arg(long, group = "act", conflicts_with_all = NEW, value_name = "SOURCE")]
     #[arg(num_args = 0..=1, default_missing_value = "")]
     restore: Option<String>,
@@ -103,11 +104,12 @@ struct Arguments {
     #[arg(long, requires = "restore", value_delimiter = ',', value_name = "HOSTS")]
     #[arg(value_parser = Host::parse, conflicts_with_all = NEW, conflicts_with_all = ["renew", "replace"])]
     drill: Vec<Host>,
-    /// Let this copy of the directory follow a lost one, whose last change a refusal has named
+    /// Continue with this older copy of the directory, because the newer one is lost. Give the id
+    /// of the last change, which init prints when it refuses the older copy
     #[arg(long, conflicts_with_all = NEW, conflicts_with = "drill", value_name = "CHANGE")]
     #[arg(value_parser = parse_change)]
     supersede: Option<String>,
-    /// Flags of `quorate backup restore` that choose the moment [default: --to-latest]
+    /// Flags of `quorate backup restore` that choose the restore point [default: --to-latest]
     #[arg(last = true, requires = "restore", value_name = "GOAL")]
     goal: Vec<String>,
     #[command(flatten)]

@@ -25,7 +25,7 @@ pub(crate) enum StandbyVerb {
     },
     /// Fence and stop the source, and serve in its place; repeat it to resume
     TakeOver(takeover::TakeOverArgs),
-    /// Undo a take-over, until the first write
+    /// Undo a take-over; this is possible only until the first write
     GoBack(takeover::GoBackArgs),
 }
 

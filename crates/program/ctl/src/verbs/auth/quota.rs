@@ -38,7 +38,7 @@ pub(crate) enum QuotaVerb {
         /// The prefix
         prefix: OsString,
     },
-    /// Limit what a user asks of each member in one second
+    /// Limit a user's requests and written bytes per second, at each member
     #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
     Rate {
         /// The user's name

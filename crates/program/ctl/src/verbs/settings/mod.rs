@@ -69,20 +69,20 @@ pub(crate) struct SettingsArgs {
 enum SettingsVerb {
     /// Change a setting in the whole cluster
     Set {
-        /// The name of its flag, without the dashes
+        /// The setting: the name of its flag, without the leading dashes
         name: String,
         /// As for the flag, such as 8GiB or 12h; a rate of 0 means no limit
         #[arg(allow_negative_numbers = true)]
         value: String,
-        /// Take a value that lowers safety: fewer replicas, less history, a quota that stops puts
+        /// Accept a value that lowers safety: fewer replicas, less history, a quota that stops puts
         #[arg(long)]
         force: bool,
     },
-    /// Let each member's flag count again
+    /// Remove a cluster-wide setting, so that each member's own flag applies again
     Reset {
-        /// The name of its flag, without the dashes
+        /// The setting: the name of its flag, without the leading dashes
         name: String,
-        /// Take a quota that stops puts, or the flags' retention, which can delete history
+        /// Reset even if the flags' quota stops puts, or the flags' retention can delete history
         #[arg(long)]
         force: bool,
     },

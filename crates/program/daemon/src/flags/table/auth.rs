@@ -18,8 +18,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::MEMBERS,
         Protects::Access,
         |draft, value| values::boolean(value).map(|is_on| draft.has_initial_auth = is_on),
-        "In a new or restored cluster, add root without a password and enable \
-         authentication. Needs --client-cert-auth, since root is known by its certificate.",
+        "In a new or restored cluster, add root without a password and enable authentication and \
+         RBAC. Needs --client-cert-auth, since root is identified by its certificate.",
     )
     .per_member()
     .own(),

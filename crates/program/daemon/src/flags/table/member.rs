@@ -31,8 +31,8 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::ALL,
         Protects::Nothing,
         config_file,
-        "A YAML or JSON configuration file. With it, other flags and variables are ignored, and \
-         protecting ones stop the start.",
+        "A YAML or JSON configuration file. With it, other flags and variables are ignored; if one \
+         of them protects the cluster, its data or access to it, the server refuses to start.",
     ),
     text(
         "listen-client-urls",

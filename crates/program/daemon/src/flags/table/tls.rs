@@ -36,8 +36,8 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         Modes::ALL,
         Protects::Access,
         |draft, value| set_text(&mut draft.client_tls.trusted_ca_file, value),
-        "CAs that verify client certificates. Setting it requires a certificate from every \
-         client, regardless of --client-cert-auth.",
+        "Certificate authorities (CAs) that verify client certificates. Setting it requires a \
+         certificate from every client, regardless of --client-cert-auth.",
     ),
     switch(
         "client-cert-auth",
@@ -45,7 +45,7 @@ pub(super) const CLIENT_FLAGS: &[Flag] = &[
         Modes::ALL,
         Protects::Access,
         |draft, value| set_bool(&mut draft.client_tls.requires_client_cert, value),
-        "Require client certificates signed by a CA in --trusted-ca-file.",
+        "Require client certificates signed by a CA in --trusted-ca-file (mTLS).",
     ),
     text(
         "client-crl-file",
@@ -143,7 +143,7 @@ pub(super) const PEER_FLAGS: &[Flag] = &[
         Modes::ALL,
         Protects::Access,
         |draft, value| set_bool(&mut draft.peer_tls.requires_client_cert, value),
-        "Require peer certificates signed by a CA in --peer-trusted-ca-file.",
+        "Require peer certificates signed by a CA in --peer-trusted-ca-file (mTLS).",
     ),
     text(
         "peer-client-cert-file",

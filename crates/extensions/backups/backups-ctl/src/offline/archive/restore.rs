@@ -43,7 +43,7 @@ pub(in crate::offline) struct ArchiveRestoreArgs {
     /// Restore only etcd's keys, although the backup has regions
     #[arg(long)]
     pub(in crate::offline) skip_regions: bool,
-    /// Restore the regions although they are older than the goal
+    /// Restore the regions even if they are older than the chosen restore point
     #[arg(long, conflicts_with = "skip_regions")]
     pub(in crate::offline) accept_older: bool,
     #[command(flatten)]
@@ -53,16 +53,17 @@ pub(in crate::offline) struct ArchiveRestoreArgs {
 /// The flags that select a moment of a history.
 #[derive(Debug, Args)]
 pub(in crate::offline) struct GoalArgs {
-    /// The last state that had this revision
+    /// Point-in-time recovery: restore the last state that had this revision
     #[arg(long, value_name = "REVISION", group = "goal")]
     to_revision: Option<i64>,
-    /// The state at this time, such as '2026-03-01 13:30 +01:00' or 2026-03-01T12:30:00Z
+    /// Point-in-time recovery: restore the state at this time, such as '2026-03-01 13:30 +01:00' or
+    /// 2026-03-01T12:30:00Z
     #[arg(long, value_name = "TIME", group = "goal", value_parser = human::time_ms)]
     to_time: Option<u64>,
-    /// The newest state
+    /// Restore the newest state
     #[arg(long, group = "goal")]
     to_latest: bool,
-    /// The history, if the repository has several (see `quorate backup list`)
+    /// The timeline to use, if the repository has several (see `quorate backup list`)
     #[arg(long, value_name = "NAME")]
     pub(in crate::offline) history: Option<String>,
 }

@@ -51,14 +51,15 @@ pub(in crate::offline) struct ExpireArgs {
     /// Remove what is not needed to restore this far back, such as 30d
     #[arg(long, value_name = "DURATION", value_parser = Retention::parse)]
     retention: Option<Retention>,
-    /// Apply the retention to this history alone
+    /// Apply the retention only to this timeline
     #[arg(long)]
     history: Option<String>,
-    /// Remove this ended history or this copy, by its own name or that of its --keep
+    /// Remove this ended timeline or this full backup. Give its id, or the name that it got from
+    /// --keep
     #[arg(long, value_name = "NAME", conflicts_with_all = ["retention", "history"])]
     remove: Option<String>,
-    /// With --remove, go on even if it may be its cluster's last backup, or still be written. With
-    /// --retention, take a bare m for minutes
+    /// With --remove, remove a backup even if it may be its cluster's last one, or is still being
+    /// written. With --retention, accept the unit m, which means minutes
     #[arg(long)]
     force: bool,
     /// Print what would be removed, and remove nothing

@@ -31,9 +31,9 @@ const SOURCE_HELP: &str =
 /// `backup`
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupVerb {
-    /// Save a full copy of a running or a stopped cluster, in a directory or a bucket
+    /// Save a full backup of a running or a stopped cluster, in a directory or a bucket
     Save(Box<save::SaveArgs>),
-    /// List the histories and full copies of a source, and the moments that can be restored
+    /// List the timelines, full backups and restore points of a repository or a backup file
     List(list::ListArgs),
     /// Restore into scratch space, and compare the result with the recorded hashes
     Verify(Box<verify::VerifyArgs>),

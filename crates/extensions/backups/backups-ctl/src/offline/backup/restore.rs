@@ -41,7 +41,7 @@ use crate::offline::{
 const FILE_SOURCE: &str = "a file";
 
 const EXAMPLES: &str =
-    "Run it for every member of the new cluster, with the same source and moment.
+    "Run it for every member of the new cluster, with the same source and restore point.
 
 Examples:
   quorate backup restore /srv/backups --to-latest --config-file /etc/quorate/quorate.yaml
@@ -63,10 +63,11 @@ pub(in crate::offline) struct BackupRestoreArgs {
     /// The member's configuration file, for its name, data directory, peers, token and mode
     #[arg(long, value_name = "FILE", conflicts_with_all = CONFIGURED)]
     config_file: Option<PathBuf>,
-    /// Restore this full copy, by its id or the name that it is kept under
+    /// Restore this full backup. Give its id, or the name that it got from --keep
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
     copy: Option<String>,
-    /// Take the history as it was when it ended at this log index, as --dry-run prints it
+    /// Ignore the timeline's changes after this log index, so that all hosts restore the same
+    /// state. --dry-run prints the index
     #[arg(long, value_name = "INDEX", requires = "history")]
     until_index: Option<u64>,
     /// Change nothing, and print the flags that give all hosts this same restore point

@@ -23,8 +23,8 @@ const EXAMPLES: &str = "Examples:
   quorate backup save s3://bucket/prod --keep before-upgrade --encrypt-to backup.pub
   quorate backup save file:///mnt/backups --data-dir n1,n2
 
-The copy is first written below TMPDIR. With --data-dir and without --keep, a plain path that holds
-no backups gets a single backup, as files.";
+The backup is first written below TMPDIR. With --data-dir and without --keep, a plain path that
+holds no backups gets a single backup as loose files, and does not become a repository.";
 
 #[derive(Debug, Args)]
 #[command(
@@ -36,9 +36,9 @@ no backups gets a single backup, as files.";
     mut_arg("session_file", |it| it.hide(true)),
 )]
 pub(in crate::offline) struct SaveArgs {
-    /// The repository: a directory or a bucket's URL. It may hold other copies and an archive
+    /// The repository: a directory or a bucket's URL. It may hold other full backups and an archive
     target: PathBuf,
-    /// Keep the copy under this name, beyond any retention
+    /// Keep the backup under this name; no retention removes it
     #[arg(long, value_name = "NAME", value_parser = keep_name)]
     keep: Option<String>,
     /// Read stopped members and stores, not a running cluster; may be repeated or comma-separated

@@ -50,8 +50,9 @@ use crate::{
     regions as region_files,
 };
 
-const EXAMPLES: &str = "Without a goal, it checks everything that `quorate backup list` offers.
-Exit status: 0 if all restores, 1 if something does not, 7 if a check could not run.
+const EXAMPLES: &str =
+    "Unless you choose a restore point, it checks everything that `quorate backup list` shows.
+Exit status: 0 if everything can be restored, 1 if something cannot, 7 if a check could not run.
 
 Examples:
   quorate backup verify snapshot.db
@@ -70,7 +71,7 @@ pub(in crate::offline) struct VerifyArgs {
     source: PathBuf,
     #[command(flatten)]
     goal: GoalArgs,
-    /// This full copy, by its id or the name that it is kept under
+    /// Verify only this full backup. Give its id, or the name that it got from --keep
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
     copy: Option<String>,
     /// Also fail if a cluster's newest backup is older than this, such as 15m or 2d

@@ -43,7 +43,8 @@ pub(super) struct Options {
     #[arg(long, num_args = 1.., value_name = "FILE")]
     #[arg(conflicts_with_all = ["hosts", "shared_hosts", "clients", "days", "in_place", "renew"])]
     from_etcd: Vec<PathBuf>,
-    /// The name of etcd's unit, if its file does not tell; for a configuration file, etcd.service
+    /// The name of etcd's systemd unit, if the given file does not show it; with a configuration
+    /// file, the default is etcd.service
     #[arg(long, requires = "from_etcd", value_name = "NAME")]
     etcd_unit: Option<String>,
     /// Quorate's image, for static pods
@@ -52,16 +53,17 @@ pub(super) struct Options {
     /// Listen this far above each of etcd's ports, and twice as far above its peer port
     #[arg(long, requires = "from_etcd", default_value_t = 100, value_name = "N")]
     port_offset: u16,
-    /// The hosts' path of the CA of etcd's client port, if the peer certificate does not serve there
+    /// Path on the hosts of the CA that verifies etcd's client port, if the peer certificate does
+    /// not work at that port
     #[arg(long, requires = "from_etcd", value_name = "PATH")]
     source_cacert: Option<String>,
-    /// The hosts' path of a certificate for etcd's client port
+    /// Path on the hosts of a client certificate for etcd's client port
     #[arg(long, requires_all = ["source_key", "source_cacert"], value_name = "PATH")]
     source_cert: Option<String>,
-    /// The hosts' path of its key
+    /// Path on the hosts of the private key of --source-cert
     #[arg(long, requires = "source_cert", value_name = "PATH")]
     source_key: Option<String>,
-    /// The hosts' path of a file with USER:PASSWORD of etcd's root, if authentication is on
+    /// Path on the hosts of a file with USER:PASSWORD of etcd's root, if authentication is on
     #[arg(long, requires = "from_etcd", value_name = "PATH")]
     source_credentials: Option<String>,
 }

@@ -58,7 +58,7 @@ pub(crate) struct TakeOverArgs {
     /// login to its host; it has the variables of --stop-hook, and also runs with --dry-run
     #[arg(long, value_name = "COMMAND")]
     check_hook: Option<String>,
-    /// Take over although the standby differs from its source in these
+    /// Take over despite these differences between the standby and its source
     #[arg(long, value_name = "DIFFERENCES", value_delimiter = ',')]
     accept: Vec<Difference>,
     /// Make the checks, and change nothing
@@ -73,10 +73,11 @@ pub(crate) struct TakeOverArgs {
     /// Time within which the standby must reach the source's revision
     #[arg(long, default_value = "1s", value_parser = flags::duration)]
     max_lag: Duration,
-    /// Least time that a lease has left afterwards, for its holder to reconnect
+    /// Minimum time that each lease has left after the take-over, so that its holder can reconnect
     #[arg(long, default_value = "5s", value_parser = flags::duration)]
     min_lease_time: Duration,
-    /// Timeout for the comparison of hashes, the learner's start, the hook, and the members' end
+    /// Timeout for the comparison of hashes, the learner's start, the hook, and the stop of the
+    /// source's members
     #[arg(long, default_value = "60s", value_parser = flags::duration)]
     timeout: Duration,
 }

@@ -44,8 +44,8 @@ enum EndpointVerb {
     Hashkv(HashKvArgs),
     /// Check Raft's invariants across the endpoints' terms, votes, logs and states (Quorate only)
     Invariants,
-    /// Show each peer link's round-trip time, jitter, late pings and failure suspicion (Quorate
-    /// only)
+    /// Show each peer link's round-trip time, jitter, late pings and phi, the failure detector's
+    /// score (Quorate only)
     Network,
     /// Show whether each link's key exchange, certificate and evidence are post-quantum (Quorate
     /// only)

@@ -118,7 +118,7 @@ pub(crate) struct UndoArgs {
     #[arg(long, default_value_t = 20)]
     #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(difference::UNDO_LISTED_KEYS_MAX)))]
     limit: u32,
-    /// Write the difference that an earlier run has shown, or resume that
+    /// Apply the undo plan that an earlier run has saved, or resume applying it
     #[arg(long, value_name = "PLAN", conflicts_with_all = PLANNED)]
     apply: Option<PathBuf>,
     #[command(flatten)]
