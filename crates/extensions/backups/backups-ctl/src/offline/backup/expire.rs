@@ -53,6 +53,7 @@ pub(in crate::offline) struct ExpireArgs {
     retention: Option<Retention>,
     /// Apply the retention only to this timeline
     #[arg(long)]
+    #[arg(visible_alias = "timeline")]
     history: Option<String>,
     /// Remove this ended timeline or this full backup. Give its id, or the name that it got from
     /// --keep
