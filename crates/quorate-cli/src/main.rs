@@ -9,6 +9,7 @@
 
 #[cfg(all(feature = "accountable", feature = "bft"))]
 mod equivocate;
+mod explain;
 mod extensions;
 #[cfg(test)]
 #[cfg(feature = "default")]
@@ -90,8 +91,8 @@ fn dispatch(program: &OsString, mut arguments: Vec<OsString>) -> Result<(), CliE
             dispatch(program, [arguments, vec!["--help".into()]].concat())
         }
         Some("help" | "--help" | "-h") => Ok(output::line(manual::usage())?),
-        name => name.and_then(|name| tools::run(name, arguments)).unwrap_or_else(|| {
-            Err(CliError::Usage(manual::unknown_command(&verb.to_string_lossy())))
+        name => name.and_then(|name| tools::run(name, arguments.clone())).unwrap_or_else(|| {
+            Err(CliError::Usage(manual::unknown_command(&verb.to_string_lossy(), &arguments)))
         }),
     }
 }

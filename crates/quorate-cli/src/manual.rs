@@ -4,7 +4,6 @@
 //! Each command parses its own arguments; this module only collects their grammars.
 
 use std::{
-    collections::BTreeSet,
     ffi::OsString,
     fs,
     path::{Path, PathBuf},
@@ -14,12 +13,11 @@ use anyhow::Context;
 use clap::{Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use clap_mangen::Man;
-use quorate_cli_common::{CliError, error_code::ErrorCode, flags::suggestion, help, output};
-use quorate_ctl::{log, offline, print_completion, top, verb_meant_by, verbs};
-use quorate_daemon::{check_config, demo, extension_codes, server_grammar, version};
-use quorate_duties::{FindingCode, codes};
+use quorate_cli_common::{CliError, flags::suggestion, help, output};
+use quorate_ctl::{command_meant_by, log, offline, print_completion, top, verbs};
+use quorate_daemon::{check_config, demo, server_grammar, version};
 
-use crate::extensions::tools;
+use crate::{explain, extensions::tools};
 
 /// The commands under their headings, in the order of the help.
 const GROUPS: &[help::Group<'_>] = &[
@@ -45,8 +43,9 @@ enum Task {
     /// Explain an error or finding code and its remedy, or list all codes
     Explain {
         /// The code, as shown in `help[CODE]` below an error or in brackets after a finding of `ctl
-        /// doctor`
-        code: Option<String>,
+        /// doctor`. Or an alarm, an error or a log message of etcd, such as NOSPACE or
+        /// `ErrCompacted`
+        code: Vec<String>,
     },
     /// Write manual pages for all commands
     Manual {
@@ -80,12 +79,16 @@ pub(crate) fn usage() -> String {
     format!("Usage: quorate <command>\n\n{commands}\n\nquorate <command> --help shows its flags.")
 }
 
-/// The error message for an unknown command.
-pub(crate) fn unknown_command(word: &str) -> String {
-    let hint = if let Some(verb) = verb_meant_by(word) {
-        format!("; did you mean quorate ctl {verb}?")
-    } else if ["restore", "verify"].contains(&word) {
-        format!("; did you mean quorate backup {word}?")
+/// The error message for the unknown command `word`, which the arguments `rest` follow.
+pub(crate) fn unknown_command(word: &str, rest: &[OsString]) -> String {
+    let is_flag_of_ctl = |name: &str| {
+        let name = name.split('=').next();
+        verbs::grammar().get_arguments().any(|flag| flag.get_long() == name)
+    };
+    let hint = if let Some(command) = command_meant_by(word, rest) {
+        format!("; did you mean quorate {command}?")
+    } else if word.strip_prefix("--").is_some_and(is_flag_of_ctl) {
+        "; flags go after the command, as in quorate ctl --endpoints HOST:2379 get KEY".to_owned()
     } else if word.starts_with('-') {
         "; flags go after the command, as in quorate server --name n1".to_owned()
     } else {
@@ -106,37 +109,12 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         Ok(Task::Equivocate) => Ok(output::line(crate::equivocate::report()?)?),
         #[cfg(not(all(feature = "accountable", feature = "bft")))]
         Ok(Task::Equivocate) => Ok(tools::require("equivocate", &["accountable", "bft"])?),
-        Ok(Task::Explain { code }) => explain(code.as_deref()),
+        Ok(Task::Explain { code }) => explain::run(&code),
         Ok(Task::Manual { directory }) => Ok(write_manual(&directory)
             .with_context(|| format!("write manual pages to {}", directory.display()))?),
         Err(error) if error.use_stderr() => Err(CliError::Usage(error.to_string())),
         Err(help) => Ok(output::line(help)?),
     }
-}
-
-/// The finding codes of the core and of this build's extensions.
-fn finding_codes() -> impl Iterator<Item = &'static FindingCode> {
-    codes::core().chain(extension_codes())
-}
-
-/// Prints the explanation of `code`. If an error and a finding share the code, prints both.
-fn explain(code: Option<&str>) -> Result<(), CliError> {
-    let errors = ErrorCode::all().map(|known| known.name);
-    let names: BTreeSet<_> = errors.chain(finding_codes().map(|known| known.name)).collect();
-    let Some(code) = code else { return Ok(output::line(Vec::from_iter(names).join("\n"))?) };
-    let error = ErrorCode::all().find(|known| known.name == code).map(|it| it.page.trim_end());
-    let finding = finding_codes()
-        .find(|known| known.name == code)
-        .map(|known| format!("{}\n\n**What to do.** {}", known.meaning, known.remedy));
-    Ok(output::line(match (error, finding) {
-        (Some(page), None) => page.to_owned(),
-        (Some(page), Some(finding)) => format!("{page}\n\n## As a finding of doctor\n\n{finding}"),
-        (None, Some(finding)) => format!("# {code}\n\n{finding}"),
-        (None, None) => {
-            let hint = suggestion(code, names.into_iter().map(str::to_owned));
-            return Err(CliError::Usage(format!("unknown error code {code:?}{hint}")));
-        }
-    })?)
 }
 
 fn write_manual(directory: &Path) -> std::io::Result<()> {
@@ -156,6 +134,8 @@ fn write_manual(directory: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 #[cfg(feature = "default")]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     /// Adds a line for each spelling of each command and flag below `command`, including hidden
@@ -179,15 +159,6 @@ mod tests {
     #[test]
     fn every_command_is_under_one_heading() {
         assert_eq!(help::misplaced(&grammar(), GROUPS), [""; 0]);
-    }
-
-    #[test]
-    fn finding_codes_are_unique_and_in_kebab_case() {
-        crate::extensions::install();
-        let names: BTreeSet<_> = finding_codes().map(|code| code.name).collect();
-        assert_eq!(names.len(), finding_codes().count());
-        let is_kebab = |name: &&str| name.chars().all(|it| it.is_ascii_lowercase() || it == '-');
-        assert!(names.iter().all(is_kebab));
     }
 
     /// The server's flags are also its variables and the keys of its configuration file.

@@ -12,7 +12,7 @@ pub struct ErrorCode {
     /// Its page of the book; the folder `errors` is a link to those.
     pub page: &'static str,
     /// An error with any of these words is of this kind.
-    signs: &'static [&'static str],
+    pub signs: &'static [&'static str],
     /// One line on what to do.
     pub help: &'static str,
 }

@@ -42,7 +42,7 @@ use quorate_cli_common::{CliError, output};
 pub use client::discovery::connect_discovery;
 pub use extension::Extension;
 use verbs::hints;
-pub use verbs::hints::verb as verb_meant_by;
+pub use verbs::hints::command_meant_by;
 
 /// The output of `etcdctl version` for the release whose verbs and formats `ctl` implements.
 const ETCDCTL_VERSION: &str = "etcdctl version: 3.7.1\nAPI version: 3.7";

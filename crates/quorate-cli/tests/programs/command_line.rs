@@ -123,3 +123,62 @@ fn explain_prints_the_page_of_a_code() {
     assert_eq!(wrong.status.code(), Some(2));
     assert!(String::from_utf8(wrong.stderr).unwrap().contains("did you mean no-leader?"));
 }
+
+#[test]
+fn explain_knows_the_terms_of_etcd() {
+    for (words, codes) in [
+        ("NOSPACE", "out-of-quota"),
+        ("memberID:7 alarm:CORRUPT", "members-differ"),
+        ("mvcc: database space exceeded", "out-of-quota"),
+        ("ErrCompacted", "revision-unavailable"),
+        ("rpctypes.ErrGRPCNoSpace", "out-of-quota"),
+        ("errleasenotfound", "lease-not-found"),
+        ("Error: etcdserver: Request Timed Out", "timed-out"),
+        ("no leader", "no-leader"),
+        ("slow fdatasync", "disk-slow"),
+        ("apply request took too long", "disk-slow member-behind"),
+        ("...", ""),
+    ] {
+        let (exit, page, _) = called(quorate().arg("explain").args(words.split(' ')));
+        let titles: Vec<_> = page.lines().filter_map(|it| it.strip_prefix("# ")).collect();
+        assert_eq!(titles.join(" "), codes, "{words}");
+        assert_eq!(exit, Some(if codes.is_empty() { 2 } else { 0 }), "{words}");
+    }
+    let (_, _, stderr) = called(quorate().args(["explain", "NOSPCE"]));
+    assert!(stderr.contains("did you mean nospace?"), "{stderr}");
+}
+
+#[test]
+fn help_of_a_verb_points_to_the_global_flags() {
+    let help = |line: &str| {
+        let (_, stdout, stderr) = called(quorate().args(line.split(' ')));
+        stdout + &stderr
+    };
+    for (line, own) in [
+        ("ctl put --help", "--prev-kv"),
+        ("ctl --endpoints a:1 put -h", "Examples:"),
+        ("ctl help member add", "--peer-urls"),
+        ("ctl lease", "keep-alive"),
+        ("ctl endpoint status --help", "--cluster"),
+        ("ctl raw get --help", "--api-version"),
+        ("top --help", "--interval"),
+        ("bench --help", "Kinds of load"),
+        ("import --help", "--etcd-wal-dir"),
+        ("backup save --help", "--write-out"),
+    ] {
+        let text = help(line);
+        assert!(text.contains(own) && !text.contains("--dial-timeout"), "{line}: {text}");
+        assert_eq!(text.matches("see quorate ctl --help").count(), 1, "{line}: {text}");
+    }
+    assert!(help("ctl --help").contains("--dial-timeout"));
+    assert!(!help("backup list --help").contains("quorate ctl --help"));
+}
+
+#[test]
+fn flags_that_select_backups_have_visible_aliases() {
+    for verb in ["backup restore", "backup verify", "backup expire", "ctl history", "ctl undo"] {
+        let (_, help, _) = called(quorate().args(verb.split(' ')).arg("--help"));
+        assert!(help.contains(": --timeline]"), "{help}");
+        assert_eq!(help.contains(": --full-backup]"), verb != "backup expire", "{help}");
+    }
+}

@@ -19,6 +19,13 @@ fn a_mistake_is_answered_with_what_was_meant() {
     for (line, meant) in [
         ("snapshot save a", "quorate ctl snapshot save"),
         ("ctl snapshot restore a", "quorate snapshot restore"),
+        ("member list", "did you mean quorate ctl member list?"),
+        ("user add ann:secret", "did you mean quorate ctl user add?"),
+        ("compact 5", "did you mean quorate ctl compaction?"),
+        ("ctl rbac", "did you mean quorate ctl role?"),
+        ("ctl restore a", "did you mean quorate backup restore?"),
+        ("defrag --cluster", "use quorate ctl defrag"),
+        ("--endpoints=a:1 get a", "quorate ctl --endpoints"),
         ("restore a", "quorate backup restore"),
         ("status", "did you mean quorate ctl endpoint status?"),
         ("ctl set a b", "did you mean quorate ctl put?"),

@@ -4,6 +4,7 @@
 
 pub(crate) mod consistency;
 pub mod syntax;
+mod verb_help;
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 

@@ -5,9 +5,12 @@ use std::{any::TypeId, ffi::OsString, path::PathBuf};
 use clap::{
     Arg, ArgAction, ArgMatches, Command, Parser,
     builder::{BoolishValueParser, PathBufValueParser, TypedValueParser},
+    error::ErrorKind,
     parser::ValueSource,
 };
 use quorate_cli_common::{flags, terminal};
+
+use super::verb_help;
 
 /// The values that switch a flag off.
 const NO: [&str; 6] = ["false", "f", "0", "no", "n", "off"];
@@ -27,7 +30,17 @@ pub fn parse<T: Parser>(grammar: Command, words: Vec<OsString>) -> Result<T, cla
 pub(crate) fn matches(grammar: Command, words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let grammar = grammar.no_binary_name(true);
     let words = without_unset_switches(&grammar, words);
-    grammar.try_get_matches_from(words)
+    grammar.clone().try_get_matches_from(&words).map_err(|error| {
+        let is_help = matches!(
+            error.kind(),
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+        );
+        // etcdctl lists the global flags in the help of each verb, and scripts may look there.
+        if !is_help || terminal::stands_in_for_etcd() {
+            return error;
+        }
+        verb_help::without_global_flags(grammar).try_get_matches_from(&words).err().unwrap_or(error)
+    })
 }
 
 /// Drops the switches whose last value is their default, `false`. For clap a switch that is given

@@ -1,29 +1,49 @@
 //! Hints for mistaken commands and variables.
 
+use std::ffi::OsString;
+
 use clap::{
     Command,
     error::{ContextKind, ErrorKind},
 };
 use quorate_cli_common::{flags::suggestion, output};
 
-/// Verbs of other programs, including etcdctl 2, and their equivalents here.
+/// Words that users of other programs type, including etcdctl 2 and etcdutl, and the commands of
+/// `quorate` that they stand for. These are only suggested, and never run.
 const SYNONYMS: &[(&str, &str)] = &[
-    ("cluster-health", "endpoint health --cluster"),
-    ("delete", "del"),
-    ("health", "endpoint health"),
-    ("ls", "get PREFIX --prefix --keys-only"),
-    ("rm", "del"),
-    ("set", "put"),
-    ("status", "endpoint status"),
+    ("cluster-health", "ctl endpoint health --cluster"),
+    ("compact", "ctl compaction"),
+    ("delete", "ctl del"),
+    ("etcd", "server"),
+    ("etcdctl", "ctl"),
+    ("hashkv", "ctl endpoint hashkv"),
+    ("health", "ctl endpoint health"),
+    ("ls", "ctl get PREFIX --prefix --keys-only"),
+    ("members", "ctl member list"),
+    ("migrate", "import"),
+    ("rbac", "ctl role"),
+    ("restore", "backup restore"),
+    ("rm", "ctl del"),
+    ("save", "backup save"),
+    ("set", "ctl put"),
+    ("status", "ctl endpoint status"),
+    ("verify", "backup verify"),
 ];
 /// `watch` reads these itself; scripts for etcdctl 3.3 set the last.
 const VARIABLES_WITHOUT_FLAG: [&str; 3] =
     ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END", "ETCDCTL_API"];
 
-/// The verb of `quorate ctl` that `word` is, or stands for.
-pub fn verb(word: &str) -> Option<&str> {
-    let synonym = SYNONYMS.iter().find(|(other, _)| *other == word).map(|(_, ours)| *ours);
-    synonym.or_else(|| super::grammar().find_subcommand(word).map(|_| word))
+/// The command of `quorate` that `word` stands for. Of the arguments in `rest`, only a nested verb
+/// is repeated, because the others may hold a password.
+pub fn command_meant_by(word: &str, rest: &[OsString]) -> Option<String> {
+    if let Some((_, ours)) = SYNONYMS.iter().find(|(other, _)| other.eq_ignore_ascii_case(word)) {
+        return Some((*ours).to_owned());
+    }
+    let grammar = super::grammar();
+    let verb = grammar.find_subcommand(word)?;
+    let nested = rest.first().and_then(|next| verb.find_subcommand(next));
+    let nested = nested.map(|it| format!(" {}", it.get_name())).unwrap_or_default();
+    Some(format!("ctl {}{nested}", verb.get_name()))
 }
 
 /// Describes a usage error: the parser's message, with a hint where one applies.
@@ -34,6 +54,10 @@ pub(crate) fn explain(error: &clap::Error) -> String {
     if error.kind() == ErrorKind::UnknownArgument && context(ContextKind::InvalidArg).contains(':')
     {
         return format!("{error}Give an address with --endpoints.");
+    }
+    // Like the verbs of `snapshot`, `defrag` is in both etcdctl and etcdutl.
+    if error.kind() == ErrorKind::UnknownArgument && usage.contains("quorate defrag") {
+        return format!("{error}To defragment running members, use quorate ctl defrag.");
     }
     if error.kind() != ErrorKind::InvalidSubcommand {
         return error.to_string();
@@ -48,8 +72,8 @@ pub(crate) fn explain(error: &clap::Error) -> String {
     if usage.contains("ctl settings") && !["get", "list", "show"].contains(&&*word) {
         return format!("{error}To set a key, did you mean quorate ctl put?");
     }
-    match verb(&word).filter(|_| usage.contains("quorate ctl [")) {
-        Some(verb) => format!("unknown command {word}; did you mean quorate ctl {verb}?"),
+    match command_meant_by(&word, &[]).filter(|_| usage.contains("quorate ctl [")) {
+        Some(meant) => format!("unknown command {word}; did you mean quorate {meant}?"),
         None => error.to_string(),
     }
 }

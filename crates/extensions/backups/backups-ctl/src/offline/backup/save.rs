@@ -29,8 +29,8 @@ holds no backups gets a single backup as loose files, and does not become a repo
 #[derive(Debug, Args)]
 #[command(
     after_help = EXAMPLES,
-    // The variable never set this command's format.
-    mut_arg("write_out", |it| it.env(None).help("Output format: fields, json or simple")),
+    // The variable never set this command's format. Without a heading, the help shows the flag.
+    mut_arg("write_out", |it| it.env(None).help_heading(None).help("Output format: fields, json or simple")),
     mut_arg("hex", |it| it.hide(true)),
     mut_arg("consistency_level", |it| it.hide(true)),
     mut_arg("session_file", |it| it.hide(true)),
