@@ -132,8 +132,9 @@ impl HistoryRecord {
 
 impl fmt::Display for HistoryRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The number is seldom rewritten, and must not pass for that of the newest restore point.
         let noun = if self.keys == 1 { "key" } else { "keys" };
-        write!(f, "members {}; {} {noun}", self.members.join(", "), self.keys)?;
+        write!(f, "members {}; {} {noun} when last counted", self.members.join(", "), self.keys)?;
         let Some(Parent { history, revision, is_restore }) = &self.parent else { return Ok(()) };
         let verb = if *is_restore { "restored" } else { "forked" };
         write!(f, "; {verb} from {history} at revision {revision}")

@@ -253,12 +253,15 @@ fn lineage_follows_the_members_at_once_and_the_keys_at_inspections() {
         let census = &mut world.members[0].0.census;
         (census.members, census.keys) = (vec!["a".into(), format!("b{keys}")], Some(keys));
         world.round().unwrap();
-        assert_eq!(lineage(&world).to_string(), format!("members a, b{keys}; {recorded} keys"));
+        assert_eq!(
+            lineage(&world).to_string(),
+            format!("members a, b{keys}; {recorded} keys when last counted")
+        );
     }
     let (member, archiver) = &mut world.members[0];
     at_once(archiver.inspect(member, world.now_ms)).unwrap();
     world.round().unwrap();
-    assert_eq!(lineage(&world).to_string(), "members a, b1; 1 key");
+    assert_eq!(lineage(&world).to_string(), "members a, b1; 1 key when last counted");
 }
 
 #[test]
