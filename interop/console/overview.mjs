@@ -232,7 +232,7 @@ export default {
           await tab.seeRow("Services", /^Backups scheduled Verified the newest \d+ s ago/);
           await tab.open("events", { kind: "backup" });
           await seeEvent(tab, "A scheduled backup was written and verified.");
-          await seeEvent(tab, "A full copy was written to the archive.");
+          await seeEvent(tab, "A full backup was written to the archive.");
         }),
       );
     });

@@ -223,7 +223,7 @@ impl Config {
             anyhow::bail!("the address of member {id}, {address:?}, is not host:port");
         }
         if let Some(id) = self.repeated_id {
-            anyhow::bail!("member {id} is listed twice: give each founder its own number");
+            anyhow::bail!("member {id} is listed twice: give each initial member its own number");
         }
         let mut owners = BTreeMap::new();
         // Port 0 stands for a different port each time.

@@ -144,7 +144,8 @@ pub enum Error {
     /// A forced cluster has no current replica of the group, or a restore of an earlier release has
     /// not ended. Nothing was done.
     #[error(
-        "the cluster has no current copy of the group: call `Member::recover` with a backup, `Member::give_up_group` or `Member::remove_group`"
+        "the cluster has no current replica of the group: call `Member::recover` with a backup, \
+         `Member::give_up_group` or `Member::remove_group`"
     )]
     GroupLost,
 }

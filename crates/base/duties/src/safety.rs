@@ -56,7 +56,7 @@ pub enum ReplicaStep {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsafeStep {
     /// No intact, reachable copy would be left.
-    #[error("{group} has no other whole copy that answers")]
+    #[error("{group} has no other intact replica that answers")]
     LastCopy {
         /// Its name.
         group: String,

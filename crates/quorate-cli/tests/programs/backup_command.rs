@@ -60,7 +60,7 @@ fn files_of_keys_are_recognized_under_any_name() {
             says(&fixture, "hashkv again.db", 0, &[&fixture.read("hashkv.txt")]);
         }
         says(&fixture, "backup verify b.db", 7, &["unchecked", "--decrypt-with"]);
-        says(&fixture, "backup restore a.regions --to-revision=3", 1, &["holds one moment"]);
+        says(&fixture, "backup restore a.regions --to-revision=3", 1, &["holds one restore point"]);
         // Without its first magic number it is still a backup, and a damaged one.
         flip(&fixture.path("a.regions"), 16);
         says(&fixture, "backup verify a.regions", 1, &["failed", "is damaged"]);
@@ -111,7 +111,7 @@ fn archive_is_listed_and_restored_to_a_time_as_people_type_it() {
     says(&fixture, &format!("{verify} --to-time=2026-12-29~04:00:20~+01:00"), 0, &["revision 3,"]);
     says(&fixture, &format!("{verify} --to-time=2026-12-29~04:00:20"), 2, &["has no zone"]);
     let restore = format!("restore archive {KEY} --data-dir=b --to-latest=false");
-    says(&fixture, &format!("backup {restore}"), 1, &["offers several moments"]);
+    says(&fixture, &format!("backup {restore}"), 1, &["offers several restore points"]);
     says(&fixture, &format!("archive {restore}"), 2, &["--to-revision"]);
     assert!(!fixture.path("b").exists());
     run(&fixture, &format!("backup {restore} --to-revision=3"), 0);

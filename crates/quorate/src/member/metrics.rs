@@ -177,7 +177,7 @@ impl<M: StateMachine> Member<M> {
             ),
             (
                 "quorate_groups_under_replicated",
-                "Further groups with fewer running copies than members.",
+                "Further groups with fewer running replicas than members.",
                 count(|it| !it.missing.is_empty()),
             ),
         ]

@@ -112,8 +112,9 @@ impl Process {
         anyhow::ensure!(
             2 * others.len() < self.host.identity.members.len() || !self.is_unmet_initial_member(),
             FatalKind::Mismatch.error(format!(
-                "the founders {others:?} were restored from another backup, or with other options, \
-                 so this member can have no majority: empty its directory, and restore it as they were"
+                "the initial members {others:?} were restored from another backup, or with other \
+                 options, so this member can have no majority: empty its directory, and restore it \
+                 as they were"
             ))
         );
         let is_due = seen.next_inquiry <= self.host.clock.now();

@@ -83,8 +83,8 @@ impl Config {
             Start::Found => {
                 if self.seeds.is_none() && startup::is_used(&RealVfs, &self) {
                     tracing::warn!(
-                        "the cluster is founded already: use `Start::Resume`, or a lost disk may \
-                         found a second one"
+                        "the cluster is bootstrapped already: use `Start::Resume`, or a lost disk \
+                         may bootstrap a second one"
                     );
                 }
                 Ok(self.allowing_bootstrap())

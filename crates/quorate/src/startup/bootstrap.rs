@@ -26,7 +26,10 @@ fn mark(config: &Config, name: &str) -> anyhow::Result<()> {
 
 /// Allows the next start to bootstrap the cluster.
 pub(crate) fn bootstrap(config: &Config) -> anyhow::Result<()> {
-    ensure!(config.seeds.is_none(), "only a founder is bootstrapped: use `Config::founder`");
+    ensure!(
+        config.seeds.is_none(),
+        "only an initial member is bootstrapped: use `Config::founder`"
+    );
     super::checked_identity(config)?;
     ensure!(
         !super::is_used(&RealVfs, config),
@@ -62,12 +65,14 @@ pub(crate) fn mark_bootstrapped_twice(config: &Config) -> anyhow::Result<()> {
 pub(crate) fn check_bootstrapped_once(config: &Config) -> anyhow::Result<()> {
     ensure!(
         !is_marked(config, BOOTSTRAPPED_TWICE_FILE)?,
-        FatalKind::Mismatch.error(format!("member {} founded a second cluster, and its old one still runs without the commands that \
-         were acknowledged here. To return to the old cluster, set this directory aside, \
-         {REPLACE_ADVICE} and `Config::join`. To keep the new one, stop the old members and \
-         remove {}",
-        config.me,
-        config.data_dir.join(BOOTSTRAPPED_TWICE_FILE).display()))
+        FatalKind::Mismatch.error(format!(
+            "member {} bootstrapped a second cluster, and its old \
+         one still runs without the commands that were acknowledged here. To return to the old \
+         cluster, set this directory aside, {REPLACE_ADVICE} and `Config::join`. To keep the new \
+         one, stop the old members and remove {}",
+            config.me,
+            config.data_dir.join(BOOTSTRAPPED_TWICE_FILE).display()
+        ))
     );
     Ok(())
 }

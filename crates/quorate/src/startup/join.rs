@@ -102,7 +102,7 @@ pub(crate) fn admission(config: &Config, link: &dyn Link) -> anyhow::Result<Opti
                 config.seeds.is_some(),
                 "{} holds no member, and no running cluster awaits a new member {me}{silent}. If \
                  it has never run, open it once with `Start::Found`. If its disk is lost, \
-                 {REPLACE_ADVICE}; use `Config::join` if no other founder runs",
+                 {REPLACE_ADVICE}; use `Config::join` if no other initial member runs",
                 config.data_dir.display()
             );
             ensure!(
@@ -142,8 +142,8 @@ pub(crate) fn admit(config: &Config, rosters: &[Roster]) -> anyhow::Result<Optio
             .find(|it| it.id != me && config.members.get(&it.id) == Some(&it.address));
         let Some(Record { id, .. }) = fellow else { return Ok(None) };
         bail!(
-            "member {me} cannot found its cluster: member {id} belongs to one that was forced, \
-             restored or has other founders. Call `Member::add_voter` on that member first"
+            "member {me} cannot bootstrap its cluster: member {id} belongs to one that was forced, \
+             restored or has other initial members. Call `Member::add_voter` on that member first"
         );
     };
     let own = newest.known.iter().find(|record| record.id == me && record.is_live());

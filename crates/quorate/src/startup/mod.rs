@@ -264,9 +264,9 @@ fn check_owner(
     let named: Vec<_> = config.members.keys().copied().collect();
     ensure!(
         !is_unchanged || config.seeds.is_some() || named == initial_members,
-        "{data_dir} is the directory of a member of the cluster {initial_members:?}, and the configuration \
-         names {named:?}: keep the founders there, and call `Member::add_voter` or \
-         `Member::remove_member`"
+        "{data_dir} is the directory of a member of the cluster {initial_members:?}, and the \
+         configuration names {named:?}: keep the initial members there, and call \
+         `Member::add_voter` or `Member::remove_member`"
     );
     ensure!(
         id == config.me,

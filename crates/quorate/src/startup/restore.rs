@@ -209,8 +209,9 @@ pub(super) fn base_index(
         return base.context("the backup's index is too high");
     }
     let began = options.began.or(is_sole_initial_member.then_some(now)).context(
-        "several founders need a common time, or two restores would give out the same indexes: \
-         pass one to all with `RestoreOptions::began_at`, or restore one founder and add the others",
+        "several initial members need a common time, or two restores would give out the same \
+         indexes: pass one to all with `RestoreOptions::began_at`, or restore one member and add \
+         the others",
     )?;
     let seconds = |micros: u64| micros.div_ceil(1_000_000);
     ensure!(
@@ -224,7 +225,7 @@ pub(super) fn base_index(
     ensure!(
         !is_clock_usable || (now - RESTORE_AGE_MAX..=now + RESTORE_SKEW_MAX).contains(&began),
         "the restore's time is {} s after 1970, and this clock says {}: check the clocks, and \
-         restore every founder with the present time",
+         restore every initial member with the present time",
         seconds(micros(began)),
         seconds(micros(now))
     );
@@ -261,7 +262,7 @@ pub(crate) fn restore(
     backup: &Path,
     options: RestoreOptions,
 ) -> anyhow::Result<()> {
-    ensure!(config.seeds.is_none(), "only a founder is restored: use `Config::founder`");
+    ensure!(config.seeds.is_none(), "only an initial member is restored: use `Config::founder`");
     let mut identity = super::checked_identity(config)?;
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
     let dir = &config.data_dir;

@@ -49,7 +49,7 @@ async fn implicit_initial_member_stops_when_its_old_cluster_calls() {
             others[0].replace_member(1, cluster.address(1)).await.unwrap();
         }
         let why = end_of(&cluster.start(1)).await;
-        assert!(why.contains("founded a second cluster"), "{why}");
+        assert!(why.contains("bootstrapped a second cluster"), "{why}");
         assert_eq!(refusal(cluster.config(1)), why);
     }
     fs::remove_dir_all(cluster.dir(1)).unwrap();

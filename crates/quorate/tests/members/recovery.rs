@@ -84,7 +84,7 @@ async fn a_forced_cluster_keeps_all_groups_and_takes_new_members() {
     voters(&third, &[3]).await;
     fs::remove_dir_all(cluster.dir(1)).unwrap();
     let why = refusal(cluster.config(1));
-    assert!(why.contains("cannot found its cluster"), "{why}");
+    assert!(why.contains("cannot bootstrap its cluster"), "{why}");
     third.add_voter(1, cluster.address(1)).await.unwrap();
     let first = cluster.start(1);
     voters(&first, &[1, 3]).await;

@@ -104,7 +104,7 @@ pub(crate) fn check_issuer(
     let usage = issuer.key_usage().map_err(|_| CertificateError::BadEncoding)?;
     let depth_max = constraints.and_then(|it| it.value.path_len_constraint);
     let cause = if !issuer.is_ca() && issuer.version() != X509Version::V1 {
-        "is not an authority (no CA:TRUE)"
+        "is not a CA (no CA:TRUE)"
     } else if usage.is_some_and(|usage| usage.value.flags != 0 && !usage.value.key_cert_sign()) {
         "lacks the key usage keyCertSign"
     } else if depth_max.is_some_and(|max| depth as u64 > u64::from(max)) {

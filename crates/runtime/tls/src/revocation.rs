@@ -94,7 +94,7 @@ impl Revocations {
                 && signing_algorithms(list.as_raw(), algorithms).next().is_some();
             if can_check && !named.clone().any(|signer| has_signed(signer, &list, algorithms)) {
                 let issuer = list.issuer().to_string();
-                return Err(format!("the list of {issuer:?} lacks that authority's signature"));
+                return Err(format!("the list of {issuer:?} lacks that CA's signature"));
             }
         }
         Ok(())

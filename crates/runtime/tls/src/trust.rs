@@ -252,7 +252,7 @@ fn translated(error: webpki::Error) -> CertificateError {
             CertificateError::NotValidYetContext { time, not_before }
         }
         webpki::Error::EndEntityUsedAsCa => {
-            refusal("an issuer in the chain is not an authority (no CA:TRUE)".to_owned())
+            refusal("an issuer in the chain is not a CA (no CA:TRUE)".to_owned())
         }
         webpki::Error::UnsupportedCertVersion => {
             refusal("an intermediate certificate is not of X.509 version 3".to_owned())

@@ -75,10 +75,10 @@ founds() {
     cluster=$(founders)
     # Every earlier cluster had a pod 0. If that has kept its volume, the empty pods must not make a majority without it.
     if [ "$ordinal" -ne 0 ] && ! is_expected; then
-        say "waiting until $SET_NAME-0 founds a cluster, or serves the one that it has"
+        say "waiting until $SET_NAME-0 bootstraps a cluster, or serves the one that it has"
         return 1
     fi
-    say "founding a cluster of $FOUNDERS"
+    say "bootstrapping a cluster of $FOUNDERS"
     state=new
 }
 

@@ -6,8 +6,10 @@ crate::finding_codes! {
         "Correct the flag, or change the setting with `quorate ctl settings set`.";
 
     MEMBERS_DIFFER = "members-differ",
-        "The members have different values of a setting or of a protecting flag, so what holds depends on which one leads, or is asked.",
-        "Give all of them one value: with `quorate ctl settings set`, or by the flag and a restart of one at a time.";
+        "The members have different values of a setting, or of a flag that protects data or \
+         access. So the cluster's behaviour depends on which member leads or is asked.",
+        "Give all members the same value: run `quorate ctl settings set`, or change the flag and \
+         restart one member at a time.";
 
     PROTECTION_OFF = "protection-off",
         "A protection that a flag or the restored backup asks for does not hold: authentication, certified commits, required signatures or revoked keys.",
@@ -19,11 +21,15 @@ crate::finding_codes! {
 
     CERTIFICATE_EXPIRED = "certificate-expired",
         "A certificate has expired, so new connections that use it fail.",
-        "Replace the files; they are reloaded without a restart. If `quorate pki` made them, `quorate pki renew DIR` renews the authority, and `quorate pki issue DIR --member NAME --renew` the certificate of a member.";
+        "Replace the files; they are reloaded without a restart. If `quorate pki` made them, \
+         `quorate pki renew DIR` renews the CA, and `quorate pki issue DIR --member NAME --renew` \
+         the certificate of a member.";
 
     CERTIFICATE_EXPIRING = "certificate-expiring",
         "A certificate expires soon.",
-        "Replace the files; they are reloaded without a restart. If `quorate pki` made them, `quorate pki renew DIR` renews the authority, and `quorate pki issue DIR --member NAME --renew` the certificate of a member.";
+        "Replace the files; they are reloaded without a restart. If `quorate pki` made them, \
+         `quorate pki renew DIR` renews the CA, and `quorate pki issue DIR --member NAME --renew` \
+         the certificate of a member.";
 
     CERTIFICATE_UNUSABLE = "certificate-unusable",
         "A changed certificate, key or trusted file cannot be used, so the old one stays in use; or a certificate is not valid yet.",
@@ -35,7 +41,7 @@ crate::finding_codes! {
 
     REVOCATIONS_OUTDATED = "revocations-outdated",
         "A revocation list is past its next update. It is still enforced, but may lack newer revocations.",
-        "Fetch the authority's current list; it is reloaded without a restart.";
+        "Fetch the CA's current revocation list (CRL); it is reloaded without a restart.";
 
     TRACES_DROPPED = "traces-dropped",
         "Spans cannot be exported, and are dropped.",
@@ -46,6 +52,6 @@ crate::finding_codes! {
         "Start or reconnect it, or read its log, which has its findings.";
 
     OLDER_RELEASE = "older-release",
-        "A finding of a release that has no codes.",
+        "The finding comes from an earlier release, which gives its findings no codes.",
         "Follow the finding's own remedy.";
 }

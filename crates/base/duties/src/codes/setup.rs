@@ -36,17 +36,20 @@ crate::finding_codes! {
 
     PEERS_UNVERIFIED = "peers-unverified",
         "The peer port does not check which member a caller is.",
-        "Give the members certificates of `quorate pki`, with --peer-trusted-ca-file and --peer-client-cert-auth.";
+        "Use mTLS between the members: give them certificates from `quorate pki`, and set \
+         --peer-trusted-ca-file and --peer-client-cert-auth.";
 
     AUTHENTICATION_OFF = "authentication-off",
-        "Whoever reaches the client port may read and change everything.",
-        "Add the user root and run `quorate ctl auth enable`, or require certificates with --client-cert-auth.";
+        "Any client that reaches the client port may read and change everything.",
+        "Add the user root and run `quorate ctl auth enable` (RBAC), or require client \
+         certificates with --client-cert-auth (mTLS).";
 
     ORIGINS_OPEN = "origins-open",
-        "The page of any site may call the client port through a browser that reaches it.",
+        "Any website may call the client port through a browser that can reach that port.",
         "Name the allowed origins in --cors, and the member's host names in --host-whitelist.";
 
     BACKUPS_OFF = "backups-off",
         "No member takes backups, so a mistaken deletion or the loss of all disks is final.",
-        "Schedule backups or a continuous backup, and try a restore.";
+        "Schedule full backups, or a continuous backup for point-in-time recovery, and try a \
+         restore.";
 }

@@ -30,7 +30,7 @@ pub(crate) fn fetch(target: &dyn Target, copy: &FullCopy, scratch: &Path) -> Res
         copy.fetch(target, file, &mut Counted(draft.as_file(), &progress))?;
         publish(draft, &path)
     });
-    progress.end(fetched).with_context(|| format!("fetch the copy {}", copy.name))?;
+    progress.end(fetched).with_context(|| format!("fetch the full backup {}", copy.name))?;
     backup.publish()?;
     Ok(home)
 }

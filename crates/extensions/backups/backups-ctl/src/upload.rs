@@ -99,9 +99,9 @@ impl CopyUpload {
         let copies = usable_copies(&*target).with_context(listing)?;
         if let Some(copy) = copies.iter().find(|copy| copy.keep == *keep) {
             bail!(
-                "the copy {} is already kept as {keep}: choose another name. If `quorate backup \
-                 list` shows it as this cluster's, you may remove it with \
-                 `quorate backup expire TARGET --remove {keep}`",
+                "the full backup {} is already kept as {keep}: choose another name. If `quorate \
+                 backup list` shows it as this cluster's, you may remove it with `quorate backup \
+                 expire TARGET --remove {keep}`",
                 copy.name
             );
         }
@@ -134,7 +134,7 @@ impl CopyUpload {
             io::copy(&mut File::open(path)?, &mut Counted(&mut out, &progress))?;
             anyhow::Ok(out.end_file(*kind)?)
         });
-        let writing = || format!("write the copy to {url}");
+        let writing = || format!("write the full backup to {url}");
         progress.end(stored).with_context(writing)?;
         let gaps = manifest.gaps.clone();
         let warnings = manifest.warnings.clone();
@@ -159,9 +159,9 @@ fn record_timeline(target: &dyn Target, timeline: &Timeline, is_serving: bool) -
     }
     if ledger.standing(timeline) != Standing::Production {
         output::complain(
-            "Warning: another cluster with this token or this origin has backups here, so a restore \
-             does not take this copy unless you name it. If this cluster is production, run \
-             `quorate ctl archive claim REPOSITORY`",
+            "Warning: another cluster with this token or this origin has backups here, so a \
+             restore does not take this backup unless you name it. If this cluster is production, \
+             run `quorate ctl archive claim REPOSITORY`",
         );
     }
     Ok(())

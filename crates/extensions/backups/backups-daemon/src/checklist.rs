@@ -63,7 +63,7 @@ fn beside_data(backups: &BackupSchedule, data_dir: &Path, mounts: &Mounts) -> Ve
     };
     let flaws: Vec<_> = backups.directories().filter_map(flaw).collect();
     let severity = if flaws.len() < backups.targets().count() { Note } else { Warning };
-    let remedy = "Mount a share there, or give a bucket.";
+    let remedy = "Mount a network file system (NFS) there, or give a bucket.";
     flaws
         .into_iter()
         .map(|what| BACKUPS_EXPOSED.finding(severity, what).with_remedy(remedy))

@@ -38,7 +38,8 @@ fn attempt(url: &TargetUrl, target: &dyn Target) -> anyhow::Result<()> {
     if let TargetUrl::Directory(dir) = url
         && !dir.try_exists()?
     {
-        return may_create(dir).with_context(|| format!("create {url}; is its share mounted?"));
+        return may_create(dir)
+            .with_context(|| format!("create {url}; is its network file system mounted?"));
     }
     let name = format!("checked-{:016x}", RealVfs.random()?);
     target.put(&name, Bytes::from_static(&[0; PROBE_BYTES]))?;

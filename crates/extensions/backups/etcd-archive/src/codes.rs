@@ -2,7 +2,7 @@
 
 quorate_duties::finding_codes! {
     BACKUP_FAILED = "backup-failed",
-        "The last scheduled backup failed, or an earlier copy cannot be read back.",
+        "The last scheduled backup failed, or an earlier backup cannot be read back.",
         "Remove the cause that the finding names; the next backup is tried automatically.";
 
     BACKUP_OVERDUE = "backup-overdue",
@@ -22,20 +22,27 @@ quorate_duties::finding_codes! {
         "Remove the cause that the finding names; archiving resumes automatically.";
 
     ARCHIVE_GAP = "archive-gap",
-        "Some changes are missing from the archive, and the full copy that makes later ones restorable is not complete yet.",
-        "Wait for the copy; `quorate backup list` shows the gap. If gaps recur, raise `--feed-buffer-bytes` or use a faster target.";
+        "Some changes are missing from the archive, and the full backup that makes later ones \
+         restorable is not complete yet.",
+        "Wait for the full backup; `quorate backup list` shows the gap. If gaps recur, raise \
+         `--feed-buffer-bytes` or use a faster target.";
 
     ARCHIVE_LOST = "archive-lost",
-        "Moments that were restorable, and are within `--archive-retention`, cannot be restored from `--archive-to` any more.",
+        "Some restore points within `--archive-retention` are lost: they cannot be restored from \
+         `--archive-to` any more.",
         "Mount the target, or put its objects back. If they are gone for good, find out what removed them, and run `quorate ctl archive accept-loss`.";
 
     ARCHIVE_DAMAGED = "archive-damaged",
-        "The leader has read an object of the archive back, and it is damaged or incomplete. If the newest state depends on it, a new full copy is written.",
+        "The leader has read an object of the archive back, and it is damaged or incomplete. If \
+         the newest state depends on it, a new full backup is written.",
         "Check the storage of `--archive-to`. Put an intact copy of the object back, or run `quorate ctl archive accept-loss`.";
 
     ARCHIVE_FLAGS_DIFFER = "archive-flags-differ",
-        "A member's `--archive-to`, `--archive-retention` or `--backup-encrypt-to` is not what the cluster has promised. One member alone neither shortens the retention nor ends the encryption.",
-        "Give every member the same three flags; the promise changes once all have been restarted with them. `quorate ctl archive status` shows each member's.";
+        "A member's `--archive-to`, `--archive-retention` or `--backup-encrypt-to` differs from \
+         the cluster's retention record. One member alone neither shortens the retention nor ends \
+         the encryption.",
+        "Give every member the same three flags; the retention record changes once all have been \
+         restarted with them. `quorate ctl archive status` shows each member's flags.";
 
     RESTORE_UNFINISHED = "restore-unfinished",
         "The cluster was made by `quorate backup restore`, and its regions are not all loaded and verified. Clients of TiKV's API would see only a part of the data.",

@@ -263,7 +263,7 @@ impl FullCopy {
             None => None,
         };
         copy.filter(|copy| copy.name == name && copy.is_sound())
-            .ok_or_else(|| Error::damaged(&object, "it is not the manifest of a copy"))
+            .ok_or_else(|| Error::damaged(&object, "it is not the manifest of a full backup"))
     }
 
     /// File names become paths when a copy is fetched, so only the known ones are accepted.
@@ -386,7 +386,7 @@ impl<'t> CopyWriter<'t> {
 
     fn put_part(&mut self) -> Result<(), Error> {
         if self.loose_parts == COPY_PARTS_MAX {
-            return Err(Error::Origin(format!("a copy has at most {COPY_PARTS_MAX} parts")));
+            return Err(Error::Origin(format!("a full backup has at most {COPY_PARTS_MAX} parts")));
         }
         let head = Head { name: part_name(&self.name, self.loose_parts), ..Head::default() };
         self.loose_parts += 1;

@@ -43,10 +43,10 @@ pub enum Error {
         source: quorate_age::Error,
     },
     /// The goal is in no range of the history.
-    #[error("the archive cannot restore that moment")]
+    #[error("the archive does not have that restore point")]
     NotCovered,
     /// The newest changes follow a gap, and have no base.
-    #[error("the newest changes follow a gap, and no full copy was completed after it")]
+    #[error("the newest changes follow a gap, and no full backup was completed after it")]
     EndsInGap,
     /// The clock showed the goal's time more than once.
     #[error(
@@ -74,7 +74,8 @@ pub enum Error {
     },
     /// A segment on the way to the goal is missing or damaged.
     #[error(
-        "read the changes after revision {revision} (restore that revision, or one after a later full copy)"
+        "read the changes after revision {revision} (restore that revision, or one after a later \
+         full backup)"
     )]
     Unreadable {
         /// The last revision before the segment.
@@ -107,7 +108,7 @@ pub enum Error {
     #[error(transparent)]
     Backup(#[from] quorate_etcd_disk::backup::Error),
     /// The local copy of a base cannot be written.
-    #[error("write the copy of a base")]
+    #[error("write the local file of a full backup")]
     Copy(#[source] std::io::Error),
 }
 

@@ -23,10 +23,10 @@ const ENDED_AFTER_PAUSES: u64 = 6;
 #[derive(Debug, thiserror::Error)]
 pub enum RemovalError {
     /// Nothing has that name.
-    #[error("no history or copy is named {0}: `quorate backup list` shows the names")]
+    #[error("no timeline or full backup is named {0}: `quorate backup list` shows the names")]
     Unknown(String),
     /// Several copies are kept under that name.
-    #[error("several copies are kept under that name: give one of {}", .0.join(", "))]
+    #[error("several full backups are kept under that name: give one of {}", .0.join(", "))]
     Ambiguous(Vec<String>),
     /// Its writer may be running.
     #[error(

@@ -162,7 +162,7 @@ impl<'a> Restore<'a> {
             let Segments { target, identities, catalog } = self.archive;
             match base::download((target, catalog.history()), identities, base, out) {
                 Err(error) if error.is_damage() && !self.bases.is_empty() => {
-                    tracing::warn!(%error, "a full copy is unusable; replaying from the one before");
+                    tracing::warn!(%error, "a full backup is unusable; replaying from the one before");
                 }
                 manifest => {
                     self.manifest = manifest?;

@@ -430,7 +430,7 @@ impl BftHandle {
         let claims = tokio::task::spawn_blocking(ask).await.map_err(internal)??;
         let key = claims.key.as_bytes();
         if self.0.origin.genesis.members.iter().any(|initial_member| initial_member.key == key) {
-            return Err(ServerError::Refused("a founding member's key cannot join again".into()));
+            return Err(ServerError::Refused("an initial member's key cannot join again".into()));
         }
         if self.0.revocations.lock().covers(&claims) {
             return Err(ServerError::Refused(format!("the key of {:?} is revoked", claims.member)));

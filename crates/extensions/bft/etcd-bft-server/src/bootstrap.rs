@@ -328,8 +328,8 @@ impl BftBootstrap {
     ) -> Result<Self> {
         ensure!(
             restored.is_none() || !config.joins,
-            "the directory holds a restored backup, which founds a new cluster: a member that joins \
-             needs an empty directory"
+            "the directory holds a restored backup, which bootstraps a new cluster: a member that \
+             joins needs an empty directory"
         );
         let members = identity(config)?.members.into_values();
         let listed: BTreeMap<_, _> = members.map(|it| (it.name, (it.id.0, it.peer_urls))).collect();
@@ -394,15 +394,16 @@ impl BftBootstrap {
         let is_alike = hello.checkpoint_blocks == self.checkpoint_blocks;
         ensure!(is_alike, "it has another --snapshot-count");
         let is_alike = hello.requires_signatures == self.requires_signatures;
-        ensure!(is_alike, "give --require-signed-requests to all founders, or to none");
+        ensure!(is_alike, "give --require-signed-requests to all initial members, or to none");
         ensure!(
             hello.nonce.len() == Self::NONCE_BYTES,
-            "it adds no randomness to the genesis: all founders need this release and new directories"
+            "it adds no randomness to the genesis: all initial members need this release and new \
+             directories"
         );
         ensure!(
             hello.restored == self.restored,
             "it begins with other data: restore the same backup with the same --bump-revision and \
-             --enable-auth on all founders, or on none"
+             --enable-auth on all initial members, or on none"
         );
         Ok(())
     }
@@ -436,7 +437,7 @@ impl BftBootstrap {
                 origin.record.contacts = self.others().into_iter().filter_map(contact).collect();
             }
             None => bail!(
-                "the cluster was founded without this member's key: a new member starts with \
+                "the cluster was bootstrapped without this member's key: a new member starts with \
                  --initial-cluster-state existing"
             ),
         }
@@ -448,8 +449,8 @@ impl BftBootstrap {
         let is_own = |it| Listing::of(it).nonce == self.nonce && origin.restored == self.restored;
         ensure!(
             initial_member.as_ref().is_none_or(is_own),
-            "the cluster was founded with another directory of this member. Put that back, or add a \
-             member with a new name and key, then remove this one"
+            "the cluster was bootstrapped with another directory of this member. Put that back, or \
+             add a member with a new name and key, then remove this one"
         );
         Ok(Some(origin))
     }

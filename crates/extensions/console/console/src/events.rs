@@ -105,7 +105,7 @@ impl EventLog {
         let events = [
             (None, "A scheduled backup was written and verified."),
             (Some(Severity::Warning), "A scheduled backup failed."),
-            (None, "A full copy was written to the archive."),
+            (None, "A full backup was written to the archive."),
         ];
         let mut seen = self.0.lock();
         let before = std::mem::replace(&mut seen.backups, counts);

@@ -43,8 +43,8 @@ pub enum Refusal {
     },
     /// The declaration trusts the CA of this number, which the cluster has retired.
     #[error(
-        "the description in force has retired the authority {0}, whose keys may have leaked: in \
-         cluster.yaml, replace it with the next number, and give --restore"
+        "the description in force has retired CA {0}, whose keys may have leaked: in cluster.yaml, \
+         replace it with the next number, and give --restore"
     )]
     RetiredCa(u64),
     /// The cluster wrote its backups elsewhere.

@@ -7,7 +7,8 @@ quorate_duties::finding_codes! {
 
     SITE_CERTIFICATE = "site-certificate",
         "A site and its parent do not accept each other's certificates, so the uplink is down.",
-        "Give the site a valid --site-cert-file whose common name is its name, and the parent's authority as --site-trusted-ca-file. Renew whichever certificate has expired.";
+        "Give the site a valid --site-cert-file whose common name is its name, and the parent's CA \
+         as --site-trusted-ca-file. Renew whichever certificate has expired.";
 
     SITE_REFUSED = "site-refused",
         "The parent does not follow a site: it was never added, or one of the two was restored, wiped or started on an old copy. The site keeps its keys and serves none.",

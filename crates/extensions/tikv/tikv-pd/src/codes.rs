@@ -67,5 +67,5 @@ quorate_duties::finding_codes! {
 
     REPLICA_DAMAGED = "replica-damaged",
         "A region's replica has data that cannot be read.",
-        "Check the disk. The replica is replaced once a whole copy answers.";
+        "Check the disk. The replica is replaced once an intact replica answers.";
 }

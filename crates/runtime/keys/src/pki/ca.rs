@@ -161,7 +161,7 @@ mod tests {
         }
         let refusal = || PkiDirectory::open(own.path()).unwrap_err().to_string();
         fs::copy(other.path().join("ca.key"), own.path().join("ca.key")).unwrap();
-        assert!(refusal().contains("ca.key: it is not the key of the authority in"));
+        assert!(refusal().contains("ca.key: it is not the key of the CA in"));
         let endorsed = own.path().join("ca-endorsed.crt");
         let text = |path: &Path| fs::read_to_string(path).unwrap();
         let [old, new] = [&own, &other].map(|home| text(&home.path().join("ca.crt")));

@@ -71,7 +71,7 @@ pub enum PkiError {
     #[error("{0:?} is not a host name or IP address; give it without scheme and port")]
     Host(String),
     /// The CA's last certificate has expired.
-    #[error("the authority has expired; renew it first, with `quorate pki renew DIRECTORY`")]
+    #[error("the CA has expired; renew it first, with `quorate pki renew DIRECTORY`")]
     CaExpired,
     /// The system's generator fails.
     #[error("draw a serial number")]

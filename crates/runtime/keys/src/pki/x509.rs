@@ -57,7 +57,9 @@ impl Ca {
             certificate.filter(|it| *it.public_key().subject_public_key.data == *key.der_bytes());
         let own = own.ok_or_else(|| {
             let file = file.display();
-            format!("it is not the key of the authority in {file}; put back the ca.key that was made with it")
+            format!(
+                "it is not the key of the CA in {file}; put back the ca.key that was made with it"
+            )
         })?;
         let seconds = own.validity().not_after.timestamp().try_into().unwrap_or_default();
         Ok(Self::new(cluster, key, UNIX_EPOCH + Duration::from_secs(seconds)))

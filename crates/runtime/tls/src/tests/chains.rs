@@ -132,7 +132,7 @@ fn only_cas_issue() {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     };
     for (issuer, cause) in [
-        (root.issue("leaf", plain), "not an authority"),
+        (root.issue("leaf", plain), "not a CA"),
         (root.issue_version_1("leaf", plain), "version 3"),
         (root.issue("signer", ca_and(only_signs)), "keyCertSign"),
         (root.issue("servers", ca_and(used_for(Usage::ServerAuth))), "clientAuth"),
@@ -195,7 +195,7 @@ fn pinned_leaf_vouches_only_for_itself() {
     site.assert_refuses(&[&old], "expired");
     site.assert_refuses(&[&server], "clientAuth");
     site.assert_refuses(&[&away.issue("pinned", plain), &away], "UnknownIssuer");
-    site.assert_refuses(&[&pinned.issue("root", plain)], "not an authority");
+    site.assert_refuses(&[&pinned.issue("root", plain)], "not a CA");
 }
 
 #[test]

@@ -139,7 +139,10 @@ impl ClusterAction {
                 let (leader, others): (Vec<_>, Vec<_>) =
                     copies.partition(|it| cluster.leader == Some(it.id));
                 require(!leader.is_empty(), "must keep its data while the leader is unhealthy")?;
-                require(!others.is_empty(), "must keep its data while only the leader has a copy")
+                require(
+                    !others.is_empty(),
+                    "must keep its data while only the leader has a replica",
+                )
             }
             (Some(_), Some(_)) => Ok(()),
         }
@@ -286,6 +289,6 @@ mod tests {
         (three.vitals_mut(1).commit, three.members[2].is_witness) = (5000, true);
         three.vitals_mut(3).commit = 5000;
         let refusal = Rebuild { member: 2 }.check(&three, &[]).unwrap_err();
-        assert!(refusal.ends_with("only the leader has a copy"), "{refusal}");
+        assert!(refusal.ends_with("only the leader has a replica"), "{refusal}");
     }
 }

@@ -66,8 +66,10 @@ pub(crate) async fn run(session: &Session, verb: ArchiveVerb) -> Result<(), CliE
             return session.show(&Done { text, header: None });
         }
     }
-    Err(anyhow!("the promise keeps changing: see `quorate ctl archive status`, and try again")
-        .into())
+    Err(anyhow!(
+        "the retention record keeps changing: see `quorate ctl archive status`, and try again"
+    )
+    .into())
 }
 
 /// See [`FindArchive`](quorate_ctl::backup_source::FindArchive).

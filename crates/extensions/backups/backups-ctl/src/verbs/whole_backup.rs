@@ -98,7 +98,8 @@ async fn save_copy(
         let facts = with_facts_of(&keys, keys_key.as_ref(), facts);
         upload.store(&backup, facts.context("read etcd's keys back")?)
     });
-    session.show(&stop.cancels(async { Ok(stored.await.context("store the copy")??) }).await?)
+    session
+        .show(&stop.cancels(async { Ok(stored.await.context("store the full backup")??) }).await?)
 }
 
 /// Adds the facts in a file of etcd's keys. A snapshot's stream states none of them.

@@ -102,7 +102,7 @@ fn run(
     history: &str,
     state: (Reader, u64),
 ) -> Option<BaseName> {
-    let base = write(shared, target, history, state).context("write a full copy");
+    let base = write(shared, target, history, state).context("write a full backup");
     shared.retention_record.ask_for_expiry();
     let written = base.as_ref().ok().copied();
     let failure = base.err().map(|error| format!("{error:#}"));

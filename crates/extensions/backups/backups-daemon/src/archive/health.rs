@@ -170,7 +170,7 @@ impl ArchiveHealth {
             (Some(why), _) => Some(format!("The {subject} is {} s behind: {why}.", lag.as_secs())),
             (None, why) => why.map(|why| format!("The {subject} failed to {why}.")),
         };
-        let gap = format!("The {subject} has a gap, and no full copy after it yet.");
+        let gap = format!("The {subject} has a gap, and no full backup after it yet.");
         let gap = leader.is_after_gap.then(|| ARCHIVE_GAP.finding(Severity::Warning, gap));
         let failing = failing.map(|what| ARCHIVE_FAILING.finding(Severity::Warning, what));
         failing.into_iter().chain(gap).collect()
@@ -227,7 +227,7 @@ mod tests {
         health.note_round(runtime.now(), Some("disk full".into()), true);
         assert_eq!(codes(Duration::ZERO), "archive-failing archive-gap");
         health.note_round(runtime.now(), None, false);
-        health.note_base(Some("write a full copy".into()));
+        health.note_base(Some("write a full backup".into()));
         assert_eq!(codes(Duration::ZERO), "archive-failing");
         health.change_role(false);
         assert_eq!(codes(2 * minute), "");

@@ -246,7 +246,7 @@ impl Regions {
         let mut write = || {
             let base = async { archive.write_base(&self.cluster.connect().await?).await };
             let (timestamp, size_bytes) =
-                executor()?.block_on(Box::pin(base)).context("write a full copy")?;
+                executor()?.block_on(Box::pin(base)).context("write a full backup")?;
             written = Some(timestamp);
             self.metrics.bytes.add(size_bytes);
             let took = self.shared.runtime.elapsed(begun);

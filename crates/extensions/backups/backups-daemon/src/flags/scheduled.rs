@@ -101,8 +101,8 @@ impl BackupSchedule {
     pub(crate) fn check_counts(&self) -> Result<(), String> {
         let differs = |count: usize| count != 0 && count != self.keep.get();
         if self.dir.as_deref().is_some_and(is_url) && self.regions_keep.is_some_and(differs) {
-            let why = "a copy in a repository holds etcd's keys and the regions, and --backup-keep \
-                       counts both: drop --backup-regions-keep, or set it to 0";
+            let why = "a full backup in a repository holds etcd's keys and the regions, and \
+                       --backup-keep counts both: drop --backup-regions-keep, or set it to 0";
             return Err(why.to_owned());
         }
         Ok(())

@@ -116,7 +116,7 @@ impl BackupHealth {
             );
         }
         if let Some(what) = &*self.damage.lock() {
-            let remedy = "Check the storage of --backup-dir. The finding ends once the copy has \
+            let remedy = "Check the storage of --backup-dir. The finding ends once the backup has \
                           aged out, or `quorate backup expire --remove` has removed it.";
             let finding = BACKUP_FAILED.finding(Severity::Warning, what.clone());
             report.check("earlier copies", [finding.with_remedy(remedy)]);

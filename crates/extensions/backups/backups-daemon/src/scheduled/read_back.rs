@@ -46,7 +46,7 @@ impl ReadBack {
     pub(super) fn damage(&self) -> Option<String> {
         let (name, why) = self.damaged.iter().next()?;
         let count = self.damaged.len();
-        Some(format!("{count} of the earlier copies cannot be read back, such as {name}: {why}."))
+        Some(format!("{count} of the earlier backups cannot be read back, such as {name}: {why}."))
     }
 }
 

@@ -38,7 +38,7 @@ const COPY_CALL_TIME_MAX: Duration = Duration::from_mins(1);
 /// looks as if it had no regions until their loading has begun.
 const FIRST_COPY_DELAY: Duration = Duration::from_mins(1);
 
-const LACKS_SETTINGS: &str = "a scheduled copy lacks the regions' settings and zone rules";
+const LACKS_SETTINGS: &str = "a scheduled backup lacks the regions' settings and zone rules";
 
 /// The repository that a value of `--backup-dir` names; `None` for a plain path.
 pub(crate) fn named_by(dir: &Path) -> Result<Option<TargetUrl>> {
@@ -262,7 +262,7 @@ impl<M: SavedMember> CopySchedule<M> {
         tracing::info!(repository = %self.url, copy = copy.name, revision, size_bytes, is_complete, "saved a copy and read it back");
         health.note_expiry(expiry_failure(self.series.prune(&self.target, &copy)));
         if let Err(error) = self.read_earlier_copies() {
-            tracing::warn!(error = format!("{error:#}"), "earlier copies were not read back");
+            tracing::warn!(error = format!("{error:#}"), "earlier backups were not read back");
         }
         Ok(())
     }
@@ -300,10 +300,10 @@ fn expiry_failure(pruned: Result<(), Error>) -> Option<String> {
     let is_denied = matches!(error, Error::Target(quorate_archive_target::Error::Denied { .. }));
     let error = format!("{:#}", anyhow::Error::new(error));
     if is_denied {
-        tracing::info!(error, "old copies stay until `quorate backup expire` removes them");
+        tracing::info!(error, "old backups stay until `quorate backup expire` removes them");
         return None;
     }
-    tracing::error!(error, "old copies cannot be removed");
+    tracing::error!(error, "old backups cannot be removed");
     Some(error)
 }
 

@@ -97,8 +97,8 @@ impl Archiver {
         let Some(Cursor { history, position, .. }) = self.cursor.take() else { return Ok(()) };
         tracing::error!(
             history,
-            "a copy of this cluster writes to its history, which is given up: \
-             give the copy another --archive-to"
+            "a clone of this cluster writes to its timeline, which is given up: give the clone \
+             another --archive-to"
         );
         self.progress.gaps += 1;
         let common = match fork {

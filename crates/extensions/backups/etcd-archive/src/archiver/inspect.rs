@@ -32,7 +32,10 @@ impl Archiver {
         let timeline = timeline_of(target, &history)?.map(|it| it.id);
         self.cursor = Some(Cursor { until_ms, since_index, found, is_held, timeline, ..inspected });
         if usable.is_some() && self.base().is_none() {
-            tracing::error!(history, "the archive's target has lost objects; a full copy follows");
+            tracing::error!(
+                history,
+                "the archive's target has lost objects; a full backup follows"
+            );
             self.progress.gaps += 1;
         }
         Ok(())

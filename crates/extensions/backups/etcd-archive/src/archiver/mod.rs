@@ -207,11 +207,11 @@ impl Archiver {
             return Ok(());
         }
         if self.target.list(&names::bases(history), "")?.names.is_empty() {
-            tracing::error!(history, "the archive's target has lost this cluster's history");
+            tracing::error!(history, "the archive's target has lost this cluster's timeline");
             self.forget();
         } else {
             self.put_marker(origin, history, *position)?;
-            tracing::warn!(history, "the history's marker was lost, and has been written again");
+            tracing::warn!(history, "the timeline's marker was lost, and has been written again");
         }
         Ok(())
     }
@@ -455,7 +455,7 @@ impl Archiver {
             history = cursor.history,
             after_revision = cursor.position.revision,
             revision = head.revision,
-            "the archive has a gap; later changes become restorable with the next full copy"
+            "the archive has a gap; later changes become restorable with the next full backup"
         );
         self.progress.gaps += 1;
         let Cursor { history, base, found, timeline, .. } = cursor;

@@ -77,13 +77,13 @@ pub(crate) fn run(settings: &Settings, keys: &MemberKeys, is_signed: bool) -> Re
     };
     ensure!(
         origin.requires_signatures() || !is_signed,
-        "--require-signed-requests counts only at the founding, and this cluster was founded \
-         without it: drop the flag, and run `quorate ctl auth require-signatures`"
+        "--require-signed-requests takes effect only at bootstrap, and this cluster was \
+         bootstrapped without it: drop the flag, and run `quorate ctl auth require-signatures`"
     );
     ensure!(
         origin.requires_signatures() || !directory.inherits_signatures()?,
-        "0.2.0 founded this cluster without the signatures that its backup required: save a \
-         backup, then restore it and start all founders with this release"
+        "0.2.0 bootstrapped this cluster without the signatures that its backup required: save a \
+         backup, then restore it and start all initial members with this release"
     );
     bootstrap::forget_nonce(&config.data_dir)?;
 

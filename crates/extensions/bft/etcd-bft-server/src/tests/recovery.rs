@@ -108,7 +108,9 @@ fn each_initial_members_nonce_changes_the_genesis_and_an_earlier_genesis_is_refu
         let hello = earlier[at].hello(&keys(NAMES[at]), Vec::new(), 0, &[]).unwrap();
         later.take(NAMES[at], &hello).unwrap();
     }
-    assert!(later.origin().unwrap_err().to_string().contains("founded with another directory"));
+    assert!(
+        later.origin().unwrap_err().to_string().contains("bootstrapped with another directory")
+    );
 }
 
 #[test]

@@ -83,9 +83,13 @@ fn backup_directory(target: &str, is_in_place: bool) -> Result<Option<String>, S
     } else if path.iter().any(|part| part == "..") {
         Err("give the directory's path without ..".to_owned())
     } else if let Some(unfit) = all_unfit().find(|it| Path::new(it).starts_with(&path)) {
-        Err(format!("the member could write to {unfit}: give a directory on a shared volume"))
+        Err(format!(
+            "the member could write to {unfit}: give a directory on a network file system (NFS)"
+        ))
     } else if let Some(unfit) = all_unfit().find(|it| path.starts_with(it)) {
-        Err(format!("backups below {unfit} would not last: give a directory on a shared volume"))
+        Err(format!(
+            "backups below {unfit} would not last: give a directory on a network file system (NFS)"
+        ))
     } else if let Some(other) = text.chars().find(|c| !is_plain(*c)) {
         Err(format!("the path has {other:?}: choose one of letters, digits and ._-+@=,"))
     } else {

@@ -403,8 +403,8 @@ fn hosts_get_no_key_but_their_own() {
         ("s3:/x", "s3:"),
         ("/var/tmp/b", "would not last"),
         ("/mnt/../tmp/b", "without .."),
-        ("/", "shared volume"),
-        ("/etc/quorate", "shared volume"),
+        ("/", "network file system"),
+        ("/etc/quorate", "network file system"),
     ] {
         let refusal = run(home.path(), &format!("init other --hosts=h --backup-to={target}"));
         assert!(refusal.unwrap_err().contains(words), "{target}");

@@ -119,7 +119,8 @@ fn check(record: &StandbyRecord, reply: &FeedReply, url: &str) -> Result<(), End
         }
         Ok(FeedOutcome::Changes | FeedOutcome::Gone | FeedOutcome::Diverged) => {
             Err(End::Diverged(format!(
-                "{url} has another history, as after a restore. This standby may have writes that it has lost: save a snapshot here, then start a new standby"
+                "{url} is on another timeline, as after a restore. This standby may have writes \
+                 that it has lost: save a snapshot here, then start a new standby"
             )))
         }
         Ok(FeedOutcome::Sites) => {

@@ -66,7 +66,7 @@ pub(crate) fn far_leader(setup: Setup) -> Result<()> {
     cluster.elect("dallas")?;
     cluster.say(
         "dallas leads, and all clients are in frankfurt. On the simulated links a write takes\n\
-         123 ms to dallas and back, 31 ms for the second copy in washington,\n\
+         123 ms to dallas and back, 31 ms for the second replica in washington,\n\
          and a wait for the message that tells frankfurt of the commit.",
     )?;
     let load = cluster.load(&["frankfurt"; 4])?;

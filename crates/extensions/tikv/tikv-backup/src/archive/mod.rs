@@ -129,7 +129,7 @@ impl RegionArchive {
         for base in bases.iter().filter(|base| *base >= kept) {
             match self.manifest(&base.name(BASES)) {
                 Err(error @ Error::Object { .. }) if base != kept => {
-                    tracing::warn!(%error, "a full copy of the regions cannot be restored");
+                    tracing::warn!(%error, "a full backup of the regions cannot be restored");
                 }
                 manifest => first_stamp = first_stamp.min(manifest?.stamp),
             }

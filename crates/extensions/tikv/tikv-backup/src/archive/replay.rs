@@ -55,7 +55,7 @@ impl RegionArchive {
             else {
                 return Err(failure);
             };
-            tracing::warn!(%error, "a full copy of the regions is unusable; replaying from the one before");
+            tracing::warn!(%error, "a full backup of the regions is unusable; replaying from the one before");
             restore_point = RegionRestorePoint { sealed_max: restore_point.sealed_max, ..earlier };
         }
     }

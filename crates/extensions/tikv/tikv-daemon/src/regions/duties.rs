@@ -19,8 +19,8 @@ use super::driver::Driver;
 /// The time that a store may take to open before the finding becomes critical.
 const OPENING_GRACE: Duration = Duration::from_secs(15);
 
-const WHEN_DAMAGED: &str = "A replica with damaged data is replaced from a whole copy. Damage in \
-                            the log or in the store's own records stops the store: move its \
+const WHEN_DAMAGED: &str = "A replica with damaged data is replaced from an intact replica. Damage \
+                            in the log or in the store's own records stops the store: move its \
                             directory away, and the other stores refill it.";
 
 /// Holds the driver weakly, since the driver refers back to the registry's owner.

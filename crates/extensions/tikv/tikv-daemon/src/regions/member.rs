@@ -263,7 +263,7 @@ impl MemberStore<'_> {
         let voters = voters.map(|member| member.id).collect();
         let members =
             initial_members(identity.me.0, voters, crate::settings(&self.driver.config).replicas);
-        tracing::info!("this cluster has no stores; founding them with empty regions");
+        tracing::info!("this cluster has no stores; bootstrapping them with empty regions");
         Ok(StoreFounding { cluster_id: identity.cluster_id, nonce: self.driver.random()?, members })
     }
 

@@ -396,8 +396,11 @@ impl Core {
             }
         }
         let damaged = damaged.text().map(|replicas| {
-            let more =
-                if severity == Critical { " Some have no whole copy that answers." } else { "" };
+            let more = if severity == Critical {
+                " Some have no intact replica that answers."
+            } else {
+                ""
+            };
             let what = format!("These replicas are damaged: {replicas}.{more}");
             codes::REPLICA_DAMAGED.finding(severity, what)
         });

@@ -86,7 +86,7 @@ fn damage_is_reported_and_the_last_whole_copy_stays() {
     assert_eq!(examine(&cluster, 1).0, ["replica-damaged"]);
     let away = Operator::Place(LEFT, [2, 3].map(StoreId).into());
     let refusal = cluster.run(cluster.core(1).operate(away)).unwrap_err().to_string();
-    assert!(refusal.contains("no other whole copy"), "{refusal}");
+    assert!(refusal.contains("no other intact replica"), "{refusal}");
     cluster.until("mended replicas", |it| examine(it, 1).0.is_empty());
     let index = quorate_raft::Index(9);
     let stores = [1, 2].map(StoreId);

@@ -116,7 +116,7 @@ impl RegionStore {
             let change = Box::new(MembershipChange { from, to });
             self.step(NodeEvent::ChangeMembership { group: region.group(), id: 0, change });
         } else if verifies {
-            rare!("move waits for a verified copy");
+            rare!("move waits for a verified replica");
             self.propose_admin(region, &AdminCommand::Checksum, None);
         }
     }

@@ -20,7 +20,7 @@ use crate::client::session::Session;
 
 /// The items of the checklist that no process can see.
 pub(super) const UNSEEN: &str = "Check by hand: the supervisor, probes and alerts, that an \
-    unmounted disk founds no cluster, the size of the quota, the clients' endpoints, zones, \
+    unmounted disk bootstraps no cluster, the size of the quota, the clients' endpoints, zones, \
     encrypted volumes, where the private keys are kept, and rehearsals of a restore, the remedies \
     and an upgrade.";
 

@@ -37,12 +37,14 @@ pub(super) fn of_retention(before: AutoCompaction, after: AutoCompaction) -> Opt
 /// The risk of a change of one of placement's settings.
 pub(super) fn of_placement(name: &str, before: u64, after: u64) -> Option<&'static str> {
     match name {
-        "tikv-replicas" => (after < before)
-            .then_some("fewer replicas delete copies of every region, so it survives fewer losses"),
+        "tikv-replicas" => (after < before).then_some(
+            "a lower number deletes replicas of every region, so each region survives fewer \
+                 losses",
+        ),
         "tikv-gc-life-time" => (after < before)
             .then_some("a shorter life time deletes versions that running transactions may need"),
         "tikv-store-down-time" => (after > before.max(SAFE_DOWN_TIME_MS))
-            .then_some("a lost store's regions would lack a copy for over a day"),
+            .then_some("a lost store's regions would lack a replica for over a day"),
         "tikv-region-split-size" | "tikv-move-rate" | "tikv-snapshot-rate" | "tikv-raw-splits" => {
             None
         }

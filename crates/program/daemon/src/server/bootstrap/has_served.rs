@@ -23,7 +23,8 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), String> {
     let data_dir = config.data_dir.display();
     let file = file.display();
     Err(format!(
-        "This host has been a member, but data-dir {data_dir} holds none. A start would found an empty cluster.\n\
+        "This host has been a member, but data-dir {data_dir} holds none. A start would \
+         bootstrap an empty cluster.\n\
          If the disk is not mounted, or data-dir is wrong: repair that.\n\
          If the cluster goes on without this member: run 'quorate ctl member replace' there, and start with the settings that it prints.\n\
          If the whole cluster is lost: restore a backup into the directory, as the server's user.\n\

@@ -58,7 +58,7 @@ impl Descent {
         if note.bump != REVISION_STEP {
             if let Some(history) = ran_in {
                 bail!(
-                    "this member has run after the same restore, in history {history}, and would \
+                    "this member has run after the same restore, in timeline {history}, and would \
                      return to that cluster without its later writes: {}",
                     ways_out(bump)
                 );
@@ -73,8 +73,8 @@ impl Descent {
         }
         if let Some(history) = splits_from {
             bail!(
-                "this moment was restored before, as history {history}, and a member of that \
-                 restore never started. It would take another revision than this one, and be \
+                "this restore point was restored before, as timeline {history}, and a member of \
+                 that restore never started. It would take another revision than this one, and be \
                  refused: {}",
                 ways_out(bump)
             );
@@ -87,19 +87,19 @@ impl Descent {
                 bump.saturating_add(REVISION_STEP)
             );
         } else if bump > REVISION_STEP {
-            tracing::info!(highest, "raising the revision above that of another history");
+            tracing::info!(highest, "raising the revision above that of another timeline");
         }
         member.bump_revisions = bump;
         let note = RestoreNote { bump, ..note };
         if joins.is_none()
             && let Some(Raise { bump, highest, .. }) =
-                note.raise_above_copies(&targets).context("read the full copies' revisions")?
+                note.raise_above_copies(&targets).context("read the full backups' revisions")?
         {
             // A higher number cannot be chosen here: a late host would not arrive at the others'.
             bail!(
-                "a full copy has revision {highest}, so clients would see revisions twice: restore \
-                 all hosts with --bump-revision {bump}. If the other hosts of this restore saved \
-                 it, let this one join them instead, with `quorate ctl member replace`"
+                "a full backup has revision {highest}, so clients would see revisions twice: \
+                 restore all hosts with --bump-revision {bump}. If the other hosts of this restore \
+                 saved it, let this one join them instead, with `quorate ctl member replace`"
             );
         }
         Ok(Self(note))

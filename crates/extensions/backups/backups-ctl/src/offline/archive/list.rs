@@ -87,7 +87,7 @@ impl fmt::Display for Listing {
         for History { name, stretches, regions } in &self.histories {
             write!(f, "{}history {name}", std::mem::replace(&mut separator, "\n"))?;
             if stretches.is_empty() {
-                write!(f, "\n  nothing is restorable: its first full copy is not complete")?;
+                write!(f, "\n  nothing is restorable: its first full backup is not complete")?;
             }
             for Row { kind, from_revision, to_revision, from_time, to_time } in stretches {
                 write!(f, "\n  {kind:10}  {from_time} to {to_time}")?;

@@ -209,7 +209,8 @@ fn warn_of_lead(keys: &Catalog, regions: &RegionTimeline) {
     if let Some(lead_ms) = end.and_then(|end_ms| regions.unrecorded_lead_ms(end_ms)) {
         tracing::warn!(
             "the regions' archive ends {} s after that of etcd's keys: if their timestamps were \
-             ahead of the clock at the chosen moment, the restored regions are older than the keys",
+             ahead of the clock at the chosen restore point, the restored regions are older than \
+             the keys",
             lead_ms / 1000
         );
     }

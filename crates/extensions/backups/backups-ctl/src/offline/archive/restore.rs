@@ -143,7 +143,7 @@ pub(in crate::offline) fn restore(
     let data_dir = args.restore.member.data_dir();
     let keys_time = keys_time(&restore);
     let descent = Descent::plan(surroundings, history, revision, &mut member)?;
-    let parent = timeline_of(&*target, history).context("read the history's timeline")?;
+    let parent = timeline_of(&*target, history).context("read the timeline's record")?;
     let timeline = surroundings.timeline(parent.as_ref(), history);
     let mut load = |engine| {
         // A Byzantine-safe member does not archive.
@@ -197,7 +197,7 @@ pub(in crate::offline) fn load_observed(
 ) -> anyhow::Result<Store> {
     let copy = UnnamedFile::create_in(data_dir)
         .with_context(|| format!("make a temporary file in {}", data_dir.display()))?;
-    let progress = ProgressReporter::begin("download full copy", ProgressUnit::Bytes, None);
+    let progress = ProgressReporter::begin("download full backup", ProgressUnit::Bytes, None);
     let mut reached = progress.end(restore.download(copy.file()))?.revision;
     let database = Database::open_backup(&Metered(copy), Path::new(UnnamedFile::PATH))?;
     confirm(&database)?;
@@ -225,9 +225,9 @@ pub(in crate::offline) fn choose<'a>(
     let is_meant = |catalog: &&Catalog| name.is_none_or(|name| catalog.history() == name);
     let problem = match (catalogs.iter().filter(is_meant).collect::<Vec<_>>().as_slice(), name) {
         ([only], _) => return Ok(only),
-        (_, Some(name)) => format!("the target has no history {name:?}"),
-        (_, None) => "the target has several histories: choose one with --history; `quorate \
-                      backup list` shows where each comes from"
+        (_, Some(name)) => format!("the target has no timeline {name:?}"),
+        (_, None) => "the target has several timelines: choose one with --history; \
+                      `quorate backup list` shows where each comes from"
             .to_owned(),
     };
     bail!("{problem}\n{}", Listing::of(catalogs))

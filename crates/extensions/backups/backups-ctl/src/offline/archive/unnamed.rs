@@ -10,7 +10,7 @@ pub(super) struct UnnamedFile(File);
 
 impl UnnamedFile {
     /// What messages call it.
-    pub(super) const PATH: &str = "the archive's full copy";
+    pub(super) const PATH: &str = "the archive's full backup";
 
     pub(super) fn create_in(dir: &Path) -> io::Result<Self> {
         tempfile::tempfile_in(dir).map(Self)

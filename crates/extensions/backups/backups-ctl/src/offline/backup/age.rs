@@ -52,7 +52,7 @@ pub(super) fn check(
         report.add(
             &backup.name,
             outcome,
-            format!("its cluster's newest moment is {time}, {verdict}"),
+            format!("its cluster's newest restore point is {time}, {verdict}"),
         );
     }
 }

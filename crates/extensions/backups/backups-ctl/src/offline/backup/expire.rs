@@ -92,7 +92,7 @@ impl Retention {
 pub(super) fn run(args: &ExpireArgs, format: Format) -> Result<(), CliError> {
     if args.history.is_some() && args.retention.is_none() {
         return Err(bad_arguments(
-            "--history needs --retention; to remove a whole history, give it with --remove",
+            "--history needs --retention; to remove a whole timeline, give it with --remove",
         ));
     }
     if args.force && args.remove.is_none() && args.retention.is_none() {
@@ -137,11 +137,12 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
             histories.retain(|history| history == only);
             ensure!(
                 !histories.is_empty(),
-                "{url} has no history {only}: see `quorate backup list`"
+                "{url} has no timeline {only}: see `quorate backup list`"
             );
         } else {
             for name in expired_copies(target, retention_ms, now_ms)? {
-                copies::remove(target, &name).with_context(|| format!("remove the copy {name}"))?;
+                copies::remove(target, &name)
+                    .with_context(|| format!("remove the full backup {name}"))?;
                 note(format!("the copy {name}"));
             }
         }
@@ -150,7 +151,7 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
             note(format!("the oldest part of the history {history}"));
             // One damaged history must not keep the others from expiring.
             failure =
-                failure.or(expired.with_context(|| format!("expire the history {history}")).err());
+                failure.or(expired.with_context(|| format!("expire the timeline {history}")).err());
         }
     }
     if args.history.is_none() {
@@ -227,7 +228,8 @@ impl Answer for Report {
         }
         for name in &self.unfinished {
             out.line(format_args!(
-                "The copy {name} is unfinished. If its save no longer runs, add --remove {name} --force"
+                "The full backup {name} is unfinished. If its save no longer runs, add --remove \
+                 {name} --force"
             ));
         }
     }

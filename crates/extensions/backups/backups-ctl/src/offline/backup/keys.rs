@@ -56,8 +56,8 @@ pub(crate) fn restore_keys(
         _ if is_single || copy.is_some() => None,
         (Reach::State(Some(goal)), _) => Some(goal),
         (Reach::State(None), _) => bail!(
-            "{} offers several moments: choose one with --to or --copy; `quorate backup list` \
-             shows them",
+            "{} offers several restore points: choose one with --to or --copy; `quorate backup \
+             list` shows them",
             source.shown
         ),
         (Reach::Changes(_), _) => Some(Goal::Latest),
@@ -70,7 +70,7 @@ pub(crate) fn restore_keys(
             if let Reach::State(Some(Goal::Time(time_ms))) = reach {
                 ensure!(
                     copy.time_ms == Some(time_ms),
-                    "{} is a full copy, which has no times of changes: leave out --to, or give a \
+                    "{} is a full backup, which has no times of changes: leave out --to, or give a \
                      revision",
                     copy.name
                 );

@@ -233,7 +233,7 @@ impl History {
         }
         self.timeline.iter().for_each(|timeline| timeline.simple(out));
         if self.keys.is_empty() {
-            out.line("  nothing is restorable: its first full copy is not complete");
+            out.line("  nothing is restorable: its first full backup is not complete");
         }
         for (kind, range) in self.rows() {
             let revisions = range.revisions().map(|it| format!("  revision {it}"));
@@ -242,7 +242,7 @@ impl History {
             out.line(format_args!("  {kind:10}  {from_time} to {to_time}{revisions}"));
         }
         if self.is_forked {
-            out.line("  ends at a fork: a copy of its cluster wrote to it too");
+            out.line("  ends at a fork: a clone of its cluster wrote to it too");
         }
     }
 }

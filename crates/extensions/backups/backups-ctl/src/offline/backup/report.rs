@@ -87,7 +87,7 @@ impl Report {
     pub(super) fn exit(&self) -> Result<(), CliError> {
         let count = |outcome| self.checks.iter().filter(|it| it.outcome == outcome).count();
         match (count(Outcome::Failed), count(Outcome::Unchecked), count(Outcome::Ok)) {
-            (0, 0, 0) => Err(coded(1, "nothing is restorable yet: wait for the first full copy")),
+            (0, 0, 0) => Err(coded(1, "nothing is restorable yet: wait for the first full backup")),
             (0, 0, _) => Ok(()),
             (0, unchecked, _) => Err(coded(
                 exit::UNKNOWN,

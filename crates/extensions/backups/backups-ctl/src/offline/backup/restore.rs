@@ -141,7 +141,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     let earlier = until_index.map(|index| {
         catalog.until(index).ok_or_else(|| {
             anyhow!(
-                "in {}, the history does not end at log index {index}, as it did for the other \
+                "in {}, the timeline does not end at log index {index}, as it did for the other \
                  hosts: give all of them the same repository, or complete this mirror",
                 source.shown
             )

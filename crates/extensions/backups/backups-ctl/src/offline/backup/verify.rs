@@ -277,7 +277,7 @@ impl Verifier<'_> {
             let from = gap.from.revision;
             let to = gap.to.revision;
             let (outcome, detail) = if number == stretches.len() {
-                (Outcome::Failed, "and no full copy follows it")
+                (Outcome::Failed, "and no full backup follows it")
             } else {
                 (Outcome::Warning, "which cannot be restored")
             };
@@ -325,10 +325,10 @@ impl Verifier<'_> {
 
 const EXPIRED: &str = "it has expired meanwhile";
 const NO_FULL_COPY: &str =
-    "it restores nothing: its first full copy is not complete yet, or all of them are lost";
+    "it restores nothing: its first full backup is not complete yet, or all of them are lost";
 
 fn span(leg: &Leg) -> String {
-    format!("the full copy of {} and its changes", shown_time(leg.base.time_ms))
+    format!("the full backup of {} and its changes", shown_time(leg.base.time_ms))
 }
 
 fn described(store: &Store) -> Result<String> {

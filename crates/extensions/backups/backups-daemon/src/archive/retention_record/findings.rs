@@ -27,11 +27,11 @@ pub(super) fn of_flags(retention_record: &RetentionRecord, own: &Terms) -> Optio
         let pairs = flags(own).into_iter().zip(flags(terms)).filter(|(own, due)| own != due);
         let (own, due): (Vec<_>, Vec<_>) = pairs.unzip();
         let [own, due] = [own, due].map(|flags| flags.join(" and "));
-        format!("This member has {own}, but the cluster has promised {due}.")
+        format!("This member has {own}, but the cluster's retention record has {due}.")
     } else {
         format!(
             "This member has no --archive-to, so nothing is archived while it leads, but the \
-             cluster has promised an archive in {}.",
+             cluster's retention record requires an archive in {}.",
             terms.target
         )
     };
@@ -53,7 +53,8 @@ pub(super) fn of_target(
     let parts: Vec<_> = of_keys.into_iter().chain(of_regions).collect();
     let lost = (!parts.is_empty()).then(|| {
         let what = format!(
-            "The archive has lost promised moments of {}; `quorate ctl archive status` lists them.",
+            "The archive has lost restore points of {} that it must keep; `quorate ctl archive \
+             status` lists them.",
             parts.join(", and of ")
         );
         ARCHIVE_LOST.finding(Severity::Warning, what)
@@ -81,7 +82,7 @@ mod tests {
         assert_eq!(what(&terms(u64::MAX)), None);
         assert_eq!(
             what(&terms(2000)).unwrap(),
-            "This member has --archive-retention 2s, but the cluster has promised \
+            "This member has --archive-retention 2s, but the cluster's retention record has \
              --archive-retention forever."
         );
         assert!(what(&Terms::default()).unwrap().contains("no --archive-to"));

@@ -167,7 +167,10 @@ impl Keeper {
             let turn = Box::pin(self.turn()).await;
             is_settled = has_leader && turn.is_ok() && self.leading.is_none();
             if let Err(error) = turn {
-                tracing::debug!(error = format!("{error:#}"), "the promise was not updated");
+                tracing::debug!(
+                    error = format!("{error:#}"),
+                    "the retention record was not updated"
+                );
             }
             if let Ok(retention_record) = self.record.read() {
                 self.show(&retention_record);

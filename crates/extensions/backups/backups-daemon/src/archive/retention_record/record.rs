@@ -61,12 +61,16 @@ impl Record {
             let name = RETENTION_RECORD_SETTING.to_owned();
             let value = Bytes::from(retention_record.encode_to_vec());
             let change = SettingChange { name, version: setting.version, value: value.clone() };
-            anyhow::ensure!(change.fits(), "the promise has grown to {} bytes", value.len());
+            anyhow::ensure!(
+                change.fits(),
+                "the retention record has grown to {} bytes",
+                value.len()
+            );
             self.handle.change_setting(change).await?;
             if self.handle.reader().setting(RETENTION_RECORD_SETTING)?.value == value {
                 return Ok(retention_record);
             }
         }
-        bail!("other members keep changing the promise")
+        bail!("other members keep changing the retention record")
     }
 }

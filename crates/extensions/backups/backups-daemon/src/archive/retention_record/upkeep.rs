@@ -127,8 +127,9 @@ impl Upkeep {
         history: &str,
         recipients: &str,
     ) -> anyhow::Result<usize> {
-        let (keys, regions, expiry) =
-            self.list(retention_record, history).context("compare its target with its promise")?;
+        let (keys, regions, expiry) = self
+            .list(retention_record, history)
+            .context("compare its target with its retention record")?;
         let shared = &self.shared;
         let term = self.term;
         let own_copy = *shared.retention_record.own_copy.lock();
@@ -154,7 +155,7 @@ impl Upkeep {
                 place.clone_into(&mut retention_record.read_back);
             }
         };
-        let recorded = record.update(change).await.context("record its promise")?;
+        let recorded = record.update(change).await.context("write its retention record")?;
         ensure!(leads(), "keep its leader");
         if place.is_some() {
             self.placed = shared.runtime.now();

@@ -165,7 +165,8 @@ initial-advertise-peer-urls: {peer}
 # /metrics and the health checks, for those without a certificate:
 # listen-metrics-urls: http://0.0.0.0:2381
 
-# These count at the first start only. Later the unit refuses to found a cluster in an empty data-dir.
+# These count at the first start only. Later the unit refuses to bootstrap a cluster in an empty
+# data-dir.
 initial-cluster: {members}
 initial-cluster-token: {token}
 initial-cluster-state: new

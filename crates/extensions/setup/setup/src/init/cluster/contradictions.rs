@@ -60,7 +60,7 @@ fn check_past(situation: &Situation<'_>) -> Result<(), String> {
             was.certificates, was.backup_key
         ))
     } else if *new.start() < first || *new.end() < last || *new.end() > last + 1 {
-        Err(format!("the newest authority is {last}: give authorities: [{last}], or add the next"))
+        Err(format!("the newest CA is {last}: give authorities: [{last}], or add the next"))
     } else if *new.start() > last && *is_bootstrapped && !is_restore {
         Err(format!(
             "the members would refuse each other: first give authorities: [{last}, {}], and take its steps",
@@ -85,7 +85,7 @@ fn check_answers(Situation { next, seen, .. }: &Situation<'_>) -> Result<(), Str
         match (seen.answer(host), &seen.cluster) {
             (Some(Answer::Stranger), _) => {
                 return Err(format!(
-                    "{name} shows a certificate of an authority that this directory lacks, at {url}: \
+                    "{name} shows a certificate of a CA that this directory lacks, at {url}: \
                      correct its address, stop the other server, or use that cluster's directory"
                 ));
             }
@@ -116,9 +116,9 @@ fn check_skipped_rounds(
     };
     match next.wanted.hosts.iter().find(has_skipped) {
         Some(Host { name, .. }) if !matches!(act, Act::Restore { .. }) => Err(format!(
-            "{name} still has an authority that an earlier --restore has replaced, and one member \
-             at a time cannot follow: give --restore again, or keep the data by stopping all \
-             members with `on NAME --stop`, and run init again"
+            "{name} still has a CA that an earlier --restore has replaced, and one member at a \
+             time cannot follow: give --restore again, or keep the data by stopping all members \
+             with `on NAME --stop`, and run init again"
         )),
         _ => Ok(()),
     }
@@ -137,9 +137,9 @@ fn check_unseen(
     {
         return Ok(());
     }
-    Err("no majority of the members answers, so hosts and authorities cannot change: start the \
-         members, or let this machine reach their client ports. If the cluster is lost, give \
-         --restore; if it has never run, delete the file `founded`"
+    Err("no majority of the members answers, so hosts and CAs cannot change: start the members, or \
+         let this machine reach their client ports. If the cluster is lost, give --restore; if it \
+         has never run, delete the file `founded`"
         .to_owned())
 }
 

@@ -234,7 +234,8 @@ shared-hosts: {shared_hosts}
 certificates: {certificates}
 days: {days}
 backup-key: {backup_key}
-# Add the next number, give the users their new files, and then delete the former number.
+# The certificate authorities (CAs). To replace the CA, add the next number, give the users their
+# new files, and then delete the former number.
 authorities: {authorities:?}
 ",
             hosts = list(self.hosts.iter().map(Host::text)),

@@ -157,8 +157,8 @@ fn open(directory: &Path, act: &Act) -> Result<Opened, CliError> {
     }
     if directory.join("hook").exists() {
         return Err(anyhow!(
-            "{shown} is for a move from etcd, and has no authority: renew the certificates and \
-             change the members as for etcd"
+            "{shown} is for a move from etcd, and has no CA: renew the certificates and change the \
+             members as for etcd"
         )
         .into());
     }

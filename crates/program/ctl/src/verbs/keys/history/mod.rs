@@ -195,8 +195,8 @@ impl HistoryArgs {
     async fn note_of_reach(&self, session: &Session, compacted: i64) -> String {
         if self.source.from.is_some() {
             return format!(
-                "changes before revision {compacted} are compacted in the full copy that was read, \
-                 but for the last of each key that still existed"
+                "changes before revision {compacted} are compacted in the full backup that was \
+                 read, but for the last of each key that still existed"
             );
         }
         let mut words = vec!["history".to_owned()];

@@ -52,7 +52,7 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     }
     let several = || {
         anyhow!(
-            "{shown} offers several moments: choose one with --to-latest, --to-revision, \
+            "{shown} offers several restore points: choose one with --to-latest, --to-revision, \
              --to-time or --copy; `quorate backup list` shows them"
         )
     };
@@ -62,7 +62,7 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     if let Some(only) = source.single_backup() {
         ensure!(
             wanted.goal.is_none_or(|goal| goal == Goal::Latest),
-            "{shown} holds one moment: leave out --to-revision and --to-time"
+            "{shown} holds one restore point: leave out --to-revision and --to-time"
         );
         return Ok(Choice::Copy(only));
     }
@@ -70,7 +70,7 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     if let Some((name, _)) =
         unreadable.iter().rfind(|it| source.unreadable_histories.contains(&it.0))
     {
-        bail!("the history {name} cannot be read, and may have that moment: {WAY_OUT}");
+        bail!("the timeline {name} cannot be read, and may have that restore point: {WAY_OUT}");
     }
     let own = inventory.of_cluster(wanted.owner);
     let is_alone = own.len() + unreadable.len() + usize::from(source.has_undated) <= 1;
@@ -87,7 +87,7 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     }
     let copy = named_copy(source, &chosen.name, None)?;
     if let Some(gap) = copy.gaps.first().filter(|_| goal == Goal::Latest && !is_alone) {
-        bail!("the newest copy, {}, is incomplete ({gap}): {WAY_OUT}", copy.name);
+        bail!("the newest full backup, {}, is incomplete ({gap}): {WAY_OUT}", copy.name);
     }
     Ok(Choice::Copy(copy))
 }
@@ -120,7 +120,7 @@ fn refuse_unseen(
         seconds.zip(newest).is_none_or(|(seconds, newest)| seconds >= newest.end.time_ms / 1000)
     };
     match unreadable.iter().rfind(may_be_newer) {
-        Some((_, why)) => bail!("the newest copy cannot be used, since {why}: {WAY_OUT}"),
+        Some((_, why)) => bail!("the newest full backup cannot be used, since {why}: {WAY_OUT}"),
         None => Ok(()),
     }
 }
@@ -144,13 +144,13 @@ fn explain(source: &Source, owner: Option<&Owner>, refusal: &Refusal) -> anyhow:
         Refusal::NoSuchPoint(before) => {
             match source.inventory.get(before.as_deref().unwrap_or_default()) {
                 Some(Backup { name, end, .. }) => anyhow!(
-                    "{shown} has no backup of exactly that moment. The newest before it is of {}, \
-                     at revision {}: choose it with --copy {name}",
+                    "{shown} has no backup of exactly that restore point. The newest before it is \
+                     of {}, at revision {}: choose it with --copy {name}",
                     shown_time(end.time_ms),
                     end.revision
                 ),
                 None => anyhow!(
-                    "{shown} has no backup that old; `quorate backup list` shows the copies"
+                    "{shown} has no backup that old; `quorate backup list` shows the full backups"
                 ),
             }
         }
@@ -165,7 +165,7 @@ fn named_history<'s>(source: &'s Source, name: &str, goal: Goal) -> Result<Choic
         Some(target) => {
             Ok(Choice::History(target, archive::choose(&source.histories, Some(name))?, goal))
         }
-        None => bail!("{} has no history: leave out --history", source.shown),
+        None => bail!("{} has no timeline: leave out --history", source.shown),
     }
 }
 
@@ -177,7 +177,8 @@ fn named_copy<'s>(source: &'s Source, name: &str, owner: Option<&Owner>) -> Resu
             let own = owner.map(|it| source.inventory.of_cluster(Some(it))).unwrap_or_default();
             ensure!(
                 only.name == name || own.is_empty() || own.iter().any(|it| it.name == only.name),
-                "the copy of that name is another cluster's. If it is meant, give --copy {}",
+                "the full backup of that name is another cluster's. If you mean that backup, give \
+                 --copy {}",
                 only.name
             );
             Ok(only)
@@ -185,12 +186,18 @@ fn named_copy<'s>(source: &'s Source, name: &str, owner: Option<&Owner>) -> Resu
         [] => match source.unreadable.iter().find(|(own, _)| own == name) {
             Some((_, why)) => bail!("{why}"),
             None => {
-                bail!("{} has no copy {name:?}; `quorate backup list` shows them", source.shown)
+                bail!(
+                    "{} has no full backup {name:?}; `quorate backup list` shows them",
+                    source.shown
+                )
             }
         },
         several => {
             let ids: Vec<_> = several.iter().map(|copy| copy.name.as_str()).collect();
-            bail!("several copies are kept as {name:?}: give --copy one of {}", ids.join(", "))
+            bail!(
+                "several full backups are kept as {name:?}: give --copy one of {}",
+                ids.join(", ")
+            )
         }
     }
 }

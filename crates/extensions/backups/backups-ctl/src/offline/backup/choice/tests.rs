@@ -51,9 +51,9 @@ fn only_a_copy_that_is_alone_in_its_cluster_needs_no_goal() {
     let mut source = source_of(&[copy(1, 10, 3), copy(2, 20, 5)]);
     assert_eq!(chosen(&source, None, None), "3");
     source.unreadable.push((copy(1, 5, 0).name, "it is damaged".to_owned()));
-    assert!(chosen(&source, None, None).contains("offers several moments"));
+    assert!(chosen(&source, None, None).contains("offers several restore points"));
     let source = source_of(&[copy(1, 10, 3), copy(1, 20, 5)]);
-    assert!(chosen(&source, None, None).contains("offers several moments"));
+    assert!(chosen(&source, None, None).contains("offers several restore points"));
 }
 
 #[test]

@@ -211,7 +211,7 @@ impl<'a> Writer<'a> {
         }
         let distrusted = before.wanted.authorities.clone();
         for serial in distrusted.filter(|it| !next.wanted.authorities.contains(it)) {
-            self.warn(&format!("The steps lock out every certificate of the authority {serial}."));
+            self.warn(&format!("The steps lock out every certificate of CA {serial}."));
         }
         if let Some(last) = next.wanted.authorities.clone().nth(1) {
             self.warn(&format!("Once all users have their new files, give authorities: [{last}], and run init again."));
@@ -378,7 +378,8 @@ impl<'a> Writer<'a> {
         let is_old = |host: &&Host| matches!(seen.answer(host), Some(Answer::Member { shows, .. }) if shows < next.wanted.authorities.start());
         if hosts.iter().any(is_old) {
             self.heading(
-                "All members show the new authority's certificates, before one distrusts the old.",
+                "All members must present certificates of the new CA before any member distrusts \
+                 the old CA.",
             );
             for host in hosts {
                 self.on(host, "--keep-trust");
@@ -396,7 +397,7 @@ impl<'a> Writer<'a> {
             self.on(host, if may_restart { "--update" } else { "--update --no-restart" });
         }
         if self.situation.before.wanted.authorities != next.wanted.authorities {
-            self.comment("A member looks at its authorities once a second.");
+            self.comment("A member reloads its CAs once a second.");
             self.lines.push("sleep 1".to_owned());
         }
     }
@@ -464,7 +465,7 @@ impl<'a> Writer<'a> {
     }
 
     fn enable_authentication(&mut self) {
-        self.heading("Turn authentication on, with root known by its certificate.");
+        self.heading("Turn authentication on, with root identified by its certificate.");
         self.ctl("", "user get root >/dev/null 2>&1 || quorate ctl user add root --no-password");
         self.ctl("", "user grant-role root root");
         self.ctl("", "auth enable");
@@ -484,7 +485,10 @@ impl<'a> Writer<'a> {
         for name in
             next.wanted.user_names().filter(|it| before.retired_users.iter().any(|old| old == it))
         {
-            self.warn(&format!("{name} was retired. Its former certificates count again, unless the authority was replaced since."));
+            self.warn(&format!(
+                "{name} was retired. Its former certificates count again, unless the CA was \
+                 replaced since."
+            ));
         }
         let is_enforced = access.limits.as_ref().is_some_and(|it| it.tikv_auth);
         if self.mode() == Mode::Tikv && next.wanted.tikv_auth.is_none() && !is_enforced {
@@ -535,7 +539,7 @@ impl<'a> Writer<'a> {
         if self.mode() == Mode::Tikv && access.limits.is_none() {
             self.warn(&format!(
                 "At this feature level, {name}'s certificate still opens TiKV's API: first run \
-                 `quorate ctl upgrade finalize`, or replace the authority."
+                 `quorate ctl upgrade finalize`, or replace the CA."
             ));
         }
     }

@@ -144,9 +144,15 @@ impl Writer<'_> {
             return;
         }
         if seen.has_answer() {
-            self.warn("Members serve. These steps stop them, and all writes after the restored moment are lost.");
+            self.warn(
+                "Members serve. These steps stop them, and all writes after the restore point are \
+                 lost.",
+            );
         } else {
-            self.warn("These steps stop any member that runs, and all writes after the restored moment are lost.");
+            self.warn(
+                "These steps stop any member that runs, and all writes after the restore point are \
+                 lost.",
+            );
         }
         let record = &declared.record;
         if !record.retired_users.is_empty() {

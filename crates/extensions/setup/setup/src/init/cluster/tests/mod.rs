@@ -254,7 +254,7 @@ fn contradiction_is_refused_before_a_file_changes() {
         seen.answers[2].1 = answer;
         prod.with_hosts("a b c").run(&Act::Update, seen)
     };
-    assert_has(&answering(Answer::Stranger), "authority that this directory lacks");
+    assert_has(&answering(Answer::Stranger), "CA that this directory lacks");
     assert_has(
         &answering(Answer::Member { cluster_id: 8, shows: 1, accepts: 1 }),
         "serves the cluster 8",
@@ -284,7 +284,7 @@ fn contradiction_is_refused_before_a_file_changes() {
         "only raft can become tikv",
     );
     assert_has(&prod.edit(|it| it.authorities = 2..=2).steps("a b c"), "would refuse each other");
-    assert_has(&prod.edit(|it| it.authorities = 2..=3).steps("a b c"), "newest authority is 1");
+    assert_has(&prod.edit(|it| it.authorities = 2..=3).steps("a b c"), "newest CA is 1");
     assert_eq!(prod.read(WRITTEN), before);
     assert!(!prod.path.join("hosts/d").exists() && !prod.path.join("pki-2").exists());
     assert_has(
@@ -360,7 +360,7 @@ fn ca_is_trusted_by_all_before_it_is_shown_and_shown_by_all_before_the_old_one_g
     let second = prod.read("pki-2/ca.crt");
     assert!(both[0] == first[0] && both[1] != first[1]);
     assert_eq!([&both[2], &both[3]], [&format!("{}{second}", first[2]); 2]);
-    assert_has(&prod.edit(|it| it.authorities = 1..=1).steps("a b c"), "newest authority is 2");
+    assert_has(&prod.edit(|it| it.authorities = 1..=1).steps("a b c"), "newest CA is 2");
     assert_has(
         &prod.edit(|it| it.authorities = 2..=2).steps("a b c"),
         "has not taken the last steps",
@@ -383,7 +383,7 @@ fn ca_is_trusted_by_all_before_it_is_shown_and_shown_by_all_before_the_old_one_g
     assert_has(&prod.run(&Act::Update, seen(2, 2)), "c does not answer, or has not");
     assert_has(
         &prod.edit(|it| it.authorities = 1..=2).run(&Act::Update, seen(2, 2)),
-        "newest authority is 2",
+        "newest CA is 2",
     );
 }
 

@@ -35,7 +35,7 @@ pub(super) struct Client {
 impl Client {
     fn command(&self, url: &str, arguments: &[&str]) -> Result<Command> {
         let mut ctl = Command::new(std::env::current_exe().context("find this program")?);
-        // `ctl` refuses a variable that a flag shadows.
+        // The caller's `ETCDCTL_*` variables must not add a user or TLS files to these flags.
         ctl.arg0("quorate").env_clear();
         ctl.args(["ctl", "--dial-timeout=10s", "--command-timeout=10s", "--endpoints", url]);
         let files = [("cacert", &self.cacert), ("cert", &self.cert), ("key", &self.key)];
