@@ -37,6 +37,8 @@ export const monitoring = {
     await tab.follow("Cluster");
     await tab.follow("Network");
     await tab.seeRow("Links", /^node3 node2 Connected [\d.]+ ms/);
+    // These are the headings of `ctl endpoint network`.
+    for (const name of ["Late", "Phi"]) await tab.role("columnheader", name).waitFor();
     await tab.seeRow("Round trips", /^node2 [\d.]+ ms .* – [\d.]+ ms/);
     await tab.seeRow("Cryptography", /^node3 node2 None None None/);
     await tab.audit("network");

@@ -12,7 +12,7 @@ import { greatest, tikvRate } from "./figures.js";
 
 const PHASES = {
     following: ["good", "Following"],
-    loading: ["warn", "Loading a copy"],
+    loading: ["warn", "Loading the source's data"],
     halted: ["bad", "Halted"],
 };
 

@@ -63,7 +63,7 @@ function backupCard() {
         regions && regions.cloneNode(true),
         h("progress", { value: 0, max: 1, "aria-label": "Received" }),
     ]);
-    const text = "Downloads a consistent copy, in etcd's format, while the cluster serves. Check it, and restore it, with:";
+    const text = "Downloads a consistent full backup, in etcd's format, while the cluster serves. Check it, and restore it, with:";
     const commands = h("pre", "quorate backup verify FILE\nquorate backup restore FILE --data-dir DIR");
     return card(["Backup", button], h("div.padded.stack", h("p", text), commands, regions));
 }

@@ -5,7 +5,7 @@ import { NONE, latency, percent, size, whole } from "../format.js";
 import { PHI_SUSPECTED, isSuspected, members } from "../state.js";
 import { badge, card, empty, heading, live, memberName, note, table } from "../widgets.js";
 
-const COLUMNS = ["From", "To", "State", ">Round trip", ">Jitter", ">Loss", ">Suspicion", ">Sent", ">Dropped messages"];
+const COLUMNS = ["From", "To", "State", ">Round trip", ">Jitter", ">Late", ">Phi", ">Sent", ">Dropped messages"];
 /** A link is slow when its round trip takes this long, and so many times the median. */
 const [SLOW_TRIP_NS, SLOW_TRIP_FACTOR] = [10e6, 3];
 
@@ -54,8 +54,8 @@ function links() {
         "Links",
         rows.length ? table("Links", COLUMNS, rows) : empty("A single member has no peers."),
         note(
-            "TCP hides lost packets, so loss is the share of pings that were answered as late as after a retransmission. ",
-            `Suspicion is the phi of the peer's silence: above ${PHI_SUSPECTED} it has almost certainly gone.`,
+            "TCP hides lost packets, so Late shows the percentage of pings whose reply took as long as a retransmission. ",
+            `Phi is the failure detector's score, which rises while the peer is silent. Above ${PHI_SUSPECTED}, the peer is almost certainly down.`,
         ),
     );
 }

@@ -44,7 +44,7 @@ const SCOPES = [
 
 /** @type {(params: Offsets, signal: AbortSignal) => unknown[]} */
 export default ({ users, roles }, signal) => [
-    heading("Users and roles", "A user has roles, and a role permits reading or writing ranges of keys."),
+    heading("Users and roles", "Role-based access control (RBAC): a user has roles, and a role permits reading or writing ranges of keys."),
     state.visitor.is_root ? polled(signal, REFRESH_MS, (refresh) => content({ users, roles }, refresh)) : rootOnly(),
 ];
 
@@ -97,7 +97,7 @@ const orGone = (row) => (name) =>
 /** @type {(isOn: boolean, change: Change) => Node} */
 function switchCard(isOn, change) {
     const [verb, route, text] = isOn
-        ? ["Switch off", "disable", "Whoever reaches a client port can then read and change everything."]
+        ? ["Switch off", "disable", "Any client that reaches a client port can then read and change everything."]
         : ["Switch on", "enable", "Clients without a user are then refused, and this page asks you to log in."];
     const tikv = !isOn && state.cluster.sharding && h("p", "TiKV's clients then need a certificate, or --tikv-without-auth.");
     const options = { title: `${verb} authentication`, tone: "danger", submit: () => change(route) };
