@@ -1,5 +1,5 @@
 //! The manual, from a first cluster to its operation. Read it in this order: [`start`],
-//! [`machines`], [`on_disk`], [`running`], [`groups`], [`recovery`], [`storage`], [`comparison`].
+//! [`machines`], [`running`], [`groups`], [`recovery`], [`storage`].
 
 // The pages are symbolic links to the book's, which `cargo package` copies. A link's first
 // definition counts, so those here replace the ones at the end of each page.
@@ -32,9 +32,3 @@ pub mod groups {}
 
 #[doc = include_str!("../guide/embed-recovery.md")]
 pub mod recovery {}
-
-#[doc = include_str!("../guide/embed-on-disk.md")]
-pub mod on_disk {}
-
-#[doc = include_str!("../guide/embed-comparison.md")]
-pub mod comparison {}

@@ -16,8 +16,9 @@ pub fn reference() -> String {
         "These are all flags of the `server` command, as its `--help` lists them; `-h` shows the \
          ones for a first start. Flags marked † are not in etcd. [Running members](running.md) \
          explains the configuration file, whose keys are these names, and [Limits](../limits.md) \
-         says what happens at each limit. A flag that protects something or decides the cluster is \
-         [never dropped](running.md#settings-that-do-not-count), and some \
+         says what happens at each limit. The server \
+         [refuses to start](running.md#settings-that-do-not-count) rather than ignore a flag that \
+         protects data or selects the cluster. Some \
          [features do not combine](#features-that-do-not-combine).\n"
             .to_owned(),
         markdown(SYNTAX),
@@ -45,9 +46,9 @@ pub fn reference() -> String {
         lines.push(format!("| {} | {} |", markdown(&names(flags)), markdown(&reason)));
     }
     lines.push(
-        "\n## Features that do not combine\n\nThe later of the two is \
-         [refused](running.md#features-that-conflict).\n\n\
-         | Feature | Does not work with | Reason | Way out |\n|---|---|---|---|"
+        "\n## Features that do not combine\n\nIf one feature of a pair is in use, turning on the \
+         other is [refused](running.md#features-that-conflict).\n\n\
+         | Feature | Does not work with | Reason | What to do |\n|---|---|---|---|"
             .to_owned(),
     );
     for conflict in quorate_duties::FEATURE_CONFLICTS {
