@@ -47,11 +47,9 @@ pub struct SourceArgs {
     pub from: Option<PathBuf>,
     /// The full backup to read. Give its id, or the name that it got from `backup save --keep`
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "history")]
-    #[arg(visible_alias = "full-backup")]
     pub copy: Option<String>,
     /// The timeline to read, if the repository has several (see `quorate backup list`)
     #[arg(long, value_name = "NAME", requires = "from")]
-    #[arg(visible_alias = "timeline")]
     pub history: Option<String>,
     /// The key of an encrypted backup.
     #[command(flatten)]

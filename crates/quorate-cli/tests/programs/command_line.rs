@@ -173,12 +173,3 @@ fn help_of_a_verb_points_to_the_global_flags() {
     assert!(help("ctl --help").contains("--dial-timeout"));
     assert!(!help("backup list --help").contains("quorate ctl --help"));
 }
-
-#[test]
-fn flags_that_select_backups_have_visible_aliases() {
-    for verb in ["backup restore", "backup verify", "backup expire", "ctl history", "ctl undo"] {
-        let (_, help, _) = called(quorate().args(verb.split(' ')).arg("--help"));
-        assert!(help.contains(": --timeline]"), "{help}");
-        assert_eq!(help.contains(": --full-backup]"), verb != "backup expire", "{help}");
-    }
-}

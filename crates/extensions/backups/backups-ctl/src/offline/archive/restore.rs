@@ -65,7 +65,6 @@ pub(in crate::offline) struct GoalArgs {
     to_latest: bool,
     /// The timeline to use, if the repository has several (see `quorate backup list`)
     #[arg(long, value_name = "NAME")]
-    #[arg(visible_alias = "timeline")]
     pub(in crate::offline) history: Option<String>,
 }
 

@@ -53,7 +53,6 @@ pub(in crate::offline) struct ExpireArgs {
     retention: Option<Retention>,
     /// Apply the retention only to this timeline
     #[arg(long)]
-    #[arg(visible_alias = "timeline")]
     history: Option<String>,
     /// Remove this ended timeline or this full backup. Give its id, or the name that it got from
     /// --keep

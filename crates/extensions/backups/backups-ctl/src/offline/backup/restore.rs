@@ -65,7 +65,6 @@ pub(in crate::offline) struct BackupRestoreArgs {
     config_file: Option<PathBuf>,
     /// Restore this full backup. Give its id, or the name that it got from --keep
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
-    #[arg(visible_alias = "full-backup")]
     copy: Option<String>,
     /// Ignore the timeline's changes after this log index, so that all hosts restore the same
     /// state. --dry-run prints the index

@@ -73,7 +73,6 @@ pub(in crate::offline) struct VerifyArgs {
     goal: GoalArgs,
     /// Verify only this full backup. Give its id, or the name that it got from --keep
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
-    #[arg(visible_alias = "full-backup")]
     copy: Option<String>,
     /// Also fail if a cluster's newest backup is older than this, such as 15m or 2d
     #[arg(long, value_name = "DURATION", value_parser = human::duration)]

@@ -19,8 +19,6 @@ const CHECK_REPOSITORY: &str = "--check-repository";
 const EARLIER_FLAGS: [&str; 3] = ["--to-time", "--to-revision", "--copy"];
 /// The other flags with a value that `backup restore --dry-run` resolves.
 const RESOLVED_FLAGS: [&str; 3] = ["--history", "--until-index", "--bump-revision"];
-/// Aliases and their flags. The steps use the flags, which a host's older release knows too.
-const ALIASES: [(&str, &str); 2] = [("--timeline", "--history"), ("--full-backup", "--copy")];
 /// The start of the error for a backup that no key in `backup.key` decrypts.
 const WRONG_KEY: &str = "wrong key:";
 const LACKS_KEY: &str = "Error: backup.key does not decrypt the newest backup, so this directory is an \
@@ -47,7 +45,6 @@ impl Goal {
         let mut goal = Self::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            let word = &without_alias(word);
             let flag = word.split_once('=').map_or(word.as_str(), |it| it.0);
             goal.is_earlier |= EARLIER_FLAGS.contains(&flag);
             goal.names_history |= flag == "--history";
@@ -69,12 +66,6 @@ impl Goal {
         let words = [source.as_str()].into_iter().chain(point.iter().copied()).chain(others);
         words.filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ")
     }
-}
-
-fn without_alias(word: &str) -> String {
-    let name = word.split_once('=').map_or(word, |it| it.0);
-    let alias = ALIASES.iter().find(|it| it.0 == name);
-    alias.map_or_else(|| word.to_owned(), |(alias, flag)| word.replacen(alias, flag, 1))
 }
 
 impl Writer<'_> {

@@ -66,8 +66,6 @@ fn earlier_restore_point_is_resolved_once_and_the_newest_backup_judges_the_direc
             ),
         );
     }
-    assert_has(&steps("", "--timeline h"), "--resolve /mnt/b --to-latest --history h");
-    assert_has(&steps("", "--full-backup=x"), "--resolve /mnt/b --copy=x");
     let named = steps("", "--history h");
     assert_has(&named, "--resolve /mnt/b --to-latest --history h");
     assert_has(&named, "said=$(on a --check /mnt/b --to-latest --check-repository 2>&1");
