@@ -104,9 +104,7 @@ fn all_that_the_steps_remove_is_a_warning() {
     access.users.extend([("app".into(), vec!["root".into()]), ("guest".into(), Vec::new())]);
     access.roles.insert("app".into(), vec![Permission { key: "k".into(), ..Default::default() }]);
     let said = warnings(&prod, &Act::Update, &seen);
-    for words in
-        ["user guest", "host c=", "revoke-role app root", "permission app [k", "authority 1"]
-    {
+    for words in ["user guest", "host c=", "revoke-role app root", "permission app [k", "CA 1"] {
         assert_has(&said, words);
     }
     assert_has(&said, "shared host kv.example");
