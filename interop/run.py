@@ -50,7 +50,8 @@ Jobs, all by default:
   sharded        the library's sharded example: 1,000 groups in four processes, under kill -9 and moves
   crowds         one Go client with 20,000 leases, 100,000 watches, 20,000 streams: all of them served
   book           the commands of docs/book and the README's first ones, beside a demo on the default ports, and what they print
-  upgrade        from an earlier release to this build and back, member by member, under load, also with regions; then the feature level is raised
+  upgrade        from an earlier release to this build and back, member by member, under load, also with regions; then the feature level is raised;
+                 from 0.3.0 on, the same in every mode
   kill           kill -9 of leader, followers and all members under load
   quake          kill, pause, cut, slow, damage, fill and turn bits under load
   broken         the same on five members whose disks forget what was not synced; and three broken servers that must be convicted
@@ -100,6 +101,7 @@ import sites
 import standby
 import syscalls
 import tikv_clients
+import upgrade_modes
 import version_before
 from harness import jobs, profiles
 from harness.builds import BUILD, build, locked
@@ -389,7 +391,7 @@ def job_book(options):
 
 
 def job_upgrade(options):
-    """Under quake's clients and judges; then under etcd's Go client, up to the point of no return; then with regions."""
+    """Under quake's clients and judges; then under etcd's Go client, up to the point of no return; then with regions; then in every mode."""
     for name, before in version_before.binaries(options.before, options.seed, BUILD, TARGET):
         level = version_before.feature_level(before)
         line = [rust_program("quake"), "--binary", options.binary, "--upgrade-from", before, "--seed", options.quake_seed,
@@ -403,6 +405,9 @@ def job_upgrade(options):
             yield f"upgrade/{name}/regions", tikv_clients.upgrades(before, level, options)
         if level == 4:
             yield f"upgrade/{name}/archive", tikv_clients.archives_beside(before, options)
+        if level >= 6:
+            for mode, passed in upgrade_modes.check(before, options.binary):
+                yield f"upgrade/{name}/{mode}", passed
 
 
 def job_packages(options):
