@@ -33,7 +33,7 @@ pub enum Refusal {
          backup shows a later change, make cluster.yaml agree with\n{}\nand add --supersede {} to `quorate init`",
         record.serial,
         record.lines(),
-        record.supersede_id(&record.change).escape_debug()
+        record.supersede_id().escape_debug()
     )]
     Outdated {
         /// The serial number of the declaration.
@@ -47,6 +47,26 @@ pub enum Refusal {
          replace it with the next number, and give --restore"
     )]
     RetiredCa(u64),
+    /// A counter of the declaration is lower than the cluster's.
+    #[error(
+        "the description in force has `{key}: {number}`, so this directory would bring back keys \
+         that were replaced: raise {key} to {number} in cluster.yaml, which makes new keys, and \
+         repeat the command"
+    )]
+    ReplacedKeys {
+        /// The counter's key in `cluster.yaml`.
+        key: &'static str,
+        /// Its value in the cluster's record.
+        number: u64,
+    },
+    /// The id for `--supersede` does not fit the declaration.
+    #[error(
+        "--supersede: cluster.yaml does not agree with that change, so it could bring back retired \
+         users and hosts, former rights or a former mode. Give it exactly the users, tenants, \
+         tikv-auth, backup-to, mode, hosts and shared-hosts that the refusal showed, and copy the \
+         whole id. To see the refusal again, leave out --supersede. Make other edits after this run"
+    )]
+    Disagrees,
     /// The cluster wrote its backups elsewhere.
     #[error(
         "the description in force sends the backups to {used:?}, and this directory names \
@@ -135,11 +155,7 @@ impl Declaration {
                 let record = Box::new(record.clone());
                 return Err(Refusal::Outdated { own_serial: self.record.serial, record });
             }
-            let mut trusted = self.record.authorities.iter();
-            if let Some((number, _)) = trusted.find(|it| record.retired_authorities.contains(it.1))
-            {
-                return Err(Refusal::RetiredCa(*number));
-            }
+            self.record.check_keys(record)?;
         }
         Ok(records)
     }

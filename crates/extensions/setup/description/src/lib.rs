@@ -1,4 +1,4 @@
-//! The description in force: the users, CAs and repository that a cluster was last given.
+//! The description in force: the users, hosts, keys and repository that a cluster was last given.
 //!
 //! `quorate init` writes a [`Declaration`]. [`reconcile`] compares it with a cluster's users and
 //! roles, and returns the changes that bring it into force. `init` shows those changes, `ctl apply`
@@ -14,6 +14,7 @@ mod limits;
 mod past;
 mod reconcile;
 mod record;
+mod supersede;
 mod tenant;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,6 @@ pub use self::{
     limits::Limits,
     past::Past,
     reconcile::{reconcile, summary},
-    record::{RECORD_ROLE, Record},
+    record::{Deployment, RECORD_ROLE, Record},
     tenant::{Tenant, TikvKeys, TikvRights},
 };

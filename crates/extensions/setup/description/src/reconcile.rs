@@ -68,15 +68,25 @@ pub fn summary(change: &AuthChange) -> Option<String> {
 
 /// The stored form of a right on TiKV's API would read like one to etcd's keys.
 fn tikv_summary(change: &AuthChange) -> Option<String> {
-    let AuthChange::RoleGrantPermission(request) = change else { return None };
-    let TikvGrant { kind, start, end } = TikvGrant::of(request.perm.as_ref()?)?;
-    Some(format!(
-        "role grant-permission {} TiKV {} [{}, {})",
-        request.name,
-        kind.as_str_name(),
-        start.escape_ascii(),
-        end.escape_ascii()
-    ))
+    let keys = |it: &TikvGrant| format!("[{}, {})", it.start.escape_ascii(), it.end.escape_ascii());
+    match change {
+        AuthChange::RoleGrantPermission(request) => {
+            let grant = TikvGrant::of(request.perm.as_ref()?)?;
+            let kind = grant.kind.as_str_name();
+            Some(format!("role grant-permission {} TiKV {kind} {}", request.name, keys(&grant)))
+        }
+        AuthChange::RoleRevokePermission(request) => {
+            // A revocation names only the keys, so any of TiKV's types will do.
+            let any = TikvGrant { kind: Type::Read, start: "".into(), end: "".into() };
+            let grant = TikvGrant::of(&Permission {
+                key: request.key.clone(),
+                range_end: request.range_end.clone(),
+                ..any.to_permission()
+            })?;
+            Some(format!("role revoke-permission {} TiKV {}", request.role, keys(&grant)))
+        }
+        _ => None,
+    }
 }
 
 fn check_tenants(record: &Record, access: &Access) -> Result<(), Refusal> {

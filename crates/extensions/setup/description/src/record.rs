@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_etcd_proto::authpb::{Permission, permission::Type};
 use quorate_sorted::SharedSort;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::{Access, Refusal, Tenant, TikvKeys, TikvRights};
 
@@ -52,6 +51,34 @@ pub struct Record {
     pub authorities: BTreeMap<u64, String>,
     /// The fingerprints of the CAs that an earlier description trusted.
     pub retired_authorities: BTreeSet<String>,
+    /// `None` in the first records, which lack these facts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<Deployment>,
+}
+
+/// The keys of `cluster.yaml` that decide the hosts' files, written as in that file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Deployment {
+    /// A member with regions does not start in another mode than `tikv`.
+    pub mode: String,
+    /// The hosts, which get all data and a member's key.
+    pub hosts: BTreeSet<String>,
+    /// The hosts that an earlier description had. Their keys stay valid.
+    pub retired_hosts: BTreeSet<String>,
+    /// The further names in the members' certificates.
+    pub shared_hosts: BTreeSet<String>,
+    /// Rises with each renewal of all certificates.
+    pub certificates: u64,
+    /// Rises with each new backup key.
+    pub backup_key: u64,
+}
+
+impl Deployment {
+    /// The numbers that never go back, by their keys in `cluster.yaml`.
+    pub(crate) fn counters(&self) -> [(&'static str, u64); 2] {
+        [("certificates", self.certificates), ("backup-key", self.backup_key)]
+    }
 }
 
 impl Record {
@@ -91,14 +118,20 @@ impl Record {
         built_in.chain(self.tikv_rights(user).map(|_| tikv_role(user))).collect()
     }
 
-    /// The value of `--supersede` for `change`, if that had this record's users and repository. Its
-    /// checksum lets `init` verify that `cluster.yaml` agrees with a record which it cannot read.
-    pub fn supersede_id(&self, change: &str) -> String {
-        let mut agreed = serde_json::json!([self.token, change, self.users, self.repository]);
-        if self.has_tenants() {
-            agreed = serde_json::json!([agreed, self.tenants, self.tikv_auth]);
+    /// Checks that this record brings back no CA, certificate or backup key that `earlier` has
+    /// replaced. Numbers suffice for the last two, since raising one always makes new keys.
+    pub(crate) fn check_keys(&self, earlier: &Self) -> Result<(), Refusal> {
+        let mut trusted = self.authorities.iter();
+        if let Some((number, _)) = trusted.find(|it| earlier.retired_authorities.contains(it.1)) {
+            return Err(Refusal::RetiredCa(*number));
         }
-        format!("{change}_{:.12x}", Sha256::digest(agreed.to_string()))
+        let both = self.deployment.iter().zip(&earlier.deployment);
+        let mut counters =
+            both.flat_map(|(own, was)| own.counters().into_iter().zip(was.counters()));
+        match counters.find(|(own, was)| own.1 < was.1) {
+            Some((_, (key, number))) => Err(Refusal::ReplacedKeys { key, number }),
+            None => Ok(()),
+        }
     }
 
     /// The permission that stores this record. It lets a holder read one key that no client uses.
@@ -131,6 +164,15 @@ impl Record {
         }
         lines.extend(self.tikv_auth.map(|it| format!("  tikv-auth: {it}")));
         lines.push(format!("  authorities: {authorities:?}\n  backup-to: {repository:?}"));
+        if let Some(it) = &self.deployment {
+            lines.push(format!("  mode: {}", it.mode.escape_debug()));
+            lines.push(format!("  hosts: {:?}", Vec::from_iter(&it.hosts)));
+            lines.push(format!("  shared-hosts: {:?}", Vec::from_iter(&it.shared_hosts)));
+            lines.extend(it.counters().map(|(key, number)| format!("  {key}: {number}")));
+        }
+        if !self.retired_users.is_empty() {
+            lines.push(format!("  # retired users: {:?}", Vec::from_iter(&self.retired_users)));
+        }
         lines.join("\n")
     }
 }

@@ -305,3 +305,39 @@ fn user_that_becomes_plain_keeps_the_rights_given_by_hand() {
     let plain = edited(&first, "a b", "app", &cluster);
     assert_eq!(cluster.apply(&plain).unwrap(), [""; 0]);
 }
+
+fn deployed(mode: &str, backup_key: u64) -> Declaration {
+    let mut declared = declared("a", "app");
+    let deployment = Deployment { mode: mode.into(), backup_key, ..Deployment::default() };
+    declared.record.deployment = Some(deployment);
+    declared
+}
+
+#[test]
+fn replaced_backup_key_never_returns() {
+    let mut cluster = Cluster::default();
+    cluster.apply(&deployed("raft", 2)).unwrap();
+    let refusal = cluster.apply(&deployed("raft", 1)).unwrap_err();
+    assert_eq!(refusal, Refusal::ReplacedKeys { key: "backup-key", number: 2 });
+    assert!(refusal.to_string().contains(Refusal::WORDS));
+}
+
+#[test]
+fn copy_may_be_ahead_of_the_record_that_it_supersedes() {
+    for lost in [deployed("raft", 2).record, declared("a", "app").record] {
+        assert_eq!(deployed("tikv", 3).record.superseded(&lost.supersede_id()), Ok(lost));
+    }
+}
+
+#[test]
+fn supersede_id_carries_any_retired_name_and_cannot_be_cut() {
+    let copy = deployed("raft", 1).record;
+    let mut lost = copy.clone();
+    lost.retired_users.extend(["a,b%'é".to_owned(), "z".to_owned()]);
+    let id = lost.supersede_id();
+    assert!(id.ends_with(",user:a%2cb%25%27%c3%a9,user:z"), "{id}");
+    assert_eq!(copy.superseded(&id), Ok(lost));
+    for (end, _) in id.char_indices() {
+        assert_eq!(copy.superseded(&id[..end]), Err(Refusal::Disagrees));
+    }
+}

@@ -158,6 +158,18 @@ fn superseding_needs_the_same_tenants() {
         Record { tikv_auth: None, ..record.clone() },
         Record { tenants: [].into(), ..record.clone() },
     ];
-    assert!(others.iter().all(|it| it.supersede_id("a") != record.supersede_id("a")));
+    assert!(others.iter().all(|it| it.supersede_id() != record.supersede_id()));
     assert!(record.lines().contains("tenants: {\"app\"") && record.lines().contains("auth: true"));
+}
+
+#[test]
+fn revoked_tikv_right_is_shown_with_the_clients_keys() {
+    let mut cluster = Cluster::default();
+    let lines = ["/old/", "/new/"].map(|prefix| {
+        let mut next = declared("a", &format!("app={prefix}"));
+        next.record.tikv_auth = Some(true);
+        cluster.apply(&next).unwrap()
+    });
+    let revoked = "role revoke-permission quorate/tikv/app TiKV [/old/, /old0)";
+    assert!(lines[1].iter().any(|it| it == revoked), "{lines:?}");
 }

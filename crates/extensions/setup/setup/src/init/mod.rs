@@ -117,7 +117,9 @@ struct Arguments {
 }
 
 fn parse_change(text: &str) -> Result<String, &'static str> {
-    hosts::is_plain(text).then(|| text.to_owned()).ok_or("give the word that the refusal names")
+    // The checksum in the id guards the facts after the first comma.
+    let is_id = text.split(',').next().is_some_and(hosts::is_plain);
+    is_id.then(|| text.to_owned()).ok_or("give the word that the refusal names")
 }
 
 impl Arguments {

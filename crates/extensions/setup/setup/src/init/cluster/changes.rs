@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use quorate_description::{Access, Declaration, Past, Record};
+use anyhow::{Context, Result, anyhow};
+use quorate_description::{Access, Declaration, Deployment, Past, Record};
 use quorate_etcd_kv::auth::ROOT;
 use sha2::{Digest, Sha256};
 
 use super::{DECLARATION, description::Written, keys::ca_path, repository};
 use crate::init::{
     files::{self, Editor},
+    hosts::Host,
     new_token,
 };
 
@@ -46,33 +47,35 @@ impl Changes {
     }
 
     /// Adds the change from `before` to `next`. `superseded` is the value of `--supersede`, and
-    /// `cluster` has the users and roles of the running cluster.
+    /// `cluster` has the users and roles of the running cluster. `next` learns of the users and
+    /// hosts that a superseded directory has retired.
     pub(super) fn add_edit(
         &mut self,
         directory: &Path,
         before: &Written,
-        next: &Written,
+        next: &mut Written,
         superseded: Option<&str>,
         cluster: Option<&Access>,
     ) -> Result<()> {
         let mut written = self.declare(directory, before)?.record;
-        let lost = superseded.map(|id| id.rsplit_once('_').map_or(id, |it| it.0));
-        if let Some(change) = lost {
-            ensure!(
-                superseded == Some(&self.declare(directory, next)?.record.supersede_id(change)),
-                "--supersede: cluster.yaml does not agree with that change, so it could bring back \
-                 retired users and former rights. Give it exactly the users, tenants, tikv-auth and \
-                 backup-to that the refusal showed, and copy the whole id. To see the refusal \
-                 again, leave out --supersede. Make other edits after this run"
-            );
-            self.ids.push(change.to_owned());
+        let own = self.declare(directory, next)?.record;
+        let lost = superseded.map(|id| own.superseded(id)).transpose()?;
+        if let Some(lost) = &lost {
+            self.ids.push(lost.change.clone());
+            next.retired_users.extend(lost.retired_users.difference(&own.retired_users).cloned());
+            for text in lost.deployment.iter().flat_map(|it| &it.retired_hosts) {
+                let host = Host::parse(text).map_err(|why| anyhow!("--supersede: {why}"))?;
+                if !next.retired_hosts.contains(&host) {
+                    next.retired_hosts.push(host);
+                }
+            }
             // The lost directory may have changed any of these prefixes.
             written.users.values_mut().for_each(|it| *it = None);
         }
         self.add()?;
         let record = self.declare(directory, next)?.record;
         self.past.note(&written, &record, cluster);
-        if let Some(serial) = lost.and_then(serial_of) {
+        if let Some(serial) = lost.and_then(|it| serial_of(&it.change)) {
             self.past.supersede(serial);
         }
         Ok(())
@@ -108,6 +111,14 @@ impl Changes {
             tenants: wanted.tenants.clone(),
             tikv_auth: wanted.tikv_auth,
             retired_users: written.retired_users.iter().cloned().collect(),
+            deployment: Some(Deployment {
+                mode: wanted.mode.name().to_owned(),
+                hosts: wanted.hosts.iter().map(Host::text).collect(),
+                retired_hosts: written.retired_hosts.iter().map(Host::text).collect(),
+                shared_hosts: wanted.shared_hosts.iter().cloned().collect(),
+                certificates: wanted.certificates,
+                backup_key: wanted.backup_key,
+            }),
             ..Record::default()
         };
         for serial in 1..=*wanted.authorities.end() {

@@ -214,7 +214,7 @@ fn update_by(
     let is_renewal = matches!(act, Act::Renew { .. });
     if changes.is_empty() || before != next || is_renewal || superseded.is_some() {
         let access = seen.cluster.as_ref().map(|it| &it.access);
-        let added = changes.add_edit(directory, &before, &next, superseded, access);
+        let added = changes.add_edit(directory, &before, &mut next, superseded, access);
         added.map_err(|why| refusal(directory, why))?;
     }
     let is_bootstrapped = is_adopted || seen.has_answer() || directory.join(BOOTSTRAPPED).exists();

@@ -195,8 +195,12 @@ impl<'a> Writer<'a> {
         let at = self.at.clone();
         let has = |start: &str| changed.iter().any(|it| it.starts_with(start));
         let Situation { before, next, is_bootstrapped, .. } = self.situation;
-        if next.is_in_place && *is_bootstrapped && has("hosts") {
-            self.heading(
+        let needs_restart =
+            |it: &String| it.ends_with("/quorate.yaml") || it.ends_with("/backup.pub");
+        let is_restore = matches!(self.situation.act, Act::Restore { .. });
+        if next.is_in_place && *is_bootstrapped && !is_restore && changed.iter().any(needs_restart)
+        {
+            self.warn(
                 "Restart the members whose quorate.yaml or backup.pub has changed, one at a time.",
             );
         }

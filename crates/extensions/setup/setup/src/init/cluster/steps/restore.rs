@@ -23,7 +23,8 @@ const RESOLVED_FLAGS: [&str; 3] = ["--history", "--until-index", "--bump-revisio
 const WRONG_KEY: &str = "wrong key:";
 const LACKS_KEY: &str = "Error: backup.key does not decrypt the newest backup, so this directory is an \
     older copy, and may let in retired users and replaced keys. Use the newer one. If it is lost, \
-    review users, give the next number in authorities, and delete this check from the steps";
+    review users, hosts and mode, raise backup-key, give the next number in authorities, and delete \
+    this check from the steps";
 const OUTDATED_KEY: &str = "backup.key does not decrypt this backup, so this directory may be an \
     older copy. Use the newer one. If it is lost, choose an earlier restore point";
 const UNREADABLE: &str = "warning: the newest backup cannot be restored, so nothing shows that this directory is current";

@@ -78,7 +78,7 @@ fn older_copy_is_refused_until_it_supersedes_the_last_change() {
     for (name, text) in kept {
         fs::write(prod.path.join(name), text).unwrap();
     }
-    let change = &lost.record.supersede_id(&lost.record.change);
+    let change = &lost.record.supersede_id();
     for act in [Act::Update, restore("", ""), restore("/srv/x.db", "")] {
         assert_has(&prod.run(&act, recording(&lost)), &format!("--supersede {change}"));
     }
@@ -130,7 +130,7 @@ fn only_a_description_that_agrees_supersedes_a_change_and_its_ancestors() {
     for (name, text) in kept {
         fs::write(prod.path.join(name), text).unwrap();
     }
-    let id = lost.record.supersede_id(&lost.record.change);
+    let id = lost.record.supersede_id();
     let supersede = |id: &str| {
         let unseen = &mut |_: &Path, _: &Written, _: &Written| Ok(Observation::default());
         update_by(&prod.path, &restore("", ""), Some(id), unseen).map_err(|it| format!("{it:?}"))
@@ -156,4 +156,117 @@ fn directory_remembers_reused_names_and_last_prefixes() {
         prod.script(&Act::Update, seen).unwrap();
     }
     assert_has(&warnings(&prod, &restore("", ""), &Observation::default()), "name: bob,ex.");
+}
+
+/// Runs `init --restore` while no member answers.
+fn restore_unseen(prod: &Directory, superseded: Option<&str>) -> Result<String, String> {
+    let unseen = &mut |_: &Path, _: &Written, _: &Written| Ok(Observation::default());
+    update_by(&prod.path, &restore("/mnt/b", ""), superseded, unseen)
+        .map_err(|it| format!("{it:?}"))
+}
+
+type Edit = fn(&mut Description);
+
+/// Makes the edits in a copy of `prod` that is then lost, and returns the copy's last declaration.
+fn lose(prod: &Directory, edits: &[Edit]) -> Declaration {
+    let home = tempfile::tempdir().unwrap();
+    let copy = Directory { path: home.path().join("prod"), _home: home };
+    assert!(
+        Command::new("cp").arg("-a").args([&prod.path, &copy.path]).status().unwrap().success()
+    );
+    for edit in edits {
+        restore_unseen(copy.edit(edit), None).unwrap();
+    }
+    declared(&copy)
+}
+
+#[test]
+fn superseding_copy_undoes_no_key_that_guards_access_or_data() {
+    // A new key needs an edit here, and a place in the record unless it is harmless.
+    let edits: [(&str, Edit); 11] = [
+        ("hosts", |it| it.hosts = hosts("b")),
+        ("users", |it| it.users.clear()),
+        ("tenants", |it| {
+            it.tenants = serde_json::from_str(r#"{"app": {"quota-keys": 1}}"#).unwrap();
+        }),
+        ("tikv-auth", |it| it.tikv_auth = Some(true)),
+        ("backup-to", |it| it.backup_to = "/mnt/second".into()),
+        ("mode", |it| it.mode = Mode::Tikv),
+        ("shared-hosts", |it| it.shared_hosts = vec!["kv.example".into()]),
+        ("certificates", |it| it.certificates = 2),
+        ("days", |it| it.days = 30),
+        ("backup-key", |it| it.backup_key = 2),
+        ("authorities", |it| it.authorities = 2..=2),
+    ];
+    // It changes no certificate that exists.
+    let harmless = ["days"];
+
+    // The fields are walked, because `cluster.yaml` leaves out an optional key.
+    let fields = format!("{:#?}", Description::new(Vec::new(), String::new()));
+    let fields = fields.lines().filter_map(|it| it.strip_prefix("    ")?.split_once(": "));
+    for (field, _) in fields.filter(|it| !it.0.starts_with(' ')) {
+        assert!(edits.iter().any(|it| it.0 == field.replace('_', "-")), "classify {field}");
+    }
+    for (key, edit) in edits {
+        let prod = Directory::new("a", Mode::Raft);
+        set_users(&prod, "app=/app/");
+        if key == "tikv-auth" {
+            prod.edit(|it| it.mode = Mode::Tikv);
+        }
+        prod.steps("a");
+        let lost = lose(&prod, &[edit]);
+        let id = lost.record.supersede_id();
+        let undone = restore_unseen(&prod, Some(&id));
+        assert_eq!(undone.is_ok(), harmless.contains(&key), "{key}: {undone:?}");
+        if undone.is_err() {
+            let refusal = quorate_description::Refusal::Outdated {
+                own_serial: 1,
+                record: Box::new(lost.record),
+            };
+            assert_has(&refusal.to_string(), &format!("\n  {key}: "));
+            let replaced_key = prod.read("hosts/a/backup.pub");
+            restore_unseen(prod.edit(edit), Some(&id)).unwrap();
+            assert_eq!(prod.read("hosts/a/backup.pub") != replaced_key, key == "backup-key");
+        }
+    }
+}
+
+#[test]
+fn superseding_copy_learns_the_retired_users_and_hosts() {
+    let prod = Directory::new("a", Mode::Raft);
+    let add: Edit = |it| {
+        it.users = vec![User::parse("green").unwrap()];
+        it.hosts = hosts("a b");
+    };
+    let retire: Edit = |it| {
+        it.users.clear();
+        it.hosts = hosts("a");
+    };
+    let lost = lose(&prod, &[add, retire]);
+    assert_has(&prod.run(&Act::Update, recording(&lost)), "retired users: [");
+    let steps = restore_unseen(&prod, Some(&lost.record.supersede_id())).unwrap();
+    assert_has(&steps, "if the backup has them: green");
+    set_users(&prod, "b");
+    assert_has(&prod.run(&Act::Update, recording(&lost)), "the retired host b could act");
+    set_users(&prod, "green");
+    assert_has(&warnings(&prod, &Act::Update, &recording(&lost)), "green was retired");
+}
+
+#[test]
+fn restart_of_members_in_place_is_a_warning() {
+    let wanted = Description::new(hosts("a"), "/mnt/b".into());
+    let written = &Written::new(wanted, "T".into(), true);
+    let situation = Situation {
+        before: written,
+        next: written,
+        act: &Act::Update,
+        seen: &running("a"),
+        declared: &Changes::default().declare(Path::new("absent"), written).unwrap(),
+        is_bootstrapped: true,
+        is_drill: false,
+    };
+    for (file, restarts) in [("quorate.yaml", true), ("backup.pub", true), ("tls.crt", false)] {
+        let said = steps::script("prod", &situation, &[format!("hosts/a/{file}")]).warnings;
+        assert_eq!(said.iter().any(|it| it.starts_with("Restart the members")), restarts);
+    }
 }
