@@ -27,7 +27,9 @@ pub(super) async fn run(session: &Session, repository: Option<PathBuf>) -> Resul
 
 async fn claim_here(session: &Session, repository: PathBuf) -> Result<String, CliError> {
     let timeline = session.unary(&TimelineRequest::default()).await?.timeline.context(
-        "the cluster records its timeline from feature level 6 on: see `quorate ctl upgrade status`",
+        "the cluster has no timeline to claim. A standby has none until it takes over: see `quorate \
+         ctl standby status`. Any other cluster records its timeline from feature level 6 on: see \
+         `quorate ctl upgrade status`",
     )?;
     let claim = move || {
         anyhow::ensure!(

@@ -15,7 +15,7 @@ use quorate_etcd_server::Handle;
 use quorate_raft::NodeId;
 use quorate_tasks::Runtime;
 
-use crate::archive::DirectoryFacts;
+use crate::{archive::DirectoryFacts, scheduled::writer_of};
 
 /// The attempts of one change, if other members' changes overtake it.
 const CHANGE_ATTEMPTS: usize = 16;
@@ -75,6 +75,10 @@ impl Cluster {
         self.reader().restored_timeline().is_ok_and(|it| it.is_some_and(|it| it.is_drill))
     }
 
+    pub(super) fn is_standby(&self) -> bool {
+        matches!(self, Self::Raft(raft) if raft.is_standby())
+    }
+
     /// The timeline, without a proposal; `None` below feature level 6, and in a standby. It fails
     /// if the member has yet to [record](Self::record) something, or may be part of a clone.
     pub(crate) fn current(&self) -> Result<Option<Timeline>> {
@@ -111,6 +115,36 @@ impl Cluster {
         self.record().await
     }
 
+    /// The numbers by which backups name this cluster's members: those of their data directories,
+    /// and of their schedules. `None` while a voter's is unknown, as during an upgrade in
+    /// accountable mode.
+    pub(super) fn writers(&self) -> Result<Option<Vec<u64>>> {
+        let raft = match self {
+            Self::Raft(raft) => raft,
+            Self::Bft(handle) => {
+                let cluster_id = handle.identity().cluster_id;
+                let members = handle.provenance()?.members;
+                return Ok(Some(members.iter().map(|it| cluster_id ^ it.id).collect()));
+            }
+        };
+        let Some(Stored { state, facts, .. }) = raft.read()? else { return Ok(None) };
+        let recorded = raft.handle.reader().member_directories()?;
+        let mut directories: Vec<_> = recorded.iter().map(|it| (it.member, it.directory)).collect();
+        directories.extend(state.directories.iter().map(|it| (it.member, it.id)));
+        let mut writers = Vec::new();
+        for member in raft.handle.members() {
+            let mut own = directories.iter().filter(|(id, _)| *id == member.id).peekable();
+            if own.peek().is_none() && facts.voters.contains(&member.id) {
+                return Ok(None);
+            }
+            for &(_, directory) in own {
+                let schedule = writer_of(directory, &member.name, &member.client_ur_ls);
+                writers.extend([directory, schedule.into()]);
+            }
+        }
+        Ok(Some(writers))
+    }
+
     /// Begins a rival of the timeline `of`, unless the cluster has left it.
     pub(crate) async fn fork(&self, of: TimelineId) -> Result<()> {
         let Self::Raft(raft) = self else { return Ok(()) };
@@ -126,11 +160,14 @@ impl Cluster {
 }
 
 impl RaftCluster {
+    fn is_standby(&self) -> bool {
+        self.handle.standby_refusal().is_some_and(|it| it != StandbyRefusal::NotEmpty)
+    }
+
     fn read(&self) -> Result<Option<Stored>> {
         let Self { handle, directory, token, .. } = self;
         let reader = handle.reader();
-        let is_standby = handle.standby_refusal().is_some_and(|it| it != StandbyRefusal::NotEmpty);
-        if is_standby || reader.feature_level()? < FEATURE_LEVEL_PROMISES {
+        if self.is_standby() || reader.feature_level()? < FEATURE_LEVEL_PROMISES {
             return Ok(None);
         }
         let members = handle.members();

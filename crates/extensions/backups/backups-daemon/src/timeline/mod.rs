@@ -114,6 +114,10 @@ impl Keeper {
 
     async fn claim(&self) -> anyhow::Result<TimelineReply> {
         self.cluster.catch_up().await?;
+        anyhow::ensure!(
+            !self.cluster.is_standby(),
+            "this cluster is a standby, and has no timeline to claim until it takes over"
+        );
         let timeline = self.cluster.for_backup().await?.context(
             "the cluster records its timeline from feature level 6 on: see `quorate ctl upgrade \
              status`",

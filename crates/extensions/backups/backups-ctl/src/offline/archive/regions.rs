@@ -160,7 +160,12 @@ impl RegionRestore {
                     shown_time(plan.raw_ms())
                 )
             }
-            Err(RegionMiss::NothingBefore) => ", or before. Restore".to_owned(),
+            Err(RegionMiss::NothingBefore) => {
+                ", or before. If the cluster stopped just after a restore, the history that it \
+                 was restored from has all regions, but no later write: find it with `quorate \
+                 backup list`, and give it as --history. Otherwise restore"
+                    .to_owned()
+            }
             Err(RegionMiss::TimeRepeats) => {
                 ", since the clock showed that time twice. Use --to-revision, restore".to_owned()
             }
