@@ -146,10 +146,11 @@ impl BackupDir {
     /// # Errors
     /// It does not restore to the same data; those of the disk.
     pub fn take(&self, source: &BackupSource, now_seconds: u64) -> Result<(PathBuf, u64)> {
-        self.take_with(None, source, now_seconds)
+        self.take_with(None, source, now_seconds, &|_| true)
     }
 
-    /// The same, encrypted if there is a `cipher`.
+    /// The same, encrypted if there is a `cipher`. An old backup is counted and removed only if
+    /// `may_replace` accepts the time in its name.
     ///
     /// # Errors
     /// Those of [`take`](Self::take), and of the cipher.
@@ -158,6 +159,7 @@ impl BackupDir {
         cipher: Option<&dyn BackupCipher>,
         source: &BackupSource,
         now_seconds: u64,
+        may_replace: &dyn Fn(u64) -> bool,
     ) -> Result<(PathBuf, u64)> {
         let Self { vfs, dir, series, keep } = self;
         let older = self.list()?;
@@ -172,7 +174,8 @@ impl BackupDir {
         })?;
         let named = vfs.rename(&draft, &path).and_then(|()| vfs.sync_dir(dir));
         named.during(|| format!("make {}", path.display()))?;
-        for (_, old) in older.iter().rev().filter(|(_, old)| *old != path).skip(keep.get() - 1) {
+        let replaced = older.iter().rev().filter(|(at, old)| *old != path && may_replace(*at));
+        for (_, old) in replaced.skip(keep.get() - 1) {
             vfs.remove(old).during(|| format!("remove {}", old.display()))?;
         }
         Ok((path, size_bytes))

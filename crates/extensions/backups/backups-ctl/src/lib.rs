@@ -18,7 +18,6 @@ mod manifest;
 mod offline;
 mod region_settings;
 mod regions;
-mod scheduled_file;
 mod upload;
 mod verbs;
 

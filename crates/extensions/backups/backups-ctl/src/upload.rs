@@ -19,6 +19,7 @@ use quorate_cli_common::{
 use quorate_ctl::print::{Answer, Lines};
 use quorate_duties::BackupPart;
 use quorate_etcd_archive::{
+    ScheduledFile,
     copies::{self, CopyFileKind, CopyWriter, FullCopy},
     copy_expiry::usable_copies,
     lineage::{Ledger, Record, Standing},
@@ -28,7 +29,7 @@ use serde::Serialize;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::{fetch::Counted, manifest::WholeBackup, scheduled_file::ScheduledFile};
+use crate::{fetch::Counted, manifest::WholeBackup};
 
 /// The longest name of a kept copy.
 const KEEP_NAME_BYTES_MAX: usize = 64;

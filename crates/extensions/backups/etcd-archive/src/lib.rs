@@ -19,6 +19,7 @@
 //! | `catalog` | ranges and gaps, from the names alone |
 //! | [`copies`] | full copies without changes after them, in every mode |
 //! | [`copy_expiry`], [`removal`] | removes old copies; removes a history or a copy by its name |
+//! | `scheduled_file` | the names of the loose files in a plain `--backup-dir` |
 //! | `clock` | times from clocks that differ and are set |
 //! | `dating` | records the times at which a member does not know the state |
 //! | `times` | the times on offer |
@@ -48,6 +49,7 @@ pub mod removal;
 mod restore;
 mod retention;
 pub mod retention_record;
+mod scheduled_file;
 #[cfg(test)]
 mod tests;
 mod times;
@@ -65,6 +67,7 @@ pub use crate::{
     raise::{REVISION_STEP, Raise, RestoreNote},
     restore::{Goal, Leg, Restore, RestorePoint},
     retention::{Expiry, expire},
+    scheduled_file::ScheduledFile,
     times::{Offer, RestorableTimes},
     writers::{DirectoryIncarnation, Writer},
 };

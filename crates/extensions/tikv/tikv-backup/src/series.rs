@@ -48,7 +48,8 @@ impl RegionBackupSeries {
         Ok(self.list()?.last().map(|(seconds, _)| *seconds))
     }
 
-    /// Takes a backup, checks it, and removes the oldest ones beyond `keep`.
+    /// Takes a backup, checks it, and removes the oldest ones beyond `keep`. An old backup is
+    /// counted and removed only if `may_replace` accepts the time in its name.
     ///
     /// # Errors
     /// Those of [`save`](crate::save), and of the disk. Earlier backups are kept then.
@@ -56,6 +57,7 @@ impl RegionBackupSeries {
         &self,
         cluster: &ClusterClient,
         now_seconds: u64,
+        may_replace: &(dyn Fn(u64) -> bool + Sync),
     ) -> Result<(PathBuf, BackupFileInfo)> {
         let Self { dir, series, keep, recipients } = self;
         let older = self.list()?;
@@ -71,7 +73,8 @@ impl RegionBackupSeries {
             })?;
         let named = fs::rename(&draft, &path).and_then(|()| File::open(dir)?.sync_all());
         named.map_err(during(format!("make {}", path.display())))?;
-        for (_, old) in older.iter().rev().filter(|(_, old)| *old != path).skip(keep.get() - 1) {
+        let replaced = older.iter().rev().filter(|(at, old)| *old != path && may_replace(*at));
+        for (_, old) in replaced.skip(keep.get() - 1) {
             fs::remove_file(old).map_err(during(format!("remove {}", old.display())))?;
         }
         Ok((path, info))

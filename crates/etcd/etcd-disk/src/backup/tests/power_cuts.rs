@@ -89,7 +89,10 @@ fn backup_that_restores_to_other_data_replaces_no_older_one() {
     for change in [grant, put("f", 1, 0)] {
         apply(&mut store, &change);
         let source = BackupSource::new(store.reader(), Provenance::default()).unwrap();
-        assert_refused(dir.take_with(Some(&cipher), &source, 2), "the backup restores to");
+        assert_refused(
+            dir.take_with(Some(&cipher), &source, 2, &|_| true),
+            "the backup restores to",
+        );
         assert_eq!(paths(&vfs), std::slice::from_ref(&old));
     }
 }

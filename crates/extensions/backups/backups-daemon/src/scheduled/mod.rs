@@ -15,6 +15,7 @@ mod read_back;
 mod regions;
 mod repository;
 mod restore;
+mod rotation;
 
 use std::{
     num::NonZeroUsize,
@@ -33,7 +34,7 @@ use quorate_age::BackupRecipients;
 use quorate_archive_target::Directory;
 use quorate_duties::BackupPart;
 use quorate_etcd_api::{backend::Backend, metrics::Metrics};
-use quorate_etcd_archive::lineage::{LOOSE_FILES_FOLDER, Ledger, Record, Series};
+use quorate_etcd_archive::lineage::{LOOSE_FILES_FOLDER, Ledger};
 use quorate_etcd_bft_server::BftHandle;
 use quorate_etcd_disk::backup::{BackupDir, BackupSource, Provenance};
 use quorate_etcd_kv::{Reader, Timeline};
@@ -44,9 +45,13 @@ use quorate_tikv_backup::RegionBackupSeries;
 use quorate_vfs::{RealVfs, Vfs};
 
 pub(crate) use self::{
-    awaited::is_unfinished_at_peers, early::EarlyBackup, repository::named_by as repository_at,
+    awaited::is_unfinished_at_peers,
+    early::EarlyBackup,
+    repository::{named_by as repository_at, writer_of},
 };
-use self::{cipher::AgeCipher, health::BackupHealth, plain_directory::PlainDirectory};
+use self::{
+    cipher::AgeCipher, health::BackupHealth, plain_directory::PlainDirectory, rotation::Rotation,
+};
 
 /// The longest delay before a failed backup is retried.
 const BACKUP_RETRY_MAX: Duration = Duration::from_mins(1);
@@ -339,18 +344,6 @@ impl<M: SavedMember> Backups<M> {
         Directory::new(self.dir.dir.join(LOOSE_FILES_FOLDER))
     }
 
-    /// Records that the next files of this series are of `timeline`, since their names cannot.
-    fn begin_series(&self, timeline: Timeline) -> anyhow::Result<()> {
-        let after_seconds = self.dir.newest_seconds()?.unwrap_or(0);
-        let records = self.records();
-        let mut ledger = Ledger::read(&records)?;
-        if ledger.timeline_of_file(self.dir.series, u64::MAX) != Some(timeline.id) {
-            let series = Some(Series { id: self.dir.series, after_seconds });
-            ledger.put(&records, Record { series, ..Record::of(timeline) })?;
-        }
-        Ok(())
-    }
-
     /// Monitors a backup until it ends. A hung backup counts as failed at once, since it may never
     /// end.
     fn guard(&self, source: &BackupSource, ended: &Receiver<()>) {
@@ -370,9 +363,11 @@ impl<M: SavedMember> Backups<M> {
         let Freshness { handle, metrics, .. } = &*self.freshness;
         // A partitioned member must not save stale state as a new backup.
         self.runtime.block_on(handle.read_barrier()).context("catch up with the cluster")?;
-        if let Some(timeline) = self.freshness.timeline(&self.runtime)? {
-            self.begin_series(timeline)?;
-        }
+        let timeline = self.freshness.timeline(&self.runtime)?;
+        // This creates the directory.
+        self.dir.newest_seconds()?;
+        let rotation = Rotation::begin(&self.dir.dir, self.dir.series, timeline)?;
+        let seconds = rotation.seconds(seconds);
         let reader = handle.reader();
         ensure!(!reader.is_corrupt(), "the alarm CORRUPT is raised, and earlier backups are kept");
         handle.check_complete(&reader)?;
@@ -387,7 +382,7 @@ impl<M: SavedMember> Backups<M> {
                 .spawn_scoped(scope, move || self.guard(source, &ended))
                 .context("start a thread")?;
             let cipher = self.cipher.as_ref().map(|cipher| cipher as _);
-            anyhow::Ok(self.dir.take_with(cipher, source, seconds)?)
+            anyhow::Ok(self.dir.take_with(cipher, source, seconds, &|it| rotation.may_replace(it))?)
         })?;
         metrics.backup_bytes.set(size_bytes.cast_signed());
         tracing::info!(path = %path.display(), revision, size_bytes, took = ?begun.elapsed(), "saved and verified a backup");

@@ -13,7 +13,7 @@ use quorate_duties::BackupPart;
 use quorate_etcd_server::ServerConfig;
 use quorate_tikv_backup::RegionBackupSeries;
 
-use super::Freshness;
+use super::{Freshness, rotation::Rotation};
 
 /// The polling interval while the cluster has no stores.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,9 +50,14 @@ impl RegionBackups {
     fn take(&self, seconds: u64) -> anyhow::Result<()> {
         let begun = Instant::now();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let timeline = self.freshness.timeline(&runtime)?;
+        // This creates the directory.
+        self.series.newest_seconds()?;
+        let rotation = Rotation::begin(&self.series.dir, self.series.series, timeline)?;
+        let may_replace = |seconds| rotation.may_replace(seconds);
         let take = async {
             let cluster = self.cluster.connect_for_backup().await?;
-            anyhow::Ok(self.series.take(&cluster, seconds).await?)
+            anyhow::Ok(self.series.take(&cluster, rotation.seconds(seconds), &may_replace).await?)
         };
         let (path, info) = runtime.block_on(take)?;
         tracing::info!(

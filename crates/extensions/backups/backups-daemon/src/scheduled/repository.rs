@@ -78,7 +78,7 @@ pub(super) fn begin(
 
 /// A copy of a data directory that runs under another name or address gets another number, so that
 /// it never ages out the original's copies.
-fn writer_of(directory: u64, name: &str, urls: &[String]) -> u32 {
+pub(crate) fn writer_of(directory: u64, name: &str, urls: &[String]) -> u32 {
     crc32c::crc32c(format!("{directory:x} {name} {}", urls.join(",")).as_bytes())
 }
 

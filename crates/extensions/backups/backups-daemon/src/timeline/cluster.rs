@@ -130,7 +130,7 @@ impl Cluster {
         let Some(Stored { state, facts, .. }) = raft.read()? else { return Ok(None) };
         let recorded = raft.handle.reader().member_directories()?;
         let mut directories: Vec<_> = recorded.iter().map(|it| (it.member, it.directory)).collect();
-        directories.extend(state.directories.iter().map(|it| (it.member, it.id)));
+        directories.extend(state.directories());
         let mut writers = Vec::new();
         for member in raft.handle.members() {
             let mut own = directories.iter().filter(|(id, _)| *id == member.id).peekable();

@@ -14,6 +14,7 @@ use quorate_archive_target::{Directory, Target, TargetUrl};
 use quorate_assembly::Ports;
 use quorate_duties::{HealthFinding, Severity};
 use quorate_etcd_archive::{
+    ScheduledFile,
     codes::BACKUP_RIVAL,
     lineage::{Inventory, LOOSE_FILES_FOLDER, Ledger, Record, RecordCache, Standing},
 };
@@ -29,6 +30,11 @@ const BELOW_LEVEL: &str = "a cluster with this token has a timeline, and this on
     feature level 6, so a restore cannot tell which is production";
 const BELOW_LEVEL_REMEDY: &str = "Run `quorate ctl upgrade finalize 6`, or give this cluster another \
     repository. Until then, name its backup with `--history` or `--copy` when you restore.";
+
+const LEGACY_REMEDY: &str = "If that backup is of this cluster, or of one that has ended and whose \
+    data you do not want, run `quorate ctl archive claim`. If its cluster is still in use, do not \
+    claim: give each cluster its own `initial-cluster-token` or repository. If this cluster has \
+    replaced lost data, restore that backup with `--history` or `--copy`.";
 
 /// A reason why a restore would not take this cluster's backups.
 struct Conflict {
@@ -151,14 +157,22 @@ impl Repository {
             }
             Standing::Production if self.is_clear_of_legacy.load(Relaxed) => return Ok(None),
             Standing::Production => {
+                let Some(writers) = cluster.writers()? else { return Ok(None) };
                 // A listing that fails is not repeated, since the restore checks the same.
                 self.is_clear_of_legacy.store(true, Relaxed);
-                let inventory = Inventory::read(target)?;
+                let mut inventory = self.inventory(target)?;
+                for adoption in inventory.adoptions(&own, &writers) {
+                    inventory.ledger.put(target, adoption)?;
+                }
                 let Some(other) = inventory.legacy_rival(&own, cluster.reader().revision()) else {
                     return Ok(None);
                 };
                 self.is_clear_of_legacy.store(false, Relaxed);
-                format!("{other} records no timeline, and is ahead of this cluster's backups")
+                let what = format!(
+                    "{other} records no timeline, and nothing shows that this cluster has its data"
+                );
+                let finding = finding(&what).with_remedy(LEGACY_REMEDY);
+                return Ok(Some(Conflict { finding, ledger, disputes: Vec::new() }));
             }
         };
         Ok(Some(Conflict { finding: finding(&what), disputes: ledger.disputes(&own), ledger }))
@@ -167,12 +181,25 @@ impl Repository {
     /// Makes `own` production here, and describes the result.
     pub(super) fn claim(&self, own: &Timeline, token: &str) -> Result<String> {
         let target = &*self.target();
-        let claimed = Ledger::read(target).and_then(|ledger| {
-            Inventory::claim(target, &with_known_token(own.clone(), token, &ledger))
+        let claimed = self.inventory(target).and_then(|inventory| {
+            let own = with_known_token(own.clone(), token, &inventory.ledger);
+            Ok(inventory.put_claim(target, &own)?)
         });
         let claimed = claimed.with_context(|| format!("record the claim in {}", self.shown))?;
         *self.finding.lock() = None;
         Ok(format!("{}: {claimed}", self.shown))
+    }
+
+    fn inventory(&self, target: &dyn Target) -> Result<Inventory> {
+        let mut inventory = Inventory::read(target)?;
+        if let Place::Loose(folder) = &self.place
+            && let Some(dir) = folder.parent().filter(|it| it.exists())
+        {
+            for file in ScheduledFile::all_in(dir)? {
+                inventory.add_file(file);
+            }
+        }
+        Ok(inventory)
     }
 
     fn target(&self) -> Arc<dyn Target> {

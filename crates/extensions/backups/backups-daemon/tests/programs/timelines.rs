@@ -130,6 +130,71 @@ fn old_cluster_that_returns_is_a_rival_among_loose_files() {
 }
 
 #[test]
+fn backups_without_a_timeline_belong_to_an_upgraded_cluster_but_not_to_an_empty_one() {
+    for place in 0..3 {
+        let home = tempfile::tempdir().unwrap();
+        let home = home.path();
+        let [seed, old, empty] =
+            [("seed", ""), ("old", &*places(home)[place]), ("empty", &*places(home)[place])]
+                .map(|(name, place)| Host::new(home, name, "prod", place));
+        let member = seed.start();
+        ctl(&seed.endpoint, &["snapshot", "save", text(&home.join("file.db"))]).unwrap();
+        drop(member);
+        old.restore("file.db --feature-level 5 --bump-revision 0").unwrap();
+        let member = old.start();
+        old.save("first");
+        member.end(Signal::TERM);
+        let copied = Command::new("cp").current_dir(home).args(["-a", "saved", "before"]).status();
+        assert!(copied.unwrap().success());
+
+        let member = empty.start();
+        for value in ["a", "b", "c"] {
+            empty.save(value);
+        }
+        empty.await_rival(true);
+        for goal in ["--to-latest", "--to-revision 2"] {
+            let refusal = seed.restore(&format!("saved {goal} --dry-run")).unwrap_err();
+            assert!(refusal.contains("records no timeline"), "{refusal}");
+        }
+        ctl(&empty.endpoint, &["archive", "claim"]).unwrap();
+        run(home, "backup verify saved --to-latest").unwrap();
+        drop(member);
+
+        fs::remove_dir_all(home.join("saved")).unwrap();
+        fs::rename(home.join("before"), home.join("saved")).unwrap();
+        let _member = old.start();
+        ctl_at_last(&old.endpoint, &["upgrade", "finalize", "6"]);
+        let listing = || run(home, "backup list saved").unwrap_or_default();
+        wait_until("a backup has the timeline", || listing().contains(": production"));
+        old.save("second");
+        run(home, "backup verify saved --to-latest").unwrap();
+        old.await_rival(false);
+    }
+}
+
+#[test]
+fn rotation_spares_the_loose_files_of_a_rival() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let place = format!("{}\nbackup-keep: 1", places(home)[2]);
+    let [own, clone] = ["own", "clone"].map(|name| Host::new(home, name, "prod", &place));
+    let member = own.start();
+    own.save("first");
+    member.end(Signal::TERM);
+    let copied = Command::new("cp").current_dir(home).args(["-a", "own", "clone"]).status();
+    assert!(copied.unwrap().success());
+    let _clone = clone.start();
+    clone.save("second");
+    clone.save("third");
+    let files = || {
+        let names = fs::read_dir(home.join("saved")).unwrap().map(|it| it.unwrap().file_name());
+        names.filter(|it| !it.to_str().unwrap().starts_with('.')).count()
+    };
+    wait_until("each timeline has one file", || files() == 2);
+    assert!(run(home, "backup list saved").unwrap().contains("-2.db"));
+}
+
+#[test]
 fn clone_is_a_rival_among_saved_copies_until_the_repository_is_claimed() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

@@ -5,10 +5,10 @@ use std::fmt;
 use quorate_archive_target::Target;
 use quorate_etcd_kv::{Timeline, TimelineId};
 
-use super::{Ledger, Record, Standing, timeline_of};
+use super::{Ledger, Record, Standing, legacy, timeline_of};
 use crate::{
-    Catalog, ClusterLabel, Error, HistoryRecord, Parent, Point, copies::FullCopy,
-    copy_expiry::usable_copies, histories,
+    Catalog, ClusterLabel, Error, HistoryRecord, Parent, Point, ScheduledFile, copies::FullCopy,
+    copy_expiry::usable_copies, histories, names, object::Object,
 };
 
 /// A history or a full copy.
@@ -24,6 +24,9 @@ pub struct Backup {
     pub cluster_id: Option<u64>,
     /// Its cluster's token and members, as far as they are known.
     pub label: ClusterLabel,
+    /// The ids of its cluster's data directories, and the number of the schedule that wrote it, as
+    /// far as they are known. They are random, so only that cluster and its clones have them.
+    pub writers: Vec<u64>,
     /// The first and the last state of each range that it restores, ascending.
     pub ranges: Vec<[Point; 2]>,
     /// Its newest state, even if that cannot be restored. The index is 0 if it is unknown.
@@ -70,11 +73,14 @@ impl Backup {
     /// A copy in a repository.
     pub fn of_copy(copy: &FullCopy) -> Self {
         let end = Point { index: copy.index, revision: copy.revision, time_ms: copy.time_ms() };
+        let schedule = copy.name.rsplit_once('-').filter(|_| copy.is_scheduled);
+        let schedule = schedule.and_then(|(_, writer)| u64::from_str_radix(writer, 16).ok());
         Self {
             name: copy.name.clone(),
             timeline: copy.timeline.as_ref().map(|it| it.id),
             cluster_id: Some(copy.cluster_id).filter(|id| *id != 0),
             label: copy.label.clone(),
+            writers: copy.locations.iter().map(|it| it.directory).chain(schedule).collect(),
             ranges: vec![[end; 2]],
             end,
             complete_until_ms: copy.keys_ms,
@@ -112,17 +118,37 @@ impl Inventory {
     /// Records in a repository that `own` is production, and describes the result.
     pub fn claim(target: &dyn Target, own: &Timeline) -> Result<String, Error> {
         Ledger::read(target)?.put(target, Record::of(own.clone()))?;
-        let mut inventory = Self::read(target)?;
-        let legacy = inventory.legacy_of(own.id, &own.token).into_iter().map(|it| it.end.revision);
-        let legacy = legacy.max().unwrap_or(0);
-        let ledger = &mut inventory.ledger;
-        let is_held = ledger.standing(own) == Standing::Production
-            && ledger.has_claimed(own)
-            && legacy <= ledger.legacy_revision(&own.token);
-        if !is_held {
-            ledger.put(target, ledger.claim(own, legacy))?;
+        Self::read(target)?.put_claim(target, own)
+    }
+
+    /// As [`claim`](Self::claim), with this inventory, whose records are in `target`.
+    pub fn put_claim(mut self, target: &dyn Target, own: &Timeline) -> Result<String, Error> {
+        self.ledger.put(target, Record::of(own.clone()))?;
+        if let Some(claim) = self.claim_of(own) {
+            self.ledger.put(target, claim)?;
         }
         Ok(format!("the timeline {} is production", own.id))
+    }
+
+    /// The record that makes `own` production, unless its earlier claim still holds.
+    pub(crate) fn claim_of(&self, own: &Timeline) -> Option<Record> {
+        let legacy = legacy::of_token(self, &self.owner_of(own.id, &own.token));
+        let is_held = self.ledger.standing(own) == Standing::Production
+            && self.ledger.has_claimed(own)
+            && legacy.iter().all(|it| self.is_claimed(it, &own.token));
+        let revision = legacy.iter().map(|it| it.end.revision).max().unwrap_or(0);
+        (!is_held).then(|| self.ledger.claim(own, revision))
+    }
+
+    /// Adds a loose file, without its times. The directory's records must have been added before.
+    pub fn add_file(&mut self, file: ScheduledFile) {
+        self.backups.push(Backup {
+            name: file.name,
+            timeline: self.ledger.timeline_of_file(file.series, file.time_ms / 1000),
+            writers: vec![file.series],
+            end: Point { revision: file.revision.unwrap_or(0), ..Point::default() },
+            ..Backup::default()
+        });
     }
 
     /// Adds a history, and reads its timeline.
@@ -133,7 +159,13 @@ impl Inventory {
         record: Option<&HistoryRecord>,
     ) -> Result<(), Error> {
         let timeline = timeline_of(target, catalog.history())?;
-        let backup = Backup::of_history(catalog, record);
+        let history = catalog.history();
+        let ends = catalog.segments.last().map(|it| it.object(history));
+        // An object that cannot be read links the history to nothing, which may only refuse more.
+        let ends = ends.into_iter().chain([names::marker(history)]);
+        let objects = ends.filter_map(|name| Object::get(target, &name).ok());
+        let writers = objects.flat_map(|it| it.head.directories).collect();
+        let backup = Backup { writers, ..Backup::of_history(catalog, record) };
         self.backups.push(Backup { timeline: timeline.as_ref().map(|it| it.id), ..backup });
         if let Some(timeline) = timeline {
             self.ledger.learn(timeline);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use quorate_etcd_kv::{Timeline, TimelineId};
 use quorate_sorted::SharedSort;
 
-use super::{Backup, Inventory, legacy};
+use super::{Backup, Inventory, ancestry::has, legacy};
 use crate::{ClusterLabel, Goal, Point};
 
 /// The cluster that a restore's configuration describes.
@@ -47,7 +47,7 @@ impl Inventory {
     /// A history may be chosen although it cannot restore the goal, which lies in a gap or beyond
     /// its ends. The restore then refuses, and lists the ranges.
     pub fn choose(&self, owner: Option<&Owner>, goal: Goal) -> Result<&Backup, Refusal> {
-        let legacy = legacy::of_cluster(self, owner);
+        let mut legacy = legacy::of_cluster(self, owner);
         let contenders = match owner.map(|it| it.label.token.as_str()) {
             Some(token) => {
                 self.ledger.contenders(token).into_iter().map(|id| (id, token)).collect()
@@ -57,8 +57,16 @@ impl Inventory {
         let (production, token) = match *contenders {
             [] => (None, ""),
             [(only, token)] => (self.ledger.timeline(only), token),
-            ref rivals => return Err(self.rivals(rivals)),
+            ref rivals => return Err(self.rivals(rivals, Vec::new())),
         };
+        // While a lineage has no backup, it passes over none, and the others are judged alone.
+        if let Some(production) = production.filter(|it| self.has_backup_of(it.id.lineage)) {
+            let rivals = self.legacy_rivals(production, token, owner);
+            if !rivals.is_empty() {
+                return Err(self.rivals(&contenders, rivals));
+            }
+            legacy = self.legacy_ancestors(production, token);
+        }
         let own = production.map(|it| self.of_timeline(it.id)).unwrap_or_default();
         if goal != Goal::Latest {
             let earlier = production.map(|it| self.earlier(it, token, goal)).unwrap_or_default();
@@ -69,8 +77,7 @@ impl Inventory {
             // timeline. Unless its revision was raised, only the time shows that.
             let may_be_newer = |it: &&&Backup| {
                 let is_later = !it.is_of_stopped && it.complete_until_ms > newest.end.time_ms;
-                (is_later || it.end.revision > newest.end.revision)
-                    && it.end.revision > self.ledger.legacy_revision(token)
+                (is_later || it.end.revision > newest.end.revision) && !self.is_claimed(it, token)
             };
             return match legacy.iter().find(may_be_newer) {
                 Some(other) => Err(Refusal::Unordered(other.to_string(), newest.to_string())),
@@ -114,27 +121,39 @@ impl Inventory {
         groups
     }
 
+    /// Whether clusters with different tokens have written here. No claim decides between those.
+    pub fn has_several_tokens(&self) -> bool {
+        let mut tokens = self.ledger.tokens();
+        let labels = self.backups.iter().map(|it| it.label.token.as_str());
+        tokens.extend(labels.filter(|it| !it.is_empty()));
+        tokens.len() > 1
+    }
+
+    fn has_backup_of(&self, lineage: u64) -> bool {
+        self.backups.iter().any(|it| it.timeline.is_some_and(|id| id.lineage == lineage))
+    }
+
     /// The backups without a timeline that may be of the cluster on this one.
-    pub(super) fn legacy_of(&self, id: TimelineId, token: &str) -> Vec<&Backup> {
+    fn legacy_of(&self, id: TimelineId, token: &str) -> Vec<&Backup> {
+        legacy::of_cluster(self, Some(&self.owner_of(id, token)))
+    }
+
+    /// The cluster on a timeline, as its backups describe it.
+    pub(super) fn owner_of(&self, id: TimelineId, token: &str) -> Owner {
         let cluster_id = self.ledger.timeline(id).map_or(0, |it| it.cluster_id);
         let known = self.of_timeline(id).last().map(|it| it.label.clone());
         let label = ClusterLabel { token: token.to_owned(), ..known.unwrap_or_default() };
-        legacy::of_cluster(self, Some(&Owner { label, cluster_id }))
-    }
-
-    /// A backup without a timeline that a restore of a running cluster could not pass over: it is
-    /// above the cluster's `revision`, and no claim covers it.
-    pub fn legacy_rival(&self, own: &Timeline, revision: i64) -> Option<&Backup> {
-        let settled = revision.max(self.ledger.legacy_revision(&own.token));
-        let above = self.legacy_of(own.id, &own.token).into_iter();
-        above.filter(|it| it.end.revision > settled).max_by_key(|it| it.end.revision)
+        Owner { label, cluster_id }
     }
 
     /// The production timeline of the cluster that wrote `backup`, if there is no conflict.
     pub(crate) fn production_of(&self, backup: &Backup) -> Option<TimelineId> {
         let is_own = |id: TimelineId, token: &str| match backup.timeline {
             Some(own) => self.ledger.tokens_of(own).contains(token),
-            None => self.legacy_of(id, token).iter().any(|it| it.name == backup.name),
+            None => self.ledger.timeline(id).is_some_and(|it| {
+                has(&self.legacy_ancestors(it, token), backup)
+                    || (self.is_claimed(backup, token) && has(&self.legacy_of(id, token), backup))
+            }),
         };
         let contenders = self.ledger.tokens().into_iter().flat_map(|token| {
             self.ledger.contenders_with(token).into_iter().filter(move |id| is_own(*id, token))
@@ -143,19 +162,21 @@ impl Inventory {
         own.iter().next().copied().filter(|_| own.len() == 1)
     }
 
-    fn rivals(&self, ids: &[(TimelineId, &str)]) -> Refusal {
+    fn rivals(&self, ids: &[(TimelineId, &str)], legacy: Vec<&Backup>) -> Refusal {
         let describe = |(id, _): &(TimelineId, &str)| {
             let newest = self.of_timeline(*id).into_iter().max_by_key(|it| order(it.end));
             let backup = newest.map_or_else(|| "no backup".to_owned(), Backup::to_string);
             format!("the timeline {id}, with {backup}")
         };
-        Refusal::Rivals(ids.iter().map(describe).collect())
+        let clusters = legacy::by_cluster(legacy).into_iter();
+        let newest = clusters.filter_map(|all| all.into_iter().max_by_key(|it| order(it.end)));
+        let legacy = newest.map(|it| format!("{it}, which records no timeline"));
+        Refusal::Rivals(ids.iter().map(describe).chain(legacy).collect())
     }
 
     /// The backups of the timelines that may have been production at `goal`, nearest first.
     fn earlier(&self, production: &Timeline, token: &str, goal: Goal) -> Vec<Vec<&Backup>> {
-        let mut others = self.ledger.remaining(token);
-        others.retain(|id| id.lineage == production.id.lineage);
+        let others: Vec<_> = self.line(production, token).iter().map(|it| it.id).collect();
         // Those that are no ancestors were abandoned by a later restore, but a twin may be a clone.
         let is_single =
             |id: &&TimelineId| others.iter().filter(|it| it.number == id.number).count() == 1;

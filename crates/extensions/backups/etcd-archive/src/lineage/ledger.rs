@@ -48,7 +48,8 @@ pub struct Series {
     /// The number at the start of their names.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
-    /// The time in the name of the last file before them. These times only rise.
+    /// The time in the name of the last file before them. These times only rise. `u64::MAX`
+    /// puts no file on the timeline, and only says that this writer is a member of its cluster.
     #[prost(uint64, tag = "2")]
     pub after_seconds: u64,
 }
@@ -103,6 +104,13 @@ impl Ledger {
         let begun = self.records.iter().filter_map(|it| Some((it.series?, it.timeline.id)));
         let begun = begun.filter(|(it, _)| it.id == series && it.after_seconds < seconds);
         begun.max_by_key(|(it, id)| (it.after_seconds, id.number)).map(|(_, id)| id)
+    }
+
+    /// Whether the next file of a series may replace its file with this time. The files of another
+    /// timeline may be the last copies of their data.
+    pub fn may_replace_file(&self, series: u64, seconds: u64) -> bool {
+        let timeline = self.timeline_of_file(series, seconds);
+        timeline.is_none() || timeline == self.timeline_of_file(series, u64::MAX)
     }
 
     pub(super) fn timelines(&self) -> impl Iterator<Item = &Timeline> {
@@ -163,8 +171,8 @@ impl Ledger {
     }
 
     /// The revision up to which claims have overruled the backups without a timeline.
-    pub(super) fn legacy_revision(&self, token: &str) -> i64 {
-        self.claims(token).map(|(_, it)| it.legacy_revision).max().unwrap_or(0)
+    pub(super) fn legacy_revision(&self, token: &str) -> Option<i64> {
+        self.claims(token).map(|(_, it)| it.legacy_revision).max()
     }
 
     /// The timelines of a token that have not lost, ascending.
@@ -222,6 +230,11 @@ impl Ledger {
         current.shared_sort();
         current.dedup_by_key(|(id, _)| *id);
         current
+    }
+
+    /// Whether a timeline may be production for another token than a former one of its cluster.
+    pub fn may_be_production(&self, id: TimelineId) -> bool {
+        self.all_contenders().iter().any(|(it, _)| *it == id)
     }
 
     /// The standing of a running cluster that is recorded here, among those with its token.

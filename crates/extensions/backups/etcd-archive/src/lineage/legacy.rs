@@ -4,7 +4,7 @@
 //! A restore takes them only if they form a single chain: one cluster and its restores, whose
 //! revisions rise with their times. Everything else is refused, so no rule here chooses by a guess.
 
-use super::{Backup, Inventory, Owner, Refusal, choice::newest};
+use super::{Backup, Inventory, Owner, Refusal, ancestry::has, choice::newest};
 use crate::names::cluster_of;
 
 /// Those that may be of the cluster of `owner`.
@@ -27,6 +27,20 @@ pub(super) fn of_cluster<'b>(inventory: &'b Inventory, owner: Option<&Owner>) ->
         }
     };
     backups.iter().filter(|it| it.timeline.is_none()).filter(is_own).collect()
+}
+
+/// Those that may have the token of `owner`. A timeline is selected by its token alone, so with the
+/// default token, other addresses rule nothing out.
+pub(super) fn of_token<'b>(inventory: &'b Inventory, owner: &Owner) -> Vec<&'b Backup> {
+    let own = of_cluster(inventory, Some(owner));
+    let mut all = of_cluster(inventory, None);
+    let with_token = all.iter().filter(|it| !it.label.token.is_empty());
+    let with_token: Vec<_> = with_token.filter_map(|it| it.cluster_id).collect();
+    let may_have_default = |it: &Backup| {
+        it.label.token.is_empty() && it.cluster_id.is_none_or(|id| !with_token.contains(&id))
+    };
+    all.retain(|it| has(&own, it) || (owner.label.token.is_empty() && may_have_default(it)));
+    all
 }
 
 /// The end of the chain.

@@ -11,12 +11,14 @@
 //! | `ledger` | the timelines of a repository, their rivals, and claims | yes |
 //! | `choice` | the backup that a restore takes | yes |
 //! | `legacy` | the backups that record no timeline | yes |
+//! | `ancestry` | which of those a timeline stands for | yes |
 //! | `records` | the objects that hold these facts: `docs/formats/timelines.md` | |
 //! | `backup` | a history or a copy, reduced to the facts that `choice` needs | |
 //!
 //! Postgres numbers timelines in the same way. No design can tell production from a cluster that
 //! was restored without `--drill` while production was down, so no rule here tries to.
 
+mod ancestry;
 mod backup;
 mod choice;
 mod ledger;

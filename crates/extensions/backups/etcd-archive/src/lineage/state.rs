@@ -101,6 +101,11 @@ impl TimelineState {
         next
     }
 
+    /// The members that have recorded their data directories, each with that directory's id.
+    pub fn directories(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.directories.iter().map(|it| (it.member, it.id))
+    }
+
     /// Whether the member is a copy whose cluster may still turn out to be a clone.
     pub fn is_in_doubt(&self, member: u64) -> bool {
         self.directories.iter().any(|it| it.member == member && it.is_copy)

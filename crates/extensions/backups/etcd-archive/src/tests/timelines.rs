@@ -164,9 +164,10 @@ fn earlier_point_comes_from_the_timeline_that_was_production_then() {
     let abandoned = restored(&first, 10, 2);
     let mut last = restored(&first, 5, 3);
     last.id.number = 3;
+    let parent = Some(Parent { history: "legacy".to_owned(), revision: 2, is_restore: true });
     let mut backups = vec![
         history("legacy", None, 1, 2),
-        history("first", Some(&first), 3, 20),
+        Backup { parent, ..history("first", Some(&first), 3, 20) },
         history("abandoned", Some(&abandoned), 30, 40),
         history("last", Some(&last), 50, 60),
     ];
@@ -226,12 +227,30 @@ fn claim_overrules_an_old_cluster_that_returns_only_afterwards() {
 #[test]
 fn legacy_backup_that_is_later_than_a_timeline_refuses_the_latest() {
     let own = bootstrapped("prod", 1);
-    let beside = |other| latest(&ledger(&[&own]), &[history("h", Some(&own), 1, 8), other]);
+    let beside = |other| {
+        let backups = [history("h", Some(&own), 1, 8), other];
+        latest(&ledger(&[&own]), &backups.map(|it| Backup { writers: vec![7], ..it }))
+    };
     assert_eq!(
         [8, 9].map(|time_ms| beside(copy("c", None, point(3, time_ms)))),
         ["h", "Unordered"]
     );
     assert_eq!(beside(Backup { is_of_stopped: true, ..copy("c", None, point(3, 9)) }), "h");
+}
+
+#[test]
+fn legacy_cluster_that_went_on_beside_its_restore_or_its_clone_is_a_rival() {
+    let own = Timeline { begun_ms: 6, ..bootstrapped("prod", 2) };
+    for is_restore in [true, false] {
+        let parent = Some(Parent { history: "old".to_owned(), revision: 5, is_restore });
+        let writers = vec![7 + u64::from(is_restore)];
+        let new = Backup { writers, parent, ..history("new", Some(&own), 10, 20) };
+        let beside = |end| {
+            let old = Backup { writers: vec![7], ..history("old", None, 1, end) };
+            latest(&ledger(&[&own]), &[old, new.clone()])
+        };
+        assert_eq!([5, 7].map(beside), ["new", "Rivals"]);
+    }
 }
 
 #[test]
@@ -277,6 +296,10 @@ fn former_token_is_no_cluster_of_its_own() {
     let inventory = Inventory { backups, ledger: ledger(&[&first, &renamed, &second]) };
     assert_eq!(inventory.choose(None, Goal::Latest).unwrap().name, "new");
     assert_eq!(inventory.current().len(), 1);
+    assert_eq!(
+        [first.id, second.id].map(|id| inventory.ledger.may_be_production(id)),
+        [false, true]
+    );
 }
 
 #[test]
@@ -357,6 +380,10 @@ fn loose_file_is_of_the_timeline_that_its_series_was_on() {
     let found = [10, 11, 20, 21].map(|seconds| ledger.timeline_of_file(7, seconds));
     assert_eq!(found, [None, Some(first.id), Some(first.id), Some(moved.id)]);
     assert_eq!(ledger.timeline_of_file(8, 21), None);
+    assert_eq!(
+        [10, 20, 21].map(|seconds| ledger.may_replace_file(7, seconds)),
+        [true, false, true]
+    );
 }
 
 #[test]
@@ -412,14 +439,15 @@ fn legacy_backups_are_taken_only_as_a_single_chain() {
 }
 
 #[test]
-fn legacy_backup_that_is_ahead_of_a_timeline_is_a_rival_until_a_claim() {
+fn legacy_backup_that_no_fact_links_is_a_rival_until_a_claim() {
     let target = &MemoryTarget::default();
-    let own = bootstrapped("prod", 1);
+    let own = bootstrapped("prod", 2);
     save(target, 1, 9, None);
     let newest = save(target, 2, 3, Some(&own));
     let read = || Inventory::read(target).unwrap();
-    assert!(matches!(read().choose(None, Goal::Latest), Err(Refusal::Unordered(..))));
-    assert_eq!([8, 9].map(|at| read().legacy_rival(&own, at).is_some()), [true, false]);
+    assert!(matches!(read().choose(None, Goal::Latest), Err(Refusal::Rivals(_))));
+    assert!(matches!(read().choose(None, Goal::Revision(3)), Err(Refusal::Rivals(_))));
+    assert!(read().legacy_rival(&own, 10).is_some(), "a higher revision is no proof");
     Inventory::claim(target, &own).unwrap();
     assert!(read().legacy_rival(&own, 3).is_none());
     assert_eq!(read().choose(None, Goal::Latest).unwrap().name, newest);

@@ -7,12 +7,11 @@ use anyhow::{Result, anyhow};
 use quorate_archive_target::{Directory, Target, TargetUrl};
 use quorate_cli_common::output;
 use quorate_etcd_archive::{
+    ScheduledFile,
     copy_expiry::usable_copies,
     lineage::{LOOSE_FILES_FOLDER, Ledger},
 };
 use quorate_etcd_kv::Timeline;
-
-use crate::scheduled_file::ScheduledFile;
 
 /// What a restore knows beside its backup.
 #[derive(Default)]

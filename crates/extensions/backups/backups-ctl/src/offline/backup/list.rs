@@ -144,7 +144,11 @@ impl TimelineRow {
             .standing(&Timeline { token: token.to_owned(), ..timeline.clone() })
         {
             Standing::Production => (3, "production"),
-            Standing::Disputed(_) if ledger.contenders(token).contains(&id) => (2, "disputed"),
+            Standing::Disputed(_)
+                if ledger.contenders(token).contains(&id) && ledger.may_be_production(id) =>
+            {
+                (2, "disputed")
+            }
             Standing::Disputed(_) => (1, "superseded"),
             Standing::Overruled => (0, "overruled"),
         };

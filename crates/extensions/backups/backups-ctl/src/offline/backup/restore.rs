@@ -339,7 +339,11 @@ impl CopyRestore<'_> {
             crate::loader::skip_regions(&mut member);
         }
         let parent = database.as_ref().and_then(|it| it.provenance().timeline);
-        let timeline = surroundings.timeline(parent.as_ref(), source);
+        // The name links a scheduled file that has no timeline to the new one. Byzantine-safe
+        // members must record the same, whichever path each was given.
+        let is_listed = copy.time_ms.is_some() && !args.restore.is_for_bft();
+        let timeline =
+            surroundings.timeline(parent.as_ref(), if is_listed { &copy.name } else { source });
         // A Byzantine-safe member does not archive, so nothing would read the note.
         let descent = descent.as_ref().filter(|_| !args.restore.is_for_bft());
         whole_backup::restore::restore(

@@ -10,13 +10,13 @@ use std::{
 
 use quorate_cli_common::progress::files;
 use quorate_etcd_archive::{
-    Point,
+    Point, ScheduledFile,
     lineage::{Backup, Ledger},
 };
 use quorate_sorted::SharedSort;
 
 use super::copy::{Place, SavedCopy, parts};
-use crate::{offline::whole_backup::restore::BackupFiles, scheduled_file::ScheduledFile};
+use crate::offline::whole_backup::restore::BackupFiles;
 
 /// Members that begin a backup at about the same time read their states in any order.
 const SAME_ROUND_MS: u64 = 60_000;
@@ -35,6 +35,7 @@ pub(super) fn backup(copy: &SavedCopy) -> Backup {
     Backup {
         name: copy.name.clone(),
         timeline: copy.timeline,
+        writers: ScheduledFile::parse(&copy.name).map(|it| it.series).into_iter().collect(),
         ranges: vec![[end; 2]],
         complete_until_ms: copy.keys_ms.unwrap_or(0).saturating_sub(SAME_ROUND_MS),
         has_gaps: copy.lacks_regions,

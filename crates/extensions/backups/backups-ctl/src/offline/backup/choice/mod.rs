@@ -137,6 +137,10 @@ fn explain(source: &Source, owner: Option<&Owner>, refusal: &Refusal) -> anyhow:
                  {WAY_OUT}"
             )
         }
+        // A claim holds for one token, so it cannot help a command that knows none.
+        Refusal::Rivals(_) if owner.is_none() && source.inventory.has_several_tokens() => {
+            anyhow!("in {shown}, {refusal}. The backups have several tokens: {WAY_OUT}")
+        }
         Refusal::Rivals(_) => anyhow!(
             "in {shown}, {refusal}. Run `quorate ctl archive claim` on the one that is, or {WAY_OUT}"
         ),

@@ -64,6 +64,14 @@ fn refusal_for_an_unknown_token_offers_no_other_clusters_backup() {
 }
 
 #[test]
+fn claim_is_not_advised_between_different_tokens() {
+    let source = source_of(&[copy(1, 10, 3), copy(2, 20, 5)]);
+    let wanted = Wanted { goal: Some(Goal::Latest), ..Wanted::default() };
+    let refusal = choose(&source, wanted).err().unwrap().to_string();
+    assert!(refusal.ends_with(WAY_OUT) && !refusal.contains("claim"), "{refusal}");
+}
+
+#[test]
 fn unreadable_backup_refuses_the_latest_unless_it_is_older_or_foreign() {
     for (cluster_id, second, is_history, expected) in [
         (1, 20, false, "since it is damaged"),

@@ -5,6 +5,8 @@
 //! another. The one act that no design can detect is not drawn: a cluster that looks like
 //! production's successor starts while production is down.
 
+mod upgrades;
+
 use quorate_etcd_kv::Timeline;
 use quorate_random::SplitMix64;
 use quorate_test_support::cases;

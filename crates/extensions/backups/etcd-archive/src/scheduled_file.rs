@@ -4,18 +4,22 @@ use std::{fs, io, path::Path};
 
 /// `SERIES-SECONDS-REVISION.db` or `SERIES-SECONDS.regions`, with or without `.age`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ScheduledFile {
-    pub(crate) series: u64,
-    pub(crate) time_ms: u64,
+pub struct ScheduledFile {
+    /// The number at the start of its name.
+    pub series: u64,
+    /// When it was begun, in Unix milliseconds.
+    pub time_ms: u64,
     /// `None` for regions.
-    pub(crate) revision: Option<i64>,
-    pub(crate) is_encrypted: bool,
-    pub(crate) name: String,
+    pub revision: Option<i64>,
+    /// Whether it is an age file.
+    pub is_encrypted: bool,
+    /// Its name in the directory.
+    pub name: String,
 }
 
 impl ScheduledFile {
     /// Those in `dir`, in any order.
-    pub(crate) fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
+    pub fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(dir)? {
             found.extend(entry?.file_name().to_str().and_then(Self::parse));
@@ -23,7 +27,8 @@ impl ScheduledFile {
         Ok(found)
     }
 
-    fn parse(name: &str) -> Option<Self> {
+    /// `None` for any other name.
+    pub fn parse(name: &str) -> Option<Self> {
         let plain = name.strip_suffix(".age").unwrap_or(name);
         let (series, rest) = plain.split_once('-').filter(|(series, _)| series.len() == 16)?;
         let (seconds, revision) = if let Some(seconds) = rest.strip_suffix(".regions") {
