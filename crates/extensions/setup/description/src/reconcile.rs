@@ -69,24 +69,24 @@ pub fn summary(change: &AuthChange) -> Option<String> {
 /// The stored form of a right on TiKV's API would read like one to etcd's keys.
 fn tikv_summary(change: &AuthChange) -> Option<String> {
     let keys = |it: &TikvGrant| format!("[{}, {})", it.start.escape_ascii(), it.end.escape_ascii());
-    match change {
-        AuthChange::RoleGrantPermission(request) => {
-            let grant = TikvGrant::of(request.perm.as_ref()?)?;
-            let kind = grant.kind.as_str_name();
-            Some(format!("role grant-permission {} TiKV {kind} {}", request.name, keys(&grant)))
-        }
-        AuthChange::RoleRevokePermission(request) => {
-            // A revocation names only the keys, so any of TiKV's types will do.
-            let any = TikvGrant { kind: Type::Read, start: "".into(), end: "".into() };
-            let grant = TikvGrant::of(&Permission {
-                key: request.key.clone(),
-                range_end: request.range_end.clone(),
-                ..any.to_permission()
-            })?;
-            Some(format!("role revoke-permission {} TiKV {}", request.role, keys(&grant)))
-        }
-        _ => None,
+    if let AuthChange::RoleGrantPermission(request) = change {
+        let grant = TikvGrant::of(request.perm.as_ref()?)?;
+        let kind = grant.kind.as_str_name();
+        return Some(format!(
+            "role grant-permission {} TiKV {kind} {}",
+            request.name,
+            keys(&grant)
+        ));
     }
+    let AuthChange::RoleRevokePermission(request) = change else { return None };
+    // A revocation names only the keys, so any of TiKV's types will do.
+    let any = TikvGrant { kind: Type::Read, start: "".into(), end: "".into() };
+    let grant = TikvGrant::of(&Permission {
+        key: request.key.clone(),
+        range_end: request.range_end.clone(),
+        ..any.to_permission()
+    })?;
+    Some(format!("role revoke-permission {} TiKV {}", request.role, keys(&grant)))
 }
 
 fn check_tenants(record: &Record, access: &Access) -> Result<(), Refusal> {
