@@ -3,31 +3,41 @@
 use anyhow::{Context, ensure};
 
 use super::{Records, lineage::Lineage, placement::Placement, sessions::Sessions, tail::Tail};
-use crate::codec::{Decoder, Encoder};
+use crate::{
+    codec::{Decoder, Encoder},
+    command::Command,
+};
 
 const FIRST_VERSION: u8 = 1;
 /// Written only for records that version 1 cannot hold, so that the way back stays open.
 const PLACED_VERSION: u8 = 2;
 /// Written only once a group has an epoch, which needs command version 4.
 const EPOCHS_VERSION: u8 = 3;
-/// A [`Tail`], and then one of the other versions. Only a backup without a majority has it.
+/// A [`Tail`], and then one of the other versions. Only a backup has it.
 const TAIL_VERSION: u8 = 4;
 /// The lineages, and then one of the first three versions. They need command version 5.
 const LINEAGES_VERSION: u8 = 5;
 /// Holds and origins, and then version 5 or one of the first three. They need command version 6.
 const RESTORES_VERSION: u8 = 6;
+/// As version 4, for a tail with ticks. Release 0.4.0 would fail in the middle of such a tail. With
+/// this version it asks for a later release instead.
+const TICKING_TAIL_VERSION: u8 = 7;
 
 /// Puts `tail` before an encoded state.
 pub(super) fn with_tail(tail: &Tail<'_>, state: &[u8]) -> Vec<u8> {
+    let mut commands = tail.commands.iter().filter_map(|(_, command)| Command::decode(command));
+    let has_ticks = commands.any(|it| matches!(it, Command::Tick | Command::Ticks { .. }));
     Encoder::collect(|to| {
-        to.u8(TAIL_VERSION).u64(tail.state_index);
+        to.u8(if has_ticks { TICKING_TAIL_VERSION } else { TAIL_VERSION }).u64(tail.state_index);
         to.list(&tail.commands, |to, (index, command)| to.u64(*index).bytes(command)).raw(state)
     })
 }
 
 /// The tail of an encoded state, and the rest.
 pub(super) fn split_tail(bytes: &[u8]) -> anyhow::Result<(Option<Tail<'_>>, &[u8])> {
-    let Some(fields) = bytes.strip_prefix(&[TAIL_VERSION]) else { return Ok((None, bytes)) };
+    let [TAIL_VERSION | TICKING_TAIL_VERSION, fields @ ..] = bytes else {
+        return Ok((None, bytes));
+    };
     Decoder::whole(fields, |from| {
         let state_index = from.u64()?;
         let commands = from.list(|from| Some((from.u64()?, from.bytes()?)))?;

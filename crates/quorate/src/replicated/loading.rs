@@ -8,7 +8,6 @@ use super::{
     applying::{Applying, Batch},
     library_state,
     shared::Position,
-    tail::belongs,
 };
 use crate::{
     FatalKind, StateMachine,
@@ -89,7 +88,8 @@ pub(super) fn load<M: StateMachine>(
         batch: Batch::new(),
     };
     for &(index, command) in tail.iter().flat_map(|tail| &tail.commands) {
-        let command = Command::decode(command).filter(belongs);
+        // The writer has applied the changes of the records, so a sound tail has none.
+        let command = Command::decode(command).filter(|it| !matches!(it, Command::Change(..)));
         applying.apply(index, None, command.context("the backup has an unknown command")?)?;
     }
     applying.flush()?;

@@ -3,6 +3,12 @@
 //! A member learns of a commit late, and forgets the newest ones in a restart. So an acknowledged
 //! command may be in its log and not in its state. The replica must not apply it, since its group
 //! may return. The restore does, at its old index.
+//!
+//! A restore must reach the state that the replica would have reached, so every entry takes effect
+//! through the code that a replica runs. Changes of the records are applied when the backup is
+//! written, because a restore reads and edits the records before it has a state machine. They
+//! depend on no other command. The sessions and the state depend on each other, so their commands
+//! form the tail, ticks included, and the restore applies them.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -10,7 +16,7 @@ use anyhow::Context;
 use quorate_node::Envelope;
 use quorate_raft::{EntryId, EntryKind, EntryRange, Index};
 
-use super::{Change, GroupChange, Records, RestoreChange, SharedState, library_state};
+use super::{SharedState, library_state};
 use crate::{
     FrozenState, StateMachine,
     command::Command,
@@ -132,8 +138,13 @@ impl StoredCopy {
         let (mut records, sessions) = library_state::decode(library)?;
         for command in self.commands() {
             let (index, command, decoded) = command?;
-            note_new_group(&mut records, &decoded);
-            tail.commands.extend(belongs(&decoded).then_some((index, command)));
+            match decoded {
+                // A replica refuses the same changes, and tells only the proposer.
+                Command::Change(seed, change) => _ = records.apply(seed, change),
+                // It only reads the state, and release 0.4.0 refuses a tail that has it.
+                Command::Hash => {}
+                _ => tail.commands.push((index, command)),
+            }
         }
         let state = if let Some((state, index)) = state {
             tail.state_index = index;
@@ -161,40 +172,125 @@ impl StoredCopy {
     }
 }
 
-/// Lists a group that `command` creates, so that a restore asks for its backup.
-fn note_new_group(records: &mut Records, command: &Command<'_>) {
-    if let Command::Change(
-        _,
-        Change::CreateGroup(id, _)
-        | Change::CreateCounted(id, _)
-        | Change::Restore(id, RestoreChange::Switch { .. })
-        | Change::AddGroup(id, _)
-        | Change::Group(id, GroupChange::Claim(_)),
-    ) = command
-        && *id != 0
-        && !records.removed_groups.contains(id)
-    {
-        records.groups.entry(*id).or_default();
-    }
-}
-
-/// Whether a command has a meaning outside of its cluster.
-pub(super) fn belongs(command: &Command<'_>) -> bool {
-    !matches!(command, Command::Change(..) | Command::Hash | Command::Tick | Command::Ticks { .. })
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::any::Any;
 
-    #[test]
-    fn group_whose_creation_is_not_applied_is_listed() {
-        let mut records = Records { removed_groups: [8].into(), ..Records::default() };
-        let creations = [0, 7, 8].map(|id| Change::CreateGroup(id, [1].into()));
-        for change in creations.into_iter().chain([Change::RemoveGroup(7)]) {
-            note_new_group(&mut records, &Command::Change(Records::default(), change));
+    use quorate_node::Scope;
+    use quorate_random::SplitMix64;
+    use quorate_vfs::{Open, RealVfs, Vfs};
+
+    use super::*;
+    use crate::{
+        AnswerCodec, Config, RequestId,
+        process::Process,
+        replicated::{Change, loading},
+        threads,
+    };
+
+    /// Lists each command with its index, and answers with the list's length.
+    #[derive(Default)]
+    struct Transcript(String);
+
+    impl StateMachine for Transcript {
+        type Answer = String;
+
+        fn apply(&mut self, index: u64, command: &[u8]) -> String {
+            self.0 += &format!("{index}={command:?} ");
+            self.0.len().to_string()
         }
-        assert!(records.groups.keys().eq(&[7]));
+
+        fn snapshot(&self) -> Vec<u8> {
+            self.0.clone().into()
+        }
+
+        fn restore(&mut self, snapshot: &[u8]) {
+            self.0 = String::from_utf8(snapshot.to_vec()).unwrap();
+        }
+
+        fn answer_codec(&self) -> Option<AnswerCodec<String>> {
+            Some(AnswerCodec::new(
+                |answer: &String| Ok(answer.clone().into()),
+                |bytes| Ok(String::from_utf8(bytes.to_vec())?),
+            ))
+        }
+    }
+
+    /// The ids are few, so that many commands are repeated or refused. There is no member 2.
+    fn random_command(random: &mut SplitMix64, process: &Process) -> Command<'static> {
+        let session = random.between(1, 3);
+        let group = random.below(8);
+        let members = [random.between(1, 2)].into();
+        let change = |change| Command::Change(process.seed(), change);
+        match random.below(16) {
+            0 => Command::Plain(b"plain"),
+            1..=5 => {
+                let request = RequestId { session, sequence: random.between(1, 4) };
+                Command::Once(request, if random.one_in(4) { b"a" } else { b"b" })
+            }
+            6 | 7 => Command::OpenSession { id: session, ticks: random.below(4) },
+            8 => Command::CloseSession(session),
+            9 => Command::Tick,
+            10 => {
+                let after = random.one_of([process.first.replica.status.applied(), u64::MAX]);
+                Command::Ticks { count: random.between(1, 3), after }
+            }
+            11 => Command::Hash,
+            12 => change(Change::CreateGroup(group, members)),
+            13 => change(Change::CreateCounted(group, members)),
+            14 => change(Change::PlaceGroup(group, members)),
+            _ => change(Change::RemoveGroup(group)),
+        }
+    }
+
+    #[tokio::test]
+    async fn replayed_tail_reaches_the_state_of_the_live_replica() {
+        for seed in 0..8 {
+            let mut random = SplitMix64::mixed(seed);
+            let home = tempfile::tempdir().unwrap();
+            let path = home.path().join("copy");
+            let config = Config::founder(home.path().join("data"), 1, [(1, "127.0.0.1:0")])
+                .allowing_bootstrap()
+                .request_timeout(quorate_test_support::PATIENCE)
+                .snapshot_count(1 << 20)
+                .wal_segment_bytes(1 << 20);
+            let member = threads::start(&config, Transcript::default()).unwrap();
+            let group = &member.process().first;
+            group.barrier().await.unwrap();
+            let live: Arc<dyn Any + Send + Sync> = group.open_state().unwrap();
+            let live = live.downcast::<SharedState<Transcript>>().unwrap();
+            for round in 0..12 {
+                if random.one_in(4) {
+                    member.take_snapshot().await.unwrap();
+                }
+                for _ in 0..20 {
+                    let command = random_command(&mut random, member.process()).encode();
+                    group.replica.propose(&group.waiters.control, &command, Scope::Anywhere, None);
+                }
+                // This command is answered once all earlier ones are applied.
+                group.control(&Command::Hash).await.unwrap();
+                let (head, frozen) = live.freeze().unwrap();
+                let mut state = Vec::new();
+                frozen.write_to(&mut state).unwrap();
+
+                let copy = StoredCopy::of(group, EntryId::default(), head.applied.index).unwrap();
+                copy.write(group, None, &path, 0).unwrap();
+                let file = RealVfs.open(&path, Open::Read).unwrap();
+                let file = SnapshotFile::open(file, &path).unwrap();
+                let mut replayed = Transcript::default();
+                let (records, position) =
+                    loading::load(&mut replayed, group.replica.group, &file).unwrap();
+
+                let place = format!("seed {seed}, round {round}");
+                let (live_records, live_sessions) = library_state::decode(&head.library).unwrap();
+                assert_eq!(replayed.0, String::from_utf8(state).unwrap(), "{place}");
+                assert_eq!(position.sessions, live_sessions, "{place}");
+                assert_eq!(records, live_records, "{place}");
+                // A restore reads the list of groups before it has a state machine.
+                let listed = library_state::records(&file.head.library).unwrap();
+                assert_eq!(listed, live_records, "{place}");
+            }
+        }
     }
 
     #[test]
@@ -203,6 +299,7 @@ mod tests {
         let tail = Tail { state_index: 5, commands: vec![(5, b"a"), (7, b"b")] };
         let restored = library_state::for_restore(fixture, |_| true).unwrap();
         for bytes in [&fixture[..], &restored] {
+            assert_eq!(bytes.first(), Some(&4));
             assert_eq!(library_state::split_tail(bytes).unwrap().0.as_ref(), Some(&tail));
             assert!(library_state::records(bytes).unwrap().groups.contains_key(&7));
         }
@@ -210,6 +307,16 @@ mod tests {
         let [one, other] =
             [&fixture[..], &restored].map(|it| library_state::tail_summary(it).unwrap().unwrap());
         assert!(one[0] == 7 && one != other);
-        assert!(!belongs(&Command::Hash));
+    }
+
+    #[test]
+    fn tail_with_ticks_has_a_version_of_its_own() {
+        let fixture = include_bytes!("../../testdata/library-state-7");
+        let tick = Command::Tick.encode();
+        let ticks = Command::Ticks { count: 3, after: 5 }.encode();
+        let tail = Tail { state_index: 5, commands: vec![(5, b"a"), (6, &tick), (7, &ticks)] };
+        let (found, rest) = library_state::split_tail(fixture).unwrap();
+        assert_eq!(found.as_ref(), Some(&tail));
+        assert_eq!(library_state::with_tail(&tail, rest), fixture);
     }
 }

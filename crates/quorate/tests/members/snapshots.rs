@@ -178,6 +178,27 @@ async fn state_that_is_too_deep_keeps_its_log_and_its_member() {
     }
 }
 
+#[tokio::test]
+async fn backup_of_a_too_deep_state_lists_only_the_groups_that_exist() {
+    let cluster = Cluster::new(28641, 1);
+    let backup = cluster.root.path().join("backup");
+    let config = || cluster.config(1).snapshot_count(10_000).groups(|_| Ok(Nested::default()));
+    let member = config().open(Start::Found, Nested::default()).await.unwrap();
+    for group in [1, 2] {
+        member.create_group(group, &[1]).await.unwrap();
+    }
+    member.remove_group(1).await.unwrap();
+    member.create_group(7, &[9]).await.unwrap_err();
+    member.propose(&3_000).await.unwrap();
+    member.backup_all(&backup).await.unwrap();
+    drop(member);
+    std::fs::remove_dir_all(cluster.dir(1)).unwrap();
+    let restore = Start::Restore(backup, quorate::RestoreOptions::default());
+    let member = config().open(restore, Nested::default()).await.unwrap();
+    member.replica::<Nested>(2).await.unwrap();
+    assert!(member.groups().into_keys().eq([0, 2]));
+}
+
 /// A clone or a drop of this state would overflow the stack of any thread.
 #[tokio::test]
 async fn far_too_deep_state_is_backed_up_and_aborts_nothing() {
