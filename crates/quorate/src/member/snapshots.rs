@@ -29,7 +29,8 @@ pub struct StateComparison {
     pub index: u64,
     /// The hash of each member that gave one, by its number.
     pub hashes: BTreeMap<u64, u64>,
-    /// The members that gave none: they are down or far behind, or were hashing already.
+    /// The members that gave none: they are down or far behind, were hashing already, or could not
+    /// write a snapshot, as of a state that is nested too deeply.
     pub missing: Vec<u64>,
 }
 

@@ -36,7 +36,7 @@ impl Config {
     /// The numbers of the members that are to lead, such as those of the nearest site. Another
     /// member that is elected hands each group over, group 0 too, as soon as one of them is a
     /// healthy voter of it. Leaders are [spread](Self::spread_leaders) among these alone. Set it on
-    /// all members.
+    /// all members. A leader chosen with `transfer_leader` stays until its group's next election.
     #[must_use]
     pub fn prefer_leaders(mut self, members: impl IntoIterator<Item = u64>) -> Self {
         self.groups.preferred_leaders = members.into_iter().collect();

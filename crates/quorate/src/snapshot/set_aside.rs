@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use anyhow::Context;
 use quorate_host::Host;
 use quorate_raft::{EntryId, GroupId};
 use quorate_vfs::Open;
@@ -121,14 +122,15 @@ fn files(host: &Host, group: GroupId) -> io::Result<Vec<PathBuf>> {
 }
 
 /// At a start, removes unfinished copies, and returns the groups that have a file here.
-pub(crate) fn tidy(host: &Host) -> io::Result<BTreeSet<GroupId>> {
+pub(crate) fn tidy(host: &Host) -> anyhow::Result<BTreeSet<GroupId>> {
     let names = match host.vfs.list(&dir(host)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        listed => listed?,
+        listed => listed.with_context(|| format!("list {}", dir(host).display()))?,
     };
     for name in names.iter().filter(|name| name.ends_with(DRAFT)) {
         if name.split('.').next().and_then(group_of_file).is_some() {
-            host.vfs.remove(&dir(host).join(name))?;
+            let path = dir(host).join(name);
+            host.vfs.remove(&path).with_context(|| format!("remove {}", path.display()))?;
         }
     }
     Ok(names.iter().filter_map(|name| group_of(name)).collect())

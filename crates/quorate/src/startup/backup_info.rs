@@ -13,8 +13,10 @@ use crate::{FatalError, snapshot::SnapshotFile};
 
 /// The description of one group's backup, or of a file in `set-aside`.
 ///
-/// Of the files that several members have of one group, the newest has the highest `term`, and of
-/// those the highest `index`. That does not hold across a recovery, which raises `incarnation`.
+/// Of the files that several members have of one group, the newest has the highest
+/// `incarnation`, then the highest `term`, and then the highest `index`. A recovery raises the
+/// incarnation, and the terms before and after it cannot be compared. If incarnations differ only
+/// because a replica was rebuilt, compare `term` and `index` alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupInfo {

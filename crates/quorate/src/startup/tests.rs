@@ -110,3 +110,13 @@ async fn lean_build_leaves_a_snapshot_in_redb_alone_until_a_full_build_has_moved
     let moved = state(home.path(), true).await;
     assert!(moved.ends_with(b"22") && moved == state(home.path(), false).await);
 }
+
+#[test]
+fn unreadable_set_aside_folder_is_named() {
+    let home = fixture("lean");
+    let folder = home.path().join("set-aside");
+    // Permissions would not stop a test that runs as root.
+    fs::write(&folder, []).unwrap();
+    let error = format!("{:#}", start(home.path(), false).unwrap_err());
+    assert!(error.contains(&format!("list {}", folder.display())), "{error}");
+}
