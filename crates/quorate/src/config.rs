@@ -184,11 +184,13 @@ impl Config {
         Self { request_timeout: Some(request_timeout), ..self }
     }
 
-    /// The minimum number of commands after which the log is compacted behind a new snapshot;
-    /// 10,000 by default. Half as many are retained for members that lag slightly. With large
-    /// commands the log is compacted earlier and less is retained: at most twice the state's size,
-    /// or its share of 64 MiB for all groups. A large state is written less often: only once the
-    /// log has grown by a quarter of the state's size, counting an extra 1 KiB for each command.
+    /// The approximate number of entries to which a group's log grows; 10,000 by default. A
+    /// snapshot is taken after every half of this number, and the log keeps another half from
+    /// before the snapshot for members that lag slightly.
+    ///
+    /// With large commands each half ends earlier: at twice the state's size, or at the group's
+    /// share of 64 MiB if that is more. A large state is written less often: only once the log has
+    /// grown by a quarter of the state's size, counting an extra 1 KiB for each command.
     #[must_use]
     pub fn snapshot_count(self, snapshot_count: u64) -> Self {
         Self { snapshot_count: snapshot_count.max(2), ..self }
