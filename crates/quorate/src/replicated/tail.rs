@@ -143,7 +143,12 @@ impl StoredCopy {
                 Command::Change(seed, change) => _ = records.apply(seed, change),
                 // It only reads the state, and release 0.4.0 refuses a tail that has it.
                 Command::Hash => {}
-                _ => tail.commands.push((index, command)),
+                Command::Plain(_)
+                | Command::Once(..)
+                | Command::OpenSession { .. }
+                | Command::CloseSession(_)
+                | Command::Tick
+                | Command::Ticks { .. } => tail.commands.push((index, command)),
             }
         }
         let state = if let Some((state, index)) = state {
@@ -174,7 +179,7 @@ impl StoredCopy {
 
 #[cfg(test)]
 mod tests {
-    use std::any::Any;
+    use std::{any::Any, fmt::Write};
 
     use quorate_node::Scope;
     use quorate_random::SplitMix64;
@@ -196,7 +201,7 @@ mod tests {
         type Answer = String;
 
         fn apply(&mut self, index: u64, command: &[u8]) -> String {
-            self.0 += &format!("{index}={command:?} ");
+            write!(self.0, "{index}={command:?} ").unwrap();
             self.0.len().to_string()
         }
 
