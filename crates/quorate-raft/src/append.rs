@@ -17,13 +17,15 @@
 //! - The reply names an index instead of saying "success", because appends are pipelined and
 //!   replies may be lost, repeated or reordered.
 //! - A heartbeat is a message of its own, without `prev` and so without a consistency check. In its
-//!   place the leader caps the commit index at what this follower has acknowledged.
+//!   place the leader caps the commit index at what this follower has acknowledged, and the
+//!   follower adopts that index only if its log ends with an entry of the leader's term.
 //! - The paper assumes that a disk never loses what it has synced. If the log ends before a
 //!   heartbeat's commit index, this one has. The follower reports the loss, and the leader resends
 //!   the entries; etcd's raft panics in this case. This repair is a best effort, and Raft's
 //!   guarantees do not hold after such a loss. A lost vote goes undetected, as do lost entries that
-//!   only an earlier leader saw acknowledged. So does a disk that returns to a conflicting tail
-//!   which reaches the heartbeat's commit index: the follower then commits that tail.
+//!   only an earlier leader saw acknowledged. A follower whose disk returns to a conflicting tail
+//!   does not commit that tail. If the tail reaches the heartbeat's commit index, only the next
+//!   leader repairs the log.
 
 use crate::machine::{Core, StepContext};
 use crate::{
@@ -104,7 +106,12 @@ impl Core {
             return Verdict::Ok;
         }
         if commit <= last.index {
-            self.follow_commit(commit);
+            // Only this leader writes entries of this term, so a log that ends with one is a prefix
+            // of the leader's. Any other log waits for an append, which checks it: a disk that has
+            // returned to an earlier state may hold a tail that the leader had replaced.
+            if injected::heartbeat_check(self, last.term == self.term) {
+                self.follow_commit(commit);
+            }
         } else {
             // Acknowledged entries are missing. Without a report the leader would go on counting
             // them, and would never send them again.

@@ -28,6 +28,18 @@ fn a_commit_index_beyond_the_log_is_a_loss_and_commits_nothing() {
     assert_eq!(solo.out.send.first().map(|sent| &sent.message), Some(&told));
 }
 
+/// The leader of term 2 had replaced entries 2 and 3, and the follower's disk has them back.
+#[test]
+fn a_heartbeat_does_not_commit_a_tail_that_an_old_disk_brought_back() {
+    let heartbeat =
+        Message::Heartbeat { term: Term(2), commit: Index(3), round: 0, turn: 0, quiesce: false };
+    for (terms, commit) in [([1, 1, 1], 0), ([1, 2, 2], 3)] {
+        let mut solo = Solo::new(3, 2, &terms);
+        solo.hear(2, heartbeat.clone());
+        assert_eq!(solo.core.view().commit, Index(commit), "{terms:?}");
+    }
+}
+
 /// openraft#511, databend#7112: what lies before the log was committed, so it matches.
 #[test]
 fn an_append_from_before_the_log_matches() {

@@ -25,6 +25,13 @@ pub(crate) fn heartbeat_commit(replicator: &Replicator<'_>, commit: Index) -> In
     }
 }
 
+/// Adopts a heartbeat's commit index whatever the log ends with. Without this, the follower's check
+/// would hide the uncapped index.
+#[inline]
+pub(crate) fn heartbeat_check(core: &Core, matches: bool) -> bool {
+    matches || has(&core.config, Mutant::HeartbeatCommitsUnmatched)
+}
+
 /// Never retries a lost append.
 #[inline]
 pub(crate) fn skips_retry(config: &Config) -> bool {
