@@ -152,14 +152,22 @@ impl Manifest {
         below_root(depth, ["persistentvolumeclaims", &namespace])
     }
 
-    /// Objects are written by ascending rank, so that each finds what it refers to.
+    /// Objects are written by ascending rank, so that each finds what it refers to, and pods start
+    /// under their policies. Policies follow the claims, because they might refuse an older claim.
+    /// A custom resource may be a policy or a workload, so it stands between the two.
     pub fn rank(&self) -> u32 {
-        match self.former.kind {
-            Kind::Namespace | Kind::Definition => 0,
-            Kind::Volume => 1,
-            Kind::Claim | Kind::Passive => 2,
-            Kind::Lease | Kind::Slice | Kind::Other | Kind::Unreadable => 3,
-            Kind::Pod => 4,
+        let version = self.api_version();
+        let group = version.split_once('/').map_or("", |(group, _)| group);
+        match (self.former.kind, group, self.kind().as_str()) {
+            (Kind::Namespace | Kind::Definition, ..) => 0,
+            (Kind::Volume, ..) => 1,
+            (Kind::Claim | Kind::Passive, ..) => 2,
+            (_, "", "LimitRange" | "ResourceQuota") | (_, "networking.k8s.io", "NetworkPolicy") => {
+                3
+            }
+            (_, "apps" | "batch", _) | (_, "", "ReplicationController") => 5,
+            (Kind::Pod, ..) => 6,
+            (Kind::Lease | Kind::Slice | Kind::Other | Kind::Unreadable, ..) => 4,
         }
     }
 

@@ -295,6 +295,32 @@ fn objects_are_skipped_whose_return_would_be_void_or_repeat_work() {
 }
 
 #[test]
+fn policies_are_written_after_claims_and_before_workloads() {
+    let stages: [&[(&str, &str)]; 5] = [
+        &[("v1", "PersistentVolumeClaim"), ("v1", "ConfigMap"), ("apps/v1", "ControllerRevision")],
+        &[("v1", "LimitRange"), ("v1", "ResourceQuota"), ("networking.k8s.io/v1", "NetworkPolicy")],
+        &[("example.com/v1", "Deployment"), ("v1", "Service")],
+        &[("apps/v1", "Deployment"), ("batch/v1", "CronJob"), ("v1", "ReplicationController")],
+        &[("v1", "Pod")],
+    ];
+    let rank = |(version, kind): &(&str, &str)| manifest(version, kind, json!({})).rank();
+    for pair in stages.windows(2) {
+        assert!(pair[0].iter().map(rank).max() < pair[1].iter().map(rank).min(), "{pair:?}");
+    }
+}
+
+#[test]
+fn numbers_of_a_custom_resource_are_sent_unchanged() {
+    for number in ["0.9999999999999999", "10.357019999999999", "9223372036854775807"] {
+        let stored = format!(
+            r#"{{"apiVersion":"a.b/v1","kind":"C","metadata":{{"name":"d"}},"x":{number}}}"#
+        );
+        let (_, sent) = Manifest::of(stored.as_bytes()).unwrap().encode();
+        assert!(String::from_utf8(sent).unwrap().contains(&format!(r#""x":{number}"#)), "{number}");
+    }
+}
+
+#[test]
 fn companions_lie_below_the_same_prefix() {
     let found = |key: &str, version, kind, metadata: Value| {
         let found =
