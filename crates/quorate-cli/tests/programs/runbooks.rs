@@ -97,6 +97,8 @@ fn lost_password_of_root_is_replaced_through_one_member() {
     empty.args(["user", "passwd", "root", "--interactive=false"]);
     let refusal = empty.stdin(std::process::Stdio::null()).output().unwrap();
     assert!(String::from_utf8_lossy(&refusal.stderr).contains("empty password"), "{refusal:?}");
+    let refusal = as_root("rescue").args(["user", "add", "open:"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("empty password"), "{refusal:?}");
     let mut stranger = as_root("stranger");
     assert!(!stranger.args(["--dial-timeout=1s", "get", "k"]).output().unwrap().status.success());
     assert!(ctl(&other, &["get", "k"]).unwrap_err().contains("user name is empty"));

@@ -138,6 +138,13 @@ async fn add(session: &Session, args: AddArgs) -> Result<(), CliError> {
         _ if args.no_password => (&*given, String::new()),
         _ if !args.new_user_password.is_empty() => (&*given, args.new_user_password),
         Some(("", _)) => return Err(bad_arguments("empty user name is not allowed")),
+        // A script's unset variable would otherwise make a user that any client can log in as.
+        Some((_, "")) if !terminal::stands_in_for_etcd() => {
+            return Err(bad_arguments(
+                "empty password: give it after the colon, or use --no-password for a user that \
+                 has only a certificate",
+            ));
+        }
         Some((name, password)) => (name, password.to_owned()),
         None => (&*given, args.input.read(&given)?),
     };
