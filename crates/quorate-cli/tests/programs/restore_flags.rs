@@ -65,11 +65,14 @@ fn backup() -> Vec<u8> {
 }
 
 /// Restores `home/backup.db`, and returns the member's facts and its cluster's id, or the errors.
-fn restore(home: &Path, flag: Option<&str>) -> Result<(Facts, u64), String> {
+fn restore<'f>(
+    home: &Path,
+    flags: impl IntoIterator<Item = &'f str>,
+) -> Result<(Facts, u64), String> {
     let data_dir = tempfile::tempdir_in(home).unwrap();
     let mut command = quorate();
     command.current_dir(home).args(["snapshot", "restore", "backup.db", "--data-dir"]);
-    let (code, _, errors) = called(command.arg(data_dir.path()).args(flag));
+    let (code, _, errors) = called(command.arg(data_dir.path()).args(flags));
     if code != Some(0) {
         return Err(errors);
     }
@@ -116,6 +119,25 @@ fn each_flag_of_a_restore_has_its_effect_alone() {
     fs::write(home.join("backup.db"), &content).unwrap();
     assert!(restore(home, None).unwrap_err().contains("sha256"));
     assert_eq!(restore(home, Some("--skip-hash-check")).unwrap(), (plain, plain_id));
+}
+
+#[test]
+fn level_of_a_release_that_ignores_tikv_auth_needs_consent() {
+    let mut loader = Loader::open(Box::new(MemoryEngine::new())).unwrap();
+    loader.raise_level(7).unwrap();
+    let store = loader.finish(Applied { index: 1, term: 1 }).unwrap();
+    let mut loader = Loader::open(store.into_engine()).unwrap();
+    loader.change_auth(vec![AuthChange::TikvAuth(true)]).unwrap().unwrap();
+    let store = loader.finish(Applied { index: 1, term: 1 }).unwrap();
+    let home = tempfile::tempdir().unwrap();
+    let mut content = Vec::new();
+    Export::new(store.reader(), Provenance::default()).write_to(&mut content).unwrap();
+    fs::write(home.path().join("backup.db"), content).unwrap();
+
+    let refusal = restore(home.path(), ["--feature-level=6"]).unwrap_err();
+    assert!(refusal.contains("the backup has tikv-auth on"), "{refusal}");
+    restore(home.path(), ["--feature-level=6", "--drop-protections"]).unwrap();
+    restore(home.path(), ["--feature-level=7"]).unwrap();
 }
 
 #[test]

@@ -83,7 +83,8 @@ pub struct RestoreArgs {
     /// The --consensus of the new cluster; only bft needs a different kind of data directory
     #[arg(long, default_value = "raft", value_parser = ["raft", "accountable", "bft"])]
     consensus: String,
-    /// Forget the backup's revoked keys, and that it required signatures or certified commits
+    /// Forget the backup's revoked keys, and that it required signatures or certified commits.
+    /// Also allow a --feature-level whose release ignores tikv-auth
     #[arg(long)]
     drop_protections: bool,
     /// Turn authentication on if the backup has it off, with root identified by its client
@@ -297,6 +298,19 @@ impl RestoreArgs {
         Ok(loader.finish(applied)?)
     }
 
+    /// The purpose of a lower level is an earlier release, which would let every client in.
+    fn check_level_for_tikv_auth(&self, loaded: Store) -> anyhow::Result<Store> {
+        let is_at_risk = self.member.feature_level() < FEATURE_LEVEL_TENANTS
+            && loaded.reader().auth().tenants().tikv_auth();
+        ensure!(
+            !is_at_risk || self.drop_protections,
+            "the backup has tikv-auth on. A release without feature level {FEATURE_LEVEL_TENANTS} \
+             ignores that setting, and lets every client certificate read and write all keys of \
+             TiKV's API: leave out --feature-level, or add --drop-protections to accept that"
+        );
+        Ok(loaded)
+    }
+
     /// It is no refusal, since the new certificate may be installed after the restore.
     fn warn_of_certificate(&self, restored: &Restored) {
         let own = restored.identity.me.0;
@@ -355,7 +369,7 @@ impl RestoreArgs {
         let bump_revisions = member.bump_revisions;
         let load = |engine| self.with_timeline(load(engine)?, timeline);
         let load = |engine| self.with_chosen_auth(self.with_chosen_protections(load(engine)?)?);
-        let load = |engine| self.with_description(load(engine)?);
+        let load = |engine| self.check_level_for_tikv_auth(self.with_description(load(engine)?)?);
         if self.is_for_bft() {
             let revision =
                 (super::bft::directories()?.restore)(&data_dir, bump_revisions, Box::new(load))?;
