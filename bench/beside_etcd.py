@@ -1,6 +1,6 @@
 """Measures a build of Quorate beside etcd, in alternating rounds, and writes the figures into the manual.
 
-    python3 bench/beside_etcd.py target/release/quorate /path/to/etcd
+    python3 bench/beside_etcd.py target/reproducible/release/quorate /path/to/etcd ~/.cargo/bin/quorate
 
 Every load starts a fresh cluster and ages its store. It wants a quiet machine, and Go. It counts system calls if it has `perf` and root.
 It rewrites `docs/beside-etcd.jsonl`, the chart `docs/beside-etcd.svg`, the marked tables of
@@ -40,10 +40,11 @@ COUNTS = (
     ("copied_bytes", "Bytes copied"),
 )
 TABLES = re.compile(r"(?<=<!-- written by bench/beside_etcd.py -->\n).*?(?=<!-- end -->)", re.DOTALL)
-RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*?(?= By etcd's own)", re.MULTILINE)
+RATE_LINE = re.compile(r"(?<=^- \*\*Rate:\*\* ).*?(?= With etcd's own)", re.MULTILINE)
+INSTALLED_LINE = re.compile(r"(?<=^- \*\*The build of `cargo install`:\*\* ).*", re.MULTILINE)
 FAILOVER_LINE = re.compile(r"(?<=^- \*\*Failover:\*\* ).*", re.MULTILINE)
 MEMORY_LINE = re.compile(r"(?<=^- \*\*Memory:\*\* ).*", re.MULTILINE)
-PLACES = {"docs/performance.md": (TABLES,), "README.md": (RATE_LINE, FAILOVER_LINE, MEMORY_LINE)}
+PLACES = {"docs/performance.md": (TABLES,), "README.md": (RATE_LINE, INSTALLED_LINE, FAILOVER_LINE, MEMORY_LINE)}
 # The median of two rounds is their mean, which one outlier moves.
 ROUNDS_MIN = 3
 # One line of `docs/beside-etcd.jsonl`.
@@ -119,6 +120,12 @@ def ratio(result: Result) -> float:
     return ours / theirs
 
 
+def ratio_range(result: Result) -> str:
+    """From Quorate's slowest round against etcd's fastest, to the reverse."""
+    theirs, ours = (cluster["figures"]["operations_per_second"] for cluster in result["clusters"])
+    return f"{ours['least'] / theirs['most']:.1f} to {ours['most'] / theirs['least']:.1f}"
+
+
 def row(cells: list[str]) -> str:
     return "| " + " | ".join(cells) + " |"
 
@@ -136,7 +143,7 @@ def machine() -> str:
     return f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine}"
 
 
-def tables(loads: list[Result], counts: list[Result], ends: list[Result], size: Size, version: str) -> str:
+def tables(loads: list[Result], installed: list[Result], counts: list[Result], ends: list[Result], size: Size, version: str) -> str:
     rounds = f"{size.rounds} alternating rounds of {size.seconds} s, and for `kubernetes` of {size.kubernetes_seconds} s"
     lines = [
         f"Cells are **etcd / Quorate** ({version}), on {machine()}: medians of {rounds}, each on an aged store.",
@@ -145,6 +152,14 @@ def tables(loads: list[Result], counts: list[Result], ends: list[Result], size: 
         "|---" * (len(COLUMNS) + 2) + "|",
     ]
     lines += [row([f"`{load['load']}`", f"{ratio(load):.2f}", *(cell(load, key) for key, _ in COLUMNS)]) for load in loads]
+    lines += [
+        "",
+        "The build of `cargo install`, which lacks profile-guided optimisation, in further rounds beside etcd:",
+        "",
+        row(["Load", "Ratio of rates", *(title for _, title in COLUMNS[:4])]),
+        "|---" * 6 + "|",
+    ]
+    lines += [row([f"`{load['load']}`", f"{ratio(load):.2f}", *(cell(load, key) for key, _ in COLUMNS[:4])]) for load in installed]
     lines += [
         "",
         "[Counts](book/bench.md#counts) for each operation, over all members, in a further run of 1 s; `?` is unknown.",
@@ -160,16 +175,17 @@ def tables(loads: list[Result], counts: list[Result], ends: list[Result], size: 
     return "\n".join(["", *lines, "", ""])
 
 
-def readme_lines(loads: list[Result], ends: list[Result], size: Size) -> dict[re.Pattern[str], str]:
-    puts, gets, kubernetes = ratio(loads[0]), ratio(loads[1]), ratio(loads[-1])
+def readme_lines(loads: list[Result], installed: list[Result], ends: list[Result], size: Size) -> dict[re.Pattern[str], str]:
+    puts, gets, kubernetes = (ratio_range(loads[index]) for index in (0, 1, -1))
     killed, silent = ({name: end["clusters"][name]["median_ms"] for name in NAMES} for end in ends)
-    rate = f"{puts:.1f} times the puts and {gets:.1f} times the gets from 100 clients, and {kubernetes:.1f} times under a synthetic load like Kubernetes'."
+    rate = f"{puts} times etcd's puts and {gets} times its gets from 100 clients, and {kubernetes} times under a synthetic load like Kubernetes'."
     resumed = f"in the median, writes resume {killed['Quorate']:.0f} ms after the leader is killed, against {killed['etcd'] / 1000:.1f} s."
     pauses = f"{silent['Quorate'] / 1000:.1f} s, against {silent['etcd'] / 1000:.1f}"
     theirs, ours = medians(loads[-1], "peak_anonymous_memory_mb")
     memory = f"{ours:.0f} MB for {size.kubernetes_megabytes} MB of objects like Kubernetes', against {theirs:.0f} MB."
     return {
         RATE_LINE: rate,
+        INSTALLED_LINE: f"{ratio_range(installed[0])} times etcd's puts, and {ratio_range(installed[1])} times its gets.",
         FAILOVER_LINE: f"{resumed} A leader that only falls silent costs {pauses}.",
         MEMORY_LINE: f"{memory} Neither figure counts mapped files or the page cache.",
     }
@@ -195,8 +211,9 @@ def build_killer() -> Path:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("quorate", type=Path, help="a release build")
+    parser.add_argument("quorate", type=Path, help="the build of packaging/release.py --pgo")
     parser.add_argument("etcd", type=Path, help="etcd 3.7.2")
+    parser.add_argument("installed", type=Path, help="the build of `cargo install`")
     parser.add_argument("--megabytes", type=int, default=Size.kubernetes_megabytes, help="of Kubernetes' objects")
     parser.add_argument("--rounds", type=int, default=Size.rounds, help=f"of each load; at least {ROUNDS_MIN}")
     parser.add_argument("--smoke", action="store_true", help="run each step briefly, and write no file")
@@ -204,7 +221,7 @@ def main() -> None:
     if options.rounds < ROUNDS_MIN:
         parser.error(f"a median needs at least {ROUNDS_MIN} rounds, and --rounds is {options.rounds}")
     servers = dict(zip(NAMES, (options.etcd.resolve(), options.quorate.resolve()), strict=True))
-    for server in servers.values():
+    for server in (*servers.values(), options.installed):
         if not server.is_file():
             parser.error(f"there is no program {server}")
     size = SMOKE if options.smoke else replace(Size(), kubernetes_megabytes=options.megabytes, rounds=options.rounds)
@@ -219,6 +236,9 @@ def main() -> None:
 
     announce("loads")
     results = bench(servers, size.loads, size.rounds, size.seconds)
+    announce("the build of cargo install")
+    installed = bench(servers | {"Quorate": options.installed.resolve()}, size.loads[:2], size.rounds, size.seconds)
+    installed = [result for result in installed if "load" in result]
     announce("loads on old versions and deleted keys")
     results += bench(servers, size.aged_loads, size.rounds, size.seconds, "--fill-once")
     announce("Kubernetes' load")
@@ -231,7 +251,7 @@ def main() -> None:
 
     loads = [result for result in results if "load" in result]
     lines = [json.dumps(result, separators=(",", ":")) for result in results + counts + ends]
-    texts = {TABLES: tables(loads, counts, ends, size, version)} | readme_lines(loads, ends, size)
+    texts = {TABLES: tables(loads, installed, counts, ends, size, version)} | readme_lines(loads, installed, ends, size)
     print(*texts.values(), sep="\n")
     files = rewritten_pages(texts) | {
         "docs/beside-etcd.jsonl": "\n".join(lines) + "\n",
