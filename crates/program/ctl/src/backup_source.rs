@@ -48,7 +48,7 @@ pub struct SourceArgs {
     /// The full backup to read. Give its id, or the name that it got from `backup save --keep`
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "history")]
     pub copy: Option<String>,
-    /// The timeline to read, if the repository has several (see `quorate backup list`)
+    /// The archive to read, if there are several (a `history` line of `quorate backup list`)
     #[arg(long, value_name = "NAME", requires = "from")]
     pub history: Option<String>,
     /// The key of an encrypted backup.

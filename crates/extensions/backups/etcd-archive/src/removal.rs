@@ -23,7 +23,7 @@ const ENDED_AFTER_PAUSES: u64 = 6;
 #[derive(Debug, thiserror::Error)]
 pub enum RemovalError {
     /// Nothing has that name.
-    #[error("no timeline or full backup is named {0}: `quorate backup list` shows the names")]
+    #[error("no archive or full backup is named {0}: `quorate backup list` shows the names")]
     Unknown(String),
     /// Several copies are kept under that name.
     #[error("several full backups are kept under that name: give one of {}", .0.join(", "))]

@@ -104,7 +104,7 @@ pub(super) const FLAGS: &[Flag] = &[
         Modes::ALL,
         Protects::Nothing,
         listen_metrics,
-        "URLs that serve only /metrics and /health, without authentication.",
+        "URLs that serve only /metrics and the health checks, without authentication.",
     ),
     text(
         "metrics",

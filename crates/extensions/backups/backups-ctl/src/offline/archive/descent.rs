@@ -58,7 +58,7 @@ impl Descent {
         if note.bump != REVISION_STEP {
             if let Some(history) = ran_in {
                 bail!(
-                    "this member has run after the same restore, in timeline {history}, and would \
+                    "this member has run after the same restore, in archive {history}, and would \
                      return to that cluster without its later writes: {}",
                     ways_out(bump)
                 );
@@ -73,7 +73,7 @@ impl Descent {
         }
         if let Some(history) = splits_from {
             bail!(
-                "this restore point was restored before, as timeline {history}, and a member of \
+                "this restore point was restored before, as the archive {history}, and a member of \
                  that restore never started. It would take another revision than this one, and be \
                  refused: {}",
                 ways_out(bump)

@@ -63,7 +63,7 @@ pub(in crate::offline) struct GoalArgs {
     /// Restore the newest state
     #[arg(long, group = "goal")]
     to_latest: bool,
-    /// The timeline to use, if the repository has several (see `quorate backup list`)
+    /// The archive to use, if there are several (a `history` line of `quorate backup list`)
     #[arg(long, value_name = "NAME")]
     pub(in crate::offline) history: Option<String>,
 }
@@ -224,8 +224,8 @@ pub(in crate::offline) fn choose<'a>(
     let is_meant = |catalog: &&Catalog| name.is_none_or(|name| catalog.history() == name);
     let problem = match (catalogs.iter().filter(is_meant).collect::<Vec<_>>().as_slice(), name) {
         ([only], _) => return Ok(only),
-        (_, Some(name)) => format!("the target has no timeline {name:?}"),
-        (_, None) => "the target has several timelines: choose one with --history; \
+        (_, Some(name)) => format!("the target has no archive {name:?}"),
+        (_, None) => "the target has several archives: choose one with --history; \
                       `quorate backup list` shows where each comes from"
             .to_owned(),
     };

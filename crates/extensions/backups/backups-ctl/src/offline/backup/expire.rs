@@ -51,10 +51,10 @@ pub(in crate::offline) struct ExpireArgs {
     /// Remove what is not needed to restore this far back, such as 30d
     #[arg(long, value_name = "DURATION", value_parser = Retention::parse)]
     retention: Option<Retention>,
-    /// Apply the retention only to this timeline
+    /// Apply the retention only to this archive (a `history` line of `quorate backup list`)
     #[arg(long)]
     history: Option<String>,
-    /// Remove this ended timeline or this full backup. Give its id, or the name that it got from
+    /// Remove this ended archive or this full backup. Give its id, or the name that it got from
     /// --keep
     #[arg(long, value_name = "NAME", conflicts_with_all = ["retention", "history"])]
     remove: Option<String>,
@@ -91,7 +91,7 @@ impl Retention {
 pub(super) fn run(args: &ExpireArgs, format: Format) -> Result<(), CliError> {
     if args.history.is_some() && args.retention.is_none() {
         return Err(bad_arguments(
-            "--history needs --retention; to remove a whole timeline, give it with --remove",
+            "--history needs --retention; to remove a whole archive, give it with --remove",
         ));
     }
     if args.force && args.remove.is_none() && args.retention.is_none() {
@@ -136,7 +136,7 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
             histories.retain(|history| history == only);
             ensure!(
                 !histories.is_empty(),
-                "{url} has no timeline {only}: see `quorate backup list`"
+                "{url} has no archive {only}: see `quorate backup list`"
             );
         } else {
             for name in expired_copies(target, retention_ms, now_ms)? {
@@ -150,7 +150,7 @@ fn remove(args: &ExpireArgs, report: &mut Report) -> Result<()> {
             note(format!("the oldest part of the history {history}"));
             // One damaged history must not keep the others from expiring.
             failure =
-                failure.or(expired.with_context(|| format!("expire the timeline {history}")).err());
+                failure.or(expired.with_context(|| format!("expire the archive {history}")).err());
         }
     }
     if args.history.is_none() {

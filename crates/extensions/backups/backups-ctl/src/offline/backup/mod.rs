@@ -33,7 +33,7 @@ const SOURCE_HELP: &str =
 pub(super) enum BackupVerb {
     /// Save a full backup of a running or a stopped cluster, in a directory or a bucket
     Save(Box<save::SaveArgs>),
-    /// List the timelines, full backups and restore points of a repository or a backup file
+    /// List the archives, full backups and restore points of a repository or a backup file
     List(list::ListArgs),
     /// Restore into scratch space, and compare the result with the recorded hashes
     Verify(Box<verify::VerifyArgs>),

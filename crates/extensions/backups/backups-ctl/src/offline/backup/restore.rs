@@ -66,7 +66,7 @@ pub(in crate::offline) struct BackupRestoreArgs {
     /// Restore this full backup. Give its id, or the name that it got from --keep
     #[arg(long, value_name = "NAME", group = "goal", conflicts_with = "history")]
     copy: Option<String>,
-    /// Ignore the timeline's changes after this log index, so that all hosts restore the same
+    /// Ignore the archive's changes after this log index, so that all hosts restore the same
     /// state. --dry-run prints the index
     #[arg(long, value_name = "INDEX", requires = "history")]
     until_index: Option<u64>,
@@ -140,7 +140,7 @@ pub(super) fn run(mut args: BackupRestoreArgs, read_config: ConfigReader) -> Res
     let earlier = until_index.map(|index| {
         catalog.until(index).ok_or_else(|| {
             anyhow!(
-                "in {}, the timeline does not end at log index {index}, as it did for the other \
+                "in {}, the archive does not end at log index {index}, as it did for the other \
                  hosts: give all of them the same repository, or complete this mirror",
                 source.shown
             )

@@ -70,7 +70,7 @@ pub(super) fn choose<'s>(source: &'s Source, wanted: Wanted<'_>) -> Result<Choic
     if let Some((name, _)) =
         unreadable.iter().rfind(|it| source.unreadable_histories.contains(&it.0))
     {
-        bail!("the timeline {name} cannot be read, and may have that restore point: {WAY_OUT}");
+        bail!("the archive {name} cannot be read, and may have that restore point: {WAY_OUT}");
     }
     let own = inventory.of_cluster(wanted.owner);
     let is_alone = own.len() + unreadable.len() + usize::from(source.has_undated) <= 1;
@@ -169,7 +169,7 @@ fn named_history<'s>(source: &'s Source, name: &str, goal: Goal) -> Result<Choic
         Some(target) => {
             Ok(Choice::History(target, archive::choose(&source.histories, Some(name))?, goal))
         }
-        None => bail!("{} has no timeline: leave out --history", source.shown),
+        None => bail!("{} has no archive: leave out --history", source.shown),
     }
 }
 
