@@ -169,5 +169,10 @@ mod tests {
         let released = include_str!("../testdata/released/commands.txt").lines();
         let gone: Vec<_> = released.filter(|line| !offered.contains(*line)).collect();
         assert_eq!(gone, [""; 0]);
+        // A release extends the list in this way.
+        if let Some(file) = std::env::var_os("QUORATE_COMMANDS") {
+            fs::write(file, offered.into_iter().map(|line| line + "\n").collect::<String>())
+                .unwrap();
+        }
     }
 }

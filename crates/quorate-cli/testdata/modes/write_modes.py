@@ -219,6 +219,22 @@ def settings() -> None:
     run(f"backup save copies --endpoints={endpoint('m0')}")
 
 
+def tenants() -> None:
+    """Feature level 7: a quota, a rate, a built-in role, rights on TiKV's API and a deleted user, also in an archive."""
+    start("m0", f"{founders('m0')} --tikv --archive-to=archive")
+    run("archive list archive", "regions")
+    for line in ("role add red", "role grant-permission red --prefix readwrite /red/", "role grant-permission red --tikv --prefix read /red/",
+                 "user add root:secret", "user grant-role root root", "user add red:secret", "user grant-role red red",
+                 "user grant-role red builtin:monitoring", "user add gone --no-password", "user delete gone",
+                 "quota set /red/ --bytes 100MiB --keys 2", "quota rate red --requests 500 --bytes 1MiB"):
+        ctl("m0", line)
+    put_keys("m0", "/red/")
+    run(f"backup save copies --endpoints={endpoint('m0')}")
+    for line in ("auth enable", "--user=root:secret settings set tikv-auth on"):
+        ctl("m0", line)
+    time.sleep(CHECKPOINT_SECONDS)
+
+
 def pack(mode: str) -> None:
     Path("servers").write_text("".join(f"{name} {flags}\n" for name, (flags, _) in servers.items()))
     for path in [path for path in Path().rglob("*") if not path.is_symlink()]:
@@ -245,7 +261,7 @@ def scratch() -> Iterator[None]:
 
 
 TARGET.mkdir(parents=True, exist_ok=True)
-for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures, settings):
+for write in (plain, witness, stores, accountable, bft, sites, archived, standby, signatures, settings, tenants):
     if write.__name__ in sys.argv[3:] or not sys.argv[3:]:
         with scratch():
             try:

@@ -26,10 +26,15 @@ struct Release {
 }
 
 /// 0.1.4 is named by its commit.
-const RELEASES: [Release; 4] =
-    [Release { folder: "8b1d4e8c", feature_level: 4 }, RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0];
-const SINCE_0_2_0: [Release; 3] = [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0];
-const SINCE_0_3_0: [Release; 2] = [RELEASE_0_3_0, RELEASE_0_4_0];
+const RELEASES: [Release; 5] = [
+    Release { folder: "8b1d4e8c", feature_level: 4 },
+    RELEASE_0_2_0,
+    RELEASE_0_3_0,
+    RELEASE_0_4_0,
+    RELEASE_0_5_0,
+];
+const SINCE_0_2_0: [Release; 4] = [RELEASE_0_2_0, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0];
+const SINCE_0_3_0: [Release; 3] = [RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0];
 
 /// The first release with archives, whole backups, standbys and signed requests.
 const RELEASE_0_2_0: Release = Release { folder: "0.2.0", feature_level: 5 };
@@ -37,6 +42,8 @@ const RELEASE_0_2_0: Release = Release { folder: "0.2.0", feature_level: 5 };
 const RELEASE_0_3_0: Release = Release { folder: "0.3.0", feature_level: 6 };
 /// The first release with labels in its backups.
 const RELEASE_0_4_0: Release = Release { folder: "0.4.0", feature_level: 6 };
+/// The first release with timelines and tenants.
+const RELEASE_0_5_0: Release = Release { folder: "0.5.0", feature_level: 7 };
 
 /// The unpacked archive of one mode, and the servers that run in it.
 struct ModeFixture {
@@ -133,6 +140,20 @@ impl ModeFixture {
         self.ctl(server, "lease list", "found 1 leases");
         self.ctl(server, "user list", "alice");
         self.ctl(server, "role list", "reader");
+    }
+
+    /// The user red has its keys, roles and rights, and its limits are known and enforced.
+    fn assert_tenant(&self, server: &str) {
+        let root =
+            |line: &str, wanted| self.ctl(server, &format!("--user=root:secret {line}"), wanted);
+        root("get /red/ --prefix", "/red/early\n1\n/red/late\n2\n");
+        root("user get red", "Roles: builtin:monitoring red\n");
+        root("role get red", "TiKV Read:\n\t[/red/, /red0)");
+        let limits = root("quota list", "100 MiB");
+        assert!(limits.contains("red   500         1 MiB"), "{limits}");
+        let line = format!("ctl --endpoints=@{server} --user=red:secret put /red/third 3");
+        let (_, error) = Program::start_in(self.home.path(), &self.with_addresses(&line)).ended();
+        assert!(error.contains("database space exceeded"), "{error}");
     }
 
     /// Restores a lone member with `command`, and waits until it has loaded its regions.
@@ -421,5 +442,18 @@ fn full_copies_in_a_repository_are_restored() {
         fixture.expect(&format!("backup restore copies {}", lone_member_flags("a")), "");
         fixture.start_alone("a", "");
         fixture.assert_keys(&["a"]);
+    }
+}
+
+#[test]
+fn tenants_are_kept_in_a_directory_an_archive_and_a_full_backup() {
+    let mut fixture = ModeFixture::serve(RELEASE_0_5_0, "tenants");
+    fixture.ctl("m0", "--user=root:secret settings", "tikv-auth, value on");
+    fixture.assert_tenant("m0");
+    fixture.assert_nothing_was_repaired();
+    for source in ["archive --to-latest", "copies"] {
+        fixture = ModeFixture::unpack(RELEASE_0_5_0, "tenants");
+        fixture.restore_with_regions("a", &format!("backup restore {source}"));
+        fixture.assert_tenant("a");
     }
 }

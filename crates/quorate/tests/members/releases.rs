@@ -8,12 +8,19 @@
 //!
 //! `testdata/710ba911` and the later ones are the same, and also have group 7 with the numbers 0 to
 //! 2 in its snapshot file and 3 in the log. Their folder `backup` is a backup of both groups.
+//! A release writes its own with `QUORATE_FIXTURE=DIRECTORY` and the last test of this file.
 
 use std::fs;
 
 use quorate_test_support::PATIENCE;
 
 use super::*;
+
+const RELEASES_WITH_GROUPS: [&str; 4] = ["710ba911", "0.3.0", "0.4.0", "0.5.0"];
+
+fn fixture(release: &str) -> std::path::PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(release)
+}
 
 fn unpack(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -29,10 +36,25 @@ fn unpack(from: &Path, to: &Path) {
     }
 }
 
+fn pack(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let to = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            pack(&entry.path(), &to);
+        } else {
+            let file = fs::File::create(to.with_added_extension("gz")).unwrap();
+            let mut packed = flate2::write::GzEncoder::new(file, flate2::Compression::best());
+            std::io::copy(&mut fs::File::open(entry.path()).unwrap(), &mut packed).unwrap();
+            packed.finish().unwrap();
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_directory_of_a_release_is_served() {
     let home = tempfile::tempdir().unwrap();
-    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/91dd2a3"), home.path());
+    unpack(&fixture("91dd2a3"), home.path());
     let config = Config::founder(home.path(), 1, [(1, address(191))]);
     let member = config.launch(Journal::default()).unwrap();
     assert_eq!(member.propose(&"23".into()).await.unwrap(), 24);
@@ -46,7 +68,7 @@ async fn a_directory_of_a_release_is_served() {
 async fn a_directory_of_a_release_takes_a_new_member() {
     let home = tempfile::tempdir().unwrap();
     let dirs = ["1", "2"].map(|name| home.path().join(name));
-    unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/91dd2a3"), &dirs[0]);
+    unpack(&fixture("91dd2a3"), &dirs[0]);
     let start =
         || Config::founder(&dirs[0], 1, [(1, address(192))]).launch(Journal::default()).unwrap();
     drop(start());
@@ -58,9 +80,9 @@ async fn a_directory_of_a_release_takes_a_new_member() {
 
 #[tokio::test]
 async fn snapshot_file_and_session_of_a_release_are_served() {
-    for release in ["testdata/8b1d4e8c", "testdata/710ba911", "testdata/0.3.0", "testdata/0.4.0"] {
+    for release in ["8b1d4e8c"].into_iter().chain(RELEASES_WITH_GROUPS) {
         let home = tempfile::tempdir().unwrap();
-        unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
+        unpack(&fixture(release), home.path());
         let request = fs::read_to_string(home.path().join("request")).unwrap();
         let request: quorate::RequestId = request.parse().unwrap();
         let member =
@@ -72,22 +94,53 @@ async fn snapshot_file_and_session_of_a_release_are_served() {
     }
 }
 
+async fn assert_groups_are_served(fixture: &Path, address: &str) {
+    let home = tempfile::tempdir().unwrap();
+    unpack(fixture, home.path());
+    let config = |dir: &str| Config::founder(home.path().join(dir), 1, [(1, address)]);
+    let backup = home.path().join("backup");
+    let restore = Start::Restore(backup, quorate::RestoreOptions::default());
+    for (dir, start) in [("1", Start::Resume), ("restored", restore)] {
+        let config = config(dir).request_timeout(PATIENCE);
+        let member = config.open(start, cluster::Numbers::default()).await.unwrap();
+        cluster::has(&member, 11).await;
+        let group = cluster::open(&member, 7).await;
+        cluster::add(&group, 4..5).await;
+        cluster::has(&group, 5).await;
+        member.stop().unwrap();
+    }
+}
+
 #[tokio::test]
 async fn groups_of_a_release_are_served_from_its_directory_and_its_backup() {
-    for release in ["testdata/710ba911", "testdata/0.3.0", "testdata/0.4.0"] {
-        let home = tempfile::tempdir().unwrap();
-        unpack(&Path::new(env!("CARGO_MANIFEST_DIR")).join(release), home.path());
-        let config = |dir: &str| Config::founder(home.path().join(dir), 1, [(1, address(195))]);
-        let backup = home.path().join("backup");
-        let restore = Start::Restore(backup, quorate::RestoreOptions::default());
-        for (dir, start) in [("1", Start::Resume), ("restored", restore)] {
-            let config = config(dir).request_timeout(PATIENCE);
-            let member = config.open(start, cluster::Numbers::default()).await.unwrap();
-            cluster::has(&member, 11).await;
-            let group = cluster::open(&member, 7).await;
-            cluster::add(&group, 4..5).await;
-            cluster::has(&group, 5).await;
-            member.stop().unwrap();
-        }
+    for release in RELEASES_WITH_GROUPS {
+        assert_groups_are_served(&fixture(release), &address(195)).await;
     }
+}
+
+#[tokio::test]
+async fn this_build_writes_such_a_fixture() {
+    let home = tempfile::tempdir().unwrap();
+    let written = home.path().join("written");
+    let config = Config::founder(written.join("1"), 1, [(1, address(190))])
+        .request_timeout(PATIENCE)
+        .wal_segment_bytes(1 << 20)
+        .groups(|_| Ok(cluster::Numbers::default()));
+    let member = cluster::started(config);
+    let request = member.open_session().await.unwrap();
+    fs::write(written.join("request"), request.to_string()).unwrap();
+    member.propose(&0).session(request).await.unwrap();
+    member.create_group(7, &[1]).await.unwrap();
+    let group = member.replica::<cluster::Numbers>(7).await.unwrap();
+    for (replica, first, last) in [(&member, 1, 10), (&group, 0, 3)] {
+        cluster::add(replica, first..last).await;
+        replica.take_snapshot().await.unwrap();
+        cluster::add(replica, last..last + 1).await;
+    }
+    member.backup_all(written.join("backup")).await.unwrap();
+    member.stop().unwrap();
+
+    let packed = std::env::var_os("QUORATE_FIXTURE").map_or(home.path().join("packed"), Into::into);
+    pack(&written, &packed);
+    assert_groups_are_served(&packed, &address(190)).await;
 }

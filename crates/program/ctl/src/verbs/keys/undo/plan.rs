@@ -281,6 +281,18 @@ impl Plan {
 mod tests {
     use super::*;
 
+    /// Release 0.5.0 wrote it for a deleted config map.
+    #[test]
+    fn plan_for_the_api_server_of_a_release_is_read() {
+        let mut file = NamedTempFile::new().unwrap();
+        file.write_all(include_bytes!("../../../../testdata/undo-plan-2")).unwrap();
+        let mut plan = Plan::open(file.path()).unwrap();
+        assert_eq!((plan.head.is_for_api_server, plan.head.revision, plan.steps), (true, 200, 1));
+        let Entry { step, is_done, .. } = plan.next().unwrap();
+        assert_eq!(step.key, "/registry/configmaps/shop/prices");
+        assert!(!is_done && step.value.starts_with(b"k8s\0"));
+    }
+
     #[test]
     fn plan_fits_only_its_cluster_from_its_revision_on() {
         let head = Head { cluster_id: 7, revision: 9, ..Head::default() };
