@@ -159,7 +159,7 @@ impl Watchers {
 
     /// Waits until every watcher is in step, compares, and asks each stream for progress.
     pub async fn report(&mut self, compacted: i64) -> Result<Result<(), String>> {
-        if let Err(difference) = self.drain_lane(compacted).await {
+        if let Err(difference) = self.catch_up_and_compare(compacted).await {
             return Ok(Err(difference));
         }
         for at in 0..self.pairs.len() {
