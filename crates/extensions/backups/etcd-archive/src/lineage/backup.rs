@@ -27,6 +27,8 @@ pub struct Backup {
     /// The ids of its cluster's data directories, and the number of the schedule that wrote it, as
     /// far as they are known. They are random, so only that cluster and its clones have them.
     pub writers: Vec<u64>,
+    /// Whether `writers` has the data directories, and not just a schedule.
+    pub names_directories: bool,
     /// The first and the last state of each range that it restores, ascending.
     pub ranges: Vec<[Point; 2]>,
     /// Its newest state, even if that cannot be restored. The index is 0 if it is unknown.
@@ -81,6 +83,7 @@ impl Backup {
             cluster_id: Some(copy.cluster_id).filter(|id| *id != 0),
             label: copy.label.clone(),
             writers: copy.locations.iter().map(|it| it.directory).chain(schedule).collect(),
+            names_directories: !copy.locations.is_empty(),
             ranges: vec![[end; 2]],
             end,
             complete_until_ms: copy.keys_ms,
@@ -164,8 +167,9 @@ impl Inventory {
         // An object that cannot be read links the history to nothing, which may only refuse more.
         let ends = ends.into_iter().chain([names::marker(history)]);
         let objects = ends.filter_map(|name| Object::get(target, &name).ok());
-        let writers = objects.flat_map(|it| it.head.directories).collect();
-        let backup = Backup { writers, ..Backup::of_history(catalog, record) };
+        let writers: Vec<_> = objects.flat_map(|it| it.head.directories).collect();
+        let names_directories = !writers.is_empty();
+        let backup = Backup { writers, names_directories, ..Backup::of_history(catalog, record) };
         self.backups.push(Backup { timeline: timeline.as_ref().map(|it| it.id), ..backup });
         if let Some(timeline) = timeline {
             self.ledger.learn(timeline);

@@ -29,17 +29,17 @@ pub(super) fn of_cluster<'b>(inventory: &'b Inventory, owner: Option<&Owner>) ->
     backups.iter().filter(|it| it.timeline.is_none()).filter(is_own).collect()
 }
 
-/// Those that may have the token of `owner`. A timeline is selected by its token alone, so with the
-/// default token, other addresses rule nothing out.
+/// Those that may have the token of `owner`. A timeline is selected by its token alone, so other
+/// addresses rule nothing out: only another recorded token does.
 pub(super) fn of_token<'b>(inventory: &'b Inventory, owner: &Owner) -> Vec<&'b Backup> {
     let own = of_cluster(inventory, Some(owner));
     let mut all = of_cluster(inventory, None);
     let with_token = all.iter().filter(|it| !it.label.token.is_empty());
     let with_token: Vec<_> = with_token.filter_map(|it| it.cluster_id).collect();
-    let may_have_default = |it: &Backup| {
+    let may_have_any = |it: &Backup| {
         it.label.token.is_empty() && it.cluster_id.is_none_or(|id| !with_token.contains(&id))
     };
-    all.retain(|it| has(&own, it) || (owner.label.token.is_empty() && may_have_default(it)));
+    all.retain(|it| has(&own, it) || may_have_any(it));
     all
 }
 
@@ -47,30 +47,47 @@ pub(super) fn of_token<'b>(inventory: &'b Inventory, owner: &Owner) -> Vec<&'b B
 pub(super) fn latest<'b>(backups: &[&'b Backup]) -> Result<&'b Backup, Refusal> {
     require_one_cluster(backups)?;
     let newest = newest(backups)?.ok_or(Refusal::NoBackup)?;
-    // A cluster that was bootstrapped anew, or that went on beside a drill, is later and lower.
-    let is_later = |it: &&&Backup| {
-        !it.is_of_stopped
-            && it.end.revision < newest.end.revision
-            && it.complete_until_ms > newest.end.time_ms
-    };
-    match backups.iter().find(is_later) {
+    match backups.iter().find(|it| is_later_and_lower(it, newest)) {
         Some(later) => Err(Refusal::Unordered(later.to_string(), newest.to_string())),
         None => Ok(newest),
     }
 }
 
-/// Refuses several clusters, and a cluster with a history that no restore has begun beside its first.
+/// That is so for a cluster that was bootstrapped anew, or that went on beside a drill.
+fn is_later_and_lower(one: &Backup, other: &Backup) -> bool {
+    !one.is_of_stopped
+        && one.end.revision < other.end.revision
+        && one.complete_until_ms > other.end.time_ms
+}
+
+/// Refuses backups that are not known to be of one cluster and its restores.
+///
+/// A cluster that is bootstrapped anew has the same id and token, but other data directories. Where
+/// a backup does not name those, only the order of the revisions can show a new beginning.
 pub(super) fn require_one_cluster(backups: &[&Backup]) -> Result<(), Refusal> {
     let is_restored = |it: &Backup| it.parent.as_ref().is_some_and(|it| it.is_restore);
-    let roots: Vec<_> = backups.iter().filter(|it| it.is_history && !is_restored(it)).collect();
-    let clusters = by_cluster(backups.to_vec());
-    let rivals: Vec<_> = if clusters.len() > 1 {
-        clusters.iter().filter_map(|all| all.iter().max_by_key(|it| it.end.revision)).collect()
-    } else {
-        roots
+    let roots = backups.iter().filter(|it| it.is_history && !is_restored(it));
+    let (located, unlocated) = backups.iter().partition::<Vec<_>, _>(|it| it.names_directories);
+    let shares_past = |one: &Backup, other: &Backup| {
+        one.writers.iter().any(|id| other.writers.contains(id))
+            || one.parent.as_ref().is_some_and(|it| it.history == other.name)
     };
-    if rivals.len() > 1 {
-        return Err(Refusal::Rivals(rivals.iter().map(ToString::to_string).collect()));
+    for rivals in [
+        by_cluster(backups.to_vec()),
+        roots.map(|it| vec![*it]).collect(),
+        grouped(located, |one, other| shares_past(one, other) || shares_past(other, one)),
+    ] {
+        if rivals.len() > 1 {
+            let newest =
+                rivals.iter().filter_map(|all| all.iter().max_by_key(|it| it.end.revision));
+            return Err(Refusal::Rivals(newest.map(ToString::to_string).collect()));
+        }
+    }
+    let copies: Vec<_> = unlocated.into_iter().filter(|it: &&Backup| !it.is_history).collect();
+    for later in &copies {
+        if let Some(earlier) = copies.iter().find(|it| is_later_and_lower(later, it)) {
+            return Err(Refusal::Unordered(later.to_string(), earlier.to_string()));
+        }
     }
     Ok(())
 }
@@ -86,6 +103,14 @@ pub(super) fn by_cluster(backups: Vec<&Backup>) -> Vec<Vec<&Backup>> {
             one.cluster_id == other.cluster_id || is_child(one, other) || is_child(other, one)
         })
     };
+    grouped(backups, is_linked)
+}
+
+/// Groups the backups that a chain of links connects.
+fn grouped(
+    backups: Vec<&Backup>,
+    is_linked: impl Fn(&Backup, &Backup) -> bool,
+) -> Vec<Vec<&Backup>> {
     let mut clusters: Vec<Vec<&Backup>> = Vec::new();
     for backup in backups {
         let linked = clusters.extract_if(.., |all| all.iter().any(|it| is_linked(it, backup)));

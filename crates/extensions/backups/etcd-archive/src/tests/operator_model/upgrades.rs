@@ -1,7 +1,7 @@
 //! Clusters of release 0.4.0 in one repository, with upgrades in any order and empty bootstraps.
 //!
-//! The model knows whose data each backup holds. Once a timeline is there, a plain restore of any
-//! restore point gives the data of the cluster that its configuration describes, or is refused.
+//! The model knows whose data each backup holds. A plain restore of any restore point
+//! gives the data of the cluster that its configuration describes, or is refused.
 
 use std::collections::BTreeMap;
 
@@ -26,11 +26,13 @@ enum Act {
     RenameStaging,
     /// The disks are lost, and a supervisor starts an empty cluster with the same flags.
     BootstrapAnew,
+    /// The hosts are lost, and an upgraded empty cluster with the same token starts on others.
+    BootstrapElsewhere,
     Restore,
     Claim,
 }
 
-const ALL_ACTS: [Act; 9] = {
+const ALL_ACTS: [Act; 10] = {
     use Act::*;
     [
         Wait,
@@ -40,6 +42,7 @@ const ALL_ACTS: [Act; 9] = {
         StartStaging,
         RenameStaging,
         BootstrapAnew,
+        BootstrapElsewhere,
         Restore,
         Claim,
     ]
@@ -56,6 +59,8 @@ struct Cluster {
     timeline: Option<Timeline>,
     parent: Option<Parent>,
     history: Option<String>,
+    /// The `backup save` of release 0.4.0 records no token.
+    saves_by_hand: bool,
     is_running: bool,
     revision: i64,
     newest: String,
@@ -82,6 +87,7 @@ impl Model {
             owner: Owner { label, cluster_id },
             directories: vec![self.random.draw(), self.random.draw()],
             history: self.random.one_in(2).then(|| self.random.draw().to_string()),
+            saves_by_hand: self.random.one_in(2),
             is_running: true,
             revision: 1,
             ..Cluster::default()
@@ -141,6 +147,10 @@ impl Model {
                 self.stop_all_at(label);
                 self.start(&label.token, &label.peer_urls[0], is_upgraded);
             }
+            Act::BootstrapElsewhere => {
+                self.stop_all_at(label);
+                self.start(&label.token, &format!("host-{}", self.now_ms), true);
+            }
             Act::Restore => {
                 self.stop_all_at(label);
                 let source = self.inventory.get(&own.newest).unwrap().clone();
@@ -190,13 +200,18 @@ impl Model {
                 // A history shows the directories at its beginning and at its end.
                 let mut writers = cluster.directories.clone();
                 writers.extend(known.iter().flat_map(|it| &it.writers).rev().take(2));
+                let mut label = cluster.owner.label.clone();
+                if cluster.saves_by_hand && cluster.timeline.is_none() && !is_history {
+                    label.token.clear();
+                }
                 inventory.backups.push(Backup {
                     name: name.clone(),
                     is_history,
                     timeline: cluster.timeline.as_ref().map(|it| it.id),
                     cluster_id: Some(cluster.owner.cluster_id),
-                    label: cluster.owner.label.clone(),
+                    label,
                     writers,
+                    names_directories: true,
                     ranges: vec![[known.map_or(end, |it| it.ranges[0][0]), end]],
                     end,
                     complete_until_ms: end.time_ms,
@@ -224,12 +239,17 @@ impl Model {
     fn check(&self, seed: u64) {
         let own = &self.clusters[self.production];
         let context = || format!("seed {seed}, {:?}", self.acts);
-        let has_timeline = !self.inventory.ledger.contenders(&own.owner.label.token).is_empty();
+        // An operator may restore onto the hosts of the newest cluster with production's token.
+        let elsewhere =
+            self.clusters.iter().rfind(|it| it.owner.label.peer_urls[0].starts_with("host"));
+        let owners = [Some(&own.owner), elsewhere.map(|it| &it.owner)];
         let ends = self.inventory.backups.iter().map(|it| it.end);
         let points = ends.flat_map(|it| [Goal::Revision(it.revision), Goal::Time(it.time_ms)]);
-        for goal in points.chain([Goal::Latest]).filter(|_| has_timeline) {
-            if let Ok(backup) = self.inventory.choose(Some(&own.owner), goal) {
-                assert_eq!(self.data[&backup.name], own.data, "{goal:?}, {}", context());
+        for goal in points.chain([Goal::Latest]) {
+            for owner in owners.iter().copied().flatten() {
+                if let Ok(backup) = self.inventory.choose(Some(owner), goal) {
+                    assert_eq!(self.data[&backup.name], own.data, "{goal:?}, {}", context());
+                }
             }
         }
         if own.is_running && own.timeline.is_some() {
@@ -237,8 +257,11 @@ impl Model {
             let is_newest = latest.is_ok_and(|it| it.end.revision == own.revision);
             assert!(is_newest || self.objects(own), "{}", context());
         }
-        let mut of_token =
-            self.inventory.backups.iter().filter(|it| it.label.token == own.owner.label.token);
+        let mut of_token = self
+            .inventory
+            .backups
+            .iter()
+            .filter(|it| ["", &own.owner.label.token].contains(&&*it.label.token));
         let is_alone = of_token.all(|it| self.data[&it.name] == own.data);
         // Once every member has been replaced, no backup may show the link any more.
         let replaced = self.acts.iter().filter(|it| **it == Act::ReplaceMember).count();
