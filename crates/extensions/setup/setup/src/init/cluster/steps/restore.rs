@@ -26,7 +26,7 @@ const LACKS_KEY: &str = "Error: backup.key does not decrypt the newest backup, s
     review users, hosts and mode, raise backup-key, give the next number in authorities, and delete \
     this check from the steps";
 const OUTDATED_KEY: &str = "backup.key does not decrypt this backup, so this directory may be an \
-    older copy. Use the newer one. If it is lost, choose an earlier restore point";
+    older copy. Use the newer one. If it is lost, give a --to-time before the key was replaced";
 const UNREADABLE: &str = "warning: the newest backup cannot be restored, so nothing shows that this directory is current";
 
 /// The operator's flags of `backup restore`, as words of the shell.

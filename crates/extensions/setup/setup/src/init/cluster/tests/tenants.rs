@@ -116,7 +116,7 @@ fn directory_of_release_0_5_0_keeps_its_record() {
     let prod = Directory::of_release("0.5.0");
     let files = || [WRITTEN, ".changes", ".past", "backup.pub"].map(|it| prod.read(it));
     let record =
-        || quorate_description::Declaration::parse(&prod.read(DECLARATION)).unwrap().record;
+        || Declaration::parse(&prod.read(DECLARATION)).unwrap().record;
     let files_before = files();
     let before = record();
     assert!(before.retired_users.contains("guest") && before.tenants.contains_key("app"));
