@@ -128,12 +128,12 @@ def plain(founder: Founder) -> World:
 
 
 def witness(founder: Founder) -> World:
-    """Two members with stores, and a witness."""
+    """Two members with stores, and a witness, which has none. So the regions do not survive the loss of a store."""
     cluster = founder.cluster(2, "--tikv")
     third = founder.process("witness", kind="witness")
     cluster.processes.append(third)
     cluster.join(third, "add", third.name, "--witness", "--peer-urls", third.peer)
-    return World(founder, cluster)
+    return World(founder, cluster, standing_findings=("no-redundancy",))
 
 
 def tikv(founder: Founder) -> World:
