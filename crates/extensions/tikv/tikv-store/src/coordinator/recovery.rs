@@ -1,7 +1,7 @@
 //! A store's part in a recovery from a lost majority. `quorate_tikv_region::plan_recovery` decides.
 //!
 //! The Raft core has no way to overrule a majority, and gets none. The store sends it the messages
-//! that the leader of a new term would send: a heartbeat commits its log, and a snapshot, whose
+//! that the leader of a new term would send: an empty append commits its log, and a snapshot, whose
 //! data is in place already, gives it new members. So the files change only in ways that every
 //! start understands.
 
@@ -152,11 +152,14 @@ impl RegionStore {
     }
 
     fn commit_log(&mut self, region: RegionId) {
-        let Some(term) = self.node.view(region.group()).map(|view| Term(view.term.0 + 1)) else {
-            return;
+        let Some(view) = self.node.view(region.group()) else { return };
+        let message = Message::AppendEntries {
+            term: Term(view.term.0 + 1),
+            prev: view.last,
+            entries: Vec::new(),
+            commit: self.log_end(region),
+            round: 0,
         };
-        let commit = self.log_end(region);
-        let message = Message::Heartbeat { term, commit, round: 0, turn: 0, quiesce: false };
         let message = PeerMessage::Raft { group: region.group(), message };
         self.step(NodeEvent::Peer { from: stand_in().member(), message });
     }
