@@ -257,13 +257,18 @@ fn at_point<'b>(
     if all().next().is_none() {
         return Err(Refusal::NoBackup);
     }
-    let nearest = groups.iter().map(Vec::as_slice).chain([legacy]).find_map(|group| {
+    let last_history = |group: &[&'b Backup]| {
         group.iter().copied().filter(|it| it.is_history).max_by_key(|it| order(it.end))
-    });
+    };
+    if let Some(nearest) = groups.iter().find_map(|group| last_history(group)) {
+        return Ok(nearest);
+    }
+    // The restore's refusal names other restore points, which must not be another cluster's.
+    legacy::require_one_cluster(legacy)?;
     let before = all().filter(|it| position(it.end, goal).is_lt());
     // A stopped member may have lagged.
     let before = before.max_by_key(|it| (it.end.revision, !it.is_of_stopped, it.end.time_ms));
-    nearest.ok_or_else(|| Refusal::NoSuchPoint(before.map(|it| it.name.clone())))
+    last_history(legacy).ok_or_else(|| Refusal::NoSuchPoint(before.map(|it| it.name.clone())))
 }
 
 /// The backup of one cluster that has `goal`, or the history in whose gap it lies.

@@ -3,7 +3,7 @@
 //! The model knows whose data each backup holds. A plain restore of any restore point
 //! gives the data of the cluster that its configuration describes, or is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_etcd_kv::Timeline;
 use quorate_random::SplitMix64;
@@ -74,6 +74,8 @@ struct Model {
     inventory: Inventory,
     /// The data of each backup, by its name.
     data: BTreeMap<String, u64>,
+    /// Each token under which a backup was ever written, and that backup's data.
+    written: BTreeSet<(String, u64)>,
     acts: Vec<Act>,
 }
 
@@ -204,6 +206,7 @@ impl Model {
                 if cluster.saves_by_hand && cluster.timeline.is_none() && !is_history {
                     label.token.clear();
                 }
+                self.written.insert((label.token.clone(), cluster.data));
                 inventory.backups.push(Backup {
                     name: name.clone(),
                     is_history,
@@ -257,12 +260,9 @@ impl Model {
             let is_newest = latest.is_ok_and(|it| it.end.revision == own.revision);
             assert!(is_newest || self.objects(own), "{}", context());
         }
-        let mut of_token = self
-            .inventory
-            .backups
-            .iter()
-            .filter(|it| ["", &own.owner.label.token].contains(&&*it.label.token));
-        let is_alone = of_token.all(|it| self.data[&it.name] == own.data);
+        let may_be_own = |token: &str| token.is_empty() || token == own.owner.label.token;
+        let is_alone =
+            self.written.iter().all(|(token, data)| *data == own.data || !may_be_own(token));
         // Once every member has been replaced, no backup may show the link any more.
         let replaced = self.acts.iter().filter(|it| **it == Act::ReplaceMember).count();
         if is_alone && replaced < own.directories.len() && own.timeline.is_some() {
@@ -281,6 +281,7 @@ fn timeline_stands_only_for_the_earlier_backups_of_its_own_cluster() {
             production: 0,
             inventory: Inventory::default(),
             data: BTreeMap::new(),
+            written: BTreeSet::new(),
             acts: Vec::new(),
         };
         let token = model.random.one_of(["", "prod"]);
