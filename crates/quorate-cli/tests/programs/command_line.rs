@@ -158,7 +158,7 @@ fn help_of_a_verb_points_to_the_global_flags() {
         ("ctl put --help", "--prev-kv"),
         ("ctl --endpoints a:1 put -h", "Examples:"),
         ("ctl help member add", "--peer-urls"),
-        ("ctl lease", "keep-alive"),
+        ("ctl lease --help", "keep-alive"),
         ("ctl endpoint status --help", "--cluster"),
         ("ctl raw get --help", "--api-version"),
         ("top --help", "--interval"),

@@ -453,7 +453,9 @@ fn tenants_are_kept_in_a_directory_an_archive_and_a_full_backup() {
     fixture.assert_nothing_was_repaired();
     for source in ["archive --to-latest", "copies"] {
         fixture = ModeFixture::unpack(RELEASE_0_5_0, "tenants");
-        fixture.restore_with_regions("a", &format!("backup restore {source}"));
+        // The regions stay unloaded, since `tikv-auth` admits only clients with a certificate.
+        fixture.expect(&format!("backup restore {source} {}", lone_member_flags("a")), "");
+        fixture.start_alone("a", "--tikv");
         fixture.assert_tenant("a");
     }
 }

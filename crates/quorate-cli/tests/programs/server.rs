@@ -388,7 +388,8 @@ fn cve_2020_15115_a_short_password_is_refused() {
     let _server =
         start_with(home.path(), port, &["--auth-password-min-length=4", "--bcrypt-cost=4"]);
     let add = |user: &[&str]| ctl(&format!("127.0.0.1:{port}"), &[&["user", "add"], user].concat());
-    for short in ["ann:", "ann:abc", "ann:\u{e4}\u{f6}\u{fc}"] {
+    assert!(add(&["ann:"]).unwrap_err().contains("empty password"));
+    for short in ["ann:abc", "ann:\u{e4}\u{f6}\u{fc}"] {
         assert!(add(&[short]).unwrap_err().contains("at least 4 characters"));
     }
     add(&["ann:abcd"]).unwrap();

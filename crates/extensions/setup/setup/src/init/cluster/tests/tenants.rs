@@ -115,8 +115,7 @@ fn earlier_directory_is_not_switched_to_tikv_auth() {
 fn directory_of_release_0_5_0_keeps_its_record() {
     let prod = Directory::of_release("0.5.0");
     let files = || [WRITTEN, ".changes", ".past", "backup.pub"].map(|it| prod.read(it));
-    let record =
-        || Declaration::parse(&prod.read(DECLARATION)).unwrap().record;
+    let record = || Declaration::parse(&prod.read(DECLARATION)).unwrap().record;
     let files_before = files();
     let before = record();
     assert!(before.retired_users.contains("guest") && before.tenants.contains_key("app"));
