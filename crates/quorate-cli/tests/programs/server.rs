@@ -3,9 +3,9 @@
 use std::{
     io::{Read, Write},
     net::TcpStream,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, symlink},
     path::Path,
-    process::Stdio,
+    process::{Command, Stdio},
 };
 
 use quorate_test_support::{PATIENCE, Wait};
@@ -389,6 +389,12 @@ fn cve_2020_15115_a_short_password_is_refused() {
         start_with(home.path(), port, &["--auth-password-min-length=4", "--bcrypt-cost=4"]);
     let add = |user: &[&str]| ctl(&format!("127.0.0.1:{port}"), &[&["user", "add"], user].concat());
     assert!(add(&["ann:"]).unwrap_err().contains("empty password"));
+    // Under the name of etcdctl, the program sends an empty password to the server.
+    let link = home.path().join("etcdctl");
+    symlink(env!("CARGO_BIN_EXE_quorate"), &link).unwrap();
+    let line = format!("--endpoints=127.0.0.1:{port} --dial-timeout=30s --command-timeout=30s");
+    let output = Command::new(link).args(line.split(' ')).args(["user", "add", "ann:"]).output();
+    assert!(String::from_utf8_lossy(&output.unwrap().stderr).contains("at least 4 characters"));
     for short in ["ann:abc", "ann:\u{e4}\u{f6}\u{fc}"] {
         assert!(add(&[short]).unwrap_err().contains("at least 4 characters"));
     }
