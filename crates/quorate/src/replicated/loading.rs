@@ -37,6 +37,16 @@ pub(crate) fn try_file<M: StateMachine>(
     load(machine, group, file).map(drop)
 }
 
+/// The error of a state on disk that a backup without a state cannot overwrite.
+pub(super) fn not_empty(group: GroupId, index: u64) -> anyhow::Error {
+    FatalKind::Mismatch.error(format!(
+        "the backup begins with an empty state, and the state machine of group {} has applied \
+         index {index}: move its files away, and try again. `Member::recover` deletes them itself, \
+         if you have set `Config::on_group_deleted`",
+        group.0
+    ))
+}
+
 /// Restores `file`, and applies its tail. If it has neither a state nor a tail, the state machine
 /// must have the state on its own disk.
 pub(super) fn load<M: StateMachine>(
@@ -57,11 +67,7 @@ pub(super) fn load<M: StateMachine>(
         position.on_disk = machine.applied_on_disk().unwrap_or(0);
         ensure!(
             position.on_disk == 0 || tail.commands.iter().any(|it| it.0 == position.on_disk),
-            FatalKind::Mismatch.error(format!(
-                "the backup begins with an empty state, and the state machine of group {} has \
-                 applied index {}: move its files away, or delete them in `on_group_deleted`",
-                group.0, position.on_disk
-            ))
+            not_empty(group, position.on_disk)
         );
     } else {
         position.on_disk = machine.applied_on_disk().ok_or_else(|| {

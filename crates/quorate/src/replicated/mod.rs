@@ -129,14 +129,21 @@ impl<M: StateMachine> Replicated<M> {
         let provenance = Provenance::of(process, &group);
         let on_disk = machine.applied_on_disk();
         let owner = machine.claim_on_disk(provenance.owner);
-        // A snapshot that holds a state replaces whatever is on disk.
-        if !group.store.newest_file().is_some_and(|file| file.replaces_state()) {
-            provenance.check_start(on_disk.unwrap_or(0), owner)?;
+        let index = on_disk.unwrap_or(0);
+        match group.store.newest_file() {
+            // It replaces whatever is on disk.
+            Some(file) if file.has_state => {}
+            // Its commands are added to the state, so that must be the beginning of this restore.
+            Some(file) if file.replaces_state() => anyhow::ensure!(
+                provenance.accepts(owner),
+                loading::not_empty(group.replica.group, index)
+            ),
+            _ => provenance.check_start(index, owner)?,
         }
         group.is_on_disk.get_or_init(|| on_disk.is_some());
         let stops_async = machine.needs_executor().then(|| Arc::clone(&process.stops_async));
         let state = Arc::new(SharedState::new(group, machine));
-        state.position.lock().on_disk = on_disk.unwrap_or(0);
+        state.position.lock().on_disk = index;
         let store = Arc::clone(&state.group.store);
         let mut this = Self {
             state,
@@ -154,10 +161,8 @@ impl<M: StateMachine> Replicated<M> {
         if let Some(file) = store.newest_file() {
             this.become_file(&file)?;
         }
-        if this.is_on_disk {
-            let state = Arc::downgrade(&this.state);
-            store.export_with(move || state.upgrade().context("the member has ended")?.freeze());
-        }
+        let state = Arc::downgrade(&this.state);
+        store.export_with(move || state.upgrade().context("the member has ended")?.freeze());
         Ok(this)
     }
 

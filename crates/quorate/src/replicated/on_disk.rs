@@ -51,9 +51,14 @@ impl Provenance {
         }
     }
 
+    /// Whether a state that has stored `owner` may have been made by this log.
+    pub(super) fn accepts(&self, owner: u64) -> bool {
+        [0, self.owner].contains(&owner) || self.inherited == Some(owner)
+    }
+
     /// Checks the index and the owner that the state has stored.
     pub(crate) fn check_start(&self, index: u64, owner: u64) -> anyhow::Result<()> {
-        if ![0, self.owner].contains(&owner) && self.inherited != Some(owner) {
+        if !self.accepts(owner) {
             return Err(self.mismatch(index, "it belongs to another data directory or group"));
         }
         match self.log_end {

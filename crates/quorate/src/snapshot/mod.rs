@@ -137,7 +137,7 @@ pub(crate) struct SnapshotStore {
     /// Read-locked by every writer, so that `close` can wait for them.
     writers: RwLock<()>,
     is_closed: Arc<AtomicBool>,
-    /// Freezes an on-disk state machine.
+    /// Freezes the state machine.
     export: Mutex<Option<Arc<Export>>>,
     pub(crate) replica: OnceLock<Weak<Replica>>,
 }
@@ -233,7 +233,7 @@ impl SnapshotStore {
         Some(SnapshotMeta { last: *applied, membership: installed.clone()? })
     }
 
-    /// From now on, snapshots for other members are made on demand by `export`.
+    /// If the newest file holds no state, `export` makes the snapshots for other members.
     pub(crate) fn export_with(
         &self,
         export: impl Fn() -> anyhow::Result<(Head, FrozenState)> + Send + Sync + 'static,
@@ -328,7 +328,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Writes the state of an on-disk state machine to a file that lasts as long as it is open.
+    /// Writes the state of the state machine to a file that lasts as long as it is open.
     fn export(&self) -> anyhow::Result<SnapshotFile> {
         let export = self.export.lock().clone();
         let (head, state) = export.context("the group is not open here")?()?;

@@ -225,3 +225,75 @@ async fn far_too_deep_state_is_backed_up_and_aborts_nothing() {
         assert_eq!(depth.await, Ok(DEPTH));
     }
 }
+
+/// Leaves of `cluster` only a backup that has commands and no state. Returns the start that
+/// restores it, and the index of its last command.
+async fn lose_too_deep_member(cluster: &Cluster) -> (Start, u64) {
+    let backup = cluster.root.path().join("backup");
+    let config = cluster.config(1).snapshot_count(10_000);
+    let member = config.open(Start::Found, Nested::default()).await.unwrap();
+    member.propose(&3_000).await.unwrap();
+    let index = member.status().await.unwrap().commit;
+    member.backup_all(&backup).await.unwrap();
+    drop(member);
+    std::fs::remove_dir_all(cluster.dir(1)).unwrap();
+    (Start::Restore(backup, quorate::RestoreOptions::default()), index)
+}
+
+#[tokio::test]
+async fn restored_too_deep_state_reaches_a_new_member_once_it_is_flatter() {
+    let cluster = Cluster::new(28642, 1);
+    let (restore, _) = lose_too_deep_member(&cluster).await;
+    let config = cluster.config(1).snapshot_count(10_000);
+    let first = config.open(restore, Nested::default()).await.unwrap();
+    first.propose(&2).await.unwrap();
+    first.add_voter(2, cluster.address(2)).await.unwrap();
+    let second = cluster.config(2).open(Start::Resume, Nested::default()).await.unwrap();
+    voters(&second, &[1, 2]).await;
+    assert_eq!(second.read(|it| it.0.len()).await, Ok(1));
+}
+
+/// A state on disk that takes the commands of [`Nested`], and counts those that it is given.
+struct Tally(LogPosition, usize);
+
+impl Machine for Tally {
+    type Answer = ();
+    type Codec = MessagePack;
+    type Command = usize;
+    type Snapshot = FrozenState;
+
+    fn apply(&mut self, batch: Batch<usize>) -> Result<Vec<()>, BoxError> {
+        self.0 = batch.position();
+        Ok(batch.map(|_, _| self.1 += 1))
+    }
+
+    fn snapshot(&self) -> Result<FrozenState, BoxError> {
+        Ok(FrozenState::new(|_| Ok(())))
+    }
+
+    fn restore(&mut self, _: &mut dyn Read, position: LogPosition) -> Result<(), BoxError> {
+        self.0 = position;
+        Ok(())
+    }
+
+    fn position(&self) -> Option<LogPosition> {
+        Some(self.0)
+    }
+
+    fn sync(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn backup_without_a_state_is_not_merged_with_a_foreign_database() {
+    let cluster = Cluster::new(28643, 1);
+    let (restore, index) = lose_too_deep_member(&cluster).await;
+    let foreign = || Tally(LogPosition { index, owner: 12345 }, 0);
+    for start in [restore, Start::Resume] {
+        let error = cluster.config(1).open(start, foreign()).await.err().unwrap();
+        assert!(error.to_string().contains("move its files away"), "{error}");
+    }
+    let member = cluster.config(1).open(Start::Resume, Tally(LogPosition::default(), 0));
+    assert_eq!(member.await.unwrap().read(|it| it.1).await, Ok(1));
+}
