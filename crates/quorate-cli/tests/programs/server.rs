@@ -372,11 +372,7 @@ fn cve_2021_28235_no_password_is_written_anywhere() {
     assert!(log.contains("user add root") && log.contains("log in as root"), "not audited: {log}");
     assert!(!log.contains("canary"), "{log}");
     let is_stored = |word| {
-        std::process::Command::new("grep")
-            .args(["-rq", word, text(home.path())])
-            .status()
-            .unwrap()
-            .success()
+        Command::new("grep").args(["-rq", word, text(home.path())]).status().unwrap().success()
     };
     assert_eq!((is_stored("sparrow"), is_stored("canary")), (true, false));
 }
