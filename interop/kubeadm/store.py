@@ -121,7 +121,7 @@ class New(Story):
 
     def resets(self) -> None:
         self.follow(self.reset_block, HOST="db3")
-        left = self.hosts.sh("db3", "find /var/lib -type f '(' -path '/var/lib/etcd/*' -o -path '/var/lib/quorate/*' ')'")
+        left = self.hosts.sh("db3", "for dir in /var/lib/etcd /var/lib/quorate; do [ ! -e $dir ] || find $dir -type f; done")
         assert not left, f"the reset has left data:\n{left}"
         self.hosts.sh("db3", "test ! -e /etc/kubernetes/pki/etcd/backup.pub")
 
