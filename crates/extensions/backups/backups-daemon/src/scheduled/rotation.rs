@@ -47,3 +47,30 @@ impl Rotation {
         self.ledger.may_replace_file(self.series, seconds)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_replaces_none_of_an_earlier_timeline_even_if_the_clock_went_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, second] = [1, 2].map(|random| Timeline::begin(None, 1, "prod", random));
+        let begin = |series, timeline: &Timeline| {
+            Rotation::begin(dir.path(), series, Some(timeline.clone())).unwrap()
+        };
+        let write = |series: u64, seconds: u64| {
+            std::fs::write(dir.path().join(format!("{series:016x}-{seconds}-1.db")), "").unwrap();
+        };
+        assert_eq!(begin(7, &first).seconds(100), 100);
+        write(7, 100);
+        write(8, 900);
+        begin(8, &first);
+        assert!(begin(7, &first).may_replace(100));
+        assert_eq!(begin(7, &first).seconds(50), 50);
+
+        let restored = begin(7, &second);
+        assert_eq!(restored.seconds(50), 101);
+        assert!(restored.may_replace(101) && !restored.may_replace(100));
+    }
+}

@@ -1,5 +1,6 @@
 //! Archives of a simulated cluster, and their restores.
 
+mod ancestry;
 mod compression;
 mod copies;
 mod forks;

@@ -17,7 +17,7 @@ use crate::{
     removal::{RemovalError, remove_named},
 };
 
-fn bootstrapped(token: &str, random: u64) -> Timeline {
+pub(super) fn bootstrapped(token: &str, random: u64) -> Timeline {
     Timeline::begin(None, 1, token, random)
 }
 
@@ -31,7 +31,7 @@ fn forked(parent: &Timeline, parent_revision: i64, nonce: u64) -> Timeline {
     Timeline { id, parent: Some(parent.id), parent_revision, ..parent.clone() }
 }
 
-fn ledger(timelines: &[&Timeline]) -> Ledger {
+pub(super) fn ledger(timelines: &[&Timeline]) -> Ledger {
     let mut ledger = Ledger::default();
     ledger.extend(timelines.iter().map(|it| Record::of((*it).clone())));
     ledger
@@ -47,7 +47,7 @@ fn point(revision: i64, time_ms: u64) -> Point {
 }
 
 /// A history whose times are its revisions.
-fn history(name: &str, timeline: Option<&Timeline>, first: u8, last: u8) -> Backup {
+pub(super) fn history(name: &str, timeline: Option<&Timeline>, first: u8, last: u8) -> Backup {
     let [from, to] = [first, last].map(|it| point(it.into(), it.into()));
     Backup {
         name: name.to_owned(),
@@ -67,13 +67,13 @@ fn copy(name: &str, timeline: Option<&Timeline>, end: Point) -> Backup {
     Backup { is_history: false, ranges, end, complete_until_ms, ..history(name, timeline, 0, 0) }
 }
 
-fn label(token: &str, peer: &str) -> ClusterLabel {
+pub(super) fn label(token: &str, peer: &str) -> ClusterLabel {
     let peer_urls = peer.split_whitespace().map(str::to_owned).collect();
     ClusterLabel { token: token.to_owned(), names: Vec::new(), peer_urls }
 }
 
 /// The choice for the cluster "prod" at the address "a", or the kind of refusal.
-fn chosen(ledger: &Ledger, backups: &[Backup], goal: Goal) -> String {
+pub(super) fn chosen(ledger: &Ledger, backups: &[Backup], goal: Goal) -> String {
     let inventory = Inventory { backups: backups.to_vec(), ledger: ledger.clone() };
     let owner = Owner { label: label("prod", "a"), cluster_id: 9 };
     match inventory.choose(Some(&owner), goal) {
@@ -82,7 +82,7 @@ fn chosen(ledger: &Ledger, backups: &[Backup], goal: Goal) -> String {
     }
 }
 
-fn latest(ledger: &Ledger, backups: &[Backup]) -> String {
+pub(super) fn latest(ledger: &Ledger, backups: &[Backup]) -> String {
     chosen(ledger, backups, Goal::Latest)
 }
 

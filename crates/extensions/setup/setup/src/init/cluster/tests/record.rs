@@ -232,6 +232,15 @@ fn superseding_copy_undoes_no_key_that_guards_access_or_data() {
 }
 
 #[test]
+fn superseding_copy_may_have_turned_tikv_on() {
+    let prod = Directory::new("a", Mode::Raft);
+    prod.steps("a");
+    let lost = lose(&prod, &[|it| it.days = 30]);
+    let id = lost.record.supersede_id();
+    restore_unseen(prod.edit(|it| it.mode = Mode::Tikv), Some(&id)).unwrap();
+}
+
+#[test]
 fn superseding_copy_learns_the_retired_users_and_hosts() {
     let prod = Directory::new("a", Mode::Raft);
     let add: Edit = |it| {
@@ -246,6 +255,7 @@ fn superseding_copy_learns_the_retired_users_and_hosts() {
     assert_has(&prod.run(&Act::Update, recording(&lost)), "retired users: [");
     let steps = restore_unseen(&prod, Some(&lost.record.supersede_id())).unwrap();
     assert_has(&steps, "if the backup has them: green");
+    assert_has(&lost.record.supersede_id(), ",host:b=10.0.0.2,user:green");
     set_users(&prod, "b");
     assert_has(&prod.run(&Act::Update, recording(&lost)), "the retired host b could act");
     set_users(&prod, "green");
