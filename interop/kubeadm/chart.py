@@ -54,7 +54,7 @@ class Chart(Story):
             Step("install", self.installs, members=0),
             Step("save", self.saves),
             Step("roll-back", self.rolls_back),
-            Step("no-majority", self.asks_without_majority, outage=(PAGE, "which may cost the majority. Scale back to repair that")),
+            Step("no-majority", self.asks_without_majority, outage=(PAGE, "The cluster may then lose its majority. To recover, scale back up")),
             Step("restore", self.restores, outage=(PAGE, "This stops the cluster")),
         ]
 

@@ -44,7 +44,7 @@ class New(Story):
             Step("upgrade", self.upgrades),
             Step("reset", self.resets, members=2),
             Step("join-again", lambda: self.joins("db3")),
-            Step("power-cut", self.loses_power, outage=("kubeadm.md", "nothing is served until two are back")),
+            Step("power-cut", self.loses_power, outage=("kubeadm.md", "serves nothing until two of them are back")),
             Step("restore", self.restores, outage=("kubeadm.md", "This stops the control plane")),
         ]
 
