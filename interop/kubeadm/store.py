@@ -121,7 +121,9 @@ class New(Story):
 
     def resets(self) -> None:
         self.follow(self.reset_block, HOST="db3")
-        left = self.hosts.sh("db3", "for dir in /var/lib/etcd /var/lib/quorate; do [ ! -e $dir ] || find $dir -type f; done")
+        # The note that keeps release 0.1.3 from starting in a directory is no data.
+        files = "find $dir -type f ! -path '*/identity.new/README'"
+        left = self.hosts.sh("db3", f"for dir in /var/lib/etcd /var/lib/quorate; do [ ! -e $dir ] || {files}; done")
         assert not left, f"the reset has left data:\n{left}"
         self.hosts.sh("db3", "test ! -e /etc/kubernetes/pki/etcd/backup.pub")
 
