@@ -3,10 +3,11 @@
     python3 bench/draw.py < docs/beside-etcd.jsonl > docs/beside-etcd.svg
 
 `beside_etcd.py` measures those lines, and calls this. `quorate bench --plot` draws all figures of
-one run; this draws three, large enough for a first page, from several runs.
+one run; this draws three figures of eight loads, large enough for a first page, from several runs.
 """
 import json
 import math
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -18,50 +19,56 @@ FIGURES = (
     ("p99_ms", "p99 latency, ms", "less is better"),
     ("cpu_us", "CPU µs per operation", "less is better"),
 )
-# Other loads keep the names that the benchmark gives them.
-LABELS = {
-    "put,clients=1": "Puts, 1 client",
-    "put,clients=100": "Puts, 100 clients",
-    "put,clients=1000": "Puts, 1,000 clients",
-    "get": "Linearizable gets",
-    "put,tls=1": "Puts, mutual TLS",
-    "get,tls=1": "Gets, mutual TLS",
-    "get,span=1000": "Ranges of 1,000 keys",
-    "kubernetes,size=200": "Like Kubernetes, 200 MB",
-    "kubernetes,size=2000": "Like Kubernetes, 2 GB",
-}
+# The loads of the chart, in its order: a pattern for the benchmark's name, a title and a detail.
+# The last three are all the loads of docs/performance.md's table whose rate is below etcd's.
+LOADS = (
+    ("put,clients=1", "Puts, 1 client", "3 members"),
+    ("put,clients=100", "Puts, 100 clients", "3 members"),
+    ("get", "Linearizable gets", "3 members, 100 clients"),
+    ("get,span=1000", "Ranges of 1,000 keys", "3 members, 100 clients"),
+    (r"kubernetes,size=(\d+)", "A load like Kubernetes'", r"3 members, \1 MB of objects"),
+    ("get,clients=4,keys=200000,span=500,versions=1,value=500,members=1", "Ranges in a large store", "1 member, 500 of 200,000 keys"),
+    ("keys,clients=2,keys=5000,span=5000,versions=30,value=500,past=1,members=1", "Key lists at an old revision", "1 member, 5,000 keys"),
+    ("snapshot,keys=50000,value=500,members=1", "Saving a snapshot", "1 member, 50,000 keys"),
+)
 COLOURS = ("#a0a0a0", "#0072b2")
 # Sizes in pixels.
-MARGIN, LABEL_WIDTH, COLUMN_WIDTH, BAR_WIDTH = 16, 205, 210, 140
-HEAD_HEIGHT, ROW_HEIGHT, BAR_HEIGHT = 60, 42, 16
+MARGIN, LABEL_WIDTH, COLUMN_WIDTH, BAR_WIDTH = 16, 235, 210, 140
+HEAD_HEIGHT, ROW_HEIGHT, BAR_HEIGHT = 60, 46, 16
 
 
 @dataclass
 class Row:
-    load: str
+    title: str
+    detail: str
     # The medians, by cluster and figure.
     medians: dict[str, dict[str, float]]
 
 
 def parse(lines: Iterable[str]) -> list[Row]:
-    """One row for each load. The machine's floor, the counts and the failovers are left out."""
-    rows = []
+    """One row for each of `LOADS` that was measured."""
+    measured = {}
     for number, line in enumerate(lines, 1):
         try:
             result = json.loads(line)
             if not any(key in result for key in ("floor", "counted", "failover")):
-                medians = {
+                measured[result["load"]] = {
                     cluster["name"]: {key: float(cluster["figures"][key]["median"]) for key, _, _ in FIGURES}
                     for cluster in result["clusters"]
                 }
-                rows.append(Row(result["load"], medians))
         except (KeyError, TypeError, ValueError) as error:
             raise SystemExit(f"line {number} is no result of `quorate bench -w json` on clusters that it started: {error!r}") from error
+    rows = [
+        Row(title, match.expand(detail), medians)
+        for pattern, title, detail in LOADS
+        for load, medians in measured.items()
+        if (match := re.fullmatch(pattern, load))
+    ]
     if not rows or any(len(row.medians) != len(COLOURS) or list(row.medians) != list(rows[0].medians) for row in rows):
-        raise SystemExit("expected at least one load, each on the same two clusters in the same order")
+        raise SystemExit("expected at least one of the chart's loads, each on the same two clusters in the same order")
     for row in rows:
         if not all(math.isfinite(value) and value > 0 for medians in row.medians.values() for value in medians.values()):
-            raise SystemExit(f"a figure of the load {row.load} is no positive number")
+            raise SystemExit(f"a figure of the load `{row.title}` is no positive number")
     return rows
 
 
@@ -93,7 +100,8 @@ def draw(rows: list[Row]) -> Iterator[str]:
         yield f'<text x="{left}" y="{MARGIN + 30}" font-size="12" fill="#555">{direction}</text>'
     for place, row in enumerate(rows):
         top = HEAD_HEIGHT + place * ROW_HEIGHT
-        yield f'<text x="{MARGIN}" y="{top + 20}">{escape(LABELS.get(row.load, row.load))}</text>'
+        yield f'<text x="{MARGIN}" y="{top + 12}">{escape(row.title)}</text>'
+        yield f'<text x="{MARGIN}" y="{top + 28}" font-size="12" fill="#555">{escape(row.detail)}</text>'
         for left, (key, _, _) in zip(lefts, FIGURES, strict=True):
             yield from bars(row, key, left, top)
     yield "</svg>"
