@@ -20,7 +20,7 @@ from mishaps.modes import MODES as MISHAP_MODES
 from mishaps.modes import PREFIX, Founder, World
 from mishaps.processes import Cluster, Machine
 
-NEWEST_LEVEL = 7
+NEWEST_LEVEL = 8
 # How many writes are acknowledged after each restart, at least.
 WRITES_PER_STEP = 5
 SIDE_BY_SIDE = 2

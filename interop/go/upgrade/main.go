@@ -71,8 +71,8 @@ func main() {
 		t.roll(*before, t.Members[:1])
 		t.roll(*binary, t.Members[:1])
 	}
-	if *level < 7 {
-		t.expect("feature level 7\n", "upgrade", "finalize", "7")
+	if *level < 8 {
+		t.expect("feature level 8\n", "upgrade", "finalize", "8")
 	}
 	t.roll(*binary, t.Members[:1])
 

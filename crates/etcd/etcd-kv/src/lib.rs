@@ -68,7 +68,7 @@ pub use budget::Budget;
 pub use cluster::account::AccountRecords;
 pub use cluster::feature_level::{
     FEATURE_LEVEL_FIRST, FEATURE_LEVEL_PROMISES, FEATURE_LEVEL_RECOVERY, FEATURE_LEVEL_STORES,
-    FEATURE_LEVEL_TENANTS, stored_feature_level,
+    FEATURE_LEVEL_TENANTS, FEATURE_LEVEL_TOKEN_KEY, stored_feature_level,
 };
 pub use cluster::member::{MemberDirectories, MemberDirectory};
 pub use cluster::member_info::{MemberAttributes, MemberInfo};
@@ -86,7 +86,7 @@ pub use cluster::timeline::{
     TIMELINE_PATH, TIMELINE_SETTING, Timeline, TimelineId, TimelineReply, TimelineRequest,
 };
 pub use command::author::{AUTHOR_FIELD_BYTES_MAX, Requester, author_of, split_author};
-pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command};
+pub use command::{COMMAND_VERSION, COMMAND_VERSION_FIRST, Command, kind::CommandKind};
 pub use cost::work::{CommandWork, WorkKind};
 pub use cost::{Cost, LongCost, is_costly};
 pub use error::{Error, ReadError, RequestError};

@@ -141,28 +141,6 @@ quorate_engine::replicated_tables! {
     }
 }
 
-/// The rows that the command with this [name](crate::Command::name) is for. `None`: it can write
-/// rows of any kind.
-pub(crate) fn written_by(command: &str) -> Option<&'static quorate_engine::ReplicatedRows> {
-    Some(match command {
-        "Put" | "DeleteRange" | "Txn" | "Compaction" => &HISTORY_ROWS,
-        "LeaseGrant" | "LeaseRevoke" | "LeaseCheckpoint" => &LEASE_ROWS,
-        "Alarm" => &ALARM_ROWS,
-        "Auth" => &USER_ROWS,
-        "MemberDirectories" => &DIRECTORY_ROWS,
-        "MemberInfo" => &MEMBER_ROWS,
-        "Accountable" => &REGISTRY_ROW,
-        "RaiseLevel" => &LEVEL_ROW,
-        "Stores" => &STORES_ROW,
-        "Setting" => &SETTING_ROWS,
-        "Sites" => &SITE_ROWS,
-        _ => {
-            debug_assert_eq!(command, "Standby", "a command does not declare its rows");
-            return None;
-        }
-    })
-}
-
 /// The tables that a witness has: its progress and the member records.
 pub const WITNESS_TABLES: [Table; 3] = [META, MEMBER, MEMBER_INFO];
 /// The tables in which applying a command never overwrites a key.

@@ -38,23 +38,24 @@ pub(crate) fn time_applied(
     output: &ApplyOutput,
     took: Duration,
 ) {
-    let commands = output.names.len();
+    let commands = output.kinds.len();
     metrics.backend_commit_seconds.observe(took);
     let each = took / u32::try_from(commands.max(1)).unwrap_or(u32::MAX);
-    let mut labels = output.names.iter().zip(output.replies.iter().map(success)).peekable();
+    let names = output.kinds.iter().map(|kind| kind.name);
+    let first = names.clone().next();
+    let mut labels = names.zip(output.replies.iter().map(success)).peekable();
     while let Some((name, outcome)) = labels.next() {
         // Finding a series compares strings, and most runs have one kind of command. Equal labels
         // at different addresses only cost another search.
-        let is_alike = |next: &(&&str, &str)| ptr::eq(*next.0, *name) && ptr::eq(next.1, outcome);
+        let is_alike = |next: &(&str, &str)| ptr::eq(next.0, name) && ptr::eq(next.1, outcome);
         let alike = 1 + std::iter::from_fn(|| labels.next_if(is_alike)).count();
         let alike = u32::try_from(alike).unwrap_or(u32::MAX);
         let observe = |series: &Histogram| series.observe_times(each, alike);
         metrics.apply_seconds.feed(["v3", name, outcome], observe);
     }
-    tracing::debug!(commands, first = output.names.first(), ?took, "applied a batch");
+    tracing::debug!(commands, first, ?took, "applied a batch");
     if took > expected_duration {
         metrics.applies_slow.increment();
-        let first = output.names.first();
         let (method, encoded) = heaviest(entries, output).unwrap_or_default();
         let author = author_of(encoded).unwrap_or_default();
         let (key, range_end) = logged_keys(encoded).unwrap_or_default();
@@ -80,9 +81,9 @@ fn heaviest<'e>(
 ) -> Option<(&'static str, &'e [u8])> {
     let mut revisions = output.revisions.iter().peekable();
     let commands = entries.iter().filter_map(|entry| entry.command);
-    let weighed = commands.zip(&output.names).zip(&output.reached).map(|((bytes, name), last)| {
+    let weighed = commands.zip(&output.kinds).zip(&output.reached).map(|((bytes, kind), last)| {
         let own = std::iter::from_fn(|| revisions.next_if(|it| it.revision <= *last));
-        (own.map(|it| it.changes()).sum::<usize>(), *name, bytes)
+        (own.map(|it| it.changes()).sum::<usize>(), kind.name, bytes)
     });
     let (_, name, bytes) = weighed.max_by_key(|(changes, _, bytes)| (*changes, bytes.len()))?;
     Some((name, bytes))

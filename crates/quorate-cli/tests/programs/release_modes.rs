@@ -174,7 +174,7 @@ impl ModeFixture {
             "upgrade status",
             &format!("feature level {}\n", self.release.feature_level),
         );
-        self.ctl(server, "upgrade finalize 7", "feature level 7\n");
+        self.ctl(server, "upgrade finalize 8", "feature level 8\n");
     }
 
     /// Asserts that no server has discarded a file or its identity in order to start.

@@ -47,6 +47,8 @@ pub(super) struct Binding {
 #[derive(Debug)]
 struct Known {
     claims: Claims,
+    /// The cluster's key at that check.
+    key: Option<Box<[u8]>>,
     /// The revision of users and roles at which its binding last held.
     bound_at: Option<u64>,
 }
@@ -109,14 +111,16 @@ impl Tokens {
         take: impl FnOnce(&mut Known) -> Option<T>,
     ) -> Option<T> {
         let digest = Sha256::digest(token).into();
-        if let Some(known) = self.0.lock().get(&digest) {
+        let key = reader.auth().token_key();
+        if let Some(known) = self.0.lock().get(&digest).filter(|it| it.key.as_deref() == key) {
             return take(known);
         }
         let claims = match &settings.jwt {
             Some(jwt) => jwt.verify(token, now),
             None => verify_simple(reader, token),
         };
-        let mut known = Known { claims: claims.filter(|claims| now < claims.end)?, bound_at: None };
+        let claims = claims.filter(|claims| now < claims.end)?;
+        let mut known = Known { claims, key: key.map(Box::from), bound_at: None };
         let taken = take(&mut known);
         self.0.lock().insert(digest, known);
         taken
@@ -267,6 +271,14 @@ mod tests {
         assert_eq!(shown(&Tokens::default(), "ours", &token(), 300), None);
         assert_eq!(shown(&here, "ours", &token(), 1197), None);
         assert_eq!(shown(&here, "ours", &token(), 1198), None);
+    }
+
+    #[test]
+    fn token_that_a_member_has_accepted_ends_with_its_key() {
+        let tokens = Tokens::default();
+        assert_eq!(shown(&tokens, "ours", &token(), 0), Some(ann()));
+        assert_eq!(tokens.caller(&<_>::default(), &after([]), &token(), Duration::ZERO), None);
+        assert_eq!(shown(&tokens, "next", &token(), 0), None);
     }
 
     #[test]

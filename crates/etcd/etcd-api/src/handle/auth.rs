@@ -103,12 +103,16 @@ pub async fn authenticate(
     }
     front.connection.activity.note_user(&user);
     let settings = &front.settings.auth;
-    if tokens::lacks_key(settings, &front.backend.reader()) {
-        let key = AuthChange::TokenKey(random::<32>()?.to_vec().into());
-        front.for_caller(Some(Caller::certified(ROOT))).propose(key.into()).await?;
+    let mut reader = front.backend.reader();
+    // A rise of the feature level may discard the key that the first round has found or made.
+    for _ in 0..2 {
+        if tokens::lacks_key(settings, &reader) {
+            let key = AuthChange::TokenKey(random::<32>()?.to_vec().into());
+            front.for_caller(Some(Caller::certified(ROOT))).propose(key.into()).await?;
+            reader = front.backend.reader();
+        }
     }
-    let caller = Caller { user, revision };
-    let token = tokens::issue(settings, &front.backend.reader(), &caller, tokens::now())?;
+    let token = tokens::issue(settings, &reader, &Caller { user, revision }, tokens::now())?;
     Ok(pb::AuthenticateResponse { header: Some(front.header()), token })
 }
 

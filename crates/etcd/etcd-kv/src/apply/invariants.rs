@@ -106,7 +106,7 @@ pub(crate) fn check_run(entries: &[Committed<'_>], state: &State, output: &Apply
         entries.first().map(|_| state.applied)
     );
     debug_assert_eq!(
-        [output.replies.len(), output.names.len(), output.reached.len()],
+        [output.replies.len(), output.kinds.len(), output.reached.len()],
         [applied().filter(|entry| entry.command.is_some()).count(); 3]
     );
     debug_assert!(output.revisions.is_sorted_by(|one, next| one.revision < next.revision));

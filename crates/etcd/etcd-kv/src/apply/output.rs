@@ -225,8 +225,8 @@ pub struct LeaseRecord {
 pub struct ApplyOutput {
     /// One for each entry of the run with a command, in order.
     pub replies: Vec<Result<Reply, RequestError>>,
-    /// The [name](crate::Command::name) of each of these commands.
-    pub names: Vec<&'static str>,
+    /// The kind of each of these commands.
+    pub kinds: Vec<&'static crate::CommandKind>,
     /// The revision after each of these commands.
     pub reached: Vec<i64>,
     /// The new revisions, ascending and without a gap.

@@ -66,7 +66,7 @@ impl<'s> Run<'s> {
     /// Makes room for the output of this many commands.
     pub(crate) fn reserve(&mut self, commands: usize) {
         self.output.replies.reserve_exact(commands);
-        self.output.names.reserve_exact(commands);
+        self.output.kinds.reserve_exact(commands);
         self.output.reached.reserve_exact(commands);
         self.output.revisions.reserve_exact(commands);
     }
@@ -90,7 +90,7 @@ impl<'s> Run<'s> {
                 source.buffer.and_then(|it| Command::decode_in_place(command, it, spare_txn));
             event_bytes.shared_command_bytes = in_place.is_some().then_some(command.len());
             let command = in_place.unwrap_or_else(|| Command::decode(command))?;
-            self.output.names.push(command.name());
+            self.output.kinds.push(command.kind());
             self.reply = ReplyRoom::new(entry.reply_bytes_max);
             self.reply.is_foreign = source.is_foreign;
             let before = Progress::of(self);

@@ -40,7 +40,7 @@ pub enum AuthChange {
     #[prost(bool, tag = "1")]
     Enable(bool),
     /// Proposes a secret for simple tokens. The first one is kept until authentication is turned
-    /// off.
+    /// off, or the group reaches [`FEATURE_LEVEL_TOKEN_KEY`](crate::FEATURE_LEVEL_TOKEN_KEY).
     #[prost(bytes = "bytes", tag = "2")]
     TokenKey(Bytes),
     /// Adds a user.

@@ -65,6 +65,14 @@ impl AuthStore {
         self.put_head(staged);
     }
 
+    /// Ends the tokens that members have issued. The revision stays, since the feed does not carry
+    /// this change, and a replay must reach the same revisions without it.
+    pub(crate) fn discard_token_key(&mut self, staged: &mut Staged) {
+        if self.token_key.take().is_some() {
+            staged.delete(AUTH_TOKEN, TOKEN_KEY);
+        }
+    }
+
     /// Writes everything except users and roles.
     pub(super) fn put_head(&self, staged: &mut Staged) {
         staged.put(AUTH, ENABLED, vec![u8::from(self.is_enabled)]);

@@ -6,6 +6,7 @@
 //! keeps its decoder, since later builds replay the log. Format: `docs/formats/kv.md`.
 
 pub(crate) mod author;
+pub(crate) mod kind;
 mod plain;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -25,7 +26,7 @@ use crate::{
 };
 
 /// The newest version that [`Command::encode`] writes and [`Command::decode`] reads.
-pub const COMMAND_VERSION: u8 = 7;
+pub const COMMAND_VERSION: u8 = 8;
 
 /// The first version, whose commands every member can apply.
 pub const COMMAND_VERSION_FIRST: u8 = 1;
@@ -258,30 +259,6 @@ impl Command {
         let command = self.without_caller();
         matches!(command, Self::Put(_) | Self::LeaseGrant(_))
             || matches!(command, Self::Txn(txn) if crate::check::takes_space(txn))
-    }
-
-    /// The command's kind, as etcd's metrics name it.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Put(_) => "Put",
-            Self::DeleteRange(_) => "DeleteRange",
-            Self::Txn(_) => "Txn",
-            Self::Compaction(_) => "Compaction",
-            Self::LeaseGrant(_) => "LeaseGrant",
-            Self::LeaseRevoke(_) => "LeaseRevoke",
-            Self::LeaseCheckpoint(_) => "LeaseCheckpoint",
-            Self::Alarm(_) => "Alarm",
-            Self::MemberDirectories(_) => "MemberDirectories",
-            Self::Accountable(_) => "Accountable",
-            Self::MemberInfo(_) => "MemberInfo",
-            Self::RaiseLevel(_) => "RaiseLevel",
-            Self::Stores(_) => "Stores",
-            Self::Auth(_) => "Auth",
-            Self::Sites(_) => "Sites",
-            Self::Standby(_) => "Standby",
-            Self::Setting(_) => "Setting",
-            Self::By(_, command) => command.name(),
-        }
     }
 
     /// The version that a member must support to apply an encoded command. If it is later than

@@ -10,9 +10,10 @@ use prost::{
     DecodeError, Message,
     encoding::{decode_varint, encode_varint, encoded_len_varint},
 };
+use quorate_etcd_proto::etcdserverpb::AlarmRequest;
 
 use super::{FeedBatch, FeedPosition};
-use crate::{ApplyOutput, Committed};
+use crate::{ApplyOutput, Command, Committed, schema::TOKEN_ROWS};
 
 /// The capacity of a chunk, unless its first entry is larger.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -130,21 +131,28 @@ impl FeedBuffer {
         time_ms: u64,
     ) {
         self.time_ms = time_ms;
-        let mut results = output.names.iter().zip(&output.replies).zip(&output.reached);
+        let mut results = output.kinds.iter().zip(&output.replies).zip(&output.reached);
         for (Committed { index, term, command, .. }, id) in run {
             let unchanged = FeedPosition { index, term, ..self.head };
-            let Some((command, ((name, reply), &revision))) =
+            let Some((command, ((kind, reply), &revision))) =
                 command.and_then(|command| Some((command, results.next()?)))
             else {
                 self.push(unchanged, None);
                 continue;
             };
             let is_same = revision == unchanged.revision;
-            match crate::schema::written_by(name) {
+            let marked = || {
+                let mark = u32::try_from(id % u64::from(u32::MAX)).unwrap_or(0) + 1;
+                FeedPosition { index, term, revision, mark }
+            };
+            match kind.rows {
                 _ if reply.is_err() && is_same => self.push(unchanged, None),
-                Some(rows) if rows.archive.is_transferred() => {
-                    let mark = u32::try_from(id % u64::from(u32::MAX)).unwrap_or(0) + 1;
-                    self.push(FeedPosition { index, term, revision, mark }, Some(command));
+                Some(rows) if rows.archive.is_transferred() => self.push(marked(), Some(command)),
+                // Release 0.5.0 passes the key for tokens on. Its members must agree with this one
+                // on every position, so an entry without effect stands in for the key.
+                Some(rows) if *rows == TOKEN_ROWS => {
+                    let read_alarms = Command::Alarm(AlarmRequest::default());
+                    self.push(marked(), Some(&read_alarms.encode()));
                 }
                 Some(_) if is_same => self.push(unchanged, None),
                 // A base lacks the records on which the effect of any other command depends.

@@ -4,7 +4,7 @@ use quorate_engine::{Durability, MemoryEngine};
 use quorate_etcd_proto::etcdserverpb as pb;
 
 use super::*;
-use crate::{Command, Committed, Store};
+use crate::{Command, Committed, FEATURE_LEVEL_TOKEN_KEY, Store, auth::AuthChange};
 
 struct Member {
     store: Store,
@@ -61,6 +61,54 @@ fn feed_has_the_successful_changes_with_their_revisions() {
     let entries = vec![entry(2, 1, grant, 3), entry(4, 2, put(9, 1), 5)];
     assert_eq!(batch, FeedBatch { after: start, last: head, entries });
     assert_eq!(head, FeedPosition { index: 5, term: 2, revision: 2, mark: 5 });
+}
+
+fn token_key(key: &'static str) -> Command {
+    AuthChange::TokenKey(key.into()).into()
+}
+
+#[test]
+fn feed_has_the_position_of_the_key_for_tokens_but_not_the_key() {
+    let mut member = Member::new(1 << 20, 0);
+    let start = member.buffer.head();
+    let by_root = Command::By(crate::auth::Caller::certified("root"), token_key("secret").into());
+    let head = member.apply(1, &[Some(by_root), Some(token_key("secret"))]);
+    assert_eq!(head, FeedPosition { index: 2, term: 1, revision: 1, mark: 3 });
+    let slice = member.buffer.read(start, usize::MAX).unwrap();
+    assert!(!slice.entries.windows(6).any(|bytes| bytes == b"secret"));
+    let get =
+        pb::AlarmRequest { action: pb::alarm_request::AlarmAction::Get.into(), ..<_>::default() };
+    let commands: Vec<_> =
+        slice.into_batch().unwrap().entries.into_iter().map(|it| it.command).collect();
+    assert_eq!(commands, vec![Command::Alarm(get).encode(); 2]);
+}
+
+#[test]
+fn replay_of_an_older_feed_leaves_its_key_for_tokens_out() {
+    let mut store = Store::open(Box::new(MemoryEngine::new())).unwrap();
+    let command = token_key("archived").encode();
+    let entry = Committed { index: 1, term: 1, command: Some(&command), reply_bytes_max: 0 };
+    assert!(store.replay(&[entry]).unwrap().replies[0].is_ok());
+    assert_eq!(store.reader().auth().token_key(), None);
+}
+
+#[test]
+fn key_that_an_older_feed_may_have_is_replaced_once() {
+    let mut member = Member::new(1 << 20, 0);
+    let raise = Command::RaiseLevel;
+    for (command, key) in [
+        (token_key("old"), Some("old")),
+        (raise(FEATURE_LEVEL_TOKEN_KEY - 1), Some("old")),
+        (raise(FEATURE_LEVEL_TOKEN_KEY), None),
+        (token_key("new"), Some("new")),
+        (raise(FEATURE_LEVEL_TOKEN_KEY), Some("new")),
+    ] {
+        member.apply(1, &[Some(command)]);
+        assert_eq!(member.store.reader().auth().token_key(), key.map(str::as_bytes));
+        member.store = Store::open(member.store.into_engine()).unwrap();
+        assert_eq!(member.store.reader().auth().token_key(), key.map(str::as_bytes));
+        assert_eq!(member.store.reader().auth().revision(), 1);
+    }
 }
 
 #[test]

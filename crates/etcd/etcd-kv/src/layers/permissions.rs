@@ -6,8 +6,10 @@ use quorate_engine::Durability;
 
 use super::{Applier, Applying};
 use crate::{
-    ApplyOutput, Command, Committed, Error, ReadError, Reader, Reply, Store,
-    auth::{Access, AuthStore, Caller},
+    ApplyOutput, Command, Committed, Error, FEATURE_LEVEL_TOKEN_KEY, ReadError, Reader, Reply,
+    Store,
+    auth::{Access, AuthChange, AuthStore, Caller},
+    cluster::feature_level,
     lessor::lease_owner,
 };
 
@@ -67,11 +69,19 @@ pub(crate) struct Users<Next>(PhantomData<Next>);
 impl<Next: Applier> Applier for Users<Next> {
     fn apply(cx: &mut Applying<'_, '_>, command: Command) -> Result<Reply, ReadError> {
         if let Command::RaiseLevel(level) = command {
-            Arc::make_mut(&mut cx.layers.auth).note_level(level);
+            let auth = Arc::make_mut(&mut cx.layers.auth);
+            auth.note_level(level);
+            let before = feature_level::read(&cx.run.staged)?;
+            if before < FEATURE_LEVEL_TOKEN_KEY && FEATURE_LEVEL_TOKEN_KEY <= level {
+                auth.discard_token_key(&mut cx.run.staged);
+            }
             cx.run.known.accounts.follow(cx.layers.auth.tenants());
         }
         let Command::Auth(command) = command else { return Next::apply(cx, command) };
-        if let Some(change) = command.change {
+        // An archive of release 0.5.0 has the key for tokens, which its readers may know.
+        let is_archived_key =
+            cx.layers.is_replaying && matches!(command.change, Some(AuthChange::TokenKey(_)));
+        if let Some(change) = command.change.filter(|_| !is_archived_key) {
             Arc::make_mut(&mut cx.layers.auth).apply(&mut cx.run.staged, change)?;
             cx.run.known.accounts.follow(cx.layers.auth.tenants());
         }

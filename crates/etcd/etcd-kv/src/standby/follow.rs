@@ -80,7 +80,7 @@ impl Applying<'_, '_> {
             return Ok(None);
         }
         if !command.is_refused_by_standby() || matches!(command, Command::Sites(_)) {
-            // Each cluster has its own key for tokens.
+            // Each cluster has its own key for tokens, which release 0.5.0 has in its feed.
             let is_token_key = matches!(command, Command::Auth(_));
             return Ok((!is_token_key).then(|| format!("is of the kind {}", command.name())));
         }

@@ -1,24 +1,13 @@
 //! Applies a standby's commands.
 
 use super::{StandbyChange, StandbyGate, StandbyRecord, StandbyRefusal, read, require};
-use crate::{
-    Command, Error, ReadError,
-    auth::{AuthChange, AuthCommand},
-    layers::Applying,
-    lease,
-};
+use crate::{Command, Error, ReadError, layers::Applying, lease};
 
 impl Command {
     /// Whether a standby refuses it: it changes what the source's log determines. A standby has
     /// members, alarms and a key for tokens of its own.
     pub fn is_refused_by_standby(&self) -> bool {
-        if let Self::By(_, inner) = self {
-            return inner.is_refused_by_standby();
-        }
-        let is_token_key =
-            matches!(self, Self::Auth(AuthCommand { change: Some(AuthChange::TokenKey(_)) }));
-        let rows = crate::schema::written_by(self.name()).filter(|_| !is_token_key);
-        rows.is_some_and(|it| {
+        self.kind().rows.is_some_and(|it| {
             it.standby.is_transferred() || it.standby == quorate_engine::Carry::Unsupported
         })
     }

@@ -358,5 +358,5 @@ fn data_of_a_later_schema_is_refused() {
     batch.put(Table("meta"), "schema", 9_u64.to_be_bytes());
     engine.commit(batch, Durability::Durable).unwrap();
     let opened = Store::open(Box::new(engine));
-    assert!(matches!(opened, Err(Error::SchemaVersion { found: 9, supported: 7 })));
+    assert!(matches!(opened, Err(Error::SchemaVersion { found: 9, supported: 8 })));
 }

@@ -17,7 +17,7 @@ fn cluster() -> (Members, Vec<Program>, [u64; 3]) {
     let members = Members::new(3);
     let mut programs = members.start_all();
     let ids = [0, 1, 2].map(|number| members.store_of(number));
-    members.ctl("upgrade finalize 7");
+    members.ctl("upgrade finalize 8");
     stop(programs.remove(2));
     members.ctl("raw put kept value");
     (members, programs, ids)
